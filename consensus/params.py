@@ -55,7 +55,7 @@ class LeaderRule(IntEnum):
     BANDS = 3
 
 
-class Allowed(NamedTuple):
+class ParamBounds(NamedTuple):
     """A parameter's unit, minimum and maximum, and the section of docs/protocol.md that defines it."""
 
     unit: str
@@ -68,29 +68,29 @@ class Allowed(NamedTuple):
 class Params:
     """The consensus parameters of one network."""
 
-    slot_ms: Annotated[int, Allowed("ms", 1_000, 3_600_000, "§1")]
-    hour_slots: Annotated[int, Allowed("slots", 3, 3_600, "§1")]
+    slot_ms: Annotated[int, ParamBounds("ms", 1_000, 3_600_000, "§1")]
+    hour_slots: Annotated[int, ParamBounds("slots", 3, 3_600, "§1")]
     """The number of slots in an epoch."""
-    era_hours: Annotated[int, Allowed("epochs", 3, 10_000, "§1")]
+    era_hours: Annotated[int, ParamBounds("epochs", 3, 10_000, "§1")]
     """At least three, so that a registration in an era's first epoch is in the state that the next era starts from."""
-    month_hours: Annotated[int, Allowed("epochs", 1, 100_000, "§1")]
-    rank_ms: Annotated[int, Allowed("ms", 100, 10_000, "§1")]
+    month_hours: Annotated[int, ParamBounds("epochs", 1, 100_000, "§1")]
+    rank_ms: Annotated[int, ParamBounds("ms", 100, 10_000, "§1")]
     """Rank r may propose from r × `rank_ms` after the start of the slot."""
-    vote_ms: Annotated[int, Allowed("ms", 601, 2_400_000, "§1")]
+    vote_ms: Annotated[int, ParamBounds("ms", 601, 2_400_000, "§1")]
     """The time within its slot at which a voter votes."""
-    window_hours: Annotated[int, Allowed("epochs", 24, 8_760, "§4")]
+    window_hours: Annotated[int, ParamBounds("epochs", 24, 8_760, "§4")]
     """The number of epochs for which work counts (leaderWindowDays)."""
-    cooldown_slots: Annotated[int, Allowed("slots", 0, 256, "§5")]
+    cooldown_slots: Annotated[int, ParamBounds("slots", 0, 256, "§5")]
     """The longest time for which a proposer cannot lead again. It is shorter if few entities share the work."""
-    report_slots: Annotated[int, Allowed("slots", 1, 3_600, "§4")]
+    report_slots: Annotated[int, ParamBounds("slots", 1, 3_600, "§4")]
     """How long after the end of its epoch a report may be included."""
-    cap_mb: Annotated[int, Allowed("MB", 1, 1_000_000_000, "§4")]
+    cap_mb: Annotated[int, ParamBounds("MB", 1, 1_000_000_000, "§4")]
     """The maximum work credited per node and epoch."""
-    voter_hours: Annotated[int, Allowed("epochs", 0, 8_760, "§7")]
+    voter_hours: Annotated[int, ParamBounds("epochs", 0, 8_760, "§7")]
     """How long a node must be registered before it may vote."""
-    miss_hours: Annotated[int, Allowed("epochs", 1, 8_760, "§4")]
+    miss_hours: Annotated[int, ParamBounds("epochs", 1, 8_760, "§4")]
     """How long a missed slot counts against an entity."""
-    leader_rule: Annotated[LeaderRule, Allowed("rule", 1, 3, "§5")]
+    leader_rule: Annotated[LeaderRule, ParamBounds("rule", 1, 3, "§5")]
 
 
 MAINNET: Final = Params(
@@ -128,13 +128,13 @@ DEVNET: Final = Params(
 """The parameters of a devnet, where an epoch lasts twenty seconds."""
 
 
-def bounds() -> dict[str, Allowed]:
+def bounds() -> dict[str, ParamBounds]:
     """Return the bounds of every parameter, by name."""
     hints = get_type_hints(Params, include_extras=True)
     return {field.name: hints[field.name].__metadata__[0] for field in fields(Params)}
 
 
-def complaints(params: Params) -> list[str]:
+def validate_params(params: Params) -> list[str]:
     """Return one message for each invalid parameter or combination. The list is empty if the parameters are valid."""
     wrong = []
     for name, limit in bounds().items():

@@ -23,18 +23,18 @@ from netsim.arguments import parser
 from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
 from netsim.engine import replay as tape
 from netsim.engine.checks import Broken
-from netsim.engine.faults import InvalidPlanError, Plan, described
+from netsim.engine.faults import InvalidPlanError, Plan, format_fault
 from netsim.engine.replay import Recipe
 from netsim.replicas.durability import InvalidOptionsError
 from netsim.replicas.holder import Arrive, Enter, Strike
 from netsim.results import batch, batch_comparison, comparison, page
 from netsim.results import comparison_page as beside
 from netsim.results.animation import Animation
-from netsim.results.lines import lines_of, spoken
+from netsim.results.lines import format_with_table, lines_of
 from netsim.results.live import overwrite
 from netsim.results.png import can_draw
 from netsim.results.run import Run, write
-from netsim.scenario_kinds import KINDS, Scrutiny, build, kind_of
+from netsim.scenario_kinds import KINDS, Instrumentation, build, kind_of
 from netsim.scenarios import from_file, recipe
 from node import entrypoint
 from node.exits import UNAVAILABLE, UnavailableError, UsageError
@@ -45,7 +45,7 @@ from node.overlay.replicas.custody import Place
 
 HELD = 0
 BROKE = 1
-ORDERS: Final = (Append, FindNode, FindProviders, Provide, LogName, Place, Enter, Registrant, Strike, Arrive)
+COMMAND_TYPES: Final = (Append, FindNode, FindProviders, Provide, LogName, Place, Enter, Registrant, Strike, Arrive)
 """The command types that scenarios issue, and that a replay file may therefore contain."""
 
 
@@ -72,8 +72,8 @@ def run(args: argparse.Namespace) -> int:
         raise UnknownScenarioError(
             "run requires a SCENARIO: choose one from `lucid-netsim list`, or use --example to print a scenario file"
         )
-    base, table, more = _chosen(args.scenario)
-    settings = _law(base, args.network, table.get("network"), Path(args.scenario).parent)
+    base, table, more = _load_scenario(args.scenario)
+    settings = _network_options(base, args.network, table.get("network"), Path(args.scenario).parent)
     settings |= {str(key): str(value) for key, value in table.get("options", {}).items()} | dict(args.option)
     nodes = args.nodes or int(table.get("nodes", 100))
     seed = args.seed if args.seed is not None else int(table.get("seed", 1))
@@ -82,23 +82,23 @@ def run(args: argparse.Namespace) -> int:
     out = Path(args.out) if args.out else None
     command = _command(args.scenario, what, settings)
     if out is not None:
-        _ours(out, None if args.seeds else command)
+        _check_output_directory(out, None if args.seeds else command)
         _writable(out)
     if args.seeds:
         return _run_seeds(args, out)
     kind = KINDS[base.kind]
-    scrutiny = Scrutiny(args.real_signatures, counts_cpu=out is not None)
-    made, numbers, interrupted = _played(what, command, out, scrutiny, as_lines=args.progress)
-    _say(numbers, lines_of(kind.report.summarize(numbers)), out, as_json=args.json)
+    scrutiny = Instrumentation(args.real_signatures, counts_cpu=out is not None)
+    made, numbers, interrupted = _run_and_report(what, command, out, scrutiny, as_lines=args.progress)
+    _print_result(numbers, lines_of(kind.report.summarize(numbers)), out, as_json=args.json)
     if interrupted:
         return UNAVAILABLE
     if numbers["broken"] and kind.leaves_tape:
-        _keep_tape(what, made.broken, made.world.digest(), out or Path(), shrink=args.shrink)
+        _save_replay(what, made.broken, made.world.digest(), out or Path(), shrink=args.shrink)
     return BROKE if numbers["broken"] else HELD
 
 
-def _played(
-    what: Recipe, command: str, out: Path | None, scrutiny: Scrutiny, *, as_lines: bool = False
+def _run_and_report(
+    what: Recipe, command: str, out: Path | None, scrutiny: Instrumentation, *, as_lines: bool = False
 ) -> tuple[Any, dict[str, Any], bool]:
     """Run a recipe and write its report if `out` is given. Return the stage, the results and the interruption flag."""
     kind = kind_of(what.scenario)
@@ -113,7 +113,7 @@ def _played(
     return made, numbers, interrupted
 
 
-def _law(base: Scenario, asked: str | None, written: str | None, beside: Path) -> dict[str, str]:
+def _network_options(base: Scenario, asked: str | None, written: str | None, beside: Path) -> dict[str, str]:
     """Return the consensus parameters of a network file as options. A path in a scenario file is relative to that
     file.
     """
@@ -136,24 +136,24 @@ def _run_seeds(args: argparse.Namespace, out: Path | None) -> int:
     words += [word for key, value in args.option for word in ("--option", f"{key}={value}")]
     words += ["--real-signatures"] if args.real_signatures else []
     first = 1 if args.seed is None else args.seed
-    played = batch.play(words, range(first, first + args.seeds), args.jobs or batch.cores(), out, _tell_runs)
+    played = batch.play(words, range(first, first + args.seeds), args.jobs or batch.cores(), out, _show_batch_progress)
     if not played.results:
         raise KeyboardInterrupt
-    numbers = batch.merged(played)
+    numbers = batch.merge_results(played)
     if out is not None:
         (out / batch.FILE).write_text(json.dumps(numbers, indent=1, ensure_ascii=False) + "\n")
         page.write(out, numbers)
-    _say(numbers, batch.say(numbers), out, as_json=args.json)
-    for one in played.results:
-        if (broken := one.get("broken")) is not None:
-            folder = Path() if out is None else batch.folder(out, one["seed"])
-            path = _tape_in(folder, one["scenario"], one["seed"])
+    _print_result(numbers, batch.format_summary(numbers), out, as_json=args.json)
+    for result in played.results:
+        if (broken := result.get("broken")) is not None:
+            folder = Path() if out is None else batch.folder(out, result["seed"])
+            path = _tape_in(folder, result["scenario"], result["seed"])
             kept = f" To reproduce: lucid-netsim replay {path}" if path.exists() else ""
-            print(f"seed {one['seed']}: {broken['check']}: {broken['sentence']}.{kept}", file=sys.stderr)
+            print(f"seed {result['seed']}: {broken['check']}: {broken['sentence']}.{kept}", file=sys.stderr)
     return UNAVAILABLE if played.partial else HELD if played.ok else BROKE
 
 
-def _tell_runs(done: float, of: int, part: str = "") -> None:
+def _show_batch_progress(done: float, of: int, part: str = "") -> None:
     overwrite(f"{part}{done / of:.0%} of {of} seed{'s' if of > 1 else ''}" if done < of else "")
 
 
@@ -166,7 +166,7 @@ def _command(scenario: str, what: Recipe, settings: Mapping[str, str]) -> str:
     return shlex.join(words)
 
 
-def _chosen(name: str) -> tuple[Scenario, dict[str, Any], Plan]:
+def _load_scenario(name: str) -> tuple[Scenario, dict[str, Any], Plan]:
     if name.endswith(".toml"):
         return from_file(Path(name))
     if name not in SCENARIOS and Path(name).is_file():
@@ -177,7 +177,7 @@ def _chosen(name: str) -> tuple[Scenario, dict[str, Any], Plan]:
     return named(name), {}, Plan()
 
 
-def _ours(folder: Path, command: str | None) -> None:
+def _check_output_directory(folder: Path, command: str | None) -> None:
     """Raise an error if a directory holds another run's report, whose files could be mistaken for this run's.
 
     `command` is None for a run with several seeds.
@@ -204,26 +204,26 @@ def _tape_in(folder: Path, scenario: str, seed: int) -> Path:
     return folder / f"{scenario}-{seed}.tape"
 
 
-def _keep_tape(what: Recipe, broken: Broken, digest: str, folder: Path, *, shrink: int) -> None:
+def _save_replay(what: Recipe, broken: Broken, digest: str, folder: Path, *, shrink: int) -> None:
     """Write a replay file for a failed run, using at most `shrink` runs to minimise its fault plan."""
-    kept, runs = tape.smallest(what, build, broken, digest, shrink)
+    kept, runs = tape.capture_minimal(what, build, broken, digest, shrink)
     if runs:
         faults = kept.recipe.plan.faults
         print(f"{len(faults)} of {len(what.plan.faults)} faults suffice ({runs} runs):", file=sys.stderr)
         for fault in faults:
-            print(f"  {described(fault)}", file=sys.stderr)
+            print(f"  {format_fault(fault)}", file=sys.stderr)
     path = _tape_in(folder, what.scenario, what.seed)
     tape.write(path, kept)
     print(f"{broken.check}: {broken.sentence}. To reproduce: lucid-netsim replay {path}", file=sys.stderr)
 
 
-def _say(numbers: dict[str, Any], lines: list[str], out: Path | None, *, as_json: bool) -> None:
+def _print_result(numbers: dict[str, Any], lines: list[str], out: Path | None, *, as_json: bool) -> None:
     if out is not None:
-        lines = [*lines, f"  report: {out / page.NAME}", *_undrawn()]
+        lines = [*lines, f"  report: {out / page.NAME}", *_png_note()]
     print(json.dumps(numbers, ensure_ascii=False) if as_json else "\n".join(lines))
 
 
-def _undrawn() -> list[str]:
+def _png_note() -> list[str]:
     """Return a note that explains why there are no PNG files, if matplotlib is missing."""
     fix = f"the charts are available as SVG; for PNG, run {sys.executable} -m pip install matplotlib"
     return [] if can_draw() else [f"  no PNG files because matplotlib is not installed: {fix}"]
@@ -231,15 +231,15 @@ def _undrawn() -> list[str]:
 
 def replay(args: argparse.Namespace) -> int:
     """Reproduce a failed run (`lucid-netsim replay`). The exit code is 1 if the same violation occurs."""
-    kept = tape.read(Path(args.tape), ORDERS)
+    kept = tape.read(Path(args.tape), COMMAND_TYPES)
     out = Path(args.out) if args.out else None
     command = shlex.join(["lucid-netsim", "replay", args.tape])
     if out is not None:
-        _ours(out, command)
+        _check_output_directory(out, command)
         _writable(out)
     world = tape.replay(kept, build)
     if out is not None:
-        _played(kept.recipe, command, out, Scrutiny(counts_cpu=True))
+        _run_and_report(kept.recipe, command, out, Instrumentation(counts_cpu=True))
     broken = kept.broken
     facts = {"scenario": kept.recipe.scenario, "seed": kept.recipe.seed, "digest": world.digest(), **broken._asdict()}
     if args.json:
@@ -257,42 +257,51 @@ def compare(args: argparse.Namespace) -> int:
     runs = [Path(args.a), Path(args.b)]
     out = Path(args.out) if args.out else None
     a, b = map(comparison.read, runs)
-    comparison.one_kind(a, b)
+    comparison.check_same_kind(a, b)
     if out is not None:
-        _ours(out, "")
+        _check_output_directory(out, "")
         _writable(out)
     result: dict[str, Any]
     if "runs" in a or "runs" in b:
-        laid = batch_comparison.versus(a, b)
+        laid = batch_comparison.compare_batches(a, b)
         names = ("a", "b", "ratio", "chance", "differs")
-        rows = {one.name: {name: getattr(one, name) for name in names} for one in laid.rows}
+        rows = {row.name: {name: getattr(row, name) for name in names} for row in laid.rows}
         for row in rows.values():
             row |= {side: row[side]._asdict() for side in "ab"}
-        result, (said, table) = {**laid._asdict(), "rows": rows}, batch_comparison.said(laid)
+        result, (said, table) = {**laid._asdict(), "rows": rows}, batch_comparison.summarize(laid)
     else:
         compared = comparison.compare(a, b)
         figures = {one.name: {"a": one.a, "b": one.b, "ratio": one.ratio} for one in compared.figures}
-        result, (said, table) = {**compared._asdict(), "figures": figures}, comparison.said(compared)
-    lines = spoken(said, table)
+        result, (said, table) = {**compared._asdict(), "figures": figures}, comparison.summarize(compared)
+    lines = format_with_table(said, table)
     if out is not None:
         lines.append(f"  page: {beside.write(out, runs, (a, b), said, table)}")
     print(json.dumps(result) if args.json else "\n".join(lines))
     return HELD
 
 
-def listing(args: argparse.Namespace) -> int:
+def list_scenarios(args: argparse.Namespace) -> int:
     """List the scenarios (`lucid-netsim list`)."""
     if args.json:
         rows = [
-            {"name": one.name, "kind": one.kind, "shows": one.shows, "minutes": one.minutes, "options": one.options}
-            for one in SCENARIOS.values()
+            {
+                "name": scenario.name,
+                "kind": scenario.kind,
+                "shows": scenario.shows,
+                "minutes": scenario.minutes,
+                "options": scenario.options,
+            }
+            for scenario in SCENARIOS.values()
         ]
         print(json.dumps({"scenarios": rows}))
         return HELD
     wide = max(map(len, SCENARIOS)) + 2
-    for one in SCENARIOS.values():
-        print(f"{one.name:<{wide}}{one.shows}")
-        print(f"{'':<{wide}}{one.minutes} min; " + ", ".join(f"{key}={value}" for key, value in one.options.items()))
+    for scenario in SCENARIOS.values():
+        print(f"{scenario.name:<{wide}}{scenario.shows}")
+        print(
+            f"{'':<{wide}}{scenario.minutes} min; "
+            + ", ".join(f"{key}={value}" for key, value in scenario.options.items())
+        )
     return HELD
 
 
@@ -303,7 +312,7 @@ def hunt(args: argparse.Namespace) -> int:
     spent = time.monotonic()
     _writable(out)
 
-    def tell(prey: fuzz.Prey) -> None:
+    def tell(prey: fuzz.FuzzResult) -> None:
         counts[prey.recipe.scenario] += 1
         overwrite(f"{sum(counts.values())} simulations, {time.monotonic() - spent:.0f} s")
         if prey.is_found and prey.broken is not None:
@@ -316,7 +325,7 @@ def hunt(args: argparse.Namespace) -> int:
     found = fuzz.hunt(args.seed, worlds, args.minutes, build, tell)
     tapes = []
     for prey in found:
-        path, left, of = fuzz.kept(prey, build, out)
+        path, left, of = fuzz.save_failure(prey, build, out)
         tapes.append(
             {
                 "world": prey.world,
@@ -353,7 +362,7 @@ def rehearse(args: argparse.Namespace) -> int:
         broke |= bool(found.complaints)
         result.append({"seed": seed, **found._asdict()})
         if not args.json:
-            print("\n".join(rehearsal.say(seed, args.nodes, found)))
+            print("\n".join(rehearsal.format_summary(seed, args.nodes, found)))
     if args.json:
         print(json.dumps({"nodes": args.nodes, "rehearsals": result, "ok": not broke}))
     return BROKE if broke else HELD
@@ -361,8 +370,8 @@ def rehearse(args: argparse.Namespace) -> int:
 
 def explain(args: argparse.Namespace) -> int:
     """Describe a scenario's model (`lucid-netsim explain`)."""
-    result = explaining.explained(named(args.scenario))
-    print(json.dumps(result, ensure_ascii=False) if args.json else "\n".join(explaining.say(result)))
+    result = explaining.describe_scenario(named(args.scenario))
+    print(json.dumps(result, ensure_ascii=False) if args.json else "\n".join(explaining.format_description(result)))
     return HELD
 
 
@@ -380,22 +389,22 @@ def what_if(args: argparse.Namespace) -> int:
     played = whatif.parts(network, whole=args.whole)
     runs: dict[str, Sequence[Mapping[str, Any]]] = {}
     for number, part in enumerate(played, 1):
-        tell = partial(_tell_runs, part=f"{number} of {len(played)} parts, {part.name}: ")
+        tell = partial(_show_batch_progress, part=f"{number} of {len(played)} parts, {part.name}: ")
         folder = None if out is None else out / part.name
         batched = batch.play(part.words, range(1, args.seeds + 1), args.jobs or batch.cores(), folder, tell)
         if batched.partial:
             raise KeyboardInterrupt
         runs[part.name] = batched.results
     result = whatif_report.numbers(network, played, runs, whatif.answers(network, runs))
-    lines = [*whatif_report.say(result)]
+    lines = [*whatif_report.format_summary(result)]
     if out is not None:
         lines.append(f"  report: {whatif_report.write(out, result)}")
     print(json.dumps(result, ensure_ascii=False) if args.json else "\n".join(lines))
     return HELD if result["ok"] else BROKE
 
 
-DOES: Final = {
-    "list": listing,
+HANDLERS: Final = {
+    "list": list_scenarios,
     "run": run,
     "explain": explain,
     "what-if": what_if,
@@ -417,7 +426,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             print(json.dumps({"error": sentence, "code": code}))
 
     def work() -> int:
-        args = parser(DOES).parse_args(words)
+        args = parser(HANDLERS).parse_args(words)
         try:
             code: int = args.does(args)
         except (UnknownScenarioError, InvalidPlanError, InvalidOptionsError) as error:

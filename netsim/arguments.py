@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-Does: TypeAlias = Mapping[str, Callable[[argparse.Namespace], int]]
+Handlers: TypeAlias = Mapping[str, Callable[[argparse.Namespace], int]]
 Subparsers: TypeAlias = Any  # argparse has no public name for this type
 EXAMPLES: Final[Mapping[str, tuple[str, ...]]] = {
     "list": ("list",),
@@ -47,13 +47,13 @@ def _minutes(text: str) -> float:
     return minutes
 
 
-def _folder(text: str) -> str:
+def _directory(text: str) -> str:
     if not text:
         raise argparse.ArgumentTypeError("the directory name must not be empty")
     return text
 
 
-def parser(does: Does) -> argparse.ArgumentParser:
+def parser(does: Handlers) -> argparse.ArgumentParser:
     """Build the argument parser. `does` maps each command name to its handler."""
     top = argparse.ArgumentParser(
         prog="lucid-netsim",
@@ -67,13 +67,13 @@ def parser(does: Does) -> argparse.ArgumentParser:
         ),
     )
     commands = top.add_subparsers(metavar="COMMAND", required=True)
-    _of_runs(commands, does)
-    _of_questions(commands, does)
-    _of_results(commands, does)
+    _add_run_commands(commands, does)
+    _add_analysis_commands(commands, does)
+    _add_result_commands(commands, does)
     return top
 
 
-def _add_command(commands: Subparsers, does: Does, name: str, summary: str) -> argparse.ArgumentParser:
+def _add_command(commands: Subparsers, does: Handlers, name: str, summary: str) -> argparse.ArgumentParser:
     """Add a command with its handler, its summary and its examples."""
     command: argparse.ArgumentParser = commands.add_parser(
         name,
@@ -86,7 +86,7 @@ def _add_command(commands: Subparsers, does: Does, name: str, summary: str) -> a
     return command
 
 
-def _of_runs(commands: Subparsers, does: Does) -> None:
+def _add_run_commands(commands: Subparsers, does: Handlers) -> None:
     """Add the commands that list and run scenarios."""
     command = _add_command(commands, does, "list", "list the scenarios and their options")
     command.add_argument("--json", action="store_true", help="print the result as JSON")
@@ -128,7 +128,7 @@ def _of_runs(commands: Subparsers, does: Does) -> None:
     )
     command.add_argument(
         "--out",
-        type=_folder,
+        type=_directory,
         metavar="DIR",
         help="write a report with charts and tables to DIR; also measures each node's CPU time, which slows the run",
     )
@@ -150,7 +150,7 @@ def _of_runs(commands: Subparsers, does: Does) -> None:
     command.add_argument("--json", action="store_true", help="print the result as JSON on the last line")
 
 
-def _of_questions(commands: Subparsers, does: Does) -> None:
+def _add_analysis_commands(commands: Subparsers, does: Handlers) -> None:
     """Add the commands explain, what-if, hunt and rehearse."""
     command = _add_command(commands, does, "explain", "describe what a scenario models, assumes and omits")
     command.add_argument("scenario", metavar="SCENARIO", help="a scenario name from `list`")
@@ -171,7 +171,7 @@ def _of_questions(commands: Subparsers, does: Does) -> None:
         "--jobs", type=_count, metavar="J", help="number of seeds to run in parallel (default: the number of CPU cores)"
     )
     command.add_argument("--whole", action="store_true", help="simulate all nodes in every part, however long it takes")
-    command.add_argument("--out", type=_folder, metavar="DIR", help="write an HTML report and the results to DIR")
+    command.add_argument("--out", type=_directory, metavar="DIR", help="write an HTML report and the results to DIR")
     command.add_argument("--json", action="store_true", help="print the result as JSON on the last line")
     command = _add_command(commands, does, "hunt", "fuzz with random simulations and faults, and save every failure")
     command.add_argument(
@@ -188,7 +188,7 @@ def _of_questions(commands: Subparsers, does: Does) -> None:
     )
     command.add_argument(
         "--out",
-        type=_folder,
+        type=_directory,
         metavar="DIR",
         default=".",
         help="write replay files to DIR (default: the current directory)",
@@ -214,12 +214,12 @@ def _of_questions(commands: Subparsers, does: Does) -> None:
     command.add_argument("--json", action="store_true", help="print the result as JSON")
 
 
-def _of_results(commands: Subparsers, does: Does) -> None:
+def _add_result_commands(commands: Subparsers, does: Handlers) -> None:
     """Add the commands that read the output of earlier runs."""
     command = _add_command(commands, does, "replay", "reproduce a failed run exactly")
     command.add_argument("tape", metavar="TAPE", help="a replay file (.tape) written by a failed run")
     command.add_argument(
-        "--out", type=_folder, metavar="DIR", help="write a report with an animation of the run to DIR"
+        "--out", type=_directory, metavar="DIR", help="write a report with an animation of the run to DIR"
     )
     command.add_argument("--json", action="store_true", help="print the result as JSON")
     command = _add_command(
@@ -231,7 +231,7 @@ def _of_results(commands: Subparsers, does: Does) -> None:
         )
     command.add_argument(
         "--out",
-        type=_folder,
+        type=_directory,
         metavar="DIR",
         help="write an HTML page with both runs side by side to DIR, which must not hold a run's report",
     )

@@ -24,7 +24,7 @@ from netsim.peers.adversaries import (
     TargetedEclipse,
 )
 from netsim.peers.desktops import Desktops
-from netsim.peers.metrics import Measures
+from netsim.peers.metrics import OverlayMetrics
 
 MINUTE: Final = 60_000
 WEEK: Final = 7 * 24 * 60
@@ -47,7 +47,7 @@ class Scenario:
     minutes: int
     options: Options
     faults: Callable[[int, Options], tuple[Fault, ...]]
-    work: Callable[[Measures, int, Options], None]
+    work: Callable[[OverlayMetrics, int, Options], None]
     settle_min: int = 10
     """The quiet period at the end of the run, during which the network must converge."""
     look_ups_found: int = 950
@@ -71,18 +71,18 @@ def _nothing(_nodes: int, _options: Options) -> tuple[Fault, ...]:
     return ()
 
 
-def _no_work(_measures: Measures, _until: int, _options: Options) -> None:
+def _no_work(_measures: OverlayMetrics, _until: int, _options: Options) -> None:
     """Schedule nothing, for scenarios whose workload is determined by their options."""
 
 
-def _steady(measures: Measures, until: int, options: Options) -> None:
+def _steady(measures: OverlayMetrics, until: int, options: Options) -> None:
     """Schedule messages and lookups from the time all nodes have joined until the quiet period."""
     start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
     measures.messages(options["messages"], start, max(1, until - start))
     measures.look_ups_between(options["look_ups"], start, max(1, until - start))
 
 
-def _burst(measures: Measures, _until: int, options: Options) -> None:
+def _burst(measures: OverlayMetrics, _until: int, options: Options) -> None:
     """Schedule all messages in one burst."""
     start = measures.begun + options["join_s"] * 1000 + 5 * MINUTE
     measures.messages(options["messages"], start, options["burst_ms"])
@@ -130,7 +130,7 @@ def _seeds_gone(nodes: int, options: Options) -> tuple[Fault, ...]:
     return (gone, *again)
 
 
-def _besieged(measures: Measures, until: int, options: Options) -> None:
+def _targeted_lookups(measures: OverlayMetrics, until: int, options: Options) -> None:
     """Schedule the steady workload plus repeated lookups of the node that the adversaries target."""
     _steady(measures, until, options)
     start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
@@ -138,7 +138,7 @@ def _besieged(measures: Measures, until: int, options: Options) -> None:
     measures.look_ups_of_target(options["sought"], start, max(1, until - start))
 
 
-def _forgotten(measures: Measures, until: int, options: Options) -> None:
+def _content_lookups(measures: OverlayMetrics, until: int, options: Options) -> None:
     """Schedule the steady workload plus repeated lookups of content that one honest node provides."""
     _steady(measures, until, options)
     start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
@@ -147,7 +147,7 @@ def _forgotten(measures: Measures, until: int, options: Options) -> None:
     measures.look_ups_of_content(CONTENT, options["sought"], later, max(1, until - later))
 
 
-def _desktops(measures: Measures, until: int, options: Options) -> None:
+def _desktops(measures: OverlayMetrics, until: int, options: Options) -> None:
     """Schedule lookups, messages from the bootstrap nodes, and shared desktops between the other nodes."""
     start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
     measures.messages(options["messages"], start, max(1, until - start), senders=[*range(SEEDS)])
@@ -242,7 +242,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             45,
             {**_COMMON, "adversaries": 200, "sought": 40},
             _nothing,
-            _besieged,
+            _targeted_lookups,
             adversary=TargetedEclipse,
             is_aimed=True,
         ),
@@ -252,7 +252,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             45,
             {**_COMMON, "adversaries": 200, "sought": 40},
             _nothing,
-            _forgotten,
+            _content_lookups,
             adversary=ContentEclipse,
             is_aimed=True,
         ),

@@ -8,7 +8,7 @@ from dataclasses import Field, asdict, fields
 from typing import Any, Final
 
 from netsim.catalogue import Scenario
-from netsim.network_rules import RULES, law_of
+from netsim.network_rules import RULES, params_from_options
 from netsim.scenario_kinds import KINDS
 
 OPTIONS: Final[Mapping[str, str]] = {
@@ -75,7 +75,7 @@ MEANS_IN: Final[Mapping[str, Mapping[str, str]]] = {
 """Options with a scenario-specific meaning. Those specific to a whole kind are in netsim.scenario_kinds."""
 
 
-def means(scenario: Scenario, option: str) -> str:
+def describe_option(scenario: Scenario, option: str) -> str:
     """Return the description of an option in a scenario."""
     own = MEANS_IN.get(scenario.name, {})
     kind = KINDS[scenario.kind].means
@@ -92,7 +92,7 @@ def example(scenario: Scenario) -> str:
         "seed = 1",
         "",
         "[options]",
-        *(f"{f'{key} = {value}':<20}# {means(scenario, key)}" for key, value in scenario.options.items()),
+        *(f"{f'{key} = {value}':<20}# {describe_option(scenario, key)}" for key, value in scenario.options.items()),
     ]
     if faults := KINDS[scenario.kind].faults:
         lines += [
@@ -124,7 +124,7 @@ def _sample(field: Field[Any]) -> str:
     return _SAMPLES.get(field.name, "60000")
 
 
-def explained(scenario: Scenario) -> dict[str, Any]:
+def describe_scenario(scenario: Scenario) -> dict[str, Any]:
     """Return a scenario and its model as JSON data."""
     model = KINDS[scenario.kind].model
     return {
@@ -132,7 +132,9 @@ def explained(scenario: Scenario) -> dict[str, Any]:
         "shows": scenario.shows,
         "kind": scenario.kind,
         "minutes": scenario.minutes,
-        "options": {key: {"default": value, "means": means(scenario, key)} for key, value in scenario.options.items()},
+        "options": {
+            key: {"default": value, "means": describe_option(scenario, key)} for key, value in scenario.options.items()
+        },
         "rules": _rules(scenario),
         **{name: list(sentences) for name, sentences in model._asdict().items()},
     }
@@ -142,15 +144,15 @@ def _rules(scenario: Scenario) -> dict[str, dict[str, int | str]]:
     """Return the consensus parameters that a scenario accepts as options, if it simulates slots."""
     if not KINDS[scenario.kind].has_slots:
         return {}
-    usual = asdict(law_of({}))
+    usual = asdict(params_from_options({}))
     return {
-        name: {"default": int(usual[name]), "means": means(scenario, name)}
+        name: {"default": int(usual[name]), "means": describe_option(scenario, name)}
         for name in RULES
         if name not in scenario.options and not (name == "leader_rule" and "rule" in scenario.options)
     }
 
 
-def say(description: Mapping[str, Any]) -> Iterator[str]:
+def format_description(description: Mapping[str, Any]) -> Iterator[str]:
     """Yield the lines that `lucid-netsim explain` prints."""
     yield f"{description['name']}: {description['shows']}"
     for title, name in (

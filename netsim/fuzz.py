@@ -28,7 +28,7 @@ from netsim.engine.fault_types import (
     Slow,
     StepClock,
 )
-from netsim.engine.faults import Plan, complaints
+from netsim.engine.faults import Plan, validate_plan
 from netsim.engine.replay import Build, Recipe
 from netsim.engine.seeds import derive
 from netsim.scenarios import named, recipe
@@ -43,7 +43,7 @@ DISKS: Final = (*LIVES, "disk", "rot")
 AGREEING: Final = (HOUR_MS, 4 * HOUR_MS)
 
 
-class Ground(NamedTuple):
+class FuzzTarget(NamedTuple):
     """A scenario to fuzz, with the ranges from which its size and options are sampled."""
 
     scenario: str
@@ -59,9 +59,9 @@ class Ground(NamedTuple):
     """The torn writes to inject. The overlay must tolerate them, but the signing journal relies on an intact store."""
 
 
-GROUNDS: Final = (
-    Ground("bootstrap", (4, 14), 32, (("messages", (1, 40)), ("look_ups", (0, 0)), ("join_s", (1, 60)))),
-    Ground(
+FUZZ_TARGETS: Final = (
+    FuzzTarget("bootstrap", (4, 14), 32, (("messages", (1, 40)), ("look_ups", (0, 0)), ("join_s", (1, 60)))),
+    FuzzTarget(
         "lossy",
         (4, 12),
         32,
@@ -73,13 +73,15 @@ GROUNDS: Final = (
             ("overtaken", (0, 300)),
         ),
     ),
-    Ground("replay", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (100, 300)))),
-    Ground("spam", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (100, 300)))),
-    Ground("agree-steady", (3, 9), 10 * 60, quiet_ms=AGREEING, torn=("",)),
-    Ground("agree-equivocate", (5, 9), 10 * 60, (("crooked", (10, 30)),), ()),
-    Ground("agree-partition", (4, 9), 12 * 60, (("share", (26, 45)), ("times", (1, 4))), quiet_ms=AGREEING, torn=("",)),
-    Ground("gossip-cold-boot", (12, 20), 4, (("sybils", (20, 200)), ("rate", (20, 60)), ("links", (1, 20))), ()),
-    Ground(
+    FuzzTarget("replay", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (100, 300)))),
+    FuzzTarget("spam", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (100, 300)))),
+    FuzzTarget("agree-steady", (3, 9), 10 * 60, quiet_ms=AGREEING, torn=("",)),
+    FuzzTarget("agree-equivocate", (5, 9), 10 * 60, (("crooked", (10, 30)),), ()),
+    FuzzTarget(
+        "agree-partition", (4, 9), 12 * 60, (("share", (26, 45)), ("times", (1, 4))), quiet_ms=AGREEING, torn=("",)
+    ),
+    FuzzTarget("gossip-cold-boot", (12, 20), 4, (("sybils", (20, 200)), ("rate", (20, 60)), ("links", (1, 20))), ()),
+    FuzzTarget(
         "durability",
         (14, 24),
         12 * 24 * 60,
@@ -99,7 +101,7 @@ GROUNDS: Final = (
 )
 
 
-class Prey(NamedTuple):
+class FuzzResult(NamedTuple):
     """The result of one random simulation."""
 
     world: int
@@ -113,10 +115,10 @@ class Prey(NamedTuple):
         return self.broken is not None and self.broken.check not in VACUOUS
 
 
-def drawn(seed: int, number: int) -> Recipe:
+def random_recipe(seed: int, number: int) -> Recipe:
     """Generate the recipe of simulation `number`: scenario, size, options and faults."""
     rng = derive(seed, "hunt", number)
-    ground = rng.choice(GROUNDS)
+    ground = rng.choice(FUZZ_TARGETS)
     nodes = rng.randint(*ground.nodes)
     options = {name: str(rng.randint(*span)) for name, span in ground.options}
     plain = recipe(named(ground.scenario), nodes, rng.randrange(1 << 32), ground.minutes, options, Plan())
@@ -126,13 +128,13 @@ def drawn(seed: int, number: int) -> Recipe:
     (before, after) = ground.quiet_ms
     faults = _faults(rng, ground, nodes, joined + before, plain.duration_ms - after)
     plan = Plan((*plain.plan.faults, *faults))
-    while complaints(plan, nodes):  # drop faults until the plan is consistent
+    while validate_plan(plan, nodes):  # drop faults until the plan is consistent
         faults = faults[:-1]
         plan = Plan((*plain.plan.faults, *faults))
     return Recipe(plain.scenario, plain.seed, nodes, plain.duration_ms, plain.options, plan)
 
 
-def _faults(rng: Random, ground: Ground, nodes: int, first: int, last: int) -> tuple[Fault, ...]:
+def _faults(rng: Random, ground: FuzzTarget, nodes: int, first: int, last: int) -> tuple[Fault, ...]:
     """Generate faults of a few random kinds. All end within the window, except for data lost from disks."""
     kinds = rng.sample(ground.faults, rng.randint(1, 4))
     made: list[Fault] = []
@@ -166,17 +168,17 @@ def _faults(rng: Random, ground: Ground, nodes: int, first: int, last: int) -> t
 
 
 def hunt(
-    seed: int, worlds: Sequence[int] | None, minutes: float, build: Build, tell: Callable[[Prey], None]
-) -> list[Prey]:
+    seed: int, worlds: Sequence[int] | None, minutes: float, build: Build, tell: Callable[[FuzzResult], None]
+) -> list[FuzzResult]:
     """Run the listed simulations, or as many as fit in `minutes`, and return those that failed."""
     until = time.monotonic() + 60 * minutes
-    found = list[Prey]()
+    found = list[FuzzResult]()
     number = 0
     while (number < len(worlds)) if worlds is not None else time.monotonic() < until:
         which = number if worlds is None else worlds[number]
-        what = drawn(seed, which)
+        what = random_recipe(seed, which)
         world, broken = replay.perform(what, build)
-        prey = Prey(which, what, broken, world.digest())
+        prey = FuzzResult(which, what, broken, world.digest())
         tell(prey)
         if prey.is_found:
             found.append(prey)
@@ -184,11 +186,11 @@ def hunt(
     return found
 
 
-def kept(prey: Prey, build: Build, folder: Path) -> tuple[Path, int, int]:
+def save_failure(prey: FuzzResult, build: Build, folder: Path) -> tuple[Path, int, int]:
     """Shrink a failure and write its replay file. Return the path and the remaining and original numbers of faults."""
     what = prey.recipe
     assert prey.broken is not None, "only a failed run can be saved"
-    made, _ = replay.smallest(what, build, prey.broken, prey.digest, SHRINK_RUNS)
+    made, _ = replay.capture_minimal(what, build, prey.broken, prey.digest, SHRINK_RUNS)
     path = folder / f"hunt-{what.scenario}-{prey.world}.tape"
     replay.write(path, made)
     return path, len(made.recipe.plan.faults), len(what.plan.faults)

@@ -10,7 +10,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
-from consensus.params import MAINNET, RANKS, LeaderRule, Params, complaints
+from consensus.params import MAINNET, RANKS, LeaderRule, Params, validate_params
 from node.network_spec.consensus_rules import params_of
 from node.network_spec.membership import load
 from node.overlay.replicas.custody import ReplicateLimits
@@ -43,7 +43,7 @@ def options_of(file: Path) -> dict[str, int]:
     return {name: int(law[name]) for name in RULES if law[name] != usual[name] or name in of_slots}
 
 
-def law_of(options: Mapping[str, int]) -> Params:
+def params_from_options(options: Mapping[str, int]) -> Params:
     """Return mainnet's parameters with the options applied. The result is not validated."""
     said = {name: options[name] for name in RULES if name in options and name != "leader_rule"}
     rule = options.get("rule", 0) or options.get("leader_rule", 0)
@@ -56,17 +56,20 @@ def law_of(options: Mapping[str, int]) -> Params:
     return law
 
 
-def hour_ms(options: Mapping[str, int]) -> int:
+def epoch_ms(options: Mapping[str, int]) -> int:
     """Return the length of an epoch in milliseconds."""
-    law = law_of(options)
+    law = params_from_options(options)
     return law.slot_ms * law.hour_slots
 
 
-def broken_by(options: Mapping[str, int]) -> list[str]:
+def validate_options(options: Mapping[str, int]) -> list[str]:
     """Return one message for each reason why the options are not valid consensus parameters."""
     rules = {options.get("rule", 0), options.get("leader_rule", 0)} - {0, *LeaderRule}
     named = ", ".join(f"{rule} for {rule.name.lower()}" for rule in LeaderRule)
-    return [*(f"the leader rule must be {named}, not {rule}" for rule in rules), *complaints(law_of(options))]
+    return [
+        *(f"the leader rule must be {named}, not {rule}" for rule in rules),
+        *validate_params(params_from_options(options)),
+    ]
 
 
 def limits_of(law: Params, *, challenge_hours: int, repair_hours: int) -> ReplicateLimits:

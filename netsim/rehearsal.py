@@ -22,14 +22,14 @@ from consensus.signing import KeyPair, verify_as_is
 from netsim.catalogue import MINUTE, UnknownScenarioError, keys_of
 from netsim.engine.seeds import derive
 from netsim.engine.world import EPOCH
-from node.libp2p.memory import Meeting
+from node.libp2p.memory import MemoryNetwork
 from node.net.clock import SteadyClock
 from node.net.host import Host, load
 from node.overlay.feeds.entries import LogName
 from node.overlay.feeds.logs import Learned
 from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia.queries import FindNode
-from node.overlay.peer import Peer, PeerLimits, Surroundings
+from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 from node.store import Delete, Put
 from node.store.memory import MemoryStore
 
@@ -46,7 +46,7 @@ TROUBLES: Final = ("crash", "stop", "cut", "silence", "stall")
 NETWORK: Final = Network(bytes(32))
 
 
-class Rehearsed(NamedTuple):
+class RehearsalResult(NamedTuple):
     """The result of a rehearsal."""
 
     digest: str
@@ -103,7 +103,7 @@ class Rehearsal:
         self.seed = seed
         self.minutes = minutes
         self.actors = [Actor(number, keys_of(seed, number)) for number in range(nodes)]
-        self.meeting = Meeting()
+        self.meeting = MemoryNetwork()
         self.rng = derive(seed, "rehearsal")
         self.troubles: Counter[str] = Counter()
         self.complaints: list[str] = []
@@ -141,7 +141,7 @@ class Rehearsal:
         self._lives += 1
         rng = derive(self.seed, "life", actor.number, self._lives)
         seeds = tuple(one.me for one in self.actors[:SEEDS] if one is not actor)
-        around = Surroundings(NETWORK, verify_as_is, seeds, first_epoch=self._now() // 1_000)
+        around = PeerDependencies(NETWORK, verify_as_is, seeds, first_epoch=self._now() // 1_000)
         actor.peer = Peer(actor.keys, rng, around, PeerLimits(), await load(actor.store))
         swarm = self.meeting.swarm(actor.me, self._located, derive(self.seed, "swarm", actor.number, self._lives))
         clock = SteadyClock(self._now, lambda: EPOCH + self._now())
@@ -160,7 +160,7 @@ class Rehearsal:
         actor.over.set()
 
     def _located(self, node: NodeId) -> tuple[bytes, ...]:
-        return next(((one.address,) for one in self.actors if one.me == node and one.address), ())
+        return next(((actor.address,) for actor in self.actors if actor.me == node and actor.address), ())
 
     async def _end(self, actor: Actor) -> None:
         """Stop a node and wait until it has stopped."""
@@ -180,7 +180,7 @@ class Rehearsal:
 
     @property
     def _up(self) -> list[Actor]:
-        return [one for one in self.actors if one.host is not None]
+        return [actor for actor in self.actors if actor.host is not None]
 
     async def _write(self) -> None:
         """Write entries from random nodes at random intervals."""
@@ -250,13 +250,13 @@ class Rehearsal:
         if len(roots) != 1:
             self.complaints.append(f"{len(roots)} different directories at the end: {sorted(roots.values())}")
 
-    def result(self, virtual_s: float) -> Rehearsed:
+    def result(self, virtual_s: float) -> RehearsalResult:
         """Return the result."""
-        return Rehearsed(
+        return RehearsalResult(
             self._trace.hexdigest(),
             virtual_s,
-            sum(one.steps for one in self.actors),
-            sum(one.store.commits for one in self.actors),
+            sum(actor.steps for actor in self.actors),
+            sum(actor.store.commits for actor in self.actors),
             dict(sorted(self.troubles.items())),
             self.written,
             self.found,
@@ -267,7 +267,7 @@ class Rehearsal:
         )
 
 
-def rehearse(seed: int, nodes: int, minutes: int) -> Rehearsed:
+def rehearse(seed: int, nodes: int, minutes: int) -> RehearsalResult:
     """Run one deterministic rehearsal. Raise UnknownScenarioError for an invalid size or duration."""
     if not NODES[0] <= nodes <= NODES[1]:
         raise UnknownScenarioError(f"a rehearsal requires {NODES[0]} to {NODES[1]} nodes, not {nodes}")
@@ -297,7 +297,7 @@ def rehearse(seed: int, nodes: int, minutes: int) -> Rehearsed:
     return made.result(virtual_s)
 
 
-def say(seed: int, nodes: int, outcome: Rehearsed) -> list[str]:
+def format_summary(seed: int, nodes: int, outcome: RehearsalResult) -> list[str]:
     """Return the summary lines for the terminal."""
     troubles = ", ".join(f"{count} {name}" for name, count in outcome.troubles.items())
     return [

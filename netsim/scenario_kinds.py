@@ -19,8 +19,8 @@ from netsim.engine.world import World
 from netsim.peers import gossip_attacks, gossip_attacks_report, report
 from netsim.peers import setup as peers
 from netsim.replicas import durability, durability_report
-from netsim.results.animation import Travels
-from netsim.results.live import DecidingFigure, play_rows
+from netsim.results.animation import AnimatedItem
+from netsim.results.live import KeyMetric, play_rows
 from netsim.results.run import Report
 from netsim.rewards import cases, economy_report
 from node.overlay.feeds.logs import Learned
@@ -40,7 +40,7 @@ class Model(NamedTuple):
     """The invariants whose violation fails a run."""
 
 
-class Scrutiny(NamedTuple):
+class Instrumentation(NamedTuple):
     """Optional measurements, which slow a run but do not change its trace."""
 
     real_signatures: bool = False
@@ -53,7 +53,7 @@ class Scrutiny(NamedTuple):
 class WorldKind:
     """A kind of simulation."""
 
-    stage: Callable[[Recipe, Iterable[int], Scrutiny], Any]
+    stage: Callable[[Recipe, Iterable[int], Instrumentation], Any]
     """Builds the simulation for a recipe, given the indexes of the nodes to record."""
     play: Callable[[Any, int, bool], None]
     """Runs it for a duration in ms and shows the progress, as plain lines if requested."""
@@ -65,7 +65,7 @@ class WorldKind:
     """Descriptions of the options that have a specific meaning in this kind."""
     faults: Mapping[str, type[fault_types.Fault]] = field(default_factory=dict)
     """The supported faults, by TOML table name."""
-    travels: Travels | None = None
+    travels: AnimatedItem | None = None
     """The items that the report's animation shows, or None if the simulation has no frames."""
     has_slots: bool = False
     """Whether the consensus parameters are available as options."""
@@ -88,7 +88,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             real_signatures=asked.real_signatures,
             cpu_ns=time.thread_time_ns if asked.counts_cpu else None,
         ),
-        DecidingFigure("mean peer directory completeness", peers.Stage.held, " %").play,
+        KeyMetric("mean peer directory completeness", peers.Stage.held, " %").play,
         report,
         Model(
             (
@@ -123,7 +123,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         },
         means={"rate": "percentage of nodes that go offline each hour", "share": "percentage of nodes that restart"},
         faults=_FAULTS,
-        travels=Travels(
+        travels=AnimatedItem(
             "directory entry", "directory entries", {Learned: lambda fact: bytes(fact.item.digest)}, _intruders
         ),
     ),
@@ -131,7 +131,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         lambda recipe, recorded, asked: durability.stage(
             recipe, recorded, keys=keys_of if asked.real_signatures else None
         ),
-        DecidingFigure("under-replicated chunks", durability.DurabilityStage.short).play,
+        KeyMetric("under-replicated chunks", durability.DurabilityStage.short).play,
         durability_report,
         Model(
             ("the daemon's replication: placement, challenges, repair, renewal, receipts and their signatures",),
@@ -161,12 +161,14 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         },
         means={"away": "percentage of the time that a storage node is offline, for two hours on average"},
         faults=fault_types.KINDS,
-        travels=Travels("chunk", "chunks", {Stored: lambda fact: bytes(fact.chunk)}, lambda made: made.measures.liars),
+        travels=AnimatedItem(
+            "chunk", "chunks", {Stored: lambda fact: bytes(fact.chunk)}, lambda made: made.measures.liars
+        ),
         has_slots=True,
     ),
     "agreement": WorldKind(
         lambda recipe, recorded, _asked: scenarios.stage(recipe, recorded),
-        DecidingFigure("finality lag in epochs", scenarios.AgreementStage.behind).play,
+        KeyMetric("finality lag in epochs", scenarios.AgreementStage.behind).play,
         trials_report,
         Model(
             (
@@ -195,7 +197,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             "spread_ms.p99": "99th percentile of the block propagation time",
         },
         faults=_FAULTS,
-        travels=Travels(
+        travels=AnimatedItem(
             "block", "blocks", {NewBlock: lambda fact: bytes(fact.block)}, lambda made: made.measures.crooked
         ),
         has_slots=True,
@@ -232,7 +234,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
     ),
     "siege": WorldKind(
         lambda recipe, recorded, _asked: gossip_attacks.stage(recipe, recorded),
-        DecidingFigure("Sybil share of honest meshes", gossip_attacks.SiegeStage.taken, " %").play,
+        KeyMetric("Sybil share of honest meshes", gossip_attacks.GossipAttackStage.taken, " %").play,
         gossip_attacks_report,
         Model(
             (
@@ -275,7 +277,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         },
         means={"rate": "messages per 100 s from all nodes together"},
         faults={"slow": fault_types.Slow},
-        travels=Travels("message", "messages", {Delivered: lambda fact: fact.message_id}, _intruders),
+        travels=AnimatedItem("message", "messages", {Delivered: lambda fact: fact.message_id}, _intruders),
     ),
 }
 
@@ -290,5 +292,5 @@ def build(recipe: Recipe, recorded: Iterable[int]) -> tuple[World, Sequence[Chec
     kind = kind_of(recipe.scenario)
     if not kind.leaves_tape:
         raise InvalidReplayError(f"{recipe.scenario} has no replay files: repeat its command to reproduce a run")
-    made = kind.stage(recipe, recorded, Scrutiny())
+    made = kind.stage(recipe, recorded, Instrumentation())
     return made.world, made.checks

@@ -22,12 +22,12 @@ from typing import Any, Final
 
 from netsim.catalogue import MINUTE, SCENARIOS, Scenario, UnknownScenarioError, keys_of, named
 from netsim.engine.fault_types import OF_CHUNKS
-from netsim.engine.faults import InvalidPlanError, Plan, complaints, parse
+from netsim.engine.faults import InvalidPlanError, Plan, parse, validate_plan
 from netsim.engine.replay import Recipe
-from netsim.network_rules import RULES, broken_by
+from netsim.network_rules import RULES, validate_options
 from netsim.scenario_kinds import KINDS
-from node.input_files import contents
-from node.value_parsers import decoded
+from node.input_files import read_input
+from node.value_parsers import decode_text
 
 __all__ = ["SCENARIOS", "Scenario", "UnknownScenarioError", "from_file", "keys_of", "named", "recipe"]
 
@@ -42,7 +42,7 @@ def from_file(path: Path) -> tuple[Scenario, dict[str, Any], Plan]:
     Raise UnknownScenarioError, InvalidPlanError or OSError if it is invalid or unreadable.
     """
     try:
-        table = tomllib.loads(decoded(contents(path, FILE_BYTES_MAX, "scenario", may_be_empty=True)))
+        table = tomllib.loads(decode_text(read_input(path, FILE_BYTES_MAX, "scenario", may_be_empty=True)))
     except ValueError as error:
         raise UnknownScenarioError(f"{path} is not TOML: {error}") from error
     known = {"base", "nodes", "minutes", "seed", "network", "options", "faults"}
@@ -102,7 +102,7 @@ def recipe(
     length = (minutes or scenario.minutes) * MINUTE
     if chosen.get("adversaries", 0) > ADVERSARIES_MAX:
         raise UnknownScenarioError(f"adversaries is per 1,000 nodes and must be at most {ADVERSARIES_MAX}")
-    if wrong := scenario.links(chosen).validate() + (broken_by(chosen) if kind.has_slots else []):
+    if wrong := scenario.links(chosen).validate() + (validate_options(chosen) if kind.has_slots else []):
         raise UnknownScenarioError("; ".join(wrong))
     own = Plan(scenario.faults(nodes, chosen))
     least = max(chosen.get("join_s", 0) * 1000 + 3 * MINUTE, own.end) + scenario.settle_min * MINUTE
@@ -111,7 +111,7 @@ def recipe(
             f"{scenario.name} requires at least {-(-least // MINUTE)} minutes with these options: increase --minutes"
         )
     plan = Plan((*own.faults, *more.faults))
-    if wrong := complaints(plan, nodes):
+    if wrong := validate_plan(plan, nodes):
         raise InvalidPlanError("; ".join(wrong))
     if any(isinstance(fault, OF_CHUNKS) and type(fault) not in kind.faults.values() for fault in plan.faults):
         raise InvalidPlanError(

@@ -17,16 +17,16 @@ from consensus.params import MAINNET, LeaderRule
 from consensus.replicas.placement import REPLICAS
 from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, calls_of, share_of_block
 from netsim.consensus.scenarios import LAG_HOURS
-from netsim.network_rules import NETWORK_FILE, broken_by, hour_ms, law_of, options_of
+from netsim.network_rules import NETWORK_FILE, epoch_ms, options_of, params_from_options, validate_options
 from netsim.replicas.census import YEAR_MS, poisson_bounds
 from netsim.replicas.durability_report import CHALLENGE_MB
 from netsim.replicas.population import lifetime_ms
 from netsim.results.batch import figures
 from netsim.results.significance import Estimate, estimate
 from netsim.scenarios import FILE_BYTES_MAX, UnknownScenarioError
-from node.input_files import contents
+from node.input_files import read_input
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
-from node.value_parsers import decoded
+from node.value_parsers import decode_text
 
 YEAR_S: Final = 365 * 86_400
 HOUR_S: Final = 3_600
@@ -38,7 +38,7 @@ HOUR_LEAST_MS: Final = HOUR_MS // 4
 RULES: Final = {rule.name.lower(): rule for rule in LeaderRule}
 
 
-class Within(NamedTuple):
+class FieldRange(NamedTuple):
     """The valid range and the description of a number in the file."""
 
     low: int
@@ -47,31 +47,31 @@ class Within(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Described:
+class NetworkDescription:
     """An operator's description of a network."""
 
-    nodes: Annotated[int, Within(10, 100_000, "number of registered nodes")] = 100
-    availability: Annotated[int, Within(50, 100, "percentage of the time that a node is online")] = 95
-    departure: Annotated[int, Within(0, 90, "percentage of nodes that leave permanently each month")] = 20
-    disk_gb: Annotated[int, Within(1, 100_000, "median disk space that a node offers, in GB")] = 50
-    bandwidth_kb_s: Annotated[int, Within(1, 1_000_000, "rate of one transfer between two nodes, in kB/s")] = 50
+    nodes: Annotated[int, FieldRange(10, 100_000, "number of registered nodes")] = 100
+    availability: Annotated[int, FieldRange(50, 100, "percentage of the time that a node is online")] = 95
+    departure: Annotated[int, FieldRange(0, 90, "percentage of nodes that leave permanently each month")] = 20
+    disk_gb: Annotated[int, FieldRange(1, 100_000, "median disk space that a node offers, in GB")] = 50
+    bandwidth_kb_s: Annotated[int, FieldRange(1, 1_000_000, "rate of one transfer between two nodes, in kB/s")] = 50
     line_kb_s: Annotated[
-        int, Within(1, 1_000_000, "bandwidth per node and direction that Lucid may use for all transfers, in kB/s")
+        int, FieldRange(1, 1_000_000, "bandwidth per node and direction that Lucid may use for all transfers, in kB/s")
     ] = 500
-    latency_ms: Annotated[int, Within(1, 60_000, "median one-way latency between two nodes, in ms")] = 250
-    replicas: Annotated[int, Within(2, 6, "copies of each chunk; Lucid itself always stores three")] = REPLICAS
-    repair_hours: Annotated[int, Within(2, 720, "hours without a response before a storage node is replaced")] = 24
+    latency_ms: Annotated[int, FieldRange(1, 60_000, "median one-way latency between two nodes, in ms")] = 250
+    replicas: Annotated[int, FieldRange(2, 6, "copies of each chunk; Lucid itself always stores three")] = REPLICAS
+    repair_hours: Annotated[int, FieldRange(2, 720, "hours without a response before a storage node is replaced")] = 24
     challenge_hours: Annotated[
-        int, Within(1, 360, "hours between challenges of a copy, at most half of repair_hours")
+        int, FieldRange(1, 360, "hours between challenges of a copy, at most half of repair_hours")
     ] = ReplicateLimits().challenge_hours
     disk_failure: Annotated[
-        int, Within(0, 90, "percentage of disks that fail each year while their node keeps running")
+        int, FieldRange(0, 90, "percentage of disks that fail each year while their node keeps running")
     ] = 2
-    slot_s: Annotated[int, Within(10, 3_600, "slot length in seconds")] = MAINNET.slot_ms // 1_000
-    slot_timeout_ms: Annotated[int, Within(1_000, 7_400, "time until the next rank may publish, in ms")] = 5_000
-    sessions: Annotated[int, Within(1, 10_000, "sessions closed per hour and 100 nodes")] = 10
-    session_mb: Annotated[int, Within(1, 100_000, "mean session size in MB")] = 60
-    kept_days: Annotated[int, Within(1, 3_650, "retention period of a session, in days")] = 90
+    slot_s: Annotated[int, FieldRange(10, 3_600, "slot length in seconds")] = MAINNET.slot_ms // 1_000
+    slot_timeout_ms: Annotated[int, FieldRange(1_000, 7_400, "time until the next rank may publish, in ms")] = 5_000
+    sessions: Annotated[int, FieldRange(1, 10_000, "sessions closed per hour and 100 nodes")] = 10
+    session_mb: Annotated[int, FieldRange(1, 100_000, "mean session size in MB")] = 60
+    kept_days: Annotated[int, FieldRange(1, 3_650, "retention period of a session, in days")] = 90
     leader_rule: Annotated[str, "sortition, rank or bands"] = "sortition"
     network: Annotated[str, "a network file, relative to this file, that supplies the parameters not set here"] = ""
 
@@ -121,30 +121,32 @@ EXAMPLE_HEAD: Final = (
 
 def example() -> str:
     """Return a description file with every key, its default and its meaning."""
-    hints = get_type_hints(Described, include_extras=True)
+    hints = get_type_hints(NetworkDescription, include_extras=True)
     lines = []
-    for one in fields(Described):
+    for one in fields(NetworkDescription):
         span = hints[one.name].__metadata__[0]
         value = one.default
-        said = f"{span.means} ({span.low:,} to {span.high:,})" if isinstance(span, Within) else span
+        said = f"{span.means} ({span.low:,} to {span.high:,})" if isinstance(span, FieldRange) else span
         literal = f'"{value}"' if isinstance(value, str) else str(value)
         lines.append(f"{f'{one.name} = {literal}':<28}# {said}\n")
     return EXAMPLE_HEAD + "".join(lines)
 
 
-def read(path: Path) -> Described:
+def read(path: Path) -> NetworkDescription:
     """Read a description or a network file. Raise UnknownScenarioError listing every mistake, or OSError."""
     try:
-        text = decoded(contents(path, FILE_BYTES_MAX, "network description", may_be_empty=True))
+        text = decode_text(read_input(path, FILE_BYTES_MAX, "network description", may_be_empty=True))
         table = {"network": path.name} if text.startswith(NETWORK_FILE) else tomllib.loads(text)
     except ValueError as error:
         raise UnknownScenarioError(f"{path} is not TOML: {error}") from error
-    spans = {name: hint.__metadata__[0] for name, hint in get_type_hints(Described, include_extras=True).items()}
+    spans = {
+        name: hint.__metadata__[0] for name, hint in get_type_hints(NetworkDescription, include_extras=True).items()
+    }
     file = table.get("network", "")
     wrong = [f"{key} is unknown: the valid keys are {', '.join(spans)}" for key in table if key not in spans]
     for key, value in table.items():
         span = spans.get(key)
-        if isinstance(span, Within) and not (type(value) is int and span.low <= value <= span.high):
+        if isinstance(span, FieldRange) and not (type(value) is int and span.low <= value <= span.high):
             wrong.append(
                 f"{key} is {value!r}: must be a whole number from {span.low:,} to {span.high:,} ({span.means})"
             )
@@ -156,7 +158,7 @@ def read(path: Path) -> Described:
         raise UnknownScenarioError(f"{path}: {'; '.join(wrong)}")
     if file:
         table = {**_of_file(path.parent / file), **table, "network": str(path.parent / file)}
-    network = Described(**table)
+    network = NetworkDescription(**table)
     if "challenge_hours" not in table:
         network = replace(network, challenge_hours=min(network.challenge_hours, network.repair_hours // 2))
     if 2 * network.challenge_hours > network.repair_hours:
@@ -164,20 +166,20 @@ def read(path: Path) -> Described:
             f"{path}: challenge_hours is {network.challenge_hours}, "
             f"but two challenges must fit into repair_hours ({network.repair_hours})"
         )
-    if unfit := broken_by(network.rules):
+    if unfit := validate_options(network.rules):
         raise UnknownScenarioError(f"{path}: {'; '.join(unfit)}")
     return network
 
 
 def _of_file(file: Path) -> dict[str, Any]:
     """Return the description keys that a network file determines."""
-    law = law_of(options_of(file))
+    law = params_from_options(options_of(file))
     return {"slot_s": law.slot_ms // 1_000, "slot_timeout_ms": law.rank_ms, "leader_rule": law.leader_rule.name.lower()}
 
 
-def assumed(network: Described) -> list[str]:
+def deviations(network: NetworkDescription) -> list[str]:
     """Return one message for each way in which the simulations deviate from the description."""
-    hour = hour_ms(network.rules)
+    hour = epoch_ms(network.rules)
     if hour >= HOUR_LEAST_MS:
         return []
     return [
@@ -188,7 +190,7 @@ def assumed(network: Described) -> list[str]:
     ]
 
 
-def parts(network: Described, *, whole: bool) -> list[Part]:
+def parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
     """Return the simulations to run, with node counts limited by WHOLE unless `whole` is set."""
     away = 100 - network.availability
 
@@ -202,8 +204,8 @@ def parts(network: Described, *, whole: bool) -> list[Part]:
     churn = {"rate": 600 * away // network.availability} if away else {}
     rules = network.rules
     slots = {name: value for name, value in rules.items() if name not in {"rank_ms", "rule"}}
-    hour = hour_ms(rules) / HOUR_MS
-    watched = 1.0 if assumed(network) else hour
+    hour = epoch_ms(rules) / HOUR_MS
+    watched = 1.0 if deviations(network) else hour
     return [
         part(
             "durability",
@@ -218,7 +220,7 @@ def parts(network: Described, *, whole: bool) -> list[Part]:
             away=away,
             disks=network.disk_failure,
             target_ppm=0,
-            **({} if assumed(network) else slots),
+            **({} if deviations(network) else slots),
         ),
         part(
             "consensus",
@@ -241,7 +243,7 @@ def parts(network: Described, *, whole: bool) -> list[Part]:
     ]
 
 
-def lost_by_formula(network: Described, repair_h: float) -> float:
+def lost_by_formula(network: NetworkDescription, repair_h: float) -> float:
     """Return the chunks lost per chunk-year, R·λ·(λT)^(R-1): all copies depart before the first is replaced.
 
     See netsim.replicas.census for the derivation.
@@ -252,7 +254,7 @@ def lost_by_formula(network: Described, repair_h: float) -> float:
     return network.replicas * YEAR_MS / mean_ms * (repair_h * 3_600_000 / mean_ms) ** (network.replicas - 1)
 
 
-def answers(network: Described, runs: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Answer]:
+def answers(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Answer]:
     """Return the estimates over all seeds. `runs` holds the results of each part by name."""
     found = [*_durability(network, runs["durability"]), *_consensus(runs["consensus"]), *_costs(network, runs)]
     # no metric can be negative
@@ -275,7 +277,7 @@ def _sum(ones: Sequence[Estimate]) -> Estimate:
     )
 
 
-def _durability(network: Described, runs: Sequence[Mapping[str, Any]]) -> list[Answer]:
+def _durability(network: NetworkDescription, runs: Sequence[Mapping[str, Any]]) -> list[Answer]:
     unread = estimate([(1 - run["readable_share"]) * 24 * 365 for run in runs])
     found = [
         Answer(
@@ -321,7 +323,7 @@ def _consensus(runs: Sequence[Mapping[str, Any]]) -> list[Answer]:
     ]
 
 
-def _costs(network: Described, runs: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Answer]:
+def _costs(network: NetworkDescription, runs: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Answer]:
     gb_a_year = YEAR_S / 1e9
     chunk_mb = runs["durability"][0]["options"]["chunk_mb"]
     copies = 1_000 * network.stored_gb / chunk_mb  # per node
@@ -335,7 +337,7 @@ def _costs(network: Described, runs: Mapping[str, Sequence[Mapping[str, Any]]]) 
     taken_in = network.sessions / 100 * network.session_mb * network.replicas * 24 * 365 / 1_000
     executed = (blocks_a_year * BLOCK_BYTES + calls_a_year * CALL_BYTES) / 1e9
     chain = _scaled(
-        _over(runs["consensus"], "disk_bytes_per_hour", YEAR_S * 1_000 / hour_ms(network.rules) / 1e9), 1, executed
+        _over(runs["consensus"], "disk_bytes_per_hour", YEAR_S * 1_000 / epoch_ms(network.rules) / 1e9), 1, executed
     )
     travels = 2 * calls_a_year * PAYLOAD_BYTES / 1e9
     disk = _scaled(chain, 1, network.stored_gb)

@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from netsim.catalogue import named
-from netsim.results.lines import SaidTable, lines_of
-from netsim.results.page import NAME, document, listed, tabled, text
+from netsim.results.lines import SummaryTable, lines_of
+from netsim.results.page import NAME, document, render_list, render_table, text
 from netsim.scenario_kinds import KINDS
-from netsim.whatif import Answer, Described, Part, assumed
+from netsim.whatif import Answer, NetworkDescription, Part, deviations
 
 FILE: Final = "what-if.json"
 LABELS: Final[Mapping[str, str]] = {
@@ -41,7 +41,10 @@ change.
 
 
 def numbers(
-    network: Described, played: Sequence[Part], runs: Mapping[str, Sequence[Mapping[str, Any]]], found: Sequence[Answer]
+    network: NetworkDescription,
+    played: Sequence[Part],
+    runs: Mapping[str, Sequence[Mapping[str, Any]]],
+    found: Sequence[Answer],
 ) -> dict[str, Any]:
     """Return the whole forecast as JSON data."""
     broken = [
@@ -53,7 +56,7 @@ def numbers(
     return {
         "network": asdict(network),
         "stored_gb": round(network.stored_gb, 3),
-        "assumed": assumed(network),
+        "assumed": deviations(network),
         "seeds": [run["seed"] for run in next(iter(runs.values()))],
         "ok": not broken,
         "broken": broken,
@@ -72,17 +75,17 @@ def numbers(
     }
 
 
-def say(forecast: Mapping[str, Any]) -> list[str]:
+def format_summary(forecast: Mapping[str, Any]) -> list[str]:
     """Return the lines for the terminal."""
     network = forecast["network"]
     seeds = len(forecast["seeds"])
-    rows = [("", "expected", "95 % interval", "unit"), *(_row(one) for one in forecast["answers"])]
+    rows = [("", "expected", "95 % interval", "unit"), *(_row(answer) for answer in forecast["answers"])]
     smaller = [f"{part['name']} {part['nodes']}" for part in forecast["parts"] if part["nodes"] < network["nodes"]]
     return lines_of(
         [
             f"{network['nodes']:,} nodes as described, {seeds} seed{'s' if seeds > 1 else ''}: {answer(forecast)}",
-            SaidTable(rows, frozenset({0, 3})),
-            *short_of(forecast),
+            SummaryTable(rows, frozenset({0, 3})),
+            *list_warnings(forecast),
             *forecast["assumed"],
             *(
                 [f"simulated with fewer nodes than described (use --whole for all): {', '.join(smaller)}"]
@@ -93,9 +96,9 @@ def say(forecast: Mapping[str, Any]) -> list[str]:
     )
 
 
-def short_of(forecast: Mapping[str, Any]) -> list[str]:
+def list_warnings(forecast: Mapping[str, Any]) -> list[str]:
     """Return the warnings and invariant violations."""
-    wanting = [f"{_label(one['name'])}: {one['verdict']}" for one in forecast["answers"] if one["verdict"]]
+    wanting = [f"{_label(answer['name'])}: {answer['verdict']}" for answer in forecast["answers"] if answer["verdict"]]
     return wanting + [f"failed: {sentence}" for sentence in forecast["broken"]]
 
 
@@ -103,7 +106,7 @@ def answer(forecast: Mapping[str, Any]) -> str:
     """Return the outcome as a short phrase."""
     if forecast["broken"]:
         return "an invariant was violated: see below"
-    wanting = len(short_of(forecast))
+    wanting = len(list_warnings(forecast))
     return (
         f"{wanting} of these estimates {'is' if wanting == 1 else 'are'} not acceptable"
         if wanting
@@ -117,11 +120,13 @@ def _label(name: str) -> str:
 
 def _row(one: Mapping[str, Any]) -> tuple[str, str, str, str]:
     value = one["value"]
-    between = f"{_spell(value['low'])} … {_spell(value['high'])}" if value["high"] > value["low"] else ""
-    return _label(one["name"]), _spell(value["mean"]), between, _label(one["unit"])
+    between = (
+        f"{_format_number(value['low'])} … {_format_number(value['high'])}" if value["high"] > value["low"] else ""
+    )
+    return _label(one["name"]), _format_number(value["mean"]), between, _label(one["unit"])
 
 
-def _spell(value: float) -> str:
+def _format_number(value: float) -> str:
     """Format a number with three significant digits, without an exponent if it is large."""
     return f"{float(f'{value:.3g}'):,.0f}" if abs(value) >= 1_000 else f"{value:.3g}"
 
@@ -138,8 +143,8 @@ def write(folder: Path, forecast: Mapping[str, Any]) -> Path:
 def page(forecast: Mapping[str, Any]) -> str:
     """Render the forecast as a self-contained HTML page."""
     title = f"What if: {forecast['network']['nodes']:,} nodes"
-    wanting = short_of(forecast)
-    rows = [(*_row(one), one["source"]) for one in forecast["answers"]]
+    wanting = list_warnings(forecast)
+    rows = [(*_row(answer), answer["source"]) for answer in forecast["answers"]]
     kinds = dict.fromkeys(named(part["scenario"]).kind for part in forecast["parts"])
     commands = [command for part in forecast["parts"] for command in part["commands"]]
     head = ("", "expected", "95 % interval", "unit", "source")
@@ -148,14 +153,14 @@ def page(forecast: Mapping[str, Any]) -> str:
         [
             f"<h1>{text(title)}</h1>",
             f'<p class="answer{" broke" if wanting else ""}">{text(answer(forecast).capitalize())}.</p>',
-            *([listed("Warnings", wanting)] if wanting else []),
-            "<h2>Estimates</h2>" + tabled(head, rows),
+            *([render_list("Warnings", wanting)] if wanting else []),
+            "<h2>Estimates</h2>" + render_table(head, rows),
             "<h2>Network description</h2>"
-            + tabled(("key", "value"), [(k, str(v)) for k, v in forecast["network"].items()]),
+            + render_table(("key", "value"), [(k, str(v)) for k, v in forecast["network"].items()]),
             "<h2>Simulations</h2>"
-            + tabled(("part", "nodes"), [(part["name"], str(part["nodes"])) for part in forecast["parts"]]),
+            + render_table(("part", "nodes"), [(part["name"], str(part["nodes"])) for part in forecast["parts"]]),
             "<h2>Not modelled</h2>"
-            + "".join(listed(kind.capitalize(), KINDS[kind].model.leaves_out) for kind in kinds),
+            + "".join(render_list(kind.capitalize(), KINDS[kind].model.leaves_out) for kind in kinds),
             f"<h2>Reproduce these runs</h2><pre>{text(chr(10).join(commands))}</pre>",
         ],
     )

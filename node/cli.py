@@ -36,11 +36,11 @@ COMMANDS: Final = {
         ("pause", "pause a recording", "record"),
         ("resume", "resume a paused recording", "record"),
         ("recover", "close sessions that were interrupted by a crash", "recover"),
-        ("grants", "list or revoke the grants that let guests reconnect", "again"),
+        ("grants", "list or revoke the grants that let guests reconnect", "grants"),
         ("policy", "check a policy file that limits what guests can do", "policy"),
     ),
     "managing sessions": (
-        ("extract", "decrypt a recording to a video or audit trail file", "play"),
+        ("extract", "decrypt a recording to a video or audit trail file", "extract"),
         ("export", "write a proof bundle that a third party can verify", "export"),
         ("label", "set or remove the label of a session", "label"),
         ("note", "add a note to a session", "label"),
@@ -180,21 +180,21 @@ def _resolve_last(args: argparse.Namespace, home: config.Home) -> None:
         said = getattr(args, argument, None)
         names = said if isinstance(said, list) else [said]
         if value_parsers.LAST in names:
-            from node.sessions.read_home import youngest
+            from node.sessions.read_home import newest_session
 
-            names = [youngest(home).hex() if one == value_parsers.LAST else one for one in names]
+            names = [newest_session(home).hex() if name == value_parsers.LAST else name for name in names]
             setattr(args, argument, names if isinstance(said, list) else names[0])
 
 
 def _work_as_owner(home: config.Home, console: Console) -> None:
     """Switch from root to the data directory's owner, so that the owner can use every file that is created."""
-    from node.ownership import become
+    from node.ownership import become_owner
 
-    if (owner := become(home.path)) is not None:
+    if (owner := become_owner(home.path)) is not None:
         given = f"; changed the owner of {owner.given} files in it that belonged to root" if owner.given else ""
         console.warn(f"running as {owner.name}, the owner of {home.path}{given}")
         if owner.folder is not None:
-            config.set_user_folder(owner.folder)
+            config.set_user_home(owner.folder)
 
 
 if __name__ == "__main__":

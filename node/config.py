@@ -16,13 +16,13 @@ from typing import Final
 from consensus.ids import SessionId
 from node import mounts, ownership, value_parsers
 from node.exits import UnavailableError, UsageError, reason
-from node.settings import Config, checked, template, written
+from node.settings import Config, set_values, template, validate
 from pipeline import durable
 
 HOME_VERSION: Final = 1
 
 
-class _Place:
+class _HomePath:
     """A descriptor for a path relative to the data directory."""
 
     def __init__(self, name: str) -> None:
@@ -38,77 +38,77 @@ class Home:
 
     path: Path
 
-    vault = _Place("vault")
+    vault = _HomePath("vault")
     """The encrypted keys (node/wallet/vault)."""
-    tpm = _Place("vault.tpm")
+    tpm = _HomePath("vault.tpm")
     """The vault's passphrase, sealed by this machine's TPM, if that is enabled (node/wallet/tpm)."""
-    eras = _Place("eras")
+    eras = _HomePath("eras")
     """Directory of the era keys, with which this node signs on its network's chain."""
-    drill = _Place("drill")
+    drill = _HomePath("drill")
     """The result of the last `keys check` (node/sessions/key_restore_test)."""
-    network = _Place("network")
+    network = _HomePath("network")
     """The signed file of the network that was joined, if any (node/network_spec/membership)."""
-    store = _Place("store")
+    store = _HomePath("store")
     """Directory of the record store (LMDB)."""
-    moving = _Place("moving")
+    moving = _HomePath("moving")
     """Exists while the records are being moved to or from MongoDB (node/sessions/store_location)."""
-    redo = _Place("redo")
+    redo = _HomePath("redo")
     """A second copy of the irreplaceable records, used to rebuild an outdated or lost store (node/store/redo)."""
-    ballast = _Place("ballast")
+    ballast = _HomePath("ballast")
     """Reserved space that is released when the disk is full (node/store/disk_full)."""
-    leaving = _Place("leaving")
+    leaving = _HomePath("leaving")
     """Exists once this node is leaving its network permanently (node/sessions/replicas/quota)."""
-    chunks = _Place("chunks")
+    chunks = _HomePath("chunks")
     """Directory of the sealed chunks of this node's sessions, named by content hash."""
-    moved = _Place("moved")
+    moved = _HomePath("moved")
     """Directory of the entries for chunks that were moved to other storage (node/store/tiers)."""
-    tier_instance = _Place("moved/instance")
+    tier_instance = _HomePath("moved/instance")
     """Distinguishes this data directory from copies of it at `store.chunks_to` (node/sessions/tier_marker)."""
-    tier_marker = _Place("moved/destination")
+    tier_marker = _HomePath("moved/destination")
     """The marker that this node wrote at `store.chunks_to`."""
-    tier_position = _Place("moved/position")
+    tier_position = _HomePath("moved/position")
     """The position of the scan for chunks to offload (node/sessions/offload)."""
-    replicas = _Place("replicas")
+    replicas = _HomePath("replicas")
     """Directory of the chunks stored for other nodes."""
-    agreements = _Place("agreements")
+    agreements = _HomePath("agreements")
     """Directory of the reconnect grants that this node has given and received (node/sharing/reconnect_grants)."""
-    policies = _Place("policies")
+    policies = _HomePath("policies")
     """Directory of the sharing policies that the owner wrote in the web UI."""
-    payrolls = _Place("payrolls")
+    payrolls = _HomePath("payrolls")
     """Directory of the payrolls of closed payout periods (node/payouts/month_close)."""
-    inbox = _Place("payrolls/inbox")
+    inbox = _HomePath("payrolls/inbox")
     """Directory of the payment batches that are waiting for signatures (node/payouts/inbox)."""
-    chain = _Place("chain")
+    chain = _HomePath("chain")
     """Directory of the execution payloads and accounts of the network's chain."""
-    settings = _Place("config.toml")
+    settings = _HomePath("config.toml")
     """The settings file."""
-    version = _Place("version")
+    version = _HomePath("version")
     """The layout version of this directory. A version newer than `HOME_VERSION` is refused."""
-    control = _Place("control")
+    control = _HomePath("control")
     """The daemon's control socket."""
-    onion = _Place("onion")
+    onion = _HomePath("onion")
     """The key material from which this node's onion address is derived."""
-    rpc_onion = _Place("rpc.onion")
+    rpc_onion = _HomePath("rpc.onion")
     """The seed of the JSON-RPC onion service."""
-    web = _Place("web")
+    web = _HomePath("web")
     """Directory of the web UI's accounts and API tokens (node/web/accounts)."""
-    updates = _Place("updates")
+    updates = _HomePath("updates")
     """The owner's update preferences (node/updates/preferences)."""
-    web_onion = _Place("web.onion")
+    web_onion = _HomePath("web.onion")
     """The seed of the web UI's onion service."""
-    onion_socket = _Place("onion.socket")
+    onion_socket = _HomePath("onion.socket")
     """The socket to which tor forwards incoming onion connections."""
-    tor = _Place("tor")
+    tor = _HomePath("tor")
     """The data directory of the managed tor process."""
-    torrc = _Place("torrc")
+    torrc = _HomePath("torrc")
     """Optional extra configuration for the managed tor process."""
-    backups = _Place("backups")
+    backups = _HomePath("backups")
     """Directory of the status of the last backup (node/backup/last_run)."""
-    alerts = _Place("alerts")
+    alerts = _HomePath("alerts")
     """Directory of the alerts for the owner (node/alerts)."""
-    restoring = _Place("restoring")
+    restoring = _HomePath("restoring")
     """Exists while a backup is being restored, and marks the directory as incomplete."""
-    log = _Place("log")
+    log = _HomePath("log")
     """The log of a daemon that `lucid-node devnet` started."""
 
     def journals(self, session: SessionId) -> Path:
@@ -140,8 +140,8 @@ class Home:
             raise UsageError(
                 f"{self.path} is already a node's data directory: choose another with --home; nothing was changed"
             )
-        if (place := mounts.unmounted(self.path)) is not None:
-            raise UnavailableError(mounts.mend(self.path, place))
+        if (place := mounts.missing_mount(self.path)) is not None:
+            raise UnavailableError(mounts.unmounted_message(self.path, place))
         place = next(path for path in (self.path, *self.path.parents) if path.exists())
         probe = place / f".{os.urandom(8).hex()}.tmp"
         try:
@@ -186,7 +186,7 @@ class Home:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             self.version.write_text(f"{HOME_VERSION}\n")
             if not self.settings.exists():
-                self.settings.write_text(written(chosen or {}, template()))
+                self.settings.write_text(set_values(chosen or {}, template()))
         except OSError as error:
             raise UnavailableError(
                 f"cannot create a data directory at {self.path} ({reason(error)}): choose another with --home"
@@ -196,15 +196,15 @@ class Home:
         """Return whether config.toml leaves a setting unset. Raise the same errors as `config`."""
         self.config()
         file = self.settings
-        table = value_parsers.settings(value_parsers.decoded(file.read_bytes())) if file.exists() else {}
+        table = value_parsers.settings(value_parsers.decode_text(file.read_bytes())) if file.exists() else {}
         return all(name not in section for section in table.values())
 
     def write_settings(self, chosen: Mapping[str, int | str]) -> None:
         """Write settings to config.toml. Raise UnavailableError if that fails."""
         file = self.settings
         try:
-            text = value_parsers.decoded(file.read_bytes()) if file.exists() else template()
-            durable.replace(file, written(chosen, text).encode(), 0o644)
+            text = value_parsers.decode_text(file.read_bytes()) if file.exists() else template()
+            durable.replace(file, set_values(chosen, text).encode(), 0o644)
         except OSError as error:
             raise UnavailableError(f"{file} cannot be written: {reason(error)}") from error
 
@@ -212,13 +212,13 @@ class Home:
         """Raise UnavailableError or UsageError if the directory is missing, inaccessible or from a newer version."""
         if self.path.exists() and not self.path.is_dir():
             raise UsageError(f"{self.path} is a file, not a data directory: name a directory with --home")
-        if (closed := ownership.locked(self.path)) is not None:
-            raise UnavailableError(ownership.mend(self.path, closed))
+        if (closed := ownership.find_inaccessible(self.path)) is not None:
+            raise UnavailableError(ownership.ownership_message(self.path, closed))
         try:
             text = self.version.read_text()
         except FileNotFoundError:
-            if (place := mounts.unmounted(self.path)) is not None:
-                raise UnavailableError(mounts.mend(self.path, place)) from None
+            if (place := mounts.missing_mount(self.path)) is not None:
+                raise UnavailableError(mounts.unmounted_message(self.path, place)) from None
             raise UnavailableError(
                 self.interrupted_restore()
                 or (
@@ -242,8 +242,8 @@ class Home:
         """Return the settings in config.toml. Raise one UsageError that lists every error in the file."""
         file = self.settings
         try:
-            text = value_parsers.decoded(file.read_bytes())
-            return checked(file, text, value_parsers.settings(text))
+            text = value_parsers.decode_text(file.read_bytes())
+            return validate(file, text, value_parsers.settings(text))
         except FileNotFoundError:
             return Config()
         except OSError as error:
@@ -258,14 +258,14 @@ def home(option: str | None) -> Home:
     """
     named = option or value_parsers.file_name(os.environ.get("LUCID_HOME", ""))
     try:
-        return Home(Path(named or _user_folder() / ".lucid").absolute())
+        return Home(Path(named or _user_home() / ".lucid").absolute())
     except FileNotFoundError:
         raise UsageError(
             "the current directory was removed: change to another, or give the data directory's absolute path"
         ) from None
 
 
-def _user_folder() -> Path:
+def _user_home() -> Path:
     """Return the user's home directory from HOME or the password database. A container's user may have neither."""
     found = os.environ.get("HOME")
     with suppress(KeyError):
@@ -277,7 +277,7 @@ def _user_folder() -> Path:
 
 def downloads() -> Path:
     """Return the user's download directory from the XDG user directories, or else ~/Downloads."""
-    own = _user_folder()
+    own = _user_home()
     with suppress(OSError, ValueError):
         dirs = Path(os.environ.get("XDG_CONFIG_HOME") or own / ".config") / "user-dirs.dirs"
         if found := re.search(r'(?m)^\s*XDG_DOWNLOAD_DIR="(\$HOME)?(/[^"]*)"', dirs.read_text()):
@@ -285,7 +285,7 @@ def downloads() -> Path:
     return own / "Downloads"
 
 
-def set_user_folder(folder: str) -> None:
+def set_user_home(folder: str) -> None:
     """Set HOME for this process and its children."""
     os.environ["HOME"] = folder
 

@@ -49,7 +49,7 @@ class Console:
         """Print a line of text, unless JSON was requested."""
         if not self.as_json:
             self._note_suggestion(sentence)
-            self._print(_shown(sentence))
+            self._print(_escape_controls(sentence))
 
     def _note_suggestion(self, sentence: str) -> None:
         self.has_suggested |= _SUGGESTION.search(sentence) is not None
@@ -59,7 +59,7 @@ class Console:
         if self.as_json:
             # Use JSON's own escapes unless the stream is UTF-8: Python's backslashreplace escapes are not valid JSON.
             is_whole = (getattr(self.out, "encoding", None) or "utf-8").lower().replace("-", "") == "utf8"
-            self._print(json.dumps(facts, default=_plain, ensure_ascii=not is_whole))
+            self._print(json.dumps(facts, default=_json_default, ensure_ascii=not is_whole))
 
     def _print(self, text: str) -> None:
         try:
@@ -83,7 +83,7 @@ class Console:
     def warn(self, sentence: str) -> None:
         """Print a line on stderr, whatever the form of the output. A closed stderr does not interrupt the work."""
         self._note_suggestion(sentence)
-        _try_write(self.err, f"{_shown(sentence)}\n")
+        _try_write(self.err, f"{_escape_controls(sentence)}\n")
 
     def confirm(self, question: str, undone: str, *, yes: bool) -> bool:
         """Ask for confirmation on the terminal, unless `--yes` was given. Raise UsageError if prompting is
@@ -124,15 +124,15 @@ def _try_write(stream: TextIO, text: str) -> None:
         print(text, end="", file=stream, flush=True)
 
 
-_SHOWN: Final = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\n\t"}
+_CONTROL_ESCAPES: Final = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\n\t"}
 
 
-def _shown(text: str) -> str:
+def _escape_controls(text: str) -> str:
     """Escape control characters, so that a file name or a label cannot send commands to the terminal."""
-    return text.translate(_SHOWN)
+    return text.translate(_CONTROL_ESCAPES)
 
 
-def _plain(value: object) -> object:
+def _json_default(value: object) -> object:
     if isinstance(value, (bytes, memoryview)):
         return bytes(value).hex()
     raise TypeError(f"{type(value).__name__} cannot be encoded as JSON")
@@ -205,11 +205,11 @@ def span(ms: float) -> str:
     return f"{max(1, round(ms / 1000))} seconds" if ms >= 1500 else "1 second"
 
 
-def counted(count: int, one: str, several: str = "") -> str:
+def format_count(count: int, one: str, several: str = "") -> str:
     """Format a count with its noun, such as 1 session or 1,200 sessions. `several` is an irregular plural."""
     return f"{count:,} {one if count == 1 else several or one + 's'}"
 
 
-def moment(ms: int) -> str:
+def format_time(ms: int) -> str:
     """Format a Unix time in milliseconds as UTC, to the second."""
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(ms / 1000))

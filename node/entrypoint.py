@@ -17,15 +17,15 @@ from typing import Final
 
 from node.exits import CRASHED, UNAVAILABLE, USAGE, CommandError, reason
 
-Tell = Callable[[str, int], None]
+ErrorReporter = Callable[[str, int], None]
 """A callback that reports an error message and the exit code."""
 STOP_GRACE_S: Final = 30.0
 """Time for cleanup after SIGTERM or SIGHUP; well below the 90 s after which systemd sends SIGKILL by default."""
 
 
-def run(work: Callable[[], int], report: Tell, folders: Sequence[Path] = ()) -> int:
+def run(work: Callable[[], int], report: ErrorReporter, folders: Sequence[Path] = ()) -> int:
     """Run `work` and return its exit code. After a crash, the traceback goes to the first writable one of `folders`."""
-    with _ending_by_signals(report):
+    with _handle_stop_signals(report):
         try:
             code = work()
         except SystemExit:
@@ -58,29 +58,29 @@ def explain(error: BaseException, folders: Sequence[Path] = ()) -> tuple[str, in
             return reason(OSError(errno.ENOMEM, "")), UNAVAILABLE
         case EOFError():
             return "the input ended before an answer was given: type one, or pass it as an option", USAGE
-        case PermissionError() if foreign := _foreign(error, folders):
+        case PermissionError() if foreign := _ownership_hint(error, folders):
             return foreign, UNAVAILABLE
         case OSError():
             return f"{error.filename}: {reason(error)}" if error.filename else reason(error), UNAVAILABLE
         case _:
             kind = type(error).__name__
-            place = _kept(error, folders)
+            place = _save_traceback(error, folders)
             return f"internal error ({kind}): the details are in {place}; please report this bug", CRASHED
 
 
-def _foreign(error: OSError, folders: Sequence[Path]) -> str:
+def _ownership_hint(error: OSError, folders: Sequence[Path]) -> str:
     """Return the fix if the error was caused by another user's file in the data directory, else an empty string."""
-    from node.ownership import mend
+    from node.ownership import ownership_message
 
     for folder in folders:
         with suppress(OSError):
             if error.filename and Path(error.filename).is_relative_to(folder):
                 path = Path(error.filename)
-                return mend(folder, path) if path.lstat().st_uid != os.geteuid() else ""
+                return ownership_message(folder, path) if path.lstat().st_uid != os.geteuid() else ""
     return ""
 
 
-def _kept(error: BaseException, folders: Sequence[Path]) -> str:
+def _save_traceback(error: BaseException, folders: Sequence[Path]) -> str:
     """Save a crash's traceback, without any of the data being processed, and return where it is."""
     import tempfile  # these imports take longer than most commands
     import traceback
@@ -102,7 +102,7 @@ def _kept(error: BaseException, folders: Sequence[Path]) -> str:
 
 
 @contextmanager
-def _ending_by_signals(report: Tell) -> Iterator[None]:
+def _handle_stop_signals(report: ErrorReporter) -> Iterator[None]:
     """Handle SIGTERM and SIGHUP like Ctrl-C, so that the work can clean up; a signal that nohup ignores stays
     ignored.
     """

@@ -50,7 +50,7 @@ CODES: Final[dict[int, type[CommandError]]] = {
 """The error class for each exit code, used to re-raise an error that another process reported."""
 
 
-_MENDS: Final = {
+_ERRNO_MESSAGES: Final = {
     errno.ENOSPC: "no space left on the disk: free some space, or choose another location",
     errno.EDQUOT: "your disk quota is exceeded: free some space, or choose another location",
     errno.EFBIG: (
@@ -71,7 +71,7 @@ _MENDS: Final = {
 
 def reason(error: OSError) -> str:
     """Describe an operating system error, with a fix if one is known."""
-    return _MENDS.get(error.errno or 0, error.strerror or str(error))
+    return _ERRNO_MESSAGES.get(error.errno or 0, error.strerror or str(error))
 
 
 # Names from earlier releases.

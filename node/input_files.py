@@ -12,7 +12,7 @@ from node.exits import UnavailableError, UsageError, reason
 
 
 @contextmanager
-def opened(name: str | Path, what: str) -> Iterator[BinaryIO]:
+def open_input(name: str | Path, what: str) -> Iterator[BinaryIO]:
     """Open a file for reading. Raise UnavailableError if it is unreadable, a directory, or a device, which may never
     end.
     """
@@ -27,12 +27,12 @@ def opened(name: str | Path, what: str) -> Iterator[BinaryIO]:
         raise UnavailableError(f"{name} cannot be read: {reason(error)}") from error
 
 
-def contents(name: str | Path, most: int, what: str, *, may_be_empty: bool = False) -> bytes:
+def read_input(name: str | Path, most: int, what: str, *, may_be_empty: bool = False) -> bytes:
     """Return the contents of a file of at most `most` bytes.
 
     Raise UsageError if it is larger or empty, and UnavailableError if it cannot be read.
     """
-    with opened(name, what) as file:
+    with open_input(name, what) as file:
         size = os.fstat(file.fileno()).st_size
         data = b"" if size > most else file.read(most + 1)  # a pipe reports no size
     if max(size, len(data)) > most:
@@ -43,7 +43,7 @@ def contents(name: str | Path, most: int, what: str, *, may_be_empty: bool = Fal
 
 
 @contextmanager
-def mapped(name: str | Path) -> Iterator[memoryview]:
+def map_input(name: str | Path) -> Iterator[memoryview]:
     """Map a file into memory. Raise UnavailableError if it cannot be read."""
     try:
         with open(name, "rb") as file:

@@ -17,7 +17,7 @@ from traceback import walk_tb
 from typing import Final, TextIO
 
 LEVELS: Final = ("debug", "info", "warning", "error")
-EVERY_S: Final = 60.0
+REPEAT_INTERVAL_S: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +67,11 @@ class ListenerLog(logging.Handler):
     def __init__(self, log: EventLog) -> None:
         super().__init__()
         self._log = log
-        self._last_logged = -EVERY_S
+        self._last_logged = -REPEAT_INTERVAL_S
 
     def emit(self, record: logging.LogRecord) -> None:
         """Log the error as `connection.refused`, at most once a minute."""
-        if time.monotonic() - self._last_logged >= EVERY_S:
+        if time.monotonic() - self._last_logged >= REPEAT_INTERVAL_S:
             self._last_logged = time.monotonic()
             self._log.error(
                 "connection.refused",
@@ -86,7 +86,7 @@ class ListenerLog(logging.Handler):
         speaker.propagate = False
 
 
-def where(error: BaseException) -> str:
+def error_location(error: BaseException) -> str:
     """Return "file:line" of the innermost project frame of an exception, or of the first exception in a group."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]

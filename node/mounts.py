@@ -13,21 +13,21 @@ from typing import Final
 
 FSTAB: Final = Path("/etc/fstab")
 UNITS: Final = Path("/etc/systemd/system")
-PLUGGED: Final = (Path("/media"), Path("/run/media"))
+REMOVABLE_MEDIA: Final = (Path("/media"), Path("/run/media"))
 """The directories in which desktops mount removable media, as in /media/USER/LABEL."""
 
 _OCTAL: Final = re.compile(r"\\([0-7]{3})")
 _WHERE: Final = re.compile(r"^\s*Where\s*=\s*(/.*?)\s*$", re.MULTILINE)
 
 
-def unmounted(path: Path) -> Path | None:
+def missing_mount(path: Path) -> Path | None:
     """Return the mount point at or above a path that has no disk mounted, or None if all are mounted."""
     path = path.resolve()
     above = [path, *path.parents]
     for place in _points():
         if place in above and not os.path.ismount(place):
             return place
-    for folder in PLUGGED:
+    for folder in REMOVABLE_MEDIA:
         if folder in path.parents:
             below = above[: above.index(folder)]
             if not any(map(os.path.ismount, below)):
@@ -35,7 +35,7 @@ def unmounted(path: Path) -> Path | None:
     return None
 
 
-def mend(path: Path, place: Path) -> str:
+def unmounted_message(path: Path, place: Path) -> str:
     """Return the error message for a path on an unmounted disk."""
     return (
         f"{path} is on a disk that is not mounted at {place}: run `mount {place}`, or plug the disk in; "

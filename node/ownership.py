@@ -19,7 +19,7 @@ from node.exits import UnavailableError
 _KEEPCAPS: Final = 8
 _CAPABILITIES: Final = 0x20080522
 """Version 3 of the capset(2) header."""
-_REACH: Final = 1 << 1 | 1 << 2
+_FILE_CAPABILITIES: Final = 1 << 1 | 1 << 2
 """CAP_DAC_OVERRIDE and CAP_DAC_READ_SEARCH."""
 
 
@@ -33,7 +33,7 @@ class Owner(NamedTuple):
     """The number of root's files in the data directory that were given back to the owner."""
 
 
-def become(home: Path) -> Owner | None:
+def become_owner(home: Path) -> Owner | None:
     """Switch to the owner of the data directory, or of its nearest existing parent.
 
     Return None unless the process is root and the owner is another user. Raise UnavailableError if the switch fails.
@@ -43,7 +43,7 @@ def become(home: Path) -> Owner | None:
     about = next(place for place in (home, *home.parents) if place.exists()).stat()
     if about.st_uid == 0:
         return None
-    given = _give(home, about.st_uid, about.st_gid) if home.exists() else 0
+    given = _chown_root_files(home, about.st_uid, about.st_gid) if home.exists() else 0
     import ctypes
 
     libc = ctypes.CDLL(None)
@@ -59,14 +59,14 @@ def become(home: Path) -> Owner | None:
     except OSError as error:
         raise UnavailableError(f"{home} belongs to user {about.st_uid}: run this command as that user") from error
     header = (ctypes.c_uint32 * 2)(_CAPABILITIES, 0)
-    sets = (ctypes.c_uint32 * 6)(_REACH, _REACH, 0, 0, 0, 0)
+    sets = (ctypes.c_uint32 * 6)(_FILE_CAPABILITIES, _FILE_CAPABILITIES, 0, 0, 0, 0)
     # if root did not have these capabilities, as in some containers, only the owner's permissions remain
     libc.capset(header, sets)
     return Owner(known.pw_name if known else f"user {about.st_uid}", known.pw_dir if known else None, given)
 
 
 @contextmanager
-def in_name_of(home: Path) -> Iterator[None]:
+def as_owner(home: Path) -> Iterator[None]:
     """Give root the effective IDs of the data directory's owner for the block. Raise OSError if that fails.
 
     A symbolic link that the owner placed then cannot redirect a write to a file that only root may change.
@@ -84,7 +84,7 @@ def in_name_of(home: Path) -> Iterator[None]:
         os.setegid(0)
 
 
-def _give(home: Path, user: int, group: int) -> int:
+def _chown_root_files(home: Path, user: int, group: int) -> int:
     """Give root's files in a data directory to its owner, and return their number. Hard-linked files are skipped."""
     given = 0
     for _, folders, files, fd in os.fwalk(home):
@@ -97,7 +97,7 @@ def _give(home: Path, user: int, group: int) -> int:
     return given
 
 
-def locked(home: Path, *, whole: bool = False) -> Path | None:
+def find_inaccessible(home: Path, *, whole: bool = False) -> Path | None:
     """Return an inaccessible path in the data directory that belongs to another user, or None.
 
     A command run with sudo can leave such files. The search is two levels deep, unless `whole` is set.
@@ -122,7 +122,7 @@ def _entries(path: Path, depth: int) -> Iterator[Path]:
                 yield from _entries(Path(entry.path), depth - 1 if entry.is_dir() else 0)
 
 
-def mend(home: Path, path: Path) -> str:
+def ownership_message(home: Path, path: Path) -> str:
     """Return the error message that explains how to restore the ownership of a data directory."""
     theirs = path.stat().st_uid
     me = os.geteuid()

@@ -18,7 +18,7 @@ from node import value_parsers
 from node.exits import UsageError
 
 AUTO: Final = "auto"
-PAGE: Final = {"web_listen": "127.0.0.1:8080"}
+INITIAL_SETTINGS: Final = {"web_listen": "127.0.0.1:8080"}
 """The settings that a new data directory starts with, so that its web UI is enabled."""
 _CHAIN_KEPT: Final = "2 years"
 """The chain history that a node keeps by default unless it is a bootstrap node: about 6 GB."""
@@ -85,7 +85,7 @@ class SettingSpec:
 _PARSERS: Final[Mapping[type, Callable[[str], Any]]] = {
     str: value_parsers.line,
     bool: value_parsers.flag,
-    int: partial(value_parsers.whole, low=-(10**15), high=10**15, what="a whole number"),
+    int: partial(value_parsers.integer, low=-(10**15), high=10**15, what="a whole number"),
 }
 
 
@@ -489,7 +489,7 @@ def template() -> str:
     return "\n".join(lines) + "\n"
 
 
-def written(chosen: Mapping[str, int | str], text: str) -> str:
+def set_values(chosen: Mapping[str, int | str], text: str) -> str:
     """Return the text of a settings file with values set, given by their field names in `Config`.
 
     A setting replaces its existing line, even a commented one; otherwise it is added at the top of its section.
@@ -510,7 +510,7 @@ def written(chosen: Mapping[str, int | str], text: str) -> str:
     return text
 
 
-def checked(file: Path, text: str, table: Mapping[str, Any]) -> Config:
+def validate(file: Path, text: str, table: Mapping[str, Any]) -> Config:
     """Validate a parsed settings file. Raise one UsageError that lists every error with its line number."""
     errors = list[str]()
     values = dict[str, Any]()

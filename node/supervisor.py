@@ -15,15 +15,15 @@ from typing import Final
 import trio
 
 from node.entrypoint import explain
-from node.log import EventLog, where
+from node.log import EventLog, error_location
 from pipeline.stores import NoSpaceError
 
 PAUSE_S: Final = 1.0
-PAUSE_MOST_S: Final = 60.0
+PAUSE_MAX_S: Final = 60.0
 """The longest delay before a restart. A task that ran for this long restarts with the shortest delay again."""
 
 
-class Supervision:
+class TaskSupervisor:
     """A supervisor that restarts failed tasks and counts their failures."""
 
     def __init__(self, log: EventLog, home: Path) -> None:
@@ -55,10 +55,10 @@ class Supervision:
                 raise cancelled from None
             else:
                 return
-            if trio.current_time() - began > PAUSE_MOST_S:
+            if trio.current_time() - began > PAUSE_MAX_S:
                 pause = PAUSE_S
             await trio.sleep(pause)
-            pause = min(2 * pause, PAUSE_MOST_S)
+            pause = min(2 * pause, PAUSE_MAX_S)
 
     def _record_failure(self, part: str, error: Exception) -> None:
         self.failures[part] += 1
@@ -66,5 +66,5 @@ class Supervision:
         while isinstance(first, BaseExceptionGroup):
             first = first.exceptions[0]
         reason = str(first) if isinstance(first, NoSpaceError) else explain(error, (self._home,))[0]
-        fields = {"part": part, "error": repr(first), "where": where(error), "reason": reason}
+        fields = {"part": part, "error": repr(first), "where": error_location(error), "reason": reason}
         self._log.error("part.failed", **fields, next="restarting")

@@ -31,12 +31,12 @@ from node.exits import UnavailableError, UsageError
 from node.log import EventLog
 from node.net.endpoints import BadEndpointError, Endpoint, connect, parse_endpoint
 from node.net.loopback import Loopback
-from node.net.multiaddrs import written_out
+from node.net.multiaddrs import format_multiaddr
 from node.net.swarm import Transport
 from node.network_spec.membership import carrier_of
 from node.network_spec.network_file import Carrier, Mode, NetworkTerms, payouts_of
 from node.settings import Config
-from node.tor.blocking import tor_beside
+from node.tor.blocking import run_tor_in_thread
 from node.tor.control import target
 from node.tor.interface import (
     SYSTEM_SOCKS,
@@ -52,8 +52,8 @@ from node.tor.onion import BadOnionError, onion_of, parse_onion
 from node.tor.process import NoTorProcessError
 from node.tor.rotation import OnionKeys, RotatingOnion
 from node.tor.supervisor import open_tor
-from node.tor.transport import Onions, multiaddr
-from node.tron.worker_client import Tron, asked_at
+from node.tor.transport import OnionTransport, multiaddr
+from node.tron.worker_client import Tron, create_client
 from pipeline import durable
 
 SEED_BYTES = 32
@@ -61,7 +61,7 @@ PRIVATE: Final = TorLimits(answer_s=5, quiet_s=5)
 """Limits for a private network, whose machines are lightly loaded. A frozen tor is killed within 25 s instead of 45."""
 
 
-class Carried(NamedTuple):
+class OpenTransport(NamedTuple):
     """An open transport and the tor behind it, if any."""
 
     transport: Transport
@@ -71,23 +71,25 @@ class Carried(NamedTuple):
 
 
 @asynccontextmanager
-async def carrier(home: Home, config: Config, terms: NetworkTerms, log: EventLog) -> AsyncIterator[Carried]:
+async def open_transport(
+    home: Home, config: Config, terms: NetworkTerms, log: EventLog
+) -> AsyncIterator[OpenTransport]:
     """Open the network's transport for the duration of the context. Raises UnavailableError or UsageError."""
     if carrier_of(home, terms) is Carrier.LOOPBACK:
-        yield Carried(Loopback(int(config.listen.rpartition(":")[2])), None)
+        yield OpenTransport(Loopback(int(config.listen.rpartition(":")[2])), None)
         return
-    torrc = more_torrc(home)
+    torrc = read_extra_torrc(home)
     mode = _mode(home, config, torrc)
     try:
         async with open_tor(mode, _limits(config, torrc)) as tor:
             log.info("tor.opened", mode=config.tor_mode)
             if isinstance(mode, ExternalOnion):
-                there = Onions(tor, bytes(SEED_BYTES), mode.backend, port=mode.port, onion=mode.onion)
-                yield Carried(there, tor)
+                there = OnionTransport(tor, bytes(SEED_BYTES), mode.backend, port=mode.port, onion=mode.onion)
+                yield OpenTransport(there, tor)
                 return
             target(home.onion_socket)
-            ours = RotatingOnion(tor, onion_keys(home), partial(keep_onion, home))
-            yield Carried(Onions(tor, ours, home.onion_socket), tor, ours)
+            ours = RotatingOnion(tor, onion_keys(home), partial(save_onion_keys, home))
+            yield OpenTransport(OnionTransport(tor, ours, home.onion_socket), tor, ours)
     except (TorOutdatedError, NoTorProcessError, BadEndpointError) as error:
         raise UnavailableError(str(error)) from error
 
@@ -111,7 +113,7 @@ def _mode(home: Home, config: Config, torrc: str) -> ManagedTor | SystemTor | Ex
     return ManagedTor(home.tor, torrc, config.tor_bridges)
 
 
-def more_torrc(home: Home) -> str:
+def read_extra_torrc(home: Home) -> str:
     """Return the contents of HOME/torrc, or "" if it does not exist. Raises UnavailableError."""
     file = home.torrc
     try:
@@ -143,12 +145,12 @@ def own_address(home: Home, carrier: Carrier) -> str:
     if config.tor_mode == "external":
         onion, _, port = config.tor_onion.rpartition(":")
         return f"/onion3/{onion.removesuffix('.onion')}:{port}"
-    return written_out(multiaddr(onion_of(onion_keys(home).current)))
+    return format_multiaddr(multiaddr(onion_of(onion_keys(home).current)))
 
 
 def onion_keys(home: Home) -> OnionKeys:
     """Load the node's onion keys, creating them on first use. Raises UnavailableError if they cannot be stored."""
-    kept = _kept(home.onion)
+    kept = _read_or_create_key(home.onion)
     if len(kept) == SEED_BYTES:
         return OnionKeys(kept)
     try:
@@ -164,7 +166,7 @@ def onion_since(home: Home, keys: OnionKeys) -> Millis:
     return keys.since or Millis(home.onion.stat().st_mtime_ns // 1_000_000)
 
 
-def keep_onion(home: Home, keys: OnionKeys) -> None:
+def save_onion_keys(home: Home, keys: OnionKeys) -> None:
     """Save the onion keys atomically and durably. Raises OSError."""
     made = home.onion.stat()
     durable.replace(home.onion, pack(keys))
@@ -176,7 +178,7 @@ def onion_seed(file: Path) -> bytes:
     """Load the seed of a non-rotating onion service, creating it on first use. Raises UsageError or
     UnavailableError.
     """
-    seed = _kept(file)
+    seed = _read_or_create_key(file)
     if len(seed) != SEED_BYTES:
         raise UsageError(
             f"{file} is damaged (expected an onion key seed of {SEED_BYTES} bytes): "
@@ -185,7 +187,7 @@ def onion_seed(file: Path) -> bytes:
     return seed
 
 
-def _kept(file: Path) -> bytes:
+def _read_or_create_key(file: Path) -> bytes:
     """Read a key file, first creating it with a new seed if it does not exist."""
     try:
         durable.create(file, os.urandom(SEED_BYTES), 0o600)
@@ -199,32 +201,32 @@ def _kept(file: Path) -> bytes:
         raise UnavailableError(f"{file} cannot be read: {error.strerror}") from error
 
 
-def onions_by(home: Home, config: Config) -> Endpoint:
+def onion_socks_endpoint(home: Home, config: Config) -> Endpoint:
     """Return the SOCKS port for reaching onion services. Raises UsageError."""
     mode = _mode(home, config, "")
     return mode.folder / "socks" if isinstance(mode, ManagedTor) else mode.socks
 
 
-def outside_by(home: Home, config: Config) -> Endpoint:
+def exit_socks_endpoint(home: Home, config: Config) -> Endpoint:
     """Return the SOCKS port that can also reach hosts outside the Tor network. Raises UsageError."""
     mode = _mode(home, config, "")
     return mode.folder / "outside" if isinstance(mode, ManagedTor) else mode.socks
 
 
 @contextmanager
-def outside_meanwhile(home: Home, config: Config, report: Callable[[str], None]) -> Iterator[Endpoint]:
+def open_exit_socks(home: Home, config: Config, report: Callable[[str], None]) -> Iterator[Endpoint]:
     """Provide a command with a SOCKS port that can reach hosts outside the Tor network.
 
     In managed mode a temporary tor is started if no node is running, for example on a machine that has no data
     directory yet. Raises UsageError or UnavailableError.
     """
-    ours, torrc = outside_by(home, config), more_torrc(home)
+    ours, torrc = exit_socks_endpoint(home, config), read_extra_torrc(home)
     if config.tor_mode != "managed" or trio.run(_listens, ours):
         yield ours
         return
     with TemporaryDirectory(prefix="lucid-") as folder:
         mode = ManagedTor(Path(folder), torrc, config.tor_bridges)
-        with tor_beside(mode, _limits(config, torrc), report):
+        with run_tor_in_thread(mode, _limits(config, torrc), report):
             yield mode.folder / "outside"
 
 
@@ -243,7 +245,7 @@ def tron_of(home: Home, config: Config, terms: NetworkTerms) -> Tron | None:
     if not nodes:
         return None
     if carrier_of(home, terms) is Carrier.LOOPBACK:
-        return asked_at(nodes, None, may_be_plain=True, genesis=genesis)
-    return asked_at(
-        nodes, outside_by(home, config), may_be_plain=terms.genesis.mode is not Mode.MAINNET, genesis=genesis
+        return create_client(nodes, None, may_be_plain=True, genesis=genesis)
+    return create_client(
+        nodes, exit_socks_endpoint(home, config), may_be_plain=terms.genesis.mode is not Mode.MAINNET, genesis=genesis
     )

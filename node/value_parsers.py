@@ -25,7 +25,7 @@ _ALPHABETS_MAX: Final = 4
 SCREEN_MAX: Final = 8192
 
 
-def carried(prefix: str, text: str, most: int) -> bytes:
+def decode_base32(prefix: str, text: str, most: int) -> bytes:
     """Decode the base32 text after a prefix, even if an email wrapped or quoted it.
 
     Raise ValueError if the text is invalid or longer than `most` characters.
@@ -37,7 +37,7 @@ def carried(prefix: str, text: str, most: int) -> bytes:
     return b32decode(coded + b"=" * (-len(coded) % 8))
 
 
-def decoded(data: bytes) -> str:
+def decode_text(data: bytes) -> str:
     """Decode a text file in UTF-8 or UTF-16, with or without a byte order mark. Raise ValueError for other
     encodings.
     """
@@ -46,14 +46,14 @@ def decoded(data: bytes) -> str:
     try:
         text = data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        wide = _wide(data)
+        wide = _decode_utf16(data)
         if wide is None:
             raise ValueError(f"it is neither UTF-8 nor UTF-16 (byte {error.start}): save it as UTF-8") from error
         return wide
-    return (_wide(data) or text) if _CONTROL.search(text) else text
+    return (_decode_utf16(data) or text) if _CONTROL.search(text) else text
 
 
-def _wide(data: bytes) -> str | None:
+def _decode_utf16(data: bytes) -> str | None:
     """Decode UTF-16 that has no byte order mark. Return None if the data does not look like UTF-16."""
     highs = {order: set(data[1 - at :: 2]) for at, order in enumerate(_ORDERS)}
     order = min(highs, key=lambda order: (len(highs[order]), 0 not in highs[order]))
@@ -108,7 +108,7 @@ def _parts(text: str) -> list[tuple[float, str]]:
     return found
 
 
-def whole(text: str, low: int, high: int, what: str, unit: str = "") -> int:
+def integer(text: str, low: int, high: int, what: str, unit: str = "") -> int:
     """Parse an integer within bounds, optionally followed by its unit."""
     plain = line(text).lower().removesuffix(unit).strip().removesuffix(".0")
     if not re.fullmatch(r"[+-]?\d{1,18}", plain) or not low <= int(plain) <= high:
@@ -214,18 +214,18 @@ def screen(text: str) -> tuple[int, int]:
 
 def fps(text: str) -> int:
     """Parse a frame rate."""
-    return whole(text, 1, 60, "a valid frame rate", "fps")
+    return integer(text, 1, 60, "a valid frame rate", "fps")
 
 
 def count(text: str) -> int:
     """Parse a positive number of sessions."""
-    return whole(text, 1, 10**9, "a number of sessions")
+    return integer(text, 1, 10**9, "a number of sessions")
 
 
 def payout_period(text: str) -> int:
     """Parse the number of a payout period. The error explains the numbering, because users often type a date."""
     try:
-        return whole(text, 0, 10**9, "the number of a payout period")
+        return integer(text, 0, 10**9, "the number of a payout period")
     except ArgumentTypeError as error:
         hint = "Periods are numbered from the start of the network; `lucid-node payroll show` shows the last one"
         raise ArgumentTypeError(f"{error}. {hint}") from None
@@ -233,7 +233,7 @@ def payout_period(text: str) -> int:
 
 def port(text: str) -> int:
     """Parse a TCP port. 0 selects any free port."""
-    return whole(text, 0, 65_535, "a port")
+    return integer(text, 0, 65_535, "a port")
 
 
 def words_of(*known: str) -> Callable[[str], list[str]]:
@@ -251,7 +251,7 @@ def words_of(*known: str) -> Callable[[str], list[str]]:
 def setting(text: str) -> tuple[str, int]:
     """Parse NAME=N."""
     name, _, number = text.partition("=")
-    return line(name), whole(number, -(10**15), 10**15, "a valid value in NAME=N")
+    return line(name), integer(number, -(10**15), 10**15, "a valid value in NAME=N")
 
 
 def flag(text: str) -> bool:
@@ -415,14 +415,14 @@ def account(text: str) -> str:
         raise ArgumentTypeError(
             f"{text!r} is not an account address: expected 0x and 40 hex digits; copy the whole address"
         )
-    if has_slip(digits):
+    if has_bad_checksum(digits):
         raise ArgumentTypeError(
             f"{text!r} has an invalid checksum, so it probably contains a typo: copy the address again"
         )
     return digits.lower()
 
 
-def has_slip(digits: str) -> bool:
+def has_bad_checksum(digits: str) -> bool:
     """Return whether a mixed-case address fails its EIP-55 checksum. An address in a single case has no checksum."""
     from consensus.ids import keccak256
 
@@ -463,7 +463,7 @@ def dollars_or_all(text: str, unit: str = "usdt") -> int | None:
     return None if line(text).lower().removesuffix(unit).strip() == "all" else dollars(text, unit)
 
 
-def withdrawn(text: str) -> tuple[str, int | None]:
+def withdrawal(text: str) -> tuple[str, int | None]:
     """Parse a withdrawal into its currency and amount. The currency is usdt unless the text ends in trx."""
     unit = "trx" if line(text).lower().endswith("trx") else "usdt"
     return unit, dollars_or_all(text, unit)
@@ -500,7 +500,7 @@ def offer_or_file(text: str) -> str:
     return text if line(text).lower().startswith("lucid-pair:") else file_name(text)
 
 
-KINDS: Final[Mapping[object, Callable[[str], str]]] = {
+NORMALISERS: Final[Mapping[object, Callable[[str], str]]] = {
     "FILE": file_name,
     "DIR": file_name,
     "BUNDLE": file_name,

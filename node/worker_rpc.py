@@ -67,14 +67,14 @@ def read(data: bytes) -> list[Any]:
     return found
 
 
-class Messages:
+class MessageReader:
     """An asynchronous iterator over the messages of a stream."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
         self._data = bytearray()
 
-    def __aiter__(self) -> "Messages":
+    def __aiter__(self) -> "MessageReader":
         return self
 
     async def __anext__(self) -> list[Any]:
@@ -92,7 +92,7 @@ class Messages:
         return found
 
 
-class Questions:
+class WorkerClient:
     """A client that runs one worker at a time, as `python -P -m MODULE FD ARGUMENTS …`."""
 
     def __init__(self, module: str, words: Sequence[str], purpose: str, mend: str) -> None:
@@ -155,7 +155,7 @@ class Questions:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._write, stream, self._receive)
                 nursery.start_soon(self._wake, running)
-                async for answer in Messages(stream):
+                async for answer in MessageReader(stream):
                     self._handle_response(answer)
                 nursery.cancel_scope.cancel()
             with trio.move_on_after(1):

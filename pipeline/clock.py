@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from consensus.ids import Millis
 
-LOOK_S: Final = 1.0
+POLL_S: Final = 1.0
 """Maximum polling interval. A suspend is reported as lasting from the last poll before it to the first poll after
 it.
 """

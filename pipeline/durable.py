@@ -16,7 +16,7 @@ from typing import BinaryIO, Final
 
 _UNSYNCED: Final = (errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)
 """Errors returned by filesystems that cannot sync a directory."""
-_HERE: Final = -100
+_AT_FDCWD: Final = -100
 _NOREPLACE: Final = 1
 
 
@@ -43,10 +43,10 @@ def new(file: Path, mode: int = 0o600, size: int = 0, instead: Callable[[], Path
     """
     if os.path.lexists(file):
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(file))
-    fd, hidden = _hidden(file.parent, mode)
+    fd, hidden = _open_unnamed(file.parent, mode)
     try:
         with os.fdopen(fd, "wb") as out:
-            _check_room(fd, size)
+            _check_space(fd, size)
             yield out
             out.flush()
             os.fsync(fd)
@@ -56,7 +56,7 @@ def new(file: Path, mode: int = 0o600, size: int = 0, instead: Callable[[], Path
                         # Passing a dir_fd makes Python call linkat, the only way to name an unnamed file.
                         os.link(f"/proc/self/fd/{fd}", file, src_dir_fd=fd, follow_symlinks=True)
                     else:
-                        _name(hidden, file)
+                        _link_into_place(hidden, file)
                     break
                 except FileExistsError:
                     if instead is None:
@@ -98,7 +98,7 @@ def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
     sync(file.parent)
 
 
-def _hidden(folder: Path, mode: int) -> tuple[int, Path | None]:
+def _open_unnamed(folder: Path, mode: int) -> tuple[int, Path | None]:
     """Open an unnamed file, so that a killed writer leaves nothing behind. Fall back to a hidden name."""
     if os.path.exists("/proc/self/fd"):
         with suppress(OSError):
@@ -107,7 +107,7 @@ def _hidden(folder: Path, mode: int) -> tuple[int, Path | None]:
     return os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, mode), name
 
 
-def _check_room(fd: int, size: int) -> None:
+def _check_space(fd: int, size: int) -> None:
     """Raise OSError if the file cannot grow to `size` bytes. FAT32, for example, limits files to less than 4 GiB."""
     try:
         os.lseek(fd, size, os.SEEK_SET)
@@ -119,7 +119,7 @@ def _check_room(fd: int, size: int) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-def _name(hidden: Path, file: Path) -> None:
+def _link_into_place(hidden: Path, file: Path) -> None:
     """Name a hidden file. Unlike a plain rename, this never overwrites. Raises FileExistsError or another OSError."""
     try:
         os.link(hidden, file)
@@ -142,7 +142,7 @@ def _rename_no_replace(hidden: Path, file: Path) -> bool:
     libc = ctypes.CDLL(None, use_errno=True)
     if not hasattr(libc, "renameat2"):
         return False
-    if libc.renameat2(_HERE, os.fsencode(hidden), _HERE, os.fsencode(file), _NOREPLACE) == 0:
+    if libc.renameat2(_AT_FDCWD, os.fsencode(hidden), _AT_FDCWD, os.fsencode(file), _NOREPLACE) == 0:
         return True
     if ctypes.get_errno() == errno.EEXIST:
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(file))

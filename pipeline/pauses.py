@@ -14,7 +14,7 @@ from typing import Final
 import trio
 
 from consensus.ids import Millis
-from pipeline.clock import LOOK_S, ClockSet, SessionClock, Suspended
+from pipeline.clock import POLL_S, ClockSet, SessionClock, Suspended
 from pipeline.session import Source, SourceLostError
 from pipeline.stream import Fragment, Gap, Piece
 
@@ -22,17 +22,17 @@ SUSPENDED: Final = "the machine was suspended"
 GRACE_MS: Final = 2_000
 NOTABLE_MS: Final = 1_000
 
-Capturing = Callable[[trio.MemorySendChannel[Piece], trio.Event], Awaitable[None]]
+RestartableSource = Callable[[trio.MemorySendChannel[Piece], trio.Event], Awaitable[None]]
 """A source that sends its remaining data and returns soon after its event is set. It can be called again."""
 
 
-class Breaks:
+class PauseController:
     """Handles the pauses and suspends of one session. `stop` is set when the session ends."""
 
     def __init__(self, clock: SessionClock, stop: trio.Event, was_set: Callable[[ClockSet], None]) -> None:
         self._clock, self._stop, self._was_set = clock, stop, was_set
         self._suspends: list[Suspended] = []
-        self._lines: list[_Line] = []
+        self._lines: list[_GapInserter] = []
         self._pause = ""
         self._changed = trio.Event()
 
@@ -69,7 +69,7 @@ class Breaks:
     async def watch(self) -> None:
         """Poll the clocks and report suspends until cancelled."""
         while True:
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
             self.poll()
             for line in tuple(self._lines):
                 with suppress(
@@ -87,11 +87,13 @@ class Breaks:
                     self._was_set(found)
         return self._suspends
 
-    def source(self, capturing: Capturing, passed: Callable[[Fragment], None] = lambda _fragment: None) -> Source:
+    def source(
+        self, capturing: RestartableSource, passed: Callable[[Fragment], None] = lambda _fragment: None
+    ) -> Source:
         """Wrap a source so that it restarts after each pause. `passed` is called with each outgoing fragment."""
 
         async def going_on(send: trio.MemorySendChannel[Piece]) -> None:
-            line = _Line(send, self.poll, self._clock.now, passed)
+            line = _GapInserter(send, self.poll, self._clock.now, passed)
             self._lines.append(line)
             try:
                 while reason := await self._capture(capturing, line):
@@ -108,7 +110,7 @@ class Breaks:
 
         return going_on
 
-    async def _capture(self, capturing: Capturing, line: "_Line") -> str:
+    async def _capture(self, capturing: RestartableSource, line: "_Line") -> str:
         """Run the source once. Return the reason for the pause that stopped it, or "" if it was not paused."""
         ending, reason = trio.Event(), ""
         send, receive = trio.open_memory_channel[Piece](0)
@@ -149,7 +151,7 @@ class Breaks:
         scope.cancel()
 
 
-class _Line:
+class _GapInserter:
     """Forwards the pieces of one stream and inserts the gaps caused by pauses and suspends."""
 
     def __init__(

@@ -38,7 +38,7 @@ from pipeline.proofs.manifest import (
 )
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.seal import SessionKeys
-from pipeline.sealing.writer import Bench, Desk, TooManyGapsError, Writer
+from pipeline.sealing.writer import SealingPool, TooManyGapsError, Writer, WriterContext
 from pipeline.stores import ChunkKeeper, Ledger, NoSpaceError
 from pipeline.stream import Piece, Stream
 
@@ -61,7 +61,7 @@ class SessionNotClosedError(LucidError):
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class RecordingParams:
     """The opening and the keys with which a session is recorded."""
 
     opening: Opening
@@ -76,7 +76,7 @@ class Terms:
 
 
 @dataclass(frozen=True, slots=True)
-class Places:
+class SessionStorage:
     """The storage of a session: the chunk store, the ledger for its records, and the directory for its journals."""
 
     sink: ChunkKeeper
@@ -110,8 +110,8 @@ class _Heads:
 
 
 async def record(
-    terms: Terms,
-    places: Places,
+    terms: RecordingParams,
+    places: SessionStorage,
     sources: Mapping[Stream, Source | int],
     *,
     stop: trio.Event,
@@ -151,25 +151,25 @@ async def record(
         if next(counted) == CHUNKS_MAX - LAST_CHUNKS:
             failed(SourceLostError(f"nearly {CHUNKS_MAX} chunks, the limit of a session: start a new one"))
 
-    bench = Bench(terms.bounds, WORKERS)
+    bench = SealingPool(terms.bounds, WORKERS)
     keys = SessionKeys(opening.network, opening.session, terms.secret)
     async with trio.open_nursery() as nursery:
-        desk = Desk(
+        desk = WriterContext(
             keys, terms.bounds, places.journals, places.sink, places.ledger, bench, nursery, failed, kept, noted
         )
         writers = [Writer(desk, stream, exact=exact and stream is Stream.VIDEO) for stream in sources]
         beat = trio.CancelScope()
-        nursery.start_soon(_beat, beat, heads, writers, places.ledger, now, failed)
+        nursery.start_soon(_write_heads, beat, heads, writers, places.ledger, now, failed)
         async with trio.open_nursery() as lines:
             for writer, source in zip(writers, sources.values(), strict=True):
-                lines.start_soon(_line, writer, source, stop, now, failed)
+                lines.start_soon(_run_stream, writer, source, stop, now, failed)
         for writer in writers:
             await writer.finish()
         beat.cancel()
     return await _close(terms, places.ledger, heads, writers, failures, notes, participants, now)
 
 
-async def _line(
+async def _run_stream(
     writer: Writer,
     source: Source | int,
     stop: trio.Event,
@@ -212,7 +212,7 @@ def cause(errors: BaseException) -> Exception:
     return first
 
 
-async def _beat(
+async def _write_heads(
     scope: trio.CancelScope,
     heads: _Heads,
     writers: Sequence[Writer],
@@ -225,12 +225,12 @@ async def _beat(
             await trio.sleep(HEAD_SECONDS)
             with trio.CancelScope(shield=True):  # a head stored in the ledger must also advance the chain
                 try:
-                    await _head(heads, writers, ledger, now)
+                    await _write_head(heads, writers, ledger, now)
                 except (OSError, NoSpaceError) as error:
                     failed(error)
 
 
-async def _head(heads: _Heads, writers: Sequence[Writer], ledger: Ledger, now: Callable[[], Millis]) -> None:
+async def _write_head(heads: _Heads, writers: Sequence[Writer], ledger: Ledger, now: Callable[[], Millis]) -> None:
     leaves = len(heads.leaves)
     signed, digest = heads.next(now(), writers)
     await ledger.headed(signed)
@@ -238,7 +238,7 @@ async def _head(heads: _Heads, writers: Sequence[Writer], ledger: Ledger, now: C
 
 
 async def _close(
-    terms: Terms,
+    terms: RecordingParams,
     ledger: Ledger,
     heads: _Heads,
     writers: Sequence[Writer],
@@ -255,7 +255,7 @@ async def _close(
     for writer in writers:
         writer.tail = None
     if heads.leaves:
-        await _head(heads, (), ledger, now)
+        await _write_head(heads, (), ledger, now)
     chunks = order([chunk for writer in writers for chunk in writer.chunks])
     manifest = Manifest(
         session=opening.session,

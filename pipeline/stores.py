@@ -21,7 +21,7 @@ FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
 
 @contextmanager
-def said_full(place: Path) -> Iterator[None]:
+def translate_disk_full(place: Path) -> Iterator[None]:
     """Convert a disk-full error in the block to a NoSpaceError that names `place`."""
     try:
         yield

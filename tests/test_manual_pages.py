@@ -9,7 +9,7 @@ from typing import Final
 import pytest
 
 from netsim import arguments
-from netsim.__main__ import DOES
+from netsim.__main__ import HANDLERS
 from node.cli import parser
 from tests.system.manual import PAGES, ROOT, VARIES, Command, commands, matches, replace_output
 
@@ -66,7 +66,7 @@ def test_a_command_that_is_not_run_has_a_reason_and_parses(name: str, command: C
     if "lucid-node" in words[:-1]:  # also after sudo, or as the image that podman runs
         parser().parse_args(words[words.index("lucid-node") + 1 :])
     elif words[0] == "lucid-netsim":
-        arguments.parser(DOES).parse_args(words[1:])
+        arguments.parser(HANDLERS).parse_args(words[1:])
     elif "./lucid" in words:
         task = words[words.index("./lucid") + 1 :]
         assert re.search(rf"^  {task[0]}\b", (ROOT / "lucid").read_text(), re.M), f"./lucid has no command {task[0]}"

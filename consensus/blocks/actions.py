@@ -5,7 +5,7 @@ from typing import NamedTuple, TypeAlias
 
 from consensus.blocks.block import Block
 from consensus.blocks.finality import Point
-from consensus.blocks.payload import PayloadTerms
+from consensus.blocks.payload import PayloadAttributes
 from consensus.blocks.state import State
 from consensus.ids import Digest, Millis, NodeId
 
@@ -54,14 +54,14 @@ class ExecutePayload(NamedTuple):
 
     call: int
     block: Block
-    terms: PayloadTerms
+    terms: PayloadAttributes
 
 
 class BuildPayload(NamedTuple):
     """Action: have the execution layer build a payload. The result is passed to `built`."""
 
     call: int
-    terms: PayloadTerms
+    terms: PayloadAttributes
     state: State
     """The state at the start of the slot. It determines which proofs can be submitted to the contracts."""
 
@@ -133,4 +133,4 @@ class Silent(NamedTuple):
     """The epoch in which signing resumes. 0 means that the node has no blocks yet and resumes once it has synced."""
 
 
-Doing: TypeAlias = Spread | Wake | Keep | FetchBlocks | ExecutePayload | BuildPayload | Prove | Told
+ConsensusAction: TypeAlias = Spread | Wake | Keep | FetchBlocks | ExecutePayload | BuildPayload | Prove | Told

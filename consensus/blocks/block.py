@@ -28,7 +28,7 @@ from consensus.signing import KeyPair, digest, domain
 BLOCK_BYTES_MAX: Final = 900_000
 """A block must fit in a gossip message of one million bytes."""
 
-FIRST: Final = Digest(bytes(32))
+GENESIS_PAYLOAD: Final = Digest(bytes(32))
 """Placeholder for the genesis payload, whose real hash is known only to the execution layer."""
 
 PAYLOAD_BYTES_MAX: Final = 400_000
@@ -150,7 +150,7 @@ def skipped_seed(network: Network, seed: Digest, slot: int) -> Digest:
     return digest("skip", network, seed + slot.to_bytes(8, "big"))
 
 
-def contradict_headers(one: BlockHeader, other: BlockHeader) -> bool:
+def headers_conflict(one: BlockHeader, other: BlockHeader) -> bool:
     """Return whether two headers are an equivocation: the same slot, rank and entity, but different content."""
     return (one.slot, one.rank, one.entity) == (other.slot, other.rank, other.entity) and one != other
 

@@ -15,28 +15,28 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from consensus.blocks.finality import Candidate, Point, Voter, era_lot, may_vote, next_electors
+from consensus.blocks.finality import Candidate, Point, Voter, eligible_voters, next_electors, select_era_voters
 from consensus.encoding import Value, encode
 from consensus.ids import Address, Digest, Network, NodeId
 from consensus.members.admission import FRESH_HOURS, PoolRegistration, Registration, retarget
-from consensus.members.registry import Registry, following
+from consensus.members.registry import Registry, next_registry
 from consensus.members.tally import (
     Credit,
-    HourCredits,
+    EpochCredits,
     Tally,
     Work,
     advance,
     credit,
+    encode_credits,
     live_ppm,
-    of_entities,
-    settled,
-    spell,
-    usual,
+    sum_by_entity,
+    sum_credits,
+    usual_work,
     weights,
 )
 from consensus.params import ACTIVE_HOURS, PER_MILLE, STATE_HOURS, Params, settled_hours, usual_hours
 from consensus.records import to_value
-from consensus.rewards.electorate import Electorate, attended, elected, spell_month, spell_rest
+from consensus.rewards.electorate import Electorate, add_uptimes, electorate_value, encode_uptimes, update_voters
 from consensus.signing import digest
 
 INCLUDER_SHARE: Final = 64
@@ -45,7 +45,7 @@ INCLUDER_SHARE: Final = 64
 _VOTED: Final = (1 << ACTIVE_HOURS) - 1
 
 
-class Included(NamedTuple):
+class IncludedReport(NamedTuple):
     """An included report: the work that it proves and the entity that included it."""
 
     work: Work
@@ -91,7 +91,7 @@ class Checkpoint:
     tally: Tally = field(default_factory=Tally)
     credit_digests: tuple[Digest, ...] = ()
     """The digest of each epoch's credits in the tally."""
-    reports: Mapping[int, Mapping[NodeId, Included]] = field(default_factory=dict)
+    reports: Mapping[int, Mapping[NodeId, IncludedReport]] = field(default_factory=dict)
     """The included reports of epochs that are not settled yet."""
     duties: Mapping[NodeId, Duty] = field(default_factory=dict)
     misses: Mapping[bytes, tuple[int, ...]] = field(default_factory=dict)
@@ -123,13 +123,13 @@ class Checkpoint:
 
 
 @dataclass(frozen=True, slots=True)
-class Happened:
+class EpochChanges:
     """The changes that the blocks of one epoch have made so far."""
 
     justified: Mapping[int, Digest]
     """The checkpoint's justified checkpoints, plus those justified since."""
     final: Point
-    reports: Mapping[tuple[int, NodeId], Included] = field(default_factory=dict)
+    reports: Mapping[tuple[int, NodeId], IncludedReport] = field(default_factory=dict)
     votes: Mapping[tuple[int, NodeId], Point] = field(default_factory=dict)
     """The source of each included vote, by target epoch and voter."""
     registrations: Mapping[NodeId, Registration] = field(default_factory=dict)
@@ -141,7 +141,7 @@ class Happened:
 
 
 @dataclass(frozen=True, slots=True)
-class Constitution:
+class ConsensusConfig:
     """The consensus configuration fixed at genesis: network ID, parameters, founders and admission settings."""
 
     network: Network
@@ -159,7 +159,7 @@ class Constitution:
         return self.founders[0]
 
 
-def genesis_checkpoint(law: Constitution, registry: Registry) -> Checkpoint:
+def genesis_checkpoint(law: ConsensusConfig, registry: Registry) -> Checkpoint:
     """Return checkpoint 0, in which the founders are the voters, all weights are equal and the genesis is final."""
     root = Digest(law.network)
     voters = tuple(sorted(Voter(member.node, member.era_key) for member in registry.members.values()))
@@ -180,11 +180,11 @@ def genesis_checkpoint(law: Constitution, registry: Registry) -> Checkpoint:
     )
 
 
-def roll(
-    law: Constitution,
+def next_checkpoint(
+    law: ConsensusConfig,
     recent: Sequence[Checkpoint],
     at_final: Checkpoint,
-    happened: Happened,
+    happened: EpochChanges,
     block: Digest,
     seed: Digest,
 ) -> Checkpoint:
@@ -205,8 +205,8 @@ def roll(
     credits_of = _settle(law, reports.pop(past, {}), duties, before.tally, past)
     tally = advance(before.tally, credits_of, params.window_hours)
     first = hour - params.miss_hours
-    misses = _remember(before.misses, happened.misses, before.hour, first)
-    led = _remember(before.led, happened.led, before.hour, first)
+    misses = _append_epochs(before.misses, happened.misses, before.hour, first)
+    led = _append_epochs(before.led, happened.led, before.hour, first)
     joining = dict(before.joining) | dict(happened.registrations)
     made = replace(
         before,
@@ -226,23 +226,25 @@ def roll(
         led=led,
         expelled=expelled,
         points=(*before.points, block)[-FRESH_HOURS - 1 :],
-        electorate=_attended(before, happened, credits_of, params),
+        electorate=_update_electorate(before, happened, credits_of, params),
     )
     if made.final.hour >= made.named:
         made = replace(made, voters=made.successors)
     if hour % params.era_hours == 0:
         made = _new_era(law, made, recent, at_final)
-    return replace(made, weights=weigh(made))
+    return replace(made, weights=compute_weights(made))
 
 
-def _attended(before: Checkpoint, happened: Happened, settled_hour: HourCredits, params: Params) -> Electorate:
+def _update_electorate(
+    before: Checkpoint, happened: EpochChanges, settled_hour: EpochCredits, params: Params
+) -> Electorate:
     known = before.electorate
     if happened.paid:
         known = replace(known, paid=known.paid | happened.paid)
-    return attended(known, settled_hour, before.registry, params.month_hours)
+    return add_uptimes(known, settled_hour, before.registry, params.month_hours)
 
 
-def _duties(before: Checkpoint, happened: Happened) -> dict[NodeId, Duty]:
+def _duties(before: Checkpoint, happened: EpochChanges) -> dict[NodeId, Duty]:
     """Update each voter's participation for the epoch that just ended. Late votes count for their own epoch."""
     current, late = (any(at == hour for at, _ in happened.votes) for hour in (before.hour, before.hour - 1))
     made = {}
@@ -255,7 +257,7 @@ def _duties(before: Checkpoint, happened: Happened) -> dict[NodeId, Duty]:
     return made
 
 
-def active(duties: Mapping[NodeId, Duty], voters: Sequence[Voter]) -> set[NodeId]:
+def active_voters(duties: Mapping[NodeId, Duty], voters: Sequence[Voter]) -> set[NodeId]:
     """Return the active voters: those with a vote included in the last 24 epochs, or with fewer than 24 votes due."""
     gone = {node for node, duty in duties.items() if not duty.voted and duty.due == _VOTED}
     return {node for node, _ in voters if node not in gone}
@@ -270,23 +272,23 @@ def votes_per_mille(duties: Mapping[NodeId, Duty], node: NodeId) -> int:
 
 
 def _settle(
-    law: Constitution, seen: Mapping[NodeId, Included], duties: Mapping[NodeId, Duty], tally: Tally, hour: int
-) -> HourCredits:
+    law: ConsensusConfig, seen: Mapping[NodeId, IncludedReport], duties: Mapping[NodeId, Duty], tally: Tally, hour: int
+) -> EpochCredits:
     """Compute the credits of an epoch that accepts no more reports, including the includers' rewards.
 
     `tally` covers the preceding epochs.
     """
     earned: list[tuple[bytes, Credit]] = []
-    used_to = usual(tally, usual_hours(law.params)) if seen else {}
+    used_to = usual_work(tally, usual_hours(law.params)) if seen else {}
     for node, (work, includer) in seen.items():
         made = credit(work, votes_per_mille(duties, node), law.params.cap_mb, used_to.get(node, 0))
         earned.append((node, made))
         if made.work >= INCLUDER_SHARE:
             earned.append((includer, Credit(made.work // INCLUDER_SHARE, 0)))
-    return settled(hour, earned)
+    return sum_credits(hour, earned)
 
 
-def _remember(
+def _append_epochs(
     known: Mapping[bytes, tuple[int, ...]], more: Mapping[bytes, int], hour: int, first: int
 ) -> dict[bytes, tuple[int, ...]]:
     """Add the counts in `more` to each entity's list of epochs, and drop the epochs before `first`."""
@@ -296,7 +298,7 @@ def _remember(
     return {entity: hours for entity, hours in made.items() if hours}
 
 
-def weigh(made: Checkpoint) -> dict[bytes, int]:
+def compute_weights(made: Checkpoint) -> dict[bytes, int]:
     """Return the weight of each registered entity, ordered by ID. Credits earned by a pool itself count for the
     pool.
     """
@@ -307,19 +309,19 @@ def weigh(made: Checkpoint) -> dict[bytes, int]:
     names = sorted({*entity_of.values()})
     live = {entity: live_ppm(len(made.led.get(entity, ())), len(made.misses.get(entity, ()))) for entity in names}
     own = {NodeId(entity): entity for entity in names}
-    return weights(of_entities(made.tally.sums, {**own, **entity_of}), live)
+    return weights(sum_by_entity(made.tally.sums, {**own, **entity_of}), live)
 
 
-def _new_era(law: Constitution, made: Checkpoint, recent: Sequence[Checkpoint], at_final: Checkpoint) -> Checkpoint:
+def _new_era(law: ConsensusConfig, made: Checkpoint, recent: Sequence[Checkpoint], at_final: Checkpoint) -> Checkpoint:
     """Set the registry and the voters for a new era. If no node registered in time, the previous ones remain."""
     past = recent[-STATE_HOURS]  # still in the era that is ending, since an era has at least three epochs
-    registry = following(made.registry, past.joining, past.joining_pools, made.hour, law.server)
+    registry = next_registry(made.registry, past.joining, past.joining_pools, made.hour, law.server)
     keys = {node: member.era_key for node, member in registry.members.items()}
     settled_to = made.hour - settled_hours(law.params)
     made = replace(
         made,
         registry=registry,
-        electorate=elected(made.electorate, registry, made.expelled, settled_to, law.params.month_hours),
+        electorate=update_voters(made.electorate, registry, made.expelled, settled_to, law.params.month_hours),
         joining={},
         joining_pools={},
         newcomers=0,
@@ -327,13 +329,13 @@ def _new_era(law: Constitution, made: Checkpoint, recent: Sequence[Checkpoint], 
     )
     if made.voters != made.successors:  # the previous handover is not final yet
         return made
-    able = may_vote(candidates(at_final, made.hour), law.founders, law.params)
+    able = eligible_voters(candidates(at_final, made.hour), law.founders, law.params)
     electors = next_electors(made.electors, able, keys, made.expelled)
     nodes = {voter.node for voter in (*electors, *made.voters)}
     return replace(
         made,
         electors=electors,
-        successors=era_lot(electors, law.network, made.seed),
+        successors=select_era_voters(electors, law.network, made.seed),
         named=made.hour,
         duties={node: duty for node, duty in made.duties.items() if node in nodes},
     )
@@ -353,44 +355,44 @@ def candidates(at: Checkpoint, hour: int) -> list[Candidate]:
     return made
 
 
-def credits_digest(law: Constitution, made: HourCredits) -> Digest:
+def credits_digest(law: ConsensusConfig, made: EpochCredits) -> Digest:
     """Return the digest of an epoch's credits."""
-    return credits_name(law, spell(made))
+    return encoded_credits_digest(law, encode_credits(made))
 
 
-def credits_name(law: Constitution, encoded: bytes) -> Digest:
+def encoded_credits_digest(law: ConsensusConfig, encoded: bytes) -> Digest:
     """Return the digest of credits that are already encoded."""
     return digest("credits", law.network, encoded)
 
 
-def checkpoint_digest(law: Constitution, at: Checkpoint) -> Digest:
+def checkpoint_digest(law: ConsensusConfig, at: Checkpoint) -> Digest:
     """Return the digest of a checkpoint, which is the digest of its part digests."""
-    return name_of(law, part_digests(law, at))
+    return digest_of_parts(law, part_digests(law, at))
 
 
-def name_of(law: Constitution, parts: Iterable[Digest]) -> Digest:
+def digest_of_parts(law: ConsensusConfig, parts: Iterable[Digest]) -> Digest:
     """Return the checkpoint digest for the given part digests."""
     return digest("checkpoint", law.network, b"".join(parts))
 
 
-def part_digests(law: Constitution, at: Checkpoint) -> tuple[Digest, ...]:
+def part_digests(law: ConsensusConfig, at: Checkpoint) -> tuple[Digest, ...]:
     """Return the digests of a checkpoint's ten parts.
 
     In order: position, registry, voters, electors, finality, registrations, credits, reports, duties, everything else.
     """
     registry: Value = [
         [at.registry.era, at.difficulty, at.newcomers],
-        [list(one) for one in at.registry.members.values()],
+        [list(member) for member in at.registry.members.values()],
         [[name, list(one.keys), *one[1:]] for name, one in at.registry.pools.items()],
     ]
     known = at.electorate
-    months: list[Value] = [spell_month(month) for month in known.months]
-    electorate: list[Value] = [] if known == Electorate() else [[months, spell_rest(known)]]
+    months: list[Value] = [encode_uptimes(month) for month in known.months]
+    electorate: list[Value] = [] if known == Electorate() else [[months, electorate_value(known)]]
     parts: tuple[Value, ...] = (
         [at.hour, at.block, at.seed],
         registry,
-        [at.named, [list(one) for one in at.voters], [list(one) for one in at.successors]],
-        [list(one) for one in at.electors],
+        [at.named, [list(voter) for voter in at.voters], [list(successor) for successor in at.successors]],
+        [list(elector) for elector in at.electors],
         [list(at.final), [[hour, at.justified[hour]] for hour in sorted(at.justified)]],
         [
             [to_value(at.joining[node]) for node in sorted(at.joining)],

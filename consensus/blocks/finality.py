@@ -128,7 +128,7 @@ def vote_slot(params: Params, seed: Digest, hour: int, voter: NodeId) -> int:
     return hour * params.hour_slots + 1 + lot % (params.hour_slots - 2)
 
 
-def contradict(one: Vote, other: Vote) -> bool:
+def votes_conflict(one: Vote, other: Vote) -> bool:
     """Return whether two votes conflict: they have the same target epoch, or one surrounds the other."""
     if one.voter != other.voter or one == other:
         return False
@@ -152,19 +152,19 @@ def is_quorum(voters: Sequence[Voter], server: NodeId, voted: Collection[NodeId]
     return 3 * count > 2 * awake and 2 * count > len(voters)
 
 
-def may_vote(candidates: Sequence[Candidate], founders: Collection[NodeId], params: Params) -> list[NodeId]:
+def eligible_voters(candidates: Sequence[Candidate], founders: Collection[NodeId], params: Params) -> list[NodeId]:
     """Return the registered nodes that may vote in the next era, longest registered first.
 
     Founders are always eligible. Other nodes need a long enough registration, 80 % uptime and a quarter of the median
     work.
     """
-    works = sorted(one.work for one in candidates)
+    works = sorted(candidate.work for candidate in candidates)
     least = works[(len(works) - 1) // 2] if works else 0
     able = [
-        one
-        for one in candidates
-        if one.node in founders
-        or (one.registered >= params.voter_hours and one.uptime >= 800 and 4 * one.work >= least)
+        candidate
+        for candidate in candidates
+        if candidate.node in founders
+        or (candidate.registered >= params.voter_hours and candidate.uptime >= 800 and 4 * candidate.work >= least)
     ]
     return [one.node for one in sorted(able, key=lambda one: (-one.registered, one.node))]
 
@@ -187,7 +187,7 @@ def next_electors(
     return tuple(sorted([*kept, *(Voter(node, keys[node]) for node in joining)]))
 
 
-def era_lot(electors: Sequence[Voter], network: Network, seed: Digest) -> tuple[Voter, ...]:
+def select_era_voters(electors: Sequence[Voter], network: Network, seed: Digest) -> tuple[Voter, ...]:
     """Return the voters of an era, sorted by node ID: all electors, or a random sample of 512."""
     if len(electors) <= ERA_LOT:
         return tuple(sorted(electors))

@@ -18,7 +18,7 @@ from consensus.params import SERVER_RANK
 
 
 @dataclass(frozen=True, slots=True)
-class Leaf:
+class BlockTreeNode:
     """A block in the tree, with links to its parent and children."""
 
     state: State
@@ -30,14 +30,14 @@ class Leaf:
     children: list[Digest] = field(default_factory=list)
 
 
-class Tree:
+class BlockTree:
     """The blocks of all branches that descend from a root, which is a final checkpoint's block or the genesis."""
 
     def __init__(self, root: State, final: Point | None = None) -> None:
         """Create a tree from its root. `final` is the root's checkpoint, unless the root is the genesis."""
         self.root = root.id
         self.justified = final or root.justified
-        self._leaves = {root.id: Leaf(root, root.id, is_late=False)}
+        self._leaves = {root.id: BlockTreeNode(root, root.id, is_late=False)}
 
     def __contains__(self, block: Digest) -> bool:
         return block in self._leaves
@@ -61,7 +61,7 @@ class Tree:
     def add(self, state: State, parent: Digest, *, is_late: bool, block: Block | None = None) -> None:
         """Add a child of a block in the tree. Only the header and votes of `block` are retained."""
         stripped = None if block is None else Block(block.signed, BlockBody(votes=block.body.votes))
-        self._leaves[state.id] = Leaf(state, parent, is_late, stripped)
+        self._leaves[state.id] = BlockTreeNode(state, parent, is_late, stripped)
         self._leaves[parent].children.append(state.id)
 
     def justify(self) -> Point:
@@ -109,7 +109,7 @@ class Tree:
         """
         if final.block not in self._leaves or final.block == self.root:
             return []
-        kept: dict[Digest, Leaf] = {}
+        kept: dict[Digest, BlockTreeNode] = {}
         for block, leaf in self._leaves.items():
             if block == final.block or leaf.parent in kept:
                 kept[block] = leaf

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from consensus import vrf
-from consensus.blocks.block import DoubleProposal, SignedHeader, contradict_headers, header_signable, vrf_input
-from consensus.blocks.checkpoint import Constitution, Included
-from consensus.blocks.finality import DoubleVote, Point, SignedVote, contradict, vote_signable, voters_root
-from consensus.blocks.state import State, at_hour, proposer
+from consensus.blocks.block import DoubleProposal, SignedHeader, header_signable, headers_conflict, vrf_input
+from consensus.blocks.checkpoint import ConsensusConfig, IncludedReport
+from consensus.blocks.finality import DoubleVote, Point, SignedVote, vote_signable, voters_root, votes_conflict
+from consensus.blocks.state import State, checkpoint_at_epoch, proposer
 from consensus.errors import LucidError
 from consensus.ids import Digest, NodeId
 from consensus.members.admission import (
@@ -28,7 +28,7 @@ from consensus.members.admission import (
     registration_signable,
     work_of,
 )
-from consensus.members.report import SignedReport, judge_report, report_signable, witnesses
+from consensus.members.report import SignedReport, report_signable, verify_report, witnesses
 from consensus.params import SERVER_RANK, UNCLE_SLOTS
 from consensus.reasons import Reason
 
@@ -43,7 +43,7 @@ class Rules:
     ones.
     """
 
-    law: Constitution
+    law: ConsensusConfig
     verify: Callable[[bytes, bytes, bytes], bool]
     """Verifies a signature, given (public key, signature, message with its domain prefix)."""
     verify_proof: Callable[[bytes, bytes, bytes], bytes | None] = vrf.verify
@@ -92,7 +92,7 @@ def check_vote(rules: Rules, state: State, signed: SignedVote) -> Reason | None:
     return None
 
 
-def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) -> Included | Reason:
+def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) -> IncludedReport | Reason:
     """Return the work that a report proves, with an empty includer, or why it cannot be included in `slot`.
 
     Costs at most ten signature checks.
@@ -102,7 +102,7 @@ def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) ->
     ended = (report.hour + 1) * law.params.hour_slots
     if not ended <= slot < ended + law.params.report_slots:
         return Reason.OUT_OF_TIME
-    at = at_hour(state, report.hour)
+    at = checkpoint_at_epoch(state, report.hour)
     if at is None:
         return Reason.UNKNOWN_HOUR
     member = at.registry.members.get(report.node)
@@ -115,8 +115,8 @@ def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) ->
         return Reason.REPORT_UNSIGNED
     drawn = witnesses(law.network, at.seed, report.hour, report.node, at.registry.entities, at.registry.order)
     keys = [at.registry.members[node].era_key for node in drawn]
-    work = judge_report(report, law.network, keys, rules.verify)
-    return work if isinstance(work, Reason) else Included(work, b"")
+    work = verify_report(report, law.network, keys, rules.verify)
+    return work if isinstance(work, Reason) else IncludedReport(work, b"")
 
 
 def check_registration(rules: Rules, state: State, signed: SignedRegistration) -> Reason | None:
@@ -142,7 +142,7 @@ def check_registration(rules: Rules, state: State, signed: SignedRegistration) -
     return _check_work(rules.law, one, at.difficulty)
 
 
-def _check_work(law: Constitution, one: Registration, difficulty: int) -> Reason | None:
+def _check_work(law: ConsensusConfig, one: Registration, difficulty: int) -> Reason | None:
     """Return why a proof of work is insufficient, or None. Work below the minimum is invalid on every branch."""
     if difficulty <= 1:
         return None
@@ -175,7 +175,7 @@ def check_double_vote(rules: Rules, state: State, found: DoubleVote) -> NodeId |
     """Return the voter that the evidence convicts, or why it is invalid. Costs two signature checks per era key."""
     first = found.first
     second = found.second
-    if not contradict(first.vote, second.vote):
+    if not votes_conflict(first.vote, second.vote):
         return Reason.NO_CONTRADICTION
     voter = first.vote.voter
     if _is_expelled(state, voter):
@@ -195,7 +195,7 @@ def check_double_proposal(rules: Rules, state: State, found: DoubleProposal) -> 
     """
     first = found.first
     second = found.second
-    if not contradict_headers(first.header, second.header):
+    if not headers_conflict(first.header, second.header):
         return Reason.NO_CONTRADICTION
     if _is_expelled(state, first.header.entity):
         return Reason.KNOWN_FAULT

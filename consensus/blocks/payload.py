@@ -19,9 +19,9 @@ from consensus.ids import Address, Digest, NodeId
 from consensus.rewards.facts import (
     NOBODY,
     REWARD,
+    BlockReward,
     Facts,
-    Listed,
-    Minting,
+    ListCommitment,
     credits_entries,
     facts_proof,
     facts_root,
@@ -32,11 +32,11 @@ from consensus.rewards.reward import BASE_BYTES, ClosedSession, reward, work_don
 
 GRANT_GWEI: Final = 100_000_000
 """A tenth of a coin, which at the usual gas price is more than an era of sessions costs."""
-UNTOLD: Final = Listed(0, Digest(bytes(32)), 0)
+EMPTY_LIST: Final = ListCommitment(0, Digest(bytes(32)), 0)
 """The commitment to an empty list."""
 
 
-class PayloadTerms(NamedTuple):
+class PayloadAttributes(NamedTuple):
     """The attributes that a payload must have."""
 
     parent: Digest
@@ -50,17 +50,17 @@ class PayloadTerms(NamedTuple):
     """The facts root of the parent consensus block, which contracts can look up (EIP-4788)."""
     grants: tuple[Address, ...]
     """The addresses that each receive GRANT_GWEI. An address may appear more than once."""
-    payout: Minting | None
+    payout: BlockReward | None
     """The parent block's reward, which the payload's first transaction mints."""
     siblings: tuple[bytes, ...]
     """The Merkle proof from the payout to the root. Empty if there is no payout."""
 
 
-def terms_of(state: State, slot: int, entity: bytes) -> PayloadTerms:
+def payload_attributes(state: State, slot: int, entity: bytes) -> PayloadAttributes:
     """Return the attributes of an entity's payload for a slot, given the state at the start of that slot."""
     facts = facts_of(state)
     siblings = () if state.payout is None else facts_proof(facts, REWARD)
-    return PayloadTerms(
+    return PayloadAttributes(
         state.payload,
         slot,
         state.seed,
@@ -77,8 +77,8 @@ def facts_of(state: State) -> Facts:
 
     Costs two Keccak hashes per node, once per epoch.
     """
-    credits_told, voters_told = _lists(_Same(state.checkpoint))
-    return Facts(state.id, state.payout or Minting(0, NOBODY, 0), credits_told, voters_told)
+    credits_told, voters_told = _lists(_CheckpointKey(state.checkpoint))
+    return Facts(state.id, state.payout or BlockReward(0, NOBODY, 0), credits_told, voters_told)
 
 
 def credits_list(checkpoint: Checkpoint) -> tuple[int, dict[Address, int]]:
@@ -96,7 +96,7 @@ def credits_list(checkpoint: Checkpoint) -> tuple[int, dict[Address, int]]:
     return (hours[-1].hour if hours else -1), credited
 
 
-class _Same:
+class _CheckpointKey:
     """A cache key that compares checkpoints by identity, since comparing by value costs as much as a cache miss."""
 
     __slots__ = ("checkpoint",)
@@ -108,17 +108,17 @@ class _Same:
         return id(self.checkpoint)
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, _Same) and other.checkpoint is self.checkpoint
+        return isinstance(other, _CheckpointKey) and other.checkpoint is self.checkpoint
 
 
 @lru_cache(maxsize=16)
-def _lists(at: _Same) -> tuple[Listed, Listed]:
+def _lists(at: _CheckpointKey) -> tuple[ListCommitment, ListCommitment]:
     hour, credited = credits_list(at.checkpoint)
     registry = at.checkpoint.registry
     voters = at.checkpoint.electorate.voters
     return (
-        Listed(hour, list_root(credits_entries(credited)), len(credited)) if credited else UNTOLD,
-        Listed(registry.era, list_root(voters_entries(voters)), len(voters)) if voters else UNTOLD,
+        ListCommitment(hour, list_root(credits_entries(credited)), len(credited)) if credited else EMPTY_LIST,
+        ListCommitment(registry.era, list_root(voters_entries(voters)), len(voters)) if voters else EMPTY_LIST,
     )
 
 
@@ -131,7 +131,7 @@ def recipient_of(state: State, entity: bytes) -> Address:
 
 def payout_of(
     state: State, slot: int, entity: bytes, server: NodeId, sessions: Sequence[ClosedSession]
-) -> Minting | None:
+) -> BlockReward | None:
     """Return an entity's reward for a block that pays for `sessions`, or None if the entity has no address.
 
     `state` is the state at the start of the slot.
@@ -139,11 +139,11 @@ def payout_of(
     payee = recipient_of(state, entity)
     if payee == NOBODY:
         return None
-    work = work_done(sessions, credited(state) if sessions else 0)
-    return Minting(slot, payee, reward(work, state.minted, BASE_BYTES, to_server=entity == server))
+    work = work_done(sessions, count_credited_entities(state) if sessions else 0)
+    return BlockReward(slot, payee, reward(work, state.minted, BASE_BYTES, to_server=entity == server))
 
 
-def credited(state: State) -> int:
+def count_credited_entities(state: State) -> int:
     """Return N of the reward formula: the number of entities with credit in the last settled epoch."""
     checkpoint = state.checkpoint
     hours = checkpoint.tally.hours

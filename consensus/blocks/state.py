@@ -10,16 +10,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple, TypeAlias
 
-from consensus.blocks.block import FIRST, BlockHeader, skipped_seed
+from consensus.blocks.block import GENESIS_PAYLOAD, BlockHeader, skipped_seed
 from consensus.blocks.checkpoint import (
     Checkpoint,
-    Constitution,
-    Happened,
+    ConsensusConfig,
+    EpochChanges,
+    digest_of_parts,
     genesis_checkpoint,
-    name_of,
+    next_checkpoint,
     part_digest,
     part_digests,
-    roll,
 )
 from consensus.blocks.finality import Point
 from consensus.encoding import Value
@@ -27,8 +27,8 @@ from consensus.ids import Address, Digest, NodeId
 from consensus.members.registry import Registry
 from consensus.members.schedule import cooldown, ranks
 from consensus.params import SERVER_RANK, STATE_HOURS, settled_hours
-from consensus.replicas.storage import NOTHING, Storage, revealed, spell_storage
-from consensus.rewards.facts import Minting
+from consensus.replicas.storage import NOTHING, Storage, apply_seed, storage_value
+from consensus.rewards.facts import BlockReward
 from consensus.signing import digest
 
 Links: TypeAlias = Mapping[tuple[Point, Point], frozenset[NodeId]]
@@ -37,7 +37,7 @@ RECENT: Final = 4
 """The number of checkpoints retained in addition to those whose epochs still accept reports."""
 
 
-class Published(NamedTuple):
+class PublishedSlot(NamedTuple):
     """A slot with a block: its leaders, the rank that published, and the ranks whose headers were included as
     uncles.
     """
@@ -68,17 +68,17 @@ class State:
     names: tuple[Digest, ...]
     """The digests of the checkpoints in `recent`."""
     at_final: Checkpoint
-    happened: Happened
+    happened: EpochChanges
     """The changes made in the current epoch."""
-    published: tuple[Published, ...] = ()
+    published: tuple[PublishedSlot, ...] = ()
     """The slots whose misses have not been charged yet."""
     publishers: tuple[tuple[int, bytes], ...] = ()
     """The slot and proposer of each block within the longest cooldown."""
-    payload: Digest = FIRST
+    payload: Digest = GENESIS_PAYLOAD
     """The execution layer's hash of the last block's payload."""
     granted: tuple[Address, ...] = ()
     """The addresses that registered in the last block. The next block grants them coins."""
-    payout: Minting | None = None
+    payout: BlockReward | None = None
     """The last block's reward, which the next block mints."""
     minted: int = 0
     """The total reward of all blocks so far, in LUCID."""
@@ -103,10 +103,10 @@ class State:
         return Point(hour := max(self.happened.justified), self.happened.justified[hour])
 
 
-def genesis_state(law: Constitution, registry: Registry) -> State:
+def genesis_state(law: ConsensusConfig, registry: Registry) -> State:
     """Return the state before slot 1. Slot 0 is the genesis itself."""
     first = genesis_checkpoint(law, registry)
-    happened = Happened(first.justified, first.final)
+    happened = EpochChanges(first.justified, first.final)
     parts = part_digests(law, first)
     made = State(
         id=first.block,
@@ -116,14 +116,14 @@ def genesis_state(law: Constitution, registry: Registry) -> State:
         rank=0,
         seed=first.seed,
         recent=(first,),
-        names=(name_of(law, parts),),
+        names=(digest_of_parts(law, parts),),
         at_final=first,
         happened=happened,
     )
     return replace(made, state=_digest(law, made, parts))
 
 
-def parts_of(law: Constitution, state: State) -> tuple[Digest, ...]:
+def parts_of(law: ConsensusConfig, state: State) -> tuple[Digest, ...]:
     """Return the digests of a state's parts at the start of its epoch, so that one part can be proven on its own.
 
     The checkpoint's parts come first (`part_digests`), then the earlier checkpoints, then the pending data of their
@@ -132,7 +132,7 @@ def parts_of(law: Constitution, state: State) -> tuple[Digest, ...]:
     return _with_rest(law, state, part_digests(law, state.checkpoint))
 
 
-def state_digest(law: Constitution, state: State) -> Digest:
+def state_digest(law: ConsensusConfig, state: State) -> Digest:
     """Return the digest of a whole state at the start of its epoch.
 
     A node can start from a state whose digest matches a header of that epoch.
@@ -140,16 +140,16 @@ def state_digest(law: Constitution, state: State) -> Digest:
     return _digest(law, state, part_digests(law, state.checkpoint))
 
 
-def _digest(law: Constitution, state: State, parts: tuple[Digest, ...]) -> Digest:
+def _digest(law: ConsensusConfig, state: State, parts: tuple[Digest, ...]) -> Digest:
     return digest("state", law.network, b"".join(_with_rest(law, state, parts)))
 
 
-def _with_rest(law: Constitution, state: State, parts: tuple[Digest, ...]) -> tuple[Digest, ...]:
+def _with_rest(law: ConsensusConfig, state: State, parts: tuple[Digest, ...]) -> tuple[Digest, ...]:
     before = digest("recent", law.network, b"".join(state.names[:-1]))
-    return (*parts, before, part_digest(law.network, len(parts), left_open(state)))
+    return (*parts, before, part_digest(law.network, len(parts), pending_state_value(state)))
 
 
-def left_open(state: State) -> Value:
+def pending_state_value(state: State) -> Value:
     """Return the parts of an epoch's initial state that its checkpoint does not contain.
 
     These are the last payload, uncharged slots, proposers in cooldown, votes that may still reach a quorum and unpaid
@@ -158,47 +158,47 @@ def left_open(state: State) -> Value:
     return [
         [state.height, state.rank, state.payload, list(state.granted), list(state.payout or ()), state.minted],
         [[one.slot, list(one.drawn), one.rank, one.busy, one.before, list(one.uncles)] for one in state.published],
-        [list(one) for one in state.publishers],
+        [list(publisher) for publisher in state.publishers],
         [
             [list(source), list(target), [*map(bytes, sorted(who))]]
             for (source, target), who in sorted(state.links.items())
         ],
         [[hour, node, list(source)] for (hour, node), source in sorted(state.happened.votes.items())],
-        spell_storage(state.storage),
+        storage_value(state.storage),
     ]
 
 
-def at_slot(law: Constitution, state: State, slot: int) -> State:
+def at_slot(law: ConsensusConfig, state: State, slot: int) -> State:
     """Return the state at the start of a later slot, advancing seeds and epochs as if the slots between were empty."""
     size = law.params.hour_slots
     while state.slot < slot and (state.slot + 1 < slot or (state.slot + 1) // size > state.checkpoint.hour):
         if (state.slot + 1) // size > state.checkpoint.hour:
-            state = _new_hour(law, state)
-        state = _skipped(law, state, min(slot, (state.checkpoint.hour + 1) * size) - 1)
+            state = _start_epoch(law, state)
+        state = _skip_slots(law, state, min(slot, (state.checkpoint.hour + 1) * size) - 1)
     return state
 
 
-def _skipped(law: Constitution, state: State, last: int) -> State:
+def _skip_slots(law: ConsensusConfig, state: State, last: int) -> State:
     """Return the state after the empty slots up to and including `last`, all within one epoch."""
     seed = state.seed
     storage = state.storage
     for slot in range(state.slot + 1, last + 1):
         seed = skipped_seed(law.network, seed, slot)
-        storage = revealed(storage, slot, seed)
+        storage = apply_seed(storage, slot, seed)
     return replace(state, slot=max(state.slot, last), seed=seed, storage=storage)
 
 
-def _new_hour(law: Constitution, state: State) -> State:
+def _start_epoch(law: ConsensusConfig, state: State) -> State:
     happened = state.happened
-    made = roll(law, state.recent, state.at_final, happened, state.id, state.seed)
+    made = next_checkpoint(law, state.recent, state.at_final, happened, state.id, state.seed)
     kept = settled_hours(law.params) + RECENT
     parts = part_digests(law, made)
     late = {link: who for link, who in state.links.items() if link[1].hour >= made.hour - 1}
     begun = replace(
         state,
         recent=(*state.recent, made)[-kept:],
-        names=(*state.names, name_of(law, parts))[-kept:],
-        happened=Happened(
+        names=(*state.names, digest_of_parts(law, parts))[-kept:],
+        happened=EpochChanges(
             made.justified,
             made.final,
             votes={key: one for key, one in happened.votes.items() if key[0] == made.hour - 1},
@@ -208,9 +208,9 @@ def _new_hour(law: Constitution, state: State) -> State:
     return replace(begun, state=_digest(law, begun, parts))
 
 
-def leaders(law: Constitution, state: State, slot: int) -> tuple[bytes, ...]:
+def leaders(law: ConsensusConfig, state: State, slot: int) -> tuple[bytes, ...]:
     """Return the leaders of a slot (at most six, rank 0 first), given the state at the start of that slot."""
-    past = weighing(state)
+    past = weights_checkpoint(state)
     registry = state.checkpoint.registry
     weights = past.weights
     if past.registry is not registry:
@@ -221,7 +221,7 @@ def leaders(law: Constitution, state: State, slot: int) -> tuple[bytes, ...]:
     return ranks(law.params.leader_rule, law.network, state.seed, slot, weights, resting)
 
 
-def weighing(state: State) -> Checkpoint:
+def weights_checkpoint(state: State) -> Checkpoint:
     """Return the checkpoint whose weights leader election uses (docs/protocol.md §2).
 
     This is the latest one that is at least two epochs old, or else the oldest one retained.
@@ -230,7 +230,7 @@ def weighing(state: State) -> Checkpoint:
     return next((one for one in reversed(state.recent) if one.hour <= latest), state.recent[0])
 
 
-def at_hour(state: State, hour: int) -> Checkpoint | None:
+def checkpoint_at_epoch(state: State, hour: int) -> Checkpoint | None:
     """Return the checkpoint at the start of an epoch, or None if it is not retained."""
     return next((one for one in reversed(state.recent) if one.hour == hour), None)
 
@@ -243,9 +243,9 @@ class Proposer(NamedTuple):
     vrf_key: bytes
 
 
-def proposer(law: Constitution, state: State, header: BlockHeader) -> Proposer | None:
+def proposer(law: ConsensusConfig, state: State, header: BlockHeader) -> Proposer | None:
     """Return the keys that must sign a header, or None if its entity is unregistered or expelled."""
-    at = at_hour(state, header.slot // law.params.hour_slots)
+    at = checkpoint_at_epoch(state, header.slot // law.params.hour_slots)
     if at is None or header.entity in state.checkpoint.expelled:
         return None
     if header.rank == SERVER_RANK and header.entity != law.server:

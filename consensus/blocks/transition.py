@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from consensus.blocks import finality
 from consensus.blocks.block import Block, BlockBody, BlockHeader, block_id, next_seed
-from consensus.blocks.checkpoint import Constitution, Happened, active
+from consensus.blocks.checkpoint import ConsensusConfig, EpochChanges, active_voters
 from consensus.blocks.finality import Point
 from consensus.blocks.inclusion import (
     InvalidBlockError,
@@ -24,12 +24,12 @@ from consensus.blocks.inclusion import (
     check_vote,
 )
 from consensus.blocks.payload import payout_of
-from consensus.blocks.state import Links, Published, State, at_slot, leaders
+from consensus.blocks.state import Links, PublishedSlot, State, at_slot, leaders
 from consensus.members.admission import pool_id
 from consensus.params import UNCLE_SLOTS
 from consensus.reasons import Reason
 from consensus.replicas.session_events import split
-from consensus.replicas.storage import due, learned, revealed, settled
+from consensus.replicas.storage import apply_events, apply_seed, payable_sessions, settle_sessions
 
 
 def extend(rules: Rules, parent: State, block: Block) -> State:
@@ -46,22 +46,22 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
     output = check_header(rules, state, block.signed, drawn, state.seed)
     if header.state != state.state:
         raise InvalidBlockError("block has the wrong state digest")
-    happened, links = _take_votes(rules, state, block.body)
-    happened = _take_reports(rules, state, block, happened)
-    happened = _take_registrations(rules, state, block.body, happened)
-    happened = _take_evidence(rules, state, block.body, happened)
-    published = _take_uncles(rules, state, block.body)
+    happened, links = _apply_votes(rules, state, block.body)
+    happened = _apply_reports(rules, state, block, happened)
+    happened = _apply_registrations(rules, state, block.body, happened)
+    happened = _apply_evidence(rules, state, block.body, happened)
+    published = _apply_uncles(rules, state, block.body)
     happened, published = _charge(happened, published, header.slot)
     busy = block.body.is_busy
     at_final = next((one for one in state.recent if one.point == happened.final), state.at_final)
-    sessions = due(state.storage, header.slot, law.params.hour_slots)
+    sessions = payable_sessions(state.storage, header.slot, law.params.hour_slots)
     payout = payout_of(state, header.slot, header.entity, law.server, sessions)
     if payout is not None:
         happened = replace(happened, paid=happened.paid | {payout.payee})
     seed = next_seed(law.network, state.seed, output)
-    storage = settled(state.storage, header.slot, law.params.hour_slots, sessions)
+    storage = settle_sessions(state.storage, header.slot, law.params.hour_slots, sessions)
     if events := split(block.body.payload)[0]:
-        storage = learned(storage, events, header.slot, state.checkpoint.registry, law.network)
+        storage = apply_events(storage, events, header.slot, state.checkpoint.registry, law.network)
     return State(
         id=block_id(header, law.network),
         state=state.state,
@@ -73,23 +73,23 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
         names=state.names,
         at_final=at_final,
         happened=happened,
-        published=(*published, Published(header.slot, drawn, header.rank, busy, state.seed, ())),
+        published=(*published, PublishedSlot(header.slot, drawn, header.rank, busy, state.seed, ())),
         publishers=_publishers(law, state, header),
         payload=header.payload,
         payout=payout,
         minted=state.minted + (payout.amount if payout else 0),
-        granted=tuple(one.registration.address for one in block.body.registrations),
-        storage=revealed(storage, header.slot, seed),
+        granted=tuple(registration.registration.address for registration in block.body.registrations),
+        storage=apply_seed(storage, header.slot, seed),
         links=links,
     )
 
 
-def _publishers(law: Constitution, state: State, header: BlockHeader) -> tuple[tuple[int, bytes], ...]:
-    kept = tuple(one for one in state.publishers if one[0] > header.slot - law.params.cooldown_slots)
+def _publishers(law: ConsensusConfig, state: State, header: BlockHeader) -> tuple[tuple[int, bytes], ...]:
+    kept = tuple(publisher for publisher in state.publishers if publisher[0] > header.slot - law.params.cooldown_slots)
     return (*kept, (header.slot, header.entity))
 
 
-def _take_votes(rules: Rules, state: State, body: BlockBody) -> tuple[Happened, Links]:
+def _apply_votes(rules: Rules, state: State, body: BlockBody) -> tuple[EpochChanges, Links]:
     """Apply a block's votes. A quorum justifies its target and finalises its source if that is the previous epoch."""
     happened = state.happened
     if not body.votes:
@@ -105,12 +105,12 @@ def _take_votes(rules: Rules, state: State, body: BlockBody) -> tuple[Happened, 
         happened = replace(happened, votes={**happened.votes, (target.hour, vote.voter): source})
     for (source, target), who in links.items():
         at = next(one for one in state.recent[-2:] if one.hour == target.hour)
-        if finality.is_quorum(at.voters, rules.law.server, who, active(at.duties, at.voters)):
-            happened = _joined(happened, source, target)
+        if finality.is_quorum(at.voters, rules.law.server, who, active_voters(at.duties, at.voters)):
+            happened = _apply_quorum(happened, source, target)
     return happened, links
 
 
-def _joined(happened: Happened, source: Point, target: Point) -> Happened:
+def _apply_quorum(happened: EpochChanges, source: Point, target: Point) -> EpochChanges:
     """Apply a quorum on the link from `source` to `target`."""
     is_next = target.hour == source.hour + 1
     final = source if is_next and source.hour > happened.final.hour else happened.final
@@ -118,7 +118,7 @@ def _joined(happened: Happened, source: Point, target: Point) -> Happened:
     return replace(happened, final=final, justified={**justified, target.hour: target.block})
 
 
-def _take_reports(rules: Rules, state: State, block: Block, happened: Happened) -> Happened:
+def _apply_reports(rules: Rules, state: State, block: Block, happened: EpochChanges) -> EpochChanges:
     if not block.body.reports:
         return happened
     reports = dict(happened.reports)
@@ -133,7 +133,7 @@ def _take_reports(rules: Rules, state: State, block: Block, happened: Happened) 
     return replace(happened, reports=reports)
 
 
-def _take_registrations(rules: Rules, state: State, body: BlockBody, happened: Happened) -> Happened:
+def _apply_registrations(rules: Rules, state: State, body: BlockBody, happened: EpochChanges) -> EpochChanges:
     for signed in body.registrations:
         if reason := check_registration(rules, replace(state, happened=happened), signed):
             raise InvalidBlockError(reason)
@@ -147,7 +147,7 @@ def _take_registrations(rules: Rules, state: State, body: BlockBody, happened: H
     return happened
 
 
-def _take_evidence(rules: Rules, state: State, body: BlockBody, happened: Happened) -> Happened:
+def _apply_evidence(rules: Rules, state: State, body: BlockBody, happened: EpochChanges) -> EpochChanges:
     for vote in body.double_votes:
         happened = _expel(happened, check_double_vote(rules, replace(state, happened=happened), vote))
     for proposal in body.double_proposals:
@@ -155,13 +155,13 @@ def _take_evidence(rules: Rules, state: State, body: BlockBody, happened: Happen
     return happened
 
 
-def _expel(happened: Happened, found: bytes | Reason) -> Happened:
+def _expel(happened: EpochChanges, found: bytes | Reason) -> EpochChanges:
     if isinstance(found, Reason):
         raise InvalidBlockError(found)
     return replace(happened, expelled=(*happened.expelled, found))
 
 
-def _take_uncles(rules: Rules, state: State, body: BlockBody) -> tuple[Published, ...]:
+def _apply_uncles(rules: Rules, state: State, body: BlockBody) -> tuple[PublishedSlot, ...]:
     for signed in body.uncles:
         if reason := check_uncle(rules, state, signed):
             raise InvalidBlockError(reason)
@@ -172,7 +172,9 @@ def _take_uncles(rules: Rules, state: State, body: BlockBody) -> tuple[Published
     return state.published
 
 
-def _charge(happened: Happened, published: tuple[Published, ...], slot: int) -> tuple[Happened, tuple[Published, ...]]:
+def _charge(
+    happened: EpochChanges, published: tuple[PublishedSlot, ...], slot: int
+) -> tuple[EpochChanges, tuple[PublishedSlot, ...]]:
     """Count led and missed slots whose uncle window has closed. Slots with nothing to publish are not counted."""
     due = [one for one in published if one.slot < slot - UNCLE_SLOTS]
     misses = dict(happened.misses)

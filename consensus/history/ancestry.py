@@ -12,10 +12,10 @@ from consensus.blocks.block import Block, read_block
 from consensus.encoding import MalformedError
 from consensus.ids import Digest
 
-Stored: TypeAlias = Callable[[str, bytes], bytes | None]
+RowReader: TypeAlias = Callable[[str, bytes], bytes | None]
 """Reads a stored row, given its table and key."""
 
-REMEMBERED: Final = 1_024
+CACHED_BLOCKS: Final = 1_024
 """The number of recent blocks whose height is cached in memory."""
 
 
@@ -27,7 +27,7 @@ def key_of(height: int) -> bytes:
 class Ancestry:
     """The block IDs of a chain, from the genesis at height 0 to the last final block."""
 
-    def __init__(self, genesis: Digest, root: Digest, height: int, stored: Stored) -> None:
+    def __init__(self, genesis: Digest, root: Digest, height: int, stored: RowReader) -> None:
         self.genesis = genesis
         self._stored = stored
         self._heights: dict[Digest, int] = {root: height}
@@ -67,7 +67,7 @@ class Ancestry:
         for block in blocks:
             self.height += 1
             self._names[self.height], self._heights[block] = block, self.height
-            old = self._names.pop(self.height - REMEMBERED, None)
+            old = self._names.pop(self.height - CACHED_BLOCKS, None)
             if old is not None:
                 del self._heights[old]
             yield Keep("chain", (key_of(self.height),), block)

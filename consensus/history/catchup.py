@@ -38,7 +38,7 @@ class BlockAnswer:
     blocks: Annotated[tuple[Annotated[bytes, Most(BLOCK_BYTES_MAX)], ...], Most(ANSWER_BLOCKS)]
 
 
-def question(recent: Iterable[Digest], past: Ancestry) -> bytes:
+def build_locator(recent: Iterable[Digest], past: Ancestry) -> bytes:
     """Return an encoded block locator: the head and its nearest ancestors, the rest of the branch, the final chain.
 
     `recent` runs from the head to the last final block. Along the final chain the step doubles, and the genesis comes
@@ -59,7 +59,9 @@ def question(recent: Iterable[Digest], past: Ancestry) -> bytes:
     return pack(BlockQuestion((*dict.fromkeys([*names, past.genesis]),)))
 
 
-def answer(asked: bytes, past: Ancestry, path: Sequence[Digest], stored: Callable[[Digest], bytes | None]) -> bytes:
+def blocks_after_locator(
+    asked: bytes, past: Ancestry, path: Sequence[Digest], stored: Callable[[Digest], bytes | None]
+) -> bytes:
     """Return the blocks after the newest known block in a locator: at most 64 blocks and 1 MiB, or none if none is
     known.
 
@@ -84,7 +86,9 @@ def answer(asked: bytes, past: Ancestry, path: Sequence[Digest], stored: Callabl
     return pack(BlockAnswer(tuple(found)))
 
 
-def gap(peer: NodeId, first: BlockHeader, is_known: Callable[[Digest], bool], past: Ancestry) -> BeginsLater | None:
+def detect_gap(
+    peer: NodeId, first: BlockHeader, is_known: Callable[[Digest], bool], past: Ancestry
+) -> BeginsLater | None:
     """Return an event if a peer's response starts with a block whose parent this node does not have, or else None."""
     follows = is_known(first.parent) or past.height_of(first.parent) is not None
     return None if follows else BeginsLater(peer, first.slot)

@@ -15,11 +15,11 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from consensus.blocks.actions import Keep
-from consensus.blocks.checkpoint import Constitution, credits_name
+from consensus.blocks.checkpoint import ConsensusConfig, encoded_credits_digest
 from consensus.blocks.finality import Point
 from consensus.blocks.state import State
 from consensus.encoding import MalformedError
-from consensus.history.ancestry import Stored, key_of
+from consensus.history.ancestry import RowReader, key_of
 from consensus.history.proof import (
     PROOF_BYTES_MAX,
     ChainVerdict,
@@ -29,7 +29,7 @@ from consensus.history.proof import (
     genesis_trust,
     read_proof,
 )
-from consensus.history.snapshot import LAST, PROOF, credits_named, read, rows_of, unhashed
+from consensus.history.snapshot import LAST, PROOF, read, referenced_credits, rows_of, unwrap_row
 from consensus.history.succession import HAND_OVERS, proof_row, stored_hand_overs, with_hand_overs
 from consensus.records import pack
 
@@ -40,7 +40,7 @@ SECTIONS_MAX: Final = 1 << 16
 _LENGTH: Final = 4
 
 
-class Offered(NamedTuple):
+class VerifiedCheckpoint(NamedTuple):
     """A verified starting state: final, complete and matching the digest in the headers."""
 
     state: State
@@ -55,7 +55,7 @@ class Offered(NamedTuple):
         return self.state.checkpoint.point
 
 
-def sections(stored: Stored) -> list[bytes] | None:
+def sections(stored: RowReader) -> list[bytes] | None:
     """Return the consensus sections of a checkpoint file from a node's stored rows.
 
     Return None if the rows are damaged or the snapshot has no finality proof yet, which is the case in one epoch out of
@@ -67,15 +67,15 @@ def sections(stored: Stored) -> list[bytes] | None:
         return None
     try:
         proof = pack(with_hand_overs(read_proof(proof), stored_hand_overs(stored)))
-        rows = [stored("credits", name) or b"" for name in credits_named(snapshot)]
+        rows = [stored("credits", name) or b"" for name in referenced_credits(snapshot)]
         for row in rows:
-            unhashed(row)
+            unwrap_row(row)
     except MalformedError:
         return None
     return [proof, snapshot, *rows]
 
 
-def spell(parts: Iterable[bytes]) -> Iterator[bytes]:
+def encode_sections(parts: Iterable[bytes]) -> Iterator[bytes]:
     """Yield the bytes of a checkpoint file, one section at a time."""
     yield MAGIC
     for part in parts:
@@ -106,7 +106,7 @@ def split(data: bytes) -> list[bytes]:
     return found
 
 
-def accept(law: Constitution, parts: Iterable[bytes], verify: Verify) -> Offered:
+def accept(law: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> VerifiedCheckpoint:
     """Verify the sections against the genesis. Raise MalformedError or InvalidProofError for the first fault.
 
     Costs the proof's signature checks and one hash over all data.
@@ -114,8 +114,8 @@ def accept(law: Constitution, parts: Iterable[bytes], verify: Verify) -> Offered
     encoded, snapshot, *more = parts
     proof = read_proof(encoded)
     verdict = check(proof, genesis_trust(law), verify)
-    count = len(credits_named(snapshot))
-    rows = {credits_name(law, unhashed(row)): row for row in more[:count]}
+    count = len(referenced_credits(snapshot))
+    rows = {encoded_credits_digest(law, unwrap_row(row)): row for row in more[:count]}
     state, point = read(law, snapshot, rows.get)
     header = proof.headers[0]
     if header.state != state.state or header.parent != state.id or header.slot <= state.slot:
@@ -129,4 +129,4 @@ def accept(law: Constitution, parts: Iterable[bytes], verify: Verify) -> Offered
     kept += [Keep(HAND_OVERS, (key_of(at),), pack(one)) for at, one in enumerate(proof.hand_overs)]
     kept += [Keep("chain", (key_of(state.height),), point.block), Keep("heights", (point.block,), key_of(state.height))]
     kept += [Keep(PROOF, (LAST,), proof_row(proof, proof.hand_overs)), Keep("snapshot", (LAST,), snapshot)]
-    return Offered(state, verdict, tuple(kept), tuple(more[count:]))
+    return VerifiedCheckpoint(state, verdict, tuple(kept), tuple(more[count:]))

@@ -10,10 +10,10 @@ from typing import Final
 
 from consensus.blocks.actions import Keep
 from consensus.blocks.block import skipped_seed
-from consensus.blocks.checkpoint import Constitution
-from consensus.blocks.forks import Tree
+from consensus.blocks.checkpoint import ConsensusConfig
+from consensus.blocks.forks import BlockTree
 from consensus.blocks.state import State
-from consensus.history.ancestry import Ancestry, Stored
+from consensus.history.ancestry import Ancestry, RowReader
 from consensus.history.snapshot import Snapshots
 from consensus.history.succession import Succession
 from consensus.ids import Digest
@@ -23,10 +23,10 @@ SEED_HOURS: Final = PLACING_HOURS + 2 * SKEW_HOURS
 """How many epochs the seeds of final slots are retained: as long as they can place the first replica of a chunk."""
 
 
-class Finalised:
+class FinalChain:
     """One node's final chain. `root` is the state from which the node starts."""
 
-    def __init__(self, law: Constitution, genesis: State, stored: Stored) -> None:
+    def __init__(self, law: ConsensusConfig, genesis: State, stored: RowReader) -> None:
         self.snapshots = Snapshots(law, stored)
         self.root, self.final = self.snapshots.load() or (genesis, genesis.final)
         self.past = Ancestry(genesis.id, self.root.id, self.root.height, stored)
@@ -39,7 +39,7 @@ class Finalised:
 
     def advance(
         self,
-        tree: Tree,
+        tree: BlockTree,
         head: State,
         at: Callable[[State, int], State],
     ) -> tuple[list[Keep], Sequence[Digest]]:
@@ -61,7 +61,7 @@ class Finalised:
         self.final = final
         return [*rows, *self.snapshots.renew(tree.parent(final.block), final, at)], (*gone, *path[1:])
 
-    def seed_of(self, tree: Tree, head: State, slot: int) -> Digest | None:
+    def seed_of(self, tree: BlockTree, head: State, slot: int) -> Digest | None:
         """Return a slot's seed on the head's branch, treating later slots as empty, or None if it is not retained."""
         if slot >= tree.parent(tree.root).slot:
             start, seed = next((one.slot, one.seed) for one in tree.ancestors(head.id) if one.slot <= slot)

@@ -36,7 +36,7 @@ from itertools import pairwise
 from typing import Annotated, ClassVar, Final, Literal, NamedTuple, TypeAlias
 
 from consensus.blocks.block import BlockHeader, block_id
-from consensus.blocks.checkpoint import Checkpoint, Constitution
+from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig
 from consensus.blocks.finality import Point, Vote, Voter, is_quorum, vote_signable, voters_root
 from consensus.encoding import MalformedError, Value, decode
 from consensus.errors import LucidError
@@ -173,7 +173,7 @@ class _Count(NamedTuple):
     of: int
 
 
-class _Shown(NamedTuple):
+class _Verified(NamedTuple):
     """Verification progress: the current voters, the last final checkpoint and, once justified, the next one."""
 
     voters: tuple[Voter, ...]
@@ -188,14 +188,18 @@ def spell_voters(voters: Iterable[Voter]) -> bytes:
     return b"".join(node + key for node, key in sorted(voters))
 
 
-def genesis_trust(law: Constitution) -> TrustPoint:
+def genesis_trust(law: ConsensusConfig) -> TrustPoint:
     """Return the trust point of the genesis, where the founders vote with their identity keys."""
     return TrustPoint(
-        law.network, law.server, 0, Digest(law.network), spell_voters(Voter(one, one) for one in law.founders)
+        law.network,
+        law.server,
+        0,
+        Digest(law.network),
+        spell_voters(Voter(founder, founder) for founder in law.founders),
     )
 
 
-def checkpoint_trust(law: Constitution, at: Checkpoint) -> TrustPoint | None:
+def checkpoint_trust(law: ConsensusConfig, at: Checkpoint) -> TrustPoint | None:
     """Return a trust point for a checkpoint that the caller knows to be final, or None if a handover is in progress."""
     if at.voters != at.successors:
         return None
@@ -224,13 +228,13 @@ def check(proof: ChainProof, trust: TrustPoint, verify: Verify) -> ChainVerdict:
         raise InvalidProofError("the hand-overs lead to no final checkpoint")
     final = trust.point if proof.finality is None else proof.finality.point
     block = _check_headers(proof.headers, final, trust.network)
-    shown = _Shown(read_voters(trust.voters), (trust.point,))
+    shown = _Verified(read_voters(trust.voters), (trust.point,))
     counts: list[_Count] = []
     for number, one in enumerate(proof.hand_overs, 1):
         where = f"hand-over {number}"
         successors = _check_successors(one, shown, trust, where)
         counts += _check_finality(one.finality, shown, trust, verify, where)
-        shown = _Shown(successors, (one.finality.point, one.finality.finalises.point))
+        shown = _Verified(successors, (one.finality.point, one.finality.finalises.point))
     if proof.finality is not None:
         counts += _check_finality(proof.finality, shown, trust, verify, "the final checkpoint")
     return _verdict(proof, trust, counts, final, block)
@@ -251,7 +255,7 @@ def read_voters(data: bytes) -> tuple[Voter, ...]:
     return voters
 
 
-def _check_successors(one: HandOver, shown: _Shown, trust: TrustPoint, where: str) -> tuple[Voter, ...]:
+def _check_successors(one: HandOver, shown: _Verified, trust: TrustPoint, where: str) -> tuple[Voter, ...]:
     """Return the new voters of a handover, after checking that both certificates commit to them."""
     successors = read_voters(one.successors)
     root = voters_root(successors, trust.network)
@@ -263,7 +267,7 @@ def _check_successors(one: HandOver, shown: _Shown, trust: TrustPoint, where: st
 
 
 def _check_finality(
-    finality: Finality, shown: _Shown, trust: TrustPoint, verify: Verify, where: str
+    finality: Finality, shown: _Verified, trust: TrustPoint, verify: Verify, where: str
 ) -> tuple[_Count, _Count]:
     """Return the vote counts of both certificates. Raise InvalidProofError if they are invalid or conflict with
     `shown`.
@@ -343,11 +347,11 @@ def _verdict(
         ]
         not_proven.append("that era keys were erased: who holds those of a past quorum can make another history")
     proven.append(f"headers from the block of slot {header.slot} to that checkpoint: {len(proof.headers)}")
-    large = [one for one in counts if one.of >= SMALL]
+    large = [count for count in counts if count.of >= SMALL]
     if large:
         votes, of = min(large, key=lambda one: one.votes * ERA_LOT * ERA_LOT // one.of)
         not_proven.append(f"who of the voters was active, or expelled: at the least {votes} of all {of} agreed")
-        if all(3 * one.votes > 2 * one.of for one in counts):
+        if all(3 * count.votes > 2 * count.of for count in counts):
             proven.append("over two thirds of all voters agreed each time, and so of the active, whoever they were")
     is_small = len(large) < len(counts)
     if is_small:
@@ -370,7 +374,7 @@ def part_of(state: Digest, network: Network, parts: Sequence[Digest], place: int
     The parts are ordered as in `checkpoint.part_digests`. Raise InvalidProofError if a digest does not match, and
     MalformedError if the bytes match but cannot be decoded.
     """
-    if any(len(one) != 32 for one in parts) or digest("state", network, b"".join(parts)) != state:
+    if any(len(part) != 32 for part in parts) or digest("state", network, b"".join(parts)) != state:
         raise InvalidProofError("the part digests do not match the state")
     if not 0 <= place < len(parts) or digest("part", network, part) != parts[place]:
         raise InvalidProofError(f"the bytes do not match the digest of part {place}")

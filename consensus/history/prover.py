@@ -41,7 +41,7 @@ def certify(votes: Iterable[SignedVote], voters: Sequence[Voter]) -> Certificate
         raise ValueError("a certificate requires votes on one link by voters of one set")
     common = Counter(signed.vote.head for signed in cast.values())
     ranked = sorted(cast.values(), key=lambda one: (-common[one.vote.head], one.vote.head, one.vote.voter))
-    kept = {one.vote.voter: one for one in ranked[: _wanted(len(ordered))]}
+    kept = {one.vote.voter: one for one in ranked[: _votes_needed(len(ordered))]}
     places = [place for place, voter in enumerate(ordered) if voter.node in kept]
     signed_by = [kept[ordered[place].node] for place in places]
     heads = {head: at for at, head in enumerate(dict.fromkeys(one.vote.head for one in signed_by))}
@@ -59,7 +59,7 @@ def certify(votes: Iterable[SignedVote], voters: Sequence[Voter]) -> Certificate
     )
 
 
-def _wanted(voters: int) -> int:
+def _votes_needed(voters: int) -> int:
     return voters if voters < SMALL else 2 * voters // 3 + 1
 
 
@@ -68,7 +68,7 @@ def _link(vote: Vote) -> tuple[Point, Point, Digest]:
 
 
 @dataclass
-class _Gathered:
+class _ProofInputs:
     """The votes and voter sets collected from a series of blocks, and the headers from the block to be proven
     onwards.
     """
@@ -132,7 +132,7 @@ def prove(
     an earlier proof with the same trust point. If it is given, the branch may start at the checkpoint of the last of
     them.
     """
-    found = _Gathered()
+    found = _ProofInputs()
     for one, state in chain:
         found.add(one, state, block)
     if found.least is None:
@@ -158,7 +158,7 @@ def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, known: Se
     Return None if there is no such checkpoint. `known` must hold all handovers since the trust point, because they
     determine the voters of each epoch.
     """
-    found = _Gathered()
+    found = _ProofInputs()
     wanted = None
     for block in chain:
         found.count(block)
@@ -180,14 +180,14 @@ def hand_overs(
     trust: TrustPoint, chain: Iterable[tuple[Block, State]], known: Sequence[HandOver] = ()
 ) -> tuple[HandOver, ...]:
     """Return the handovers on a branch that are not yet in `known`. The arguments are the same as for `prove`."""
-    found = _Gathered()
+    found = _ProofInputs()
     for one, state in chain:
         found.add(one, state, None)
     return _walk(found, trust, known)[0][len(known) :]
 
 
 def _walk(
-    found: _Gathered, trust: TrustPoint, known: Sequence[HandOver]
+    found: _ProofInputs, trust: TrustPoint, known: Sequence[HandOver]
 ) -> tuple[tuple[HandOver, ...], Finality | None]:
     """Follow handovers until a voter set finalises a checkpoint after the block to be proven.
 

@@ -16,19 +16,27 @@ from typing import Any, Final, NamedTuple
 from blake3 import blake3
 
 from consensus.blocks.actions import Keep
-from consensus.blocks.checkpoint import Checkpoint, Constitution, Duty, Happened, Included, checkpoint_digest, weigh
+from consensus.blocks.checkpoint import (
+    Checkpoint,
+    ConsensusConfig,
+    Duty,
+    EpochChanges,
+    IncludedReport,
+    checkpoint_digest,
+    compute_weights,
+)
 from consensus.blocks.finality import Point, Voter
-from consensus.blocks.state import Published, State, left_open, state_digest
+from consensus.blocks.state import PublishedSlot, State, pending_state_value, state_digest
 from consensus.encoding import MalformedError, Value, decode, encode
-from consensus.history.ancestry import Stored
+from consensus.history.ancestry import RowReader
 from consensus.ids import Digest
 from consensus.members.admission import PoolRegistration, Registration
 from consensus.members.registry import Member, Pool, Registry, registry_of
-from consensus.members.tally import HourCredits, Tally, Work, advance, read_spelled, recompute, spell
+from consensus.members.tally import EpochCredits, Tally, Work, advance, decode_credits, encode_credits, recompute
 from consensus.records import from_value, to_value
 from consensus.replicas.storage import read_storage
-from consensus.rewards.electorate import read_month, read_rest, spell_month, spell_rest
-from consensus.rewards.facts import Minting
+from consensus.rewards.electorate import decode_uptimes, electorate_value, encode_uptimes, read_electorate
+from consensus.rewards.facts import BlockReward
 
 VERSION: Final = 4
 SNAPSHOT_HOURS: Final = 6
@@ -45,35 +53,43 @@ class Rows(NamedTuple):
     """An encoded snapshot and the epoch credits that it refers to, which `credits_row` encodes."""
 
     snapshot: bytes
-    hours: Mapping[Digest, HourCredits]
+    hours: Mapping[Digest, EpochCredits]
 
 
 def rows_of(state: State) -> Rows:
     """Encode a state at the start of its epoch. Costs O(nodes) per retained checkpoint."""
     checkpoints = [*state.recent]
-    if not any(one is state.at_final for one in checkpoints):
+    if not any(checkpoint is state.at_final for checkpoint in checkpoints):
         checkpoints.append(state.at_final)
     registries: list[Registry] = []
-    for one in checkpoints:
-        if not any(one.registry is known for known in registries):
-            registries.append(one.registry)
-    months = [*dict.fromkeys(spell_month(month) for one in checkpoints for month in one.electorate.months)]
-    hours = {name: hour for one in checkpoints for name, hour in zip(one.credit_digests, one.tally.hours, strict=True)}
+    for checkpoint in checkpoints:
+        if not any(checkpoint.registry is known for known in registries):
+            registries.append(checkpoint.registry)
+    months = [
+        *dict.fromkeys(encode_uptimes(month) for checkpoint in checkpoints for month in checkpoint.electorate.months)
+    ]
+    hours = {
+        name: hour
+        for checkpoint in checkpoints
+        for name, hour in zip(checkpoint.credit_digests, checkpoint.tally.hours, strict=True)
+    }
     body: Value = [
         state.state,
         [_of_registry(one) for one in registries],
         [
-            _of_checkpoint(one, next(at for at, known in enumerate(registries) if one.registry is known), months)
-            for one in checkpoints
+            _of_checkpoint(
+                checkpoint, next(at for at, known in enumerate(registries) if checkpoint.registry is known), months
+            )
+            for checkpoint in checkpoints
         ],
         [len(state.recent), next(at for at, one in enumerate(checkpoints) if one is state.at_final)],
-        left_open(state),
+        pending_state_value(state),
         list[Value](months),
     ]
-    return Rows(_hashed(encode(body)), hours)
+    return Rows(_wrap_row(encode(body)), hours)
 
 
-def read(law: Constitution, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
+def read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
     """Decode a snapshot into its state and checkpoint. Raise MalformedError if it is damaged or credits are missing."""
     with _well_formed():
         return _read(law, snapshot, credits_of)
@@ -88,16 +104,16 @@ def _well_formed() -> Iterator[None]:
         raise MalformedError(f"row does not encode a state: {type(error).__name__}") from error
 
 
-def _read(law: Constitution, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
-    body: Any = decode(unhashed(snapshot))
+def _read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
+    body: Any = decode(unwrap_row(snapshot))
     name, registries, checkpoints, (recent, at_final), rest, months = body
     (height, rank, payload, granted, payout, minted), published, publishers, links, votes, stored = rest
     kept = [_registry(one) for one in registries]
-    sums = [read_month(one) for one in months]
+    sums = [decode_uptimes(month) for month in months]
     made: list[Checkpoint] = []
     for *one, (numbers, others) in checkpoints:
         read_before = _checkpoint(law, one, kept, made, credits_of)
-        electorate = read_rest([sums[number] for number in numbers], others)
+        electorate = read_electorate([sums[number] for number in numbers], others)
         made.append(replace(read_before, electorate=electorate))
     at = made[recent - 1]
     found = State(
@@ -110,15 +126,17 @@ def _read(law: Constitution, snapshot: bytes, credits_of: Callable[[Digest], byt
         recent=tuple(made[:recent]),
         names=tuple(checkpoint_digest(law, one) for one in made[:recent]),
         at_final=made[at_final],
-        happened=Happened(at.justified, at.final, votes={(hour, node): Point(*source) for hour, node, source in votes}),
+        happened=EpochChanges(
+            at.justified, at.final, votes={(hour, node): Point(*source) for hour, node, source in votes}
+        ),
         published=tuple(
-            Published(at, tuple(drawn), its, busy, before, tuple(uncles))
+            PublishedSlot(at, tuple(drawn), its, busy, before, tuple(uncles))
             for at, drawn, its, busy, before, uncles in published
         ),
         publishers=tuple((at, entity) for at, entity in publishers),
         payload=payload,
         granted=tuple(granted),
-        payout=Minting(*payout) if payout else None,
+        payout=BlockReward(*payout) if payout else None,
         minted=minted,
         storage=read_storage(stored),
         links={(Point(*source), Point(*target)): frozenset(who) for source, target, who in links},
@@ -131,7 +149,7 @@ def _read(law: Constitution, snapshot: bytes, credits_of: Callable[[Digest], byt
 class Snapshots:
     """A node's stored snapshot: loads it at startup and replaces it periodically."""
 
-    def __init__(self, law: Constitution, stored: Stored) -> None:
+    def __init__(self, law: ConsensusConfig, stored: RowReader) -> None:
         self._law = law
         self._stored = stored
         self.point: Point | None = None
@@ -174,12 +192,12 @@ class Snapshots:
 # Rows
 
 
-def _hashed(data: bytes) -> bytes:
+def _wrap_row(data: bytes) -> bytes:
     """Return a row: version ‖ hash of the data ‖ data."""
     return bytes((VERSION,)) + blake3(data).digest() + data
 
 
-def unhashed(row: bytes) -> bytes:
+def unwrap_row(row: bytes) -> bytes:
     """Return the data of a row. Raise MalformedError if its version or hash is wrong."""
     if row[:1] != bytes((VERSION,)):
         raise MalformedError(f"a row of version {row[:1].hex()}; this program reads version {VERSION}")
@@ -192,26 +210,26 @@ def unhashed(row: bytes) -> bytes:
 # Credits
 
 
-def credits_row(hour: HourCredits) -> bytes:
+def credits_row(hour: EpochCredits) -> bytes:
     """Encode an epoch's credits as a row."""
-    return _hashed(spell(hour))
+    return _wrap_row(encode_credits(hour))
 
 
-def _credits(data: bytes | None) -> HourCredits:
+def _credits(data: bytes | None) -> EpochCredits:
     if data is None:
         raise MalformedError("snapshot refers to credits that are missing")
-    return read_spelled(unhashed(data))
+    return decode_credits(unwrap_row(data))
 
 
-def credits_named(snapshot: bytes) -> list[Digest]:
+def referenced_credits(snapshot: bytes) -> list[Digest]:
     """Return the distinct credit digests in a snapshot without loading the credits. Raise MalformedError if damaged."""
     with _well_formed():
-        body: Any = decode(unhashed(snapshot))
+        body: Any = decode(unwrap_row(snapshot))
         return [*dict.fromkeys(Digest(name) for one in body[2] for name in one[_NAMES])]
 
 
 def _tally(
-    law: Constitution,
+    law: ConsensusConfig,
     names: tuple[Digest, ...],
     before: Checkpoint | None,
     credits_of: Callable[[Digest], bytes | None],
@@ -228,7 +246,7 @@ def _tally(
 
 
 def _of_registry(registry: Registry) -> Value:
-    members: Value = [list(one) for one in registry.members.values()]
+    members: Value = [list(member) for member in registry.members.values()]
     pools: Value = [[name, list(one.keys), *one[1:]] for name, one in registry.pools.items()]
     return [registry.era, members, pools]
 
@@ -236,13 +254,13 @@ def _of_registry(registry: Registry) -> Value:
 def _registry(value: Any) -> Registry:
     era, members, pools = value
     made = {name: Pool(tuple(keys), *rest) for name, keys, *rest in pools}
-    return registry_of(era, (Member(*one) for one in members), made)
+    return registry_of(era, (Member(*member) for member in members), made)
 
 
 def _of_checkpoint(at: Checkpoint, registry: int, months: Sequence[bytes]) -> Value:
     return [
         [at.hour, at.block, at.seed, registry, at.named, at.difficulty, at.newcomers, list(at.final)],
-        [[list(one) for one in voters] for voters in (at.electors, at.voters, at.successors)],
+        [[list(voter) for voter in voters] for voters in (at.electors, at.voters, at.successors)],
         _of_numbered(at.justified),
         _of_records(at.joining),
         _of_records(at.joining_pools),
@@ -252,12 +270,12 @@ def _of_checkpoint(at: Checkpoint, registry: int, months: Sequence[bytes]) -> Va
         [[[entity, list(hours)] for entity, hours in sorted(of.items())] for of in (at.misses, at.led)],
         [list(one) for one in sorted(at.expelled.items())],
         list(at.points),
-        [[months.index(spell_month(month)) for month in at.electorate.months], spell_rest(at.electorate)],
+        [[months.index(encode_uptimes(month)) for month in at.electorate.months], electorate_value(at.electorate)],
     ]
 
 
 def _checkpoint(
-    law: Constitution,
+    law: ConsensusConfig,
     value: Any,
     registries: list[Registry],
     before: list[Checkpoint],
@@ -293,15 +311,15 @@ def _checkpoint(
     )
     if hour == 0:
         return replace(made, weights=dict.fromkeys(made.registry.entities.values(), 1))
-    return replace(made, weights=weigh(made))
+    return replace(made, weights=compute_weights(made))
 
 
-def _of_included(reports: Mapping[Any, Included]) -> Value:
+def _of_included(reports: Mapping[Any, IncludedReport]) -> Value:
     return [[node, list(one.work), one.includer] for node, one in sorted(reports.items())]
 
 
-def _included(value: Iterable[Any]) -> dict[Any, Included]:
-    return {node: Included(Work(*work), includer) for node, work, includer in value}
+def _included(value: Iterable[Any]) -> dict[Any, IncludedReport]:
+    return {node: IncludedReport(Work(*work), includer) for node, work, includer in value}
 
 
 def _of_numbered(of: Mapping[int, Digest]) -> Value:

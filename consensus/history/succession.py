@@ -18,11 +18,11 @@ from typing import Final
 
 from consensus.blocks.actions import Keep
 from consensus.blocks.block import Block
-from consensus.blocks.checkpoint import Checkpoint, Constitution
+from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig
 from consensus.blocks.finality import Point
 from consensus.blocks.state import State
 from consensus.encoding import MalformedError
-from consensus.history.ancestry import Stored, key_of
+from consensus.history.ancestry import RowReader, key_of
 from consensus.history.proof import ChainProof, HandOver, genesis_trust, spell_voters
 from consensus.history.prover import hand_overs, prove, steps_to
 from consensus.history.snapshot import LAST, PROOF
@@ -32,7 +32,7 @@ from consensus.records import pack, unpack
 HAND_OVERS: Final = "handovers"
 NEWEST: Final = b"newest"
 """The row key for the proof of the most recent final checkpoint."""
-UNSHOWN_MAX: Final = 256
+UNPROVEN_MAX: Final = 256
 """The most final blocks to retain for proving a snapshot. Beyond this, the proof waits for the next snapshot."""
 PROOF_ROW_BYTES_MAX: Final = 4 << 20
 """A longer proof is stored without its handovers. With 512 voters they add 4 MB a year, and a MongoDB row is limited to
@@ -43,9 +43,9 @@ PROOF_ROW_BYTES_MAX: Final = 4 << 20
 class Succession:
     """Tracks the handovers on one node's final chain, starting at a root."""
 
-    def __init__(self, law: Constitution, root: State, stored: Stored) -> None:
+    def __init__(self, law: ConsensusConfig, root: State, stored: RowReader) -> None:
         self._trust = genesis_trust(law)
-        self._known = _known(self._trust.voters, root.checkpoint, stored)
+        self._known = _load_hand_overs(self._trust.voters, root.checkpoint, stored)
         """The handovers so far. None if a row is missing, in which case no further proofs can be built."""
         self._wanted: Digest | None = None
         """The first block after the snapshot, until it is proven final."""
@@ -87,7 +87,7 @@ class Succession:
         if proof is not None:
             yield Keep(PROOF, (LAST,), proof_row(proof, self._known or ()))
         past = [state.id for _, state in chain].index(final) + 1
-        is_done = proof is not None or past > UNSHOWN_MAX
+        is_done = proof is not None or past > UNPROVEN_MAX
         self._wanted, self._unshown = (None, []) if is_done else (wanted, chain[:past])
 
 
@@ -107,7 +107,7 @@ def with_hand_overs(stored: ChainProof, known: Iterable[HandOver]) -> ChainProof
     return replace(stored, hand_overs=steps_to(stored.finality.point.hour, known))
 
 
-def stored_hand_overs(stored: Stored) -> Iterator[HandOver]:
+def stored_hand_overs(stored: RowReader) -> Iterator[HandOver]:
     """Yield the stored handovers in order, stopping at the first one that is missing or damaged."""
     with suppress(MalformedError):  # handovers after a damaged row cannot be verified
         for number in count():  # pragma: no branch
@@ -116,7 +116,7 @@ def stored_hand_overs(stored: Stored) -> Iterator[HandOver]:
             yield unpack(HandOver, row)
 
 
-def _known(founders: bytes, root: Checkpoint, stored: Stored) -> list[HandOver] | None:
+def _load_hand_overs(founders: bytes, root: Checkpoint, stored: RowReader) -> list[HandOver] | None:
     """Return the stored handovers that began before a checkpoint, or None if they do not lead to its voters.
 
     A handover takes at least two epochs. The last one may still be in progress, with its first votes in blocks that are

@@ -12,7 +12,7 @@ from typing import Final
 from consensus.blocks.actions import Topic
 from consensus.blocks.inclusion import Rules, check_pool, check_registration, check_report
 from consensus.blocks.state import State
-from consensus.machine.pools import Pools
+from consensus.machine.pools import RecordPools
 from consensus.members.admission import pool_id, read_pool, read_registration
 from consensus.members.report import read_report
 from consensus.reasons import BLAMED, Acceptance, Reason
@@ -21,8 +21,8 @@ WAITING_MAX: Final = 4_096
 """The maximum number of pending node registrations. The limit for pools is one eighth of this."""
 
 
-def take_in(
-    rules: Rules, pools: Pools, coming: Callable[[], tuple[State, int]], slot: int, topic: Topic, data: bytes
+def validate_record(
+    rules: Rules, pools: RecordPools, coming: Callable[[], tuple[State, int]], slot: int, topic: Topic, data: bytes
 ) -> Acceptance | Reason:
     """Validate a record and add it to the pools. Return a Reason if the sender is at fault, or raise MalformedError.
 
@@ -36,7 +36,7 @@ def take_in(
                 return Acceptance.IGNORE
             found = check_report(rules, *coming(), report)
             if isinstance(found, Reason):
-                return _judged(found)
+                return _reject_or_ignore(found)
             pools.add_report(report, slot)
         case Topic.POOLS:
             pool = read_pool(data)
@@ -44,7 +44,7 @@ def take_in(
             if (pool.pool.era, name) in pools.pools or len(pools.pools) >= WAITING_MAX // 8:
                 return Acceptance.IGNORE
             if wrong := check_pool(rules, coming()[0], pool):
-                return _judged(wrong)
+                return _reject_or_ignore(wrong)
             pools.add_pool(pool, name)
         case _:
             node = read_registration(data)
@@ -52,11 +52,11 @@ def take_in(
             if known or len(pools.registrations) >= WAITING_MAX:
                 return Acceptance.IGNORE
             if wrong := check_registration(rules, coming()[0], node):
-                return _judged(wrong)
+                return _reject_or_ignore(wrong)
             pools.add_registration(node)
     return Acceptance.ACCEPT
 
 
-def _judged(reason: Reason) -> Acceptance | Reason:
+def _reject_or_ignore(reason: Reason) -> Acceptance | Reason:
     """Reject a record that is invalid on every branch. Ignore one whose validity depends on the branch or the time."""
     return reason if reason in BLAMED else Acceptance.IGNORE

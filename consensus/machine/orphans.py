@@ -56,7 +56,7 @@ class Orphans:
         self._bytes -= len(data)
 
 
-class Early:
+class EarlyBlocks:
     """Valid blocks that arrived before their rank's time."""
 
     def __init__(self) -> None:
@@ -80,7 +80,7 @@ class Early:
         return found
 
 
-def remember(where: dict[Key, Value], key: Key, value: Value, most: int) -> None:
+def insert_bounded(where: dict[Key, Value], key: Key, value: Value, most: int) -> None:
     """Insert an item into a dict of at most `most` items, evicting the oldest if necessary."""
     where[key] = value
     if len(where) > most:

@@ -15,7 +15,7 @@ from typing import Final
 
 from consensus.blocks.actions import (
     BuildPayload,
-    Doing,
+    ConsensusAction,
     ExecutePayload,
     FetchBlocks,
     Keep,
@@ -29,21 +29,21 @@ from consensus.blocks.actions import (
 )
 from consensus.blocks.block import REPORTS_MAX, Block, BlockHeader, block_id, read_block
 from consensus.blocks.finality import Point, SignedVote, Vote, read_vote, vote_signable
-from consensus.blocks.forks import Tree
+from consensus.blocks.forks import BlockTree
 from consensus.blocks.inclusion import InvalidBlockError, Rules, era_keys
-from consensus.blocks.payload import terms_of
-from consensus.blocks.state import State, at_hour
+from consensus.blocks.payload import payload_attributes
+from consensus.blocks.state import State, checkpoint_at_epoch
 from consensus.blocks.transition import extend
 from consensus.encoding import MalformedError
 from consensus.history import catchup
-from consensus.history.ancestry import Stored
-from consensus.history.final_chain import Finalised
+from consensus.history.ancestry import RowReader
+from consensus.history.final_chain import FinalChain
 from consensus.ids import Digest, Millis, NodeId
-from consensus.machine.intake import take_in
-from consensus.machine.orphans import Early, Orphans, remember
-from consensus.machine.pools import Pools
-from consensus.machine.signatory import Own, Signatory
-from consensus.machine.state_cache import EMPTY_PAUSE_MS, Conclusions
+from consensus.machine.intake import validate_record
+from consensus.machine.orphans import EarlyBlocks, Orphans, insert_bounded
+from consensus.machine.pools import RecordPools
+from consensus.machine.signatory import LocalKeys, Signatory
+from consensus.machine.state_cache import EMPTY_PAUSE_MS, StateCache
 from consensus.members.report import SignedReport
 from consensus.params import EARLY_MS, LATE_MS, SERVER_RANK
 from consensus.reasons import Acceptance, Reason
@@ -53,9 +53,9 @@ AHEAD_SLOTS: Final = 2
 """Blocks more than this many slots in the future are ignored."""
 REMEMBERED_MAX: Final = 256
 """The maximum number of invalid payloads, and of peers being synced from, to track."""
-SERVED: Final = 64
+SERVED_CACHE_BLOCKS: Final = 64
 """The number of recent blocks cached for sync requests. Older blocks are read from storage."""
-UNPAYABLE: Final = "block has an invalid payload"
+INVALID_PAYLOAD: Final = "block has an invalid payload"
 
 
 class ConsensusParticipant:
@@ -70,9 +70,9 @@ class ConsensusParticipant:
         rules: Rules,
         genesis: State,
         began: Millis,
-        own: Own | None,
+        own: LocalKeys | None,
         rows: Mapping[tuple[str, tuple[str | bytes, ...]], bytes],
-        stored: Stored | None = None,
+        stored: RowReader | None = None,
     ) -> None:
         self.rules = rules
         self.law = rules.law
@@ -83,9 +83,9 @@ class ConsensusParticipant:
         self.signatory: Signatory | None = None
         self._rows = rows
         self._stored = stored or (lambda table, name: rows.get((table, (name,))))
-        self.finalised = Finalised(self.law, genesis, self._stored)
-        self.tree = Tree(self.finalised.root, self.final)
-        self.pools = Pools()
+        self.finalised = FinalChain(self.law, genesis, self._stored)
+        self.tree = BlockTree(self.finalised.root, self.final)
+        self.pools = RecordPools()
         self.latest: dict[NodeId, tuple[int, Digest]] = {}
         self._slot = 0
         self._hour = 0
@@ -98,7 +98,7 @@ class ConsensusParticipant:
         self._orphans = Orphans()
         self._unplaced: dict[tuple[int, NodeId], SignedVote] = {}
         """Votes for checkpoints that are not known yet, at most one per voter and epoch."""
-        self._early = Early()
+        self._early = EarlyBlocks()
         self._unpayable: dict[Digest, None] = {}
         """Blocks whose payload was invalid."""
         self._doubles: set[bytes] = set()
@@ -106,7 +106,7 @@ class ConsensusParticipant:
         self._executing: dict[int, tuple[Block, bytes, State, bool]] = {}
         self._building: dict[int, tuple[State, int, int]] = {}
         self._views: dict[tuple[Digest, int], State] = {}
-        self._known = Conclusions(rules)
+        self._known = StateCache(rules)
         self._head: State | None = None
         self._has_votes = False  # whether votes arrived since the head was computed
         self._catching: dict[NodeId, Digest] = {}
@@ -122,13 +122,13 @@ class ConsensusParticipant:
         """Return the slot that contains a time, or 0 before the genesis."""
         return max(0, (now - self.began) // self.params.slot_ms)
 
-    def start(self, now: Millis) -> list[Doing]:
+    def start(self, now: Millis) -> list[ConsensusAction]:
         """Replay the stored blocks and schedule the next slot. Call this once, before any other method."""
         self._slot = self.slot_at(now)
         if self.own is not None:
             signed = {key: row for key, row in self._rows.items() if key[0] == "journal"}
             self.signatory = Signatory(self.law, self.own, signed, self._slot)
-        kept: list[Doing] = [] if self.signatory is None else self.signatory.start()
+        kept: list[ConsensusAction] = [] if self.signatory is None else self.signatory.start()
         for block, data in sorted(self.finalised.past.stored_blocks(self._rows), key=lambda one: one[0].header.slot):
             kept += self._follow(block.header.slot)
             parent = self.tree.state(block.header.parent)
@@ -139,7 +139,7 @@ class ConsensusParticipant:
         self._rows = {}
         return [*kept, Wake(("slot", self._slot + 1), self.start_of(self._slot + 1)), *self._approach(now)]
 
-    def wake(self, now: Millis, key: tuple[str | int, ...]) -> list[Doing]:
+    def wake(self, now: Millis, key: tuple[str | int, ...]) -> list[ConsensusAction]:
         """Handle the timer that a `Wake` action set."""
         match key:
             case ("slot", int(slot)):
@@ -153,11 +153,11 @@ class ConsensusParticipant:
             case _:
                 return self._on_early(now)
 
-    def _on_slot(self, now: Millis, slot: int) -> list[Doing]:
+    def _on_slot(self, now: Millis, slot: int) -> list[ConsensusAction]:
         """Start a slot, and possibly an epoch, and schedule this node's duties in it."""
         self._slot = max(slot, self.slot_at(now))
         following = self._slot + 1
-        out: list[Doing] = [Wake(("slot", following), self.start_of(following))]
+        out: list[ConsensusAction] = [Wake(("slot", following), self.start_of(following))]
         if self._slot != slot:
             return out  # the computer was suspended and the slot is over
         out += self._follow(slot)
@@ -178,7 +178,7 @@ class ConsensusParticipant:
         """Whether the head is more empty epochs behind than one step can process. Nothing is validated meanwhile."""
         return not self._known.is_near(self._head or self.head(), self._slot)
 
-    def _approach(self, now: Millis) -> list[Doing]:
+    def _approach(self, now: Millis) -> list[ConsensusAction]:
         """Process one batch of empty epochs. The node performs no duties until it has caught up."""
         if not self.is_behind:
             return []
@@ -210,7 +210,7 @@ class ConsensusParticipant:
         """Return the leaders of a slot, rank 0 first, given the state at the start of that slot."""
         return self._known.leaders(state, slot)
 
-    def _on_propose(self, slot: int, rank: int) -> list[Doing]:
+    def _on_propose(self, slot: int, rank: int) -> list[ConsensusAction]:
         """At this node's rank time, request a payload if the slot has no valid block and the node leads on this
         branch.
         """
@@ -225,7 +225,7 @@ class ConsensusParticipant:
             return []
         self._call += 1
         self._building[self._call] = state, slot, rank
-        return [BuildPayload(self._call, terms_of(state, slot, self.signatory.own.node), state)]
+        return [BuildPayload(self._call, payload_attributes(state, slot, self.signatory.own.node), state)]
 
     def mempool_changed(self, *, is_empty: bool) -> None:
         """Record whether transactions are pending. If they are at the start of a slot, ranks after the first may
@@ -233,7 +233,7 @@ class ConsensusParticipant:
         """
         self.pools.transactions_wait = not is_empty
 
-    def on_payload_built(self, now: Millis, call: int, name: Digest, payload: bytes) -> list[Doing]:
+    def on_payload_built(self, now: Millis, call: int, name: Digest, payload: bytes) -> list[ConsensusAction]:
         """Handle a built payload: sign the header, persist the journal and broadcast the block."""
         state, slot, rank = self._building.pop(call)
         if self.signatory is None or self.head().id != state.id or slot != self._slot:
@@ -244,7 +244,7 @@ class ConsensusParticipant:
         data = pack(block)
         return [*out, *self._process_block(now, block, data, None)[1], Spread(Topic.BLOCKS, data)]
 
-    def _on_vote(self, slot: int) -> list[Doing]:
+    def _on_vote(self, slot: int) -> list[ConsensusAction]:
         """Cast this node's vote, once per epoch."""
         if self.signatory is None or slot != self._slot or self.is_behind or not self.is_on_time:
             return []
@@ -254,7 +254,7 @@ class ConsensusParticipant:
         vote, out = self.signatory.vote(self._known.at(head, slot), head.id)
         return out if vote is None else [*out, *self._process_vote(vote)[1], Spread(Topic.VOTES, pack(vote))]
 
-    def _register(self, state: State) -> list[Doing]:
+    def _register(self, state: State) -> list[ConsensusAction]:
         """Register for the next era when due. If the network requires no proof of work, do so immediately."""
         if self.signatory is None:
             return []
@@ -262,7 +262,7 @@ class ConsensusParticipant:
         wanted = self.signatory.register(state, self._slot, self._call)
         return self.on_work_proven(self._call, bytes(16)) if wanted and state.checkpoint.difficulty <= 1 else wanted
 
-    def on_work_proven(self, call: int, nonce: bytes) -> list[Doing]:
+    def on_work_proven(self, call: int, nonce: bytes) -> list[ConsensusAction]:
         """Handle the result of a `Prove` action by broadcasting the registration. Ignore a superseded call."""
         signed = None if self.signatory is None else self.signatory.finish_registration(call, nonce)
         if signed is None:
@@ -270,7 +270,7 @@ class ConsensusParticipant:
         self.pools.add_registration(signed)
         return [Spread(Topic.ADMISSIONS, pack(signed))]
 
-    def submit(self, signed: SignedReport) -> list[Doing]:
+    def submit(self, signed: SignedReport) -> list[ConsensusAction]:
         """Add this node's own report to the pools and broadcast it."""
         self.pools.add_report(signed, self._slot)
         return [Spread(Topic.REPORTS, pack(signed))]
@@ -282,7 +282,9 @@ class ConsensusParticipant:
 
     # Incoming records
 
-    def on_record(self, now: Millis, topic: Topic, data: bytes, peer: NodeId) -> tuple[Acceptance, list[Doing]]:
+    def on_record(
+        self, now: Millis, topic: Topic, data: bytes, peer: NodeId
+    ) -> tuple[Acceptance, list[ConsensusAction]]:
         """Validate a record from a peer, and return the result and the actions that follow."""
         try:
             if topic is Topic.BLOCKS:
@@ -291,12 +293,12 @@ class ConsensusParticipant:
                 return Acceptance.IGNORE, []  # the state needed to validate it is not available yet
             if topic is Topic.VOTES:
                 return self._process_vote(read_vote(data))
-            found = take_in(self.rules, self.pools, self.next, self._slot, topic, data)
+            found = validate_record(self.rules, self.pools, self.next, self._slot, topic, data)
         except MalformedError as error:
             return self._refuse(topic, str(error))
         return self._refuse(topic, found) if isinstance(found, Reason) else (found, [])
 
-    def _refuse(self, topic: Topic, reason: str) -> tuple[Acceptance, list[Doing]]:
+    def _refuse(self, topic: Topic, reason: str) -> tuple[Acceptance, list[ConsensusAction]]:
         return Acceptance.REJECT, [Told(RecordRefused(topic, reason))]
 
     def next(self) -> tuple[State, int]:
@@ -321,13 +323,13 @@ class ConsensusParticipant:
         if key not in self._views:
             state = self.tree.state(vote.target)
             start = vote.target_hour * self.params.hour_slots
-            ours = at_hour(self.next()[0], vote.target_hour)
+            ours = checkpoint_at_epoch(self.next()[0], vote.target_hour)
             if state is None or state.slot >= start or not (is_signed or (ours and ours.block == vote.target)):
                 return None
             self._views[key] = self._known.at(state, start)
         return self._views[key]
 
-    def _process_vote(self, signed: SignedVote) -> tuple[Acceptance, list[Doing]]:
+    def _process_vote(self, signed: SignedVote) -> tuple[Acceptance, list[ConsensusAction]]:
         vote = signed.vote
         hour = self._slot // self.params.hour_slots
         key = vote.target_hour, vote.voter
@@ -366,14 +368,16 @@ class ConsensusParticipant:
 
     # Blocks
 
-    def _process_block(self, now: Millis, block: Block, data: bytes, peer: NodeId | None) -> tuple[Acceptance, list[Doing]]:
+    def _process_block(
+        self, now: Millis, block: Block, data: bytes, peer: NodeId | None
+    ) -> tuple[Acceptance, list[ConsensusAction]]:
         """Process a block from a peer or from this node."""
         header = block.header
         name = block_id(header, self.law.network)
         if name in self.tree or data in self._orphans or name in {one[2].id for one in self._executing.values()}:
             return Acceptance.IGNORE, []
         if name in self._unpayable:
-            return self._refuse(Topic.BLOCKS, UNPAYABLE)
+            return self._refuse(Topic.BLOCKS, INVALID_PAYLOAD)
         if header.slot > self.slot_at(now) + AHEAD_SLOTS or self._is_third(header, peer):
             return Acceptance.IGNORE, []
         parent = self.tree.state(header.parent)
@@ -391,7 +395,7 @@ class ConsensusParticipant:
             return Acceptance.IGNORE, [] if again is None else [Wake(("early",), again)]
         self._call += 1
         self._executing[self._call] = block, data, state, now > due + LATE_MS
-        terms = terms_of(self._known.at(parent, header.slot), header.slot, header.entity)
+        terms = payload_attributes(self._known.at(parent, header.slot), header.slot, header.entity)
         return Acceptance.ACCEPT, [ExecutePayload(self._call, block, terms)]
 
     def _is_third(self, header: BlockHeader, peer: NodeId | None) -> bool:
@@ -401,8 +405,8 @@ class ConsensusParticipant:
         known = self.pools.double_proposals.get(header.entity)
         return peer is not None and known is not None and known.first.header.slot == header.slot
 
-    def _on_early(self, now: Millis) -> list[Doing]:
-        out: list[Doing] = []
+    def _on_early(self, now: Millis) -> list[ConsensusAction]:
+        out: list[ConsensusAction] = []
         for block, data in self._early.take():
             acceptance, actions = self._process_block(now, block, data, None)
             out += actions
@@ -410,7 +414,7 @@ class ConsensusParticipant:
                 out.append(Spread(Topic.BLOCKS, data))
         return out
 
-    def on_payload_executed(self, now: Millis, call: int, *, valid: bool) -> list[Doing]:
+    def on_payload_executed(self, now: Millis, call: int, *, valid: bool) -> list[ConsensusAction]:
         """Handle the execution result: if the payload is valid, add the block and process the records that waited for
         it.
         """
@@ -418,36 +422,36 @@ class ConsensusParticipant:
         if block.header.parent not in self.tree:
             return []  # a checkpoint finalised in the meantime conflicts with it
         if not valid:
-            remember(self._unpayable, state.id, None, REMEMBERED_MAX)
-            return self._refuse(Topic.BLOCKS, UNPAYABLE)[1]
+            insert_bounded(self._unpayable, state.id, None, REMEMBERED_MAX)
+            return self._refuse(Topic.BLOCKS, INVALID_PAYLOAD)[1]
         out = self._join(block, data, state, is_late=is_late) + self._process_dependents(now, state.id)
         for peer in [peer for peer, name in self._catching.items() if name == state.id]:
             del self._catching[peer]
             out.append(FetchBlocks(peer, self.block_locator(state.id)))
         return out
 
-    def _join(self, block: Block, data: bytes, state: State, *, is_late: bool) -> list[Doing]:
+    def _join(self, block: Block, data: bytes, state: State, *, is_late: bool) -> list[ConsensusAction]:
         """Add a fully validated block to the tree."""
         header = block.header
         self.tree.add(state, header.parent, is_late=is_late, block=block)
         self._head = None
-        remember(self._bytes, state.id, data, SERVED)
+        insert_bounded(self._bytes, state.id, data, SERVED_CACHE_BLOCKS)
         if len(block.body.reports) == REPORTS_MAX:
             self._full.add(state.id)
         self.pools.add_header(block.signed)
         for signed in block.body.votes:
             self._count(signed)
         self._doubles |= {found.first.vote.voter for found in block.body.double_votes}
-        out: list[Doing] = [
+        out: list[ConsensusAction] = [
             Keep("blocks", (state.id,), data),
             Keep("branches", (state.id,), b""),
             Told(NewBlock(state.id, header.parent, header.slot, header.rank, header.entity)),
         ]
         return out if self.signatory is None else out + self.signatory.observe_block(state, block)
 
-    def _process_dependents(self, now: Millis, name: Digest) -> list[Doing]:
+    def _process_dependents(self, now: Millis, name: Digest) -> list[ConsensusAction]:
         """Process the orphans and votes that were waiting for a block."""
-        out: list[Doing] = []
+        out: list[ConsensusAction] = []
         for block, data in self._orphans.take(name):
             out += self._process_block(now, block, data, None)[1]
         for key in [key for key, signed in self._unplaced.items() if signed.vote.target == name]:
@@ -455,7 +459,7 @@ class ConsensusParticipant:
             del self._unplaced[key]
         return out
 
-    def _follow(self, slot: int) -> list[Doing]:
+    def _follow(self, slot: int) -> list[ConsensusAction]:
         """At the start of a slot, update the justified checkpoint if an epoch begins, and prune to the final
         checkpoint.
         """
@@ -479,7 +483,7 @@ class ConsensusParticipant:
 
     # Block sync
 
-    def peer_up(self, peer: NodeId) -> list[Doing]:
+    def peer_up(self, peer: NodeId) -> list[ConsensusAction]:
         """Request missing blocks from a newly connected peer."""
         return [FetchBlocks(peer, self.block_locator())]
 
@@ -487,28 +491,30 @@ class ConsensusParticipant:
         """Return a block locator for this node's branch, preceded by the blocks in `got` just received from another
         branch.
         """
-        return catchup.question((*got, *(one.id for one in self.tree.ancestors(self.head().id))), self.finalised.past)
+        return catchup.build_locator(
+            (*got, *(one.id for one in self.tree.ancestors(self.head().id))), self.finalised.past
+        )
 
     def serve_blocks(self, asked: bytes) -> bytes:
         """Return the blocks of this node's branch that a requester is missing. Raise MalformedError for a bad
         locator.
         """
         path = [state.id for state in self.tree.ancestors(self.head().id)]
-        return catchup.answer(asked, self.finalised.past, path[::-1], self.block)
+        return catchup.blocks_after_locator(asked, self.finalised.past, path[::-1], self.block)
 
     def block(self, block: Digest) -> bytes | None:
         """Return the encoding of a stored block, or None."""
         return self._bytes.get(block) or self._stored("blocks", block)
 
-    def on_sync_response(self, now: Millis, peer: NodeId, answer: bytes) -> tuple[Acceptance, list[Doing]]:
+    def on_sync_response(self, now: Millis, peer: NodeId, answer: bytes) -> tuple[Acceptance, list[ConsensusAction]]:
         """Process the blocks of a sync response in order, and request more as long as the peer sends new ones."""
         try:
             read = [(read_block(data), data) for data in unpack(catchup.BlockAnswer, answer).blocks]
         except MalformedError as error:
             return self._refuse(Topic.BLOCKS, str(error))
-        if read and (fact := catchup.gap(peer, read[0][0].header, self.tree.__contains__, self.finalised.past)):
+        if read and (fact := catchup.detect_gap(peer, read[0][0].header, self.tree.__contains__, self.finalised.past)):
             return Acceptance.ACCEPT, [Told(fact)]
-        out: list[Doing] = []
+        out: list[ConsensusAction] = []
         for block, data in read:
             acceptance, actions = self._process_block(now, block, data, None)
             out += actions
@@ -523,5 +529,5 @@ class ConsensusParticipant:
             if before is not None and before.slot >= known.slot:
                 return Acceptance.ACCEPT, out
             out.append(FetchBlocks(peer, self.block_locator(last)))
-        remember(self._catching, peer, last, REMEMBERED_MAX)
+        insert_bounded(self._catching, peer, last, REMEMBERED_MAX)
         return Acceptance.ACCEPT, out

@@ -17,10 +17,10 @@ from consensus.blocks.block import (
     BlockBody,
     DoubleProposal,
     SignedHeader,
-    contradict_headers,
+    headers_conflict,
 )
-from consensus.blocks.checkpoint import Checkpoint, Included
-from consensus.blocks.finality import DoubleVote, Point, SignedVote, contradict
+from consensus.blocks.checkpoint import Checkpoint, IncludedReport
+from consensus.blocks.finality import DoubleVote, Point, SignedVote, votes_conflict
 from consensus.blocks.inclusion import (
     Rules,
     check_double_proposal,
@@ -44,7 +44,7 @@ Key = TypeVar("Key")
 Waiting = TypeVar("Waiting")
 
 
-class Pools:
+class RecordPools:
     """The records that a node has received and that a block may still need."""
 
     def __init__(self) -> None:
@@ -66,46 +66,46 @@ class Pools:
         vote = signed.vote
         for hour in range(max(0, vote.target_hour - VOTES_KEPT), vote.target_hour + VOTES_KEPT):
             other = self.votes.get((hour, vote.voter))
-            if other is not None and contradict(other.vote, vote):
+            if other is not None and votes_conflict(other.vote, vote):
                 self.double_votes.setdefault(vote.voter, DoubleVote(other, signed))
-        return _keep(self.votes, (vote.target_hour, vote.voter), signed)
+        return _insert_new(self.votes, (vote.target_hour, vote.voter), signed)
 
     def add_header(self, signed: SignedHeader) -> None:
         """Retain a valid header while it can become an uncle. A conflicting header produces evidence."""
         header = signed.header
         other = self.headers.setdefault((header.slot, header.rank, header.entity), signed)
-        if contradict_headers(other.header, header):
+        if headers_conflict(other.header, header):
             self.double_proposals.setdefault(header.entity, DoubleProposal(other, signed))
 
     def add_report(self, signed: SignedReport, slot: int) -> bool:
         """Add a validated report received in `slot`, and return whether it is new."""
         key = signed.report.hour, signed.report.node
         self.heard_at.setdefault(key, slot)
-        return _keep(self.reports, key, signed)
+        return _insert_new(self.reports, key, signed)
 
     def omits_report(self, rules: Rules, head: State) -> bool:
         """Return whether the head omits a report that it could have included and that had been pending for a long
         time.
         """
         long_held = (one for key, one in self.reports.items() if self.heard_at[key] < head.slot - OMISSION_SLOTS)
-        return any(isinstance(check_report(rules, head, head.slot, one), Included) for one in long_held)
+        return any(isinstance(check_report(rules, head, head.slot, one), IncludedReport) for one in long_held)
 
     def add_registration(self, signed: SignedRegistration) -> bool:
         """Add a validated registration and return whether it is new."""
         one = signed.registration
-        return _keep(self.registrations, (one.era, one.node), signed)
+        return _insert_new(self.registrations, (one.era, one.node), signed)
 
     def add_pool(self, signed: SignedPool, name: bytes) -> bool:
         """Add a validated pool registration and return whether it is new."""
-        return _keep(self.pools, (signed.pool.era, name), signed)
+        return _insert_new(self.pools, (signed.pool.era, name), signed)
 
     def body(self, rules: Rules, state: State, slot: int, payload: bytes) -> BlockBody:
         """Build a block body for a slot from the records that are valid on the given branch, oldest first."""
         able = self._includable(rules, state, slot)
         double_votes = tuple(islice(able.double_votes, EVIDENCE_MAX))
-        accused = {one.first.vote.voter for one in double_votes}
-        proposers = (one for one in able.double_proposals if one.first.header.entity not in accused)
-        uncles = (one for one in self.headers.values() if check_uncle(rules, state, one) is None)
+        accused = {vote.first.vote.voter for vote in double_votes}
+        proposers = (proposal for proposal in able.double_proposals if proposal.first.header.entity not in accused)
+        uncles = (header for header in self.headers.values() if check_uncle(rules, state, header) is None)
         return BlockBody(
             votes=tuple(islice(able.votes, VOTES_MAX)),
             reports=tuple(islice(able.reports, REPORTS_MAX)),
@@ -123,17 +123,25 @@ class Pools:
 
     def _includable(self, rules: Rules, state: State, slot: int) -> "_Able":
         """Return lazy iterators over the includable records of each kind."""
-        return _Able(
-            (one for one in self.votes.values() if check_vote(rules, state, one) is None),
-            (one for one in self.reports.values() if isinstance(check_report(rules, state, slot, one), Included)),
-            (one for one in self.double_votes.values() if not isinstance(check_double_vote(rules, state, one), str)),
+        return _Includable(
+            (vote for vote in self.votes.values() if check_vote(rules, state, vote) is None),
             (
-                one
-                for one in self.double_proposals.values()
-                if not isinstance(check_double_proposal(rules, state, one), str)
+                report
+                for report in self.reports.values()
+                if isinstance(check_report(rules, state, slot, report), IncludedReport)
             ),
-            (one for one in self.registrations.values() if check_registration(rules, state, one) is None),
-            (one for one in self.pools.values() if check_pool(rules, state, one) is None),
+            (vote for vote in self.double_votes.values() if not isinstance(check_double_vote(rules, state, vote), str)),
+            (
+                proposal
+                for proposal in self.double_proposals.values()
+                if not isinstance(check_double_proposal(rules, state, proposal), str)
+            ),
+            (
+                registration
+                for registration in self.registrations.values()
+                if check_registration(rules, state, registration) is None
+            ),
+            (pool for pool in self.pools.values() if check_pool(rules, state, pool) is None),
         )
 
     def forget(self, state: State, slot: int) -> None:
@@ -161,7 +169,7 @@ class Pools:
         self.double_proposals = {node: one for node, one in self.double_proposals.items() if node not in gone}
 
 
-def _keep(kept: dict[Key, Waiting], key: Key, one: Waiting) -> bool:
+def _insert_new(kept: dict[Key, Waiting], key: Key, one: Waiting) -> bool:
     """Store an item unless its key is taken, and return whether it was stored."""
     is_new = key not in kept
     kept.setdefault(key, one)
@@ -172,7 +180,7 @@ def _is_fresh(state: State, one: Registration) -> bool:
     return state.checkpoint.has(Point(one.checkpoint_hour, one.checkpoint))
 
 
-class _Able(NamedTuple):
+class _Includable(NamedTuple):
     """The includable records of each kind that counts as block content."""
 
     votes: Iterator[SignedVote]

@@ -13,21 +13,21 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from consensus import vrf
-from consensus.blocks.actions import Doing, DoubleHeard, DutyDone, Keep, Prove, Silent, Told, Wake
+from consensus.blocks.actions import ConsensusAction, DoubleHeard, DutyDone, Keep, Prove, Silent, Told, Wake
 from consensus.blocks.block import Block, BlockHeader, SignedHeader, body_digest, vrf_input
-from consensus.blocks.checkpoint import Constitution
+from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.finality import SignedVote, Vote, vote_slot, voters_root
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import State
 from consensus.ids import Address, Digest, Millis, NodeId
-from consensus.machine.pools import Pools
+from consensus.machine.pools import RecordPools
 from consensus.machine.signing_journal import FRESH, Signer, SigningJournal, journal_key
 from consensus.members.admission import Registration, SignedRegistration, registration_signable
 from consensus.params import SERVER_RANK, STATE_HOURS
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
 
-LISTENS: Final = 1
+LISTEN_SLOTS: Final = 1
 """The number of slots after startup in which a node only listens, to detect another process that uses its key."""
 SILENCE: Final = journal_key(bytes(32))
 """The journal key under which the end of a signing suspension is stored. No real key has this value."""
@@ -42,7 +42,7 @@ class EraKeys:
 
 
 @dataclass(frozen=True, slots=True)
-class Own:
+class LocalKeys:
     """The local node's identity, keys and registration settings.
 
     `keys_of` looks up the secret keys for a public era key, and `new_keys` creates the keys for an era.
@@ -66,7 +66,7 @@ class Own:
 class Signatory:
     """Signs on behalf of one node. `rows` holds its journals, and `since` is the slot in which this process started."""
 
-    def __init__(self, law: Constitution, own: Own, rows: Mapping[Any, bytes], since: int) -> None:
+    def __init__(self, law: ConsensusConfig, own: LocalKeys, rows: Mapping[Any, bytes], since: int) -> None:
         self.law = law
         self.own = own
         self.is_doubled = False
@@ -80,7 +80,7 @@ class Signatory:
         """The epoch of the last registration attempt."""
         self._is_silence_told = False
 
-    def start(self) -> list[Doing]:
+    def start(self) -> list[ConsensusAction]:
         """Return the rows to persist at startup: a suspension if the keys have signed before but have no journal."""
         is_restored = self.own.has_signed and not self._journals
         return [self._abstain(self._since // self.law.params.hour_slots + 1)] if is_restored else []
@@ -93,7 +93,7 @@ class Signatory:
         """Return whether the node must not sign in a slot, because it has just started or its key is in use
         elsewhere.
         """
-        return self.is_doubled or slot <= self._since + LISTENS
+        return self.is_doubled or slot <= self._since + LISTEN_SLOTS
 
     def silence(self, state: State) -> Silent | None:
         """Return the current signing suspension, or None.
@@ -115,7 +115,9 @@ class Signatory:
         self._journals["journal", SILENCE] = made
         return Keep("journal", SILENCE, pack(made))
 
-    def schedule_duties(self, state: State, slot: int, drawn: tuple[bytes, ...], start: Millis) -> list[Doing]:
+    def schedule_duties(
+        self, state: State, slot: int, drawn: tuple[bytes, ...], start: Millis
+    ) -> list[ConsensusAction]:
         """Return the timers for proposing and voting in a slot, given the state at its start."""
         if self.is_listening(slot):
             return []
@@ -128,7 +130,9 @@ class Signatory:
         ranks = [rank for rank, entity in enumerate(drawn) if entity == me]
         if me == self.law.server:
             ranks.append(SERVER_RANK)
-        out: list[Doing] = [Wake(("propose", slot, rank), Millis(start + rank * params.rank_ms)) for rank in ranks]
+        out: list[ConsensusAction] = [
+            Wake(("propose", slot, rank), Millis(start + rank * params.rank_ms)) for rank in ranks
+        ]
         at = state.checkpoint
         signer = self._signer(at.key_of.get(me))
         owes = signer is not None and signer.journal.target_hour < at.hour
@@ -150,8 +154,8 @@ class Signatory:
         return self._signers[public]
 
     def propose(
-        self, rules: Rules, pools: Pools, state: State, slot: int, rank: int, name: Digest, payload: bytes
-    ) -> tuple[Block | None, list[Doing]]:
+        self, rules: Rules, pools: RecordPools, state: State, slot: int, rank: int, name: Digest, payload: bytes
+    ) -> tuple[Block | None, list[ConsensusAction]]:
         """Build and sign a block for a slot and rank. Only the fallback proposer builds a block without content."""
         member = state.checkpoint.registry.members.get(self.own.node)
         signer = self._signer(None if member is None else member.era_key)
@@ -168,7 +172,7 @@ class Signatory:
             return None, []
         return Block(signed, body), [self._journal(signer), Told(DutyDone("block", slot))]
 
-    def vote(self, state: State, head: Digest) -> tuple[SignedVote | None, list[Doing]]:
+    def vote(self, state: State, head: Digest) -> tuple[SignedVote | None, list[ConsensusAction]]:
         """Sign this epoch's vote, once, from the highest justified checkpoint. `state` is the state at the current
         slot.
         """
@@ -183,7 +187,7 @@ class Signatory:
         vote = signer.vote(Vote(self.own.node, hour, at.justified[hour], at.hour, at.block, successors, head))
         return vote, [] if vote is None else [self._journal(signer), Told(DutyDone("vote", at.hour))]
 
-    def register(self, state: State, slot: int, call: int) -> list[Doing]:
+    def register(self, state: State, slot: int, call: int) -> list[ConsensusAction]:
         """Start a registration for the next era.
 
         Retry once per epoch until it is on the chain, because an earlier attempt may have used another branch's
@@ -219,7 +223,9 @@ class Signatory:
         known = (state.at_final, *state.recent)
         voters = {voter for at in known for voter in (*at.voters, *at.successors, *at.electors)}
         members = [at.registry.members.get(self.own.node) for at in known]
-        return {voter.key for voter in voters if voter.node == self.own.node} | {one.era_key for one in members if one}
+        return {voter.key for voter in voters if voter.node == self.own.node} | {
+            member.era_key for member in members if member
+        }
 
     def finish_registration(self, call: int, nonce: bytes) -> SignedRegistration | None:
         """Return the signed registration with its proof of work, or None if the call was superseded."""
@@ -229,7 +235,7 @@ class Signatory:
         one = replace(one, nonce=nonce)
         return SignedRegistration(one, self.own.identity.sign_as_is(registration_signable(one, self.law.network)))
 
-    def observe_vote(self, public: bytes, signed: SignedVote) -> list[Doing]:
+    def observe_vote(self, public: bytes, signed: SignedVote) -> list[ConsensusAction]:
         """Check a received vote. If it is signed with this node's key, update the journal or detect a duplicate
         process.
         """
@@ -241,7 +247,7 @@ class Signatory:
         doubled = signer.observe_vote(signed, hour)
         return self._on_own_signature(signer, row, "vote", signed.vote.target_hour if doubled else None)
 
-    def observe_block(self, state: State, block: Block) -> list[Doing]:
+    def observe_block(self, state: State, block: Block) -> list[ConsensusAction]:
         """Check a block's header and votes for this node's signatures. A syncing node sees them nowhere else."""
         member = state.checkpoint.registry.members.get(NodeId(block.header.entity))
         out = [] if member is None else self.observe_header(member.era_key, block.signed)
@@ -251,7 +257,7 @@ class Signatory:
                 out += self.observe_vote(at.key_of[self.own.node], signed)
         return out
 
-    def observe_header(self, public: bytes, signed: SignedHeader) -> list[Doing]:
+    def observe_header(self, public: bytes, signed: SignedHeader) -> list[ConsensusAction]:
         """Check a received header in the same way as `observe_vote` checks a vote."""
         signer = self._signer(public) if signed.header.entity == self.own.node else None
         if signer is None:
@@ -261,7 +267,7 @@ class Signatory:
         doubled = signer.observe_proposal(signed, self._since)
         return self._on_own_signature(signer, row, "block", hour if doubled else None)
 
-    def _on_own_signature(self, signer: Signer, row: bytes, what: str, doubled: int | None) -> list[Doing]:
+    def _on_own_signature(self, signer: Signer, row: bytes, what: str, doubled: int | None) -> list[ConsensusAction]:
         """Return the actions after seeing a signature by this node's key.
 
         `row` is the journal before the signature was seen, and `doubled` the epoch in which a duplicate process signed.

@@ -19,7 +19,7 @@ from consensus.ids import Digest
 
 Deduced = TypeVar("Deduced")
 
-CONCLUSIONS_MAX: Final = 256
+CACHE_ENTRIES_MAX: Final = 256
 EMPTY_HOURS: Final = 64
 """The number of empty epochs processed in one batch."""
 EMPTY_PAUSE_MS: Final = 5
@@ -28,7 +28,7 @@ FOLLOWED_MAX: Final = 64
 """The maximum number of blocks for which progress through empty epochs is retained."""
 
 
-class Conclusions:
+class StateCache:
     """The state cache of one node, or of all nodes in a simulation if `rules.shared` is set."""
 
     def __init__(self, rules: Rules) -> None:
@@ -89,7 +89,7 @@ class Conclusions:
     def _memoize(self, key: Any, made: Callable[[], Deduced]) -> Deduced:
         if key not in self._known:
             found = made()
-            if len(self._known) >= CONCLUSIONS_MAX:
+            if len(self._known) >= CACHE_ENTRIES_MAX:
                 self.forget()
             self._known[key] = found
             return found

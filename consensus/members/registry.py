@@ -53,13 +53,17 @@ def registry_of(era: int, members: Iterable[Member], pools: Mapping[bytes, Pool]
     return Registry(era, ordered, entities, tuple(ordered), dict(sorted(pools.items())))
 
 
-def founding(founders: Iterable[NodeId], addresses: Mapping[NodeId, Address]) -> Registry:
+def genesis_registry(founders: Iterable[NodeId], addresses: Mapping[NodeId, Address]) -> Registry:
     """Return the registry of the first era: the founders, each using its identity key as era key and VRF key."""
     nothing = Address(bytes(20))
-    return registry_of(0, [Member(one, one, one, one, addresses.get(one, nothing), 0, 0) for one in founders], {})
+    return registry_of(
+        0,
+        [Member(founder, founder, founder, founder, addresses.get(founder, nothing), 0, 0) for founder in founders],
+        {},
+    )
 
 
-def following(
+def next_registry(
     before: Registry,
     joining: Mapping[NodeId, Registration],
     pools: Mapping[bytes, PoolRegistration],

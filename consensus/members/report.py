@@ -89,7 +89,7 @@ def witnesses(
     return tuple(found)
 
 
-def numbers(work: Work) -> bytes:
+def encode_work(work: Work) -> bytes:
     """Encode a statement's values in eight bytes. Raise ValueError if one is out of range."""
     if not (0 <= work.storage <= MB_MAX and 0 <= work.relay <= MB_MAX and 0 <= work.uptime <= PER_MILLE):
         raise ValueError(f"{work} does not fit a statement")
@@ -101,9 +101,9 @@ def statement_signable(network: Network, node: NodeId, hour: int, following: Dig
     return domain("statement", network) + node + hour.to_bytes(8, "big") + following + said
 
 
-def state_work(key: KeyPair, network: Network, node: NodeId, hour: int, following: Digest, work: Work) -> bytes:
+def sign_statement(key: KeyPair, network: Network, node: NodeId, hour: int, following: Digest, work: Work) -> bytes:
     """Return a witness's signed 72-byte statement on a node's work in an epoch."""
-    said = numbers(work)
+    said = encode_work(work)
     return said + key.sign_as_is(statement_signable(network, node, hour, following, said))
 
 
@@ -149,7 +149,7 @@ def _statements(report: HourReport) -> list[tuple[int, Work, bytes]]:
     return made
 
 
-def judge_report(
+def verify_report(
     report: HourReport,
     network: Network,
     keys: Sequence[bytes],

@@ -60,7 +60,7 @@ def draw_key(number: int, weight: int) -> int:
     return (_WHOLE - log2fix(number) << 64) // weight
 
 
-def drawing(network: Network, seed: Digest, slot: int) -> bytes:
+def election_prefix(network: Network, seed: Digest, slot: int) -> bytes:
     """Return the hash prefix of a slot's election: domain ‖ seed ‖ slot u64 big-endian."""
     return domain("draw", network) + seed + slot.to_bytes(8, "big")
 
@@ -87,7 +87,7 @@ def ranks(
 
     `seed` is the previous slot's seed. Costs one hash per entity: 8 ms for 10,000.
     """
-    start = drawing(network, seed, slot)
+    start = election_prefix(network, seed, slot)
     if rule is LeaderRule.SORTITION:
         return _sortition(start, weights, resting)
     able = {entity: weight for entity, weight in weights.items() if weight > 0 and entity not in resting}

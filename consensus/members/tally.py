@@ -68,7 +68,7 @@ _HOUR_BYTES: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
-class HourCredits:
+class EpochCredits:
     """The credits of all nodes or entities in one settled epoch.
 
     They are held in encoded form, 60 bytes each. A window has 720 epochs of all nodes, and objects would need five
@@ -112,7 +112,7 @@ class HourCredits:
 class Tally(NamedTuple):
     """The immutable credit window: its epochs, oldest first, and the sum per ID. `advance` returns the next one."""
 
-    hours: tuple[HourCredits, ...] = ()
+    hours: tuple[EpochCredits, ...] = ()
     sums: Mapping[bytes, Credit] = {}
 
 
@@ -146,7 +146,7 @@ def credit(work: Work, votes: int, cap_mb: int, usual_mb: int) -> Credit:
     return Credit(counted, 0 if counted else 1, 1, work.uptime, seen)
 
 
-def usual(tally: Tally, span: int) -> dict[bytes, int]:
+def usual_work(tally: Tally, span: int) -> dict[bytes, int]:
     """Return each node's lower median of witnessed MB over the last `span` epochs. Costs O(span × nodes).
 
     An epoch without a report counts as zero. Otherwise a node could report only the epochs in which it controls its
@@ -165,30 +165,30 @@ def usual(tally: Tally, span: int) -> dict[bytes, int]:
     return made
 
 
-def settled(hour: int, earned: Iterable[tuple[bytes, Credit]]) -> HourCredits:
+def sum_credits(hour: int, earned: Iterable[tuple[bytes, Credit]]) -> EpochCredits:
     """Sum credits, given in any order, into the credits of one epoch."""
     sums: dict[bytes, Credit] = {}
     for name, one in earned:
         _add(sums, name, one, 1)
-    return HourCredits.of(hour, sorted(sums.items()))
+    return EpochCredits.of(hour, sorted(sums.items()))
 
 
-def spell(made: HourCredits) -> bytes:
+def encode_credits(made: EpochCredits) -> bytes:
     """Encode an epoch's credits: hour u64, then ID ‖ work u64 ‖ floors u32 ‖ hours u32 ‖ uptime u32 ‖ witnessed u64."""
     return made.hour.to_bytes(_HOUR_BYTES, "big", signed=True) + made.packed
 
 
-def read_spelled(data: bytes) -> HourCredits:
+def decode_credits(data: bytes) -> EpochCredits:
     """Decode an epoch's credits. Raise MalformedError unless the encoding is canonical."""
     if len(data) < _HOUR_BYTES or (len(data) - _HOUR_BYTES) % _ENTRY.size:
         raise MalformedError("credits are not a whole number of entries")
-    made = HourCredits(int.from_bytes(data[:_HOUR_BYTES], "big", signed=True), data[_HOUR_BYTES:])
+    made = EpochCredits(int.from_bytes(data[:_HOUR_BYTES], "big", signed=True), data[_HOUR_BYTES:])
     if any(one >= other for (one, _), (other, _) in pairwise(made.witnessed())):
         raise MalformedError("credit IDs are not in ascending order")
     return made
 
 
-def advance(tally: Tally, latest: HourCredits, window_hours: int) -> Tally:
+def advance(tally: Tally, latest: EpochCredits, window_hours: int) -> Tally:
     """Return the tally with one more settled epoch, dropping epochs outside the window. The sums are copied."""
     hours = (*tally.hours, latest)
     sums = dict(tally.sums)
@@ -201,7 +201,7 @@ def advance(tally: Tally, latest: HourCredits, window_hours: int) -> Tally:
     return Tally(hours, sums)
 
 
-def recompute(hours: Iterable[HourCredits]) -> Tally:
+def recompute(hours: Iterable[EpochCredits]) -> Tally:
     """Compute a tally from its epochs, as needed when starting from a checkpoint. 10,000 nodes × 168 epochs take
     seconds.
     """
@@ -236,7 +236,7 @@ def _add(sums: dict[bytes, Credit], name: bytes, one: Credit, sign: int) -> None
         sums[name] = after
 
 
-def of_entities(sums: Mapping[bytes, Credit], entity_of: Mapping[NodeId, bytes]) -> dict[bytes, Credit]:
+def sum_by_entity(sums: Mapping[bytes, Credit], entity_of: Mapping[NodeId, bytes]) -> dict[bytes, Credit]:
     """Sum the credits of nodes by entity, ignoring nodes without an entity (docs/protocol.md §10)."""
     made: dict[bytes, Credit] = {}
     for node, entity in entity_of.items():

@@ -169,7 +169,7 @@ def challenge(network: Network, seed: Digest, receipt: Digest, hour: int, size: 
     return tuple(sorted(drawn))
 
 
-def show(replica: bytes | memoryview, indexes: Iterable[int]) -> tuple[Segment, ...]:
+def prove_segments(replica: bytes | memoryview, indexes: Iterable[int]) -> tuple[Segment, ...]:
     """Build a challenge response from a replica in memory. Raise IndexError for a segment that does not exist."""
     parts = [bytes(replica[at : at + SEGMENT]) for at in range(0, len(replica), SEGMENT)]
     proofs = prove_all([blake3(part).digest() for part in parts])
@@ -181,7 +181,7 @@ def show(replica: bytes | memoryview, indexes: Iterable[int]) -> tuple[Segment, 
     return tuple(answer)
 
 
-def shown(root: Digest, size: int, segment: Segment) -> bool:
+def verify_segment(root: Digest, size: int, segment: Segment) -> bool:
     """Return whether a segment belongs at its index in the replica with this root and size."""
     index, data, proof = segment
     count = segment_count(size)
@@ -190,6 +190,8 @@ def shown(root: Digest, size: int, segment: Segment) -> bool:
     return included(root, count, index, blake3(data).digest(), proof)
 
 
-def passed(root: Digest, size: int, asked: Sequence[int], answer: Sequence[Segment]) -> bool:
+def verify_response(root: Digest, size: int, asked: Sequence[int], answer: Sequence[Segment]) -> bool:
     """Return whether a response proves exactly the requested segments, in order."""
-    return [segment.number for segment in answer] == list(asked) and all(shown(root, size, one) for one in answer)
+    return [segment.number for segment in answer] == list(asked) and all(
+        verify_segment(root, size, one) for one in answer
+    )

@@ -60,7 +60,7 @@ def order(key: Digest, registry: Sequence[Registrant], size: int, first: int) ->
     return tuple(node for _, node in nsmallest(first, scored))
 
 
-def drawn(key: Digest, node: NodeId, eligible: int, ranks: int) -> bool:
+def is_selected(key: Digest, node: NodeId, eligible: int, ranks: int) -> bool:
     """Return whether a node's score alone puts it among the first `ranks` of `eligible` nodes.
 
     On average `ranks` nodes qualify, and all do if there are no more than that. Costs one hash instead of one per node.
@@ -69,18 +69,18 @@ def drawn(key: Digest, node: NodeId, eligible: int, ranks: int) -> bool:
     return score * eligible < ranks << 256
 
 
-def opening(hour: int, hour_slots: int) -> tuple[int, int]:
+def opening_range(hour: int, hour_slots: int) -> tuple[int, int]:
     """Return the half-open range of opening slots that an unplaced deposit may have in an epoch, by the owner's
     clock.
     """
     return (hour - PLACING_HOURS) * hour_slots, (hour + 1) * hour_slots
 
 
-def admitted(hour: int, hour_slots: int) -> tuple[int, int]:
+def accepted_opening_range(hour: int, hour_slots: int) -> tuple[int, int]:
     """Return the range of opening slots that a storage node accepts: the owner's, widened by SKEW_HOURS on each
     side.
     """
-    first, end = opening(hour, hour_slots)
+    first, end = opening_range(hour, hour_slots)
     return first - SKEW_HOURS * hour_slots, end + SKEW_HOURS * hour_slots
 
 

@@ -25,7 +25,7 @@ from consensus.ids import Address, Digest, SessionId
 IDLE = b"\0"
 BUSY = b"\1"
 """The first byte of a payload without session events: IDLE if no transactions were pending, or else BUSY."""
-TELLING: Final = b"\2"
+WITH_EVENTS: Final = b"\2"
 """The first byte of a payload that starts with session events. Such a payload counts as busy."""
 LENGTH_BYTES: Final = 4
 BITS_BYTES: Final = 32
@@ -80,7 +80,7 @@ class ReplicaShown(NamedTuple):
 SessionEvent: TypeAlias = SessionEnded | ChunksNamed | ReplicasHeld | ReplicaShown
 
 
-def roots_name(roots: Sequence[bytes]) -> Digest:
+def roots_digest(roots: Sequence[bytes]) -> Digest:
     """Return the BLAKE3 digest of the concatenated roots of a chunk's replicas."""
     return Digest(blake3(b"".join(roots)).digest())
 
@@ -90,17 +90,17 @@ def is_busy(payload: bytes) -> bool:
     return bool(payload) and payload[:1] != IDLE
 
 
-def told(events: Sequence[SessionEvent], block: bytes) -> bytes:
+def encode_payload(events: Sequence[SessionEvent], block: bytes) -> bytes:
     """Encode a payload from session events and an execution block."""
-    said = encode([_spelled(one) for one in events])
-    return TELLING + len(said).to_bytes(LENGTH_BYTES, "big") + said + block
+    said = encode([_event_value(event) for event in events])
+    return WITH_EVENTS + len(said).to_bytes(LENGTH_BYTES, "big") + said + block
 
 
 def split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
     """Split a payload into its session events, if it has any, and its execution block. Raise MalformedError if
     invalid.
     """
-    if payload[:1] != TELLING:
+    if payload[:1] != WITH_EVENTS:
         return (), payload[1:]
     begins = 1 + LENGTH_BYTES
     ends = begins + int.from_bytes(payload[1:begins], "big")
@@ -113,7 +113,7 @@ def split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
             raise MalformedError("payload's session events are not a non-empty list")
 
 
-def _spelled(one: SessionEvent) -> Value:
+def _event_value(one: SessionEvent) -> Value:
     match one:
         case SessionEnded():
             return [0, *one]
@@ -127,17 +127,17 @@ def _spelled(one: SessionEvent) -> Value:
 
 def _read(value: Any) -> SessionEvent:
     match value:
-        case [0, bytes(session), bytes(owner)] if _sized((session,), (owner,)):
+        case [0, bytes(session), bytes(owner)] if _have_valid_sizes((session,), (owner,)):
             return SessionEnded(SessionId(session), Address(owner))
-        case [1, bytes(session), bytes(owner), int(first), [_, *_] as chunks] if _sized(
+        case [1, bytes(session), bytes(owner), int(first), [_, *_] as chunks] if _have_valid_sizes(
             (session,), (owner,)
         ) and _counts(first):
             return ChunksNamed(SessionId(session), Address(owner), first, tuple(map(_chunk, chunks)))
         case [2, bytes(session), bytes(holder), int(replica), int(first), bytes(bits)] if (
-            _sized((session, bits), (holder,)) and _counts(replica, first) and any(bits)
+            _have_valid_sizes((session, bits), (holder,)) and _counts(replica, first) and any(bits)
         ):
             return ReplicasHeld(SessionId(session), Address(holder), replica, first, int.from_bytes(bits, "big"))
-        case [3, bytes(session), int(number), int(replica), bytes(holder), bytes(prober)] if _sized(
+        case [3, bytes(session), int(number), int(replica), bytes(holder), bytes(prober)] if _have_valid_sizes(
             (session,), (holder, prober)
         ) and _counts(number, replica):
             return ReplicaShown(SessionId(session), number, replica, Address(holder), Address(prober))
@@ -147,14 +147,14 @@ def _read(value: Any) -> SessionEvent:
 
 def _chunk(value: Any) -> ChunkNamed:
     match value:
-        case [bytes(chunk), int(size), bytes(roots)] if _sized((chunk, roots)) and _counts(size):
+        case [bytes(chunk), int(size), bytes(roots)] if _have_valid_sizes((chunk, roots)) and _counts(size):
             return ChunkNamed(Digest(chunk), size, Digest(roots))
         case _:
             raise MalformedError("malformed chunk in a session event")
 
 
-def _sized(words: Iterable[bytes], accounts: Iterable[bytes] = ()) -> bool:
-    return all(len(one) == 32 for one in words) and all(len(one) == 20 for one in accounts)
+def _have_valid_sizes(words: Iterable[bytes], accounts: Iterable[bytes] = ()) -> bool:
+    return all(len(one) == 32 for one in words) and all(len(account) == 20 for account in accounts)
 
 
 def _counts(*numbers: int) -> bool:

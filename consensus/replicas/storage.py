@@ -25,9 +25,16 @@ from consensus.encoding import Value
 from consensus.ids import Address, Digest, Network, NodeId, SessionId
 from consensus.members.registry import Member, Registry
 from consensus.replicas.deposits import REPLICA_BYTES_MAX
-from consensus.replicas.placement import REPLICAS, REVEALED, drawn, placement_key
+from consensus.replicas.placement import REPLICAS, REVEALED, is_selected, placement_key
 from consensus.replicas.session_events import ChunksNamed, ReplicasHeld, ReplicaShown, SessionEnded, SessionEvent
-from consensus.rewards.reward import OWNER_HOURS, ClosedSession, Receipted, counted, paid_slots, recent
+from consensus.rewards.reward import (
+    OWNER_HOURS,
+    ChainReceipt,
+    ClosedSession,
+    count_recent_sessions,
+    eligible_sessions,
+    paid_slots,
+)
 
 OWNED_MAX: Final = 8
 """The most sessions tracked per owner at a time. Only two in any 24 epochs earn a reward."""
@@ -79,7 +86,7 @@ class Storage:
 NOTHING: Final = Storage()
 
 
-def revealed(storage: Storage, slot: int, seed: Digest) -> Storage:
+def apply_seed(storage: Storage, slot: int, seed: Digest) -> Storage:
     """Record a slot's seed as the placement seed of the chunks committed two slots earlier."""
     wanted = slot - REVEALED
     drawing = {name: one for name, one in storage.sessions.items() if any(chunk.slot == wanted for chunk in one.chunks)}
@@ -94,18 +101,18 @@ def revealed(storage: Storage, slot: int, seed: Digest) -> Storage:
     return Storage({**storage.sessions, **made}, storage.paid)
 
 
-def due(storage: Storage, slot: int, hour_slots: int) -> tuple[ClosedSession, ...]:
+def payable_sessions(storage: Storage, slot: int, hour_slots: int) -> tuple[ClosedSession, ...]:
     """Return the sessions that a slot pays for, given the storage state at its start."""
     closed = slot - paid_slots(hour_slots)
     if closed <= 0:
         return ()
-    found = [_closed(name, one) for name, one in storage.sessions.items() if one.closed == closed]
-    return counted(found, recent(storage.paid, closed, hour_slots)) if found else ()
+    found = [_closed_session(name, one) for name, one in storage.sessions.items() if one.closed == closed]
+    return eligible_sessions(found, count_recent_sessions(storage.paid, closed, hour_slots)) if found else ()
 
 
-def _closed(name: SessionId, one: StoredSession) -> ClosedSession:
+def _closed_session(name: SessionId, one: StoredSession) -> ClosedSession:
     receipts = tuple(
-        Receipted(chunk.chunk, chunk.size, entity, placed=True)
+        ChainReceipt(chunk.chunk, chunk.size, entity, placed=True)
         for chunk in one.chunks
         if chunk.size
         for _, entity in chunk.holders
@@ -113,7 +120,7 @@ def _closed(name: SessionId, one: StoredSession) -> ClosedSession:
     return ClosedSession(name, one.owner, receipts, one.passed)
 
 
-def settled(storage: Storage, slot: int, hour_slots: int, paid: Iterable[ClosedSession]) -> Storage:
+def settle_sessions(storage: Storage, slot: int, hour_slots: int, paid: Iterable[ClosedSession]) -> Storage:
     """Drop the sessions that are past their payment slot or inactive, and record the owners of those in `paid`."""
     if storage is NOTHING:
         return storage
@@ -129,7 +136,7 @@ def settled(storage: Storage, slot: int, hour_slots: int, paid: Iterable[ClosedS
     return Storage(sessions, history) if sessions or history else NOTHING
 
 
-def learned(
+def apply_events(
     storage: Storage, events: Iterable[SessionEvent], slot: int, registry: Registry, network: Network
 ) -> Storage:
     """Apply a block's session events, using the registry of its era. Costs O(nodes), plus one hash per receipt."""
@@ -139,26 +146,26 @@ def learned(
     rooms = sorted(member.capacity for member in registry.members.values())
     sessions = dict(storage.sessions)
     named = {chunk.chunk for known in sessions.values() for chunk in known.chunks}
-    for one in events:
-        known = sessions.get(one.session)
-        if known is None and isinstance(one, SessionEnded | ChunksNamed):
-            known = _begun(sessions.values(), accounts.get(one.owner))
+    for event in events:
+        known = sessions.get(event.session)
+        if known is None and isinstance(event, SessionEnded | ChunksNamed):
+            known = _start_tracking(sessions.values(), accounts.get(event.owner))
         if known is None:
             continue
-        match one:
+        match event:
             case SessionEnded():
                 known = known._replace(closed=slot, heard=slot)
             case ChunksNamed():
-                known = _name(known, one, slot, named)._replace(heard=slot)
+                known = _add_chunks(known, event, slot, named)._replace(heard=slot)
             case ReplicasHeld():
-                known = _add_holders(known, one, accounts, rooms, network)
+                known = _add_holders(known, event, accounts, rooms, network)
             case _:
-                known = _show(known, one, accounts)
-        sessions[one.session] = known
+                known = _count_challenge(known, event, accounts)
+        sessions[event.session] = known
     return Storage(sessions, storage.paid) if sessions or storage.paid else NOTHING
 
 
-def _begun(followed: Iterable[StoredSession], owners: Sequence[Member] | None) -> StoredSession | None:
+def _start_tracking(followed: Iterable[StoredSession], owners: Sequence[Member] | None) -> StoredSession | None:
     """Return a new tracked session, or None if the owner is unregistered or already has too many."""
     if owners is None:
         return None
@@ -167,7 +174,7 @@ def _begun(followed: Iterable[StoredSession], owners: Sequence[Member] | None) -
     return StoredSession(0, 0, entity, (), 0) if owned < OWNED_MAX else None
 
 
-def _name(known: StoredSession, one: ChunksNamed, slot: int, named: set[Digest]) -> StoredSession:
+def _add_chunks(known: StoredSession, one: ChunksNamed, slot: int, named: set[Digest]) -> StoredSession:
     """Append committed chunks, which must arrive in order. A chunk that is already in a session gets size 0."""
     if one.first != len(known.chunks):
         return known
@@ -202,13 +209,15 @@ def _add_holders(
             if (
                 member.capacity >= chunk.size
                 and entry not in chunk.holders
-                and drawn(key, member.node, eligible, PAID_RANKS)
+                and is_selected(key, member.node, eligible, PAID_RANKS)
             ):
                 chunk = chunks[number] = chunk._replace(holders=tuple(sorted((*chunk.holders, entry))))
     return known._replace(chunks=tuple(chunks))
 
 
-def _show(known: StoredSession, one: ReplicaShown, accounts: Mapping[Address, list[Member]]) -> StoredSession:
+def _count_challenge(
+    known: StoredSession, one: ReplicaShown, accounts: Mapping[Address, list[Member]]
+) -> StoredSession:
     """Count a passed challenge if both parties store the chunk and belong to different entities."""
     if one.number >= len(known.chunks):
         return known
@@ -224,7 +233,7 @@ def _show(known: StoredSession, one: ReplicaShown, accounts: Mapping[Address, li
 # Encoding
 
 
-def spell_storage(storage: Storage) -> Value:
+def storage_value(storage: Storage) -> Value:
     """Convert the storage state to the value that the state digest and snapshots contain."""
     sessions: list[Value] = [
         [

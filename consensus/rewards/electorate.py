@@ -18,7 +18,7 @@ from typing import Any, Final
 from consensus.encoding import MalformedError, Value
 from consensus.ids import Address, NodeId
 from consensus.members.registry import Member, Registry
-from consensus.members.tally import HourCredits
+from consensus.members.tally import EpochCredits
 from consensus.rewards.eligibility import EARNED_MIN, MONTHS, Attendance, electorate
 from consensus.rewards.facts import NOBODY
 
@@ -38,7 +38,7 @@ class Electorate:
     """True for accounts that may vote in the current era, False for former voters."""
 
 
-def attended(known: Electorate, hour: HourCredits, registry: Registry, month_hours: int) -> Electorate:
+def add_uptimes(known: Electorate, hour: EpochCredits, registry: Registry, month_hours: int) -> Electorate:
     """Add the uptimes of a newly settled epoch. Epochs before the genesis are ignored."""
     if hour.hour < 0:
         return known
@@ -53,7 +53,7 @@ def attended(known: Electorate, hour: HourCredits, registry: Registry, month_hou
     return replace(known, months=(*before, sums)[-MONTHS - 1 :])
 
 
-def elected(
+def update_voters(
     known: Electorate, registry: Registry, expelled: Collection[bytes], settled_to: int, month_hours: int
 ) -> Electorate:
     """Recompute the voters at the start of an era from its registry. `settled_to` is the last settled epoch."""
@@ -75,28 +75,30 @@ def elected(
     )
     able = {registry.members[node].address for node in electorate(attendances, settled_to // month_hours, month_hours)}
     voters = dict.fromkeys(known.voters, False) | dict.fromkeys(sorted(able), True)
-    there = {one.address for one in registry.members.values()} | {one.address for one in registry.pools.values()}
+    there = {member.address for member in registry.members.values()} | {
+        pool.address for pool in registry.pools.values()
+    }
     return replace(known, paid=known.paid & (there | {*voters}), voters=voters)
 
 
-def spell_month(month: Mapping[NodeId, int]) -> bytes:
+def encode_uptimes(month: Mapping[NodeId, int]) -> bytes:
     """Encode a payout period's uptime sums as 36-byte entries, ordered by node ID."""
     return b"".join(_UPTIME.pack(node, month[node]) for node in sorted(month))
 
 
-def read_month(data: bytes) -> dict[NodeId, int]:
+def decode_uptimes(data: bytes) -> dict[NodeId, int]:
     """Decode a payout period's uptime sums. Raise MalformedError if the data is truncated."""
     if len(data) % _UPTIME.size:
         raise MalformedError("uptime sums of a payout period are truncated")
     return {NodeId(node): count for node, count in _UPTIME.iter_unpack(data)}
 
 
-def spell_rest(known: Electorate) -> Value:
+def electorate_value(known: Electorate) -> Value:
     """Convert every field except `months` to an encodable value."""
     return [[*map(bytes, sorted(known.paid))], [[account, known.voters[account]] for account in sorted(known.voters)]]
 
 
-def read_rest(months: Iterable[Mapping[NodeId, int]], value: Any) -> Electorate:
+def read_electorate(months: Iterable[Mapping[NodeId, int]], value: Any) -> Electorate:
     """Rebuild the electorate from its uptime sums and the value of its other fields.
 
     A malformed value can raise any exception. For untrusted input, the caller must also check the state digest.

@@ -40,7 +40,7 @@ class Attendance(NamedTuple):
     """The node's earnings in base units of LUCID."""
 
 
-def shortcoming(attendance: Attendance, month: int, month_hours: int) -> str | None:
+def ineligibility_reason(attendance: Attendance, month: int, month_hours: int) -> str | None:
     """Return why a node may not vote in payout period `month`, or None if it may.
 
     A node must have been registered for all three preceding periods, whatever its uptime. Otherwise a new identity
@@ -62,4 +62,12 @@ def shortcoming(attendance: Attendance, month: int, month_hours: int) -> str | N
 
 def electorate(attendances: Iterable[Attendance], month: int, month_hours: int) -> tuple[NodeId, ...]:
     """Return the distinct nodes that may vote in a payout period, in ascending order."""
-    return tuple(sorted({one.node for one in attendances if shortcoming(one, month, month_hours) is None}))
+    return tuple(
+        sorted(
+            {
+                attendance.node
+                for attendance in attendances
+                if ineligibility_reason(attendance, month, month_hours) is None
+            }
+        )
+    )

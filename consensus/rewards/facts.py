@@ -27,7 +27,7 @@ NOBODY: Final = Address(bytes(20))
 """The payee of a block that mints nothing."""
 
 
-class Minting(NamedTuple):
+class BlockReward(NamedTuple):
     """A block's reward in whole LUCID. Nothing is minted if the amount is 0 or the payee is NOBODY."""
 
     slot: int
@@ -35,7 +35,7 @@ class Minting(NamedTuple):
     amount: int
 
 
-class Listed(NamedTuple):
+class ListCommitment(NamedTuple):
     """A commitment to the list of one epoch or era: its number, Merkle root and length."""
 
     number: int
@@ -47,9 +47,9 @@ class Facts(NamedTuple):
     """The data about a block that contracts can verify, in leaf order."""
 
     block: Digest
-    reward: Minting
-    credits: Listed
-    voters: Listed
+    reward: BlockReward
+    credits: ListCommitment
+    voters: ListCommitment
 
 
 @lru_cache(maxsize=256)

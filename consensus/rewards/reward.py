@@ -51,7 +51,7 @@ OWNER_HOURS: Final = 24
 """At most OWNER_SESSIONS sessions of one owner count in any period of this many epochs."""
 
 
-class Receipted(NamedTuple):
+class ChainReceipt(NamedTuple):
     """An on-chain receipt for a replica of one of a session's chunks."""
 
     chunk: Digest
@@ -72,7 +72,7 @@ class ClosedSession(NamedTuple):
     session: SessionId
     owner: bytes
     """The owner's entity."""
-    receipts: tuple[Receipted, ...]
+    receipts: tuple[ChainReceipt, ...]
     passed: int
     """The number of challenges that its storage nodes have passed."""
 
@@ -111,7 +111,7 @@ def receipted_bytes(closed: ClosedSession) -> int:
     return sum(size for chunk, size in sizes.items() if len(holders[chunk]) >= RECEIPTS)
 
 
-def counted(closed: Iterable[ClosedSession], earlier: Mapping[bytes, int]) -> tuple[ClosedSession, ...]:
+def eligible_sessions(closed: Iterable[ClosedSession], earlier: Mapping[bytes, int]) -> tuple[ClosedSession, ...]:
     """Return a slot's eligible sessions, sorted by ID: stored, successfully challenged and at most two per owner.
 
     `earlier` is the number of each owner's sessions counted in the previous 24 epochs. If an owner has too many, the
@@ -127,14 +127,14 @@ def counted(closed: Iterable[ClosedSession], earlier: Mapping[bytes, int]) -> tu
     return tuple(kept)
 
 
-def recent(history: Iterable[tuple[int, bytes]], slot: int, hour_slots: int) -> dict[bytes, int]:
+def count_recent_sessions(history: Iterable[tuple[int, bytes]], slot: int, hour_slots: int) -> dict[bytes, int]:
     """Count each owner's rewarded sessions in the 24 epochs before `slot`. `history` holds (closing slot, owner)."""
     return dict(Counter(owner for closed, owner in history if slot - OWNER_HOURS * hour_slots < closed < slot))
 
 
 def work_done(sessions: Iterable[ClosedSession], entities: int) -> SlotWork:
     """Return S and B for the eligible sessions, together with N."""
-    sizes = [receipted_bytes(one) for one in sessions]
+    sizes = [receipted_bytes(session) for session in sessions]
     return SlotWork(len(sizes), sum(sizes), entities)
 
 

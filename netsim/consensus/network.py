@@ -14,14 +14,14 @@ from typing import Any, Final
 
 from consensus import vrf
 from consensus.blocks.actions import Topic
-from consensus.blocks.checkpoint import Constitution
+from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.inclusion import Rules
-from consensus.blocks.state import State, at_hour, genesis_state
+from consensus.blocks.state import State, checkpoint_at_epoch, genesis_state
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.machine.participant import ConsensusParticipant
-from consensus.machine.signatory import EraKeys, Own
-from consensus.members.registry import founding
-from consensus.members.report import SignedReport, assemble, report_signable, state_work, witnesses
+from consensus.machine.signatory import EraKeys, LocalKeys
+from consensus.members.registry import genesis_registry
+from consensus.members.report import SignedReport, assemble, report_signable, sign_statement, witnesses
 from consensus.members.tally import Work
 from consensus.params import Params
 from consensus.reasons import Acceptance
@@ -29,7 +29,7 @@ from consensus.signing import KeyPair
 from netsim.engine.seeds import derive
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import EPOCH
-from node.overlay.consensus.agreement import READ_LATER, Agreement, StandIn, kept
+from node.overlay.consensus.agreement import READ_LATER, Agreement, StubExecution, participant_rows
 from node.overlay.feeds.logs import Announce, Out
 from node.overlay.machine import (
     Action,
@@ -53,7 +53,7 @@ GREET_MS: Final = 60_000
 GREET: Final[TimerKey] = ("citizen", "greet")
 
 
-class Society:
+class SharedConsensusSetup:
     """The data that all simulated nodes share: consensus parameters, keys derived from the seed and verification
     caches.
     """
@@ -61,10 +61,12 @@ class Society:
     def __init__(self, seed: int, nodes: int, founders: int, params: Params) -> None:
         self.seed = seed
         self.identities = [KeyPair.from_seed(derive(seed, "identity", number).randbytes(32)) for number in range(nodes)]
-        self.ids = [NodeId(one.public) for one in self.identities]
-        self.law = Constitution(Network(derive(seed, "network").randbytes(32)), params, tuple(self.ids[:founders]))
-        self.genesis = genesis_state(self.law, founding(self.ids[:founders], {}))
-        self.keys: dict[bytes, EraKeys] = {one.public: EraKeys(one, one.secret[:32]) for one in self.identities}
+        self.ids = [NodeId(identity.public) for identity in self.identities]
+        self.law = ConsensusConfig(Network(derive(seed, "network").randbytes(32)), params, tuple(self.ids[:founders]))
+        self.genesis = genesis_state(self.law, genesis_registry(self.ids[:founders], {}))
+        self.keys: dict[bytes, EraKeys] = {
+            identity.public: EraKeys(identity, identity.secret[:32]) for identity in self.identities
+        }
         self._proofs: dict[tuple[bytes, bytes, bytes], bytes | None] = {}
         self.rules = Rules(self.law, CachedVerify(), self._verify_proof, {})
 
@@ -74,7 +76,7 @@ class Society:
             self._proofs[asked] = vrf.verify(key, alpha, proof)
         return self._proofs[asked]
 
-    def own(self, number: int) -> Own:
+    def own(self, number: int) -> LocalKeys:
         """Return the identity and keys of a node."""
         me = self.identities[number]
         ours = {me.public: self.keys[me.public]}
@@ -85,13 +87,13 @@ class Society:
             ours[keys.signing.public] = keys
             return self.keys.setdefault(keys.signing.public, keys)
 
-        return Own(self.ids[number], me, ours.get, new_keys, capacity=1 << 40)
+        return LocalKeys(self.ids[number], me, ours.get, new_keys, capacity=1 << 40)
 
     def report(self, state: State, hour: int, node: NodeId, work: Work) -> SignedReport | None:
         """Return a node's epoch report, signed by its witnesses on that branch and by itself, or None if it is
         unregistered.
         """
-        at = at_hour(state, hour)
+        at = checkpoint_at_epoch(state, hour)
         if at is None or node not in at.registry.members:
             return None
         network = self.law.network
@@ -99,7 +101,7 @@ class Society:
         drawn = witnesses(network, at.seed, hour, node, at.registry.entities, at.registry.order)
         root = Digest(bytes(32))
         said = {
-            place: state_work(self.keys[members[one].era_key].signing, network, node, hour, root, work)
+            place: sign_statement(self.keys[members[one].era_key].signing, network, node, hour, root, work)
             for place, one in enumerate(drawn)
         }
         made = assemble(node, hour, root, said)
@@ -107,10 +109,12 @@ class Society:
         return SignedReport(made, signing.sign_as_is(report_signable(made, network)))
 
 
-class Citizen:
+class ConsensusOnlyNode:
     """A simulated node that runs only the consensus and is connected to all other nodes."""
 
-    def __init__(self, society: Society, number: int, records: Mapping[Any, bytes], work: Work | None) -> None:
+    def __init__(
+        self, society: SharedConsensusSetup, number: int, records: Mapping[Any, bytes], work: Work | None
+    ) -> None:
         self.me = society.ids[number]
         self.society = society
         self.work = work
@@ -121,9 +125,14 @@ class Citizen:
         self._disk = {(table, key[0]): row for (table, key), row in records.items() if table in READ_LATER}
         own = society.own(number)
         self.participant = ConsensusParticipant(
-            society.rules, society.genesis, Millis(EPOCH), own, kept(records), lambda *row: self._disk.get(row)
+            society.rules,
+            society.genesis,
+            Millis(EPOCH),
+            own,
+            participant_rows(records),
+            lambda *row: self._disk.get(row),
         )
-        self.agreement = Agreement(self.participant, StandIn(), self._next_exchange)
+        self.agreement = Agreement(self.participant, StubExecution(), self._next_exchange)
 
     def _next_exchange(self) -> int:
         self._exchange += 1

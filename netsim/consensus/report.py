@@ -8,7 +8,7 @@ from consensus.params import SERVER_RANK
 from netsim.consensus.scenarios import AgreementStage
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 from netsim.results.lines import lines_of
-from netsim.results.run import Run, outcome, told
+from netsim.results.run import Run, common_fields, outcome
 
 
 def result(stage: AgreementStage, run: Run) -> dict[str, Any]:
@@ -16,7 +16,7 @@ def result(stage: AgreementStage, run: Run) -> dict[str, Any]:
     world = stage.world
     chronicle = stage.measures
     return {
-        **told(run, world, chronicle.begun, stage.broken),
+        **common_fields(run, world, chronicle.begun, stage.broken),
         **chronicle.numbers(),
         "network": dict(sorted(world.counts.items())),
         "command": run.command,
@@ -79,10 +79,10 @@ def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> s
     reason = [f"> {broken['check']}: {broken['sentence']}"] if broken else []
     again = ["To reproduce this run:", f"    {numbers['command']}"]
     drawn = [f"![{name}]({name}.svg)" for name in figures]
-    return "\n\n".join(["# " + numbers["scenario"], *lines_of(say(numbers)), *reason, *drawn, *again]) + "\n"
+    return "\n\n".join(["# " + numbers["scenario"], *lines_of(summarize(numbers)), *reason, *drawn, *again]) + "\n"
 
 
-def say(numbers: Mapping[str, Any]) -> list[str]:
+def summarize(numbers: Mapping[str, Any]) -> list[str]:
     """Return the summary lines for the terminal."""
     lag = numbers["final_lag_hours"]
     spread = numbers["spread_ms"]

@@ -24,7 +24,7 @@ from consensus.members.tally import Work
 from consensus.params import SERVER_RANK
 from consensus.records import pack
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError
-from netsim.consensus.network import TOPICS, Citizen, Society
+from netsim.consensus.network import TOPICS, ConsensusOnlyNode, SharedConsensusSetup
 from netsim.engine.checks import Broken, Check, FaultsTook, Report, TimeForward
 from netsim.engine.fault_types import Churn, Cut, DriftClock, Fault, Gone, Slow, StepClock
 from netsim.engine.faults import Plan, apply
@@ -32,7 +32,7 @@ from netsim.engine.links import TOR, LinkModel
 from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
 from netsim.engine.world import World
-from netsim.network_rules import hour_ms, law_of
+from netsim.network_rules import epoch_ms, params_from_options
 from node.overlay.feeds.logs import Announce, Out
 from node.overlay.machine import Action, Channel, Machine, Send
 
@@ -46,7 +46,7 @@ LINKS: Final = replace(TOR, life_ms=0, silent=0, outbox_frames=4_096)
 """Connections never expire, so that only the scenario's faults break them."""
 
 
-class Equivocator(Citizen):
+class Equivocator(ConsensusOnlyNode):
     """A node that signs two conflicting versions of each vote and block, and sends each to half of its peers."""
 
     def to_actions(self, out: Iterable[Out]) -> list[Action]:
@@ -94,10 +94,10 @@ class Equivocator(Citizen):
         return None
 
 
-class Chronicle:
+class ConsensusObserver:
     """The blocks and final checkpoints that all nodes have reported, and which nodes are honest."""
 
-    def __init__(self, world: World, society: Society, crooked: frozenset[int]) -> None:
+    def __init__(self, world: World, society: SharedConsensusSetup, crooked: frozenset[int]) -> None:
         self.world = world
         self.society = society
         self.crooked = crooked
@@ -151,10 +151,10 @@ class Chronicle:
         return ancestor in {block, root}
 
     @property
-    def honest(self) -> list[Citizen]:
+    def honest(self) -> list[ConsensusOnlyNode]:
         """The state machines of the running honest nodes."""
         nodes = (node for node in self.world.nodes if node.index not in self.crooked and node.machine is not None)
-        return [node.machine for node in nodes if isinstance(node.machine, Citizen)]
+        return [node.machine for node in nodes if isinstance(node.machine, ConsensusOnlyNode)]
 
     def canonical(self) -> list[NewBlock]:
         """Return the blocks of the branch that most honest nodes follow, newest first."""
@@ -186,8 +186,8 @@ class Chronicle:
             "server_share_blocks": round(sum(one.entity == server for one in chain) / max(1, len(chain)), 4),
             "fallback_share": round(sum(one.rank == SERVER_RANK for one in chain) / max(1, len(chain)), 4),
             "final_hour": min((one.participant.final.hour for one in self.honest), default=0),
-            "final_lag_hours": {"p50": _part(lags, 50), "max": _part(lags, 100)},
-            "spread_ms": {"p50": _part(spread, 50), "p99": _part(spread, 99)},
+            "final_lag_hours": {"p50": _percentile(lags, 50), "max": _percentile(lags, 100)},
+            "spread_ms": {"p50": _percentile(spread, 50), "p99": _percentile(spread, 99)},
             "bytes_per_node_s": round(self.world.rate(self.begun, lambda node: node.bytes_in), 1),
             "disk_bytes_per_hour": round(grown),
             "expelled": sorted(
@@ -199,14 +199,14 @@ class Chronicle:
         return self.society.ids.index(NodeId(node))
 
 
-def _part(numbers: Sequence[int], percent: int) -> int | None:
+def _percentile(numbers: Sequence[int], percent: int) -> int | None:
     return numbers[(len(numbers) - 1) * percent // 100] if numbers else None
 
 
 class NoConflict(Check):
     """Checks that no two honest nodes finalise conflicting checkpoints."""
 
-    def __init__(self, chronicle: Chronicle) -> None:
+    def __init__(self, chronicle: ConsensusObserver) -> None:
         self.chronicle = chronicle
 
     def watch(self, world: World, report: Report) -> None:
@@ -222,7 +222,7 @@ class NoConflict(Check):
 class Finalises(Check):
     """Checks that finality lags by at most three epochs on every running honest node at the end."""
 
-    def __init__(self, chronicle: Chronicle) -> None:
+    def __init__(self, chronicle: ConsensusObserver) -> None:
         self.chronicle = chronicle
 
     def end(self, world: World, report: Report) -> None:
@@ -238,7 +238,7 @@ class Finalises(Check):
 class Filled(Check):
     """Checks that enough slots have a block on the honest nodes' branch."""
 
-    def __init__(self, chronicle: Chronicle, least: int) -> None:
+    def __init__(self, chronicle: ConsensusObserver, least: int) -> None:
         self.chronicle = chronicle
         self.least = least
 
@@ -257,7 +257,7 @@ class Filled(Check):
 class NobodyFaulted(Check):
     """Checks that no honest node is expelled or wrongly detects a duplicate of itself."""
 
-    def __init__(self, chronicle: Chronicle) -> None:
+    def __init__(self, chronicle: ConsensusObserver) -> None:
         self.chronicle = chronicle
 
     def watch(self, world: World, report: Report) -> None:
@@ -280,7 +280,7 @@ class NobodyFaulted(Check):
 class CrookedCaught(Check):
     """Checks that every equivocating node is expelled by the end."""
 
-    def __init__(self, chronicle: Chronicle) -> None:
+    def __init__(self, chronicle: ConsensusObserver) -> None:
         self.chronicle = chronicle
 
     def end(self, world: World, report: Report) -> None:
@@ -292,7 +292,7 @@ class CrookedCaught(Check):
 
 
 @dataclass(frozen=True, slots=True)
-class Sitting:
+class ConsensusScenario:
     """The faults and expectations of one consensus scenario."""
 
     faults: Callable[[int, int, Options], tuple[Fault, ...]] = lambda _nodes, _ms, _options: ()
@@ -324,7 +324,7 @@ def _dead(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return a fault that removes `dead` per cent of the nodes after one epoch, sparing the fallback proposer."""
     del ms
     count = nodes * options["dead"] // 100
-    return (Gone(tuple(range(nodes - count, nodes)), hour_ms(options)),) if count else ()
+    return (Gone(tuple(range(nodes - count, nodes)), epoch_ms(options)),) if count else ()
 
 
 def _attrition(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
@@ -335,7 +335,7 @@ def _attrition(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
 
 def _churn(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return churn that takes every node but the fallback proposer offline for `down` per cent of each 1.5 epochs."""
-    hour = hour_ms(options)
+    hour = epoch_ms(options)
     down = 3 * hour // 2 * options["down"] // 100
     if not down:
         return ()
@@ -347,12 +347,12 @@ def _skew(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return faults that set a third of the clocks forward and a third back by `skew` seconds, with 50 ppm of drift."""
     del ms
     sign = (1, -1, 0)
-    slot = law_of(options).slot_ms
+    slot = params_from_options(options).slot_ms
     steps = [StepClock(node, slot, sign[node % 3] * 1000 * options["skew"]) for node in range(nodes) if sign[node % 3]]
     return (*steps, *(DriftClock(node, slot, 50 * sign[node % 3]) for node in range(nodes) if sign[node % 3]))
 
 
-def _slowed(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
+def _slow_links(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     """Return a fault that slows the last nodes (the fallback proposer is the first), unless all nodes are slow."""
     del ms
     count = nodes * options["share"] // 100
@@ -363,23 +363,23 @@ def _slowed(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
     return (Slow(tuple(range(nodes - count, nodes)), 0, options["latency_ms"]),) if 0 < count < nodes else ()
 
 
-SITTINGS: Final[Mapping[str, Sitting]] = {
-    "agree-steady": Sitting(),
-    "agree-partition": Sitting(_split, filled=600),
-    "agree-dead": Sitting(_dead),
-    "agree-attrition": Sitting(_attrition),
-    "agree-churn": Sitting(_churn),
-    "agree-skew": Sitting(_skew),
-    "agree-slow": Sitting(_slowed, is_of_links=True),
-    "agree-equivocate": Sitting(filled=900),
-    "agree-leaderless": Sitting(kills_leaders=True),
+CONSENSUS_SCENARIOS: Final[Mapping[str, ConsensusScenario]] = {
+    "agree-steady": ConsensusScenario(),
+    "agree-partition": ConsensusScenario(_split, filled=600),
+    "agree-dead": ConsensusScenario(_dead),
+    "agree-attrition": ConsensusScenario(_attrition),
+    "agree-churn": ConsensusScenario(_churn),
+    "agree-skew": ConsensusScenario(_skew),
+    "agree-slow": ConsensusScenario(_slow_links, is_of_links=True),
+    "agree-equivocate": ConsensusScenario(filled=900),
+    "agree-leaderless": ConsensusScenario(kills_leaders=True),
 }
 
 
 class AgreementStage:
     """A consensus simulation that is ready to run, with its metrics and checks."""
 
-    def __init__(self, world: World, chronicle: Chronicle, checks: Sequence[Check]) -> None:
+    def __init__(self, world: World, chronicle: ConsensusObserver, checks: Sequence[Check]) -> None:
         self.world = world
         self.measures = chronicle
         self.checks = checks
@@ -395,10 +395,10 @@ class AgreementStage:
 def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     """Build the simulation for a recipe. Raise UnknownScenarioError for invalid options."""
     options = {key: int(value) for key, value in recipe.options}
-    sitting = SITTINGS[recipe.scenario]
+    sitting = CONSENSUS_SCENARIOS[recipe.scenario]
     nodes = recipe.nodes
-    law = replace(law_of(options), voter_hours=0)  # all nodes may vote immediately
-    least = -(-(2 + LAG_HOURS) * hour_ms(options) // MINUTE)
+    law = replace(params_from_options(options), voter_hours=0)  # all nodes may vote immediately
+    least = -(-(2 + LAG_HOURS) * epoch_ms(options) // MINUTE)
     if recipe.duration_ms < least * MINUTE:
         raise UnknownScenarioError(
             f"a consensus scenario requires at least {2 + LAG_HOURS} epochs: use --minutes {least} or more"
@@ -406,7 +406,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     for name in ("share", "dead", "lost", "down", "crooked"):
         if not 0 <= options.get(name, 0) < (101 if sitting.is_of_links else 100):
             raise UnknownScenarioError(f"{name} is {options[name]}: must be a percentage below 100")
-    society = Society(recipe.seed, nodes, nodes, law)
+    society = SharedConsensusSetup(recipe.seed, nodes, nodes, law)
     crooked = frozenset(range(nodes - nodes * options.get("crooked", 0) // 100, nodes))
     number = {node: place for place, node in enumerate(society.ids)}
 
@@ -414,17 +414,17 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
         del rng
         place = number[me]
         work = Work(derive(recipe.seed, "work", place).randrange(100, 1_000_000), 0, 1_000)
-        return (Equivocator if place in crooked else Citizen)(society, place, records, work)
+        return (Equivocator if place in crooked else ConsensusOnlyNode)(society, place, records, work)
 
     world = World(recipe.seed, make, _links(options), recorded=recorded)
-    chronicle = Chronicle(world, society, crooked)
+    chronicle = ConsensusObserver(world, society, crooked)
     for node in society.ids:
         world.add(node)
     faults = sitting.faults(nodes, recipe.duration_ms, options)
     plan = Plan((*faults, *recipe.plan.faults))
     apply(world, plan)
     if sitting.kills_leaders:
-        _hunt(world, chronicle, recipe.duration_ms)
+        _kill_leaders(world, chronicle, recipe.duration_ms)
     checks: list[Check] = [
         TimeForward(chronicle.hour_ms),
         NoConflict(chronicle),
@@ -446,7 +446,7 @@ def _links(options: Options) -> LinkModel:
     return replace(LINKS, latency_ms=latency) if latency and options.get("share", 100) == 100 else LINKS
 
 
-def _hunt(world: World, chronicle: Chronicle, duration_ms: int) -> None:
+def _kill_leaders(world: World, chronicle: ConsensusObserver, duration_ms: int) -> None:
     """Kill each slot's first leader just before the slot and restart it later. Stop LAG_HOURS epochs before the end."""
     first = world.now
     slot = chronicle.slot_ms

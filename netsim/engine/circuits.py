@@ -20,7 +20,7 @@ from heapq import heappush
 from typing import Final
 
 from consensus.ids import NodeId
-from netsim.engine.event_queue import Agenda
+from netsim.engine.event_queue import SimulationQueue
 from netsim.engine.links import QUANTILE_BITS, SCALE_BITS, LinkModel, exponential, lognormal
 from netsim.engine.nodes import Node, Pipe
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Received, Send
@@ -39,7 +39,9 @@ _new: Final = tuple.__new__  # a NamedTuple's own constructor takes twice as lon
 class Circuits:
     """All connections in a simulation, and the cuts that block them."""
 
-    def __init__(self, agenda: Agenda, model: LinkModel, by_id: Mapping[NodeId, Node], counts: Counter[str]) -> None:
+    def __init__(
+        self, agenda: SimulationQueue, model: LinkModel, by_id: Mapping[NodeId, Node], counts: Counter[str]
+    ) -> None:
         self.agenda = agenda
         self.model = model
         self.by_id = by_id

@@ -14,7 +14,7 @@ Entry: TypeAlias = tuple[Any, Any, Any]
 """(node or None, event or callback, guard). Only netsim.engine.world interprets entries."""
 
 
-class Agenda:
+class SimulationQueue:
     """The scheduled entries and the current time, in Unix milliseconds."""
 
     __slots__ = ("buckets", "now", "times")

@@ -112,7 +112,7 @@ def table_of(fault: Fault) -> str:
     return next(name for name, kind in KINDS.items() if type(fault) is kind)
 
 
-def described(fault: Fault) -> str:
+def format_fault(fault: Fault) -> str:
     """Format a fault on one line, with its table name and fields as in TOML."""
     values = ", ".join(
         f"{name} = {list(value) if isinstance(value, tuple) else value}" for name, value in asdict(fault).items()
@@ -120,12 +120,12 @@ def described(fault: Fault) -> str:
     return f"{table_of(fault)}: {values}"
 
 
-def complaints(plan: Plan, nodes: int) -> list[str]:
+def validate_plan(plan: Plan, nodes: int) -> list[str]:
     """Return one message for each reason why a plan is invalid with the given number of nodes."""
     wrong: list[str] = []
     for fault in plan.faults:
-        wrong += (f"{_name(fault)}: {reason}" for reason in _alone(fault, nodes))
-    return wrong or _together(plan, nodes)
+        wrong += (f"{_name(fault)}: {reason}" for reason in _validate_fault(fault, nodes))
+    return wrong or _find_contradictions(plan, nodes)
 
 
 def expand(plan: Plan, seed: int, nodes: int) -> Plan:
@@ -134,7 +134,7 @@ def expand(plan: Plan, seed: int, nodes: int) -> Plan:
     Each Churn and MassRestart has its own generator, seeded by its fields, so removing another fault does not change
     it.
     """
-    if wrong := complaints(plan, nodes):
+    if wrong := validate_plan(plan, nodes):
         raise InvalidPlanError("; ".join(wrong))
     faults: list[Fault] = []
     for fault in plan.faults:
@@ -144,7 +144,7 @@ def expand(plan: Plan, seed: int, nodes: int) -> Plan:
             faults += (Crash(i, fault.at + rng.randrange(fault.spread_ms + 1), fault.down_ms) for i in chosen)
         elif isinstance(fault, Churn):
             for node in fault.nodes or range(nodes):
-                faults += _churned(fault, node, seed)
+                faults += _expand_churn(fault, node, seed)
         elif isinstance(fault, Gone):
             faults += (Crash(node, fault.at) for node in fault.nodes)
         else:
@@ -212,7 +212,7 @@ def _schedule(world: World, start: int, fault: Fault) -> None:
             raise AssertionError("this fault must be expanded before it is scheduled")
 
 
-def _churned(fault: Churn, node: int, seed: int) -> list[Crash]:
+def _expand_churn(fault: Churn, node: int, seed: int) -> list[Crash]:
     rng = derive(seed, "faults", repr(fault), node)
     up = exponential(fault.session_ms)
     down = exponential(fault.down_ms)
@@ -259,7 +259,7 @@ def _nodes_of(fault: Fault) -> tuple[int, ...]:
             return (fault.node,)
 
 
-def _alone(fault: Fault, nodes: int) -> list[str]:
+def _validate_fault(fault: Fault, nodes: int) -> list[str]:
     """Return the errors in a single fault, regardless of the other faults."""
     wrong = [f"there is no node {node} among {nodes}" for node in _nodes_of(fault) if not 0 <= node < nodes]
     if fault.at < 0:
@@ -298,7 +298,7 @@ def _alone(fault: Fault, nodes: int) -> list[str]:
     return wrong
 
 
-def _together(plan: Plan, nodes: int) -> list[str]:
+def _find_contradictions(plan: Plan, nodes: int) -> list[str]:
     """Return the contradictions between faults, found by following each node and each cut through time."""
     wrong: list[str] = []
     down: dict[int, int | None] = {}  # the time at which each node restarts, or None if it stays down

@@ -23,10 +23,10 @@ from consensus.errors import LucidError
 from consensus.ids import NodeId
 from netsim.engine.checks import Broken, Check, judge
 from netsim.engine.fault_types import KINDS
-from netsim.engine.faults import NO_FAULTS, Plan, complaints, from_fields, table_of
+from netsim.engine.faults import NO_FAULTS, Plan, from_fields, table_of, validate_plan
 from netsim.engine.nodes import Life, Records
 from netsim.engine.world import World
-from node.input_files import contents
+from node.input_files import read_input
 from node.overlay import machine
 
 VERSION: Final = 1
@@ -110,15 +110,15 @@ def perform(recipe: Recipe, build: Build, recorded: Iterable[int] = ()) -> tuple
 def capture(recipe: Recipe, build: Build, broken: Broken, digest: str) -> Tape:
     """Repeat a failed run while recording the affected node. Raise ReplayDivergedError if the run differs."""
     world, again = perform(recipe, build, () if broken.node < 0 else (broken.node,))
-    _same(broken, digest, world, again)
-    lives = tuple((node.id, tuple(map(_taped, node.lives))) for node in world.nodes if node.lives is not None)
+    _check_same_run(broken, digest, world, again)
+    lives = tuple((node.id, tuple(map(_record_life, node.lives))) for node in world.nodes if node.lives is not None)
     return Tape(recipe, broken, digest, lives)
 
 
 def replay(tape: Tape, build: Build) -> World:
     """Repeat a saved run up to its violation. Raise ReplayDivergedError if the run differs."""
     world, again = perform(tape.recipe, build)
-    _same(tape.broken, tape.digest, world, again)
+    _check_same_run(tape.broken, tape.digest, world, again)
     return world
 
 
@@ -151,7 +151,7 @@ def write(path: Path, tape: Tape) -> None:
 
 def read(path: Path, orders: Sequence[type] = ()) -> Tape:
     """Read a replay file, or raise InvalidReplayError. `orders` lists the command types that it may contain."""
-    line, _, rest = contents(path, TAPE_BYTES_MAX, "replay file").partition(b"\n")
+    line, _, rest = read_input(path, TAPE_BYTES_MAX, "replay file").partition(b"\n")
     try:
         header = json.loads(line)
         version = header["lucid_tape"]
@@ -190,7 +190,7 @@ def shrink(plan: Plan, nodes: int, fails: Callable[[Plan], bool], runs_max: int 
         size = -(-len(faults) // parts)
         for start in range(0, len(faults), size):
             candidate = Plan((*faults[:start], *faults[start + size :]))
-            if runs >= runs_max or complaints(candidate, nodes):
+            if runs >= runs_max or validate_plan(candidate, nodes):
                 continue
             runs += 1
             if fails(candidate):
@@ -204,7 +204,7 @@ def shrink(plan: Plan, nodes: int, fails: Callable[[Plan], bool], runs_max: int 
     return Plan(tuple(faults)), runs
 
 
-def smallest(recipe: Recipe, build: Build, broken: Broken, digest: str, runs_max: int) -> tuple[Tape, int]:
+def capture_minimal(recipe: Recipe, build: Build, broken: Broken, digest: str, runs_max: int) -> tuple[Tape, int]:
     """Capture a failed run with its plan minimised in at most `runs_max` runs. Also return the number of runs used."""
     kept = capture(recipe, build, broken, digest)
     runs = 0
@@ -253,7 +253,7 @@ def commit() -> str:
     return process.stdout.strip()
 
 
-def _same(broken: Broken, digest: str, world: World, again: Broken | None) -> None:
+def _check_same_run(broken: Broken, digest: str, world: World, again: Broken | None) -> None:
     if again != broken or world.digest() != digest:
         raise ReplayDivergedError(
             f"the repeated run differs: {'no violation' if again is None else again.sentence} (trace "
@@ -261,7 +261,7 @@ def _same(broken: Broken, digest: str, world: World, again: Broken | None) -> No
         )
 
 
-def _taped(life: Life) -> LifeOnTape:
+def _record_life(life: Life) -> LifeOnTape:
     steps = life.steps
     moments = tuple(Moment(step.now, step.event, encode(_pack(step.actions))) for step in steps)
     return LifeOnTape(life.number, life.records, moments)

@@ -25,7 +25,7 @@ from blake3 import blake3
 from consensus.errors import LucidError
 from consensus.ids import Millis, NodeId
 from netsim.engine.circuits import Circuits
-from netsim.engine.event_queue import Agenda, Entry
+from netsim.engine.event_queue import Entry, SimulationQueue
 from netsim.engine.links import TOR, LinkModel
 from netsim.engine.nodes import Call, Life, Make, Node, Pipe, Step
 from netsim.engine.seeds import derive
@@ -57,7 +57,7 @@ TRACE_EVENTS: Final = 1_024
 STALE_MAX: Final = 500_000
 """The number of replaced timers that may accumulate in the event queue before it is pruned."""
 
-COLLECTING: Final = (100_000, 50, 50)
+GC_THRESHOLDS: Final = (100_000, 50, 50)
 """Garbage collector thresholds during a run. Frames in flight outlive the default of 700 allocations, and repeatedly
 scanning thousands of state machines would cost as much as running them.
 """
@@ -115,7 +115,7 @@ class World:
         self.seed = seed
         self.make = make
         self.links = links
-        self.agenda = Agenda(now)
+        self.agenda = SimulationQueue(now)
         self.nodes: list[Node] = []
         self.by_id: dict[NodeId, Node] = {}
         self.counts: Counter[str] = Counter()
@@ -241,7 +241,7 @@ class World:
         self.stopping = False
         entry: Entry = (None, None, None)
         thresholds = gc.get_threshold()
-        gc.set_threshold(*COLLECTING)
+        gc.set_threshold(*GC_THRESHOLDS)
         try:
             while times and (now := times[0]) <= until and not self.stopping:
                 agenda.now = now

@@ -90,7 +90,7 @@ class Crew:
 Recruit: TypeAlias = Callable[[NodeId, Random, Crew], Machine]
 
 
-def ground(seed: int, aim: int, count: int, nodes: int) -> list[KeyPair]:
+def grind_keys(seed: int, aim: int, count: int, nodes: int) -> list[KeyPair]:
     """Deterministically grind `count` key pairs that are closer to `aim` than almost all of `nodes` honest nodes."""
     draw = derive(seed, "ground")
     tried = [KeyPair.from_seed(draw.randbytes(32)) for _ in range(min(4 * nodes * count, GRIND_MAX))]

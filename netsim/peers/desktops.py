@@ -21,9 +21,9 @@ from netsim.engine.links import QUANTILE_BITS, exponential
 from netsim.engine.nodes import Call, Node
 from netsim.engine.seeds import derive
 from netsim.engine.world import Started, World
-from netsim.peers.metrics import ENTRY_LIFE_MS, Measures
+from netsim.peers.metrics import ENTRY_LIFE_MS, OverlayMetrics
 from node.overlay.feeds.advert import Advert, read_advert, write_advert
-from node.overlay.feeds.entries import LogName, written
+from node.overlay.feeds.entries import LogName, decode_item
 from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia import rendezvous
 from node.overlay.kademlia.queries import ValueFound, ValuePut
@@ -85,7 +85,9 @@ class _Counted:
 class Desktops:
     """The shared sessions of a simulation. `counted` holds their statistics."""
 
-    def __init__(self, measures: Measures, keys_of: Callable[[int, int], KeyPair], stay_min: int, spared: int) -> None:
+    def __init__(
+        self, measures: OverlayMetrics, keys_of: Callable[[int, int], KeyPair], stay_min: int, spared: int
+    ) -> None:
         """Set up the workload. The first `spared` nodes are excluded because they write other peer directory
         entries.
         """
@@ -141,16 +143,16 @@ class Desktops:
                     visit.said = address, now
 
             keys = self._keys_of(world.seed, host.index)
-            world.command(host.index, rendezvous.told(keys, NO_NETWORK, visit.session, address, now), done)
+            world.command(host.index, rendezvous.publish_command(keys, NO_NETWORK, visit.session, address, now), done)
         if visit.met_at:
-            self.counted.sat_ms += rendezvous.LOOK_MS
+            self.counted.sat_ms += rendezvous.REPUBLISH_CHECK_MS
             lives = self.world.links.life_ms
             is_there = host.up and visit.met_at == address  # otherwise the guest's dial fails and it looks up the host
-            if not is_there or (lives and self._draw.randrange(lives) < rendezvous.LOOK_MS):
+            if not is_there or (lives and self._draw.randrange(lives) < rendezvous.REPUBLISH_CHECK_MS):
                 self.counted.broken += 1
             if not is_there:
                 self._lose(visit)
-        world.at(world.now + rendezvous.LOOK_MS, lambda: self._tend(visit))
+        world.at(world.now + rendezvous.REPUBLISH_CHECK_MS, lambda: self._tend(visit))
 
     def _advertise(self, host: Node) -> None:
         """Publish a node's address in the peer directory, as every node does at startup."""
@@ -179,12 +181,12 @@ class Desktops:
             self._arrive(visit, by_directory=True)
             return
         world.at(world.now + TRY_MS, lambda: self._seek(visit))
-        if world.now - visit.asked < rendezvous.SOUGHT_MS:
+        if world.now - visit.asked < rendezvous.LOOKUP_INTERVAL_MS:
             return
         visit.asked = asked = world.now
 
         def done(call: Call) -> None:
-            is_there = host.up and rendezvous.found(call.result) == self._address(host)
+            is_there = host.up and rendezvous.addresses_in(call.result) == self._address(host)
             settled = asked - max(self._began[host.index], self.measures.begun) > SETTLED_MS
             if isinstance(call.result, ValueFound) and host.up and settled:
                 self.counted.settled += 1
@@ -192,7 +194,7 @@ class Desktops:
             if is_there and not visit.met_at:
                 self._arrive(visit, by_directory=False)
 
-        world.command(visit.guest.index, rendezvous.sought(host.id, visit.session), done)
+        world.command(visit.guest.index, rendezvous.lookup_command(host.id, visit.session), done)
 
     def _arrive(self, visit: _Visit, *, by_directory: bool) -> None:
         now = self.world.now
@@ -206,7 +208,7 @@ class Desktops:
         """Return whether the guest's peer directory has the host's current address."""
         peer = visit.guest.machine
         chain = peer.logs.directory.chain(visit.host.id) if isinstance(peer, Peer) else ()
-        advert = read_advert(written(chain[0]).body) if chain else None
+        advert = read_advert(decode_item(chain[0]).body) if chain else None
         return advert is not None and advert.addresses == self._address(visit.host)
 
     def _come_again(self, visit: _Visit) -> None:
@@ -220,7 +222,8 @@ class Desktops:
         counted = self.counted
         byte_rate = sum(rate * share for rate, share in BYTES_S.items()) // 1000
         first, back = (
-            sorted(one.ms for one in counted.findings if one.is_first is is_first) for is_first in (True, False)
+            sorted(finding.ms for finding in counted.findings if finding.is_first is is_first)
+            for is_first in (True, False)
         )
 
         def middle(values: list[int], share: float) -> int | None:
@@ -232,7 +235,7 @@ class Desktops:
             "found_ms": {"p50": middle(first, 0.5), "p90": middle(first, 0.9)},
             "lines_broken": counted.broken,
             "found_again": len(back),
-            "found_again_by_directory": sum(one.by_directory for one in counted.findings),
+            "found_again_by_directory": sum(finding.by_directory for finding in counted.findings),
             "found_again_ms": {"p50": middle(back, 0.5), "p90": middle(back, 0.9)},
             "hours": round(counted.sat_ms / 3_600_000, 1),
             "picture_mb": counted.sat_ms // 1000 * byte_rate // 1_000_000,

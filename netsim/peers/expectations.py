@@ -7,7 +7,7 @@ from typing import Final
 from consensus.ids import NodeId
 from netsim.engine.checks import Check, Report
 from netsim.engine.world import World
-from netsim.peers.metrics import Measures
+from netsim.peers.metrics import OverlayMetrics
 from node.overlay.peer import Blocked
 
 KEPT_TIMES: Final = 4
@@ -18,7 +18,7 @@ LOOKED_AT: Final = 64
 class Directories(Check):
     """Checks that every running node has every author's newest peer directory entry at the end."""
 
-    def __init__(self, measures: Measures) -> None:
+    def __init__(self, measures: OverlayMetrics) -> None:
         self.measures = measures
 
     def end(self, world: World, report: Report) -> None:
@@ -33,7 +33,7 @@ class Directories(Check):
 class LookUps(Check):
     """Checks that enough lookups found their node."""
 
-    def __init__(self, measures: Measures, least: int) -> None:
+    def __init__(self, measures: OverlayMetrics, least: int) -> None:
         self.measures = measures
         self.least = least
 
@@ -81,7 +81,7 @@ class KeptBounded(Check):
     machine, on at most 64 nodes.
     """
 
-    def __init__(self, measures: Measures, honest: Iterable[NodeId]) -> None:
+    def __init__(self, measures: OverlayMetrics, honest: Iterable[NodeId]) -> None:
         self.measures = measures
         self.honest = frozenset(honest)
 

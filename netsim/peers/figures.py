@@ -5,14 +5,14 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
-from netsim.peers.metrics import LATENCY_STEP_MS, LookUp, Measures
+from netsim.peers.metrics import LATENCY_STEP_MS, LookUp, OverlayMetrics
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 
 WINDOWS: Final = 12
 """The number of intervals into which lookups are grouped."""
 
 
-def overlay_figures(measures: Measures) -> tuple[Figure, ...]:
+def overlay_figures(measures: OverlayMetrics) -> tuple[Figure, ...]:
     """Return the charts of an overlay simulation."""
     return (
         _delivery(measures),
@@ -25,7 +25,7 @@ def overlay_figures(measures: Measures) -> tuple[Figure, ...]:
     )
 
 
-def siege_figures(ledger: Any, began_s: float, delivery_ms: Mapping[str, int | None]) -> tuple[Figure, ...]:
+def attack_figures(ledger: Any, began_s: float, delivery_ms: Mapping[str, int | None]) -> tuple[Figure, ...]:
     """Return the charts of a gossip attack that started at `began_s`, given the delivery percentiles."""
     seen = ledger.watched
     held = [(one.at_s, 100 * one.sybils / max(1, one.places)) for one in seen]
@@ -63,12 +63,12 @@ def siege_figures(ledger: Any, began_s: float, delivery_ms: Mapping[str, int | N
     )
 
 
-def minutes(measures: Measures) -> Axis:
+def minutes(measures: OverlayMetrics) -> Axis:
     """Return an axis of virtual minutes that spans the whole run."""
     return Axis("virtual minutes", 0, max(1, measures.world.now - measures.begun) / 60_000)
 
 
-def _delivery(measures: Measures) -> Figure:
+def _delivery(measures: OverlayMetrics) -> Figure:
     total = sum(measures.latencies.values())
     passed = 0
     points: list[tuple[float, float]] = []
@@ -92,7 +92,7 @@ def _delivery(measures: Measures) -> Figure:
     return Figure("delivery", "Entry delivery time", says, (panel,))
 
 
-def _look_ups(measures: Measures) -> Figure:
+def _look_ups(measures: OverlayMetrics) -> Figure:
     looked = measures.look_ups
     none = "no lookup finished in this run"
     span = max(1, measures.world.now - measures.begun) / 1000 / WINDOWS
@@ -117,7 +117,7 @@ def _look_ups(measures: Measures) -> Figure:
     return Figure("look_ups", "Lookups: success rate and duration", says, panels)
 
 
-def _hops(measures: Measures) -> Figure:
+def _hops(measures: OverlayMetrics) -> Figure:
     counts = Counter(one.hops for one in measures.look_ups if one.found)
     hops = range(max(counts, default=-1) + 1)
     bars = Series(
@@ -137,12 +137,12 @@ def _hops(measures: Measures) -> Figure:
     return Figure("hops", "Lookups: hops to the target", says if counts else "No lookup found its node", (panel,))
 
 
-def _replicas(measures: Measures) -> Figure:
+def _replicas(measures: OverlayMetrics) -> Figure:
     samples = measures.samples
-    written = [one for one in samples if one.entries]
+    written = [sample for sample in samples if sample.entries]
     held = [(one.at_s / 60, one.up * one.directory / one.entries) for one in written]
     series = (
-        Series("nodes online", "line", [(one.at_s / 60, one.up) for one in samples]),
+        Series("nodes online", "line", [(sample.at_s / 60, sample.up) for sample in samples]),
         Series("replicas of an entry", "line", held),
     )
     says = (
@@ -154,11 +154,11 @@ def _replicas(measures: Measures) -> Figure:
     return Figure("replicas", "Nodes online, and mean replicas per entry", says, (panel,))
 
 
-def _network(measures: Measures) -> Figure:
+def _network(measures: OverlayMetrics) -> Figure:
     samples = measures.samples
     series = (
-        Series("contacts in the routing table", "line", [(one.at_s / 60, one.contacts) for one in samples]),
-        Series("connections", "line", [(one.at_s / 60, one.connections) for one in samples]),
+        Series("contacts in the routing table", "line", [(sample.at_s / 60, sample.contacts) for sample in samples]),
+        Series("connections", "line", [(sample.at_s / 60, sample.connections) for sample in samples]),
     )
     says = "The run was too short for a sample"
     if samples:
@@ -169,7 +169,7 @@ def _network(measures: Measures) -> Figure:
     return Figure("network", "Connections and contacts per node", says, (panel,))
 
 
-def _rate(measures: Measures, unit: str, counter: str) -> Panel:
+def _rate(measures: OverlayMetrics, unit: str, counter: str) -> Panel:
     """Plot a sampled counter as a rate. The axis is logarithmic because joining costs a hundred times more than
     idling.
     """
@@ -183,7 +183,7 @@ def _rate(measures: Measures, unit: str, counter: str) -> Panel:
     return Panel(minutes(measures), Axis(unit, is_log=True), series, empty="the run was too short for two samples")
 
 
-def _traffic(measures: Measures) -> Figure:
+def _traffic(measures: OverlayMetrics) -> Figure:
     mean = measures.world.rate(measures.begun, lambda node: node.bytes_in)
     panels = (_rate(measures, "bytes/s received", "bytes_in"), _rate(measures, "events/s", "events"))
     return Figure(
@@ -201,16 +201,16 @@ def _ranked(values: Sequence[float], label: str) -> Series:
     )
 
 
-def _load(measures: Measures) -> Figure:
+def _load(measures: OverlayMetrics) -> Figure:
     loads = measures.loads()
-    received = [one.bytes_in_per_s for one in loads]
-    spent = [one.cpu_ms_per_hour for one in loads]
+    received = [load.bytes_in_per_s for load in loads]
+    spent = [load.cpu_ms_per_hour for load in loads]
     share = Axis("% of nodes", 0, 100)
     panels = (
         Panel(
             share,
             Axis("bytes/s", 0),
-            (_ranked(received, "received"), _ranked([one.bytes_out_per_s for one in loads], "sent")),
+            (_ranked(received, "received"), _ranked([load.bytes_out_per_s for load in loads], "sent")),
         ),
         Panel(
             share,

@@ -44,9 +44,9 @@ class Flood:
         except MalformedError:
             return []
         new = [
-            one
-            for one in messages
-            if one.id not in self._seen and self._verify(one.author, one.signature, signed_bytes(one))
+            message
+            for message in messages
+            if message.id not in self._seen and self._verify(message.author, message.signature, signed_bytes(message))
         ]
         return [action for one in new for action in self._spread(one, event.peer)]
 

@@ -297,7 +297,7 @@ class Sybil:
         return self._rng.randrange(1_000) < self._attack.drops
 
 
-class MeshesSeen(NamedTuple):
+class MeshSample(NamedTuple):
     """A sample of the honest nodes' meshes."""
 
     at_s: float
@@ -309,7 +309,7 @@ class MeshesSeen(NamedTuple):
     """The number of honest nodes with fewer honest mesh peers than the router's low degree."""
 
 
-class SiegeLedger:
+class AttackObserver:
     """The record of message deliveries and mesh membership during an attack."""
 
     def __init__(self, world: World, honest: Sequence[NodeId], sybils: frozenset[NodeId], victim: NodeId) -> None:
@@ -324,7 +324,7 @@ class SiegeLedger:
         self.late: dict[int, list[int]] = {}
         """The latencies, grouped by the half minute in which the message was sent."""
         self.of_victim: list[int] = []
-        self.watched: list[MeshesSeen] = []
+        self.watched: list[MeshSample] = []
         world.on_fact(Delivered, self._delivered)
         world.every(WATCHED_MS, self._watch)
 
@@ -350,7 +350,7 @@ class SiegeLedger:
                 places = places + len(mesh)
                 sybils = sybils + hostile
                 thin = thin + (len(mesh) - hostile < THIN)
-        self.watched.append(MeshesSeen((self.world.now - self.begun) / 1000, places, sybils, thin))
+        self.watched.append(MeshSample((self.world.now - self.begun) / 1000, places, sybils, thin))
 
     @property
     def wanted(self) -> int:
@@ -374,7 +374,7 @@ class SiegeLedger:
 class NothingLost(Check):
     """Checks that at least `least` per 1,000 deliveries succeeded. In the published runs, all did."""
 
-    def __init__(self, ledger: SiegeLedger, least: int) -> None:
+    def __init__(self, ledger: AttackObserver, least: int) -> None:
         self.ledger = ledger
         self.least = least
 
@@ -393,20 +393,20 @@ class NothingLost(Check):
 class AttackTook(Check):
     """Checks that the Sybils really dropped messages."""
 
-    def __init__(self, ledger: SiegeLedger) -> None:
+    def __init__(self, ledger: AttackObserver) -> None:
         self.ledger = ledger
 
     def end(self, world: World, report: Report) -> None:
         """Check the Sybils' drop counters."""
         machines = [world.by_id[node].machine for node in self.ledger.sybils]
-        if machines and not any(one.dropped for one in machines if isinstance(one, Sybil)):
+        if machines and not any(machine.dropped for machine in machines if isinstance(machine, Sybil)):
             report(-1, "no Sybil received a message that it could drop")
 
 
-class SiegeStage:
+class GossipAttackStage:
     """A gossip attack simulation that is ready to run."""
 
-    def __init__(self, world: World, ledger: SiegeLedger, checks: Sequence[Check], attack: Attack) -> None:
+    def __init__(self, world: World, ledger: AttackObserver, checks: Sequence[Check], attack: Attack) -> None:
         self.world = world
         self.measures = ledger
         self.checks = checks
@@ -439,7 +439,7 @@ def links_of(options: Options) -> LinkModel:
     )
 
 
-def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> SiegeStage:
+def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> GossipAttackStage:
     """Build the simulation for a recipe. Raise UnknownScenarioError for invalid options."""
     options = {key: int(value) for key, value in recipe.options}
     attack = ATTACKS[recipe.scenario]
@@ -481,7 +481,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> SiegeStage:
 
     world = World(recipe.seed, make, links_of(options), recorded=recorded)
     begun = world.now
-    ledger = SiegeLedger(world, honest, frozenset(sybils), publishers[0])
+    ledger = AttackObserver(world, honest, frozenset(sybils), publishers[0])
     for node in honest:
         world.add(node, make, at=begun + derive(recipe.seed, "start", node).randrange(1_000))
     for node in sybils:
@@ -491,7 +491,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> SiegeStage:
     if recipe.plan.faults:
         apply(world, recipe.plan, recipe.nodes)
         checks.append(FaultsTook(recipe.plan))
-    return SiegeStage(world, ledger, checks, attack)
+    return GossipAttackStage(world, ledger, checks, attack)
 
 
 def _hush(world: World, publishers: Iterable[NodeId]) -> None:

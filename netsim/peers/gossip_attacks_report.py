@@ -3,11 +3,11 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from netsim.peers.figures import siege_figures
-from netsim.peers.gossip_attacks import BYTES, THIN, MeshesSeen, SiegeStage
+from netsim.peers.figures import attack_figures
+from netsim.peers.gossip_attacks import BYTES, THIN, GossipAttackStage, MeshSample
 from netsim.results.chart import Figure
 from netsim.results.lines import lines_of
-from netsim.results.run import Run, outcome, told
+from netsim.results.run import Run, common_fields, outcome
 
 
 class PublishedOutcome(NamedTuple):
@@ -28,14 +28,14 @@ PUBLISHED: Final[Mapping[str, PublishedOutcome]] = {
 GENERAL: Final = PublishedOutcome("none")
 
 
-def result(stage: SiegeStage, run: Run) -> dict[str, Any]:
+def result(stage: GossipAttackStage, run: Run) -> dict[str, Any]:
     """Return the results of a run as JSON data."""
     world = stage.world
     ledger = stage.measures
     began_s = _began_s(stage)
     under = [one for one in ledger.watched if one.at_s >= began_s]
     return {
-        **told(run, world, ledger.begun, stage.broken),
+        **common_fields(run, world, ledger.begun, stage.broken),
         "sybils": len(ledger.sybils),
         "messages": len(ledger.sent),
         "copies": round(_received(stage) / max(1, ledger.wanted - ledger.lost) / BYTES, 3),
@@ -55,11 +55,11 @@ def result(stage: SiegeStage, run: Run) -> dict[str, Any]:
     }
 
 
-def _began_s(stage: SiegeStage) -> float:
+def _began_s(stage: GossipAttackStage) -> float:
     return (stage.attack.joins_ms + stage.attack.turns_ms) / 1000
 
 
-def _received(stage: SiegeStage) -> int:
+def _received(stage: GossipAttackStage) -> int:
     """Return the number of bytes that honest nodes received."""
     return sum(stage.world.by_id[node].bytes_in for node in stage.measures.honest)
 
@@ -71,28 +71,28 @@ def _spread(latencies: Sequence[int]) -> dict[str, int | None]:
     return {"p50": ranked[len(ranked) // 2], "p99": ranked[99 * len(ranked) // 100], "max": ranked[-1]}
 
 
-def _share(one: MeshesSeen) -> float:
+def _share(one: MeshSample) -> float:
     return one.sybils / one.places if one.places else 0.0
 
 
-def tables(stage: SiegeStage) -> dict[str, list[dict[str, Any]]]:
+def tables(stage: GossipAttackStage) -> dict[str, list[dict[str, Any]]]:
     """Return the rows of each CSV file."""
     return {"meshes.csv": [one._asdict() for one in stage.measures.watched]}
 
 
-def figures(stage: SiegeStage) -> Sequence[Figure]:
+def figures(stage: GossipAttackStage) -> Sequence[Figure]:
     """Return the charts."""
-    return siege_figures(stage.measures, _began_s(stage), _spread(stage.measures.latencies))
+    return attack_figures(stage.measures, _began_s(stage), _spread(stage.measures.latencies))
 
 
 def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:
     """Return the text of report.md."""
     drawn = [f"![{name}]({name}.svg)" for name in figures]
-    text = ["# " + numbers["scenario"], *lines_of(say(numbers)), *drawn, f"    {numbers['command']}"]
+    text = ["# " + numbers["scenario"], *lines_of(summarize(numbers)), *drawn, f"    {numbers['command']}"]
     return "\n\n".join(text) + "\n"
 
 
-def say(numbers: Mapping[str, Any]) -> list[str]:
+def summarize(numbers: Mapping[str, Any]) -> list[str]:
     """Return the summary lines for the terminal, including the published results."""
     published = PUBLISHED.get(numbers["scenario"], GENERAL)
     late = numbers["delivery_ms"]

@@ -74,7 +74,7 @@ class Workload(Protocol):
 
 
 @dataclass
-class Measures:
+class OverlayMetrics:
     """All measurements of a run, and the workload that produces them."""
 
     world: World

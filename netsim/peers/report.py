@@ -8,10 +8,10 @@ from typing import Any, Final
 from netsim.catalogue import named
 from netsim.peers.adversaries import Intruder
 from netsim.peers.figures import overlay_figures
-from netsim.peers.metrics import LATENCY_STEP_MS, Measures
+from netsim.peers.metrics import LATENCY_STEP_MS, OverlayMetrics
 from netsim.peers.setup import Stage
 from netsim.results.chart import Figure
-from netsim.results.run import Run, capitalised, outcome, told
+from netsim.results.run import Run, capitalise, common_fields, outcome
 
 LOST: Final = "entries gone with their authors"
 """The counter of newest entries that no running node has. It appears only if it is not 0."""
@@ -27,7 +27,7 @@ def result(stage: Stage, run: Run) -> dict[str, Any]:
     sent = len(measures.sent)
     missing = len(measures.missing())
     return {
-        **told(run, world, measures.begun, stage.broken),
+        **common_fields(run, world, measures.begun, stage.broken),
         "up": len(up),
         "messages": sent,
         "deliveries": sum(measures.delivered.values()),
@@ -58,13 +58,13 @@ def result(stage: Stage, run: Run) -> dict[str, Any]:
     }
 
 
-def _load(measures: Measures) -> dict[str, dict[str, float] | None]:
+def _load(measures: OverlayMetrics) -> dict[str, dict[str, float] | None]:
     """Return the median and maximum resource use over all nodes. CPU time is None if it was not measured."""
     loads = measures.loads()
     columns = {
-        "bytes_in_per_s": [one.bytes_in_per_s for one in loads],
-        "bytes_out_per_s": [one.bytes_out_per_s for one in loads],
-        "cpu_ms_per_hour": [one.cpu_ms_per_hour for one in loads],
+        "bytes_in_per_s": [load.bytes_in_per_s for load in loads],
+        "bytes_out_per_s": [load.bytes_out_per_s for load in loads],
+        "cpu_ms_per_hour": [load.cpu_ms_per_hour for load in loads],
     }
     return {
         name: {"median": round(statistics.median(values), 1), "max": round(max(values), 1)} if any(values) else None
@@ -97,11 +97,11 @@ def _short(value: Any) -> Any:
     return round(value, 2) if isinstance(value, float) else value
 
 
-def _said(load: Mapping[str, float] | None, unit: str) -> str:
+def _format_load(load: Mapping[str, float] | None, unit: str) -> str:
     return "not measured" if load is None else f"{load['median']:,} and {load['max']:,} {unit}"
 
 
-def _shared(of: Mapping[str, Any]) -> str:
+def _format_desktops(of: Mapping[str, Any]) -> str:
     """Summarise the shared desktops in one line."""
 
     def took(name: str) -> str:
@@ -122,7 +122,7 @@ def markdown(numbers: Mapping[str, Any], run: Run, figures: Sequence[str]) -> st
     lines = [
         f"# {numbers['scenario']}: {numbers['nodes']} nodes, seed {numbers['seed']}",
         "",
-        f"{capitalised(named(numbers['scenario']).shows)}. **{capitalised(state)}.**",
+        f"{capitalise(named(numbers['scenario']).shows)}. **{capitalise(state)}.**",
         "",
     ]
     if numbers["broken"]:
@@ -159,10 +159,10 @@ def markdown(numbers: Mapping[str, Any], run: Run, figures: Sequence[str]) -> st
             if (hidden := numbers["target_look_ups"])
             else []
         ),
-        *([("shared desktops", _shared(numbers["desktops"]))] if "desktops" in numbers else []),
-        ("received per node: median and maximum", _said(load["bytes_in_per_s"], "B/s")),
-        ("sent per node: median and maximum", _said(load["bytes_out_per_s"], "B/s")),
-        ("CPU time per node: median and maximum", _said(load["cpu_ms_per_hour"], "ms per virtual hour")),
+        *([("shared desktops", _format_desktops(numbers["desktops"]))] if "desktops" in numbers else []),
+        ("received per node: median and maximum", _format_load(load["bytes_in_per_s"], "B/s")),
+        ("sent per node: median and maximum", _format_load(load["bytes_out_per_s"], "B/s")),
+        ("CPU time per node: median and maximum", _format_load(load["cpu_ms_per_hour"], "ms per virtual hour")),
         ("trace", f"`{numbers['digest']}`"),
     )
     lines += ["| | |", "| --- | --- |", *(f"| {name} | {value} |" for name, value in shown), ""]
@@ -175,13 +175,13 @@ def markdown(numbers: Mapping[str, Any], run: Run, figures: Sequence[str]) -> st
     lines += ["", "Network counters:", ""]
     lines += [f"- {name}: {count:,}" for name, count in numbers["network"].items()]
     if numbers["faults"]:
-        lines += ["", "Planned faults:", "", *(f"- {one}" for one in numbers["faults"])]
+        lines += ["", "Planned faults:", "", *(f"- {fault}" for fault in numbers["faults"])]
     options = ", ".join(f"{key} = {value}" for key, value in numbers["options"].items())
     lines += ["", f"Options: {options}. To reproduce this run:", "", f"    {numbers['command']}", ""]
     return "\n".join(lines)
 
 
-def say(numbers: Mapping[str, Any]) -> list[str]:
+def summarize(numbers: Mapping[str, Any]) -> list[str]:
     """Return the summary lines for the terminal, starting with the outcome."""
     latency = numbers["delivery_ms"]
     brought = (
@@ -212,6 +212,6 @@ def say(numbers: Mapping[str, Any]) -> list[str]:
         brought if latency["p50"] is None else f"{brought}; p50 {latency['p50']} ms, p99 {latency['p99']} ms",
         found,
         *hidden,
-        *([_shared(numbers["desktops"])] if "desktops" in numbers else []),
+        *([_format_desktops(numbers["desktops"])] if "desktops" in numbers else []),
         f"trace {numbers['digest']}",
     ]

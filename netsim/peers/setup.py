@@ -15,14 +15,14 @@ from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import World
-from netsim.peers.adversaries import CONTENT, ContentEclipse, Crew, Recruit, ground
+from netsim.peers.adversaries import CONTENT, ContentEclipse, Crew, Recruit, grind_keys
 from netsim.peers.desktops import Desktops, HostsFound
 from netsim.peers.expectations import Directories, KeptBounded, LinksTook, LookUps, Trust
-from netsim.peers.metrics import Measures
-from node.overlay.feeds.entries import Chain, opener
+from netsim.peers.metrics import OverlayMetrics
+from node.overlay.feeds.entries import Chain, entry_parser
 from node.overlay.kademlia.routing import place, point
 from node.overlay.machine import Machine
-from node.overlay.peer import Peer, PeerLimits, Surroundings
+from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 
 
 @dataclass
@@ -30,7 +30,7 @@ class Stage:
     """An overlay simulation that is ready to run, with its metrics and checks."""
 
     world: World
-    measures: Measures
+    measures: OverlayMetrics
     checks: Sequence[Check]
     verify: CachedVerify
     broken: Broken | None = None
@@ -62,7 +62,7 @@ def stage(
     open_entry = _shared()
 
     def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
-        around = Surroundings(NO_NETWORK, verify, seeds, open_entry=open_entry)
+        around = PeerDependencies(NO_NETWORK, verify, seeds, open_entry=open_entry)
         return Peer(keys[me], rng, around, bounds, records)
 
     crew = Crew(tuple([ids[number] for number in hostile]), seeds, ids[target])
@@ -73,7 +73,7 @@ def stage(
         world.add(
             node, intrude if number in hostile else make, at=begun + options["join_s"] * 1000 * number // recipe.nodes
         )
-    measures = Measures(world, begun, crew.target)
+    measures = OverlayMetrics(world, begun, crew.target)
     measures.watch(max(1000, recipe.duration_ms // SAMPLES))
     settle = begun + recipe.duration_ms - scenario.settle_min * MINUTE
     scenario.work(measures, settle, options)
@@ -100,7 +100,7 @@ def _cast(recipe: Recipe, scenario: Scenario, options: Options, pairs: list[KeyP
     target = next((number for number in able if number not in hostile), 0)
     if scenario.is_aimed and hostile:
         aim = point(CONTENT) if scenario.adversary is ContentEclipse else place(NodeId(pairs[target].public))
-        made = ground(recipe.seed, aim, len(hostile), recipe.nodes)
+        made = grind_keys(recipe.seed, aim, len(hostile), recipe.nodes)
         for number, pair in zip(hostile, made, strict=True):
             pairs[number] = pair
     return hostile, target
@@ -125,7 +125,7 @@ def build(recipe: Recipe, recorded: Iterable[int]) -> tuple[World, Sequence[Chec
 
 def _shared() -> Callable[[bytes], Chain]:
     """Return an entry parser with a cache that all simulated nodes share."""
-    open_entry = opener(NO_NETWORK)
+    open_entry = entry_parser(NO_NETWORK)
     kept = dict[bytes, Chain]()
 
     def opened(data: bytes) -> Chain:

@@ -15,7 +15,7 @@ from typing import Final
 from blake3 import blake3
 
 from consensus.ids import Digest, Millis
-from netsim.replicas.holder import Disk, corrupted
+from netsim.replicas.holder import Disk, corrupt
 from node.overlay.replicas.custody import HOUR_MS
 
 TURN_MS: Final = 48 * HOUR_MS
@@ -47,7 +47,7 @@ class LyingDisk(Disk):
         if data is None:
             return None
         self.counts[SERVED] += 1
-        return corrupted(data)
+        return corrupt(data)
 
     def lie(self, now: Millis, root: Digest, data: bytes) -> bytes:
         """Record a false challenge response and return its data."""
@@ -87,7 +87,7 @@ class Fickle(LyingDisk):
         data = super().shown(now, root)
         if data is None or now < self.since[root] + TURN_MS:
             return data
-        return self.lie(now, root, corrupted(data))
+        return self.lie(now, root, corrupt(data))
 
 
 class Withholder(LyingDisk):

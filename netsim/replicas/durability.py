@@ -36,7 +36,7 @@ from node.overlay.replicas.custody import HOUR_MS, Challenged, ReplicateLimits, 
 
 SAMPLES: Final = 240
 AWAY_MAX: Final = 90
-MENDING_MS: Final = 24 * HOUR_MS
+REPAIR_MARGIN_MS: Final = 24 * HOUR_MS
 """The time allowed for finding a new storage node and copying, in addition to detecting the loss."""
 
 
@@ -207,7 +207,7 @@ def limits_of(options: Mapping[str, int]) -> ReplicateLimits:
     if any(wrong):
         raise InvalidOptionsError("; ".join(filter(None, wrong)))
     return network_rules.limits_of(
-        network_rules.law_of(options), challenge_hours=every, repair_hours=options["repair_h"]
+        network_rules.params_from_options(options), challenge_hours=every, repair_hours=options["repair_h"]
     )
 
 
@@ -238,7 +238,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, keys: KeySource | Non
     census = everybody.census
     census.watch(max(HOUR_MS, recipe.duration_ms // SAMPLES))
     everybody.apply_plan(recipe.plan, recipe.nodes)
-    bound = limits.repair_ms + MENDING_MS + (TURN_MS if options["liars"] else 0)
+    bound = limits.repair_ms + REPAIR_MARGIN_MS + (TURN_MS if options["liars"] else 0)
     checks: list[Check] = [
         TimeForward(24 * HOUR_MS),
         AllPlaced(census),

@@ -7,7 +7,7 @@ from typing import Any, Final
 from netsim.replicas.census import CLAIMED, LEFT, LYING, SPARE, UNREAD, Census
 from netsim.replicas.durability import DurabilityStage, challenge_hours
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
-from netsim.results.run import Run, capitalised, outcome, told
+from netsim.results.run import Run, capitalise, common_fields, outcome
 from node.overlay.replicas.custody import HOUR_MS
 
 CHALLENGE_MB: Final = 32 * 16384 / 1e6
@@ -20,7 +20,7 @@ def result(stage: DurabilityStage, run: Run) -> dict[str, Any]:
     numbers = census.numbers()
     shown = census.answers[True]
     return {
-        **told(run, world, census.begun, stage.broken),
+        **common_fields(run, world, census.begun, stage.broken),
         "challenge_h": challenge_hours(stage.population.options),
         **numbers,
         "moved_gb": {
@@ -84,7 +84,7 @@ def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> s
     lines = [
         f"# durability: {numbers['nodes']} nodes, seed {numbers['seed']}",
         "",
-        f"**{capitalised(outcome(numbers))}.**",
+        f"**{capitalise(outcome(numbers))}.**",
         "",
     ]
     if numbers["broken"]:
@@ -171,7 +171,7 @@ def _unread(numbers: Mapping[str, Any]) -> str:
     return f"{availability}{now}"
 
 
-def say(numbers: Mapping[str, Any]) -> list[str]:
+def summarize(numbers: Mapping[str, Any]) -> list[str]:
     """Return the summary lines for the terminal."""
     low, high = numbers["lost_a_year_95"]
     return [

@@ -17,7 +17,7 @@ from blake3 import blake3
 
 from consensus.ids import NO_NETWORK, Digest, Millis, Network, NodeId
 from consensus.merkle import segment_root
-from consensus.replicas.deposits import CHALLENGED, Segment, show
+from consensus.replicas.deposits import CHALLENGED, Segment, prove_segments
 from consensus.replicas.placement import Registrant
 from consensus.signing import domain
 from node.overlay.machine import (
@@ -33,13 +33,13 @@ from node.overlay.machine import (
     Verify,
 )
 from node.overlay.replicas.custody import Discard, Fetched, ReadSegments, ReplicateLimits, SegmentsRead, Signs
-from node.overlay.replicas.replicate import Replicate
+from node.overlay.replicas.replicate import Replicator
 
 NEIGHBOUR: Final = NodeId(b"the rest of the overlay".ljust(32))
 """A peer that is always connected. A node without peers assumes that it is offline and suspects no other node."""
 
 
-def corrupted(data: bytes) -> bytes:
+def corrupt(data: bytes) -> bytes:
     """Return the data with one bit of the last byte flipped."""
     return data[:-1] + bytes((data[-1] ^ 1,))
 
@@ -74,7 +74,7 @@ class Disk(dict[Digest, bytes]):
     def served(self, root: Digest) -> bytes | None:
         """Return the data for a download, which the host does not verify first."""
         data = None if self.is_missing else self.get(root)
-        return data if data is None or root not in self.rotten else corrupted(data)
+        return data if data is None or root not in self.rotten else corrupt(data)
 
 
 class Enter(NamedTuple):
@@ -98,7 +98,7 @@ class Arrive(NamedTuple):
     data: bytes | None
 
 
-class Seal:
+class FakeKey:
     """A fake key whose signatures are plain hashes. They can be forged, but no simulated node tries to."""
 
     def __init__(self, public: NodeId) -> None:
@@ -109,7 +109,7 @@ class Seal:
         return blake3(self.public + domain(name, network) + message).digest(length=64)
 
 
-def unsealed(public: bytes, signature: bytes, message: bytes) -> bool:
+def verify_fake_signature(public: bytes, signature: bytes, message: bytes) -> bool:
     """Verify a fake signature. This function is a machine.Verify."""
     return signature == blake3(public + message).digest(length=64)
 
@@ -119,7 +119,7 @@ def replica(chunk: Digest, j: int) -> bytes:
     return blake3(b"replica" + chunk + bytes((j,))).digest()
 
 
-class Keeper:
+class SimulatedStorageNode:
     """The replication state machine together with its simulated host."""
 
     def __init__(
@@ -135,7 +135,7 @@ class Keeper:
     ) -> None:
         kept = [(key, value) for (_, key), value in records.items()]
         self.disk = disk
-        self.part = Replicate(
+        self.part = Replicator(
             me, NO_NETWORK, rng, limits, pen, verify, seed_at, count(1).__next__, kept, has_room=self._has_room
         )
 
@@ -200,5 +200,5 @@ class Keeper:
         found: list[tuple[Segment, ...] | None] = []
         for want in asked.wants:
             data = self.disk.shown(now, want.root)
-            found.append(None if data is None else show(data, want.indexes))
+            found.append(None if data is None else prove_segments(data, want.indexes))
         return SegmentsRead(asked.ref, tuple(found))

@@ -31,7 +31,16 @@ from netsim.engine.verify import CachedVerify
 from netsim.engine.world import Started, Stopped, World
 from netsim.replicas.adversaries import Fickle, Forgetful, LyingDisk, Withholder, lot
 from netsim.replicas.census import YEAR_MS, Census
-from netsim.replicas.holder import Arrive, Disk, Enter, Keeper, Seal, Strike, replica, unsealed
+from netsim.replicas.holder import (
+    Arrive,
+    Disk,
+    Enter,
+    FakeKey,
+    SimulatedStorageNode,
+    Strike,
+    replica,
+    verify_fake_signature,
+)
 from node.overlay.machine import Command, Machine, Verify
 from node.overlay.replicas.custody import HOUR_MS, Fetch, Place, ReplicateLimits, Signs
 from node.overlay.replicas.register import ERAS_KEPT
@@ -97,10 +106,12 @@ class Population:
 
     def create_world(self, nodes: int, recorded: Iterable[int]) -> None:
         """Create the simulation and its initial storage nodes."""
-        verify: Verify = unsealed if self.keys is None else CachedVerify()
+        verify: Verify = verify_fake_signature if self.keys is None else CachedVerify()
 
         def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
-            return Keeper(self.pens[me], me, rng, self.limits, verify, self.seed_at, self.disks[me], records)
+            return SimulatedStorageNode(
+                self.pens[me], me, rng, self.limits, verify, self.seed_at, self.disks[me], records
+            )
 
         world = self.world = World(self.seed, make, AT_ONCE, recorded=recorded)
         self.census = Census(world, world.now, lifetime_ms(self.options["departures"]))
@@ -144,7 +155,7 @@ class Population:
         number = len(self.world.nodes)
         if self.keys is None:
             me = NodeId(derive(self.seed, "keeper", number).randbytes(32))
-            self.pens[me] = Seal(me)
+            self.pens[me] = FakeKey(me)
         else:
             pair = self.keys(self.seed, number)
             me = NodeId(pair.public)

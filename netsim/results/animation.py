@@ -15,12 +15,12 @@ from node.overlay.machine import Received
 HOPS_MAX: Final = 20_000
 CHANGES_MAX: Final = 10_000
 NODES_MAX: Final = 600
-LOOKS: Final = 300
+POLLS: Final = 300
 """The number of times that all nodes are polled for changes without an event: slow links and departures."""
 AWAY, UP, FROZEN, CUT_OFF, SLOW = range(5)
 
 
-class Travels(NamedTuple):
+class AnimatedItem(NamedTuple):
     """The kind of item that travels between nodes in one kind of simulation."""
 
     one: str
@@ -34,7 +34,7 @@ class Travels(NamedTuple):
 class Animation:
     """Records a simulation for playback."""
 
-    def __init__(self, stage: Any, travels: Travels, duration_ms: int) -> None:
+    def __init__(self, stage: Any, travels: AnimatedItem, duration_ms: int) -> None:
         self.stage = stage
         self.travels = travels
         self.world: World = stage.world
@@ -50,7 +50,7 @@ class Animation:
             self.world.on_fact(kind, lambda now, node, fact, name=name: self._has(now, node, name(fact)))
         for kind in (Started, Stopped, Crashed, ReachChanged):
             self.world.on_fact(kind, lambda _now, node, _fact: self._poll(node))
-        self.world.every(max(1, duration_ms // LOOKS), self._poll, self.begun)
+        self.world.every(max(1, duration_ms // POLLS), self._poll, self.begun)
 
     def _has(self, now: int, node: int, message: bytes) -> None:
         number = self.messages.setdefault(message, len(self.messages))

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.errors import LucidError
 from netsim.results.comparison import is_counter, leaves
-from netsim.results.lines import Said, SaidTable, lines_of
+from netsim.results.lines import SummaryItem, SummaryTable, lines_of
 from netsim.results.significance import Estimate, estimate
 from netsim.scenario_kinds import kind_of
 
@@ -47,7 +47,7 @@ class Batch(NamedTuple):
     @property
     def ok(self) -> bool:
         """Whether every invariant held in every run."""
-        return not self.partial and all(one["ok"] for one in self.results)
+        return not self.partial and all(result["ok"] for result in self.results)
 
 
 def play(
@@ -136,7 +136,7 @@ def cores() -> int:
 
 def figures(results: Iterable[Mapping[str, Any]]) -> dict[str, list[float]]:
     """Return the values of each metric that all runs have, in run order. A missing counter is 0."""
-    flat = [dict(leaves(one)) for one in results]
+    flat = [dict(leaves(result)) for result in results]
     names = dict.fromkeys(name for one in flat for name in one)
     found = {}
     for name in names:
@@ -146,7 +146,7 @@ def figures(results: Iterable[Mapping[str, Any]]) -> dict[str, list[float]]:
     return found
 
 
-def merged(batch: Batch) -> dict[str, Any]:
+def merge_results(batch: Batch) -> dict[str, Any]:
     """Return a batch as JSON data: its settings, each run's result and each metric's statistics."""
     first = batch.results[0]
     over: dict[str, Estimate] = {name: estimate(values) for name, values in figures(batch.results).items()}
@@ -156,22 +156,24 @@ def merged(batch: Batch) -> dict[str, Any]:
         "options": first["options"],
         "faults": first.get("faults", []),
         "virtual_s": first["virtual_s"],
-        "seeds": [one["seed"] for one in batch.results],
+        "seeds": [result["seed"] for result in batch.results],
         "ok": batch.ok,
         "partial": batch.partial,
-        "broken": {str(one["seed"]): one["broken"]["check"] for one in batch.results if one.get("broken")},
+        "broken": {str(result["seed"]): result["broken"]["check"] for result in batch.results if result.get("broken")},
         "figures": {name: one._asdict() for name, one in over.items()},
         "runs": list(batch.results),
     }
 
 
-def say(numbers: Mapping[str, Any]) -> list[str]:
+def format_summary(numbers: Mapping[str, Any]) -> list[str]:
     """Return the summary lines for the terminal: the key metrics, and where to find the others."""
     state = "partial" if numbers["partial"] else "every invariant held" if numbers["ok"] else "BROKEN"
-    said: list[Said] = [f"{numbers['scenario']}, {numbers['nodes']} nodes, {len(numbers['seeds'])} seeds: {state}"]
+    said: list[SummaryItem] = [
+        f"{numbers['scenario']}, {numbers['nodes']} nodes, {len(numbers['seeds'])} seeds: {state}"
+    ]
     said += [f"seed {seed}: {check} failed" for seed, check in numbers["broken"].items()]
     rows = [("", "mean", "95 % interval", "min", "max", "")]
-    for name, meaning in _deciding(numbers):
+    for name, meaning in _key_metrics(numbers):
         one = numbers["figures"][name]
         low = one["low"] if one["least"] < 0 else max(0.0, one["low"])
         high = one["high"]
@@ -179,10 +181,10 @@ def say(numbers: Mapping[str, Any]) -> list[str]:
         rows.append((name, f"{one['mean']:,.5g}", interval, f"{one['least']:,.5g}", f"{one['most']:,.5g}", meaning))
     left = len(numbers["figures"]) - len(rows) + 1
     more = f"{left} more metrics: use --json to print them, or --out to write a report"
-    return lines_of([*said, SaidTable(rows, frozenset({0, 5})), more])
+    return lines_of([*said, SummaryTable(rows, frozenset({0, 5})), more])
 
 
-def _deciding(numbers: Mapping[str, Any]) -> list[tuple[str, str]]:
+def _key_metrics(numbers: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return the key metrics that all runs have, with descriptions. An economy scenario has one per table row."""
     rows = [(name, ROW) for name in numbers["figures"] if name.startswith("rows.") and name.endswith(".ratio")]
     decides = kind_of(numbers["scenario"]).decides

@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 from netsim.results.batch import MACHINE, figures
 from netsim.results.comparison import SETTINGS, faults_differ, set_differently
-from netsim.results.lines import SaidTable, spoken
-from netsim.results.significance import LEVEL, Estimate, chance, estimate, holm, least_chance, seeds_needed
+from netsim.results.lines import SummaryTable, format_with_table
+from netsim.results.significance import LEVEL, Estimate, estimate, holm, min_p_value, p_value, seeds_needed
 
 
 class FigureRow(NamedTuple):
@@ -33,7 +33,7 @@ class FigureRow(NamedTuple):
         return self.chance is not None and self.chance < LEVEL
 
 
-class Versus(NamedTuple):
+class BatchComparison(NamedTuple):
     """A comparison: differing settings, whether seeds are paired, the seeds needed if there are too few, and
     metrics.
     """
@@ -49,7 +49,7 @@ def runs_of(numbers: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     return list(numbers["runs"]) if "runs" in numbers else [numbers]
 
 
-def versus(a: Mapping[str, Any], b: Mapping[str, Any]) -> Versus:
+def compare_batches(a: Mapping[str, Any], b: Mapping[str, Any]) -> BatchComparison:
     """Compare two batches on the metrics that both have."""
     mine = runs_of(a)
     other = runs_of(b)
@@ -58,15 +58,15 @@ def versus(a: Mapping[str, Any], b: Mapping[str, Any]) -> Versus:
     theirs = figures(other)
     names = [name for name in ours if name in theirs]
     asked = {
-        name: chance(ours[name], theirs[name], paired=paired)
+        name: p_value(ours[name], theirs[name], paired=paired)
         for name in names
         if name not in MACHINE and not name.startswith("load.cpu") and ours[name] != theirs[name]
     }
     corrected = holm(asked)
-    least = least_chance(len(mine), len(other), paired=paired) * max(1, len(asked))
+    least = min_p_value(len(mine), len(other), paired=paired) * max(1, len(asked))
     needed = None if least < LEVEL else seeds_needed(max(1, len(asked)))
     rows = [FigureRow(name, estimate(ours[name]), estimate(theirs[name]), corrected.get(name)) for name in names]
-    return Versus(_differences(mine[0], other[0], mine, other), paired, needed, rows)
+    return BatchComparison(_differences(mine[0], other[0], mine, other), paired, needed, rows)
 
 
 def _differences(
@@ -86,12 +86,12 @@ def _differences(
     ]
 
 
-def say(compared: Versus) -> list[str]:
+def format_lines(compared: BatchComparison) -> list[str]:
     """Return the lines for the terminal."""
-    return spoken(*said(compared))
+    return format_with_table(*summarize(compared))
 
 
-def said(compared: Versus) -> tuple[list[str], SaidTable]:
+def summarize(compared: BatchComparison) -> tuple[list[str], SummaryTable]:
     """Return the summary sentences and the table of all metrics."""
     lines = [f"differs: {sentence}" for sentence in compared.differ] or ["the same settings"]
     lines.append(
@@ -103,12 +103,14 @@ def said(compared: Versus) -> tuple[list[str], SaidTable]:
             f"both sides need at least {compared.needed}"
         )
     rows = [("", "A", "B", "B / A", "p-value", "")]
-    for one in compared.rows:
-        ratio = "–" if one.ratio is None else f"{one.ratio:.3f}"
-        luck = "–" if one.chance is None else f"{one.chance:.3g}"
-        rows.append((one.name, _spell(one.a), _spell(one.b), ratio, luck, "differs" if one.differs else ""))
-    return lines, SaidTable(rows)
+    for row in compared.rows:
+        ratio = "–" if row.ratio is None else f"{row.ratio:.3f}"
+        luck = "–" if row.chance is None else f"{row.chance:.3g}"
+        rows.append(
+            (row.name, _format_estimate(row.a), _format_estimate(row.b), ratio, luck, "differs" if row.differs else "")
+        )
+    return lines, SummaryTable(rows)
 
 
-def _spell(one: Estimate) -> str:
+def _format_estimate(one: Estimate) -> str:
     return f"{one.mean:,.5g}" + (f" ± {one.high - one.mean:.2g}" if one.seeds > 1 else "")

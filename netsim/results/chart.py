@@ -86,7 +86,7 @@ def cumulative(label: str, values: Iterable[float]) -> Series:
     return Series(label, "step", [(points[0][0], 0.0), *points] if points else ())
 
 
-def thinned(series: Series) -> Series:
+def downsample(series: Series) -> Series:
     """Downsample a series evenly to at most POINTS_MAX points of five digits, keeping both ends. Note omitted dots."""
     points = series.points
     each = max(1, math.ceil((len(points) - 1) / (POINTS_MAX - 1)))
@@ -95,7 +95,7 @@ def thinned(series: Series) -> Series:
     return replace(series, label=series.label + data, points=kept)
 
 
-def ranged(panel: Panel, others: Sequence[Panel] = ()) -> Panel:
+def with_limits(panel: Panel, others: Sequence[Panel] = ()) -> Panel:
     """Return the panel with fixed axis limits that also cover the panels in `others`."""
 
     def settled(which: str, place: int) -> Axis:
@@ -105,9 +105,9 @@ def ranged(panel: Panel, others: Sequence[Panel] = ()) -> Panel:
         if axis.names:
             return replace(axis, low=-0.5, high=len(axis.names) - 0.5)
         values = [value for value in values if value > 0 or not axis.is_log] or [1.0]
-        low = min([min(values) if axis.low is None else axis.low, *(one.low for one in ends if one.low is not None)])
+        low = min([min(values) if axis.low is None else axis.low, *(end.low for end in ends if end.low is not None)])
         high = max(
-            [max(values) if axis.high is None else axis.high, *(one.high for one in ends if one.high is not None)]
+            [max(values) if axis.high is None else axis.high, *(end.high for end in ends if end.high is not None)]
         )
         if axis.is_log:
             return replace(axis, low=low / 1.1, high=high * 1.1)
@@ -149,13 +149,13 @@ def share_of(axis: Axis, value: float) -> float:
 
 def svg(figure: Figure, others: Sequence[Figure] = ()) -> str:
     """Render a chart as SVG, on axes shared with the same chart from other runs."""
-    panels = [replace(panel, series=tuple(map(thinned, panel.series))) for panel in figure.panels]
+    panels = [replace(panel, series=tuple(map(downsample, panel.series))) for panel in figure.panels]
     figure = replace(figure, panels=tuple(panels))
     drawn = [f'<text class="head" x="12" y="20">{html.escape(figure.title)}</text>']
     boxes = []
     top = 30
     for place, panel in enumerate(panels):
-        settled = ranged(panel, [one.panels[place] for one in others if place < len(one.panels)])
+        settled = with_limits(panel, [one.panels[place] for one in others if place < len(one.panels)])
         parts, box = _panel(settled, top)
         drawn += parts
         boxes.append({**box, "x": [settled.x.low, settled.x.high], "y": [settled.y.low, settled.y.high]})
@@ -252,12 +252,14 @@ def read(folder: Path) -> list[Figure]:
 def _figure(data: Mapping[str, Any]) -> Figure:
     panels = [
         Panel(
-            Axis(**{**one["x"], "names": tuple(one["x"]["names"])}),
-            Axis(**{**one["y"], "names": tuple(one["y"]["names"])}),
-            tuple(Series(each["label"], each["kind"], each["points"], tuple(each["notes"])) for each in one["series"]),
-            tuple((value, label) for value, label in one["marks"]),
-            one["empty"],
+            Axis(**{**panel["x"], "names": tuple(panel["x"]["names"])}),
+            Axis(**{**panel["y"], "names": tuple(panel["y"]["names"])}),
+            tuple(
+                Series(each["label"], each["kind"], each["points"], tuple(each["notes"])) for each in panel["series"]
+            ),
+            tuple((value, label) for value, label in panel["marks"]),
+            panel["empty"],
         )
-        for one in data["panels"]
+        for panel in data["panels"]
     ]
     return Figure(data["name"], data["title"], data["says"], tuple(panels))

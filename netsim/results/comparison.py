@@ -15,9 +15,9 @@ from typing import Any, Final, NamedTuple
 
 from consensus.errors import LucidError
 from netsim.catalogue import SCENARIOS, UnknownScenarioError
-from netsim.results.lines import SaidTable, spoken
-from node.input_files import contents
-from node.value_parsers import decoded
+from netsim.results.lines import SummaryTable, format_with_table
+from node.input_files import read_input
+from node.value_parsers import decode_text
 
 RESULT_BYTES_MAX: Final = 1 << 28
 COUNTERS: Final = ("network", "facts", "rejected")
@@ -54,7 +54,7 @@ def read(path: Path) -> dict[str, Any]:
     names = ("seeds.json", "result.json")
     file = next((path / name for name in names if (path / name).exists()), path / names[-1]) if path.is_dir() else path
     try:
-        numbers = json.loads(decoded(contents(file, RESULT_BYTES_MAX, "result of a run")))
+        numbers = json.loads(decode_text(read_input(file, RESULT_BYTES_MAX, "result of a run")))
     except ValueError as error:
         raise InvalidResultError(f"{file} is not JSON: {error}") from error
     if isinstance(numbers, dict) and numbers.get("runs") and {"seeds", "figures"} <= numbers.keys():
@@ -66,7 +66,7 @@ def read(path: Path) -> dict[str, Any]:
     return numbers
 
 
-def one_kind(a: Mapping[str, Any], b: Mapping[str, Any]) -> None:
+def check_same_kind(a: Mapping[str, Any], b: Mapping[str, Any]) -> None:
     """Raise UnknownScenarioError if two results are of different kinds. Unknown scenarios are accepted."""
     kinds = [SCENARIOS[one["scenario"]].kind for one in (a, b) if one["scenario"] in SCENARIOS]
     if len(set(kinds)) > 1:
@@ -142,12 +142,12 @@ def _value(name: str, figures: Mapping[str, float]) -> float | None:
     return figures.get(name, 0 if is_counter(name) else None)
 
 
-def say(compared: Comparison) -> list[str]:
+def format_lines(compared: Comparison) -> list[str]:
     """Return the lines for the terminal."""
-    return spoken(*said(compared))
+    return format_with_table(*summarize(compared))
 
 
-def said(compared: Comparison) -> tuple[list[str], SaidTable]:
+def summarize(compared: Comparison) -> tuple[list[str], SummaryTable]:
     """Return the summary sentences and the table of all metrics."""
     lines = [f"differs: {sentence}" for sentence in compared.differ]
     if not lines:
@@ -155,13 +155,13 @@ def said(compared: Comparison) -> tuple[list[str], SaidTable]:
     lines.append("identical traces" if compared.same_trace else "different traces")
     rows = [("", "A", "B", "B / A")]
     rows += [
-        (one.name, spell(one.a), spell(one.b), "–" if one.ratio is None else f"{one.ratio:.3f}")
+        (one.name, format_metric(one.a), format_metric(one.b), "–" if one.ratio is None else f"{one.ratio:.3f}")
         for one in compared.figures
     ]
-    return lines, SaidTable(rows)
+    return lines, SummaryTable(rows)
 
 
-def spell(value: float | None) -> str:
+def format_metric(value: float | None) -> str:
     """Format a metric for display, with a dash for None."""
     if value is None:
         return "–"

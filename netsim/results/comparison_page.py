@@ -6,14 +6,24 @@ from typing import Any
 
 from netsim.catalogue import SCENARIOS
 from netsim.results.chart import Figure, read, svg
-from netsim.results.comparison import InvalidResultError, leaves, spell
-from netsim.results.lines import SaidTable
-from netsim.results.page import NAME, answer, document, drawn, figured, folded, listed, tabled, text
+from netsim.results.comparison import InvalidResultError, format_metric, leaves
+from netsim.results.lines import SummaryTable
+from netsim.results.page import (
+    NAME,
+    answer,
+    document,
+    render_chart_grid,
+    render_charts,
+    render_details,
+    render_list,
+    render_table,
+    text,
+)
 from netsim.scenario_kinds import KINDS
 
 
 def page(
-    sides: Sequence[Mapping[str, Any]], figures: Sequence[Sequence[Figure]], said: Sequence[str], all_of: SaidTable
+    sides: Sequence[Mapping[str, Any]], figures: Sequence[Sequence[Figure]], said: Sequence[str], all_of: SummaryTable
 ) -> str:
     """Render the page from both results, their charts, the summary sentences and the table of all metrics."""
     names = [_named(side) for side in sides]
@@ -30,22 +40,22 @@ def page(
     pairs = []
     for figure in a:
         if other := [one for one in b if one.name == figure.name]:
-            pairs += drawn([figure], other, "A: ") + drawn(other, [figure], "B: ")
+            pairs += render_charts([figure], other, "A: ") + render_charts(other, [figure], "B: ")
     return document(
         title,
         [
             f"<h1>{text(title)}</h1>",
             f'<div class="figures">{"".join(heads)}</div>',
-            listed("Compared", said),
-            "<h2>Key metrics</h2>" + _deciding(sides),
-            *([f"<h2>Charts</h2>{figured(pairs)}"] if pairs else []),
-            folded("All metrics", tabled(all_of.rows[0], all_of.rows[1:], 1), is_open=not pairs),
+            render_list("Compared", said),
+            "<h2>Key metrics</h2>" + _key_metrics(sides),
+            *([f"<h2>Charts</h2>{render_chart_grid(pairs)}"] if pairs else []),
+            render_details("All metrics", render_table(all_of.rows[0], all_of.rows[1:], 1), is_open=not pairs),
         ],
     )
 
 
 def write(
-    folder: Path, runs: Sequence[Path], sides: Sequence[Mapping[str, Any]], said: Sequence[str], all_of: SaidTable
+    folder: Path, runs: Sequence[Path], sides: Sequence[Mapping[str, Any]], said: Sequence[str], all_of: SummaryTable
 ) -> Path:
     """Write the page for two runs, given as directories or result files. Raise OSError or InvalidResultError."""
     folder.mkdir(parents=True, exist_ok=True)
@@ -73,7 +83,7 @@ def _named(side: Mapping[str, Any]) -> str:
     return f"{side['scenario']}, {side['nodes']} nodes, {seeds}"
 
 
-def _deciding(sides: Sequence[Mapping[str, Any]]) -> str:
+def _key_metrics(sides: Sequence[Mapping[str, Any]]) -> str:
     """Render the table of key metrics for both sides."""
     known = [
         {name: one["mean"] for name, one in side["figures"].items()} if "runs" in side else dict(leaves(side))
@@ -81,8 +91,8 @@ def _deciding(sides: Sequence[Mapping[str, Any]]) -> str:
     ]
     kinds = [KINDS[SCENARIOS[side["scenario"]].kind] for side in sides if side["scenario"] in SCENARIOS]
     rows = [
-        (f"{name}, {meaning}", *(spell(one.get(name)) for one in known))
+        (f"{name}, {meaning}", *(format_metric(one.get(name)) for one in known))
         for name, meaning in (kinds[0].decides if kinds else {}).items()
         if any(name in one for one in known)
     ]
-    return tabled(("metric", "A", "B"), rows, 1)
+    return render_table(("metric", "A", "B"), rows, 1)

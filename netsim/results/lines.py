@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import NamedTuple, TypeAlias
 
 
-class SaidTable(NamedTuple):
+class SummaryTable(NamedTuple):
     """A table whose rows all have the same number of cells."""
 
     rows: Sequence[Sequence[str]]
@@ -13,10 +13,10 @@ class SaidTable(NamedTuple):
     """The indexes of the text columns. All others are numeric."""
 
 
-Said: TypeAlias = str | SaidTable
+SummaryItem: TypeAlias = str | SummaryTable
 
 
-def aligned(table: SaidTable) -> list[str]:
+def format_table(table: SummaryTable) -> list[str]:
     """Format a table as lines, with text aligned left and numbers aligned right."""
     widths = [max(map(len, column)) for column in zip(*table.rows, strict=True)]
     return [
@@ -28,12 +28,12 @@ def aligned(table: SaidTable) -> list[str]:
     ]
 
 
-def spoken(sentences: Sequence[str], table: SaidTable) -> list[str]:
+def format_with_table(sentences: Sequence[str], table: SummaryTable) -> list[str]:
     """Format sentences followed by an indented table."""
-    return [*sentences, *(f"  {line}" for line in aligned(table))]
+    return [*sentences, *(f"  {line}" for line in format_table(table))]
 
 
-def lines_of(said: Sequence[Said]) -> list[str]:
+def lines_of(said: Sequence[SummaryItem]) -> list[str]:
     """Format a summary for the terminal: its first line, then the rest indented."""
-    first, *rest = [line for one in said for line in (aligned(one) if isinstance(one, SaidTable) else [one])]
+    first, *rest = [line for one in said for line in (format_table(one) if isinstance(one, SummaryTable) else [one])]
     return [first, *(f"  {line}" for line in rest)]

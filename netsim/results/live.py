@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple, TextIO
 from netsim.engine.checks import judge
 
 EVERY_S: Final = 0.2
-LOOKS: Final = 2_000
+UPDATES: Final = 2_000
 """The number of progress updates, spread evenly over the run's virtual time."""
 POINTS: Final = 48
 BARS: Final = "▁▂▃▄▅▆▇█"
@@ -50,7 +50,7 @@ class Curve:
         return "".join(BARS[round((value - low) * scale)] for value in self.points)
 
 
-def spoken(ms: int) -> str:
+def format_duration(ms: int) -> str:
     """Format a duration with its two largest units."""
     seconds = ms // 1000
     days = seconds // 86_400
@@ -63,7 +63,7 @@ def spoken(ms: int) -> str:
     return f"{minutes} m {seconds % 60} s" if minutes else f"{seconds} s"
 
 
-class Lines:
+class ProgressLines:
     """Prints one progress line per second for `--progress`."""
 
     def __init__(self, to: TextIO) -> None:
@@ -78,10 +78,10 @@ class Lines:
             print(f"{100 * share:.1f} %", file=self.to, flush=True)
 
 
-class Live:
+class LiveProgress:
     """The progress display of one run. Without a terminal it prints nothing, unless `as_lines` is set."""
 
-    def __init__(self, made: Any, until: int, watched: "DecidingFigure", *, as_lines: bool) -> None:
+    def __init__(self, made: Any, until: int, watched: "KeyMetric", *, as_lines: bool) -> None:
         self.made = made
         self.until = until
         self.watched = watched
@@ -89,10 +89,10 @@ class Live:
         self.began = time.monotonic()
         self.shown = 0.0
         self.curve = Curve()
-        every = max(1000, (until - made.world.now) // LOOKS)
+        every = max(1000, (until - made.world.now) // UPDATES)
         begun = made.measures.begun
         if as_lines:
-            lines = Lines(self.to)
+            lines = ProgressLines(self.to)
             made.world.every(every, lambda: lines.report((made.world.now - begun) / max(1, until - begun)))
         elif self.to.isatty():
             made.world.every(every, self.update)
@@ -114,11 +114,11 @@ class Live:
         begun = self.made.measures.begun
         whole = max(1, self.until - begun)
         share = (world.now - begun) / whole
-        left = spoken(int(1000 * (elapsed / share - elapsed))) if share > 0 else "unknown time"
+        left = format_duration(int(1000 * (elapsed / share - elapsed))) if share > 0 else "unknown time"
         name = self.watched.name
         value = self.watched.value(self.made)
         unit = self.watched.unit
-        first = f"{share:6.1%}  {spoken(world.now - begun)} of {spoken(whole)}"
+        first = f"{share:6.1%}  {format_duration(world.now - begun)} of {format_duration(whole)}"
         rate = world.events / max(elapsed, 1e-6)
         last = "not known yet" if value is None else f"{value:.3g}{unit}"
         return f"{first}  {world.events:,} events, {rate:,.0f}/s, {left} left", f"{name}: {last}  {self.curve.render()}"
@@ -132,7 +132,7 @@ class Live:
         return max(20, shutil.get_terminal_size().columns - 1)
 
 
-class DecidingFigure(NamedTuple):
+class KeyMetric(NamedTuple):
     """The key metric of a kind of simulation: its name, a function for its current value (or None), and its unit."""
 
     name: str
@@ -142,7 +142,7 @@ class DecidingFigure(NamedTuple):
     def play(self, made: Any, duration_ms: int, as_lines: bool) -> None:
         """Run a simulation under its checks while showing this metric as a sparkline."""
         until = made.world.now + duration_ms
-        live = Live(made, until, self, as_lines=as_lines)
+        live = LiveProgress(made, until, self, as_lines=as_lines)
         try:
             made.broken = judge(made.world, until, made.checks)
         finally:
@@ -157,7 +157,7 @@ def overwrite(line: str) -> None:
 
 def play_rows(made: Any, _duration_ms: int, as_lines: bool) -> None:
     """Run the simulations of a table in sequence, showing the number of slots completed."""
-    lines = Lines(sys.stderr)
+    lines = ProgressLines(sys.stderr)
 
     def tell(played: int, of: int) -> None:
         if as_lines:

@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from netsim.catalogue import named
-from netsim.explain import explained, means
+from netsim.explain import describe_option, describe_scenario
 from netsim.results.batch import FILE, folder
 from netsim.results.chart import STYLE, Figure, read, svg
-from netsim.results.comparison import leaves, spell
-from netsim.results.lines import Said, SaidTable
-from netsim.results.run import capitalised
+from netsim.results.comparison import format_metric, leaves
+from netsim.results.lines import SummaryItem, SummaryTable
+from netsim.results.run import capitalise
 from netsim.scenario_kinds import KINDS
 
 NAME: Final = "report.html"
@@ -27,30 +27,30 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
     """Render the report of a run or batch. `seen` is the data from netsim.results.animation, for playback."""
     scenario = named(numbers["scenario"])
     many = "runs" in numbers
-    data = explained(scenario)
+    data = describe_scenario(scenario)
     kind = KINDS[scenario.kind]
     seeds = f"seeds {numbers['seeds'][0]} to {numbers['seeds'][-1]}" if many else f"seed {numbers['seed']}"
     title = f"{numbers['scenario']}: {numbers['nodes']} nodes, {seeds}"
-    options = [(name, str(value), means(scenario, name)) for name, value in dict(numbers["options"]).items()]
+    options = [(name, str(value), describe_option(scenario, name)) for name, value in dict(numbers["options"]).items()]
     parts = [
         f"<h1>{text(title)}</h1>",
-        f"<p>{text(capitalised(data['shows']))}.</p>",
+        f"<p>{text(capitalise(data['shows']))}.</p>",
         f'<p class="answer{"" if numbers["ok"] else " broke"}">{text(answer(numbers))}</p>',
-        _deciding(numbers, kind.decides),
+        _key_metrics(numbers, kind.decides),
         *([_player(seen)] if seen and seen["hops"] else []),
-        *([f"<h2>Charts</h2>{figured(drawn(figures))}"] if figures else []),
-        *([] if many else ["<h2>Summary</h2>", *_said(kind.report.summarize(numbers)[1:])]),
-        "<h2>Options</h2>" + tabled(("option", "value", "meaning"), options),
-        *([listed("Planned faults", numbers["faults"])] if numbers.get("faults") else []),
+        *([f"<h2>Charts</h2>{render_chart_grid(render_charts(figures))}"] if figures else []),
+        *([] if many else ["<h2>Summary</h2>", *_render_summary(kind.report.summarize(numbers)[1:])]),
+        "<h2>Options</h2>" + render_table(("option", "value", "meaning"), options),
+        *([render_list("Planned faults", numbers["faults"])] if numbers.get("faults") else []),
         "<h2>Invariants</h2>" + _invariants(data["checks"], numbers),
-        folded("All metrics", _estimates(numbers) if many else _figures_of(numbers), is_open=many),
-        folded(
+        render_details("All metrics", _estimates(numbers) if many else _figures_of(numbers), is_open=many),
+        render_details(
             "Model",
-            listed("Real code", data["runs"])
-            + listed("Assumptions", data["stands_in"])
-            + listed("Not modelled", data["leaves_out"]),
+            render_list("Real code", data["runs"])
+            + render_list("Assumptions", data["stands_in"])
+            + render_list("Not modelled", data["leaves_out"]),
         ),
-        "<h2>Reproduce this run</h2>" + _again(numbers),
+        "<h2>Reproduce this run</h2>" + _render_commands(numbers),
     ]
     return document(title, parts)
 
@@ -94,13 +94,15 @@ def answer(numbers: Mapping[str, Any]) -> str:
     return f"Failed: {broken['check']}: {broken['sentence']}." if broken else "A target was missed: see the metrics."
 
 
-def _said(said: Sequence[Said]) -> list[str]:
+def _render_summary(said: Sequence[SummaryItem]) -> list[str]:
     """Render the terminal summary as HTML lists and tables."""
     parts = []
-    for is_table, group in groupby(said, lambda one: isinstance(one, SaidTable)):
+    for is_table, group in groupby(said, lambda one: isinstance(one, SummaryTable)):
         if is_table:
             parts += [
-                tabled(one.rows[0], one.rows[1:], max(one.words) + 1) for one in group if isinstance(one, SaidTable)
+                render_table(one.rows[0], one.rows[1:], max(one.words) + 1)
+                for one in group
+                if isinstance(one, SummaryTable)
             ]
         else:
             parts.append("<ul>" + "".join(f"<li>{text(one)}</li>" for one in group) + "</ul>")
@@ -109,20 +111,20 @@ def _said(said: Sequence[Said]) -> list[str]:
 
 def _invariants(checks: Sequence[str], numbers: Mapping[str, Any]) -> str:
     kind = "held" if numbers["ok"] else "open"
-    return "<ul>" + "".join(f'<li class="{kind}">{text(one)}</li>' for one in checks) + "</ul>"
+    return "<ul>" + "".join(f'<li class="{kind}">{text(check)}</li>' for check in checks) + "</ul>"
 
 
-def folded(title: str, content: str, *, is_open: bool = False) -> str:
+def render_details(title: str, content: str, *, is_open: bool = False) -> str:
     """Render a collapsible section."""
     return f"<details{' open' if is_open else ''}><summary>{title}</summary>{content}</details>"
 
 
-def listed(title: str, sentences: Sequence[str]) -> str:
+def render_list(title: str, sentences: Sequence[str]) -> str:
     """Render a titled list of sentences."""
-    return f"<p>{title}:</p><ul>" + "".join(f"<li>{text(one)}</li>" for one in sentences) + "</ul>"
+    return f"<p>{title}:</p><ul>" + "".join(f"<li>{text(sentence)}</li>" for sentence in sentences) + "</ul>"
 
 
-def tabled(head: Sequence[str], rows: Sequence[Sequence[str]], numbers_from: int = 99) -> str:
+def render_table(head: Sequence[str], rows: Sequence[Sequence[str]], numbers_from: int = 99) -> str:
     """Render a table. The columns from `numbers_from` onwards are numeric."""
 
     def cells(kind: str, row: Sequence[str]) -> str:
@@ -137,7 +139,7 @@ def tabled(head: Sequence[str], rows: Sequence[Sequence[str]], numbers_from: int
 
 
 def _figures_of(numbers: Mapping[str, Any]) -> str:
-    return tabled(("metric", "value"), [(name, spell(value)) for name, value in leaves(numbers)], 1)
+    return render_table(("metric", "value"), [(name, format_metric(value)) for name, value in leaves(numbers)], 1)
 
 
 def _estimates(numbers: Mapping[str, Any]) -> str:
@@ -151,10 +153,10 @@ def _estimates(numbers: Mapping[str, Any]) -> str:
         )
         for name, one in numbers["figures"].items()
     ]
-    return tabled(("metric", "mean", "95 % interval", "min", "max"), rows, 1)
+    return render_table(("metric", "mean", "95 % interval", "min", "max"), rows, 1)
 
 
-def _again(numbers: Mapping[str, Any]) -> str:
+def _render_commands(numbers: Mapping[str, Any]) -> str:
     runs = numbers.get("runs", [numbers])
     commands = "\n".join(run["command"] for run in runs)
     trace = "" if "runs" in numbers else f'<p class="trace">Trace digest: {text(numbers.get("digest", "unknown"))}.</p>'
@@ -187,23 +189,23 @@ def _player(seen: Mapping[str, Any]) -> str:
     )
 
 
-def drawn(figures: Sequence[Figure], beside: Sequence[Figure] = (), name: str = "") -> list[str]:
+def render_charts(figures: Sequence[Figure], beside: Sequence[Figure] = (), name: str = "") -> list[str]:
     """Render each chart below its caption, on the same axes as the chart of the same name in `beside`."""
     made = []
     for figure in figures:
         others = [one for one in beside if one.name == figure.name]
         picture = svg(figure, others).replace(f"<style>{STYLE}</style>", "")
-        caption = f"{name}{capitalised(figure.says)}."
+        caption = f"{name}{capitalise(figure.says)}."
         made.append(f"<figure><figcaption>{text(caption)}</figcaption>{picture}<output></output></figure>")
     return made
 
 
-def figured(parts: Sequence[str]) -> str:
+def render_chart_grid(parts: Sequence[str]) -> str:
     """Lay out charts side by side, as many per row as fit."""
     return f'<div class="figures">{"".join(parts)}</div>'
 
 
-def _deciding(numbers: Mapping[str, Any], decides: Mapping[str, str]) -> str:
+def _key_metrics(numbers: Mapping[str, Any], decides: Mapping[str, str]) -> str:
     """Render the key metrics of a run under their names in result.json."""
     known = dict(leaves(numbers))
     if "runs" in numbers:
@@ -211,7 +213,7 @@ def _deciding(numbers: Mapping[str, Any], decides: Mapping[str, str]) -> str:
     cards = [
         (
             f"<div><dt>{text(name)}</dt><dd><b "
-            f'data-name="{text(name)}">{spell(known[name])}</b><small>{text(meaning)}</small></dd></div>'
+            f'data-name="{text(name)}">{format_metric(known[name])}</b><small>{text(meaning)}</small></dd></div>'
         )
         for name, meaning in decides.items()
         if name in known

@@ -6,7 +6,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from netsim.results.chart import Figure, Panel, ranged, ticks
+from netsim.results.chart import Figure, Panel, ticks, with_limits
 
 
 def can_draw() -> bool:
@@ -32,7 +32,7 @@ def draw(folder: Path, figures: Sequence[Figure]) -> None:
         sheet, grid = plt.subplots(rows, figsize=(7, 1 + 2.8 * rows), layout="constrained", squeeze=False)
         sheet.suptitle(figure.title, fontsize=11)
         for axes, panel in zip(grid[:, 0], figure.panels, strict=True):
-            _panel(axes, ranged(panel))
+            _panel(axes, with_limits(panel))
         sheet.savefig(folder / f"{figure.name}.png", dpi=110)
         plt.close(sheet)
 

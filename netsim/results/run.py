@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from netsim.engine.checks import Broken
-from netsim.engine.faults import described
+from netsim.engine.faults import format_fault
 from netsim.engine.replay import Recipe
 from netsim.engine.world import World
 from netsim.results import png
 from netsim.results.chart import Figure, svg
-from netsim.results.lines import Said
+from netsim.results.lines import SummaryItem
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,14 +30,14 @@ class Run:
     command: str
 
 
-def told(run: Run, world: World, begun: int, broken: Broken | None) -> dict[str, Any]:
+def common_fields(run: Run, world: World, begun: int, broken: Broken | None) -> dict[str, Any]:
     """Return the JSON fields that every simulation's result starts with."""
     return {
         "scenario": run.recipe.scenario,
         "seed": run.recipe.seed,
         "nodes": run.recipe.nodes,
         "options": dict(run.recipe.options),
-        "faults": [described(fault) for fault in run.recipe.plan.faults],
+        "faults": [format_fault(fault) for fault in run.recipe.plan.faults],
         "virtual_s": (world.now - begun) / 1000,
         "partial": run.partial,
         "ok": broken is None and not run.partial,
@@ -57,7 +57,7 @@ class Report(Protocol):
     def result(self, stage: Any, run: Run, /) -> dict[str, Any]:
         """Return the results as JSON data."""
 
-    def summarize(self, numbers: Mapping[str, Any], /) -> Sequence[Said]:
+    def summarize(self, numbers: Mapping[str, Any], /) -> Sequence[SummaryItem]:
         """Return the readable summary, starting with the outcome."""
 
     def tables(self, stage: Any, /) -> Mapping[str, Sequence[Mapping[str, Any]]]:
@@ -77,11 +77,11 @@ def write(folder: Path, report: Report, stage: Any, run: Run) -> dict[str, Any]:
     (folder / "result.json").write_text(json.dumps(numbers, indent=1, ensure_ascii=False) + "\n")
     for name, rows in report.tables(stage).items():
         table(folder / name, rows)
-    (folder / "report.md").write_text(report.markdown(numbers, run, drawn(folder, report.figures(stage))))
+    (folder / "report.md").write_text(report.markdown(numbers, run, write_charts(folder, report.figures(stage))))
     return numbers
 
 
-def drawn(folder: Path, figures: Sequence[Figure]) -> list[str]:
+def write_charts(folder: Path, figures: Sequence[Figure]) -> list[str]:
     """Write charts to a directory and return their names. Raise OSError if writing fails."""
     for figure in figures:
         (folder / f"{figure.name}.svg").write_text(svg(figure))
@@ -98,7 +98,7 @@ def table(path: Path, rows: Sequence[Mapping[str, Any]]) -> None:
             writer.writerows(rows)
 
 
-def capitalised(sentence: str) -> str:
+def capitalise(sentence: str) -> str:
     """Return a sentence with its first letter in upper case."""
     return sentence[0].upper() + sentence[1:]
 

@@ -50,17 +50,17 @@ def estimate(values: Sequence[float]) -> Estimate:
     return Estimate(count, mean, mean - half, mean + half, min(values), max(values))
 
 
-def chance(a: Sequence[float], b: Sequence[float], *, paired: bool) -> float:
+def p_value(a: Sequence[float], b: Sequence[float], *, paired: bool) -> float:
     """Return the two-sided p-value for the difference of the means, or 1 if they are equal. Paired values share a seed.
 
     The result is exact for up to EXACT_MAX permutations, and otherwise uses a fixed sample of that size.
     """
     if paired:
-        return _turned([one - other for one, other in zip(a, b, strict=True)])
-    return _exchanged(a, b)
+        return _paired_p_value([one - other for one, other in zip(a, b, strict=True)])
+    return _unpaired_p_value(a, b)
 
 
-def _turned(differences: Sequence[float]) -> float:
+def _paired_p_value(differences: Sequence[float]) -> float:
     seen = abs(math.fsum(differences))
     count = len(differences)
     if 2**count <= EXACT_MAX:
@@ -72,7 +72,7 @@ def _turned(differences: Sequence[float]) -> float:
     return _share(sums, seen, exact=2**count <= EXACT_MAX)
 
 
-def _exchanged(a: Sequence[float], b: Sequence[float]) -> float:
+def _unpaired_p_value(a: Sequence[float], b: Sequence[float]) -> float:
     whole = [*a, *b]
     size = len(a)
     total = math.fsum(whole)
@@ -125,11 +125,11 @@ def holm(chances: Mapping[str, float]) -> dict[str, float]:
     return {name: corrected[name] for name in chances}
 
 
-def least_chance(a: int, b: int, *, paired: bool) -> float:
+def min_p_value(a: int, b: int, *, paired: bool) -> float:
     """Return the smallest uncorrected p-value that batches of these sizes can produce."""
     return 2 / 2**a if paired else (2 if a == b else 1) / math.comb(a + b, a)
 
 
 def seeds_needed(looked_at: int) -> int:
     """Return the number of paired seeds needed for a significant result when `looked_at` metrics are tested."""
-    return next(seeds for seeds in range(1, 64) if least_chance(seeds, seeds, paired=True) * looked_at < LEVEL)
+    return next(seeds for seeds in range(1, 64) if min_p_value(seeds, seeds, paired=True) * looked_at < LEVEL)

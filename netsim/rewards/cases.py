@@ -21,10 +21,10 @@ from consensus.ids import NodeId
 from consensus.params import PER_MILLE, LeaderRule
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError
 from netsim.engine.replay import Recipe
-from netsim.network_rules import law_of
+from netsim.network_rules import params_from_options
 from netsim.results.significance import at_least
 from netsim.rewards.economy import Economy
-from netsim.rewards.operators import AWAY, STORED_MB, Operator, Rig, rigs, share_of, sized
+from netsim.rewards.operators import AWAY, STORED_MB, Operator, Rig, rig_with_rate, rigs, share_of
 from netsim.rewards.strategies import HONEST, Censor, Collude, Strategy, Withhold
 
 ADVERSARIES_MAX: Final = 20
@@ -145,7 +145,7 @@ class EconomyStage:
     def __init__(self, recipe: Recipe, cases: Sequence[Case]) -> None:
         self.recipe = recipe
         self.cases = cases
-        self.law = law_of({key: int(value) for key, value in recipe.options})
+        self.law = params_from_options({key: int(value) for key, value in recipe.options})
         self.slots = recipe.duration_ms // self.law.slot_ms
         self.begins = Economy(recipe.seed, cases[0].operators, self.law, 1, 1).begins
         """The first slot whose leaders are selected by work. Counting starts here."""
@@ -195,9 +195,9 @@ class EconomyStage:
 def _rows(case: Case, economy: Economy) -> list[Share]:
     if case.strategy != "none":
         last = len(case.operators) - 1
-        own = frozenset(one.node for one in economy.identities if one.operator == last)
+        own = frozenset(identity.node for identity in economy.identities if identity.operator == last)
         return [_share(case, economy, case.strategy, own)]
-    ranked = sorted((one.node for one in economy.identities), key=lambda node: (economy.worked[node], node))
+    ranked = sorted((identity.node for identity in economy.identities), key=lambda node: (economy.worked[node], node))
     parts = {
         "most work": ranked[-1:],
         "upper tenth": ranked[-max(1, len(ranked) // 10) :],
@@ -210,7 +210,7 @@ def _rows(case: Case, economy: Economy) -> list[Share]:
 
 
 def _share(case: Case, economy: Economy, name: str, own: Nodes) -> Share:
-    nodes = [one.node for one in economy.identities]
+    nodes = [identity.node for identity in economy.identities]
     led, worked, earned = ([of[node] for node in nodes] for of in (economy.led, economy.worked, economy.earned))
     slots = max(1, sum(led))
     work = max(1, sum(worked))
@@ -266,7 +266,7 @@ def _versus(
 ) -> tuple[Operator, ...]:
     """Return the honest operators plus one that does `percent` per cent of all work on one computer."""
     others, found = _others(recipe, recipe.nodes)
-    whole = (sized(share_of(found, percent), UP),)
+    whole = (rig_with_rate(share_of(found, percent), UP),)
     return (*others, Operator("watched", whole, identities, strategy or HONEST, **more))
 
 
@@ -278,7 +278,9 @@ def _baseline(recipe: Recipe, options: Options) -> list[Case]:
 def _rank17(recipe: Recipe, options: Options) -> list[Case]:
     others, found = _others(recipe, recipe.nodes)
     best = max(rig.rate for rig in found)
-    above = Operator("watched", (sized(best * 101 // 100, PER_MILLE),) * options["identities"], options["identities"])
+    above = Operator(
+        "watched", (rig_with_rate(best * 101 // 100, PER_MILLE),) * options["identities"], options["identities"]
+    )
     rules = [LeaderRule(options["rule"])] if options["rule"] else [*LeaderRule]
     return [Case("just above the best", options["identities"], 0, (*others, above), rule) for rule in rules]
 

@@ -22,11 +22,11 @@ from typing import Final
 from blake3 import blake3
 
 from consensus.blocks.block import REPORTS_MAX, next_seed
-from consensus.blocks.checkpoint import Constitution, Happened, Included, roll
+from consensus.blocks.checkpoint import ConsensusConfig, EpochChanges, IncludedReport, next_checkpoint
 from consensus.blocks.finality import vote_slot
 from consensus.blocks.state import RECENT, State, genesis_state, leaders
 from consensus.ids import MB, Digest, Network, NodeId, SessionId
-from consensus.members.registry import founding
+from consensus.members.registry import genesis_registry
 from consensus.members.report import MB_MAX, witnesses
 from consensus.members.tally import Work, median
 from consensus.params import PER_MILLE, SERVER_RANK, STATE_HOURS, UNCLE_SLOTS, Params, settled_hours, usual_hours
@@ -35,15 +35,15 @@ from consensus.rewards.reward import (
     OWNER_HOURS,
     OWNER_SESSIONS,
     RECEIPTS,
+    ChainReceipt,
     ClosedSession,
-    Receipted,
-    counted,
+    eligible_sessions,
     paid_slot,
     reward,
     work_done,
 )
 from netsim.engine.seeds import derive
-from netsim.rewards.operators import Operator, Persona, attendance, show, work_of
+from netsim.rewards.operators import Operator, Persona, attendance, create_identities, work_of
 from netsim.rewards.strategies import HONEST, Strategy
 
 NETWORK: Final = Network(blake3(b"economy").digest())
@@ -82,13 +82,13 @@ class Economy:
         self.params = params
         self.slots = slots
         self.sessions = sessions
-        self.identities = show(operators, seed)
-        self.by_node = {one.node: one for one in self.identities}
-        nodes = [one.node for one in self.identities]
+        self.identities = create_identities(operators, seed)
+        self.by_node = {identity.node: identity for identity in self.identities}
+        nodes = [identity.node for identity in self.identities]
         everything = [rig for operator in operators for rig in operator.rigs]
         self.up = [attendance(seed, number, one.up, slots + 1) for number, one in enumerate(everything)]
-        self.law = Constitution(NETWORK, params, tuple(nodes))
-        self.state: State = genesis_state(self.law, founding(nodes, {}))
+        self.law = ConsensusConfig(NETWORK, params, tuple(nodes))
+        self.state: State = genesis_state(self.law, genesis_registry(nodes, {}))
         self.server = nodes[0]
         self.begins = params.hour_slots * (usual_hours(params) // 2 + 1 + settled_hours(params) + STATE_HOURS)
         """The first slot whose leaders are selected by work. Counting starts here."""
@@ -100,7 +100,7 @@ class Economy:
         self.earlier: Counter[bytes] = Counter()
         self.washes = self._washes()
         self.due: deque[tuple[int, tuple[bytes, ...], tuple[bytes, ...]]] = deque()
-        self.included: dict[tuple[int, NodeId], Included] = {}
+        self.included: dict[tuple[int, NodeId], IncludedReport] = {}
         self.missed: Counter[bytes] = Counter()
         self.counted: Counter[bytes] = Counter()
         self.trace = blake3()
@@ -144,10 +144,12 @@ class Economy:
         self._witness(hour - 1)
         state = self.state
         happened = replace(state.happened, reports=self.included, misses=self.missed, led=self.counted)
-        made = roll(self.law, state.recent, state.at_final, happened, state.seed, state.seed)
+        made = next_checkpoint(self.law, state.recent, state.at_final, happened, state.seed, state.seed)
         kept = settled_hours(self.params) + RECENT
         self.included, self.missed, self.counted = {}, Counter(), Counter()
-        self.state = replace(state, recent=(*state.recent, made)[-kept:], happened=Happened(made.justified, made.final))
+        self.state = replace(
+            state, recent=(*state.recent, made)[-kept:], happened=EpochChanges(made.justified, made.final)
+        )
         self._schedule_votes(hour)
 
     def _schedule_votes(self, hour: int) -> None:
@@ -248,7 +250,7 @@ class Economy:
     def after(self, state: State, slot: int, publisher: bytes) -> State:
         """Return the state after a slot, updating only the fields that the next leader election reads."""
         output = blake3(b"vrf" + publisher + slot.to_bytes(8, "big") + state.seed).digest(64)
-        kept = (one for one in state.publishers if one[0] > slot - self.params.cooldown_slots)
+        kept = (publisher for publisher in state.publishers if publisher[0] > slot - self.params.cooldown_slots)
         return replace(
             state,
             slot=slot,
@@ -271,7 +273,7 @@ class Economy:
         if strategy is not HONEST:
             able = (key for key in self.pending if strategy.includes(fellow=self.by_node[key[1]].operator == operator))
         for key in list(islice(able, REPORTS_MAX)):
-            self.included[key] = Included(self.pending.pop(key)[1], publisher)
+            self.included[key] = IncludedReport(self.pending.pop(key)[1], publisher)
 
     # Sessions and rewards
 
@@ -324,7 +326,7 @@ class Economy:
             while self.paid and self.paid[0][0] <= paid - OWNER_HOURS * size:
                 self.earlier[self.paid.popleft()[1]] -= 1
             closed = self.closed.pop(paid, [])
-            kept = counted(closed, {one.owner: self.earlier[one.owner] for one in closed})
+            kept = eligible_sessions(closed, {one.owner: self.earlier[one.owner] for one in closed})
             self.paid.extend((paid, one.owner) for one in kept)
             self.earlier.update(one.owner for one in kept)
         tally = self.state.recent[max(0, len(self.state.recent) - 1 - STATE_HOURS)].tally
@@ -377,7 +379,7 @@ def _measure(rng: Random, truth: Work) -> Work:
 
 def _session(slot: int, turn: int, owner: bytes, size: int, holders: Sequence[bytes]) -> ClosedSession:
     name = blake3(b"session %d %d" % (slot, turn)).digest()
-    held = (Receipted(Digest(name), size, holder, placed=True) for holder in holders)
+    held = (ChainReceipt(Digest(name), size, holder, placed=True) for holder in holders)
     return ClosedSession(SessionId(name), owner, tuple(held), 1)
 
 

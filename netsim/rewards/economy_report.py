@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from consensus.blocks.block import REPORTS_MAX
 from netsim.results.chart import Axis, Figure, Panel, Series
-from netsim.results.lines import Said, SaidTable, lines_of
+from netsim.results.lines import SummaryItem, SummaryTable, lines_of
 from netsim.results.run import Run, outcome
 from netsim.rewards.cases import EconomyStage, Share
 
@@ -83,7 +83,7 @@ def figures(stage: EconomyStage) -> Sequence[Figure]:
 
 def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:
     """Return the text of report.md."""
-    lines = lines_of(say(numbers))
+    lines = lines_of(summarize(numbers))
     options = ", ".join(f"{key} = {value}" for key, value in numbers["options"].items())
     text = [f"# {lines[0]}", "", *(f"    {line}" for line in lines[1:]), ""]
     text += [f"![{name}]({name}.svg)" for name in figures]
@@ -91,7 +91,7 @@ def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> s
     return "\n".join(text)
 
 
-def _minutes_to_tell(numbers: Mapping[str, Any], untold: Sequence[Mapping[str, Any]]) -> int:
+def _minutes_needed(numbers: Mapping[str, Any], untold: Sequence[Mapping[str, Any]]) -> int:
     """Return the minutes needed for a proportional share of the slots to fall two standard errors below the bound."""
     needed = max(4 * row["bound"] * (1 - row["bound"]) / (row["bound"] - row["share_work"]) ** 2 for row in untold)
     before = numbers["slots"] - numbers["counted_slots"]
@@ -99,14 +99,14 @@ def _minutes_to_tell(numbers: Mapping[str, Any], untold: Sequence[Mapping[str, A
     return -(-int(slots * numbers["virtual_s"] / numbers["slots"] / 60) // 100) * 100
 
 
-def say(numbers: Mapping[str, Any]) -> list[Said]:
+def summarize(numbers: Mapping[str, Any]) -> list[SummaryItem]:
     """Return the summary for the terminal."""
     untold = [row for row in numbers["table"] if not row["told"]]
     kept = "compared"
     if any(row["bound"] for row in numbers["table"]):
         kept = "too few slots for a significant result" if untold else "within the target"
     state = "the target is exceeded" if numbers["broken"] else outcome(numbers) if numbers["partial"] else kept
-    said: list[Said] = [f"{numbers['scenario']}, {numbers['nodes']} nodes, seed {numbers['seed']}: {state}"]
+    said: list[SummaryItem] = [f"{numbers['scenario']}, {numbers['nodes']} nodes, seed {numbers['seed']}: {state}"]
     heads = (
         "strategy",
         "rule",
@@ -135,7 +135,7 @@ def say(numbers: Mapping[str, Any]) -> list[Said]:
         cells.append(
             (row["strategy"], row["rule"], f"{row['n']}", shares[0], shares[1], allowed, ratio, shares[2], *tail)
         )
-    said.append(SaidTable(cells, frozenset({0, 1})))
+    said.append(SummaryTable(cells, frozenset({0, 1})))
     said.append(
         f"{numbers['slots']:,} slots per row, {numbers['counted_slots']:,} of them counted, in {numbers['wall_s']} s; "
         f"Gini of work {numbers['gini_work']:.2f}, of slots {numbers['gini_slots']:.2f}, "
@@ -150,7 +150,7 @@ def say(numbers: Mapping[str, Any]) -> list[Said]:
         rows = ", ".join(f"{row['strategy']} {row['n']}" for row in untold)
         said.append(
             f"too few slots to separate chance from strategy: {rows}. Increase --minutes: "
-            f"about {_minutes_to_tell(numbers, untold):,} would confirm a share of the slots that matches the work"
+            f"about {_minutes_needed(numbers, untold):,} would confirm a share of the slots that matches the work"
         )
     if numbers["broken"]:
         said.append("the limit is 1.33 times the share of the work, plus 0.01: " + numbers["broken"]["sentence"])

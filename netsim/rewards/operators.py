@@ -82,7 +82,7 @@ def rigs(seed: int, count: int, stored_mb: int = STORED_MB, away: float = AWAY) 
     return [rig(derive(seed, "machine", number), stored_mb, away) for number in range(count)]
 
 
-def sized(rate: int, up: int) -> Rig:
+def rig_with_rate(rate: int, up: int) -> Rig:
     """Return a computer with the given real work per epoch and a typical relay share."""
     storage = rate * PER_MILLE * 10 // (up * 11)
     return Rig(storage, storage // 10, up)
@@ -93,7 +93,7 @@ def share_of(others: Sequence[Rig], percent: int) -> int:
     return sum(one.rate for one in others) * percent // (100 - percent)
 
 
-def show(operators: Sequence[Operator], seed: int) -> list[Persona]:
+def create_identities(operators: Sequence[Operator], seed: int) -> list[Persona]:
     """Return all identities in operator order, dividing each computer's work evenly among its identities."""
     shown: list[Persona] = []
     first = 0

@@ -11,7 +11,7 @@ from consensus.members.tally import Work, quorum
 from consensus.params import PER_MILLE
 
 
-class Look(Protocol):
+class ElectionPreview(Protocol):
     """A preview of the next leader election, for an operator that knows the seed each proposer would produce."""
 
     def own(self, entity: bytes) -> bool:
@@ -46,7 +46,7 @@ class Strategy:
         del fellow
         return True
 
-    def choose_proposer(self, drawn: Sequence[bytes], look: Look) -> bytes | None:
+    def choose_proposer(self, drawn: Sequence[bytes], look: ElectionPreview) -> bytes | None:
         """Choose which of its entities publishes, given the ranks from its first one onwards. None withholds the
         block.
         """
@@ -101,7 +101,7 @@ class Withhold(Strategy):
         self.late_header = late_header
         self.name = "withhold, header shown late" if late_header else "withhold"
 
-    def choose_proposer(self, drawn: Sequence[bytes], look: Look) -> bytes | None:
+    def choose_proposer(self, drawn: Sequence[bytes], look: ElectionPreview) -> bytes | None:
         """Return the best option."""
         options: list[bytes | None] = []
         for entity in drawn:

@@ -9,7 +9,7 @@ from node.config import Home
 from node.control.client import ask
 
 
-def rewards_of(
+def fetch_rewards(
     home: Home, tell: Callable[[str], None] = lambda _said: None, first: int = 0
 ) -> tuple[list[MintedReward], RewardPage]:
     """Return all rewards from block `first` on, oldest first, and the daemon's last response.
@@ -26,13 +26,13 @@ def rewards_of(
         first = page["next"]
 
 
-def months(home: Home, rewards: Sequence[Mapping[str, Any]], now: int) -> list[dict[str, Any]]:
+def monthly_totals(home: Home, rewards: Sequence[Mapping[str, Any]], now: int) -> list[dict[str, Any]]:
     """Return the earnings and closing balance of the current month and of each month with rewards."""
-    named = sorted({month_of(one["time"]) for one in rewards} | {month_of(now)})
+    named = sorted({month_of(reward["time"]) for reward in rewards} | {month_of(now)})
     ends = [min(_end_ms(month), now) for month in named]
     holdings = ask(home.path, HOLDINGS, HoldingsArguments(times=ends))["holdings"]
     return [
-        _row(month, [one for one in rewards if month_of(one["time"]) == month], held, is_closed=end < now)
+        _row(month, [reward for reward in rewards if month_of(reward["time"]) == month], held, is_closed=end < now)
         for month, held, end in zip(named, holdings, ends, strict=True)
     ]
 
@@ -40,7 +40,7 @@ def months(home: Home, rewards: Sequence[Mapping[str, Any]], now: int) -> list[d
 def _row(
     month: str, rewards: Sequence[Mapping[str, Any]], held: Mapping[str, Any], *, is_closed: bool
 ) -> dict[str, Any]:
-    earned = sum(one["lucid"] for one in rewards)
+    earned = sum(reward["lucid"] for reward in rewards)
     return {"month": month, "closed": is_closed, "slots": len(rewards), "earned_lucid": earned, **held}
 
 

@@ -20,7 +20,7 @@ from node.chain.contract_calls import calldata, topic
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.worker_protocol import number_of
 from node.chain.follower import Chain
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.store import Key, Put, Store
 
@@ -51,7 +51,7 @@ class KeptReward:
     lucid: int
 
 
-class Earnings:
+class RewardsApi:
     """The handlers that report the rewards and holdings of a set of accounts."""
 
     def __init__(self, chain: Chain, accounts: Collection[Address], now: Callable[[], Millis], store: Store) -> None:
@@ -60,7 +60,7 @@ class Earnings:
         self._now = now
         self._store = store
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(calls.REWARDS, self._rewards)
         control.register(calls.HOLDINGS, self._holdings)
@@ -77,7 +77,7 @@ class Earnings:
         if first < begins != known_from:
             kept = [one async for one in self._store.scan(EARNED, ("reward",), ("reward", first), limit=KEPT_MAX)]
             following = begins if len(kept) < KEPT_MAX else int(kept[-1][0][1]) + 1
-            rewards = [_told_again(key, row) for key, row in kept]
+            rewards = [_reward_from_record(key, row) for key, row in kept]
             return {"rewards": rewards, "next": following, "height": height, "begins": known_from, "now": now}
         first = max(first, begins)
         last = min(height, first + PAGE_BLOCKS - 1)
@@ -97,7 +97,7 @@ class Earnings:
             "fromBlock": hex(first),
             "toBlock": hex(last),
         }
-        return [] if first > last else [*map(_told, await self._rpc("eth_getLogs", wanted))]
+        return [] if first > last else [*map(_reward_from_event, await self._rpc("eth_getLogs", wanted))]
 
     def _known_from(self, begins: int) -> int:
         """Return the first block from which all rewards are known."""
@@ -111,7 +111,7 @@ class Earnings:
         for at in range(first, end, PAGE_BLOCKS):
             last = min(at + PAGE_BLOCKS, end) - 1
             found = await self._read_rewards(at, last)
-            rows = [Put(EARNED, ("reward", one["block"]), pack(_kept(one))) for one in found]
+            rows = [Put(EARNED, ("reward", one["block"]), pack(_reward_to_record(one))) for one in found]
             begin, over = await self._time_ms(at), await self._time_ms(last + 1)
             for day in range(-(-begin // DAY_MS) * DAY_MS, over + 1, DAY_MS):
                 block = await self._first_block_since(day, last + 1)
@@ -131,7 +131,7 @@ class Earnings:
         block = max(0, (int.from_bytes(known[0], "big") if known else await self._first_block_since(at, height)) - 1)
         asked = [
             calldata("LucidToken", "totalSupplyAt", block),
-            *(calldata("LucidToken", "balanceOfAt", one, block) for one in self._accounts),
+            *(calldata("LucidToken", "balanceOfAt", account, block) for account in self._accounts),
         ]
         found = await self._chain.executor.calls(self._chain.head, PLACES["LucidToken"], asked)
         supply, *own = [number_of(one or b"") for one in found]
@@ -182,7 +182,7 @@ def _word(account: Address) -> str:
     return "0x" + account.hex().rjust(64, "0")
 
 
-def _told(log: Mapping[str, Any]) -> MintedReward:
+def _reward_from_event(log: Mapping[str, Any]) -> MintedReward:
     """Convert a RewardMinted event to a reward. Rewards are minted in whole LUCID."""
     _, slot, payee = log["topics"]
     return {
@@ -195,13 +195,13 @@ def _told(log: Mapping[str, Any]) -> MintedReward:
     }
 
 
-def _kept(reward: MintedReward) -> KeptReward:
+def _reward_to_record(reward: MintedReward) -> KeptReward:
     transaction = Digest(bytes.fromhex(reward["transaction"]))
     account = Address(bytes.fromhex(reward["account"]))
     return KeptReward(reward["slot"], Millis(reward["time"]), transaction, account, reward["lucid"])
 
 
-def _told_again(key: Key, row: bytes) -> MintedReward:
+def _reward_from_record(key: Key, row: bytes) -> MintedReward:
     kept = unpack(KeptReward, row)
     return {
         "slot": kept.slot,

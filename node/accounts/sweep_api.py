@@ -17,7 +17,7 @@ from node.chain.contract_calls import Order, pay, pay_lucid
 from node.chain.execution.transactions import FEE_WEI
 from node.chain.follower import Chain
 from node.chain.outbox import IN_BLOCK, CallState, Outbox
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError
 
 COLLECT: Final = "collect"
@@ -26,7 +26,7 @@ RESERVE_WEI: Final = 10**12
 """One millionth of a coin, enough for a few hundred transactions."""
 
 
-class Collecting:
+class SweepApi:
     """The handler of `collect`. `outboxes` holds the outboxes of all accounts, by address."""
 
     def __init__(
@@ -37,21 +37,25 @@ class Collecting:
         self._now = now
         self._former = [one for one in outboxes.values() if one is not present]
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handler."""
         control.register(calls.COLLECT, self._collect)
 
     async def _collect(self, request: Request[CollectArguments]) -> CollectResult:
         """Report the balances of the former accounts and sweep them. With `look`, only report them."""
         before = [await self._balances(one.address) for one in self._former]
-        found: CollectResult = {"to": self._present.address.hex(), "accounts": [*map(_told, before)], "block": None}
+        found: CollectResult = {
+            "to": self._present.address.hex(),
+            "accounts": [*map(_format_balances, before)],
+            "block": None,
+        }
         await request.progress(found)
         if request.args.get("look") is True:
             return found
         for one in self._former:
             found["block"] = await self._sweep(one) or found["block"]
         left = [await self._balances(one.address) for one in self._former]
-        return {**found, "left": [*map(_told, left)]}
+        return {**found, "left": [*map(_format_balances, left)]}
 
     async def _balances(self, account: Address) -> tuple[Address, int, int]:
         """Return an account with its balances of coins and LUCID, in base units."""
@@ -85,7 +89,7 @@ class Collecting:
         return status.block
 
 
-def _told(left: tuple[Address, int, int]) -> FormerBalance:
+def _format_balances(left: tuple[Address, int, int]) -> FormerBalance:
     """Format balances as strings, because base units can overflow other languages' numbers."""
     account, wei, lucid = left
     return {"account": account.hex(), "wei": str(wei), "lucid": str(lucid)}

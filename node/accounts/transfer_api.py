@@ -14,14 +14,14 @@ from node.chain.contract_calls import pay, pay_lucid
 from node.chain.execution.transactions import FEE_WEI
 from node.chain.follower import Chain
 from node.chain.outbox import IN_BLOCK, CallState, Outbox
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 
 COINS: Final = "coins"
 """The prefix of the outbox keys of transfers. The rest of the key is the name chosen by the caller."""
 
 
-class Paying:
+class TransferApi:
     """The handler of `send_coins` for one account."""
 
     def __init__(self, chain: Chain, outbox: Outbox, now: Callable[[], Millis]) -> None:
@@ -29,7 +29,7 @@ class Paying:
         self._outbox = outbox
         self._now = now
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handler."""
         control.register(calls.SEND_COINS, self._send)
 
@@ -49,14 +49,14 @@ class Paying:
         if not self._outbox.wants(key):
             _, wei = await self._chain.account_of(self._outbox.address)
             if value + order.gas * FEE_WEI > wei:
-                takes = _spelled(value + order.gas * FEE_WEI)
+                takes = _format_amount(value + order.gas * FEE_WEI)
                 raise UnavailableError(
-                    f"the account 0x{self._outbox.address.hex()} has {_spelled(wei)} coins, "
+                    f"the account 0x{self._outbox.address.hex()} has {_format_amount(wei)} coins, "
                     f"but this costs up to {takes}: a node receives coins for each era in which it registers"
                 )
             if is_lucid and amount > (has := await self._chain.executor.lucid(self._chain.head, self._outbox.address)):
                 raise UnavailableError(
-                    f"the account has {_spelled(has)} LUCID, but this transfer requires {_spelled(amount)}"
+                    f"the account has {_format_amount(has)} LUCID, but this transfer requires {_format_amount(amount)}"
                 )
             await self._outbox.want(key, order, self._now(), value)
         status = await self._outbox.reach(key, IN_BLOCK)
@@ -65,5 +65,5 @@ class Paying:
         return {"from": self._outbox.address.hex(), "to": to.hex(), "amount": str(amount), "block": status.block}
 
 
-def _spelled(amount: int) -> str:
+def _format_amount(amount: int) -> str:
     return f"{amount / 10**18:.6g}"

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from consensus.ids import Millis
 from node.config import Home
-from node.ownership import in_name_of
+from node.ownership import as_owner
 from pipeline import durable
 
 SAYS_MAX: Final = 2_000
@@ -63,7 +63,7 @@ class Alert:
 
 
 @dataclass(frozen=True, slots=True)
-class KeptAlert:
+class StoredAlert:
     """An alert and its delivery state, as stored in its file."""
 
     file: Path
@@ -74,21 +74,21 @@ class KeptAlert:
     """The channels that have accepted it."""
 
 
-def told(home: Home, alert: Alert) -> bool:
+def queue_alert(home: Home, alert: Alert) -> bool:
     """Queue an alert for the running or next daemon to deliver.
 
     Returns False if it cannot be written: a failed alert must not stop the caller's work.
     """
     now = time.time_ns()
     alert = replace(alert, since=alert.since or Millis(now // 1_000_000), says=alert.says[:SAYS_MAX])
-    with suppress(OSError), in_name_of(home.path):
+    with suppress(OSError), as_owner(home.path):
         _folder(home).mkdir(mode=0o700, parents=True, exist_ok=True)
-        keep(KeptAlert(_folder(home) / f"{now:020}-{os.urandom(4).hex()}.json", alert, Millis(0), ()))
+        store_alert(StoredAlert(_folder(home) / f"{now:020}-{os.urandom(4).hex()}.json", alert, Millis(0), ()))
         return True
     return False
 
 
-def kept(home: Home, which: str = "*") -> list[KeptAlert]:
+def load_alerts(home: Home, which: str = "*") -> list[StoredAlert]:
     """Return the pending ("json") or delivered ("told") alerts, or both, oldest first. Invalid files are skipped."""
     found = []
     for file in sorted(_folder(home).glob(f"[0-9]*.{which}")):
@@ -97,7 +97,7 @@ def kept(home: Home, which: str = "*") -> list[KeptAlert]:
     return found
 
 
-def keep(one: KeptAlert) -> None:
+def store_alert(one: StoredAlert) -> None:
     """Store an alert's delivery state. Raises OSError."""
     facts = {**asdict(one.alert), "told": one.told, "taken": one.taken}
     file = one.file.with_suffix(".told") if one.told else one.file
@@ -106,7 +106,7 @@ def keep(one: KeptAlert) -> None:
         one.file.unlink(missing_ok=True)
 
 
-def forget_old(found: Sequence[KeptAlert]) -> None:
+def prune_alerts(found: Sequence[StoredAlert]) -> None:
     """Delete old delivered alerts, and the oldest pending ones if there are too many. Raises OSError."""
     done, waiting = ([one for one in found if bool(one.told) is is_told] for is_told in (True, False))
     over = waiting[:-WAITING_MAX]
@@ -117,7 +117,7 @@ def forget_old(found: Sequence[KeptAlert]) -> None:
             "`lucid-node alerts` shows what is wrong now"
         )
         notice = Alert(DROPPED, says, since=first.alert.since)
-        keep(KeptAlert(first.file, notice, Millis(0), ()))
+        store_alert(StoredAlert(first.file, notice, Millis(0), ()))
     for one in (*done[:-KEPT_MAX], *over):
         one.file.unlink(missing_ok=True)
 
@@ -126,9 +126,9 @@ def _folder(home: Home) -> Path:
     return home.alerts / "kept"
 
 
-def _read(file: Path) -> KeptAlert:
+def _read(file: Path) -> StoredAlert:
     facts: Mapping[str, Any] = json.loads(file.read_bytes())
     severity, state = Severity(facts["severity"]), AlertState(facts["state"])
     since, until = (Millis(int(facts[name])) for name in ("since", "until"))
     alert = Alert(str(facts["alert"]), str(facts["says"]), severity, state, since, until)
-    return KeptAlert(file, alert, Millis(int(facts["told"])), tuple(map(str, facts["taken"])))
+    return StoredAlert(file, alert, Millis(int(facts["told"])), tuple(map(str, facts["taken"])))

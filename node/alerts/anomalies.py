@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from consensus.ids import Millis
 from node.alerts import Alert, Severity
 from node.alerts.rules import DAY_MS, HOUR_MS
-from node.console import counted, span
+from node.console import format_count, span
 
 KNOWN_LEAST: Final = 20
 """The minimum number of sessions needed to know what is usual."""
@@ -53,7 +53,7 @@ class PastSession(NamedTuple):
         return not self.complete or self.length_ms < SHORT_MS
 
 
-def unusual(one: PastSession, before: Sequence[PastSession]) -> Alert | None:
+def check_length(one: PastSession, before: Sequence[PastSession]) -> Alert | None:
     """Return an alert if the session that just ended was unusually long. `before` lists earlier ones, oldest first."""
     lengths = sorted(past.length_ms for past in before[-KNOWN:] if not past.broke_off)
     if len(lengths) < KNOWN_LEAST or one.length_ms < LONG_MS:
@@ -66,13 +66,13 @@ def unusual(one: PastSession, before: Sequence[PastSession]) -> Alert | None:
     return Alert("SessionLength", says, Severity.INFO, since=one.began)
 
 
-def cut_short(ended: Sequence[PastSession]) -> Alert | None:
+def check_interrupted(ended: Sequence[PastSession]) -> Alert | None:
     """Return an alert if any of the recordings that just ended was interrupted."""
     lost = [one for one in ended if not one.complete and not one.length_ms < SHORT_MS]
     if not lost:
         return None
     longest = max(lost, key=lambda one: one.length_ms)
-    what = counted(len(lost), "recording was", "recordings were")
+    what = format_count(len(lost), "recording was", "recordings were")
     says = (
         f"{what} cut short after {span(longest.length_ms)}, for example by a crash or power failure: "
         "everything recorded until then is kept, and `lucid-node sessions` lists it as incomplete"
@@ -80,11 +80,11 @@ def cut_short(ended: Sequence[PastSession]) -> Alert | None:
     return Alert("SessionCutShort", says, Severity.INFO, since=longest.began)
 
 
-def abandoned(sessions: Sequence[PastSession], now: Millis) -> Alert | None:
+def check_aborted(sessions: Sequence[PastSession], now: Millis) -> Alert | None:
     """Return an alert if many more sessions were aborted in the last day than on a day of the previous month."""
     days = [0] * COMPARED_DAYS
-    for one in sessions:
-        if one.broke_off and 0 <= (day := (now - one.began) // DAY_MS) < len(days):
+    for session in sessions:
+        if session.broke_off and 0 <= (day := (now - session.began) // DAY_MS) < len(days):
             days[day] += 1
     today, *earlier = days
     usual = sorted(earlier)[-3]

@@ -41,7 +41,7 @@ class AlertFile:
 
     def send(self, alerts: Sequence[Alert], node: str) -> str:
         """Append the alerts and flush them to disk."""
-        lines = "".join(f"{json.dumps(facts(one, node), ensure_ascii=False)}\n" for one in alerts)
+        lines = "".join(f"{json.dumps(alert_to_json(alert, node), ensure_ascii=False)}\n" for alert in alerts)
         try:
             fd = os.open(self._file, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK | os.O_CLOEXEC, 0o640)
             with open(fd, "r+b", buffering=0) as out:
@@ -70,7 +70,7 @@ class AlertWebhook:
         parts = urlsplit(self._url)
         host, port = parts.hostname or "", parts.port or 80
         headers = {"content-type": "application/json", "user-agent": "lucid-node"}
-        body = json.dumps(posted(alerts, node)).encode()
+        body = json.dumps(webhook_payload(alerts, node)).encode()
         try:
             with (
                 closing(HttpClient(None if is_loopback(host) else self._socks(), _ISOLATION, SILENCE_S)) as client,
@@ -86,7 +86,7 @@ class AlertWebhook:
         return f"{host}:{port}, which responded with HTTP {status}"
 
 
-def facts(alert: Alert, node: str) -> dict[str, Any]:
+def alert_to_json(alert: Alert, node: str) -> dict[str, Any]:
     """Return an alert's JSON object for the file."""
     ended = {"until": alert.until} if alert.state is AlertState.RESOLVED else {}
     return {
@@ -100,29 +100,31 @@ def facts(alert: Alert, node: str) -> dict[str, Any]:
     }
 
 
-def posted(alerts: Sequence[Alert], node: str) -> Mapping[str, Any]:
+def webhook_payload(alerts: Sequence[Alert], node: str) -> Mapping[str, Any]:
     """Return the webhook payload, in version 4 of Alertmanager's format. Labels identify an alert; annotations hold its
     text.
     """
     each: list[dict[str, Any]] = [
         {
-            "status": one.state,
-            "labels": {"alertname": one.alert, "severity": one.severity, "node": node},
-            "annotations": {"summary": one.says},
-            "startsAt": _time(one.since),
-            "endsAt": _NEVER if one.state is AlertState.FIRING else _time(one.until),
+            "status": alert.state,
+            "labels": {"alertname": alert.alert, "severity": alert.severity, "node": node},
+            "annotations": {"summary": alert.says},
+            "startsAt": _time(alert.since),
+            "endsAt": _NEVER if alert.state is AlertState.FIRING else _time(alert.until),
             "generatorURL": "",
-            "fingerprint": f"{zlib.crc32(f'{one.alert} {node}'.encode()):016x}",
+            "fingerprint": f"{zlib.crc32(f'{alert.alert} {node}'.encode()):016x}",
         }
-        for one in alerts
+        for alert in alerts
     ]
     labels = [one["labels"] for one in each]
-    shared = {name: value for name, value in labels[0].items() if all(one[name] == value for one in labels)}
+    shared = {name: value for name, value in labels[0].items() if all(label[name] == value for label in labels)}
     return {
         "version": "4",
         "groupKey": f'{{}}:{{node="{node}"}}',
         "truncatedAlerts": 0,
-        "status": AlertState.FIRING if any(one.state is AlertState.FIRING for one in alerts) else AlertState.RESOLVED,
+        "status": AlertState.FIRING
+        if any(alert.state is AlertState.FIRING for alert in alerts)
+        else AlertState.RESOLVED,
         "receiver": "lucid",
         "groupLabels": {"node": node},
         "commonLabels": shared,

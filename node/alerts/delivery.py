@@ -10,19 +10,19 @@ from typing import Final
 import trio
 
 from consensus.ids import Millis
-from node.alerts import forget_old, keep, kept
+from node.alerts import load_alerts, prune_alerts, store_alert
 from node.alerts.channels import AlertChannel
 from node.config import Home
 from node.exits import CommandError
 from node.log import EventLog
 
-LOOK_S: Final = 5.0
+POLL_S: Final = 5.0
 AT_ONCE_MAX: Final = 100
 PAUSE_S: Final = 15.0
 PAUSE_MOST_S: Final = 6 * 3600.0
 
 
-class AlertSending:
+class AlertSender:
     """The task that delivers the pending alerts of one data directory."""
 
     def __init__(
@@ -42,13 +42,13 @@ class AlertSending:
         """Poll for pending alerts until cancelled."""
         while True:
             await trio.to_thread.run_sync(self.flush, abandon_on_cancel=True)
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
 
     def flush(self) -> None:
         """Send the pending alerts to each channel that is not backing off. Blocks."""
         if self._channels and all(self._next.get(name, 0) > self._now() for name in self._channels):
             return  # reading a thousand waiting alerts every few seconds would keep an idle node busy
-        waiting = kept(self._home, "json")
+        waiting = load_alerts(self._home, "json")
         for name, channel in self._channels.items():
             lacking = [one for one in waiting if name not in one.taken and (one.file, name) not in self._sent]
             if not lacking or self._next.get(name, 0) > self._now():
@@ -71,7 +71,7 @@ class AlertSending:
             is_told = self._channels.keys() <= set(taken)
             if is_told or taken != one.taken:
                 with suppress(OSError):
-                    keep(replace(one, taken=taken, told=now if is_told else Millis(0)))
+                    store_alert(replace(one, taken=taken, told=now if is_told else Millis(0)))
                     self._sent -= {(one.file, name) for name in taken}
         with suppress(OSError):
-            forget_old(kept(self._home) if waiting else ())
+            prune_alerts(load_alerts(self._home) if waiting else ())

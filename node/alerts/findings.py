@@ -6,7 +6,7 @@ from typing import Final
 
 from node.config import Home
 
-TWICE: Final = (
+DUPLICATE_IDENTITY: Final = (
     "another process is running with this node's keys, for example a copy of its data directory on another machine: "
     "stop one of them permanently and restart the other. Until then the node signs nothing for the chain, "
     "and peers may reach either one"

@@ -111,7 +111,7 @@ class HeldAlert(NamedTuple):
     told: bool = False
 
 
-def judged(
+def evaluate_rules(
     held: Mapping[str, HeldAlert], found: Mapping[str, str], looked: Millis, now: Millis, *, has_daemon: bool = True
 ) -> tuple[dict[str, HeldAlert], list[Alert]]:
     """Evaluate the rules; return their new state and the alerts to send.

@@ -14,7 +14,7 @@ from pipeline import durable
 
 
 @dataclass(frozen=True, slots=True)
-class NodeWatch:
+class HealthState:
     """The result of one health check."""
 
     looked: Millis = Millis(0)  # noqa: RUF009 - no more than an integer
@@ -31,7 +31,7 @@ class NodeWatch:
         return {name: one for name, one in self.held.items() if one.told}
 
 
-def watched(home: Home) -> NodeWatch:
+def load_health_state(home: Home) -> HealthState:
     """Load the last result; an empty one if there is none or its file is invalid."""
     with suppress(OSError, *UNREADABLE):
         facts: Mapping[str, Any] = json.loads((home.alerts / "watched").read_bytes())
@@ -43,11 +43,11 @@ def watched(home: Home) -> NodeWatch:
             for name, one in facts["held"].items()
         }
         figures = {str(name): int(one) for name, one in facts["figures"].items()}
-        return NodeWatch(Millis(int(facts["looked"])), found, held, figures)
-    return NodeWatch()
+        return HealthState(Millis(int(facts["looked"])), found, held, figures)
+    return HealthState()
 
 
-def keep_watched(home: Home, one: NodeWatch) -> None:
+def store_health_state(home: Home, one: HealthState) -> None:
     """Store a result for the next check. Raises OSError."""
     home.alerts.mkdir(mode=0o700, exist_ok=True)
     facts = {**asdict(one), "held": {name: held._asdict() for name, held in one.held.items()}}

@@ -8,7 +8,7 @@ from typing import Final
 from node.alerts import Alert, AlertState
 from node.alerts.anomalies import PastSession
 from node.alerts.rules import RULES
-from node.console import counted, size, span
+from node.console import format_count, size, span
 
 WANTED_MAX: Final = 3
 WEEKLY: Final = "WeeklyReport"
@@ -42,7 +42,7 @@ class NodeWeek:
 
 def report(week: NodeWeek) -> str:
     """Return the report, or an empty string if nothing happened."""
-    did = [*_recorded(week), *_kept(week), *_went(week)]
+    did = [*_describe_sessions(week), *_describe_storage(week), *_describe_alerts(week)]
     if not did and not week.wanted:
         return ""
     more = [] if not week.wanted else ["", "What to do next:", *[f"- {one}." for one in week.wanted[:WANTED_MAX]]]
@@ -51,12 +51,12 @@ def report(week: NodeWeek) -> str:
     return "\n".join([f"Your node from {_day(week.since)} to {_day(week.until)}", "", *did, *more])
 
 
-def _recorded(week: NodeWeek) -> Iterator[str]:
+def _describe_sessions(week: NodeWeek) -> Iterator[str]:
     if not week.sessions:
         return
-    count, lengths = len(week.sessions), sum(one.length_ms for one in week.sessions)
+    count, lengths = len(week.sessions), sum(session.length_ms for session in week.sessions)
     whole = (
-        f"You recorded {counted(count, 'session')}, {span(lengths)}{' in total' if count > 1 else ''}, "
+        f"You recorded {format_count(count, 'session')}, {span(lengths)}{' in total' if count > 1 else ''}, "
         f"{size(week.session_bytes)}."
     )
     if week.is_alone:
@@ -66,21 +66,21 @@ def _recorded(week: NodeWeek) -> Iterator[str]:
         yield f"{whole} {which} not fully replicated yet."
     else:
         yield f"{whole} {'Each of them is' if count > 1 else 'It is'} replicated on three other nodes."
-    if cut := sum(not one.complete for one in week.sessions):
-        yield f"{counted(cut, 'recording')} ended unexpectedly; everything recorded until then is kept."
+    if cut := sum(not session.complete for session in week.sessions):
+        yield f"{format_count(cut, 'recording')} ended unexpectedly; everything recorded until then is kept."
 
 
-def _kept(week: NodeWeek) -> Iterator[str]:
+def _describe_storage(week: NodeWeek) -> Iterator[str]:
     if week.held_bytes:
         yield (
             f"Your node stores {size(week.held_bytes)} of other members' recordings, "
             f"out of the {size(week.offered_bytes)} that you offer."
         )
     if week.blocks:
-        yield f"It published {counted(week.blocks, 'block')} and earned {week.lucid:,} LUCID."
+        yield f"It published {format_count(week.blocks, 'block')} and earned {week.lucid:,} LUCID."
 
 
-def _went(week: NodeWeek) -> Iterator[str]:
+def _describe_alerts(week: NodeWeek) -> Iterator[str]:
     off = [one for one in week.told if one.alert == "NodeDown"]
     if off:
         times = "" if len(off) == 1 else f", {len(off)} times"

@@ -92,7 +92,7 @@ class Seed:
         return found
 
 
-def hashed(wifi: str, passphrase: str) -> str:
+def derive_wifi_key(wifi: str, passphrase: str) -> str:
     """Derive a Wi-Fi network's pre-shared key from its name and passphrase; 64 hex digits are taken as the key.
 
     Raises UsageError.

@@ -93,7 +93,7 @@ def install(made: Service, bridges: str = "") -> str:
 
     Raises UnavailableError.
     """
-    why = _needless(made, bridges)
+    why = _obstacle(made, bridges)
     if why:
         uninstall()
         return f"No firewall was installed for the node: {why}."
@@ -105,7 +105,7 @@ def install(made: Service, bridges: str = "") -> str:
     return ""
 
 
-def _needless(made: Service, bridges: str) -> str:
+def _obstacle(made: Service, bridges: str) -> str:
     """Return why this node cannot have a firewall, or an empty string."""
     uid = pwd.getpwnam(made.user).pw_uid
     if uid in SHARED or uid in PEOPLE:
@@ -125,7 +125,7 @@ def uninstall() -> None:
     RULES.unlink(missing_ok=True)
 
 
-def loaded(home: Home) -> Iterator[Finding]:
+def check_loaded(home: Home) -> Iterator[Finding]:
     """Check that installed rules are loaded, by sending to a local port that they block for the node's user."""
     if not UNIT.exists() or service.served_home() != home.path:
         return

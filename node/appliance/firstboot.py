@@ -9,7 +9,7 @@ Source: the Tor Project's instructions for its Debian repository and for automat
 from shlex import quote
 from typing import Final
 
-from node.appliance.installed_versions import USUAL
+from node.appliance.installed_versions import DEFAULT_DIRECTORY
 from node.appliance.recovery import GENERATED, SAVED
 
 USER: Final = "lucid-node"
@@ -170,7 +170,7 @@ def script(package: str, quota_gb: int | None, releases: str | None) -> str:
     if releases:
         follow = f"lucid-node update follow {quote(releases)} --root {NETWORK}.root.json --home {HOME}\n"
         # so that the command on the PATH is the running version
-        follow += f"ln -sfn {USUAL}/current/bin/lucid-node /usr/local/bin/\n"
+        follow += f"ln -sfn {DEFAULT_DIRECTORY}/current/bin/lucid-node /usr/local/bin/\n"
     return (_START + _PACKAGES + _KEYS + _RECOVERY + _SERVICE).format(
         tor_key=_TOR_KEY,
         package=quote(package),

@@ -27,11 +27,11 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
 from node.appliance.release_info import NEVER
-from node.appliance.venv import compile_below, make_environment, take_compiled
+from node.appliance.venv import compile_below, make_environment, reuse_bytecode
 from node.exits import UnavailableError, reason
 from pipeline import durable
 
-USUAL: Final = Path("/opt/lucid")
+DEFAULT_DIRECTORY: Final = Path("/opt/lucid")
 KEPT: Final = 3
 """The number of healthy versions that are kept for rollback."""
 HISTORY_MAX: Final = 50
@@ -114,7 +114,7 @@ class Versions:
     def ours(cls) -> "Versions":
         """Return the directory that this process runs from, or else the default one, which may not exist."""
         folder = Path(os.path.realpath(sys.prefix)).parent  # it may have been started through a link
-        return cls(folder.parent if folder.name == "versions" else USUAL)
+        return cls(folder.parent if folder.name == "versions" else DEFAULT_DIRECTORY)
 
     @property
     def running(self) -> str:
@@ -172,7 +172,7 @@ class Versions:
             made.chmod(0o755)
             minor, before = f"{sys.version_info.major}.{sys.version_info.minor}", self._all / self.running
             make_environment(made, final, python, minor, wheels, before if self.running else None)
-            take_compiled(Path(sys.prefix) / "lib", made / "lib")
+            reuse_bytecode(Path(sys.prefix) / "lib", made / "lib")
             compile_below(made / "lib", made, final, python)
             os.sync()  # it must be complete on disk before it gets its final name
             shutil.rmtree(final, ignore_errors=True)
@@ -186,7 +186,7 @@ class Versions:
         """Remove every version that is not current, not recently healthy, and not in use by a process."""
         needed = {*self.state().proven[:KEPT], self.running}
         for folder in self._all.iterdir():
-            if folder.name not in needed and not _is_run(folder):
+            if folder.name not in needed and not _is_in_use(folder):
                 shutil.rmtree(folder, ignore_errors=True)
 
     @contextmanager
@@ -210,7 +210,7 @@ class Versions:
             os.umask(mask)
 
 
-def _is_run(folder: Path) -> bool:
+def _is_in_use(folder: Path) -> bool:
     """Return whether a process was started from a directory, such as a recorder that outlived an update."""
     for words in Path("/proc").glob("[0-9]*/cmdline"):
         try:

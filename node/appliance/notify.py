@@ -19,7 +19,7 @@ EXTEND_S: Final = 120
 """How long start-up may go without progress once the unit's own timeout has passed."""
 
 
-def tell(state: str) -> None:
+def send(state: str) -> None:
     """Send a state such as READY=1, if systemd has provided a notification socket."""
     name = notify_socket()
     if name is None:
@@ -34,12 +34,12 @@ async def extend(progress: Callable[[], int]) -> None:
     while True:
         await trio.sleep(EXTEND_S / 2)
         if progress() != before:
-            tell(f"EXTEND_TIMEOUT_USEC={EXTEND_S * 1_000_000}")
+            send(f"EXTEND_TIMEOUT_USEC={EXTEND_S * 1_000_000}")
         before = progress()
 
 
 @contextmanager
-def extended(nursery: trio.Nursery) -> Iterator[None]:
+def extend_while_busy(nursery: trio.Nursery) -> Iterator[None]:
     """Extend systemd's start timeout while the block keeps the disk or the CPU busy.
 
     Compacting or rebuilding a large store can take longer than the unit's start timeout, and would be killed at every
@@ -63,9 +63,9 @@ def _work_done() -> int:
     return usage.ru_inblock + usage.ru_oublock + int(usage.ru_utime)
 
 
-async def beat() -> None:
+async def ping_watchdog() -> None:
     """Ping the watchdog twice per interval until cancelled. Returns at once if there is no watchdog."""
     patience = watchdog_s()
     while patience is not None:
-        tell("WATCHDOG=1")
+        send("WATCHDOG=1")
         await trio.sleep(patience / 2)

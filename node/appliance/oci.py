@@ -122,7 +122,7 @@ def _manifest(blobs: Path, architecture: str, root: Path) -> dict[str, Any]:
     with (
         packed.open("wb") as file,
         gzip.GzipFile("", "wb", 6, file, mtime=0) as out,
-        tarfile.open(fileobj=_Hashed(out, plain), mode="w|", format=tarfile.GNU_FORMAT) as archive,
+        tarfile.open(fileobj=_HashingWriter(out, plain), mode="w|", format=tarfile.GNU_FORMAT) as archive,
     ):
         for path in _sorted(root):
             _add(archive, path, root)
@@ -143,12 +143,12 @@ def _manifest(blobs: Path, architecture: str, root: Path) -> dict[str, Any]:
         "schemaVersion": 2,
         "mediaType": _kind("manifest.v1+json"),
         "config": _blob(blobs, "config.v1+json", _json(config)),
-        "layers": [_named(blobs, "layer.v1.tar+gzip", packed)],
+        "layers": [_store_by_digest(blobs, "layer.v1.tar+gzip", packed)],
     }
     return _blob(blobs, "manifest.v1+json", _json(made)) | {"platform": {"architecture": architecture, "os": "linux"}}
 
 
-class _Hashed(io.RawIOBase):
+class _HashingWriter(io.RawIOBase):
     """A writer that hashes the data that passes through it."""
 
     def __init__(self, out: gzip.GzipFile, digest: Any) -> None:
@@ -196,10 +196,10 @@ def _json(value: Mapping[str, Any]) -> bytes:
 
 def _blob(blobs: Path, kind: str, data: bytes) -> dict[str, Any]:
     (blobs / "new").write_bytes(data)
-    return _named(blobs, kind, blobs / "new")
+    return _store_by_digest(blobs, kind, blobs / "new")
 
 
-def _named(blobs: Path, kind: str, file: Path) -> dict[str, Any]:
+def _store_by_digest(blobs: Path, kind: str, file: Path) -> dict[str, Any]:
     """Rename a file to its digest and return its descriptor."""
     with file.open("rb") as data:
         digest, size = file_digest(data, "sha256").hexdigest(), file.stat().st_size

@@ -53,12 +53,12 @@ class Release:
 
     def wheels(self, where: str) -> tuple[str, ...]:
         """Return the wheels for a platform; empty if the release does not support it."""
-        return next((one.wheels for one in self.wheelhouses if one.platform == where), ())
+        return next((wheelhouse.wheels for wheelhouse in self.wheelhouses if wheelhouse.platform == where), ())
 
     def turn(self, node: bytes) -> Millis | None:
         """Return when the rollout reaches a node, or None if it never does."""
         drawn = int.from_bytes(blake3(b"lucid/turn/v1" + self.version.encode() + node).digest()[:8], "big") % 100
-        reached = [one.hours for one in self.stages if drawn < one.percent]
+        reached = [stage.hours for stage in self.stages if drawn < stage.percent]
         return Millis(self.published + min(reached) * HOUR_MS) if reached else None
 
 
@@ -70,7 +70,7 @@ class Releases:
     releases: Annotated[tuple[Release, ...], Most(RELEASES_MAX)]
 
 
-def here() -> str:
+def current_platform() -> str:
     """Return the platform name of the running Python."""
     return platform_of(f"{sys.version_info.major}.{sys.version_info.minor}", platform.machine())
 

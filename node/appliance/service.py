@@ -17,7 +17,7 @@ from node.appliance.unit import CLOCK, CLOCK_UNIT, CREDENTIAL, NAME, Reach, Serv
 from node.config import Home
 from node.exits import UnavailableError, UsageError
 from node.net.endpoints import BadEndpointError, parse_endpoint
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier
 from node.settings import Config
 from pipeline import durable
@@ -62,7 +62,7 @@ def reach(home: Home) -> tuple[Reach, Path | None]:
 
     Raises UsageError.
     """
-    config, terms = home.config(), joined(home)
+    config, terms = home.config(), joined_network(home)
     if terms is not None and terms.genesis.carrier is Carrier.LOOPBACK:
         return Reach.LOOPBACK, None
     needed, control = _of_tor(config)
@@ -88,7 +88,7 @@ def _of_tor(config: Config) -> tuple[Reach, Path | None]:
     return Reach.NONE, Path(config.tor_control or config.tor_socks)
 
 
-def described(home: Home, user: str | None, *, closed: bool, versions: Versions | None = None) -> Service:
+def describe_service(home: Home, user: str | None, *, closed: bool, versions: Versions | None = None) -> Service:
     """Describe the service for a data directory. `closed` is whether its vault has a passphrase. Raises UsageError."""
     place = Home(home.path.resolve())
     who = account(place, user)
@@ -109,7 +109,9 @@ def described(home: Home, user: str | None, *, closed: bool, versions: Versions 
         Path(one) for one in (config.backup_keys_file, config.store_chunks_keys_file, config.store_password_file) if one
     }
     folders = (place.store, place.chunks, place.replicas, place.chain)
-    parts = {path.resolve() for path in folders if path.is_symlink() or os.path.ismount(path) or mounts.unmounted(path)}
+    parts = {
+        path.resolve() for path in folders if path.is_symlink() or os.path.ismount(path) or mounts.missing_mount(path)
+    }
     outside = tuple(sorted(writes)), tuple(sorted(reads)), tuple(sorted(parts))
     return Service(place.path, *who, command, tuple(sorted(needs)), needed, credential, groups, *outside)
 

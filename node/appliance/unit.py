@@ -86,7 +86,7 @@ class Service:
     """
 
 
-def quoted(text: str) -> str:
+def quote_value(text: str) -> str:
     """Quote a value for a unit file. Raises UsageError for unprintable characters."""
     if not text.isprintable():
         raise UsageError(f"{text!r} contains a character that a systemd unit cannot hold: use another path")
@@ -103,7 +103,7 @@ def unit(service: Service) -> str:
             "move the data directory"
         )
     command = [*service.command, "run", "--home", str(home)]
-    words = " ".join(map(quoted, command))
+    words = " ".join(map(quote_value, command))
     if service.credential is not None:
         words += f" --passphrase-file %d/{CREDENTIAL}"
     sections = {
@@ -150,7 +150,7 @@ def _mounts(service: Service) -> list[str]:
     otherwise.
     """
     required = dict.fromkeys([service.home, *service.parts, *service.needs])
-    lines = [f"RequiresMountsFor={quoted(str(path))}" for path in required]
+    lines = [f"RequiresMountsFor={quote_value(str(path))}" for path in required]
     places = [place for path in (*service.writes, *service.reads) for place in (path, *path.parents)]
     if optional := " ".join(dict.fromkeys(name for place in places if (name := _mount_unit(place)))):
         # This is what WantsMountsFor= does from systemd 256 on. Units that do not exist are ignored.
@@ -171,16 +171,16 @@ def _files(service: Service) -> list[str]:
     """Return the lines that allow writing only to the data directory and configured paths, and hide users' homes."""
     home, needs = service.home, service.needs
     lines = ["UMask=0077", "ProtectSystem=strict", "PrivateTmp=yes", "PrivateDevices=yes", "ProtectHome=tmpfs"]
-    lines += [f"BindReadOnlyPaths={quoted(str(path))}" for path in needs if _is_hidden(path) and path != home]
+    lines += [f"BindReadOnlyPaths={quote_value(str(path))}" for path in needs if _is_hidden(path) and path != home]
     hidden = [path for path in service.reads if _is_hidden(path) and not path.is_relative_to(home)]
-    lines += [f"BindReadOnlyPaths={quoted(f'-{path}')}" for path in hidden]
+    lines += [f"BindReadOnlyPaths={quote_value(f'-{path}')}" for path in hidden]
     lines += [_writable(path, "-") for path in service.writes if not path.is_relative_to(home)]
     lines += [_writable(path) for path in service.parts if not path.is_relative_to(home)]
     return [*lines, _writable(home)]
 
 
 def _writable(path: Path, optional: str = "") -> str:
-    return f"{'BindPaths' if _is_hidden(path) else 'ReadWritePaths'}={quoted(f'{optional}{path}')}"
+    return f"{'BindPaths' if _is_hidden(path) else 'ReadWritePaths'}={quote_value(f'{optional}{path}')}"
 
 
 def _is_hidden(path: Path) -> bool:

@@ -48,7 +48,7 @@ def make_environment(
         file.chmod(0o755)
 
 
-def take_compiled(ours: Path, made: Path) -> None:
+def reuse_bytecode(ours: Path, made: Path) -> None:
     """Copy the bytecode of unchanged modules from the running environment, since most packages do not change."""
     for source in made.rglob("*.py"):
         if source.stat().st_nlink > 1:
@@ -71,7 +71,7 @@ def compile_below(folder: Path, made: Path, at: Path, python: Path | str = sys.e
     subprocess.run(command, check=False, capture_output=True)
 
 
-def _linked(known: Path, item: ZipInfo, target: Path) -> bool:
+def _link_unchanged(known: Path, item: ZipInfo, target: Path) -> bool:
     """Hard-link a file and its bytecode from an older version if size and CRC-32 match; return whether that worked."""
     try:
         if known.stat().st_size != item.file_size or crc32(known.read_bytes()) != item.CRC:
@@ -100,7 +100,7 @@ def _unpack(wheel: Path, packages: Path, before: Path | None) -> None:
                     continue
                 target = packages / place
                 target.parent.mkdir(parents=True, exist_ok=True)
-                if before is not None and _linked(before / place, item, target):
+                if before is not None and _link_unchanged(before / place, item, target):
                     continue
                 with archive.open(item) as source, target.open("wb") as out:
                     shutil.copyfileobj(source, out)

@@ -2,18 +2,18 @@
 
 from node.backup import calls
 from node.backup.calls import BackupsArguments, BackupsResult
-from node.backup.scheduler import BackupWork, DailyBackup
-from node.control.server import Control, Request
+from node.backup.scheduler import BackupJob, BackupScheduler
+from node.control.server import ControlServer, Request
 from node.exits import UsageError
 
 
-class BackupCalls:
+class BackupApi:
     """The handler of `backups`, registered if a backup destination is configured."""
 
-    def __init__(self, daily: DailyBackup) -> None:
+    def __init__(self, daily: BackupScheduler) -> None:
         self._daily = daily
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handler."""
         control.register(calls.BACKUPS, self._backups)
 
@@ -21,7 +21,7 @@ class BackupCalls:
         """Queue the job named by `do`, if any, and return the job that is running."""
         if wanted := request.args.get("do"):
             try:
-                self._daily.request(BackupWork(wanted))
+                self._daily.request(BackupJob(wanted))
             except ValueError:
-                raise UsageError(f"the argument do must be one of {', '.join(BackupWork)}") from None
+                raise UsageError(f"the argument do must be one of {', '.join(BackupJob)}") from None
         return {"doing": self._daily.doing}

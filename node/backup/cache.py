@@ -23,19 +23,19 @@ from blake3 import blake3
 
 from consensus.encoding import MalformedError
 from consensus.records import pack, unpack
-from node.backup.repository import CopySeries, HomeCopy
+from node.backup.repository import HomeCopy, SnapshotSeries
 from node.config import Home
-from node.objectstore.backends import BackupPlace
+from node.objectstore.backends import ObjectStore
 from pipeline import durable
 
 COPIES: Final = "*-copies-*"
 MACHINE_ID: Final = Path("/etc/machine-id")
 
 
-class KnownCopies:
+class DestinationCache:
     """The local cache for one destination."""
 
-    def __init__(self, home: Home, place: BackupPlace) -> None:
+    def __init__(self, home: Home, place: ObjectStore) -> None:
         self._place, self._folder = place, _folder(home, place.title)
         self._destinations = home.backups / "destinations"
         # A data directory that was copied to another machine or directory must not claim the snapshots of the original.
@@ -70,7 +70,7 @@ class KnownCopies:
         """Return the names of the snapshots that were at the destination after the last run."""
         return {file.name.replace("-", "/") for file in self._folder.glob(f"[0-9a-f]{COPIES}")}
 
-    def read(self, series: CopySeries, name: str) -> HomeCopy:
+    def read(self, series: SnapshotSeries, name: str) -> HomeCopy:
         """Return a snapshot from the cache, or else from the destination. Raises ObjectChangedError,
         UnavailableError.
         """
@@ -124,7 +124,7 @@ class KnownCopies:
         return self._folder / name.replace("/", "-")
 
 
-def copies_at(home: Home, title: str) -> list[HomeCopy]:
+def read_cached_snapshots(home: Home, title: str) -> list[HomeCopy]:
     """Return the cached snapshots of a destination, newest first, without contacting it."""
     found = []
     for file in _folder(home, title).glob(COPIES):

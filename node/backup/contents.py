@@ -40,7 +40,7 @@ _ENDS: Final = 1024
 """On average, one key in this many ends a piece."""
 
 
-class Pieces:
+class PieceWriter:
     """A collector of rows that passes each finished piece to `emit`."""
 
     def __init__(self, emit: Callable[[bytes], None]) -> None:
@@ -74,7 +74,7 @@ def rows_in(piece: bytes) -> Iterator[tuple[bytes, bytes]]:
         at = middle + value
 
 
-def write_files(home: Home, pieces: Pieces, places: Collection[str]) -> list[str]:
+def write_files(home: Home, pieces: PieceWriter, places: Collection[str]) -> list[str]:
     """Write the small files of the data directory, and return a message for each one that had to be skipped.
 
     The store, machine-specific files, data that peers hold and the paths in `places` are excluded.
@@ -144,7 +144,7 @@ def file_key(home: Home, path: Path) -> bytes:
     return FILE + os.fsencode(path.relative_to(home.path))
 
 
-def place_of(home: Home, key: bytes) -> Path:
+def path_from_key(home: Home, key: bytes) -> Path:
     """Return the path for a file's row key. Raises MalformedError if it is outside the data directory."""
     path = PurePosixPath(os.fsdecode(key[len(FILE) :]))
     if path.is_absolute() or ".." in path.parts:

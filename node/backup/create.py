@@ -14,29 +14,29 @@ from typing import Final
 
 from consensus.ids import Millis
 from consensus.records import pack
-from node.backup.cache import KnownCopies
-from node.backup.contents import Pieces, records, write_files
+from node.backup.cache import DestinationCache
+from node.backup.contents import PieceWriter, records, write_files
 from node.backup.destination import DestinationKey, identify
 from node.backup.digests import DigestTable
 from node.backup.inventory import Coverage, SessionInventory
-from node.backup.last_run import account_of, keep_account
+from node.backup.last_run import load_backup_status, save_backup_status
 from node.backup.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.locks import DestinationLocks, LockedError
 from node.backup.prune import Pruner, compare_all
 from node.backup.recordings import RecordingBackup
-from node.backup.repository import CopySeries, HomeCopy, ObjectChangedError, staying
+from node.backup.repository import HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
 from node.backup.snapshots import SnapshotCatalog, StoredSnapshot
 from node.backup.upload import PieceUploader
 from node.backup.vaults import store_vault
-from node.backup.workers import Told
+from node.backup.workers import ProgressCallback
 from node.config import Home
-from node.console import counted
+from node.console import format_count
 from node.exits import CommandError, UnavailableError, reason
-from node.objectstore.backends import BackupPlace, FolderPlace
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
-from node.sessions.read_home import is_outdated, reading
+from node.sessions.read_home import is_outdated, open_for_reading
 from node.settings import Config
-from node.store.integrity import MEND
+from node.store.integrity import RECOVER_HINT
 from node.store.reading import Reader, has_store
 from node.wallet.vault import Secrets
 
@@ -45,7 +45,7 @@ DAMAGED: Final = "damaged"
 
 
 @dataclass(frozen=True, slots=True)
-class BackupWish:
+class BackupOptions:
     """Backup options: the data to include, and how many daily, weekly and monthly snapshots to keep."""
 
     chunks: bool = False
@@ -60,7 +60,7 @@ class BackupWish:
 
 
 @dataclass(frozen=True, slots=True)
-class BackupMade:
+class BackupResult:
     """The result of a backup."""
 
     copy: HomeCopy
@@ -82,7 +82,7 @@ class BackupRunningError(UnavailableError):
 
 
 @contextmanager
-def alone(home: Home) -> Iterator[None]:
+def backup_lock(home: Home) -> Iterator[None]:
     """Hold the data directory's backup lock. Raises BackupRunningError if another process holds it."""
     with suppress(OSError):
         home.backups.mkdir(mode=0o700, exist_ok=True)
@@ -97,19 +97,21 @@ def alone(home: Home) -> Iterator[None]:
         os.close(lock)
 
 
-def back_up(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, progress: Told) -> BackupMade:
+def back_up(
+    home: Home, secrets: Secrets, place: ObjectStore, wish: BackupOptions, progress: ProgressCallback
+) -> BackupResult:
     """Back up a data directory, whether or not its node is running.
 
     Raises UnavailableError, UsageError, CheckFailedError, OSError.
     """
-    known = KnownCopies(home, place)
+    known = DestinationCache(home, place)
     locks = DestinationLocks(place, DestinationKey.of(secrets), known, append_only=wish.append_only)
-    with alone(home), ExitStack() as stack:
+    with backup_lock(home), ExitStack() as stack:
         # `reading` refuses a data directory whose store is gone while its redo log can still restore it.
-        reader = stack.enter_context(reading(home)) if has_store(home.store) or home.redo.exists() else None
+        reader = stack.enter_context(open_for_reading(home)) if has_store(home.store) or home.redo.exists() else None
         warnings = identify(home, secrets, place, known, init=wish.init)
         stack.enter_context(locks.writing())
-        made = _BackupRun(home, SnapshotCatalog(place, CopySeries.all_of(secrets), known), known, locks, wish).run(
+        made = _BackupRun(home, SnapshotCatalog(place, SnapshotSeries.all_of(secrets), known), known, locks, wish).run(
             reader, stack, progress
         )
     return replace(made, warnings=(*warnings, *made.warnings))
@@ -119,7 +121,12 @@ class _BackupRun:
     """One backup, under the destination's write lock."""
 
     def __init__(
-        self, home: Home, catalog: SnapshotCatalog, known: KnownCopies, locks: DestinationLocks, wish: BackupWish
+        self,
+        home: Home,
+        catalog: SnapshotCatalog,
+        known: DestinationCache,
+        locks: DestinationLocks,
+        wish: BackupOptions,
     ) -> None:
         self._home, self._catalog, self._known, self._locks, self._wish = home, catalog, known, locks, wish
         self._place, self._series = catalog.place, catalog.series[0]
@@ -128,7 +135,7 @@ class _BackupRun:
         self._retired = set(known.read_note("retired"))
         """The series of former master keys that have been removed completely and are no longer listed."""
 
-    def run(self, reader: Reader | None, stack: ExitStack, progress: Told) -> BackupMade:
+    def run(self, reader: Reader | None, stack: ExitStack, progress: ProgressCallback) -> BackupResult:
         home, series, place, catalog = self._home, self._series, self._place, self._catalog
         listed, chunks = cached_chunks(series, place, self._known, catalog.names(), self._at)
         pieces = series.objects(place, "pieces")
@@ -152,7 +159,7 @@ class _BackupRun:
         cache_chunks(series, place, self._known, catalog.names(), listed, chunks)
         left_out = 0 if self._wish.chunks else recordings.pending_bytes
         faults, warnings = (*self._faults, *recordings.faults.messages()), (*self._warnings, *pruner.warnings)
-        return BackupMade(copy, name, sent, left_out, pruner.removed, faults, warnings)
+        return BackupResult(copy, name, sent, left_out, pruner.removed, faults, warnings)
 
     def _recheck_damaged(self, pieces: dict[str, int], chunks: DigestTable) -> list[str]:
         """Read the objects that a restore test reported, drop those still damaged from the listings, and return
@@ -177,18 +184,20 @@ class _BackupRun:
         return damaged
 
     def _collect(
-        self, reader: Reader | None, uploader: PieceUploader, stored: dict[CopySeries, DigestTable]
+        self, reader: Reader | None, uploader: PieceUploader, stored: dict[SnapshotSeries, DigestTable]
     ) -> tuple[SessionInventory, RecordingBackup, int]:
         """Split the data directory into pieces and survey its recordings.
 
         The last result is the number of pieces in the inventory.
         """
-        home, wish, pieces, inventory = self._home, self._wish, Pieces(uploader.add), SessionInventory()
+        home, wish, pieces, inventory = self._home, self._wish, PieceWriter(uploader.add), SessionInventory()
         # Read journals before records, so that a chunk sealed in between appears in at least one of them.
         self._faults += write_files(home, pieces, (self._place.title, home.config().store_chunks_to))
         if reader is not None:
             if is_outdated(home, reader):
-                self._faults.append(f"the newest records, because {home.store} is older than its redo log: {MEND}")
+                self._faults.append(
+                    f"the newest records, because {home.store} is older than its redo log: {RECOVER_HINT}"
+                )
             for key, value in records(reader, chain=wish.chain):
                 inventory.observe(key, value)
                 pieces.add(key, value)
@@ -199,14 +208,14 @@ class _BackupRun:
         if wish.chunks:
             self._faults += recordings.storage_faults()
         if recordings.only_there:
-            count = counted(recordings.only_there, "chunk is", "chunks are")
+            count = format_count(recordings.only_there, "chunk is", "chunks are")
             self._warnings.append(f"{count} in the backup but missing from this node: `lucid-node scrub` shows which")
         count_before = len(uploader.digests)
         inventory.write(pieces, with_recordings=wish.chunks)
         uploader.digests[:] = uploader.digests[count_before:] + uploader.digests[:count_before]
         return inventory, recordings, len(uploader.digests) - count_before
 
-    def _upload(self, uploader: PieceUploader, recordings: RecordingBackup, progress: Told) -> int:
+    def _upload(self, uploader: PieceUploader, recordings: RecordingBackup, progress: ProgressCallback) -> int:
         """Return how many bytes were stored."""
         total = uploader.pending_bytes + (recordings.pending_bytes if self._wish.chunks else 0)
         done = sent = 0
@@ -217,7 +226,7 @@ class _BackupRun:
             progress(done := done + size, total)
         return sent + sum(uploader.uploaded.values())
 
-    def _write_snapshot(self, copy: HomeCopy, formers: list[CopySeries]) -> str:
+    def _write_snapshot(self, copy: HomeCopy, formers: list[SnapshotSeries]) -> str:
         series, place, catalog = self._series, self._place, self._catalog
         previous = self._known.read_note("covered")[:1]
         if previous and previous[0] not in catalog.names():
@@ -253,7 +262,7 @@ class _BackupRun:
             self._warnings.append(f"old data stays at {self._place.title} until the next backup, because {error}")
         if count := sum(1 for _ in recordings.of_deleted_sessions()):
             self._warnings.append(
-                f"{counted(count, 'chunk')} of deleted sessions will stay at {self._place.title} until a backup may "
+                f"{format_count(count, 'chunk')} of deleted sessions will stay at {self._place.title} until a backup may "
                 "delete"
             )
 
@@ -263,10 +272,10 @@ class _BackupRun:
         catalog, series, wish, written = self._catalog, self._series, self._wish, self._known.written_snapshots()
         ours = {name: one.copy for name, one in catalog.readable.items() if name in written and one.series == series}
         pruner.remove_deleted(recordings)
-        expired = ours.keys() - staying(ours, wish.days, wish.weeks, wish.months)
+        expired = ours.keys() - select_retained(ours, wish.days, wish.weeks, wish.months)
         pruner.remove_snapshots(sorted(expired & covered))
         pruner.sweep(series, pieces)
-        if isinstance(self._place, FolderPlace):
+        if isinstance(self._place, DirectoryObjectStore):
             self._place.remove_leftovers(series.name)
         for former in list(recordings.stored)[1:]:
             names = {name for name in catalog.names(former) if name in catalog.readable}
@@ -282,24 +291,26 @@ class _BackupRun:
         self._known.save_note("retired", sorted(self._retired))
 
 
-def wish_of(config: Config, *, chunks: bool = False, chain: bool = False) -> BackupWish:
+def options_from_config(config: Config, *, chunks: bool = False, chain: bool = False) -> BackupOptions:
     """Return the backup options from the settings; `chunks` and `chain` enable these parts in addition."""
     what = (chunks or config.backup_chunks, chain or config.backup_chain)
     kept = (config.backup_days, config.backup_weeks, config.backup_months)
-    return BackupWish(*what, *kept, append_only=config.backup_append_only)
+    return BackupOptions(*what, *kept, append_only=config.backup_append_only)
 
 
-def accounted(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, progress: Told) -> BackupMade:
+def back_up_and_record(
+    home: Home, secrets: Secrets, place: ObjectStore, wish: BackupOptions, progress: ProgressCallback
+) -> BackupResult:
     """Run `back_up` and record the outcome for `status` and `doctor`. Raises the same errors."""
-    account = replace(account_of(home), tried=Millis(time.time_ns() // 1_000_000))
+    account = replace(load_backup_status(home), tried=Millis(time.time_ns() // 1_000_000))
     try:
         made = back_up(home, secrets, place, wish, progress)
     except BackupRunningError:
         raise
     except (CommandError, OSError) as error:
         why = reason(error) if isinstance(error, OSError) else str(error)
-        keep_account(home, replace(account, trouble=why[:2000]))
+        save_backup_status(home, replace(account, trouble=why[:2000]))
         raise
     at, trouble = made.copy.at, "; ".join(made.faults[:3])[:2000]
-    keep_account(home, replace(account, made=at, tried=at, place=place.title[:4096], trouble=trouble))
+    save_backup_status(home, replace(account, made=at, tried=at, place=place.title[:4096], trouble=trouble))
     return made

@@ -4,12 +4,12 @@ import os
 from dataclasses import dataclass, field
 from typing import Final
 
-from node.backup.cache import KnownCopies
-from node.backup.last_run import account_of
-from node.backup.repository import CopySeries, ObjectChangedError, read_sealed
+from node.backup.cache import DestinationCache
+from node.backup.last_run import load_backup_status
+from node.backup.repository import ObjectChangedError, SnapshotSeries, read_sealed
 from node.config import Home
 from node.exits import UnavailableError
-from node.objectstore.backends import BackupPlace
+from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.wallet.vault import Secrets
 from pipeline.sealing.seal import RecordKey, expand, extract
@@ -38,15 +38,15 @@ class DestinationKey:
         """The name of the marker object."""
         return f"destination-{self.owner}"
 
-    def put(self, place: BackupPlace, name: str, plain: bytes) -> None:
+    def put(self, place: ObjectStore, name: str, plain: bytes) -> None:
         """Encrypt and store an object."""
         place.put(name, self.key.seal(plain, name.encode()))
 
-    def get(self, place: BackupPlace, name: str) -> bytes:
+    def get(self, place: ObjectStore, name: str) -> bytes:
         """Fetch and decrypt an object. Raises ObjectNotFoundError, ObjectChangedError, UnavailableError."""
         return read_sealed(place, name, lambda sealed: self.key.open(sealed, name.encode()))
 
-    def marker_id(self, place: BackupPlace) -> str | None:
+    def marker_id(self, place: ObjectStore) -> str | None:
         """Return the ID in a destination's marker, or None if the marker is missing or damaged."""
         try:
             return self.get(place, self.marker).hex()
@@ -54,7 +54,9 @@ class DestinationKey:
             return None
 
 
-def identify(home: Home, secrets: Secrets, place: BackupPlace, known: KnownCopies, *, init: bool = False) -> list[str]:
+def identify(
+    home: Home, secrets: Secrets, place: ObjectStore, known: DestinationCache, *, init: bool = False
+) -> list[str]:
     """Check that a destination is one of this node's, and mark a new one. Return warnings.
 
     Raises UnavailableError, before anything is written, if this node's backups have vanished from it, unless `init` is
@@ -64,11 +66,11 @@ def identify(home: Home, secrets: Secrets, place: BackupPlace, known: KnownCopie
     found, expected, cached = key.marker_id(place), known.marker_id(), known.cached_snapshots()
     is_replaced = None not in (found, expected) and found != expected
     if found is None:
-        account = account_of(home)
+        account = load_backup_status(home)
         expects_backups = bool(cached) or expected is not None or (account.made > 0 and account.place == place.title)
     else:
         expects_backups = bool(cached) and not is_replaced
-    if expects_backups and not any(series.list_snapshots(place) for series in CopySeries.all_of(secrets)):
+    if expects_backups and not any(series.list_snapshots(place) for series in SnapshotSeries.all_of(secrets)):
         if not init:
             raise UnavailableError(
                 f"{place.title} has none of the snapshots that this node stored there, so nothing was written: mount "

@@ -4,22 +4,22 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from consensus.ids import Millis
-from node.backup.cache import KnownCopies
-from node.backup.create import alone
+from node.backup.cache import DestinationCache
+from node.backup.create import backup_lock
 from node.backup.destination import DestinationKey, identify
 from node.backup.inventory import Coverage
 from node.backup.locks import DestinationLocks
 from node.backup.prune import Pruner
-from node.backup.repository import CopySeries, ObjectChangedError
+from node.backup.repository import ObjectChangedError, SnapshotSeries
 from node.backup.snapshots import SnapshotCatalog, no_snapshot, snapshot_id
 from node.config import Home
 from node.exits import UsageError
-from node.objectstore.backends import BackupPlace
+from node.objectstore.backends import ObjectStore
 from node.wallet.vault import Secrets
 
 
 @dataclass(frozen=True, slots=True)
-class Forgotten:
+class ForgetResult:
     """The result of `forget`."""
 
     count: int
@@ -30,20 +30,20 @@ class Forgotten:
 def forget(
     home: Home,
     secrets: Secrets,
-    place: BackupPlace,
+    place: ObjectStore,
     before: Millis | None,
     ids: Collection[str] = (),
     *,
     force: bool = False,
-) -> Forgotten:
+) -> ForgetResult:
     """Remove the snapshots with these IDs, and those from before a time except the newest.
 
     A date alone removes no snapshot with sessions that are missing from the newest one; that requires its ID, or
     `force`. Raises UsageError, UnavailableError, and ObjectChangedError if the newest snapshot is damaged.
     """
-    known, series = KnownCopies(home, place), CopySeries.all_of(secrets)
+    known, series = DestinationCache(home, place), SnapshotSeries.all_of(secrets)
     locks = DestinationLocks(place, DestinationKey.of(secrets), known)
-    with alone(home):
+    with backup_lock(home):
         if not any(one.list_snapshots(place) for one in series):
             raise no_snapshot(SnapshotCatalog(place, series))
         identify(home, secrets, place, known)
@@ -62,7 +62,9 @@ def forget(
             going, kept, before_count = set(named), list[str](), len(catalog.names())
             for snapshot in (one for one in older if before is not None and one.copy.at < before):
                 # Earlier releases name a snapshot by the full second that follows it.
-                is_named = before == (snapshot.copy.at // 1000 + 1) * 1000 and snapshot.name in known.written_snapshots()
+                is_named = (
+                    before == (snapshot.copy.at // 1000 + 1) * 1000 and snapshot.name in known.written_snapshots()
+                )
                 if force or is_named or pruner.coverage.compare(snapshot.series, snapshot.copy).is_covered:
                     going.add(snapshot.name)
                 else:
@@ -78,4 +80,4 @@ def forget(
             for one in affected:
                 if not pruner.sweep(one, one.objects(place, "pieces"), force=force or one in unreadable):
                     kept.append(pruner.warnings[-1])
-    return Forgotten(before_count - len(catalog.names()), tuple(kept))
+    return ForgetResult(before_count - len(catalog.names()), tuple(kept))

@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 from blake3 import blake3
 
 from consensus.encoding import MalformedError
-from node.backup.contents import RECORD, Pieces, rows_in
-from node.backup.repository import CopySeries, HomeCopy, ObjectChangedError
-from node.objectstore.backends import BackupPlace
+from node.backup.contents import RECORD, PieceWriter, rows_in
+from node.backup.repository import HomeCopy, ObjectChangedError, SnapshotSeries
+from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.store.rows import decode, encode
 
@@ -40,7 +40,7 @@ class SessionInventory:
             session, manifest = entry
             self.sessions[session] = manifest or self.sessions.get(session, b"")
 
-    def write(self, pieces: Pieces, *, with_recordings: bool) -> None:
+    def write(self, pieces: PieceWriter, *, with_recordings: bool) -> None:
         """Write the inventory's rows."""
         for session in sorted(self.sessions):
             pieces.add(ENTRY + session, self.sessions[session])
@@ -94,7 +94,7 @@ class Coverage:
     """A comparison of snapshots with one reference snapshot. Pieces that they share with it are not fetched."""
 
     def __init__(
-        self, place: BackupPlace, inventory: SessionInventory, series: CopySeries, copy: HomeCopy, end: int
+        self, place: ObjectStore, inventory: SessionInventory, series: SnapshotSeries, copy: HomeCopy, end: int
     ) -> None:
         """Set the reference. `end` is the number of pieces in its inventory, or 0 if it has none."""
         self._place, self._inventory = place, inventory
@@ -104,7 +104,7 @@ class Coverage:
         self._lacking = set[bytes]()
 
     @classmethod
-    def load(cls, place: BackupPlace, series: CopySeries, copy: HomeCopy) -> "Coverage":
+    def load(cls, place: ObjectStore, series: SnapshotSeries, copy: HomeCopy) -> "Coverage":
         """Use a stored snapshot as the reference. Raises ObjectChangedError if it is damaged."""
         inventory = SessionInventory()
         for number, digest in enumerate(copy.pieces, 1):
@@ -115,7 +115,7 @@ class Coverage:
                 return cls(place, inventory, series, copy, number)
         return cls(place, inventory, series, copy, 0)
 
-    def compare(self, series: CopySeries, copy: HomeCopy) -> SnapshotComparison:
+    def compare(self, series: SnapshotSeries, copy: HomeCopy) -> SnapshotComparison:
         """Compare a snapshot with the reference. If its inventory is damaged, its records are compared instead."""
         before, is_covered, unreadable, in_inventory = len(self._lacking), True, 0, True
         for digest in copy.pieces:
@@ -131,11 +131,11 @@ class Coverage:
                 unreadable, in_inventory = 0, False
         return SnapshotComparison(is_covered and not unreadable, len(self._lacking) - before, not unreadable)
 
-    def covers_piece(self, series: CopySeries, name: str) -> bool:
+    def covers_piece(self, series: SnapshotSeries, name: str) -> bool:
         """Return whether the reference holds every session that appears in a piece. Raises ObjectChangedError."""
         return self._result(series, name).is_covered
 
-    def _result(self, series: CopySeries, name: str) -> _PieceResult:
+    def _result(self, series: SnapshotSeries, name: str) -> _PieceResult:
         if name not in self._results:
             piece = fetch_piece(series, self._place, name)
             lacking = set(self._inventory.missing_sessions(piece))
@@ -144,7 +144,7 @@ class Coverage:
         return self._results[name]
 
 
-def fetch_piece(series: CopySeries, place: BackupPlace, name: str) -> bytes:
+def fetch_piece(series: SnapshotSeries, place: ObjectStore, name: str) -> bytes:
     """Fetch a piece. Raises ObjectChangedError if it is damaged or missing."""
     try:
         return series.get(place, name)

@@ -9,11 +9,11 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
 from node.config import Home
-from node.console import counted
+from node.console import format_count
 from pipeline import durable
 
 DAY_MS: Final = 86_400_000
-LATE_MS: Final = 2 * DAY_MS
+OVERDUE_MS: Final = 2 * DAY_MS
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class BackupAccount:
     """The time of the last snapshot that passed a restore test."""
 
 
-def account_of(home: Home) -> BackupAccount:
+def load_backup_status(home: Home) -> BackupAccount:
     """Return the stored backup status, or an empty one if it cannot be read."""
     try:
         return unpack(BackupAccount, _file(home).read_bytes())
@@ -40,7 +40,7 @@ def account_of(home: Home) -> BackupAccount:
         return BackupAccount()
 
 
-def keep_account(home: Home, account: BackupAccount) -> None:
+def save_backup_status(home: Home, account: BackupAccount) -> None:
     """Store the backup status. Write errors are ignored, because a backup of a full or read-only disk is still
     valid.
     """
@@ -49,7 +49,7 @@ def keep_account(home: Home, account: BackupAccount) -> None:
         durable.replace(_file(home), pack(account))
 
 
-def late(account: BackupAccount, now: Millis) -> str | None:
+def overdue_warning(account: BackupAccount, now: Millis) -> str | None:
     """Return a warning if the last backup is missing, overdue or incomplete, or else None.
 
     Call this only for a node with a configured destination.
@@ -57,13 +57,13 @@ def late(account: BackupAccount, now: Millis) -> str | None:
     why = f" ({account.trouble})" if account.trouble else ""
     if not account.made:
         return f"this node was never backed up{why}: run `lucid-node backup`"
-    if now - account.made > LATE_MS:
+    if now - account.made > OVERDUE_MS:
         days = (now - account.made) // DAY_MS
-        return f"the last backup is {counted(days, 'day')} old{why}: run `lucid-node backup`"
-    return incomplete(account)
+        return f"the last backup is {format_count(days, 'day')} old{why}: run `lucid-node backup`"
+    return incomplete_warning(account)
 
 
-def incomplete(account: BackupAccount) -> str | None:
+def incomplete_warning(account: BackupAccount) -> str | None:
     """Return a warning if the newest snapshot is incomplete, or else None."""
     if account.trouble and account.tried == account.made:
         return f"the last backup is incomplete: {account.trouble}"

@@ -12,12 +12,12 @@ from typing import Final
 from blake3 import blake3
 
 from consensus.ids import Millis
-from node.backup.cache import KnownCopies
+from node.backup.cache import DestinationCache
 from node.backup.digests import DigestTable
 from node.backup.last_run import DAY_MS
-from node.backup.repository import CopySeries
+from node.backup.repository import SnapshotSeries
 from node.backup.workers import as_finished
-from node.objectstore.backends import BackupPlace, FolderPlace
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 
 CACHED_MS: Final = 7 * DAY_MS
 SMALL_OBJECTS: Final = 1000
@@ -27,7 +27,7 @@ _SHARD_OBJECTS: Final = 40
 """With more in the first of the 256 shards, there are over 10,000 chunks, and they are listed shard by shard."""
 
 
-def list_chunks(series: CopySeries, place: BackupPlace) -> DigestTable:
+def list_chunks(series: SnapshotSeries, place: ObjectStore) -> DigestTable:
     """Return the size of every chunk object of a series, keyed by chunk ID."""
     table = DigestTable()
     for objects in _listings(series, place):
@@ -41,7 +41,7 @@ def digest_of(name: str) -> bytes:
     return bytes.fromhex(name[-64:])
 
 
-def _listings(series: CopySeries, place: BackupPlace) -> Iterator[dict[str, int]]:
+def _listings(series: SnapshotSeries, place: ObjectStore) -> Iterator[dict[str, int]]:
     first = series.objects(place, "chunks", "00")
     if len(first) <= _SHARD_OBJECTS:
         yield series.objects(place, "chunks")
@@ -51,7 +51,7 @@ def _listings(series: CopySeries, place: BackupPlace) -> Iterator[dict[str, int]
 
 
 def cached_chunks(
-    series: CopySeries, place: BackupPlace, known: KnownCopies, snapshots: Collection[str], now: Millis
+    series: SnapshotSeries, place: ObjectStore, known: DestinationCache, snapshots: Collection[str], now: Millis
 ) -> tuple[Millis, DigestTable]:
     """Return the chunks of a series, and when they were listed.
 
@@ -69,26 +69,26 @@ def cached_chunks(
 
 
 def cache_chunks(
-    series: CopySeries,
-    place: BackupPlace,
-    known: KnownCopies,
+    series: SnapshotSeries,
+    place: ObjectStore,
+    known: DestinationCache,
     snapshots: Collection[str],
     listed: Millis,
     table: DigestTable,
 ) -> None:
     """Cache the listing at the end of a successful run, unless listing again is cheap."""
-    if isinstance(place, FolderPlace):
+    if isinstance(place, DirectoryObjectStore):
         return
     if len(table) > SMALL_OBJECTS or sum(size for _, size in table.entries()) > SMALL_BYTES:
         body = listed.to_bytes(8, "big") + table.dump()
         known.save_listing(_check(series, snapshots, body) + body)
 
 
-def _check(series: CopySeries, snapshots: Collection[str], body: bytes | memoryview) -> bytes:
+def _check(series: SnapshotSeries, snapshots: Collection[str], body: bytes | memoryview) -> bytes:
     return blake3(" ".join([series.name, *sorted(snapshots)]).encode()).update(body).digest()
 
 
-def _sample_matches(series: CopySeries, place: BackupPlace, table: DigestTable) -> bool:
+def _sample_matches(series: SnapshotSeries, place: ObjectStore, table: DigestTable) -> bool:
     """Compare one shard, which reveals a loss of many objects, as by a bucket's lifecycle rule."""
     shard = next(islice(table.entries(), secrets.randbelow(len(table)), None))[0][0]
     stored = DigestTable()

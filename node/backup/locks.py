@@ -23,12 +23,12 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from node.backup.cache import KnownCopies
+from node.backup.cache import DestinationCache
 from node.backup.destination import DestinationKey
 from node.backup.repository import ObjectChangedError
-from node.console import moment
+from node.console import format_time
 from node.exits import CommandError, UnavailableError
-from node.objectstore.backends import BackupPlace
+from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 
 RENEW_S: Final = 300.0
@@ -72,7 +72,7 @@ class DestinationLocks:
     """The locks of one owner at one destination. `known` is None for a restore, which has no local cache."""
 
     def __init__(
-        self, place: BackupPlace, key: DestinationKey, known: KnownCopies | None, *, append_only: bool = False
+        self, place: ObjectStore, key: DestinationKey, known: DestinationCache | None, *, append_only: bool = False
     ) -> None:
         self._place, self._key, self._known, self._append_only = place, key, known, append_only
         self._folder = f"locks/{key.owner}/"
@@ -160,7 +160,7 @@ class DestinationLocks:
             return None
         if _now() - holder.at > STALE_MS or (holder.at > _now() and self._is_unchanged(lock)):
             return None
-        return f"process {holder.pid} on {holder.host} (last renewed {moment(holder.at)})"
+        return f"process {holder.pid} on {holder.host} (last renewed {format_time(holder.at)})"
 
     def _is_unchanged(self, lock: StoredLock) -> bool:
         """Return whether this node saw the same renewal long ago. That works whatever the holder's clock says."""

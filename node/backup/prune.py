@@ -10,11 +10,11 @@ from contextlib import suppress
 from node.backup.inventory import Coverage
 from node.backup.locks import DestinationLocks
 from node.backup.recordings import RecordingBackup
-from node.backup.repository import CopySeries, ObjectChangedError
+from node.backup.repository import ObjectChangedError, SnapshotSeries
 from node.backup.snapshots import SnapshotCatalog, snapshot_id
 from node.backup.vaults import vault_names
 from node.backup.workers import as_finished
-from node.console import counted
+from node.console import format_count
 from node.objectstore.errors import ObjectNotFoundError
 from pipeline.proofs.manifest import Chunk
 
@@ -50,7 +50,7 @@ class Pruner:
             if (snapshot := self._catalog.readable.pop(name, None)) is not None:
                 self._released |= snapshot.pieces()
 
-    def sweep(self, series: CopySeries, pieces: Mapping[str, int], *, force: bool = False) -> bool:
+    def sweep(self, series: SnapshotSeries, pieces: Mapping[str, int], *, force: bool = False) -> bool:
         """Remove the pieces that no snapshot refers to, and damaged snapshots. Return whether that was safe.
 
         Pieces of unknown origin are read first, unless `force` is set. Most are leftovers of an interrupted run, but
@@ -78,13 +78,13 @@ class Pruner:
         self._remove(sorted(unreferenced))
         return True
 
-    def _is_redundant(self, series: CopySeries, piece: str, size: int) -> bool:
+    def _is_redundant(self, series: SnapshotSeries, piece: str, size: int) -> bool:
         try:
             return self.coverage.covers_piece(series, piece)
         except ObjectChangedError:
             return self._is_damaged(series, piece, size)
 
-    def _is_damaged(self, series: CopySeries, name: str, size: int) -> bool:
+    def _is_damaged(self, series: SnapshotSeries, name: str, size: int) -> bool:
         """Return whether the stored object itself is damaged, and not just the responses that carried it."""
         with suppress(ObjectNotFoundError):
             first = self._place.get(name)
@@ -100,7 +100,7 @@ class Pruner:
         for series, file in recordings.of_deleted_sessions():
             recordings.stored[series].discard(series.chunk_id(file))
 
-    def retire(self, former: CopySeries, recordings: RecordingBackup, *, with_vault: bool) -> bool:
+    def retire(self, former: SnapshotSeries, recordings: RecordingBackup, *, with_vault: bool) -> bool:
         """Remove the backup under a former master key, whose readable snapshots the caller has proved to be covered.
 
         Each of its chunks is first read back from the current series. Chunks that this node has no record of stay,
@@ -129,7 +129,7 @@ class Pruner:
         )
         if unknown:
             self.warnings.append(
-                f"{counted(unknown, 'chunk')} without a record on this node stayed in {former.prefix('chunks')} at "
+                f"{format_count(unknown, 'chunk')} without a record on this node stayed in {former.prefix('chunks')} at "
                 f"{self._place.title}: delete that directory if you do not want those recordings"
             )
         return not unknown
@@ -163,7 +163,7 @@ def compare_all(
             covered |= {name, *(proven if name == previous else ())}
         elif result.extra:
             faults.append(
-                f"{counted(result.extra, 'session')} of {snapshot.title}, which this node has lost or another machine "
+                f"{format_count(result.extra, 'session')} of {snapshot.title}, which this node has lost or another machine "
                 f"recorded. That snapshot was kept: `lucid-node backup restore DIR --snapshot {snapshot_id(name)}` "
                 f"restores it, and {forget} removes it"
             )

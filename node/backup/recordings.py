@@ -11,14 +11,14 @@ from consensus.errors import LucidError
 from consensus.ids import Digest
 from consensus.records import unpack
 from node import mounts
-from node.backup.contents import Pieces, file_key
+from node.backup.contents import PieceWriter, file_key
 from node.backup.digests import DigestTable
-from node.backup.repository import OVERHEAD, CopySeries, ObjectChangedError
+from node.backup.repository import OVERHEAD, ObjectChangedError, SnapshotSeries
 from node.backup.workers import as_finished
 from node.config import Home
-from node.console import counted
+from node.console import format_count
 from node.exits import reason
-from node.objectstore.backends import BackupPlace
+from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import HOLDS, Row
@@ -46,7 +46,7 @@ class FaultReport:
     def messages(self) -> list[str]:
         """Return the messages, and one more with the number of those that are not shown."""
         rest = self.count - len(self._messages)
-        return sorted(self._messages) + ([f"and {counted(rest, 'more fault')}"] if rest else [])
+        return sorted(self._messages) + ([f"and {format_count(rest, 'more fault')}"] if rest else [])
 
 
 class UnreadableError(LucidError):
@@ -59,7 +59,7 @@ class RecordingBackup:
     """
 
     def __init__(
-        self, home: Home, reader: Reader | None, place: BackupPlace, stored: dict[CopySeries, DigestTable]
+        self, home: Home, reader: Reader | None, place: ObjectStore, stored: dict[SnapshotSeries, DigestTable]
     ) -> None:
         self._home, self._reader, self._place, self._files = home, reader, place, chunks_of(home)
         self.stored = stored
@@ -120,7 +120,7 @@ class RecordingBackup:
                     "is missing from this node: `lucid-node restore --all` fetches it from storage nodes",
                 )
 
-    def _is_stored(self, series: CopySeries, chunk: Chunk) -> bool:
+    def _is_stored(self, series: SnapshotSeries, chunk: Chunk) -> bool:
         return self.stored[series].get(series.chunk_id(chunk.file)) == chunk.size + OVERHEAD
 
     def _report_lost(self, session: bytes, chunk: Chunk, why: str) -> None:
@@ -128,7 +128,7 @@ class RecordingBackup:
         if self._reader.get(DELETIONS, (session,)) is None:  # else it was deleted during this run
             self.faults.add(f"{chunk.name} of session {session.hex()} {why}")
 
-    def write_metadata_archives(self, pieces: Pieces) -> None:
+    def write_metadata_archives(self, pieces: PieceWriter) -> None:
         """Add the sealed files that are not chunks, so that a restored node can repair its metadata archives'
         replicas.
         """
@@ -137,7 +137,7 @@ class RecordingBackup:
             file = Digest(bytes(key[0]))  # type: ignore[arg-type]
             if file not in self._chunk_files and files.has(file):
                 try:
-                    pieces.add(file_key(self._home, files.path(file)), _intact(file, [partial(files.read, file)]))
+                    pieces.add(file_key(self._home, files.path(file)), _read_intact(file, [partial(files.read, file)]))
                 except UnreadableError as error:
                     self.faults.add(f"a metadata archive {error}")
         pieces.end()
@@ -171,7 +171,7 @@ class RecordingBackup:
         if not sources:
             return session, chunk, False, None
         try:
-            self._series.put(self._place, self._series.chunk(chunk.file), _intact(chunk.file, sources))
+            self._series.put(self._place, self._series.chunk(chunk.file), _read_intact(chunk.file, sources))
         except UnreadableError as error:
             return session, chunk, False, str(error)
         return session, chunk, not former, ""
@@ -179,7 +179,7 @@ class RecordingBackup:
     def storage_faults(self) -> list[str]:
         """Report an unmounted recordings disk, and chunks that cannot be backed up because they have no record."""
         folder = self._home.chunks
-        if (point := mounts.unmounted(folder)) is not None:
+        if (point := mounts.missing_mount(folder)) is not None:
             return [f"the recordings in {folder} are on a disk that is not mounted at {point}: mount it"]
         if folder.is_symlink() and not folder.exists():
             return [f"the recordings in {folder} link to {folder.readlink()}, which does not exist: mount its disk"]
@@ -190,7 +190,7 @@ class RecordingBackup:
         if not count:
             return []
         fix = "`lucid-node recover` imports them, and `lucid-node delete --unknown` removes the rest"
-        return [f"{counted(count, 'sealed chunk')} in {folder} without a record: {fix}"]
+        return [f"{format_count(count, 'sealed chunk')} in {folder} without a record: {fix}"]
 
     def _is_unrecorded_chunk(self, file: Digest) -> bool:
         if file in self._chunk_files or (self._reader and self._reader.get("files", (file,)) is not None):
@@ -203,14 +203,14 @@ class RecordingBackup:
             return False
         return not (self._reader and self._reader.get("files", (file,)) is not None)  # its recorder may just have ended
 
-    def of_deleted_sessions(self) -> Iterator[tuple[CopySeries, Digest]]:
+    def of_deleted_sessions(self) -> Iterator[tuple[SnapshotSeries, Digest]]:
         """Yield the stored chunks whose sessions have a signed deletion and no legal hold."""
         for _, chunk in self._chunks(sorted(self._deleted)):
             for series, table in self.stored.items():
                 if chunk is not None and series.chunk_id(chunk.file) in table:
                     yield series, chunk.file
 
-    def stored_under(self, series: CopySeries) -> Iterator[Chunk]:
+    def stored_under(self, series: SnapshotSeries) -> Iterator[Chunk]:
         """Yield this node's chunks that a series holds, except those of deleted sessions."""
         if len(table := self.stored[series]):
             for session, chunk in self._chunks():
@@ -222,7 +222,7 @@ class RecordingBackup:
         return self._is_stored(self._series, chunk)
 
 
-def _intact(file: Digest, sources: Iterable[Callable[[], bytes]]) -> bytes:
+def _read_intact(file: Digest, sources: Iterable[Callable[[], bytes]]) -> bytes:
     """Return a chunk from the first source that has it as it was sealed, so that bit rot never enters a backup.
 
     Raises UnreadableError, and UnavailableError if the destination is unreachable.

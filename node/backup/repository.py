@@ -20,7 +20,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis
 from consensus.records import Most, Size, pack, unpack
 from node.exits import CheckFailedError, UnavailableError
-from node.objectstore.backends import BackupPlace
+from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.wallet.vault import Secrets
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey, expand, extract
@@ -56,7 +56,7 @@ class HomeCopy:
 
 
 @dataclass(frozen=True, slots=True)
-class CopySeries:
+class SnapshotSeries:
     """The snapshots of one node under one master key."""
 
     name: str
@@ -64,14 +64,14 @@ class CopySeries:
     name_key: bytes = field(repr=False)
 
     @classmethod
-    def of(cls, secrets: Secrets, generation: int = -1) -> "CopySeries":
+    def of(cls, secrets: Secrets, generation: int = -1) -> "SnapshotSeries":
         """Derive the series for a generation of the master key (default: the newest)."""
         secret = secrets.identity_seed + secrets.masters[generation]
         names = expand(extract(_SALT, secret), b"lucid/backup names/v1", 48)
         return cls(names[:16].hex(), RecordKey.derive(_SALT, secret, b"lucid/backup/v1"), names[16:])
 
     @classmethod
-    def all_of(cls, secrets: Secrets) -> list["CopySeries"]:
+    def all_of(cls, secrets: Secrets) -> list["SnapshotSeries"]:
         """Return the series of every master key, the newest first."""
         return [cls.of(secrets, generation) for generation in reversed(range(len(secrets.masters)))]
 
@@ -106,24 +106,24 @@ class CopySeries:
         name = self.chunk_id(file).hex()
         return f"{self.prefix('chunks')}{name[:2]}/{name}"
 
-    def objects(self, place: BackupPlace, kind: str, shard: str = "") -> dict[str, int]:
+    def objects(self, place: ObjectStore, kind: str, shard: str = "") -> dict[str, int]:
         """List the `list_snapshots`, `pieces` or `chunks` with their sizes. Foreign files are left out, so nothing deletes
         them.
         """
         found = place.names(self.prefix(kind) + (f"{shard}/" if shard else ""))
         return {name: size for name, size in found.items() if _OBJECT.fullmatch(name)}
 
-    def put(self, place: BackupPlace, name: str, plain: bytes) -> int:
+    def put(self, place: ObjectStore, name: str, plain: bytes) -> int:
         """Encrypt and upload an object, and return its stored size."""
         sealed = self.key.seal(plain, name.encode())
         place.put(name, sealed)
         return len(sealed)
 
-    def get(self, place: BackupPlace, name: str) -> bytes:
+    def get(self, place: ObjectStore, name: str) -> bytes:
         """Fetch and decrypt an object. Raises ObjectNotFoundError, ObjectChangedError, UnavailableError."""
         return read_sealed(place, name, lambda sealed: self.key.open(sealed, name.encode()))
 
-    def get_into(self, place: BackupPlace, name: str, room: memoryview) -> memoryview:
+    def get_into(self, place: ObjectStore, name: str, room: memoryview) -> memoryview:
         """Fetch and decrypt an object into the start of a buffer. An object that does not fit counts as damaged."""
 
         def decrypt(sealed: bytes) -> memoryview:
@@ -133,11 +133,11 @@ class CopySeries:
 
         return read_sealed(place, name, decrypt)
 
-    def list_snapshots(self, place: BackupPlace) -> list[str]:
+    def list_snapshots(self, place: ObjectStore) -> list[str]:
         """Return the names of the snapshots, oldest first."""
         return sorted(self.objects(place, "copies"))
 
-    def read(self, place: BackupPlace, name: str) -> HomeCopy:
+    def read(self, place: ObjectStore, name: str) -> HomeCopy:
         """Fetch a snapshot by name. Raises ObjectChangedError, UnavailableError."""
         try:
             return unpack(HomeCopy, self.get(place, name))
@@ -148,7 +148,7 @@ class CopySeries:
                 f"{name} was written by a newer lucid-node ({error}): update this program"
             ) from error
 
-    def write(self, place: BackupPlace, copy: HomeCopy, last: str = "") -> str:
+    def write(self, place: ObjectStore, copy: HomeCopy, last: str = "") -> str:
         """Store a snapshot whose pieces have all been uploaded, and return its name.
 
         The name sorts after `last` even if the clock has gone backwards.
@@ -160,7 +160,7 @@ class CopySeries:
         return name
 
 
-def read_sealed(place: BackupPlace, name: str, decrypt: Callable[[bytes], _Plain]) -> _Plain:
+def read_sealed(place: ObjectStore, name: str, decrypt: Callable[[bytes], _Plain]) -> _Plain:
     """Fetch and decrypt an object, retrying if it fails authentication. Raises ObjectNotFoundError, ObjectChangedError,
     UnavailableError.
     """
@@ -172,7 +172,7 @@ def read_sealed(place: BackupPlace, name: str, decrypt: Callable[[bytes], _Plain
     raise ObjectChangedError(name, place.title)
 
 
-def staying(copies: Mapping[str, HomeCopy], days: int, weeks: int, months: int) -> set[str]:
+def select_retained(copies: Mapping[str, HomeCopy], days: int, weeks: int, months: int) -> set[str]:
     """Return the snapshots to keep: the newest, and the newest of each of the last `days`, `weeks` and `months`.
 
     Only periods that have a snapshot are counted.

@@ -19,19 +19,19 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Digest
 from consensus.records import unpack
-from node.backup.cache import KnownCopies
-from node.backup.contents import FILE, RECORD, place_of, rows_in
+from node.backup.cache import DestinationCache
+from node.backup.contents import FILE, RECORD, path_from_key, rows_in
 from node.backup.destination import DestinationKey
 from node.backup.inventory import END, WITH_RECORDINGS, fetch_piece
 from node.backup.listing import list_chunks
 from node.backup.recordings import FaultReport
-from node.backup.repository import CopySeries, HomeCopy, ObjectChangedError
+from node.backup.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.backup.vaults import OpenedSeries
-from node.backup.workers import Told, as_finished, in_order
+from node.backup.workers import ProgressCallback, as_finished, in_order
 from node.config import Home
-from node.console import counted
+from node.console import format_count
 from node.exits import UnavailableError, UsageError, reason
-from node.objectstore.backends import BackupPlace
+from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.key_export import era_keys
@@ -54,7 +54,7 @@ SEALED_BYTES_MAX: Final = PLAIN_BYTES_MAX + OVERHEAD
 
 
 @dataclass(frozen=True, slots=True)
-class Restored:
+class BackupRestoreResult:
     """The result of a restore."""
 
     sessions: int
@@ -79,11 +79,11 @@ class RestoredRecords:
 class ChunkLocator:
     """A lookup of chunks at a destination under any master key. A series is listed when it is first needed."""
 
-    def __init__(self, place: BackupPlace, secrets: Secrets) -> None:
-        self._series = CopySeries.all_of(secrets)
+    def __init__(self, place: ObjectStore, secrets: Secrets) -> None:
+        self._series = SnapshotSeries.all_of(secrets)
         self._table = cache(partial(list_chunks, place=place))
 
-    def locate(self, file: Digest) -> Iterator[tuple[CopySeries, int]]:
+    def locate(self, file: Digest) -> Iterator[tuple[SnapshotSeries, int]]:
         """Yield each series that has a chunk, the newest first, with the size of the object."""
         for series in self._series:
             if (size := self._table(series).get(series.chunk_id(file))) is not None:
@@ -97,13 +97,13 @@ class ChunkLocator:
 def restore(
     home: Home,
     found: OpenedSeries,
-    place: BackupPlace,
+    place: ObjectStore,
     copy: str,
-    progress: Told,
+    progress: ProgressCallback,
     *,
     chunks: bool = True,
     all_here: bool = False,
-) -> Restored:
+) -> BackupRestoreResult:
     """Restore a snapshot into a data directory, or resume an interrupted restore.
 
     With `all_here`, chunks that had been offloaded are also restored to the local disk. Raises UsageError,
@@ -111,14 +111,14 @@ def restore(
     """
     try:
         records = restore_records(home, found.secrets, place, copy)
-        result = Restored(0, 0, 0, ())
+        result = BackupRestoreResult(0, 0, 0, ())
         if has_store(home.store):
             with read_only(home.store) as reader:
                 if chunks:
                     result = _fetch_chunks(home, reader, found.secrets, place, records, progress, all_here=all_here)
                 result = replace(result, sessions=reader.count("sessions"))
         # The settings may name this destination, and its first daily backup must not fill an empty mount point.
-        KnownCopies(home, place).save_marker_id(
+        DestinationCache(home, place).save_marker_id(
             DestinationKey.of(found.secrets).marker_id(place) or os.urandom(16).hex()
         )
         _sync_small_files(home)
@@ -135,17 +135,17 @@ def restore(
     return result
 
 
-def restore_records(home: Home, secrets: Secrets, place: BackupPlace, name: str) -> RestoredRecords:
+def restore_records(home: Home, secrets: Secrets, place: ObjectStore, name: str) -> RestoredRecords:
     """Write the records and small files of a snapshot into an empty directory. Raises as `restore` does, and
     OSError.
     """
-    series = next(series for series in CopySeries.all_of(secrets) if name.startswith(f"{series.name}/"))
-    _begin(home, name)
+    series = next(series for series in SnapshotSeries.all_of(secrets) if name.startswith(f"{series.name}/"))
+    _prepare_directory(home, name)
     copy = series.read(place, name)
     return RestoredRecords(copy, *_fill(home, series, place, copy.pieces))
 
 
-def _begin(home: Home, copy: str) -> None:
+def _prepare_directory(home: Home, copy: str) -> None:
     """Prepare the target directory, which must be empty or hold a partial restore of this snapshot."""
     # With a vault and a version file it is a data directory, and may have been used since the marker was left behind.
     if home.restoring.exists() and not (home.vault.exists() and home.version.exists()):
@@ -162,7 +162,7 @@ def _begin(home: Home, copy: str) -> None:
     home.redo.unlink(missing_ok=True)
 
 
-def _fill(home: Home, series: CopySeries, place: BackupPlace, pieces: Iterable[Digest]) -> tuple[bytes, bool]:
+def _fill(home: Home, series: SnapshotSeries, place: ObjectStore, pieces: Iterable[Digest]) -> tuple[bytes, bool]:
     """Write the files and records of a snapshot. Return the data directory's version, and whether recordings were
     backed up.
     """
@@ -175,7 +175,7 @@ def _fill(home: Home, series: CopySeries, place: BackupPlace, pieces: Iterable[D
                 if key.startswith(RECORD):
                     table, *rest = decode(key[len(RECORD) :])
                     yield Put(str(table), tuple(rest), value)
-                elif key.startswith(FILE) and (path := place_of(home, key)) != home.version:
+                elif key.startswith(FILE) and (path := path_from_key(home, key)) != home.version:
                     _write_small_file(home, path, value)
                 elif key.startswith(FILE):
                     version = value
@@ -225,12 +225,12 @@ def _fetch_chunks(
     home: Home,
     reader: Reader,
     secrets: Secrets,
-    place: BackupPlace,
+    place: ObjectStore,
     records: RestoredRecords,
-    progress: Told,
+    progress: ProgressCallback,
     *,
     all_here: bool,
-) -> Restored:
+) -> BackupRestoreResult:
     """Fetch the sealed chunks that are not stored locally yet."""
     locator, files, faults = ChunkLocator(place, secrets), chunks_of(home), FaultReport()
     idle = list[mmap]()  # page-aligned buffers, from which chunks are written to disk without another copy
@@ -263,13 +263,15 @@ def _fetch_chunks(
         if fault:
             faults.add(fault)
         progress(done := done + size, total)
-    return Restored(0, count - absent - faults.count, absent, (*faults.messages(), *vanished(records, stored, absent)))
+    return BackupRestoreResult(
+        0, count - absent - faults.count, absent, (*faults.messages(), *report_missing_chunks(records, stored, absent))
+    )
 
 
-def vanished(records: RestoredRecords, stored: int, absent: int) -> list[str]:
+def report_missing_chunks(records: RestoredRecords, stored: int, absent: int) -> list[str]:
     """Report chunks that the snapshot should include but that are missing at the destination."""
     missing = absent if records.with_recordings else min(absent, records.copy.chunks - stored)
-    return [f"{counted(missing, 'chunk')} of this snapshot missing at the destination"] if missing > 0 else []
+    return [f"{format_count(missing, 'chunk')} of this snapshot missing at the destination"] if missing > 0 else []
 
 
 def chunks_in(reader: Reader) -> Iterator[tuple[Digest, str]]:

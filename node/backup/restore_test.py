@@ -10,23 +10,23 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from consensus.ids import Digest, Millis
-from node.backup.cache import KnownCopies
-from node.backup.create import DAMAGED, alone
+from node.backup.cache import DestinationCache
+from node.backup.create import DAMAGED, backup_lock
 from node.backup.destination import DestinationKey
-from node.backup.last_run import account_of, keep_account
+from node.backup.last_run import load_backup_status, save_backup_status
 from node.backup.locks import DestinationLocks
 from node.backup.recordings import FaultReport
-from node.backup.repository import CopySeries, ObjectChangedError
-from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, restore_records, vanished
+from node.backup.repository import ObjectChangedError, SnapshotSeries
+from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, report_missing_chunks, restore_records
 from node.backup.snapshots import SnapshotCatalog, choose, no_snapshot
 from node.backup.vaults import OpenedSeries, has_vault
-from node.backup.workers import Told, as_finished
+from node.backup.workers import ProgressCallback, as_finished
 from node.config import Home
 from node.exits import UnavailableError
-from node.objectstore.backends import BackupPlace
+from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
-from node.sessions.key_restore_test import drill
-from node.sessions.read_home import reading
+from node.sessions.key_restore_test import check_exported_keys
+from node.sessions.read_home import open_for_reading
 from node.sessions.records import load, sessions
 from node.store.reading import Reader, has_store, read_only
 from node.wallet.vault import Secrets, needs_passphrase
@@ -38,7 +38,7 @@ FIXED: Final = ("sessions", "chunks", "heads", "manifests")
 
 
 @dataclass(frozen=True, slots=True)
-class BackupDrill:
+class RestoreTestResult:
     """The result of a restore test."""
 
     at: Millis
@@ -53,25 +53,28 @@ class BackupDrill:
     faults: tuple[str, ...]
 
 
-class BackupTrial:
+class RestoreTest:
     """One restore test of a destination. `held` contains the keys that are in use."""
 
     def __init__(
-        self, home: Home, held: Secrets, found: OpenedSeries, place: BackupPlace, *, append_only: bool = False
+        self, home: Home, held: Secrets, found: OpenedSeries, place: ObjectStore, *, append_only: bool = False
     ) -> None:
         self._home, self._held, self._found, self._place = home, held, found, place
         self._locks = DestinationLocks(place, DestinationKey.of(held), None, append_only=append_only)
         self._locator = ChunkLocator(place, found.secrets)
         self._faults, self._damaged = FaultReport(), set[str]()
 
-    def run(self, *, whole: bool, tell: Told) -> BackupDrill:
+    def run(self, *, whole: bool, tell: ProgressCallback) -> RestoreTestResult:
         """Restore this machine's newest snapshot, with all chunks or one of each master key. Raises UnavailableError,
         UsageError.
         """
-        known, made = KnownCopies(self._home, self._place), BackupDrill(Millis(0), 0, 0, 0, 0, ())
-        with alone(self._home), self._locks.reading():
+        known, made = DestinationCache(self._home, self._place), RestoreTestResult(Millis(0), 0, 0, 0, 0, ())
+        with backup_lock(self._home), self._locks.reading():
             known.take_listing()
-            catalog, written = SnapshotCatalog(self._place, CopySeries.all_of(self._found.secrets)), known.written_snapshots()
+            catalog, written = (
+                SnapshotCatalog(self._place, SnapshotSeries.all_of(self._found.secrets)),
+                known.written_snapshots(),
+            )
             if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
                 raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` creates one")
             self._check_keys()
@@ -93,12 +96,12 @@ class BackupTrial:
                 shutil.rmtree(scratch.path, ignore_errors=True)
                 known.save_note(DAMAGED, sorted({*known.read_note(DAMAGED), *self._damaged}))
             if not self._faults.count:
-                keep_account(self._home, replace(account_of(self._home), drilled=made.at))
+                save_backup_status(self._home, replace(load_backup_status(self._home), drilled=made.at))
         return replace(made, faults=tuple(self._faults.messages()))
 
     def _check_keys(self) -> None:
         vault = self._home.vault.read_bytes()
-        if needs_passphrase(vault) and not has_vault(CopySeries.of(self._held), self._place, vault):
+        if needs_passphrase(vault) and not has_vault(SnapshotSeries.of(self._held), self._place, vault):
             self._faults.add(
                 "this node's current key vault is missing from the destination, and a restore by passphrase needs it"
             )
@@ -110,7 +113,9 @@ class BackupTrial:
                 for fault in choose(catalog).faults:
                     self._faults.add(fault)
 
-    def _compare(self, copied: Reader, records: RestoredRecords, *, whole: bool, tell: Told) -> BackupDrill:
+    def _compare(
+        self, copied: Reader, records: RestoredRecords, *, whole: bool, tell: ProgressCallback
+    ) -> RestoreTestResult:
         at, locator, count = records.copy.at, self._locator, copied.count("sessions")
         stored = absent = done = total = 0
         for file, _ in chunks_in(copied):
@@ -124,8 +129,8 @@ class BackupTrial:
         def has(chunk: Chunk) -> bool:
             return locator.size(chunk.file) is not None
 
-        tried = drill(at, self._place.title, self._found.secrets, self._held, kept, read, has)
-        for fault in (*tried.faults, *vanished(records, stored, absent)):
+        tried = check_exported_keys(at, self._place.title, self._found.secrets, self._held, kept, read, has)
+        for fault in (*tried.faults, *report_missing_chunks(records, stored, absent)):
             self._faults.add(fault)
         opened = 0 if whole else tried.opened
         for data in as_finished(lambda chunk: self._read(*chunk), chunks_in(copied) if whole else ()):
@@ -133,11 +138,11 @@ class BackupTrial:
             tell(done := done + len(data or b""), total)
         since = 0
         if has_store(self._home.store):
-            with reading(self._home) as ours:
+            with open_for_reading(self._home) as ours:
                 since = max(0, ours.count("sessions") - count)
                 if any(ours.get(table, key) != value for table in FIXED for key, value in copied.scan(table)):
                     self._faults.add("the snapshot's session records differ from those of this node")
-        return BackupDrill(at, count, since, opened, absent, ())
+        return RestoreTestResult(at, count, since, opened, absent, ())
 
     def _read(self, file: Digest, title: str, *, is_reported: bool = True) -> bytes | None:
         """Fetch a sealed chunk; return None if it is absent or damaged."""

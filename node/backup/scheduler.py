@@ -20,42 +20,42 @@ from typing import Final
 import trio
 
 from consensus.ids import Millis
-from node.backup.create import accounted, wish_of
-from node.backup.last_run import DAY_MS, account_of, keep_account
-from node.backup.repository import CopySeries
+from node.backup.create import back_up_and_record, options_from_config
+from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
+from node.backup.repository import SnapshotSeries
 from node.backup.restore import OpenedSeries
-from node.backup.restore_test import BackupTrial
+from node.backup.restore_test import RestoreTest
 from node.config import Home
 from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
-from node.objectstore.backends import BackupPlace, place_at, warnings_of
-from node.transport_setup import outside_by
-from node.wallet.vault import Secrets, close, open_vault
+from node.objectstore.backends import ObjectStore, place_at, warnings_of
+from node.transport_setup import exit_socks_endpoint
+from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline.child import child
 
-LOOK_S: Final = 600.0
+POLL_S: Final = 600.0
 STDERR: Final = 2
-AGAIN_MS: Final = 3_600_000
+RETRY_MS: Final = 3_600_000
 """The delay before retrying a failed backup."""
 
 
-class BackupWork(StrEnum):
+class BackupJob(StrEnum):
     """The kind of backup job."""
 
     BACKUP = "backup"
     DRILL = "drill"
 
 
-class DailyBackup:
+class BackupScheduler:
     """The scheduler that runs a backup once a day, and jobs that the owner requests."""
 
     def __init__(self, home: Home, secrets: Secrets, log: EventLog, now: Callable[[], Millis]) -> None:
         self._home, self._secrets, self._log, self._now = home, secrets, log, now
-        self._wanted, self._woken = list[BackupWork](), trio.Event()
-        self.doing: BackupWork | None = None
+        self._wanted, self._woken = list[BackupJob](), trio.Event()
+        self.doing: BackupJob | None = None
 
-    def request(self, work: BackupWork) -> None:
+    def request(self, work: BackupJob) -> None:
         """Queue a job, unless it is queued or running already."""
         if work not in {self.doing, *self._wanted}:
             self._wanted.append(work)
@@ -64,11 +64,11 @@ class DailyBackup:
     async def run(self) -> None:
         """Run due and queued jobs until cancelled."""
         while True:
-            account, now = account_of(self._home), self._now()
+            account, now = load_backup_status(self._home), self._now()
             # Use the absolute difference: a clock that was years ahead during one backup must not delay the next by
             # years.
-            if abs(now - account.made) >= DAY_MS and (not account.trouble or abs(now - account.tried) >= AGAIN_MS):
-                self.request(BackupWork.BACKUP)
+            if abs(now - account.made) >= DAY_MS and (not account.trouble or abs(now - account.tried) >= RETRY_MS):
+                self.request(BackupJob.BACKUP)
             while self._wanted:
                 self.doing = self._wanted.pop(0)
                 try:
@@ -76,14 +76,14 @@ class DailyBackup:
                 finally:
                     self.doing = None
             self._woken = trio.Event()
-            with trio.move_on_after(LOOK_S):
+            with trio.move_on_after(POLL_S):
                 await self._woken.wait()
 
-    async def _run_job(self, work: BackupWork) -> None:
+    async def _run_job(self, work: BackupJob) -> None:
         readable, writable = os.pipe()
         try:
             with open(writable, "wb") as pipe:
-                pipe.write(close(replace(self._secrets, eras=None), None))  # fits in the pipe buffer
+                pipe.write(seal_vault(replace(self._secrets, eras=None), None))  # fits in the pipe buffer
             command = [sys.executable, "-P", "-m", "node.backup.scheduler", str(self._home.path), str(readable), work]
             with open(os.memfd_create("warnings"), "w+") as output:  # in memory, since the disk may be full
                 async with child(command, pass_fds=(readable,), stdout=output.fileno(), stderr=STDERR) as running:
@@ -93,11 +93,11 @@ class DailyBackup:
                     self._log.warning("backup.destination", reason=warning.strip())
         finally:
             os.close(readable)
-        account = account_of(self._home)
-        if status == 0 and work is BackupWork.BACKUP and account.trouble:
+        account = load_backup_status(self._home)
+        if status == 0 and work is BackupJob.BACKUP and account.trouble:
             self._log.warning("backup.incomplete", place=account.place, reason=account.trouble)
         elif status == 0:
-            self._log.info("backup.made" if work is BackupWork.BACKUP else "backup.tried", place=account.place)
+            self._log.info("backup.made" if work is BackupJob.BACKUP else "backup.tried", place=account.place)
         elif account.trouble:
             self._log.warning("backup.failed", reason=account.trouble, next="it will be retried in an hour")
         else:
@@ -111,30 +111,30 @@ def main(folder: str, fd: str, work: str) -> int:
         secrets = open_vault(pipe.read(), None)
     home = Home(Path(folder))
     config = home.config()
-    before = account_of(home)
+    before = load_backup_status(home)
     socks, s3 = (
-        partial(outside_by, home, config),
+        partial(exit_socks_endpoint, home, config),
         {"region": config.backup_region, "addressing": config.backup_addressing},
     )
     try:
         with closing(place_at(config.backup_to, config.backup_keys_file, socks, **s3)) as place:
-            if work == BackupWork.BACKUP:
-                made = accounted(home, secrets, place, wish_of(config), lambda _done, _total: None)
+            if work == BackupJob.BACKUP:
+                made = back_up_and_record(home, secrets, place, options_from_config(config), lambda _done, _total: None)
                 warnings = (*made.warnings, *warnings_of(place))
                 sys.stdout.writelines(f"{warning}\n" for warning in warnings)  # the daemon logs them
             else:
-                _try(home, secrets, place)
+                _test_restore(home, secrets, place)
     except (CommandError, OSError) as error:
-        if account_of(home) == before:  # not recorded yet, for example because the destination is invalid
-            keep_account(home, replace(before, tried=_now(), trouble=str(error)[:2000]))
+        if load_backup_status(home) == before:  # not recorded yet, for example because the destination is invalid
+            save_backup_status(home, replace(before, tried=_now(), trouble=str(error)[:2000]))
         return 1
     return 0
 
 
-def _try(home: Home, secrets: Secrets, place: BackupPlace) -> None:
+def _test_restore(home: Home, secrets: Secrets, place: ObjectStore) -> None:
     """Test a restore of the newest snapshot. Raises CheckFailedError if it would be incomplete."""
-    found = OpenedSeries(CopySeries.of(secrets), secrets, close(secrets, None))
-    trial = BackupTrial(home, secrets, found, place, append_only=home.config().backup_append_only)
+    found = OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, None))
+    trial = RestoreTest(home, secrets, found, place, append_only=home.config().backup_append_only)
     drill = trial.run(whole=False, tell=lambda _done, _total: None)
     if drill.faults:
         raise CheckFailedError(f"{'; '.join(drill.faults[:3])}: the next backup uploads what this node still has")

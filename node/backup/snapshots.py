@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final
 
-from node.backup.cache import KnownCopies
+from node.backup.cache import DestinationCache
 from node.backup.inventory import Coverage
-from node.backup.repository import CopySeries, HomeCopy, ObjectChangedError
+from node.backup.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.backup.workers import in_order
-from node.console import counted, moment
+from node.console import format_count, format_time
 from node.exits import UnavailableError, UsageError
-from node.objectstore.backends import BackupPlace
+from node.objectstore.backends import ObjectStore
 
 COMPARED_MAX: Final = 100
 """A restore compares this many of the newest snapshots session by session, and an older one only if it has more
@@ -29,14 +29,14 @@ def snapshot_id(name: str) -> str:
 class StoredSnapshot:
     """A readable snapshot."""
 
-    series: CopySeries
+    series: SnapshotSeries
     name: str
     copy: HomeCopy
 
     @property
     def title(self) -> str:
         """The description of the snapshot in messages."""
-        return f"snapshot {snapshot_id(self.name)} of {moment(self.copy.at)}"
+        return f"snapshot {snapshot_id(self.name)} of {format_time(self.copy.at)}"
 
     def pieces(self) -> set[str]:
         """Return the names of the objects that it refers to."""
@@ -46,7 +46,7 @@ class StoredSnapshot:
 class SnapshotCatalog:
     """All snapshots of some series, the oldest first. With `known`, cached snapshots are not fetched."""
 
-    def __init__(self, place: BackupPlace, series: list[CopySeries], known: KnownCopies | None = None) -> None:
+    def __init__(self, place: ObjectStore, series: list[SnapshotSeries], known: DestinationCache | None = None) -> None:
         self.place, self.series = place, series
         self.readable = dict[str, StoredSnapshot]()
         self.damaged = dict[str, int]()
@@ -63,11 +63,11 @@ class SnapshotCatalog:
             else:
                 self.readable[name] = StoredSnapshot(owner, name, copy)
 
-    def series_of(self, name: str) -> CopySeries:
+    def series_of(self, name: str) -> SnapshotSeries:
         """Return the series that an object belongs to."""
         return next(series for series in self.series if name.startswith(f"{series.name}/"))
 
-    def names(self, series: CopySeries | None = None) -> list[str]:
+    def names(self, series: SnapshotSeries | None = None) -> list[str]:
         """Return the names of all snapshots, or those of one series, including the damaged ones."""
         every = sorted([*self.readable, *self.damaged], key=lambda name: name.rpartition("/")[2])
         return [name for name in every if series is None or name.startswith(f"{series.name}/")]
@@ -79,7 +79,7 @@ class SnapshotCatalog:
             raise UsageError(f"{self.place.title} has no snapshot {wanted}: `lucid-node backup list` shows their IDs")
         return found
 
-    def unreferenced(self, series: CopySeries, pieces: Iterable[str]) -> set[str]:
+    def unreferenced(self, series: SnapshotSeries, pieces: Iterable[str]) -> set[str]:
         """Return those of a series' pieces that no readable snapshot refers to."""
         left = set(pieces)
         for snapshot in self.readable.values():
@@ -117,7 +117,7 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
                     warning = f"restoring {fuller.title}, because some of its sessions are missing from the newer ones"
                     choice, coverage, others = RestoreChoice(fuller, warnings=[warning]), its_coverage, []
         choice.faults.extend(
-            f"{other.title} has {counted(count, 'more session')}: restore it into another directory with "
+            f"{other.title} has {format_count(count, 'more session')}: restore it into another directory with "
             f"`lucid-node backup restore DIR --snapshot {snapshot_id(other.name)}`"
             for other, count in others
         )

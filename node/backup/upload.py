@@ -7,11 +7,11 @@ from tempfile import TemporaryFile
 from typing import BinaryIO, Final
 
 from consensus.ids import Digest
-from node.backup.repository import OVERHEAD, CopySeries
+from node.backup.repository import OVERHEAD, SnapshotSeries
 from node.backup.workers import as_finished
 from node.config import Home
 from node.exits import UnavailableError
-from node.objectstore.backends import BackupPlace
+from node.objectstore.backends import ObjectStore
 from pipeline.stores import free_bytes
 
 SPOOL_FREE_BYTES: Final = 256 << 20
@@ -26,7 +26,7 @@ class PieceUploader:
     """
 
     def __init__(
-        self, home: Home, series: CopySeries, place: BackupPlace, stored: dict[str, int], stack: ExitStack
+        self, home: Home, series: SnapshotSeries, place: ObjectStore, stored: dict[str, int], stack: ExitStack
     ) -> None:
         self._home, self._series, self._place, self.stored = home, series, place, stored
         self._spool: BinaryIO | None = None

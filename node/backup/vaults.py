@@ -15,12 +15,12 @@ from typing import Final
 
 from blake3 import blake3
 
-from node.backup.repository import READ_ATTEMPTS, CopySeries
+from node.backup.repository import READ_ATTEMPTS, SnapshotSeries
 from node.exits import UnavailableError, UsageError
-from node.objectstore.backends import BackupPlace
+from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.wallet.passphrases import passphrase_of
-from node.wallet.vault import Secrets, WrongPassphraseError, close, needs_passphrase, open_vault
+from node.wallet.vault import Secrets, WrongPassphraseError, needs_passphrase, open_vault, seal_vault
 
 _NAME: Final = re.compile(r"keys/[0-9a-f]{32}(?:-[0-9a-f]{16})?")
 
@@ -29,18 +29,18 @@ _NAME: Final = re.compile(r"keys/[0-9a-f]{32}(?:-[0-9a-f]{16})?")
 class OpenedSeries:
     """The keys that open the backups of one node; `series` is that of the newest master key."""
 
-    series: CopySeries
+    series: SnapshotSeries
     secrets: Secrets
     vault: bytes
     """The vault file for the restored data directory, protected by the passphrase that opened the backup."""
 
 
-def vault_names(place: BackupPlace, prefix: str = "") -> list[str]:
+def vault_names(place: ObjectStore, prefix: str = "") -> list[str]:
     """List the vaults of the series whose names start with `prefix`."""
     return sorted(name for name in place.names("keys/") if _NAME.fullmatch(name) and name.startswith(f"keys/{prefix}"))
 
 
-def has_vault(series: CopySeries, place: BackupPlace, vault: bytes) -> bool:
+def has_vault(series: SnapshotSeries, place: ObjectStore, vault: bytes) -> bool:
     """Return whether the destination holds exactly this vault."""
     for name in (series.vault, _variant(series, vault)):
         with suppress(ObjectNotFoundError):
@@ -49,7 +49,7 @@ def has_vault(series: CopySeries, place: BackupPlace, vault: bytes) -> bool:
     return False
 
 
-def store_vault(series: CopySeries, place: BackupPlace, vault: bytes) -> bool:
+def store_vault(series: SnapshotSeries, place: ObjectStore, vault: bytes) -> bool:
     """Store a vault and read it back. Return False for a vault without a passphrase, which is never uploaded."""
     if not needs_passphrase(vault):
         return False
@@ -60,12 +60,12 @@ def store_vault(series: CopySeries, place: BackupPlace, vault: bytes) -> bool:
     return True
 
 
-def _variant(series: CopySeries, vault: bytes) -> str:
+def _variant(series: SnapshotSeries, vault: bytes) -> str:
     return f"{series.vault}-{blake3(vault).hexdigest(length=8)}"
 
 
-def opened(
-    place: BackupPlace, exported: tuple[str, bytes] | None, option: str | None, wanted: str = ""
+def open_series(
+    place: ObjectStore, exported: tuple[str, bytes] | None, option: str | None, wanted: str = ""
 ) -> OpenedSeries:
     """Open the backups with exported keys, or else with a passphrase alone. Raises UsageError, UnavailableError.
 
@@ -75,7 +75,7 @@ def opened(
         name, data = exported
         phrase = passphrase_of(data, option, name)
         secrets = replace(open_vault(data, phrase), eras=None)
-        return OpenedSeries(CopySeries.of(secrets), secrets, close(secrets, phrase))
+        return OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, phrase))
     found = list({one.secrets: one for one in _open_all(place, option, wanted)}.values())
     newest = [one for one in found if not any(_supersedes(other.secrets, one.secrets) for other in found)]
     if len({one.series.name for one in newest}) > 1:
@@ -86,7 +86,7 @@ def opened(
     return max(newest, key=lambda one: len(one.secrets.former))
 
 
-def _open_all(place: BackupPlace, option: str | None, wanted: str) -> Iterator[OpenedSeries]:
+def _open_all(place: ObjectStore, option: str | None, wanted: str) -> Iterator[OpenedSeries]:
     """Yield at least one vault that the passphrase opens."""
     phrase: bytes | None = None
     failure: Exception = UsageError(
@@ -107,12 +107,12 @@ def _open_all(place: BackupPlace, option: str | None, wanted: str) -> Iterator[O
         except WrongPassphraseError as error:
             failure = error
         else:
-            yield OpenedSeries(CopySeries.of(secrets), secrets, data)
+            yield OpenedSeries(SnapshotSeries.of(secrets), secrets, data)
     if phrase is None:
         raise failure
 
 
-def _fetch(place: BackupPlace, name: str) -> bytes | None:
+def _fetch(place: ObjectStore, name: str) -> bytes | None:
     """Fetch a vault, or return None if the object is not one that a backup can have stored."""
     for _ in range(READ_ATTEMPTS):
         with suppress(UsageError, ObjectNotFoundError):

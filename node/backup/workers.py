@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 WORKERS: Final = 4
-Told = Callable[[int, int], None]
+ProgressCallback = Callable[[int, int], None]
 """A progress callback: bytes done, and bytes in total."""
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")

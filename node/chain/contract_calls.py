@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 from eth_abi.abi import encode
 
 from consensus.ids import Address, Digest, SessionId, keccak256
-from consensus.rewards.facts import Listed, Minting
+from consensus.rewards.facts import BlockReward, ListCommitment
 from node.chain.execution.genesis import PLACES, artefact
 from node.chain.execution.index import EmittedLog
 
@@ -57,18 +57,18 @@ def close_session(session: SessionId, manifest: Digest, root: Digest, chunks: in
     return _order("LucidAnchors", "close", 60_000, session, manifest, root, chunks, heads)
 
 
-def mint(payout: Minting, timestamp: int, siblings: Sequence[bytes]) -> Order:
+def mint(payout: BlockReward, timestamp: int, siblings: Sequence[bytes]) -> Order:
     """Build a call that mints a block's reward. `timestamp` identifies the payload that follows the block."""
     return _order("RewardMinter", "mint", 250_000, *payout, timestamp, list(siblings))
 
 
-def commit_credits(credited: Listed, timestamp: int, siblings: Sequence[bytes]) -> Order:
+def commit_credits(credited: ListCommitment, timestamp: int, siblings: Sequence[bytes]) -> Order:
     """Build a call that commits an epoch's credits. `timestamp` identifies the payload that was given them."""
-    return _order("WorkCreditsOracle", "commit", 90_000, *_listed(credited), timestamp, list(siblings))
+    return _order("WorkCreditsOracle", "commit", 90_000, *_list_fields(credited), timestamp, list(siblings))
 
 
 def enrol_voters(
-    voters: Listed,
+    voters: ListCommitment,
     timestamp: int,
     siblings: Sequence[bytes],
     entries: Sequence[VoterEntry],
@@ -77,16 +77,16 @@ def enrol_voters(
     """Build a call that applies entries of an era's voter list. `timestamp` identifies the payload given the list."""
     said = [tuple(entry) for entry in entries], [list(proof) for proof in proofs]
     gas = 120_000 + 130_000 * len(entries)
-    return _order("WorkCreditsOracle", "enrol", gas, *_listed(voters), timestamp, list(siblings), *said)
+    return _order("WorkCreditsOracle", "enrol", gas, *_list_fields(voters), timestamp, list(siblings), *said)
 
 
-def _listed(one: Listed) -> tuple[int, Digest, int]:
+def _list_fields(one: ListCommitment) -> tuple[int, Digest, int]:
     return one.number, one.root, one.size
 
 
 def commit_chunks(session: SessionId, first: int, chunks: Sequence[Commitment]) -> Order:
     """Build a call that commits to a session's next chunks (at most CHUNKS_MOST), starting at index `first`."""
-    listed = [(one.chunk, one.size, list(one.roots)) for one in chunks]
+    listed = [(chunk.chunk, chunk.size, list(chunk.roots)) for chunk in chunks]
     return _order("LucidChunkStore", "commit", 80_000 + 10_000 * len(chunks), session, first, listed)
 
 
@@ -133,20 +133,20 @@ def _entry(contract: str, name: str, kind: str) -> tuple[bytes, tuple[str, ...]]
     if found is None:
         raise KeyError(contract)
     (entry,) = (one for one in found["abi"] if one.get("name") == name and one["type"] == kind)
-    types = tuple(map(_spelled, entry["inputs"]))
+    types = tuple(map(_format_abi_type, entry["inputs"]))
     return keccak256(f"{name}({','.join(types)})".encode()), types
 
 
-def _spelled(of: Mapping[str, Any]) -> str:
+def _format_abi_type(of: Mapping[str, Any]) -> str:
     if not of["type"].startswith("tuple"):
         return str(of["type"])
-    return f"({','.join(map(_spelled, of['components']))}){of['type'][5:]}"
+    return f"({','.join(map(_format_abi_type, of['components']))}){of['type'][5:]}"
 
 
 # ------------------------------------------------------------------ events
 
 
-class Opened(NamedTuple):
+class SessionOpenedLog(NamedTuple):
     """LucidAnchors.SessionOpened."""
 
     session: SessionId
@@ -156,7 +156,7 @@ class Opened(NamedTuple):
     policy: bytes
 
 
-class Headed(NamedTuple):
+class HeadAnchoredLog(NamedTuple):
     """LucidAnchors.HeadAnchored."""
 
     session: SessionId
@@ -164,7 +164,7 @@ class Headed(NamedTuple):
     head: Digest
 
 
-class Closed(NamedTuple):
+class SessionClosedLog(NamedTuple):
     """LucidAnchors.SessionClosed."""
 
     session: SessionId
@@ -174,20 +174,20 @@ class Closed(NamedTuple):
     heads: int
 
 
-Said = Opened | Headed | Closed
+AnchorContractEvent = SessionOpenedLog | HeadAnchoredLog | SessionClosedLog
 
 
-def said(log: EmittedLog) -> Said | None:
+def decode_anchor_event(log: EmittedLog) -> AnchorContractEvent | None:
     """Decode a LucidAnchors event. Return None for any other log."""
     if log.address != PLACES["LucidAnchors"] or not log.topics:
         return None
     name, *topics = log.topics
     words = [log.data[at : at + 32] for at in range(0, len(log.data), 32)]
     if name == topic("LucidAnchors", "SessionOpened"):
-        return Opened(SessionId(topics[0]), Address(topics[1][12:]), words[0][:16], words[1], words[2])
+        return SessionOpenedLog(SessionId(topics[0]), Address(topics[1][12:]), words[0][:16], words[1], words[2])
     if name == topic("LucidAnchors", "HeadAnchored"):
-        return Headed(SessionId(topics[0]), int.from_bytes(topics[1], "big"), Digest(words[0]))
+        return HeadAnchoredLog(SessionId(topics[0]), int.from_bytes(topics[1], "big"), Digest(words[0]))
     if name == topic("LucidAnchors", "SessionClosed"):
         chunks, heads = (int.from_bytes(word, "big") for word in words[2:4])
-        return Closed(SessionId(topics[0]), Digest(words[0]), Digest(words[1]), chunks, heads)
+        return SessionClosedLog(SessionId(topics[0]), Digest(words[0]), Digest(words[1]), chunks, heads)
     return None

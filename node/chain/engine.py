@@ -15,20 +15,27 @@ from functools import partial
 from importlib.metadata import version
 from typing import Any, Final
 
-from consensus.blocks.block import FIRST, PAYLOAD_BYTES_MAX
-from consensus.blocks.payload import GRANT_GWEI, PayloadTerms
+from consensus.blocks.block import GENESIS_PAYLOAD, PAYLOAD_BYTES_MAX
+from consensus.blocks.payload import GRANT_GWEI, PayloadAttributes
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
-from consensus.replicas.session_events import BUSY, IDLE, SessionEvent, split, told
+from consensus.replicas.session_events import BUSY, IDLE, SessionEvent, encode_payload, split
 from consensus.rewards.facts import NOBODY
 from node.chain import token_holders
-from node.chain.contract_calls import Closed, Headed, Opened, Order, mint, said
+from node.chain.contract_calls import (
+    HeadAnchoredLog,
+    Order,
+    SessionClosedLog,
+    SessionOpenedLog,
+    decode_anchor_event,
+    mint,
+)
 from node.chain.execution import index
 from node.chain.execution.evm import Attributes, Evm, Executed, Grant, InvalidPayloadError
 from node.chain.execution.genesis import ChainLaw
-from node.chain.execution.rlp_limits import decoded
-from node.chain.execution.worker_protocol import terms_from, wide
-from node.chain.jsonrpc.methods import Ethereum
+from node.chain.execution.rlp_limits import decode_rlp
+from node.chain.execution.worker_protocol import decode_terms, encode_uint256
+from node.chain.jsonrpc.methods import EthereumMethods
 from node.chain.jsonrpc.views import RpcError
 from node.chain.session_calls import session_calls, session_state
 from node.chain.session_events import events_of
@@ -39,14 +46,14 @@ _TRANSACTIONS: Final = 1
 """The index of the transaction list in a block's RLP."""
 
 
-def attributes_of(terms: PayloadTerms, law: ChainLaw) -> Attributes:
+def attributes_of(terms: PayloadAttributes, law: ChainLaw) -> Attributes:
     """Return the block attributes that the consensus prescribes."""
     return Attributes(
         law.time_of(terms.slot),
         terms.seed,
         terms.recipient,
         terms.root,
-        tuple(Grant(one, GRANT_GWEI) for one in terms.grants),
+        tuple(Grant(grant, GRANT_GWEI) for grant in terms.grants),
     )
 
 
@@ -54,9 +61,9 @@ def calls_of(block: bytes) -> list[tuple[bytes, bytes]]:
     """Return the recipient and calldata of each transaction in an RLP block. Raises InvalidPayloadError."""
     found = []
     try:
-        for one in decoded(block)[_TRANSACTIONS]:
+        for one in decode_rlp(block)[_TRANSACTIONS]:
             kind = one[0] if isinstance(one, bytes) else 0
-            fields = decoded(one[1:]) if kind else one
+            fields = decode_rlp(one[1:]) if kind else one
             to, _, data = fields[_TO[kind] : _TO[kind] + 3]
             found.append((to, data))
     except (MalformedError, IndexError, TypeError, KeyError, ValueError) as error:
@@ -72,7 +79,7 @@ def _split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
         raise InvalidPayloadError(str(error)) from error
 
 
-def _begins(calls: Sequence[tuple[bytes, bytes]], wanted: Order | None) -> bool:
+def _starts_with_call(calls: Sequence[tuple[bytes, bytes]], wanted: Order | None) -> bool:
     """Return whether the first call is `wanted`."""
     return wanted is not None and calls[:1] == [(wanted.to, wanted.data)]
 
@@ -82,7 +89,7 @@ class Engine:
 
     def __init__(self, evm: Evm, law: ChainLaw) -> None:
         self._evm, self._law = evm, law
-        self._ethereum = Ethereum(evm, law.chain_id, f"lucid-node/{version('lucid-node')}")
+        self._ethereum = EthereumMethods(evm, law.chain_id, f"lucid-node/{version('lucid-node')}")
         self.verbs: dict[str, Callable[..., Any]] = {
             "build": self._build,
             "judge": self._validate,
@@ -98,36 +105,40 @@ class Engine:
             "session_state": partial(session_state, evm),
             "session_calls": partial(session_calls, evm),
             "rpc": self._rpc,
-            "between": partial(token_holders.between, evm),
-            "named_in": partial(token_holders.named_in, evm),
+            "between": partial(token_holders.blocks_between, evm),
+            "named_in": partial(token_holders.accounts_in, evm),
             "balances": lambda name, *asked: token_holders.balances(evm, self._name(name), *asked),
         }
 
     def _name(self, name: bytes) -> Digest:
-        return self._evm.genesis if name == FIRST else Digest(name)
+        return self._evm.genesis if name == GENESIS_PAYLOAD else Digest(name)
 
     # ------------------------------------------------------------------ blocks
 
     def _build(self, terms: Sequence[Any], transactions: Sequence[bytes]) -> list[Any]:
-        asked, parent = terms_from(terms), self._name(terms[0])
+        asked, parent = decode_terms(terms), self._name(terms[0])
         while True:
             name, block = self._evm.build(parent, attributes_of(asked, self._law), transactions)
             events = events_of(self._evm.get_built(name))
-            payload = told(events, block) if events else self._kind(asked, calls_of(block), self._mint(asked)) + block
+            payload = (
+                encode_payload(events, block)
+                if events
+                else self._kind(asked, calls_of(block), self._mint(asked)) + block
+            )
             if len(payload) <= PAYLOAD_BYTES_MAX:
                 return [name, payload]
             transactions = transactions[: len(transactions) // 2]
 
-    def _kind(self, terms: PayloadTerms, calls: Sequence[tuple[bytes, bytes]], wanted: Order | None) -> bytes:
+    def _kind(self, terms: PayloadAttributes, calls: Sequence[tuple[bytes, bytes]], wanted: Order | None) -> bytes:
         """Return BUSY if the block has grants or any transaction besides the mint, and IDLE otherwise."""
-        waiting = len(calls) - _begins(calls, wanted)
+        waiting = len(calls) - _starts_with_call(calls, wanted)
         return BUSY if waiting or terms.grants else IDLE
 
-    def _mint(self, terms: PayloadTerms) -> Order | None:
+    def _mint(self, terms: PayloadAttributes) -> Order | None:
         """Return the mint call that the payload must start with, or None if there is nothing to mint."""
         return None if terms.payout is None else mint(terms.payout, self._law.time_of(terms.slot), terms.siblings)
 
-    def _can_pay(self, terms: PayloadTerms, wanted: Order) -> bool:
+    def _can_pay(self, terms: PayloadAttributes, wanted: Order) -> bool:
         """Return whether the proposer can pay the gas for minting. If not, the payload may omit the mint."""
         parent = self._name(terms.parent)
         price = 2 * self._evm.header(parent).base_fee_per_gas
@@ -135,12 +146,12 @@ class Engine:
         return coins >= wanted.gas * int(price)
 
     def _validate(self, terms: Sequence[Any], name: bytes, payload: bytes) -> None:
-        asked, (events, block) = terms_from(terms), _split(payload)
+        asked, (events, block) = decode_terms(terms), _split(payload)
         calls, wanted = calls_of(block), self._mint(asked)
         if not events and payload[:1] != self._kind(asked, calls, wanted):
             raise InvalidPayloadError("the payload's idle or busy marker does not match its contents")
         owes = wanted is not None and self._can_pay(asked, wanted)
-        if owes and not _begins(calls, wanted):
+        if owes and not _starts_with_call(calls, wanted):
             raise InvalidPayloadError("the payload does not begin with minting the reward for its parent block")
 
         def judge(executed: Executed) -> None:
@@ -173,7 +184,7 @@ class Engine:
 
     def _accounts(self, name: bytes, addresses: Sequence[bytes]) -> list[Any]:
         view = self._evm.at(self._name(name))
-        return [[view.nonce(Address(one)), wide(view.balance(Address(one)))] for one in addresses]
+        return [[view.nonce(Address(address)), encode_uint256(view.balance(Address(address)))] for address in addresses]
 
     def _call(self, name: bytes, sender: bytes, to: bytes, data: bytes) -> list[Any]:
         made = self._evm.at(self._name(name)).call(Address(sender), Address(to), data)
@@ -207,12 +218,12 @@ class Engine:
                 continue
             at = [number, self._evm.header(name).timestamp]
             for log in (log for one in self._evm.receipts(name) for log in one.logs):
-                match said(log):
-                    case Opened(session, owner):
+                match decode_anchor_event(log):
+                    case SessionOpenedLog(session, owner):
                         found[session] = [session, owner, at, at, None]
-                    case Headed(session) if session in found:
+                    case HeadAnchoredLog(session) if session in found:
                         found[session][3] = at
-                    case Closed(session) if session in found:
+                    case SessionClosedLog(session) if session in found:
                         found[session][4] = at
                     case _:
                         pass

@@ -19,9 +19,15 @@ from consensus.encoding import MalformedError
 from consensus.history.proof import HEADER_ALONE, ChainProof, ChainVerdict, InvalidProofError, TrustPoint, Verify, check
 from consensus.ids import Digest
 from consensus.records import Most, Size, unpack
-from node.chain.contract_calls import Closed, Headed, Opened, said
+from node.chain.contract_calls import HeadAnchoredLog, SessionClosedLog, SessionOpenedLog, decode_anchor_event
 from node.chain.execution.genesis import ChainLaw
-from node.chain.execution.receipts import HEADER_BYTES_MAX, RECEIPTS_ROOT, TIMESTAMP, header_fields, shown
+from node.chain.execution.receipts import (
+    HEADER_BYTES_MAX,
+    RECEIPTS_ROOT,
+    TIMESTAMP,
+    header_fields,
+    verify_receipt_proof,
+)
 from pipeline.proofs.manifest import Head, Manifest, Opening, Signed, identity
 
 ANCHORS_MAX: Final = 1 << 17
@@ -96,7 +102,7 @@ def begun_at(evidence: AnchorEvidence, trust: TrustPoint) -> AnchorEvidence:
         raise InvalidProofError(
             "the proof's final block is older than the checkpoint: verify it from the genesis instead"
         )
-    later = [one for one in chain.hand_overs if one.finality.point.hour > trust.hour]
+    later = [over for over in chain.hand_overs if over.finality.point.hour > trust.hour]
     from_there = replace(chain, trust_hour=trust.hour, trust_block=trust.block, hand_overs=tuple(later))
     return replace(evidence, chain=from_there)
 
@@ -115,22 +121,22 @@ def judge(
     """
     opening, heads, manifest = session
     verdict = check(evidence.chain, trust, verify)
-    headers = {block_id(one, trust.network): one for one in evidence.chain.headers}
+    headers = {block_id(header, trust.network): header for header in evidence.chain.headers}
     opened: AnchoredAt | None = None
     closed: AnchoredAt | None = None
     headed: dict[int, AnchoredAt] = {}
     for anchor in evidence.anchors:
-        where, events = _told(anchor, headers, law)
-        for one in events:
-            match one:
-                case Opened() if one.session == opening.session:
-                    _check_opened(one, opening)
+        where, events = _verify_anchor(anchor, headers, law)
+        for event in events:
+            match event:
+                case SessionOpenedLog() if event.session == opening.session:
+                    _check_opened(event, opening)
                     opened = where
-                case Headed() if one.session == opening.session:
-                    _check_headed(one, heads, opening)
-                    headed.setdefault(one.number, where)
-                case Closed() if one.session == opening.session:
-                    _check_closed(one, manifest, opening)
+                case HeadAnchoredLog() if event.session == opening.session:
+                    _check_headed(event, heads, opening)
+                    headed.setdefault(event.number, where)
+                case SessionClosedLog() if event.session == opening.session:
+                    _check_closed(event, manifest, opening)
                     closed = where
                 case _:
                     pass  # another session's event in the same transaction
@@ -139,9 +145,9 @@ def judge(
     return _verdict(verdict, trust, opened, dict(sorted(headed.items())), closed)
 
 
-def _told(
+def _verify_anchor(
     anchor: Anchor, headers: Mapping[Digest, BlockHeader], law: ChainLaw
-) -> tuple[AnchoredAt, list[Opened | Headed | Closed]]:
+) -> tuple[AnchoredAt, list[SessionOpenedLog | HeadAnchoredLog | SessionClosedLog]]:
     """Verify an anchor's inclusion, and return its block and its events."""
     header = headers.get(anchor.block)
     if header is None:
@@ -150,12 +156,12 @@ def _told(
     time_s = int.from_bytes(fields[TIMESTAMP], "big")
     if time_s != law.time_of(header.slot):
         raise MalformedError("an anchor's payload timestamp does not match its slot")
-    receipt = shown(fields[RECEIPTS_ROOT], anchor.at, anchor.nodes)
-    events = [found for log in receipt.logs if receipt.ok and (found := said(log)) is not None]
+    receipt = verify_receipt_proof(fields[RECEIPTS_ROOT], anchor.at, anchor.nodes)
+    events = [found for log in receipt.logs if receipt.ok and (found := decode_anchor_event(log)) is not None]
     return AnchoredAt(header.slot, anchor.block, time_s), events
 
 
-def _check_opened(one: Opened, opening: Opening) -> None:
+def _check_opened(one: SessionOpenedLog, opening: Opening) -> None:
     if (one.owner, one.uuid, one.ephemeral, one.policy) != (
         opening.owner,
         opening.uuid,
@@ -165,12 +171,12 @@ def _check_opened(one: Opened, opening: Opening) -> None:
         raise MalformedError("the chain records a different owner, key or policy for this session")
 
 
-def _check_headed(one: Headed, heads: Sequence[Signed], opening: Opening) -> None:
+def _check_headed(one: HeadAnchoredLog, heads: Sequence[Signed], opening: Opening) -> None:
     if one.number >= len(heads) or identity(unpack(Head, heads[one.number].body), opening.network) != one.head:
         raise MalformedError(f"head {one.number} on the chain differs from the session's records")
 
 
-def _check_closed(one: Closed, manifest: Manifest | None, opening: Opening) -> None:
+def _check_closed(one: SessionClosedLog, manifest: Manifest | None, opening: Opening) -> None:
     if manifest is None:
         raise MalformedError("the session is closed on the chain, but its records have no manifest")
     name = identity(manifest, opening.network)

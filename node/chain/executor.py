@@ -11,17 +11,17 @@ from typing import Any, Final, NamedTuple
 
 import trio
 
-from consensus.blocks.payload import PayloadTerms
+from consensus.blocks.payload import PayloadAttributes
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest, SessionId
 from node.chain.contract_calls import calldata
 from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.index import TransactionReceipt, read_receipts
 from node.chain.execution.transactions import Transaction, read
-from node.chain.execution.view import Called
-from node.chain.execution.worker_protocol import number_of, of_terms
+from node.chain.execution.view import ContractCallResult
+from node.chain.execution.worker_protocol import encode_terms, number_of
 from node.chain.outbox_rows import CLOSE
-from node.worker_rpc import Questions, VerbFault
+from node.worker_rpc import VerbFault, WorkerClient
 
 FULL_S: Final = 5.0
 """The retry interval when the disk is full."""
@@ -76,7 +76,7 @@ class SessionCall(NamedTuple):
     """The chunks that it commits to."""
 
 
-class Executor(Questions):
+class Executor(WorkerClient):
     """Runs one execution worker at a time on the chain database in `folder`."""
 
     def __init__(self, folder: Path, law: ChainLaw) -> None:
@@ -119,14 +119,14 @@ class Executor(Questions):
 
     # ------------------------------------------------------------------ requests
 
-    async def build(self, terms: PayloadTerms, transactions: Sequence[bytes]) -> tuple[Digest, bytes]:
+    async def build(self, terms: PayloadAttributes, transactions: Sequence[bytes]) -> tuple[Digest, bytes]:
         """Build a payload from the valid ones among `transactions`. Raises KeyError for an unknown parent."""
-        name, payload = await self.ask("build", of_terms(terms), list(transactions))
+        name, payload = await self.ask("build", encode_terms(terms), list(transactions))
         return Digest(name), payload
 
-    async def validate(self, terms: PayloadTerms, name: Digest, payload: bytes) -> None:
+    async def validate(self, terms: PayloadAttributes, name: Digest, payload: bytes) -> None:
         """Validate and execute a payload. Raises PayloadRefusedError, or KeyError for an unknown parent."""
-        await self.ask("judge", of_terms(terms), name, payload)
+        await self.ask("judge", encode_terms(terms), name, payload)
 
     async def replay(self, payload: bytes) -> None:
         """Re-execute a payload that was validated earlier."""
@@ -150,9 +150,9 @@ class Executor(Questions):
         (found,) = await self.accounts(name, [address])
         return found
 
-    async def simulate(self, name: Digest, to: Address, data: bytes, sender: Address) -> Called:
+    async def simulate(self, name: Digest, to: Address, data: bytes, sender: Address) -> ContractCallResult:
         """Simulate a call on the state after a payload and return the full result."""
-        return Called(*await self.ask("call", name, sender, to, data))
+        return ContractCallResult(*await self.ask("call", name, sender, to, data))
 
     async def call(self, name: Digest, to: Address, data: bytes, sender: Address = Address(bytes(20))) -> bytes | None:  # noqa: B008
         """Simulate a call on the state after a payload. Return its output, or None if it reverts."""

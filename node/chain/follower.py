@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 import trio
 
 from consensus.blocks.actions import BeginsLater, BuildPayload, ExecutePayload, NewBlock
-from consensus.blocks.block import FIRST, read_block
+from consensus.blocks.block import GENESIS_PAYLOAD, read_block
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
@@ -34,11 +34,11 @@ from node.secp256k1 import address_of
 TOPIC: Final = "transactions"
 MINT_FEE_WEI: Final = 1_000_000 * BASE_FEE
 """The maximum fee per gas that a proposer pays for the mint call, without which its block is invalid."""
-LOOK_S: Final = 1.0
+HEAD_POLL_S: Final = 1.0
 """How often to check whether votes have moved the head without a new block."""
-AGAIN_SLOTS: Final = 32
+REBROADCAST_SLOTS: Final = 32
 """Pending local transactions are rebroadcast after 2, 4, 8 … slots, and then at this interval."""
-AGAIN_MOST: Final = 64
+REBROADCAST_MAX: Final = 64
 """The maximum transactions per rebroadcast. This node's votes share the same send queue."""
 
 
@@ -75,9 +75,9 @@ class Chain:
         self.balance: AccountBalance | None = None
         self._began = 0
         self.head_slot = 0
-        self.head: Digest = FIRST
+        self.head: Digest = GENESIS_PAYLOAD
         """The head's payload, once it has been executed."""
-        self.final_number, self._final = 0, FIRST
+        self.final_number, self._final = 0, GENESIS_PAYLOAD
         """The latest final ancestor of `head`. The participant's may be on a branch that the executor does not follow
         yet.
         """
@@ -211,7 +211,7 @@ class Chain:
                 await self._settle()
             else:
                 self.final_number, self._final = self._last_final()
-            with trio.move_on_after(LOOK_S):
+            with trio.move_on_after(HEAD_POLL_S):
                 await self._stirred.wait()
 
     async def _settle(self) -> None:
@@ -286,11 +286,11 @@ class Chain:
             due = {
                 self.mempool.get(one)
                 for one, slots in self._submitted.items()
-                if slots > 1 and (slots.bit_count() == 1 or slots % AGAIN_SLOTS == 0)
+                if slots > 1 and (slots.bit_count() == 1 or slots % REBROADCAST_SLOTS == 0)
             }
             if not due:
                 continue
-            for data in [one for one in self.mempool.best(BASE_FEE) if one in due][:AGAIN_MOST]:
+            for data in [one for one in self.mempool.best(BASE_FEE) if one in due][:REBROADCAST_MAX]:
                 self._host.submit(Publish(TOPIC, data))
 
     @property

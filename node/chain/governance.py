@@ -15,7 +15,7 @@ from eth_abi.abi import decode
 from consensus.ids import Address, Digest, keccak256
 from node.chain.contract_calls import calldata, topic
 from node.chain.execution.genesis import PLACES, artefact
-from node.chain.execution.view import Called
+from node.chain.execution.view import ContractCallResult
 from node.chain.execution.worker_protocol import number_of
 from node.exits import UnavailableError
 
@@ -125,7 +125,7 @@ async def signers_of(views: ContractViews, head: Digest) -> list[Address]:
     """Return the payout signers. The list is empty until a vote has appointed them."""
     (found,) = await views.calls(head, PLACES["SignerRegistry"], [calldata("SignerRegistry", "signers")])
     (signers,) = decode(["address[3]"], found or b"")
-    return [Address(bytes.fromhex(one[2:])) for one in signers if int(one, 16)]
+    return [Address(bytes.fromhex(signer[2:])) for signer in signers if int(signer, 16)]
 
 
 async def voters(views: ContractViews, head: Digest, snapshot: int, account: Address) -> tuple[int, bool]:
@@ -202,7 +202,7 @@ def _parts(one: Proposal) -> tuple[Address, bytes, Address, bytes]:
 # ------------------------------------------------------------------ revert reasons
 
 
-def refusal(made: Called) -> tuple[str, tuple[Any, ...]]:
+def decode_revert(made: ContractCallResult) -> tuple[str, tuple[Any, ...]]:
     """Decode a governance contract's revert into its error name and arguments, or ("", ()) if it is unknown."""
     for contract in ("Governance", "ParamRegistry", "SignerRegistry"):
         for one in (artefact(contract) or {"abi": ()})["abi"]:

@@ -25,11 +25,11 @@ from node.chain.governance import (
     ProposalState,
     Support,
     change_of,
+    decode_revert,
     execution_of,
     parameters,
     proposal_id,
     proposals,
-    refusal,
     rotate_signers,
     set_parameter,
     signers_of,
@@ -46,7 +46,7 @@ from node.chain.governance_calls import (
 )
 from node.chain.outbox import IN_BLOCK, CallState, Outbox
 from node.control.declaration import NoFields
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 
 GOVERNANCE: Final = "governance"
@@ -61,7 +61,7 @@ _ENDS: Final = {
 """The last block of each proposal state, counted from the block before the proposal."""
 
 
-class Governing:
+class GovernanceApi:
     """The governance handlers for one account."""
 
     def __init__(self, chain: Chain, outbox: Outbox, now: Callable[[], Millis]) -> None:
@@ -69,7 +69,7 @@ class Governing:
         self._outbox = outbox
         self._now = now
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(governance_calls.GOVERNANCE, self._overview)
         control.register(governance_calls.GOVERN, self._govern)
@@ -100,7 +100,9 @@ class Governing:
         _, said, *_ = await self._chain.rpc("eth_blockNumber", "[]")
         return int(said.strip('"'), 16)
 
-    def _format_proposal(self, one: Proposal, count: BallotCount, height: int, eligible: int, may_vote: bool) -> ProposalRow:
+    def _format_proposal(
+        self, one: Proposal, count: BallotCount, height: int, eligible: int, may_vote: bool
+    ) -> ProposalRow:
         """Describe a proposal. `until` is the earliest time its state can end, since a slot has at most one block."""
         last = one.snapshot + _ENDS[count.state] if count.state in _ENDS else None
         ahead_ms = 0 if last is None else 1_000 * self._chain.executor.law.slot_s * max(0, last - height)
@@ -163,7 +165,7 @@ class Governing:
         """Return the proposal ID and the contract call data for a request. Raises UsageError."""
         match request.args["do"]:
             case "propose":
-                (target, data), words = await self._change(request), _words(request.text("description", ""))
+                (target, data), words = await self._change(request), _check_description(request.text("description", ""))
                 made = Proposal(Digest(b""), self._outbox.address, target, data, words.encode(), 0)
                 name = await proposal_id(self._chain.executor, self._chain.head, made)
                 return name, calldata("Governance", "propose", target, data, words)
@@ -191,7 +193,7 @@ class Governing:
             raise UsageError("a proposal requires either a parameter and its value, or three signers")
         made = await self._chain.executor.simulate(self._chain.head, *change, PLACES["Governance"])
         if not made.ok:
-            raise UsageError(_why(*refusal(made)))
+            raise UsageError(_explain_refusal(*decode_revert(made)))
         return change
 
     async def _parameter(self, said: str) -> str:
@@ -218,7 +220,7 @@ class Governing:
         account = self._outbox.address
         made = await self._chain.executor.simulate(self._chain.head, PLACES["Governance"], data, account)
         if not made.ok:
-            raise CheckFailedError(_why(*refusal(made)))
+            raise CheckFailedError(_explain_refusal(*decode_revert(made)))
         order = Order(PLACES["Governance"], data, intrinsic_gas(data) + made.gas_used * 3 // 2)
         _, wei = await self._chain.account_of(account)
         if wei < order.gas * FEE_WEI:
@@ -239,7 +241,7 @@ def _address(text: str) -> Address:
     return Address(found)
 
 
-def _words(text: str) -> str:
+def _check_description(text: str) -> str:
     if len(text) > WORDS_MAX:
         raise UsageError(f"the description is limited to {WORDS_MAX} characters, but has {len(text)}")
     return text.encode(errors="replace").decode()  # arguments from a terminal may not be valid UTF-8
@@ -251,7 +253,7 @@ _MAY_NOT: Final = (
 )
 
 
-def _why(error: str, said: Sequence[Any]) -> str:
+def _explain_refusal(error: str, said: Sequence[Any]) -> str:
     """Translate a contract error into a message with its cause and fix."""
     match error, said:
         case "NotEligible", _:

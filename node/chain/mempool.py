@@ -166,7 +166,7 @@ class Mempool:
         room, gas = BLOCK_BYTES, GAS_LIMIT
         skipped = set(without)
         ready = [
-            (-_gives(mine[nonce][0], base_fee), sender, nonce)
+            (-_effective_tip(mine[nonce][0], base_fee), sender, nonce)
             for sender, (nonce, _) in self._accounts.items()
             if sender not in skipped and nonce in (mine := self._waiting.get(sender, {}))
         ]
@@ -180,11 +180,11 @@ class Mempool:
             room, gas = room - len(data), gas - one.gas
             following = self._waiting[sender].get(nonce + 1)
             if following is not None:
-                heappush(ready, (-_gives(following[0], base_fee), sender, nonce + 1))
+                heappush(ready, (-_effective_tip(following[0], base_fee), sender, nonce + 1))
         return found
 
 
-def _gives(one: Transaction, base_fee: int) -> int:
+def _effective_tip(one: Transaction, base_fee: int) -> int:
     """Return the effective tip per gas."""
     return min(one.tip, one.fee - base_fee)
 

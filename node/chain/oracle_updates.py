@@ -12,7 +12,7 @@ Source: docs/protocol.md §8.
 from collections.abc import Mapping, Sequence
 from typing import Final, Protocol
 
-from consensus.blocks.payload import PayloadTerms, facts_of
+from consensus.blocks.payload import PayloadAttributes, facts_of
 from consensus.blocks.state import State
 from consensus.ids import Address, Digest
 from consensus.rewards.facts import CREDITS, VOTERS, Facts, facts_proof, list_proofs, voters_entries
@@ -20,7 +20,7 @@ from node.chain.contract_calls import Order, VoterEntry, calldata, commit_credit
 from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.worker_protocol import number_of
 
-LOOKED_AT: Final = 64
+VOTERS_PER_SLOT: Final = 64
 """The number of voters checked per slot. The next slot checks the next ones."""
 ENROLLED_MOST: Final = 20
 """The maximum voters per call. Each costs 82,000 of a block's 15 M gas."""
@@ -37,16 +37,16 @@ class Views(Protocol):
         """Simulate calls to a contract on the state after a payload."""
 
 
-async def orders(executor: Views, terms: PayloadTerms, state: State) -> list[Order]:
+async def orders(executor: Views, terms: PayloadAttributes, state: State) -> list[Order]:
     """Return the calls still missing after the payload's parent. `state` is the consensus state at the slot's start."""
     facts, time_s = facts_of(state), executor.law.time_of(terms.slot)
     made = []
     if facts.credits.size:
-        (known,) = await _asked(executor, terms, "WorkCreditsOracle", "creditsRoot", [facts.credits.number])
+        (known,) = await _call_each(executor, terms, "WorkCreditsOracle", "creditsRoot", [facts.credits.number])
         if not known:
             made.append(commit_credits(facts.credits, time_s, facts_proof(facts, CREDITS)))
     if facts.voters.size:
-        entries = await _unknown(executor, terms, facts, state.checkpoint.electorate.voters)
+        entries = await _outdated_voters(executor, terms, facts, state.checkpoint.electorate.voters)
         if entries:
             proofs = list_proofs(voters_entries(state.checkpoint.electorate.voters))
             made.append(
@@ -61,16 +61,16 @@ async def orders(executor: Views, terms: PayloadTerms, state: State) -> list[Ord
     return made
 
 
-async def _unknown(
-    executor: Views, terms: PayloadTerms, facts: Facts, voters: Mapping[Address, bool]
+async def _outdated_voters(
+    executor: Views, terms: PayloadAttributes, facts: Facts, voters: Mapping[Address, bool]
 ) -> list[VoterEntry]:
     """Return those of this slot's voters whose entry for this era is unapplied and would change the contract."""
     accounts = sorted(voters)
-    first = terms.slot * LOOKED_AT % len(accounts)
-    places = sorted({(first + at) % len(accounts) for at in range(min(LOOKED_AT, len(accounts)))})
+    first = terms.slot * VOTERS_PER_SLOT % len(accounts)
+    places = sorted({(first + at) % len(accounts) for at in range(min(VOTERS_PER_SLOT, len(accounts)))})
     looked = [accounts[place] for place in places]
-    votes = await _asked(executor, terms, "EligibilityManager", "getVotes", looked)
-    taken = await _asked(executor, terms, "WorkCreditsOracle", "takenFrom", looked)
+    votes = await _call_each(executor, terms, "EligibilityManager", "getVotes", looked)
+    taken = await _call_each(executor, terms, "WorkCreditsOracle", "takenFrom", looked)
     return [
         VoterEntry(place, account, voters[account])
         for place, account, has, era in zip(places, looked, votes, taken, strict=True)
@@ -78,9 +78,9 @@ async def _unknown(
     ][:ENROLLED_MOST]
 
 
-async def _asked(
-    executor: Views, terms: PayloadTerms, contract: str, function: str, arguments: Sequence[int | Address]
+async def _call_each(
+    executor: Views, terms: PayloadAttributes, contract: str, function: str, arguments: Sequence[int | Address]
 ) -> list[int]:
     """Call a contract function once per argument, on the state after the payload's parent."""
-    calls = [calldata(contract, function, one) for one in arguments]
+    calls = [calldata(contract, function, argument) for argument in arguments]
     return [number_of(found or b"") for found in await executor.calls(terms.parent, PLACES[contract], calls)]

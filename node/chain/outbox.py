@@ -242,7 +242,7 @@ class Outbox:
         head, final = self._chain.head, self._chain.final_number
         passed = await self._find_superseded_transfers()
         nonce, wei = await self._chain.account_of(self.address)
-        asked = [one for call in self._calls.values() for one in call.hashes] + [*self._adopted.values()]
+        asked = [hashed for call in self._calls.values() for hashed in call.hashes] + [*self._adopted.values()]
         found = dict(zip(asked, await self._chain.places_of(asked), strict=True))
         async with self._lock:  # no executor requests under the lock, so callers wait only for the disk
             self.wei, self._nonce, self._next, self._looked = wei, nonce, nonce, head
@@ -301,7 +301,7 @@ class Outbox:
         """Return whether a call is on the canonical branch and need not be sent."""
         if not call.signed and not all(one in found for one in call.earlier):
             return True  # adopted after the chain was queried; the next check decides
-        places = [at for one in call.hashes if (at := found.get(one)) is not None]
+        places = [at for hashed in call.hashes if (at := found.get(hashed)) is not None]
         if not places:
             return False
         name, number, time, ok = max(places, key=lambda one: (one.ok, -one.number))  # the first successful one
@@ -323,7 +323,7 @@ class Outbox:
         call = self._calls[key]
         before = read(call.signed, self._chain_id) if call.signed else None
         if before is None or before.nonce != nonce:
-            tip, fee = (TIP_WEI, FEE_WEI) if before is None else (_raised(before.tip), _raised(before.fee))
+            tip, fee = (TIP_WEI, FEE_WEI) if before is None else (_bump_fee(before.tip), _bump_fee(before.fee))
             if call.gas * fee + call.value > self.wei:
                 self._set(key, CallStatus(CallState.WAITING))
                 return False
@@ -374,7 +374,7 @@ def _final_status(call: FinalCall) -> CallStatus:
     return CallStatus(CallState.FINAL if call.ok else CallState.FAILED, call.block, call.time)
 
 
-def _raised(wei: int) -> int:
+def _bump_fee(wei: int) -> int:
     """Return a fee high enough to replace a pending transaction in any mempool."""
     return wei + wei // 8 + 1
 

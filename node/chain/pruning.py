@@ -18,8 +18,8 @@ from node.chain.execution import index
 from node.chain.execution.accounts import STATE_ROOT, rows_below
 from node.chain.execution.evm import Evm
 from node.chain.execution.receipts import header_fields
-from node.chain.execution.rlp_limits import decoded
-from node.chain.token_holders import GIVEN, named_in
+from node.chain.execution.rlp_limits import decode_rlp
+from node.chain.token_holders import GIVEN, accounts_in
 from node.store.chainrows import LmdbRows
 
 SLICE_S: Final = 0.02
@@ -37,7 +37,7 @@ SIZE: Final = b"size"
 """The key that stores the database size after the last pruning."""
 
 
-class _StaysFrom(NamedTuple):
+class _RetainedWindow(NamedTuple):
     """The start of the retained window."""
 
     first: int
@@ -46,12 +46,12 @@ class _StaysFrom(NamedTuple):
     """The first payload whose state is kept."""
 
 
-class Pruning:
+class ChainPruner:
     """Incremental pruning of one chain database, run inside the execution worker."""
 
     def __init__(self, evm: Evm, rows: LmdbRows) -> None:
         self._evm, self._rows = evm, rows
-        self._window = _StaysFrom(0, 0)
+        self._window = _RetainedWindow(0, 0)
         self._left: Iterator[tuple[bytes, bytes]] | None = None
         self._slice: dict[bytes, bytes] = {}
         self._pause_s = SLICE_S
@@ -72,7 +72,7 @@ class Pruning:
             and size >= max(LEAST_BYTES, before + before // GROWN)
             and self._rows.begin_successor(expected)
         ):
-            self._window = _StaysFrom(first, min(accounts, self._height))
+            self._window = _RetainedWindow(first, min(accounts, self._height))
             self._left, self._pause_s = self._retained_rows(), SLICE_S
         return size
 
@@ -135,7 +135,7 @@ class Pruning:
         """
         found = set[bytes]()
         for number in range(0, self._window.first, GIVEN_BLOCKS):
-            given, _ = named_in(self._evm, number, min(number + GIVEN_BLOCKS, self._window.first) - 1)
+            given, _ = accounts_in(self._evm, number, min(number + GIVEN_BLOCKS, self._window.first) - 1)
             found.update(given)
             yield GIVEN, b"".join(sorted(found))
 
@@ -148,7 +148,7 @@ class Pruning:
         keys = [index.number_key(number), name, index.receipts_key(name), index.anchors_key(name)]
         if payload is not None:
             yield index.payload_key(name), payload
-            sent = (one if isinstance(one, bytes) else rlp.encode(one) for one in decoded(payload)[1])
+            sent = (one if isinstance(one, bytes) else rlp.encode(one) for one in decode_rlp(payload)[1])
             keys += [index.places_key(keccak256(one)) for one in sent]
         for key in keys:
             if (value := self._rows.get(key)) is not None:

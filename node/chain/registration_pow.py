@@ -25,7 +25,7 @@ LOWEST: Final = 19
 """The nice value for the lowest scheduling priority."""
 
 
-class Admitting:
+class RegistrationProver:
     """Handles the `Prove` requests of a node's consensus."""
 
     def __init__(self, host: Host, network: Network, me: NodeId, log: EventLog) -> None:

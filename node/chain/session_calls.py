@@ -11,14 +11,21 @@ import rlp
 
 from consensus.ids import Digest
 from consensus.rewards.facts import NOBODY
-from node.chain.contract_calls import Closed, Headed, Opened, calldata, said, topic
+from node.chain.contract_calls import (
+    HeadAnchoredLog,
+    SessionClosedLog,
+    SessionOpenedLog,
+    calldata,
+    decode_anchor_event,
+    topic,
+)
 from node.chain.execution.evm import Evm
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.index import read_receipts, receipts_key
-from node.chain.execution.rlp_limits import decoded
+from node.chain.execution.rlp_limits import decode_rlp
 from node.chain.execution.worker_protocol import number_of
 from node.chain.outbox_rows import CLOSE, COMMIT, HEAD, OPEN
-from node.chain.token_holders import between
+from node.chain.token_holders import blocks_between
 
 PAGE_BLOCKS: Final = 2_000
 """The number of blocks scanned per request, so that new blocks are delayed only briefly."""
@@ -32,7 +39,7 @@ def session_state(evm: Evm, session: bytes) -> list[Any] | None:
         return None
     chunks = view.call(NOBODY, PLACES["LucidChunkStore"], calldata("LucidChunkStore", "committed", session))
     opened_s = number_of(found.output[32:64])
-    return [between(evm, opened_s, opened_s)[0], any(found.output[64:]), number_of(chunks.output)]
+    return [blocks_between(evm, opened_s, opened_s)[0], any(found.output[64:]), number_of(chunks.output)]
 
 
 def session_calls(evm: Evm, session: bytes, first: int) -> list[Any]:
@@ -51,17 +58,17 @@ def _calls_in(evm: Evm, name: Digest, session: bytes) -> Iterator[list[Any]]:
     row = evm.node(receipts_key(name)) or b""
     if session not in row:
         return
-    for receipt, sent in zip(read_receipts(row), decoded(evm.payload(name) or b"")[1], strict=True):
+    for receipt, sent in zip(read_receipts(row), decode_rlp(evm.payload(name) or b"")[1], strict=True):
         logs = [log for log in receipt.logs if log.topics[1:2] == (session,)]
         if not logs:
             continue
         transaction = sent if isinstance(sent, bytes) else rlp.encode(sent)
-        match said(logs[0]):
-            case Opened():
+        match decode_anchor_event(logs[0]):
+            case SessionOpenedLog():
                 yield [OPEN, 0, transaction, []]
-            case Headed(_, number):
+            case HeadAnchoredLog(_, number):
                 yield [HEAD, number, transaction, []]
-            case Closed():
+            case SessionClosedLog():
                 yield [CLOSE, 0, transaction, []]
             case _ if logs[0].topics[0] == topic("LucidChunkStore", "ChunkCommitted"):
                 yield [COMMIT, number_of(logs[0].data[:32]), transaction, [log.topics[2] for log in logs]]

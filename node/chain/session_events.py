@@ -17,9 +17,9 @@ from consensus.replicas.session_events import (
     ReplicaShown,
     SessionEnded,
     SessionEvent,
-    roots_name,
+    roots_digest,
 )
-from node.chain.contract_calls import Closed, said, topic
+from node.chain.contract_calls import SessionClosedLog, decode_anchor_event, topic
 from node.chain.execution.evm import Executed
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.index import EmittedLog
@@ -45,22 +45,22 @@ def events_of(executed: Executed) -> tuple[SessionEvent, ...]:
 def _of(logs: tuple[EmittedLog, ...], sender: Address) -> Iterator[SessionEvent]:
     for log in logs:
         if log.address == PLACES[_STORE]:
-            found = _stored(log, sender)
+            found = _decode_store_log(log, sender)
             if found is not None:
                 yield found
-        elif isinstance(closed := said(log), Closed):
+        elif isinstance(closed := decode_anchor_event(log), SessionClosedLog):
             yield SessionEnded(closed.session, sender)
 
 
-def _stored(log: EmittedLog, sender: Address) -> SessionEvent | None:
+def _decode_store_log(log: EmittedLog, sender: Address) -> SessionEvent | None:
     """Convert a LucidChunkStore log to an event. A failed challenge gives None."""
     name, session, *topics = log.topics
     words = [log.data[at : at + 32] for at in range(0, len(log.data), 32)]
     numbers = [int.from_bytes(word, "big") for word in words]
     if name == topic(_STORE, "ChunkCommitted"):
-        named = ChunkNamed(Digest(topics[0]), numbers[1], roots_name(words[2:]))
+        named = ChunkNamed(Digest(topics[0]), numbers[1], roots_digest(words[2:]))
         return ChunksNamed(SessionId(session), sender, numbers[0], (named,))
-    accounts = [Address(one[12:]) for one in topics]
+    accounts = [Address(topic[12:]) for topic in topics]
     if name == topic(_STORE, "ChunksHeld"):
         return ReplicasHeld(SessionId(session), accounts[0], *numbers)
     if name == topic(_STORE, "ChunkProbed") and numbers[2]:

@@ -18,8 +18,8 @@ from node.chain.contract_calls import topic
 from node.chain.execution.evm import Evm
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.index import read_receipts, receipts_key
-from node.chain.execution.rlp_limits import decoded
-from node.chain.execution.worker_protocol import number_of, wide
+from node.chain.execution.rlp_limits import decode_rlp
+from node.chain.execution.worker_protocol import encode_uint256, number_of
 
 GIVEN: Final = b"given"
 """The key for accounts that received LUCID in pruned payloads. A node that started from a checkpoint has none."""
@@ -41,7 +41,7 @@ _NONE: Final = b"\xc0"
 """An empty RLP list, which ends every payload without grants."""
 
 
-def between(evm: Evm, begins_s: int, ends_s: int) -> list[Any]:
+def blocks_between(evm: Evm, begins_s: int, ends_s: int) -> list[Any]:
     """Return [first number, last number, last hash, first fully stored number] for the blocks in a time range.
 
     If the range is empty, the last number is below the first. The hash is None if that block is not stored.
@@ -65,7 +65,7 @@ def between(evm: Evm, begins_s: int, ends_s: int) -> list[Any]:
     return [since(begins_s), end - 1, evm.canonical_hash(end - 1) if end else None, whole]
 
 
-def named_in(evm: Evm, first: int, last: int) -> list[list[bytes]]:
+def accounts_in(evm: Evm, first: int, last: int) -> list[list[bytes]]:
     """Return the accounts that received LUCID in blocks `first` to `last`, and those given registration grants."""
     token, transfer = PLACES["LucidToken"], topic("LucidToken", "Transfer")
     given, registered = set[bytes](), set[bytes]()
@@ -79,20 +79,20 @@ def named_in(evm: Evm, first: int, last: int) -> list[list[bytes]]:
             logs = [log for one in read_receipts(row) for log in one.logs]
             given |= {log.topics[2][12:] for log in logs if log.address == token and log.topics[0] == transfer}
         if payload is not None and not payload.endswith(_NONE):
-            registered |= {one[_TO] for one in decoded(payload)[_GRANTS]}
+            registered |= {one[_TO] for one in decode_rlp(payload)[_GRANTS]}
     return [sorted(given - {NOBODY}), sorted(registered)]
 
 
 def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> list[bytes]:
     """Return balances as of `block` by reading LucidToken's storage, which is twenty times faster than balanceOfAt."""
-    token = _found(evm, evm.header(name).state_root, PLACES["LucidToken"])
+    token = _trie_get(evm, evm.header(name).state_root, PLACES["LucidToken"])
     storage = bytes(rlp.decode(token)[_STORAGE])
 
     def word(slot: int) -> int:
-        return number_of(rlp.decode(_found(evm, storage, wide(slot)) or _NOTHING))
+        return number_of(rlp.decode(_trie_get(evm, storage, encode_uint256(slot)) or _NOTHING))
 
     def had(account: bytes) -> int:
-        place = keccak256(account.rjust(32, b"\0") + wide(_TRACES))
+        place = keccak256(account.rjust(32, b"\0") + encode_uint256(_TRACES))
         first = number_of(keccak256(place))
         low, high, found = 0, word(number_of(place)), 0
         while low < high:  # find the last entry at or before that block, usually the newest
@@ -104,12 +104,12 @@ def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> l
                 low, found = middle + 1, entry >> _BLOCK.bit_length()
         return found
 
-    found = [wide(had(one)) for one in accounts]
+    found = [encode_uint256(had(account)) for account in accounts]
     _node.cache_clear()  # several MB that are not needed until the next payout period
     return found
 
 
-def _found(evm: Evm, root: bytes, key: bytes) -> bytes:
+def _trie_get(evm: Evm, root: bytes, key: bytes) -> bytes:
     """Return the value under a key in a state trie, or b"" if it is absent (yellow paper, appendix D)."""
     way, at, node = keccak256(key).hex(), 0, _node(evm.node(root) or _NOTHING)
     while node:

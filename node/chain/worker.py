@@ -16,7 +16,7 @@ from typing import Any
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, InvalidPayloadError
 from node.chain.execution.genesis import ChainLaw
-from node.chain.pruning import Pruning
+from node.chain.pruning import ChainPruner
 from node.store.chainrows import open_rows
 from node.worker_rpc import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
 
@@ -34,20 +34,20 @@ def answer(engine: Engine, question: list[Any]) -> list[Any]:
         return [number, VerbFault.DISK, str(error)]
 
 
-def serve(connection: socket.socket, engine: Engine, pruning: Pruning) -> None:
+def serve(connection: socket.socket, engine: Engine, pruning: ChainPruner) -> None:
     """Serve requests until the socket closes, pruning while idle."""
     connection.sendall(frame([READY, VerbFault.NONE]))
     while True:
         while (pause_s := pruning.pause_s) is not None and not select([connection], [], [], pause_s)[0]:
             pruning.work()
-        size = length_of(_received(connection, LENGTH_BYTES) or bytes(LENGTH_BYTES))
-        data = _received(connection, size) if size else b""
+        size = length_of(_receive_exactly(connection, LENGTH_BYTES) or bytes(LENGTH_BYTES))
+        data = _receive_exactly(connection, size) if size else b""
         if not data:
             return
         connection.sendall(frame(answer(engine, read(data))))
 
 
-def _received(connection: socket.socket, size: int) -> bytes:
+def _receive_exactly(connection: socket.socket, size: int) -> bytes:
     """Read exactly `size` bytes without reading ahead. Return b"" if the socket closes."""
     data = bytearray()
     while len(data) < size and (part := connection.recv(size - len(data))):
@@ -61,7 +61,7 @@ def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str) -> None
     law = ChainLaw(int(chain_id), int(began_s), (), int(slot_s))
     with socket.socket(fileno=int(fd)) as connection, open_rows(Path(folder)) as rows:
         evm = Evm(rows, law)
-        pruning = Pruning(evm, rows)
+        pruning = ChainPruner(evm, rows)
         engine = Engine(evm, law)
         engine.verbs["prune"] = pruning.request
         serve(connection, engine, pruning)

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from node import value_parsers
-from node.commands.keys import put
+from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
@@ -24,11 +24,11 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     phrase = new_passphrase(args.export_passphrase_file or args.passphrase_file, "the new account")
     secret = os.urandom(32)
     address = address_of(secret)
-    put(Path(args.out), keystore(secret, address, phrase))
+    write_new_file(Path(args.out), keystore(secret, address, phrase))
     console.say(f"Wrote the account 0x{address.hex()} to {args.out}. Wallets can import it with its passphrase.")
     facts: dict[str, object] = {"account": address, "file": args.out, "block": None}
     if args.coins and answers(home.path):
-        facts |= {"block": _sent(home, console, address.hex(), args.coins, is_lucid=False)}
+        facts |= {"block": _send_coins(home, console, address.hex(), args.coins, is_lucid=False)}
     elif args.coins:
         console.say(
             f"It has no coins yet. With the node running, use `lucid-node account send 0x{address.hex()} 0.01`."
@@ -39,7 +39,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Send coins or LUCID from the node's account, and print the block that includes the transfer."""
-    block = _sent(home, console, args.to, args.amount, is_lucid=args.lucid)
+    block = _send_coins(home, console, args.to, args.amount, is_lucid=args.lucid)
     console.result({"to": args.to, "amount": str(args.amount), "lucid": args.lucid, "block": block})
     return DONE
 
@@ -49,8 +49,10 @@ def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
 
     def show_progress(facts: Mapping[str, Any]) -> None:
-        for one in facts["accounts"]:
-            console.say(f"0x{one['account']} has {_plain(one['lucid'])} LUCID and {_plain(one['wei'])} coins.")
+        for account in facts["accounts"]:
+            console.say(
+                f"0x{account['account']} has {_format_amount(account['lucid'])} LUCID and {_format_amount(account['wei'])} coins."
+            )
         if facts["accounts"] and not args.dry_run:
             console.say(f"Moving the balances to 0x{facts['to']}. Each transfer waits for the next block …")
 
@@ -68,13 +70,13 @@ def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _plain(amount: int | str) -> str:
+def _format_amount(amount: int | str) -> str:
     """Format base units as a decimal amount, such as 0.05."""
     return f"{int(amount) // 10**18}.{int(amount) % 10**18:018}".rstrip("0").rstrip(".")
 
 
-def _sent(home: Home, console: Console, to: str, amount: int, *, is_lucid: bool) -> int:
-    what = _plain(amount) + (" LUCID" if is_lucid else " coins")
+def _send_coins(home: Home, console: Console, to: str, amount: int, *, is_lucid: bool) -> int:
+    what = _format_amount(amount) + (" LUCID" if is_lucid else " coins")
     console.say(f"Sending {what} to 0x{to}. This usually takes until the next block …")
     says = {"to": to, "amount": str(amount), "lucid": is_lucid, "name": os.urandom(16).hex()}
     home.check()

@@ -7,17 +7,17 @@ from functools import partial
 from typing import Final
 
 from consensus.ids import Millis
-from node.alerts import Alert, KeptAlert, Severity, kept
-from node.alerts.channels import AlertChannel, channels_of, facts
-from node.alerts.state import watched
+from node.alerts import Alert, Severity, StoredAlert, load_alerts
+from node.alerts.channels import AlertChannel, alert_to_json, channels_of
+from node.alerts.state import load_health_state
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, format_time
 from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
 from node.health.metrics import alerting_rules
 from node.health.status import status_of
 from node.net.leaks import forbid_leaks
-from node.transport_setup import onions_by
+from node.transport_setup import onion_socks_endpoint
 
 SHOWN: Final = 10
 
@@ -25,10 +25,10 @@ SHOWN: Final = 10
 def alerts(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the active alerts and the most recent notifications."""
     home.check()
-    last = watched(home)
-    history = kept(home)
+    last = load_health_state(home)
+    history = load_alerts(home)
     for name, one in last.firing.items():
-        console.say(f"since {moment(one.since)}  {name}: {one.says}")
+        console.say(f"since {format_time(one.since)}  {name}: {one.says}")
     if not last.firing:
         console.say(
             "No alerts are active."
@@ -43,7 +43,7 @@ def alerts(_args: argparse.Namespace, home: Home, console: Console) -> int:
     if not channels:
         console.say("\nAlerts are not delivered anywhere: set a file or a webhook under [alerts] in config.toml.")
     firing = [{"alert": name, "since": one.since, "says": one.says} for name, one in last.firing.items()]
-    listed = [{**facts(one.alert, ""), "told": one.told or None, "taken": one.taken} for one in history]
+    listed = [{**alert_to_json(one.alert, ""), "told": one.told or None, "taken": one.taken} for one in history]
     for row in listed:
         del row["node"]
     console.result({"looked": last.looked or None, "firing": firing, "told": listed, "channels": [*channels]})
@@ -84,13 +84,13 @@ def rules(_args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 def _channels(home: Home) -> Mapping[str, AlertChannel]:
     config = home.config()
-    return channels_of(config, partial(onions_by, home, config))
+    return channels_of(config, partial(onion_socks_endpoint, home, config))
 
 
-def _line(one: KeptAlert) -> str:
+def _line(one: StoredAlert) -> str:
     alert = one.alert
     waits = "" if one.told else "  (pending)"
-    return f"  {moment(alert.until or alert.since)}  {alert.alert}, {alert.severity}{waits}: {alert.says}"
+    return f"  {format_time(alert.until or alert.since)}  {alert.alert}, {alert.severity}{waits}: {alert.says}"
 
 
 def define_alerts(parser: CommandParser) -> None:

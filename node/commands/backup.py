@@ -9,31 +9,31 @@ from pathlib import Path
 
 from consensus.ids import Millis
 from node import value_parsers
-from node.alerts import Alert, Severity, told
-from node.backup.cache import KnownCopies
-from node.backup.create import accounted, alone, wish_of
+from node.alerts import Alert, Severity, queue_alert
+from node.backup.cache import DestinationCache
+from node.backup.create import back_up_and_record, backup_lock, options_from_config
 from node.backup.destination import DestinationKey
 from node.backup.forget import forget
 from node.backup.locks import DestinationLocks
-from node.backup.repository import CopySeries, ObjectChangedError
+from node.backup.repository import ObjectChangedError, SnapshotSeries
 from node.backup.snapshots import RestoreChoice, SnapshotCatalog, choose, no_snapshot, snapshot_id
-from node.backup.vaults import OpenedSeries, opened, vault_names
+from node.backup.vaults import OpenedSeries, open_series, vault_names
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, counted, moment, size
+from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UnavailableError, UsageError
-from node.input_files import contents
+from node.input_files import read_input
 from node.net.endpoints import Endpoint
-from node.objectstore.backends import BackupPlace, FolderPlace, place_at, warnings_of
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore, place_at, warnings_of
 from node.settings import Config
 from node.wallet.passphrases import unlock
-from node.wallet.vault import Secrets, close
+from node.wallet.vault import Secrets, seal_vault
 
 # The restore code and tor are imported on demand: loading them would take most of the time of a small backup.
-Command = Callable[[argparse.Namespace, Home, Console, BackupPlace], int]
+Command = Callable[[argparse.Namespace, Home, Console, ObjectStore], int]
 
 
-def _at_place(command: Command) -> Callable[[argparse.Namespace, Home, Console], int]:
+def _with_destination(command: Command) -> Callable[[argparse.Namespace, Home, Console], int]:
     """Wrap a command so that it receives the opened backup destination."""
 
     @wraps(command)
@@ -56,23 +56,23 @@ def _at_place(command: Command) -> Callable[[argparse.Namespace, Home, Console],
 
 
 def _socks(home: Home, config: Config, console: Console, until: ExitStack) -> Endpoint:
-    from node.transport_setup import outside_meanwhile
+    from node.transport_setup import open_exit_socks
 
     line = console.progress("tor")
     try:
-        return until.enter_context(outside_meanwhile(home, config, line.show))
+        return until.enter_context(open_exit_socks(home, config, line.show))
     finally:
         line.end()
 
 
-@_at_place
-def backup(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
+@_with_destination
+def backup(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """Create a snapshot. Exit with 1 if it is incomplete."""
     home.check()
-    wish = wish_of(home.config(), chunks=args.chunks, chain=args.chain)
+    wish = options_from_config(home.config(), chunks=args.chunks, chain=args.chain)
     wish = replace(wish, append_only=args.append_only, init=args.init)
-    made = accounted(home, unlock(home, args.passphrase_file), place, wish, _progress(console, "sent"))
-    sessions = counted(made.copy.sessions, "session is", "sessions are")
+    made = back_up_and_record(home, unlock(home, args.passphrase_file), place, wish, _progress(console, "sent"))
+    sessions = format_count(made.copy.sessions, "session is", "sessions are")
     if made.faults:
         console.say(f"INCOMPLETE: {sessions} in the new snapshot at {place.title}, but the items below are missing.")
     else:
@@ -95,9 +95,9 @@ def backup(args: argparse.Namespace, home: Home, console: Console, place: Backup
     return NO if made.faults else DONE
 
 
-def _inside_home(home: Home, place: BackupPlace) -> list[str]:
+def _inside_home(home: Home, place: ObjectStore) -> list[str]:
     """Warn about a destination inside the data directory, unless it is a separately mounted disk."""
-    if not isinstance(place, FolderPlace) or not place.root.resolve().is_relative_to(home.path.resolve()):
+    if not isinstance(place, DirectoryObjectStore) or not place.root.resolve().is_relative_to(home.path.resolve()):
         return []
     is_same_disk = place.root.stat().st_dev == home.path.stat().st_dev
     return (
@@ -107,19 +107,19 @@ def _inside_home(home: Home, place: BackupPlace) -> list[str]:
     )
 
 
-@_at_place
-def copies(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
+@_with_destination
+def list_snapshots(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """List the snapshots at the destination."""
     del home
-    found = _opened(args, place)
+    found = _open_backup(args, place)
     catalog = _catalog(found, place, console)
     listed = []
     for name, snapshot in catalog.readable.items():
         copy = snapshot.copy
         is_former = snapshot.series != found.series
         console.say(
-            f"{moment(copy.at)}  {snapshot_id(name)}  {counted(copy.sessions, 'session')}, "
-            f"{counted(copy.chunks, 'chunk')} "
+            f"{format_time(copy.at)}  {snapshot_id(name)}  {format_count(copy.sessions, 'session')}, "
+            f"{format_count(copy.chunks, 'chunk')} "
             f"of recordings, {size(copy.size)} of records{', under a former master key' if is_former else ''}"
         )
         facts = {"at": copy.at, "sessions": copy.sessions, "chunks": copy.chunks, "bytes": copy.size}
@@ -131,13 +131,13 @@ def copies(args: argparse.Namespace, home: Home, console: Console, place: Backup
     return DONE
 
 
-@_at_place
-def restoring(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
+@_with_destination
+def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """Restore a snapshot. Exit with 1 if expected recordings or sessions are missing."""
     from node.backup.restore import restore
 
     del home
-    found = _opened(args, place)
+    found = _open_backup(args, place)
     target = Home(Path(args.folder).absolute())
     with DestinationLocks(place, DestinationKey.of(found.secrets), None, append_only=args.append_only).reading():
         choice = _choice(args, _catalog(found, place, console), target)
@@ -149,17 +149,17 @@ def restoring(args: argparse.Namespace, home: Home, console: Console, place: Bac
         at = choice.snapshot.copy.at
         show_progress = _progress(console, "fetched")
         came = restore(target, found, place, name, show_progress, chunks=not args.no_chunks, all_here=args.all_here)
-    said = f"this node was restored from its backup of {moment(at)} at {place.title}"
-    told(target, Alert("HomeRestored", said, Severity.INFO))
+    said = f"this node was restored from its backup of {format_time(at)} at {place.title}"
+    queue_alert(target, Alert("HomeRestored", said, Severity.INFO))
     console.say(
-        f"Restored the snapshot of {moment(at)} to {target.path}: {counted(came.sessions, 'session')}, "
-        f"{counted(came.chunks, 'chunk')}."
+        f"Restored the snapshot of {format_time(at)} to {target.path}: {format_count(came.sessions, 'session')}, "
+        f"{format_count(came.chunks, 'chunk')}."
     )
     if came.absent:
         advice = "start the node and run `lucid-node restore --all` to fetch them from the network"
         if not target.network.exists():
             advice = "this node is in no network, so only another backup can have them"
-        console.say(f"{counted(came.absent, 'chunk is', 'chunks are')} not in the backup: {advice}.")
+        console.say(f"{format_count(came.absent, 'chunk is', 'chunks are')} not in the backup: {advice}.")
     for fault in came.faults:
         console.warn(f"incomplete: {fault}")
     came = replace(came, faults=(*choice.faults, *came.faults))
@@ -189,14 +189,14 @@ def _choice(args: argparse.Namespace, catalog: SnapshotCatalog, target: Home) ->
     return choice
 
 
-@_at_place
-def drill(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
+@_with_destination
+def check_backup(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """Test-restore the newest snapshot. Exit with 1 if it would not restore everything."""
-    from node.backup.restore_test import BackupTrial
+    from node.backup.restore_test import RestoreTest
 
     home.check()
     held = unlock(home, args.passphrase_file)
-    trial = BackupTrial(home, held, _opened(args, place, held), place, append_only=args.append_only)
+    trial = RestoreTest(home, held, _open_backup(args, place, held), place, append_only=args.append_only)
     found = trial.run(whole=args.all, tell=_progress(console, "fetched"))
     if found.faults:
         console.say(
@@ -208,18 +208,18 @@ def drill(args: argparse.Namespace, home: Home, console: Console, place: BackupP
     else:
         since = f"; {found.since} more started after it" if found.since else ""
         console.say(
-            f"The snapshot of {moment(found.at)} was restored and compared: "
-            f"{counted(found.sessions, 'session')}{since}."
+            f"The snapshot of {format_time(found.at)} was restored and compared: "
+            f"{format_count(found.sessions, 'session')}{since}."
         )
-        console.say(f"{counted(found.chunks, 'chunk')} of recordings decrypted, {found.absent} not in the backup.")
+        console.say(f"{format_count(found.chunks, 'chunk')} of recordings decrypted, {found.absent} not in the backup.")
         if found.absent:
             console.warn("this backup alone cannot restore every recording: `lucid-node backup --chunks` includes them")
     console.result({"place": place.title, "ok": not found.faults, **asdict(found)})
     return NO if found.faults else DONE
 
 
-@_at_place
-def forgetting(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
+@_with_destination
+def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """Remove snapshots. Exit with 1 if something was kept because it may hold the only record of a session."""
     if args.before is None and not args.snapshot and not args.force:
         raise UsageError("name the snapshots to remove with --before DATE or --snapshot ID")
@@ -230,47 +230,47 @@ def forgetting(args: argparse.Namespace, home: Home, console: Console, place: Ba
     home.check()
     before = None if args.before is None else Millis(args.before)
     result = forget(home, unlock(home, args.passphrase_file), place, before, args.snapshot, force=args.force)
-    console.say(f"{counted(result.count, 'snapshot was', 'snapshots were')} removed from {place.title}.")
+    console.say(f"{format_count(result.count, 'snapshot was', 'snapshots were')} removed from {place.title}.")
     for reason in result.kept:
         console.warn(reason)
     console.result({"place": place.title, "forgotten": result.count, "kept": result.kept})
     return NO if result.kept else DONE
 
 
-@_at_place
-def unlocking(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
+@_with_destination
+def remove_locks(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """Remove stale locks. Exit with 1 if a lock remains."""
     home.check()
     key = DestinationKey.of(unlock(home, args.passphrase_file))
-    with alone(home):
-        locks = DestinationLocks(place, key, KnownCopies(home, place), append_only=args.append_only)
+    with backup_lock(home):
+        locks = DestinationLocks(place, key, DestinationCache(home, place), append_only=args.append_only)
         removed, staying = locks.unlock(everything=args.all)
-    console.say(f"{counted(removed, 'lock was', 'locks were')} removed from {place.title}.")
+    console.say(f"{format_count(removed, 'lock was', 'locks were')} removed from {place.title}.")
     for holder in staying:
         console.warn(f"the lock of {holder} is not stale: --all removes it")
     console.result({"place": place.title, "removed": removed, "locks": staying})
     return NO if staying else DONE
 
 
-def _catalog(found: OpenedSeries, place: BackupPlace, console: Console) -> SnapshotCatalog:
+def _catalog(found: OpenedSeries, place: ObjectStore, console: Console) -> SnapshotCatalog:
     """Read the snapshots under all master keys, and warn about the damaged ones."""
-    catalog = SnapshotCatalog(place, CopySeries.all_of(found.secrets))
+    catalog = SnapshotCatalog(place, SnapshotSeries.all_of(found.secrets))
     for name in catalog.damaged:
         console.warn(f"the snapshot {name} at {place.title} was changed or damaged, and is skipped")
     return catalog
 
 
-def _opened(args: argparse.Namespace, place: BackupPlace, held: Secrets | None = None) -> OpenedSeries:
+def _open_backup(args: argparse.Namespace, place: ObjectStore, held: Secrets | None = None) -> OpenedSeries:
     """Open the backup as it would be opened after a disk loss. A node with an unencrypted vault uses its local keys."""
     from node.commands.keys import EXPORT_BYTES_MAX
 
-    exported = None if args.keys is None else (args.keys, contents(args.keys, EXPORT_BYTES_MAX, "key export"))
+    exported = None if args.keys is None else (args.keys, read_input(args.keys, EXPORT_BYTES_MAX, "key export"))
     if held is None:
-        return opened(place, exported, args.passphrase_file, args.of)
-    ours = CopySeries.of(held)
+        return open_series(place, exported, args.passphrase_file, args.of)
+    ours = SnapshotSeries.of(held)
     if exported is None and not vault_names(place, ours.name):
-        return OpenedSeries(ours, held, close(held, None))
-    return opened(place, exported, args.passphrase_file, ours.name)
+        return OpenedSeries(ours, held, seal_vault(held, None))
+    return open_series(place, exported, args.passphrase_file, ours.name)
 
 
 def _progress(console: Console, what: str) -> Callable[[int, int], None]:
@@ -370,14 +370,14 @@ def define_backup(parser: CommandParser) -> None:
 
 
 def _define_list(parser: CommandParser) -> None:
-    parser.describe(copies, examples=["lucid-node backup list --from /media/disk/lucid"])
+    parser.describe(list_snapshots, examples=["lucid-node backup list --from /media/disk/lucid"])
     _add_source(parser)
     _add_node(parser)
 
 
 def _define_restore(parser: CommandParser) -> None:
     parser.describe(
-        restoring,
+        restore_snapshot,
         "Exits with 1 if sessions or recordings that the snapshot should contain are missing.",
         examples=["lucid-node backup restore restored --from /media/disk/lucid"],
     )
@@ -405,7 +405,7 @@ def _define_restore(parser: CommandParser) -> None:
 
 def _define_check(parser: CommandParser) -> None:
     parser.describe(
-        drill,
+        check_backup,
         "Exits with 1 if the backup would not restore everything.",
         examples=["lucid-node backup check --from /media/disk/lucid"],
     )
@@ -415,7 +415,7 @@ def _define_check(parser: CommandParser) -> None:
 
 def _define_forget(parser: CommandParser) -> None:
     parser.describe(
-        forgetting,
+        forget_snapshots,
         "Exits with 1 if something was kept because it may hold the only record of a session.",
         examples=['lucid-node backup forget --before "90 days"'],
     )
@@ -442,7 +442,7 @@ def _define_forget(parser: CommandParser) -> None:
 
 
 def _define_unlock(parser: CommandParser) -> None:
-    parser.describe(unlocking, "Exits with 1 if a lock remains.", examples=["lucid-node backup unlock"])
+    parser.describe(remove_locks, "Exits with 1 if a lock remains.", examples=["lucid-node backup unlock"])
     _add_destination(parser, "--to")
     parser.add_argument(
         "--all", action="store_true", help="remove all locks; a backup that is still running then stops"

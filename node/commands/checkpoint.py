@@ -6,11 +6,11 @@ from pathlib import Path
 
 import trio
 
-from consensus.blocks.block import FIRST
-from consensus.blocks.checkpoint import Constitution
+from consensus.blocks.block import GENESIS_PAYLOAD
+from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.encoding import MalformedError, decode, encode
 from consensus.history.ancestry import key_of
-from consensus.history.checkpoint_sync import Offered, accept, sections, spell, split
+from consensus.history.checkpoint_sync import VerifiedCheckpoint, accept, encode_sections, sections, split
 from consensus.history.proof import InvalidProofError
 from consensus.history.succession import HAND_OVERS
 from consensus.signing import verify_as_is
@@ -22,12 +22,12 @@ from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, shell_word, size
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
-from node.input_files import contents
+from node.input_files import read_input
 from node.network_spec.consensus_rules import law_of
-from node.network_spec.membership import joined, load
+from node.network_spec.membership import joined_network, load
 from node.network_spec.network_file import NetworkTerms
 from node.output_files import output
-from node.sessions.read_home import reading
+from node.sessions.read_home import open_for_reading
 from node.sessions.store_location import engine
 from node.store import Delete, Put, StoreBusyError
 from node.store.chainrows import open_rows, read_rows
@@ -41,18 +41,18 @@ def save(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write this node's newest finalised checkpoint to a file. This also works while the daemon is running."""
     terms = _terms(home)
     law = law_of(terms)
-    with reading(home) as reader:
+    with open_for_reading(home) as reader:
         parts = sections(lambda table, key: reader.get(table, (key,)))
     if parts is None:
         raise UnavailableError(
             "no finalised checkpoint is available yet: the first takes a few hours on mainnet, "
             "and later ones follow about every six hours; `lucid-node status` shows how far the chain is final"
         )
-    offered = _checked(law, parts, "this node's stored checkpoint", is_whole=False)
+    offered = _verify(law, parts, "this node's stored checkpoint", is_whole=False)
     out = Path(args.file or f"{terms.genesis.name}-{offered.point.hour}.checkpoint")
     with output(out, mode=0o644) as file:
-        data = b"".join(spell([*parts, *_accounts(home, offered)]))
-        _checked(law, split(data), "this node's checkpoint")  # verify the accounts too, as the recipient will
+        data = b"".join(encode_sections([*parts, *_accounts(home, offered)]))
+        _verify(law, split(data), "this node's checkpoint")  # verify the accounts too, as the recipient will
         file.write(data)
     console.say(
         f"Wrote {out}, {size(len(data))}. To start a new node from it: `lucid-node checkpoint load {shell_word(out)}`."
@@ -72,7 +72,7 @@ def load_file(args: argparse.Namespace, home: Home, console: Console) -> int:
     terms = _terms(home)
     offered, taken = _read(law_of(terms), Path(args.file))
     try:
-        done = trio.run(_keep, home, offered)
+        done = trio.run(_store_checkpoint, home, offered)
     except StoreBusyError:
         raise UnavailableError(f"a node is running in {home.path}: stop it first") from None
     except OSError as error:
@@ -81,7 +81,7 @@ def load_file(args: argparse.Namespace, home: Home, console: Console) -> int:
     return _show(offered, terms, console, Path(args.file), taken)
 
 
-async def _keep(home: Home, offered: Offered) -> str:
+async def _store_checkpoint(home: Home, offered: VerifiedCheckpoint) -> str:
     """Store the parts of a checkpoint that the node is missing, and return a description of the effect."""
     when = epoch_formatter(_terms(home))(offered.point.hour)
     begins = f"will start at the checkpoint of {when} and fetch newer blocks from its peers"
@@ -89,29 +89,29 @@ async def _keep(home: Home, offered: Offered) -> str:
     async with engine(home) as store:
         newest = [key async for key, _ in store.scan("chain", reverse=True, limit=1)]
         if newest and newest[0] >= (key_of(offered.state.height),):
-            steps = [Put(one.table, one.key, one.value or b"") for one in offered.rows if one.table == HAND_OVERS]
+            steps = [Put(row.table, row.key, row.value or b"") for row in offered.rows if row.table == HAND_OVERS]
             if lacks_steps := len(steps) > store.count(HAND_OVERS):
                 await store.commit(steps)
-            if await trio.to_thread.run_sync(_restored, home, offered):
+            if await trio.to_thread.run_sync(_restore_accounts, home, offered):
                 return begins
             if lacks_steps:
                 return f"keeps its position, and has recovered the history of voter changes up to {when}"
             raise CheckFailedError(
                 f"this node already has the chain beyond {when}: use a newer checkpoint; nothing was changed"
             )
-        await trio.to_thread.run_sync(_begin, home, offered)
-        new = {(one.table, one.key) for one in offered.rows}
+        await trio.to_thread.run_sync(_initialise_accounts, home, offered)
+        new = {(row.table, row.key) for row in offered.rows}
         gone = [
             Delete(table, key)
             for table in ("branches", "credits", HAND_OVERS)
             async for key, _ in store.scan(table)
             if (table, key) not in new
         ]
-        await store.commit([*gone, *(Put(one.table, one.key, one.value or b"") for one in offered.rows)])
+        await store.commit([*gone, *(Put(row.table, row.key, row.value or b"") for row in offered.rows)])
     return begins
 
 
-def _restored(home: Home, offered: Offered) -> bool:
+def _restore_accounts(home: Home, offered: VerifiedCheckpoint) -> bool:
     """Restore only the accounts, if the node has lost them. The node then executes its stored blocks again from
     there.
     """
@@ -122,16 +122,16 @@ def _restored(home: Home, offered: Offered) -> bool:
     return True
 
 
-def _begin(home: Home, offered: Offered) -> None:
+def _initialise_accounts(home: Home, offered: VerifiedCheckpoint) -> None:
     """Initialise the execution layer. This precedes the records, so that a crash in between is harmless."""
     with open_rows(home.chain) as rows:
         _check_accounts(offered, rows)
 
 
-def _accounts(home: Home, offered: Offered) -> Iterator[bytes]:
+def _accounts(home: Home, offered: VerifiedCheckpoint) -> Iterator[bytes]:
     """Yield the execution layer's sections: the payload header, then the accounts. The genesis has none."""
     name = offered.state.payload
-    if name == FIRST:
+    if name == GENESIS_PAYLOAD:
         return
     try:
         with read_rows(home.chain) as rows:
@@ -163,9 +163,9 @@ def _values(sections: Sequence[bytes]) -> Iterator[bytes]:
         yield from found  # type: ignore[misc]
 
 
-def _check_accounts(offered: Offered, rows: ChainRows) -> int:
+def _check_accounts(offered: VerifiedCheckpoint, rows: ChainRows) -> int:
     """Write the accounts to `rows`. Raise MalformedError if they do not match the checkpoint's payload."""
-    if offered.state.payload == FIRST:
+    if offered.state.payload == GENESIS_PAYLOAD:
         if offered.rest:
             raise MalformedError("the file has unexpected extra sections")
         return 0
@@ -177,25 +177,25 @@ def _check_accounts(offered: Offered, rows: ChainRows) -> int:
 
 def _terms(home: Home) -> NetworkTerms:
     home.check()
-    terms = joined(home)
+    terms = joined_network(home)
     if terms is None:
         raise UsageError(f"{home.path} has not joined a network: run `lucid-node network join FILE`")
     return terms
 
 
-def _read(law: Constitution, file: Path) -> tuple[Offered, int]:
+def _read(law: ConsensusConfig, file: Path) -> tuple[VerifiedCheckpoint, int]:
     try:
-        data = contents(file, FILE_BYTES_MAX, "checkpoint")
+        data = read_input(file, FILE_BYTES_MAX, "checkpoint")
     except UsageError as error:
         raise CheckFailedError(str(error)) from error
     try:
         parts = split(data)
     except MalformedError as error:
         raise CheckFailedError(f"{file} is not a valid checkpoint ({error}): get a new copy") from error
-    return _checked(law, parts, str(file)), len(data)
+    return _verify(law, parts, str(file)), len(data)
 
 
-def _checked(law: Constitution, parts: Sequence[bytes], what: str, *, is_whole: bool = True) -> Offered:
+def _verify(law: ConsensusConfig, parts: Sequence[bytes], what: str, *, is_whole: bool = True) -> VerifiedCheckpoint:
     try:
         offered = accept(law, parts, verify_as_is)
         if is_whole:
@@ -205,7 +205,7 @@ def _checked(law: Constitution, parts: Sequence[bytes], what: str, *, is_whole: 
     return offered
 
 
-def _show(offered: Offered, terms: NetworkTerms, console: Console, file: Path, taken: int) -> int:
+def _show(offered: VerifiedCheckpoint, terms: NetworkTerms, console: Console, file: Path, taken: int) -> int:
     point = offered.point
     verdict = offered.verdict
     console.say(f"  checkpoint  {epoch_formatter(terms)(point.hour)}, block {point.block.hex()}")

@@ -9,18 +9,18 @@ from typing import Any, Final
 import trio
 
 from node import value_parsers
-from node.commands.again import agreeing, agreement_to_use, invited, wait_until_ended
+from node.commands.grants import agreement_to_use, grant_acceptor, redeem_grant, wait_until_ended
 from node.commands.options import CommandParser
 from node.config import Home, display
 from node.console import Console
 from node.control.client import NoDaemonError, answers, ask, start_hint
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
-from node.input_files import contents
+from node.input_files import read_input
 from node.sharing.invitation import TEXT_CHARACTERS_MAX, Invitation, read
 from node.sharing.rdp_guest import RdpVisit
 from node.sharing.reconnect_grants import GuestAgreement
 from node.sharing.viewer import Visit, visit
-from node.value_parsers import decoded
+from node.value_parsers import decode_text
 from pipeline.session import cause
 
 NAME_CHARACTERS_MAX: Final = 40
@@ -30,7 +30,7 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Connect to a desktop. Exit with 1 if its owner refuses or ends the connection."""
     if (args.invitation is None) is (args.again is None):
         raise UsageError("give either an invitation or --grant: `lucid-node grants` lists your grants")
-    given = None if args.invitation is None else _given(args.invitation)
+    given = None if args.invitation is None else _read_invitation(args.invitation)
     home.check()
     if not answers(home.path):
         raise UnavailableError(f"connecting requires your own node, which is not running: {start_hint(home)}")
@@ -42,7 +42,7 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
             raise UnavailableError(str(error)) from error
 
     kept = None if given else agreement_to_use(args, home)
-    invitation = given or invited(args, home, asked, kept)
+    invitation = given or redeem_grant(args, home, asked, kept)
 
     async def stay() -> None:
         stop = trio.Event()
@@ -55,7 +55,9 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
                         stop.set()
 
             nursery.start_soon(signals)
-            one = (RdpVisit if args.rdp else Visit)(asked, invitation, announce, agreeing(home, asked, invitation))
+            one = (RdpVisit if args.rdp else Visit)(
+                asked, invitation, announce, grant_acceptor(home, asked, invitation)
+            )
             one.name = args.name or ""
             if kept is not None:
                 nursery.start_soon(_leave_when_ended, home, kept.agreement, one)
@@ -82,12 +84,12 @@ async def _leave_when_ended(home: Home, agreement: GuestAgreement, current: Visi
     current.ended.set()
 
 
-def _given(text: str) -> Invitation:
+def _read_invitation(text: str) -> Invitation:
     """Parse an invitation from a text, or from the file with that name."""
     if os.path.isfile(text):
-        data = contents(text, 2 * TEXT_CHARACTERS_MAX, "invitation")
+        data = read_input(text, 2 * TEXT_CHARACTERS_MAX, "invitation")
         with suppress(ValueError):  # a binary file is rejected below as an invalid invitation
-            text = decoded(data)
+            text = decode_text(data)
     return read(text)
 
 

@@ -6,9 +6,9 @@ from typing import Any
 
 from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
-from node.console import Console, counted, moment, size
+from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UsageError
-from node.sessions.local_fallback import ask_or_do
+from node.sessions.local_fallback import ask_or_run_locally
 
 
 def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -17,20 +17,20 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError("name either the sessions to delete or `--unknown`: `lucid-node sessions` lists the sessions")
     if args.unknown:
         return _delete_unknown(args, home, console)
-    plans = ask_or_do(home, "deletion_plan", {"sessions": args.session}, args.passphrase_file)["sessions"]
+    plans = ask_or_run_locally(home, "deletion_plan", {"sessions": args.session}, args.passphrase_file)["sessions"]
     new = [plan for plan in plans if plan["deletion"] is None]
-    for line in _planned(plans):
+    for line in _format_plans(plans):
         console.say(line)
     if new and not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
         return NO
     done = [
-        ask_or_do(home, "delete", {"session": plan["session"], "reason": args.reason}, args.passphrase_file)
+        ask_or_run_locally(home, "delete", {"session": plan["session"], "reason": args.reason}, args.passphrase_file)
         for plan in new
     ]
     if done:
         total = size(sum(plan["size"] for plan in new))
         console.say(
-            f"Deleted {counted(len(done), 'session')}, {total}. `lucid-node verify SESSION` shows what can still be "
+            f"Deleted {format_count(len(done), 'session')}, {total}. `lucid-node verify SESSION` shows what can still be "
             "proven."
         )
     before = [{"session": plan["session"], "deletion": plan["deletion"]} for plan in plans if plan["deletion"]]
@@ -38,13 +38,13 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _planned(plans: list[Mapping[str, Any]]) -> Iterator[str]:
+def _format_plans(plans: list[Mapping[str, Any]]) -> Iterator[str]:
     for plan in plans:
         label = f"  {plan['label']}" if plan["label"] else ""
-        what = f"{counted(plan['chunks'], 'chunk')}, {size(plan['size'])}"
+        what = f"{format_count(plan['chunks'], 'chunk')}, {size(plan['size'])}"
         if plan["deletion"] is not None:
-            what = f"was deleted at {moment(plan['deletion']['at'])}"
-        yield f"  {plan['session'][:12]}  {moment(plan['started'])}  {what}{label}"
+            what = f"was deleted at {format_time(plan['deletion']['at'])}"
+        yield f"  {plan['session'][:12]}  {format_time(plan['started'])}  {what}{label}"
     if any(plan["deletion"] is None for plan in plans):
         yield (
             "The video and the audit trail will be deleted permanently, here and on storage nodes. "
@@ -53,21 +53,21 @@ def _planned(plans: list[Mapping[str, Any]]) -> Iterator[str]:
 
 
 def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> int:
-    found = ask_or_do(home, "delete_unknown", {"look": True}, args.passphrase_file)
+    found = ask_or_run_locally(home, "delete_unknown", {"look": True}, args.passphrase_file)
     if found["files"]:
         console.say(
-            f"No record refers to {counted(found['files'], 'sealed file')} ({size(found['bytes'])}) of "
-            f"{counted(len(found['sessions']), 'session')}. They could be played again if their records were restored "
+            f"No record refers to {format_count(found['files'], 'sealed file')} ({size(found['bytes'])}) of "
+            f"{format_count(len(found['sessions']), 'session')}. They could be played again if their records were restored "
             "from a store or from the network."
         )
         if not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
             return NO
         confirmed = {name: found[name] for name in ("files", "bytes", "sessions")}
-        found = ask_or_do(home, "delete_unknown", {"confirmed": confirmed}, args.passphrase_file)
+        found = ask_or_run_locally(home, "delete_unknown", {"confirmed": confirmed}, args.passphrase_file)
     console.say(f"Freed {size(found['bytes'])}.")
     if kept := found.get("kept"):
         console.warn(
-            f"{counted(kept, 'file was', 'files were')} kept for sessions that are on legal hold or were interrupted: "
+            f"{format_count(kept, 'file was', 'files were')} kept for sessions that are on legal hold or were interrupted: "
             "`lucid-node recover` closes the interrupted ones"
         )
     console.result(found)

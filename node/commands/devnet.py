@@ -14,7 +14,7 @@ from node.config import Home
 from node.console import Console, shell_word
 from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.network_spec.network_file import Carrier
-from node.testbed.devnet import LOOK_S, Devnet, devnet
+from node.testbed.devnet import POLL_S, Devnet, devnet
 from node.testbed.loss_drill import drill
 from pipeline.session import cause
 
@@ -77,7 +77,7 @@ async def _watch(net: Devnet, console: Console, *, once: bool) -> None:
             if not console.is_live:
                 _advise(net, console)
             console.result(net.facts())
-        await trio.sleep(LOOK_S)
+        await trio.sleep(POLL_S)
 
 
 def _advise(net: Devnet, console: Console) -> None:

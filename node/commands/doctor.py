@@ -7,28 +7,28 @@ from functools import partial
 from node.alerts.findings import Check
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, format_time
 from node.exits import DONE, NO
 from node.health import check_system
-from node.health.doctor import examined, of_machine
-from node.sessions.key_restore_test import last
+from node.health.doctor import machine_checks, run_checks
+from node.sessions.key_restore_test import load_key_test
 
 
 def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print each finding with its fix. Exit with 1 if one prevents the node from running; warnings exit with 0."""
-    found = examined(home, _checks(args.display))
+    found = run_checks(home, _checks(args.display))
     for name, findings in found:
-        for one in findings:
-            console.say(f"  {'FAIL' if one.stops else 'warn'}  {name}: {one.mend}")
+        for finding in findings:
+            console.say(f"  {'FAIL' if finding.stops else 'warn'}  {name}: {finding.mend}")
         if not findings:
             console.say(f"  ok    {name}")
-    tried = last(home.drill)
+    tried = load_key_test(home.drill)
     if tried is not None:
-        console.say(f"  The exported keys in {tried.file} were last checked at {moment(tried.at)}.")
+        console.say(f"  The exported keys in {tried.file} were last checked at {format_time(tried.at)}.")
     listed = [
-        {"check": name, "code": one.code, "stops": one.stops, "mend": one.mend}
+        {"check": name, "code": finding.code, "stops": finding.stops, "mend": finding.mend}
         for name, findings in found
-        for one in findings
+        for finding in findings
     ]
     stopped = any(one["stops"] for one in listed)
     facts = {
@@ -42,7 +42,7 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _checks(screen: str | None) -> dict[str, Check]:
-    return {**of_machine(), "video encoder": check_system.encoder, "display": partial(check_system.screen, screen)}
+    return {**machine_checks(), "video encoder": check_system.encoder, "display": partial(check_system.screen, screen)}
 
 
 def define_doctor(parser: CommandParser) -> None:

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from node import value_parsers
-from node.accounts.monthly_earnings import month_of, months, rewards_of
-from node.commands.keys import put
+from node.accounts.monthly_earnings import fetch_rewards, month_of, monthly_totals
+from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
@@ -31,15 +31,15 @@ def earnings(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the rewards and payouts, and optionally write them to a CSV file."""
     home.check()
     progress = console.progress("Scanning blocks")
-    rewards, last = rewards_of(home, lambda said: progress.show(f"Scanning blocks: {said}"))
+    rewards, last = fetch_rewards(home, lambda said: progress.show(f"Scanning blocks: {said}"))
     progress.end()
-    rewards = [one for one in rewards if one["time"] >= (args.since or 0)]
-    rows = months(home, rewards, last["now"])
+    rewards = [reward for reward in rewards if reward["time"] >= (args.since or 0)]
+    rows = monthly_totals(home, rewards, last["now"])
     payouts, unknown = _payouts(home, console, args.since or 0)
-    for line in (*_table(rows, last["begins"]), "", *_paid(payouts, unknown)):
+    for line in (*_table(rows, last["begins"]), "", *_format_payouts(payouts, unknown)):
         console.say(line)
     if args.csv is not None:
-        put(Path(args.csv), _csv(rewards, payouts, last["now"]).encode())
+        write_new_file(Path(args.csv), _csv(rewards, payouts, last["now"]).encode())
         console.say(f"Wrote {len(rewards)} rewards and {len(payouts)} payouts to {args.csv}, one per line.")
     payout_fields = {"payouts": payouts, "payouts_unknown": unknown}
     console.result({"months": rows, "begins_block": last["begins"], "csv": args.csv, **payout_fields})
@@ -55,7 +55,7 @@ def _payouts(home: Home, console: Console, since: int) -> tuple[list[Mapping[str
         return [], str(error)
     finally:
         progress.end()
-    return [one for one in found["payouts"] if one["ends"] >= since], None
+    return [payout for payout in found["payouts"] if payout["ends"] >= since], None
 
 
 def _table(rows: Sequence[Mapping[str, Any]], begins: int) -> Iterator[str]:
@@ -75,18 +75,18 @@ def _table(rows: Sequence[Mapping[str, Any]], begins: int) -> Iterator[str]:
         yield f"This node's chain starts at block {begins}: earlier earnings are not in the table."
 
 
-def _paid(payouts: Sequence[Mapping[str, Any]], unknown: str | None) -> Iterator[str]:
+def _format_payouts(payouts: Sequence[Mapping[str, Any]], unknown: str | None) -> Iterator[str]:
     if unknown is not None:
         yield f"USDT: {unknown}."
         return
     yield f"{'period':<7}{'ended':<12}{'USDT due':>16}{'fees':>12}{'paid':>16}  "
-    for one in payouts:
-        if one["txid"] is not None:
-            how = f"{_day(one['time'])} in {one['txid']}"
+    for payout in payouts:
+        if payout["txid"] is not None:
+            how = f"{_day(payout['time'])} in {payout['txid']}"
         else:
-            how = "carried over: less than 10 USDT is due" if one["rolls_on"] else "TRON shows no payment yet"
-        fee, paid = ("" if one[name] is None else usdt(one[name]) for name in ("fee", "paid"))
-        yield f"{one['month']:<7}{_day(one['ends']):<12}{usdt(one['due']):>16}{fee:>12}{paid:>16}  {how}"
+            how = "carried over: less than 10 USDT is due" if payout["rolls_on"] else "TRON shows no payment yet"
+        fee, paid = ("" if payout[name] is None else usdt(payout[name]) for name in ("fee", "paid"))
+        yield f"{payout['month']:<7}{_day(payout['ends']):<12}{usdt(payout['due']):>16}{fee:>12}{paid:>16}  {how}"
     if not payouts:
         yield "No payroll owes this node anything yet: `lucid-node payroll show` shows the last one."
 
@@ -108,13 +108,20 @@ def _csv(rewards: Sequence[Mapping[str, Any]], payouts: Sequence[Mapping[str, An
             "yes" if month < month_of(now) else "no",
         )
 
-    for one in rewards:
-        known = one["slot"], one["block"], "0x" + one["transaction"], "0x" + one["account"], one["lucid"]
-        writer.writerow([*when(one["time"]), *known, *[""] * len(PAID_COLUMNS)])
-    for one in payouts:
-        fee, paid = ("" if one[name] is None else usdt(one[name]) for name in ("fee", "paid"))
-        says = one["month"], usdt(one["due"]), fee, paid, one["txid"] or "", "yes" if one["rolls_on"] else "no"
-        writer.writerow([*when(one["time"] or one["ends"]), "", "", "", "0x" + one["account"], 0, *says])
+    for reward in rewards:
+        known = reward["slot"], reward["block"], "0x" + reward["transaction"], "0x" + reward["account"], reward["lucid"]
+        writer.writerow([*when(reward["time"]), *known, *[""] * len(PAID_COLUMNS)])
+    for payout in payouts:
+        fee, paid = ("" if payout[name] is None else usdt(payout[name]) for name in ("fee", "paid"))
+        says = (
+            payout["month"],
+            usdt(payout["due"]),
+            fee,
+            paid,
+            payout["txid"] or "",
+            "yes" if payout["rolls_on"] else "no",
+        )
+        writer.writerow([*when(payout["time"] or payout["ends"]), "", "", "", "0x" + payout["account"], 0, *says])
     return out.getvalue()
 
 

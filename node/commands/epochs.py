@@ -4,9 +4,9 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from node.config import Home
-from node.console import moment
+from node.console import format_time
 from node.exits import CommandError
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of
 
@@ -21,12 +21,12 @@ def epoch_number(epoch: int) -> str:
 def epoch_formatter(terms: NetworkTerms) -> EpochFormatter:
     """Return a function that formats the start time of an epoch of this network."""
     timeline = calendar_of(terms)
-    return lambda epoch: moment(timeline.starts(epoch))
+    return lambda epoch: format_time(timeline.starts(epoch))
 
 
 def joined_epoch_formatter(home: Home) -> EpochFormatter:
     """Return the formatter for this node's network, or `epoch_number` if its network file cannot be read."""
     with suppress(CommandError):
-        if (terms := joined(home)) is not None:
+        if (terms := joined_network(home)) is not None:
             return epoch_formatter(terms)
     return epoch_number

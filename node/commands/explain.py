@@ -16,13 +16,13 @@ def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the daemon's explanation for a node. Exit with 1 if the node is not registered."""
     home.check()
     facts = ask(home.path, "explain", {} if args.node is None else {"node": args.node})
-    for line in _explained(facts, joined_epoch_formatter(home)):
+    for line in _format_explanation(facts, joined_epoch_formatter(home)):
         console.say(line)
     console.result(facts)
     return DONE if facts["registered"] else NO
 
 
-def _explained(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[str]:
+def _format_explanation(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[str]:
     since = f"since {when(facts['since_hour'])}" if facts["registered"] else "not in this era"
     following = "yes" if facts["registered_next"] else "not yet"
     yield f"node        {facts['node']}"
@@ -40,7 +40,7 @@ def _explained(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[str]:
     yield f"usual       {facts['usual_mb']} MB per epoch: at most 1.5 times this amount counts"
     yield (
         f"liveScore   {facts['live_ppm'] / 10_000:g} %, {facts['led']} slots led, "
-        f"{len(facts['misses'])} missed{_listed(facts['misses'], when)}"
+        f"{len(facts['misses'])} missed{_format_misses(facts['misses'], when)}"
     )
     share = 100 * facts["weight"] / facts["weight_of_all"] if facts["weight_of_all"] else 0
     yield f"weight      {share:.2f} % in leader election, two epochs from now"
@@ -55,7 +55,7 @@ def _explained(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[str]:
         yield "  no report about this node is on the chain, so it has no credit"
 
 
-def _listed(hours: Sequence[int], when: EpochFormatter) -> str:
+def _format_misses(hours: Sequence[int], when: EpochFormatter) -> str:
     return f" ({', '.join(map(when, hours[-8:]))})" if hours else ""
 
 

@@ -15,10 +15,10 @@ from node.sessions.deletions.queries import DELETIONS
 from node.sessions.onchain.verdict import anchors_of
 from node.sessions.proof_bundle import bundle, check_records
 from node.sessions.proof_page import PAGE, page_with
-from node.sessions.read_home import closed_session, reading, which
+from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.repair_client import repair_session
 from node.sessions.tiers import chunks_of
-from pipeline.proofs.archive import ADDED
+from pipeline.proofs.archive import OPTIONAL_FILES
 from pipeline.proofs.manifest import Opening
 
 
@@ -26,8 +26,8 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a session's proof bundle, and a verification page if requested."""
     if args.in_page and not args.out.lower().endswith((".html", ".htm")):
         raise UsageError(f"browsers recognise a web page by its extension: use --out {args.out}.html")
-    with reading(home) as reader:
-        kept = closed_session(reader, which(reader, args.session))
+    with open_for_reading(home) as reader:
+        kept = closed_session(reader, resolve_session(reader, args.session))
         anchors, missing = anchors_of(home, kept.opening.session, reader)
         deletion = reader.get(DELETIONS, (kept.opening.session,))
     manifest = kept.manifest
@@ -42,7 +42,9 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     check_records(home, kept, anchors, deletion)
     handover = _handover(args, home, kept.opening) if is_playable else None
-    added = {name: data for name, data in zip(ADDED, (anchors, deletion, handover), strict=True) if data is not None}
+    added = {
+        name: data for name, data in zip(OPTIONAL_FILES, (anchors, deletion, handover), strict=True) if data is not None
+    }
     chunks = kept.chunks if with_chunks else ()
     progress = console.progress("exported", total=sum(chunk.size for chunk in chunks) or None)
     page = f"{args.out}.html" if args.page else None

@@ -7,13 +7,13 @@ from typing import Any, Final
 from node import value_parsers
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, UsageError
 from node.tron.addresses import parse
 from node.value_parsers import account
 
-_MEANS: Final = {
+_DESCRIPTIONS: Final = {
     "slotTimeoutMs": "time to wait for a slot's leader, in ms",
     "cooldownSlots": "slots before a publisher can be elected again",
     "leaderWindowDays": "days of work that count in leader election",
@@ -25,7 +25,7 @@ _MEANS: Final = {
 }
 DIGITS_MAX: Final = 78
 """The number of decimal digits of the largest uint256."""
-_UNREAD: Final = (
+_NO_EFFECT: Final = (
     "This release does not use these parameters: the network follows its genesis, "
     "so a vote records a value but has no effect."
 )
@@ -40,7 +40,7 @@ def list_all(args: argparse.Namespace, home: Home, console: Console) -> int:
     del args
     home.check()
     facts = ask(home.path, "governance")
-    for line in _listed(facts):
+    for line in _format_overview(facts):
         console.say(line)
     console.result(facts)
     return DONE
@@ -55,10 +55,10 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
             remark = _TREASURY
         case [parameter, value] if value.isdecimal() and len(value) <= DIGITS_MAX and parameter != "signers":
             change = {"parameter": parameter, "value": int(value)}
-            remark = _UNREAD
+            remark = _NO_EFFECT
         case _:
             raise UsageError("a proposal is PARAMETER N with a whole number, or signers ACCOUNT ACCOUNT ACCOUNT")
-    return _taking_part(args, home, console, {"do": "propose", "description": args.why, **change}, remark)
+    return _submit(args, home, console, {"do": "propose", "description": args.why, **change}, remark)
 
 
 def _account(text: str) -> str:
@@ -71,17 +71,15 @@ def _account(text: str) -> str:
 
 def vote(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Vote on a proposal."""
-    return _taking_part(args, home, console, {"do": "vote", "proposal": args.proposal, "support": args.support})
+    return _submit(args, home, console, {"do": "vote", "proposal": args.proposal, "support": args.support})
 
 
 def execute(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Execute a proposal that has passed."""
-    return _taking_part(args, home, console, {"do": "execute", "proposal": args.proposal})
+    return _submit(args, home, console, {"do": "execute", "proposal": args.proposal})
 
 
-def _taking_part(
-    args: argparse.Namespace, home: Home, console: Console, says: Mapping[str, Any], remark: str = ""
-) -> int:
+def _submit(args: argparse.Namespace, home: Home, console: Console, says: Mapping[str, Any], remark: str = "") -> int:
     """Submit a governance transaction through the daemon, and print its progress until it is final."""
     home.check()
 
@@ -106,22 +104,22 @@ def _taking_part(
     return DONE
 
 
-def _listed(facts: Mapping[str, Any]) -> Iterator[str]:
+def _format_overview(facts: Mapping[str, Any]) -> Iterator[str]:
     may = "this node's account is eligible" if facts["may_vote"] else "this node's account is not eligible yet"
     yield f"Accounts that may propose and vote: {facts['eligible']}; {may} (0x{facts['account']})."
     yield ""
-    for one in facts["proposals"]:
-        yield from _proposal(one, {row["name"]: row["value"] for row in facts["parameters"]})
+    for proposal in facts["proposals"]:
+        yield from _proposal(proposal, {row["name"]: row["value"] for row in facts["parameters"]})
     if not facts["proposals"]:
         yield "There are no proposals."
     yield ""
     yield f"{'parameter':<18}{'value':>11}{'default':>11}{'minimum':>11}{'maximum':>11}  description"
     for row in facts["parameters"]:
         numbers = "".join([f"{row[name]:>11}" for name in ("value", "usual", "low", "high")])
-        yield f"{row['name']:<18}{numbers}  {_MEANS.get(row['name'], '')}".rstrip()
-    yield _UNREAD
+        yield f"{row['name']:<18}{numbers}  {_DESCRIPTIONS.get(row['name'], '')}".rstrip()
+    yield _NO_EFFECT
     signers = (
-        ", ".join([f"0x{one}" for one in facts["signers"]])
+        ", ".join([f"0x{signer}" for signer in facts["signers"]])
         or "those in the network file, because no vote has replaced them"
     )
     yield f"Payout signers (2-of-3 multisig): {signers}."
@@ -133,7 +131,7 @@ def _proposal(one: Mapping[str, Any], values: Mapping[str, int]) -> Iterator[str
         what = f"change the payout signers to {', '.join(change['signers'])}"
     else:
         name = change["parameter"]
-        what = f"change {name} from {values.get(name)} to {change['value']}: {_MEANS.get(name, '')}"
+        what = f"change {name} from {values.get(name)} to {change['value']}: {_DESCRIPTIONS.get(name, '')}"
     yield f"{one['proposal'][:8]}  {what}"
     if one["description"]:
         yield f"          “{' '.join(one['description'].split())}”"
@@ -145,7 +143,7 @@ def _proposal(one: Mapping[str, Any], values: Mapping[str, int]) -> Iterator[str
 
 
 def _state(one: Mapping[str, Any]) -> str:
-    until = "" if one["until"] is None else f"block {one['until_block']}, {moment(one['until'])} at the earliest"
+    until = "" if one["until"] is None else f"block {one['until_block']}, {format_time(one['until'])} at the earliest"
     match one["state"]:
         case "active":
             return f"voting is open until {until}; currently {'passing' if one['carries'] else 'not passing'}"

@@ -13,19 +13,19 @@ from typing import Final
 
 import consensus
 from node import value_parsers
-from node.appliance.cloud_init import SSID_BYTES_MAX, Seed, hashed
+from node.appliance.cloud_init import SSID_BYTES_MAX, Seed, derive_wifi_key
 from node.appliance.oci import image
 from node.appliance.partitions import copy_into
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, size
 from node.exits import DONE, UnavailableError, UsageError, reason
-from node.input_files import contents
+from node.input_files import read_input
 from node.network_spec.membership import load
 from node.output_files import output
 from node.updates import debian
-from node.value_parsers import decoded, line
-from node.wallet.passphrases import other
+from node.value_parsers import decode_text, line
+from node.wallet.passphrases import read_other_passphrase
 from pipeline import durable
 
 FILE_BYTES_MAX: Final = 1 << 20
@@ -46,18 +46,21 @@ def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
         )
     made = Seed(
         package=f"lucid-node_{about['Architecture']}.deb",  # a fixed name, so that a later seed replaces it
-        network=contents(args.network, FILE_BYTES_MAX, "network file"),
+        network=read_input(args.network, FILE_BYTES_MAX, "network file"),
         name=_host_name(args.name),
         quota_gb=args.quota_gb,
         time_zone=_time_zone(args.time_zone) if args.time_zone else None,
         keys=tuple(key for file in args.ssh_key for key in _keys(file)),
         wifi=wifi,
-        wifi_key=hashed(wifi, other(args.wifi_passphrase_file, f"the Wi-Fi network {wifi}", "--wifi-passphrase-file"))
+        wifi_key=derive_wifi_key(
+            wifi,
+            read_other_passphrase(args.wifi_passphrase_file, f"the Wi-Fi network {wifi}", "--wifi-passphrase-file"),
+        )
         if wifi
         else None,
         country=_country(args.country) if args.country else None,
         releases=args.releases,
-        root=contents(args.root, FILE_BYTES_MAX, "root.json") if args.root else b"",
+        root=read_input(args.root, FILE_BYTES_MAX, "root.json") if args.root else b"",
     )
     place = Path(args.place)
     _put(place, made.files(), Path(args.package), made.package)
@@ -86,7 +89,9 @@ def oci(args: argparse.Namespace, _home: Home, console: Console) -> int:
         if not packages:
             checkout = Path(consensus.__file__ or "").parent.parent
             console.say("Building the Debian packages …")
-            packages = [debian.built(checkout, OCI_PYTHON, one, Path(folder)) for one in debian.ARCHITECTURES]
+            packages = [
+                debian.built(checkout, OCI_PYTHON, architecture, Path(folder)) for architecture in debian.ARCHITECTURES
+            ]
         found = {_package(str(file))["Architecture"]: file for file in packages}
         console.say(f"Building the image for {' and '.join(sorted(found))} …")
         digest = image(found, OCI_PYTHON, out)
@@ -106,7 +111,7 @@ def _put(place: Path, files: Mapping[str, str], package: Path, name: str) -> Non
                 (made / name).symlink_to(package.resolve())
                 for other_name, text in files.items():
                     (made / other_name).write_text(text, encoding="utf-8")
-                copy_into(place, [made / name, *(made / one for one in files)])
+                copy_into(place, [made / name, *(made / file for file in files)])
             return
         place.mkdir(exist_ok=True)
         with suppress(shutil.SameFileError):  # the package is already there
@@ -166,7 +171,7 @@ def _host_name(text: str) -> str:
 def _keys(name: str) -> list[str]:
     """Return the public SSH keys in a file, even if an editor changed its encoding."""
     try:
-        rows = [line(row) for row in decoded(contents(name, FILE_BYTES_MAX, "SSH key")).splitlines()]
+        rows = [line(row) for row in decode_text(read_input(name, FILE_BYTES_MAX, "SSH key")).splitlines()]
     except ValueError as error:
         raise UsageError(f"{name} is not an SSH key: {error}") from error
     if any("PRIVATE KEY" in row for row in rows):

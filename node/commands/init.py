@@ -4,43 +4,43 @@ import argparse
 from typing import TYPE_CHECKING
 
 from node import value_parsers
-from node.commands.keys import put, say_keys
-from node.commands.network import check_file, room_to_offer
+from node.commands.keys import print_keys, write_new_file
+from node.commands.network import check_file, choose_quota
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.exits import DONE
-from node.network_spec.membership import carrier_of, keep
-from node.settings import PAGE
+from node.network_spec.membership import carrier_of, save_network_file
+from node.settings import INITIAL_SETTINGS
 from node.wallet.passphrases import new_passphrase
-from node.wallet.vault import Secrets, close
+from node.wallet.vault import Secrets, seal_vault
 
 if TYPE_CHECKING:
-    from node.commands.pair import TakenOffer
+    from node.commands.pair import OpenedOffer
 
 
 def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create a data directory with new keys, and join a network if one is given. Never overwrite an existing one."""
     home.check_free()
-    pair = _taken_offer(args)
+    pair = _open_pairing_offer(args)
     network = check_file(args.network) if args.network else pair.network if pair else None
     if network is not None:
         home.check_sockets()
     quota = (
         args.quota_gb
         if network is None
-        else room_to_offer(args.quota_gb, home, console, "your own chunks, and the same amount for ")
+        else choose_quota(args.quota_gb, home, console, "your own chunks, and the same amount for ")
     )
     phrase = None if args.insecure_plaintext_keys else new_passphrase(args.passphrase_file, "the key vault")
     secrets = pair.secrets() if pair else Secrets.generate()
-    data = close(secrets, phrase)
-    home.create(PAGE if quota is None else {**PAGE, "quota_gb": quota, "replicas_gb": quota})
+    data = seal_vault(secrets, phrase)
+    home.create(INITIAL_SETTINGS if quota is None else {**INITIAL_SETTINGS, "quota_gb": quota, "replicas_gb": quota})
     if network is not None:
         carrier_of(home, network[1])
-        keep(home, network[0], first=not home.network.exists())
+        save_network_file(home, network[0], first=not home.network.exists())
     if pair is not None:
         pair.introduce(home, secrets)
-    put(home.vault, data)  # written last, because the vault marks the directory as initialised
+    write_new_file(home.vault, data)  # written last, because the vault marks the directory as initialised
     if phrase is None:
         console.warn("the keys are stored unencrypted: use this for tests only")
     console.say(f"Created {home.path}.")
@@ -52,18 +52,18 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     if pair is not None:
         pair.end(console)
         more["paired_with"] = pair.offer.origin
-    say_keys(home, secrets, console, more)
+    print_keys(home, secrets, console, more)
     console.say("Back up the keys now: `lucid-node keys export --out FILE`. Without them no recording can be played.")
     return DONE
 
 
-def _taken_offer(args: argparse.Namespace) -> "TakenOffer | None":
+def _open_pairing_offer(args: argparse.Namespace) -> "OpenedOffer | None":
     """Open the offer that --pair names, if any. The pairing code is imported only when it is needed."""
     if not args.pair:
         return None
-    from node.commands.pair import take
+    from node.commands.pair import open_offer
 
-    return take(args)
+    return open_offer(args)
 
 
 def define_init(parser: CommandParser) -> None:

@@ -11,35 +11,35 @@ from typing import Final
 from node.appliance import recovery
 from node.commands.options import CommandParser
 from node.config import Home, passphrase_file
-from node.console import Console, counted, shell_word
+from node.console import Console, format_count, shell_word
 from node.control.client import answers
 from node.exits import DONE, NO, UnavailableError, UsageError, reason
-from node.input_files import contents
+from node.input_files import read_input
 from node.output_files import output
 from node.sessions.index.catalog_rows import needs_other_keys
-from node.sessions.key_export import era_keys, export, tried
-from node.sessions.missing_keys import ROTATION_REFUSED, lacks_keys
-from node.sessions.read_home import reading
+from node.sessions.key_export import check_export, era_keys, export
+from node.sessions.missing_keys import ROTATION_REFUSED, is_missing_keys
+from node.sessions.read_home import open_for_reading
 from node.sessions.records import load, sessions
-from node.settings import PAGE
+from node.settings import INITIAL_SETTINGS
 from node.store.reading import has_store
 from node.tor.onion import reader_key
 from node.wallet.eras import write
 from node.wallet.passphrases import new_passphrase, open_data, passphrase_of, unlock, vault_bytes
 from node.wallet.rotation import rotate, update
 from node.wallet.tpm import seal, unseal
-from node.wallet.vault import EraSecrets, Secrets, close, is_vault, open_vault
+from node.wallet.vault import EraSecrets, Secrets, is_vault, open_vault, seal_vault
 
 EXPORT_BYTES_MAX: Final = 1 << 20
 
 
-def put(file: Path, data: bytes) -> None:
+def write_new_file(file: Path, data: bytes) -> None:
     """Write a new private file. Raise UsageError if it exists, and UnavailableError if it cannot be written."""
     with output(file, len(data)) as out:
         out.write(data)
 
 
-def say_keys(home: Home, secrets: Secrets, console: Console, more: dict[str, object] | None = None) -> None:
+def print_keys(home: Home, secrets: Secrets, console: Console, more: dict[str, object] | None = None) -> None:
     """Print the public identity and account, and emit them as the command's JSON result."""
     identity = secrets.identity.public
     address = secrets.address
@@ -52,7 +52,7 @@ def say_keys(home: Home, secrets: Secrets, console: Console, more: dict[str, obj
 def show_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print this node's public keys."""
     home.check()
-    say_keys(home, unlock(home, args.passphrase_file), console)
+    print_keys(home, unlock(home, args.passphrase_file), console)
     return DONE
 
 
@@ -69,7 +69,7 @@ def export_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(
         f"Exported the keys to {args.out}. Test them with `lucid-node keys check --from {shell_word(args.out)}`."
     )
-    say_keys(home, secrets, console, {"complete": not lacks})
+    print_keys(home, secrets, console, {"complete": not lacks})
     return NO if lacks else DONE
 
 
@@ -98,7 +98,7 @@ def _export_passphrase(args: argparse.Namespace, console: Console) -> bytes:
 
 def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create a data directory from exported keys, or with --update add them to the existing vault."""
-    data = contents(args.file, EXPORT_BYTES_MAX, "key export")
+    data = read_input(args.file, EXPORT_BYTES_MAX, "key export")
     if not is_vault(data):
         raise UsageError(
             f"{args.file} is not a key export, or is damaged: name a file that `lucid-node keys export --out FILE` "
@@ -115,23 +115,23 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     exported = open_data(data, args.passphrase_file, args.file)
     secrets = replace(exported, eras=None)
     phrase = new_passphrase(args.vault_passphrase_file or args.passphrase_file, "the key vault")
-    sealed = close(secrets, phrase)
+    sealed = seal_vault(secrets, phrase)
     # A data directory that lost only its vault still has its voting keys, which an export may not contain.
     present = era_keys(home, secrets.identity).secrets if exported.eras is None and home.eras.exists() else None
-    home.create(PAGE)
+    home.create(INITIAL_SETTINGS)
     brought = exported.eras or present or EraSecrets(0, os.urandom(32), (), has_signed=True)
     try:
         write(home.eras, secrets.identity, replace(brought, has_signed=True))
     except OSError as error:
         raise UnavailableError(f"{home.eras} cannot be written: {reason(error)}") from error
-    put(home.vault, sealed)
+    write_new_file(home.vault, sealed)
     console.say(f"Imported the keys into {home.path}.")
     if exported.eras is None and present is None:
         console.warn(
             "this export is from an earlier release and contains no voting keys: the node will register again, "
             "and can vote once the other voters have finalised an era change without it"
         )
-    say_keys(home, secrets, console)
+    print_keys(home, secrets, console)
     return DONE
 
 
@@ -147,11 +147,13 @@ def _update_keys(args: argparse.Namespace, home: Home, console: Console, data: b
     masters = len(secrets.masters) - len(before.masters)
     accounts = len(secrets.former) - len(before.former)
     if masters or accounts:
-        console.say(f"Added {counted(masters, 'master key')} and {counted(accounts, 'account')} to {home.path}.")
+        console.say(
+            f"Added {format_count(masters, 'master key')} and {format_count(accounts, 'account')} to {home.path}."
+        )
         console.say("Start the node and run `lucid-node restore --all` to fetch the sessions that they decrypt.")
     else:
         console.say(f"{home.path} already has every key in {args.file}.")
-    say_keys(home, secrets, console, {"added": masters + accounts})
+    print_keys(home, secrets, console, {"added": masters + accounts})
     return DONE
 
 
@@ -160,7 +162,7 @@ def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     if answers(home.path):
         raise UnavailableError(f"the node in {home.path} is running with the current keys: stop it, then rotate")
-    if not args.account and not args.force and lacks_keys(home):
+    if not args.account and not args.force and is_missing_keys(home):
         raise UnavailableError(ROTATION_REFUSED)
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
     secrets = rotate(home.vault, phrase, account=args.account)
@@ -182,7 +184,7 @@ def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
         "Earlier exports do not contain the new key: run `lucid-node keys export --out FILE`, "
         "then `lucid-node keys check --from FILE`."
     )
-    say_keys(home, secrets, console)
+    print_keys(home, secrets, console)
     return DONE
 
 
@@ -213,7 +215,7 @@ def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def make_reader(args: argparse.Namespace, home: Home, console: Console) -> int:
+def generate_client_key(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Generate an onion client authorisation key for a node's JSON-RPC or web UI. The key is not stored."""
     del args, home
     secret = os.urandom(32)
@@ -236,29 +238,29 @@ def make_reader(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def drill_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
+def check_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Test exported keys against this node's recordings. Exit with 1 if they would not restore everything."""
     home.check()
     held = unlock(home, args.passphrase_file)
     option = args.export_passphrase_file or args.passphrase_file
-    exported = open_data(contents(args.file, EXPORT_BYTES_MAX, "key export"), option, args.file)
+    exported = open_data(read_input(args.file, EXPORT_BYTES_MAX, "key export"), option, args.file)
     name = os.path.abspath(args.file)
     if has_store(home.store) or home.redo.exists():
-        with reading(home) as reader:
+        with open_for_reading(home) as reader:
             kept = (one for session in sessions(reader) if (one := load(reader, session)) is not None)
-            found = tried(home, name, exported, held, kept, lacks_keys=needs_other_keys(reader))
+            found = check_export(home, name, exported, held, kept, lacks_keys=needs_other_keys(reader))
     else:
-        found = tried(home, name, exported, held, ())
+        found = check_export(home, name, exported, held, ())
     if found.faults:
         console.say(f"NOT SAFE: {args.file} would not restore everything.")
         for fault in found.faults:
             console.say(f"  {fault}")
     else:
         console.say(
-            f"{args.file} restores the identity, {counted(found.generations, 'master key')} and "
-            f"{counted(found.sessions, 'session')}."
+            f"{args.file} restores the identity, {format_count(found.generations, 'master key')} and "
+            f"{format_count(found.sessions, 'session')}."
         )
-        console.say(f"{counted(found.opened, 'chunk was', 'chunks were')} decrypted using only this export.")
+        console.say(f"{format_count(found.opened, 'chunk was', 'chunks were')} decrypted using only this export.")
     console.result({"ok": not found.faults, "drill": asdict(found)})
     return NO if found.faults else DONE
 
@@ -324,7 +326,7 @@ def _define_import(parser: CommandParser) -> None:
 
 def _define_check(parser: CommandParser) -> None:
     parser.describe(
-        drill_keys,
+        check_keys,
         "Also reports an export that is too old to restore the voting keys, as those of the first release are. "
         "`doctor` reminds you to run this check. Exits with 1 if the export would not restore everything.",
         examples=["lucid-node keys check --from keys.backup"],
@@ -358,7 +360,7 @@ def _define_seal_tpm(parser: CommandParser) -> None:
 
 def _define_client_auth(parser: CommandParser) -> None:
     parser.describe(
-        make_reader,
+        generate_client_key,
         "The key gives access to a node's web UI or JSON-RPC through its onion service. It is printed and not stored.",
         examples=["lucid-node keys client-auth"],
     )

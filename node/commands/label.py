@@ -5,38 +5,42 @@ from typing import Any
 
 from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
-from node.console import Console, counted
+from node.console import Console, format_count
 from node.exits import DONE
-from node.sessions.local_fallback import ask_or_do
+from node.sessions.local_fallback import ask_or_run_locally
 
 
 def label(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Set or remove a session's label."""
-    facts = _say(args, home, "label", {"text": args.text})
+    facts = _annotate(args, home, "label", {"text": args.text})
     words = f"is labelled {facts['label']}" if facts["label"] else "has no label"
-    return _told(console, facts, words)
+    return _print_result(console, facts, words)
 
 
 def note(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Add a note to a session."""
-    facts = _say(args, home, "note", {"text": args.text})
-    return _told(console, facts, f"has {counted(len(facts['notes']), 'note')}")
+    facts = _annotate(args, home, "note", {"text": args.text})
+    return _print_result(console, facts, f"has {format_count(len(facts['notes']), 'note')}")
 
 
 def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Place a legal hold on a session, or with --release remove it."""
-    facts = _say(args, home, "release", {}) if args.release else _say(args, home, "hold", {"reason": args.reason})
-    return _told(console, facts, "is on hold and cannot be deleted" if facts["legal_hold"] else "is not on hold")
+    facts = (
+        _annotate(args, home, "release", {}) if args.release else _annotate(args, home, "hold", {"reason": args.reason})
+    )
+    return _print_result(
+        console, facts, "is on hold and cannot be deleted" if facts["legal_hold"] else "is not on hold"
+    )
 
 
-def _told(console: Console, facts: dict[str, Any], words: str) -> int:
+def _print_result(console: Console, facts: dict[str, Any], words: str) -> int:
     console.say(f"Session {facts['session'][:12]} {words}.")
     console.result(facts)
     return DONE
 
 
-def _say(args: argparse.Namespace, home: Home, call: str, more: dict[str, str]) -> dict[str, Any]:
-    return ask_or_do(home, call, {"session": args.session, **more}, args.passphrase_file)
+def _annotate(args: argparse.Namespace, home: Home, call: str, more: dict[str, str]) -> dict[str, Any]:
+    return ask_or_run_locally(home, call, {"session": args.session, **more}, args.passphrase_file)
 
 
 def define_label(parser: CommandParser) -> None:

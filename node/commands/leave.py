@@ -7,11 +7,11 @@ from typing import Any, Final
 
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, counted, moment, size
+from node.console import Console, format_count, format_time, size
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import DONE, NO
 
-LOOK_S: Final = 2.0
+POLL_INTERVAL_S: Final = 2.0
 ABSENT_S: Final = 180.0
 """How long to wait for a daemon that has stopped responding."""
 STUCK_S: Final = 60.0
@@ -30,14 +30,14 @@ def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(line)
     if not args.no_wait and not facts["done"]:
         console.say("Ctrl-C only stops the wait: the node continues, and `lucid-node leave` shows its progress.")
-        facts = _awaited(facts, home, console)
+        facts = _wait_for_handover(facts, home, console)
     for line in _verdict(facts):
         console.say(line)
     console.result(facts)
     return DONE if facts["done"] else NO
 
 
-def _awaited(facts: dict[str, Any], home: Home, console: Console) -> dict[str, Any]:
+def _wait_for_handover(facts: dict[str, Any], home: Home, console: Console) -> dict[str, Any]:
     """Show progress until all replicas are handed over or no node accepts the rest, and return the final state."""
     moved = heard = time.monotonic()
     progress = console.progress("handed over", total=facts["replica_bytes"])
@@ -45,9 +45,9 @@ def _awaited(facts: dict[str, Any], home: Home, console: Console) -> dict[str, A
     try:
         while not facts["done"]:
             progress.update(
-                max(0, all_of_it - facts["replica_bytes"]), f"({counted(facts['replicas'], 'replica')} left)"
+                max(0, all_of_it - facts["replica_bytes"]), f"({format_count(facts['replicas'], 'replica')} left)"
             )
-            time.sleep(LOOK_S)
+            time.sleep(POLL_INTERVAL_S)
             try:
                 facts = ask(home.path, "leave")
                 heard = time.monotonic()
@@ -72,17 +72,17 @@ def _at_stake(facts: Mapping[str, Any]) -> Iterator[str]:
     """Describe what other nodes would lose if this node were switched off now."""
     if facts["replicas"]:
         yield (
-            f"This node stores {counted(facts['replicas'], 'replica')} for others ({size(facts['replica_bytes'])}), "
+            f"This node stores {format_count(facts['replicas'], 'replica')} for others ({size(facts['replica_bytes'])}), "
             "and accepts no more."
         )
     if facts["last_copies"]:
         yield (
-            f"It has the only replica of {counted(facts['last_copies'], 'chunk')}: "
+            f"It has the only replica of {format_count(facts['last_copies'], 'chunk')}: "
             "switching it off now could lose other people's recordings."
         )
     if facts["scarce_copies"]:
         yield (
-            f"{counted(facts['scarce_copies'], 'chunk is', 'chunks are')} on fewer than three storage nodes, "
+            f"{format_count(facts['scarce_copies'], 'chunk is', 'chunks are')} on fewer than three storage nodes, "
             "including this one."
         )
 
@@ -94,7 +94,7 @@ def _verdict(facts: Mapping[str, Any]) -> Iterator[str]:
         yield "The node no longer stores anything for others: it can be switched off now."
     elif facts["replicas"] and facts["untaken"] == facts["replicas"]:
         yield (
-            f"No node accepts the remaining {counted(facts['replicas'], 'replica')}: "
+            f"No node accepts the remaining {format_count(facts['replicas'], 'replica')}: "
             "too few other nodes have free space. The node retries regularly (hourly on mainnet)."
         )
         yield (
@@ -103,12 +103,12 @@ def _verdict(facts: Mapping[str, Any]) -> Iterator[str]:
         )
     else:
         yield (
-            f"Do not switch the node off yet, and not before {moment(facts['not_before'])}: "
+            f"Do not switch the node off yet, and not before {format_time(facts['not_before'])}: "
             "other nodes must first prove that they store the replicas."
         )
     if facts["chunks_owed"]:
         yield (
-            f"Of your own recordings, {counted(facts['chunks_owed'], 'chunk is', 'chunks are')} not on three other "
+            f"Of your own recordings, {format_count(facts['chunks_owed'], 'chunk is', 'chunks are')} not on three other "
             "nodes yet: keep this disk until `status` shows no pending replicas."
         )
     if facts["done"]:

@@ -2,19 +2,19 @@
 
 import argparse
 
-from node.alerts.state import watched
+from node.alerts.state import load_health_state
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
 from node.exits import DONE
-from node.health.metrics import exposition
+from node.health.metrics import format_metrics
 
 
 def metrics(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the values of `status` in Prometheus text format."""
     home.check()
-    text = exposition(ask(home.path, "status"), watched(home))
+    text = format_metrics(ask(home.path, "status"), load_health_state(home))
     console.say(text.rstrip("\n"))
     console.result({"metrics": text})
     return DONE

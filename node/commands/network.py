@@ -15,10 +15,10 @@ from consensus.records import pack
 from node import value_parsers
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment, shell_word
+from node.console import Console, format_time, shell_word
 from node.exits import DONE, UsageError
 from node.health.check_system import free_bytes
-from node.network_spec.membership import carrier_of, joined, keep, load
+from node.network_spec.membership import carrier_of, joined_network, load, save_network_file
 from node.network_spec.network_file import (
     ADMISSION_BITS,
     TIMINGS,
@@ -36,7 +36,7 @@ from node.network_spec.network_file import (
     write_file,
 )
 from node.output_files import output
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Signed
 
@@ -68,10 +68,10 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
     )
     # imported here because they load the network stack, which the other commands do not need
     from node.transport_setup import own_address
-    from node.wallet.eras import founded
+    from node.wallet.eras import reset_for_new_network
 
     if home.eras.exists() and not home.network.exists():
-        founded(home.eras, identity)
+        reset_for_new_network(home.eras, identity)
     bootstrap = _bootstrap(args.bootstrap or [own_address(home, genesis.carrier)], author)
     return write_terms(NetworkTerms(genesis, 1, now, bootstrap), args, home, console)
 
@@ -145,8 +145,8 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
     signed, terms = load(Path(args.file))
     carrier_of(home, terms)
     if not home.network.exists() and (args.replicas_gb is not None or home.is_unset("replicas_gb")):
-        home.write_settings({"replicas_gb": room_to_offer(args.replicas_gb, home, console)})
-    keep(home, write_file(signed, _comments(terms)), first=True)
+        home.write_settings({"replicas_gb": choose_quota(args.replicas_gb, home, console)})
+    save_network_file(home, write_file(signed, _comments(terms)), first=True)
     offered = home.config().replicas_gb
     console.say(f"{home.path} has joined {terms.genesis.name}. Sessions recorded from now on belong to it.")
     console.say(f"  disk      {offered} GB for other nodes' chunks (store.replicas_gb in config.toml)")
@@ -154,7 +154,7 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def room_to_offer(chosen: int | None, home: Home, console: Console, besides: str = "") -> int:
+def choose_quota(chosen: int | None, home: Home, console: Console, besides: str = "") -> int:
     """Return the gigabytes to offer to other nodes: the chosen value, else the answer to a prompt, else the default.
 
     `besides` is inserted into the prompt to name anything else that the answer applies to.
@@ -174,7 +174,7 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install a newer revision of the joined network's file."""
     home.check()
     signed, terms = load(Path(args.file))
-    held = joined(home)
+    held = joined_network(home)
     if held is None:
         raise UsageError(f"{home.path} has not joined a network: run `lucid-node network join {shell_word(args.file)}`")
     if terms.network != held.network:
@@ -194,7 +194,7 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
             "repeat payments: ask its author to revise the newest file; nothing was changed"
         )
     else:
-        keep(home, write_file(signed, _comments(terms)), first=False)
+        save_network_file(home, write_file(signed, _comments(terms)), first=False)
         console.say(f"{home.path} now has sequence {terms.sequence} of {terms.genesis.name}.")
     _show(signed, terms, console, {})
     return DONE
@@ -226,7 +226,7 @@ def _lines(terms: NetworkTerms) -> list[str]:
     lines = [
         f"network    {genesis.name} ({genesis.mode.name.lower()} over {genesis.carrier.name.lower()})",
         f"id         {terms.network.hex()}",
-        f"created    {moment(genesis.created)}; sequence {terms.sequence} of {moment(terms.issued)}",
+        f"created    {format_time(genesis.created)}; sequence {terms.sequence} of {format_time(terms.issued)}",
         f"author     {genesis.author.hex()}",
         (
             f"slots      {timing.slot_s} s, leader timeout {timing.rank_ms} ms, votes at {timing.vote_ms} ms, "
@@ -240,9 +240,9 @@ def _lines(terms: NetworkTerms) -> list[str]:
     ]
     if (payouts := payouts_of(terms)) is not None:
         lines += [
-            f"treasury   {written(payouts.treasury)} on TRON, USDT contract {written(payouts.usdt)}",
-            f"routers    {written(payouts.router)}, and {written(payouts.kyc_router)} with KYC",
-            f"signers    {', '.join(map(written, payouts.signers))}, until a vote replaces them",
+            f"treasury   {format_address(payouts.treasury)} on TRON, USDT contract {format_address(payouts.usdt)}",
+            f"routers    {format_address(payouts.router)}, and {format_address(payouts.kyc_router)} with KYC",
+            f"signers    {', '.join(map(format_address, payouts.signers))}, until a vote replaces them",
         ]
     lines += [f"{'founder' if at else 'fallback':<11}{node.hex()}" for at, node in enumerate(genesis.founders)]
     return lines + [f"bootstrap  {one.node.hex()}@{where}" for one in terms.bootstrap for where in one.addresses]
@@ -251,7 +251,7 @@ def _lines(terms: NetworkTerms) -> list[str]:
 def _show(signed: Signed, terms: NetworkTerms, console: Console, more: dict[str, object]) -> None:
     for line in _lines(terms):
         console.say(f"  {line}")
-    console.draw(lambda columns: _picture(signed, terms, columns))
+    console.draw(lambda columns: _qr_code(signed, terms, columns))
     genesis = terms.genesis
     timing = {field.name: getattr(genesis.timing, field.name) for field in fields(Timing)}
     bootstrap = [{"node": one.node, "addresses": list(one.addresses)} for one in terms.bootstrap]
@@ -273,12 +273,14 @@ def _show(signed: Signed, terms: NetworkTerms, console: Console, more: dict[str,
     console.result(facts | timing | more)
 
 
-def _picture(signed: Signed, terms: NetworkTerms, columns: int) -> str | None:
+def _qr_code(signed: Signed, terms: NetworkTerms, columns: int) -> str | None:
     """Return the whole file as a QR code or, if that does not fit, the network ID and its first bootstrap address."""
-    from node.commands.qr import drawn
+    from node.commands.qr import render_qr
 
     first = [where for one in terms.bootstrap for where in one.addresses][:1]
-    return drawn(qr_text(signed), columns) or drawn(" ".join([f"lucid-network:{terms.network.hex()}", *first]), columns)
+    return render_qr(qr_text(signed), columns) or render_qr(
+        " ".join([f"lucid-network:{terms.network.hex()}", *first]), columns
+    )
 
 
 def define_network(parser: CommandParser) -> None:

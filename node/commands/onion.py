@@ -6,10 +6,10 @@ from typing import Any, Final
 
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, counted, moment
+from node.console import Console, format_count, format_time
 from node.control.client import ask
 from node.exits import DONE, UsageError
-from node.network_spec.membership import carrier_of, joined
+from node.network_spec.membership import carrier_of, joined_network
 from node.network_spec.network_file import Carrier
 from node.tor.onion import SUFFIX, onion_of
 from node.tor.transport import PORT
@@ -22,9 +22,11 @@ def show(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the onion address from the disk, whether or not the node is running."""
     _check(home)
     facts = _facts(home)
-    console.say(f"onion      {facts['onion']}, for {counted(facts['days'], 'day')}: since {moment(facts['since'])}")
+    console.say(
+        f"onion      {facts['onion']}, for {format_count(facts['days'], 'day')}: since {format_time(facts['since'])}"
+    )
     if (old := facts["old"]) is not None:
-        console.say(f"previous   {old['onion']}, reachable until {moment(old['until'])}")
+        console.say(f"previous   {old['onion']}, reachable until {format_time(old['until'])}")
     console.result(facts)
     return DONE
 
@@ -36,7 +38,7 @@ def rotate(args: argparse.Namespace, home: Home, console: Console) -> int:
     facts = {**_facts(home), "named": said["named"]}
     console.say(f"This node is now reachable at {facts['onion']}.")
     if (old := facts["old"]) is not None:
-        console.say(f"The old onion address works until {moment(old['until'])}.")
+        console.say(f"The old onion address works until {format_time(old['until'])}.")
     if said["named"]:
         address = f"/onion3/{facts['onion'].removesuffix(SUFFIX)}:{PORT}"
         console.say(
@@ -50,7 +52,7 @@ def rotate(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _check(home: Home) -> None:
     """Raise UsageError or UnavailableError unless this node manages its own onion service."""
     home.check()
-    if (terms := joined(home)) is not None and carrier_of(home, terms) is Carrier.LOOPBACK:
+    if (terms := joined_network(home)) is not None and carrier_of(home, terms) is Carrier.LOOPBACK:
         raise UsageError("this node uses the loopback transport for devnets, and has no onion address")
     if home.config().tor_mode == "external":
         raise UsageError(

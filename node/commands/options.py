@@ -129,7 +129,7 @@ class CommandParser(argparse.ArgumentParser):
 
     def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
         """Normalise an argument according to its metavar (FILE, SESSION, …) before its `type` converts it."""
-        normalise = value_parsers.KINDS.get(action.metavar)
+        normalise = value_parsers.NORMALISERS.get(action.metavar)
         if normalise is not None and not arg_string and action.default is not argparse.SUPPRESS:
             raise argparse.ArgumentError(action, "is empty: check for an unset shell variable")
         try:

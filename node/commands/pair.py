@@ -18,17 +18,17 @@ from consensus.records import pack, unpack
 from node.commands.network import text_of
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, format_time
 from node.exits import DONE, NO, UnavailableError, UsageError
-from node.input_files import contents
+from node.input_files import read_input
 from node.network_spec.membership import load
 from node.network_spec.network_file import NetworkTerms, open_terms
 from node.output_files import output
 from node.sessions.index.annotations import Annotations
-from node.sessions.local_fallback import ask_or_do
-from node.sessions.open_home import opened
+from node.sessions.local_fallback import ask_or_run_locally
+from node.sessions.open_home import open_for_writing
 from node.store.index import NAME_MAX
-from node.value_parsers import decoded
+from node.value_parsers import decode_text
 from node.wallet import pairing
 from node.wallet.pairing import LIFE_MS, TEXT_CHARACTERS_MAX, Offer
 from node.wallet.passphrases import from_file, unlock
@@ -52,7 +52,7 @@ def offer(args: argparse.Namespace, home: Home, console: Console) -> int:
     _draw(text, console)
     console.say(f"Code  {code}")
     console.say(
-        f"Copy {args.out} to the new device, and run `lucid-node init --pair FILE` there before {moment(expires)}."
+        f"Copy {args.out} to the new device, and run `lucid-node init --pair FILE` there before {format_time(expires)}."
     )
     console.say(
         "Anyone with both the file and the code has your keys: send them through different channels, and keep neither."
@@ -62,17 +62,17 @@ def offer(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _draw(text: str, console: Console) -> None:
-    from node.commands.qr import drawn
+    from node.commands.qr import render_qr
 
-    console.draw(lambda columns: drawn(text.upper(), columns))
+    console.draw(lambda columns: render_qr(text.upper(), columns))
 
 
 def devices(args: argparse.Namespace, home: Home, console: Console) -> int:
     """List the paired devices. Exit with 1 if two used the same offer."""
-    found = ask_or_do(home, "devices", {}, args.passphrase_file)["devices"]
+    found = ask_or_run_locally(home, "devices", {}, args.passphrase_file)["devices"]
     for row in found:
         mark = "  PAIRED WITH AN OFFER THAT WAS USED TWICE" if row["reused"] else ""
-        console.say(f"{row['node'][:12]}  {moment(row['at'])}  {row['name']}{mark}")
+        console.say(f"{row['node'][:12]}  {format_time(row['at'])}  {row['name']}{mark}")
     reused = any(row["reused"] for row in found)
     if reused:
         console.say(
@@ -85,7 +85,7 @@ def devices(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class TakenOffer:
+class OpenedOffer:
     """The decrypted offer that was passed to `init --pair`."""
 
     file: Path | None
@@ -106,7 +106,7 @@ class TakenOffer:
         at = _now()
 
         async def say() -> None:
-            async with opened(home, home.config(), secrets) as desk:
+            async with open_for_writing(home, home.config(), secrets) as desk:
                 await Annotations(desk.store, desk.chunks, secrets).edit(
                     lambda index: index.add_device(first.origin, first.made, first.name),
                     lambda index: index.add_device(me, at, self.name, self.number),
@@ -128,11 +128,11 @@ class TakenOffer:
             console.warn(f"{self.file} has been used but cannot be removed ({error.strerror}): delete it yourself")
 
 
-def take(args: argparse.Namespace) -> TakenOffer:
+def open_offer(args: argparse.Namespace) -> OpenedOffer:
     """Decrypt the offer that --pair names with its code. Raise CommandError, without changing anything, on failure."""
     file = None if pairing.is_text(args.pair) else Path(args.pair)
     try:
-        text = args.pair if file is None else decoded(contents(file, 4 * TEXT_CHARACTERS_MAX, "offer"))
+        text = args.pair if file is None else decode_text(read_input(file, 4 * TEXT_CHARACTERS_MAX, "offer"))
     except UnavailableError as error:
         raise UnavailableError(f"{error}; an offer is deleted after its first use") from error
     except ValueError:
@@ -144,7 +144,7 @@ def take(args: argparse.Namespace) -> TakenOffer:
     found = pairing.unseal(sealed, _code(args.code_file), _now())
     if found.network and args.network:
         raise UsageError("the offer already names a network: remove --network; nothing was changed")
-    return TakenOffer(file, sealed.offer, found, name, _network(found.network))
+    return OpenedOffer(file, sealed.offer, found, name, _network(found.network))
 
 
 def _network(record: bytes) -> tuple[str, NetworkTerms] | None:

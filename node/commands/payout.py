@@ -14,15 +14,15 @@ from consensus.ids import Address, Millis
 from consensus.records import pack, unpack
 from consensus.rewards.revenue import USDT
 from node import value_parsers
-from node.commands.keys import put
+from node.commands.keys import write_new_file
 from node.commands.network import write_terms
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment, shell_word
-from node.control.client import ask, in_memory
+from node.console import Console, format_time, shell_word
+from node.control.client import ask, memory_file
 from node.exits import DONE, NO, CheckFailedError, CommandError, UsageError
-from node.input_files import contents
-from node.network_spec.membership import joined, network_of
+from node.input_files import read_input
+from node.network_spec.membership import joined_network, network_of
 from node.network_spec.network_file import PayingTerms, payouts_of
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch import (
@@ -33,18 +33,18 @@ from node.payouts.batch import (
     PayrollOrder,
     check_payable,
     is_ready,
-    merged,
+    merge_batches,
     net,
+    payout_address_digest,
     read_batch,
     transactions,
-    wish,
 )
-from node.payouts.inbox import waiting
-from node.payouts.kyc import people, vouched
+from node.payouts.inbox import list_batches
+from node.payouts.kyc import attest_payments, parse_approved
 from node.secp256k1 import sign_digest
-from node.tron.addresses import parse, written
+from node.tron.addresses import format_address, parse
 from node.tron.transactions import txid
-from node.value_parsers import decoded
+from node.value_parsers import decode_text
 from node.wallet.passphrases import unlock
 from node.wallet.signers import sign_all, signer
 from pipeline import durable
@@ -55,10 +55,10 @@ SHOWN: Final = 40
 APPROVED_BYTES_MAX: Final = 4 << 20
 
 
-def found(args: argparse.Namespace, home: Home, console: Console) -> int:
+def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Create the treasury and the routers on TRON, and write a network file that names them."""
     home.check()
-    terms = joined(home)
+    terms = joined_network(home)
     if terms is None or terms.genesis.author != unlock(home, args.passphrase_file).identity.public:
         raise CheckFailedError("only the network's author can set up payouts, and this node is not the author")
     if payouts_of(terms) is not None:
@@ -78,24 +78,24 @@ def found(args: argparse.Namespace, home: Home, console: Console) -> int:
     payouts = unpack(Payouts, bytes.fromhex(made["payouts"]))
     now = Millis(time.time_ns() // 1_000_000)
     later = PayingTerms(terms.genesis, terms.sequence + 1, now, terms.bootstrap, payouts)
-    console.say(f"The treasury is {written(payouts.treasury)}. USDT sent to it is this network's income.")
+    console.say(f"The treasury is {format_address(payouts.treasury)}. USDT sent to it is this network's income.")
     return write_terms(later, args, home, console)
 
 
 def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a payout period's payments to a batch file."""
     home.check()
-    wishes = [contents(one, 1_000, "payout address override").hex() for one in args.elsewhere or ()]
+    wishes = [read_input(one, 1_000, "payout address override").hex() for one in args.elsewhere or ()]
     asked = {"month": args.month, "trx_price": args.trx_price, "elsewhere": wishes}
     made = ask(home.path, "prepare_batch", asked)
     file = read_batch(b64decode(made["batch"]))
     batch = file.batch
     out = args.out or f"payouts-{args.month}.batch"
-    put(Path(out), pack(file))
-    workers = sum(not is_ready(one) for one in batch.payments)
+    write_new_file(Path(out), pack(file))
+    workers = sum(not is_ready(payment) for payment in batch.payments)
     console.say(
         f"Wrote {out}: {len(batch.payments)} payments for payout period {args.month}, "
-        f"to be sent by {moment(batch.expires)}."
+        f"to be sent by {format_time(batch.expires)}."
     )
     if made["later"]:
         console.say(
@@ -119,9 +119,11 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
 def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Attest the KYC status of a batch's recipients with the compliance key."""
     name = _next(args.file, home)
-    file, payouts = _opened(name, home)
+    file, payouts = _read_batch_file(name, home)
     try:
-        seen = people(decoded(contents(args.approved, APPROVED_BYTES_MAX, "list of approved accounts")), args.approved)
+        seen = parse_approved(
+            decode_text(read_input(args.approved, APPROVED_BYTES_MAX, "list of approved accounts")), args.approved
+        )
     except ValueError as error:
         raise UsageError(f"{args.approved} is not a list of approved accounts: {error}") from error
     expires_s = int(time.time()) + args.days * 86_400
@@ -129,17 +131,17 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     key = secrets.accounts.get(payouts.compliance)  # may be a former account: the routers accept only the original key
     if key is None:
         raise CheckFailedError(
-            f"this node does not have the compliance key {written(payouts.compliance)}: "
-            f"its account is {written(secrets.address)}"
+            f"this node does not have the compliance key {format_address(payouts.compliance)}: "
+            f"its account is {format_address(secrets.address)}"
         )
-    made = vouched(file, payouts, seen, key, expires_s)
-    name = _settle(args.file, made, home, console)
-    lacking = [one.account for one in made.batch.payments if not is_ready(one)]
-    count = sum(one.is_worker and one.account in seen for one in made.batch.payments)
+    made = attest_payments(file, payouts, seen, key, expires_s)
+    name = _save_batch(args.file, made, home, console)
+    lacking = [payment.account for payment in made.batch.payments if not is_ready(payment)]
+    count = sum(payment.is_worker and payment.account in seen for payment in made.batch.payments)
     console.say(f"Attested {count} payments in {name}.")
     for account in lacking[:SHOWN]:
         console.say(
-            f"  {written(account)} is not in {args.approved}, and is not paid by this batch. The amount remains due."
+            f"  {format_address(account)} is not in {args.approved}, and is not paid by this batch. The amount remains due."
         )
     if len(lacking) > SHOWN:
         console.say(f"  and {len(lacking) - SHOWN} more: --json lists all")
@@ -150,47 +152,49 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Recalculate a batch on this node, show its payments, and sign it after confirmation."""
     name = _next(args.file, home)
-    file, payouts = _opened(name, home)
-    with in_memory(pack(file)) as fd:  # review the bytes that will be signed, because the file could change
+    file, payouts = _read_batch_file(name, home)
+    with memory_file(pack(file)) as fd:  # review the bytes that will be signed, because the file could change
         found = ask(home.path, "review_batch", fd=fd)
     check_payable(file.batch)
     orders = transactions(file.network, payouts, file.batch)
     console.say(f"This node calculates the same payments for payout period {file.batch.month}:")
-    for said in _shown(payouts, file, orders):
+    for said in _format_orders(payouts, file, orders):
         console.say(f"  {said}")
     if found["waiting"]:
         console.say(f"  {len(found['waiting'])} more are waiting for KYC attestation, and are not paid by this batch.")
     if args.by.startswith("ledger-blind"):
         console.say("The Ledger shows only each transaction's ID. Compare them:")
-        for one in orders:
-            console.say(f"  {txid(one.raw).hex().upper()}  {written(one.to)}{one.amount / USDT:>16,.6f} USDT")
+        for order in orders:
+            console.say(
+                f"  {txid(order.raw).hex().upper()}  {format_address(order.to)}{order.amount / USDT:>16,.6f} USDT"
+            )
     if not console.confirm("Sign this?", "nothing was signed", yes=args.yes):
         return NO
-    signing = [Address(bytes.fromhex(one)) for one in found["signers"]]
+    signing = [Address(bytes.fromhex(signer)) for signer in found["signers"]]
     with signer(home, args.by, args.passphrase_file, signing) as key:
         if key.address not in signing:
             raise CheckFailedError(
-                f"{written(key.address)} is not one of the three signers: {', '.join(map(written, signing))}"
+                f"{format_address(key.address)} is not one of the three signers: {', '.join(map(format_address, signing))}"
             )
         progress = console.progress("Signing", "", len(orders))
-        signatures = sign_all(key, [one.raw for one in orders], progress.update)
+        signatures = sign_all(key, [order.raw for order in orders], progress.update)
         progress.end()
         made = Approval(key.address, signatures)
-    whole = merged([file, BatchFile(file.network, file.batch, (made,))])
-    name = _settle(args.file, whole, home, console)
+    whole = merge_batches([file, BatchFile(file.network, file.batch, (made,))])
+    name = _save_batch(args.file, whole, home, console)
     signed = len(whole.approvals)
     next_step = (
         f"To pay, run `lucid-node payout send {shell_word(name)}`." if signed > 1 else "One more signer is needed."
     )
-    console.say(f"Signed {len(orders)} transactions with {written(made.signer)}. {next_step}")
+    console.say(f"Signed {len(orders)} transactions with {format_address(made.signer)}. {next_step}")
     console.result({"file": name, "signer": made.signer, "signatures": signed, "transactions": len(orders)})
     return DONE
 
 
-def pass_on(args: argparse.Namespace, home: Home, console: Console) -> int:
+def distribute(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Send a batch to the nodes that attest and sign it. Exit with 1 if it reached none."""
-    found = _passed(_opened(args.file, home)[0], home, console)
-    has_gone = any(one["problem"] is None for one in found["nodes"])
+    found = _distribute_batch(_read_batch_file(args.file, home)[0], home, console)
+    has_gone = any(node["problem"] is None for node in found["nodes"])
     if has_gone:
         console.say("On those nodes, `lucid-node payout sign` finds the batch without a file name.")
     console.result(found)
@@ -201,39 +205,39 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Broadcast a signed batch and wait until it is final. Exit with 1 if some payments were not made."""
     home.check()
     try:
-        whole = merged([_opened(one, home)[0] for one in args.file or [_next(None, home)]])
+        whole = merge_batches([_read_batch_file(one, home)[0] for one in args.file or [_next(None, home)]])
     except MalformedError as error:
         raise UsageError(str(error)) from error
     progress = console.progress("Sending", "")
-    with in_memory(pack(whole)) as fd:
+    with memory_file(pack(whole)) as fd:
         show_progress = lambda said: progress.show(f"{said['done']} of {said['of']} transactions finished")  # noqa: E731
         found = ask(home.path, "send_batch", fd=fd, progress=show_progress)
     progress.end()
-    payments = [one for one in found["transactions"] if one["account"] is not None]
+    payments = [transaction for transaction in found["transactions"] if transaction["account"] is not None]
     for one in sorted(payments, key=lambda one: one["done"])[:SHOWN] if len(payments) > SHOWN else payments:
         end = "" if one["done"] else f"  not paid: {one['reason']}"
         console.say(f"  {_tron(one['to'])}{one['amount'] / USDT:>16,.6f} USDT  {one['txid']}{end}")
     if len(payments) > SHOWN:
         console.say(f"  and {len(payments) - SHOWN} more: --json lists all")
-    paid = sum(one["done"] for one in payments)
+    paid = sum(payment["done"] for payment in payments)
     next_step = "" if paid == len(payments) else " The unpaid amounts will be in the next batch for this period."
     console.say(f"{paid} of {len(payments)} payments are final.{next_step}")
     console.result(found)
     return DONE if paid == len(payments) else NO
 
 
-def elsewhere(args: argparse.Namespace, home: Home, console: Console) -> int:
+def set_address(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a signed request to pay this node's USDT to another address."""
     home.check()
     secrets = unlock(home, args.passphrase_file)
     network = network_of(home)
     now = Millis(time.time_ns() // 1_000_000)
     to = parse(args.account)
-    wanted = sign_digest(secrets.account_key, wish(network, secrets.address, to, now))
-    put(Path(args.out), pack(PayoutAddress(secrets.address, to, now, wanted)))
+    wanted = sign_digest(secrets.account_key, payout_address_digest(network, secrets.address, to, now))
+    write_new_file(Path(args.out), pack(PayoutAddress(secrets.address, to, now, wanted)))
     console.say(
         f"Wrote {args.out}. Give it to the person who prepares the payouts, "
-        f"and this node's USDT will go to {written(to)}."
+        f"and this node's USDT will go to {format_address(to)}."
     )
     console.result({"file": args.out, "account": secrets.address, "to": to})
     return DONE
@@ -252,10 +256,10 @@ def pause(args: argparse.Namespace, home: Home, console: Console) -> int:
 # Batch files
 
 
-def _opened(name: str, home: Home) -> tuple[BatchFile, Payouts]:
+def _read_batch_file(name: str, home: Home) -> tuple[BatchFile, Payouts]:
     """Read a batch of this node's network, and return it with the network's payout configuration."""
     home.check()
-    terms = joined(home)
+    terms = joined_network(home)
     payouts = None if terms is None else payouts_of(terms)
     if terms is None or payouts is None:
         raise UsageError(
@@ -263,7 +267,7 @@ def _opened(name: str, home: Home) -> tuple[BatchFile, Payouts]:
             "them up"
         )
     try:
-        file = read_batch(contents(name, BATCH_BYTES_MAX, "batch of payments"))
+        file = read_batch(read_input(name, BATCH_BYTES_MAX, "batch of payments"))
     except MalformedError as error:
         raise UsageError(
             f"{name} is not a batch of payments, or was changed in transit ({error}): "
@@ -279,7 +283,7 @@ def _next(name: str | None, home: Home) -> str:
     home.check()
     if name is not None:
         return name
-    found = waiting(home.inbox)
+    found = list_batches(home.inbox)
     if not found:
         raise UsageError(
             "no batch is waiting on this node: name its FILE, or ask the person who prepared it to run `lucid-node "
@@ -288,27 +292,27 @@ def _next(name: str | None, home: Home) -> str:
     return str(found[0].place)
 
 
-def _settle(name: str | None, file: BatchFile, home: Home, console: Console) -> str:
+def _save_batch(name: str | None, file: BatchFile, home: Home, console: Console) -> str:
     """Save a batch to the named file, or distribute it to the signers if none was named. Return its path."""
     if name is None:
-        return str(_passed(file, home, console)["file"])
+        return str(_distribute_batch(file, home, console)["file"])
     with suppress(MalformedError, CommandError):  # another signer may have signed the same file in the meantime
-        file = merged([file, read_batch(contents(name, BATCH_BYTES_MAX, "batch of payments"))])
+        file = merge_batches([file, read_batch(read_input(name, BATCH_BYTES_MAX, "batch of payments"))])
     durable.replace(Path(name), pack(file), 0o600)
     return name
 
 
-def _passed(file: BatchFile, home: Home, console: Console) -> dict[str, Any]:
+def _distribute_batch(file: BatchFile, home: Home, console: Console) -> dict[str, Any]:
     """Distribute a batch to the signers' nodes through the daemon, and print which of them received it."""
     progress = console.progress("Distributing")
-    with in_memory(pack(file)) as fd:
+    with memory_file(pack(file)) as fd:
         show_progress = lambda said: progress.show(f"Sent to {said['done']} of {said['of']} nodes")  # noqa: E731
         found = ask(home.path, "pass_batch", fd=fd, progress=show_progress)
     progress.end()
-    problems = [one for one in found["nodes"] if one["problem"] is not None]
+    problems = [node for node in found["nodes"] if node["problem"] is not None]
     console.say(f"Sent to {len(found['nodes']) - len(problems)} of {len(found['nodes'])} participating nodes.")
-    for one in problems:
-        console.say(f"  node {one['node'][:12]}: {one['problem']}")
+    for problem in problems:
+        console.say(f"  node {problem['node'][:12]}: {problem['problem']}")
     if not found["nodes"]:
         console.say(
             "  No other signer's node is known: list them as partners under [payouts] in config.toml, "
@@ -320,26 +324,26 @@ def _passed(file: BatchFile, home: Home, console: Console) -> dict[str, Any]:
 # Formatting
 
 
-def _shown(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOrder]) -> Iterator[str]:
+def _format_orders(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOrder]) -> Iterator[str]:
     """Describe the transactions that are about to be signed."""
     batch = file.batch
-    payments = [one for one in orders if one.payment is not None]
-    for one in orders:
-        if one.payment is None:
+    payments = [order for order in orders if order.payment is not None]
+    for order in orders:
+        if order.payment is None:
             yield (
-                f"{written(one.to)}{one.amount / USDT:>16,.6f} USDT  from the treasury to "
-                f"{'the KYC ' if one.to == payouts.kyc_router else 'the '}router"
+                f"{format_address(order.to)}{order.amount / USDT:>16,.6f} USDT  from the treasury to "
+                f"{'the KYC ' if order.to == payouts.kyc_router else 'the '}router"
             )
-    for one in payments[:SHOWN]:
+    for payment in payments[:SHOWN]:
         elsewhere = (
             ""
-            if one.payment is None or one.payment.elsewhere is None
-            else f", as requested by 0x{one.payment.account.hex()}"
+            if payment.payment is None or payment.payment.elsewhere is None
+            else f", as requested by 0x{payment.payment.account.hex()}"
         )
-        yield f"{written(one.to)}{one.amount / USDT:>16,.6f} USDT{elsewhere}"
+        yield f"{format_address(payment.to)}{payment.amount / USDT:>16,.6f} USDT{elsewhere}"
     if len(payments) > SHOWN:
         yield f"and {len(payments) - SHOWN} more"
-    total = sum(net(batch, one.payment) for one in payments if one.payment is not None)
+    total = sum(net(batch, payment.payment) for payment in payments if payment.payment is not None)
     yield (
         f"{len(payments)} payments totalling {total / USDT:,.6f} USDT; "
         f"{batch.fee / USDT:.2f} USDT was deducted from each for the TRON fee"
@@ -347,7 +351,7 @@ def _shown(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOrder]) ->
 
 
 def _tron(account: str) -> str:
-    return written(Address(bytes.fromhex(account)))
+    return format_address(Address(bytes.fromhex(account)))
 
 
 def define_payout(parser: CommandParser) -> None:
@@ -379,7 +383,7 @@ def define_payout(parser: CommandParser) -> None:
 
 def _define_setup(parser: CommandParser) -> None:
     parser.describe(
-        found,
+        setup,
         "Only the network's author can do this. It writes a new revision of the network file that names these "
         "accounts.",
         examples=[
@@ -455,7 +459,7 @@ def _define_prepare(parser: CommandParser) -> None:
 
 def _define_distribute(parser: CommandParser) -> None:
     parser.describe(
-        pass_on,
+        distribute,
         "No other node receives the batch. Exits with 1 if it reached none of them.",
         examples=["lucid-node payout distribute payouts-3.batch"],
     )
@@ -476,7 +480,7 @@ def _define_attest(parser: CommandParser) -> None:
     parser.add_argument(
         "--days",
         metavar="N",
-        type=partial(value_parsers.whole, low=1, high=365, what="a number of days"),
+        type=partial(value_parsers.integer, low=1, high=365, what="a number of days"),
         default=30,
         help="how many days the attestation is valid (default: 30)",
     )
@@ -505,7 +509,7 @@ def _define_send(parser: CommandParser) -> None:
 
 def _define_set_address(parser: CommandParser) -> None:
     parser.describe(
-        elsewhere,
+        set_address,
         "Writes a signed payout address override, for example for an account at an exchange. "
         "Give the file to the person who prepares the payouts.",
         examples=["lucid-node payout set-address TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"],

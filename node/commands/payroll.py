@@ -9,15 +9,15 @@ from typing import Any, Final
 
 from consensus.encoding import MalformedError
 from consensus.rewards.revenue import PAYABLE_MIN, USDT
-from node.commands.keys import put
+from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment
-from node.control.client import ask, in_memory
+from node.console import Console, format_time
+from node.control.client import ask, memory_file
 from node.exits import DONE, NO, UsageError
-from node.input_files import contents
-from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, PayrollRow, name_of, read_payroll, usdt
-from node.tron.addresses import written
+from node.input_files import read_input
+from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, PayrollRow, payroll_hash, read_payroll, usdt
+from node.tron.addresses import format_address
 from node.value_parsers import payout_period
 
 COLUMNS: Final = ("month", "account", "tron", "lucid", "worker", "usdt_due", "rolls_on")
@@ -27,23 +27,23 @@ ROWS_SHOWN: Final = 40
 
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print a period's payroll, and optionally write it to a CSV file."""
-    facts, made = _closed(args, home, console)
+    facts, made = _close_period(args, home, console)
     rows = made.rows()
     for line in (*_summary(facts), *_table(rows)):
         console.say(line)
     if args.csv is not None:
-        put(Path(args.csv), _csv(made.month, rows).encode())
+        write_new_file(Path(args.csv), _csv(made.month, rows).encode())
         console.say(f"Wrote {len(rows)} accounts to {args.csv}, one per line.")
-    accounts = [one._asdict() | {"lucid": str(one.lucid)} for one in rows]
+    accounts = [row._asdict() | {"lucid": str(row.lucid)} for row in rows]
     console.result({**facts, "accounts": accounts, "csv": args.csv})
     return DONE
 
 
 def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a period's payroll to a file for other nodes to check."""
-    facts, made = _closed(args, home, console)
+    facts, made = _close_period(args, home, console)
     out = args.out or f"{facts['name']}-{made.month}.payroll"
-    put(Path(out), Path(facts["file"]).read_bytes())
+    write_new_file(Path(out), Path(facts["file"]).read_bytes())
     console.say(
         f"Wrote the payroll of payout period {made.month} to {out}. "
         "Other nodes can compare it with `lucid-node payroll check FILE`."
@@ -55,40 +55,40 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
 def check(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Compare an exported payroll with this node's calculation. Exit with 1 if they differ."""
     home.check()
-    data = contents(args.file, PAYROLL_BYTES_MAX, "payroll")
+    data = read_input(args.file, PAYROLL_BYTES_MAX, "payroll")
     try:
         listed = read_payroll(data)
     except MalformedError as error:
         raise UsageError(f"{args.file} is not a payroll ({error}): `lucid-node payroll export` writes one") from error
     progress = console.progress("Payroll")
-    with in_memory(data) as fd:
+    with memory_file(data) as fd:
         found = ask(home.path, "check_payroll", fd=fd, progress=lambda said: progress.show(said["doing"]))
     progress.end()
     if found["difference"] is None:
         console.say(
             f"Yes: this node calculates the same payroll for payout period {listed.month}. "
-            f"Its hash is {name_of(listed).hex()}."
+            f"Its hash is {payroll_hash(listed).hex()}."
         )
     else:
         console.say(f"No: {found['difference']}.")
     for one in found["not_proven"]:
         console.say(f"  not proven  {one}: this node's chain starts later")
-    console.result({"file": args.file, "hash": name_of(listed), **found})
+    console.result({"file": args.file, "hash": payroll_hash(listed), **found})
     return DONE if found["difference"] is None else NO
 
 
-def _closed(args: argparse.Namespace, home: Home, console: Console) -> tuple[Mapping[str, Any], Payroll]:
+def _close_period(args: argparse.Namespace, home: Home, console: Console) -> tuple[Mapping[str, Any], Payroll]:
     """Ask the daemon to close a payout period, and return its summary and the stored payroll."""
     home.check()
     progress = console.progress("Payroll")
     facts = ask(home.path, "payroll", {"month": args.month}, progress=lambda said: progress.show(said["doing"]))
     progress.end()
-    return facts, read_payroll(contents(facts["file"], PAYROLL_BYTES_MAX, "payroll"))
+    return facts, read_payroll(read_input(facts["file"], PAYROLL_BYTES_MAX, "payroll"))
 
 
 def _summary(facts: Mapping[str, Any]) -> Iterator[str]:
     yield (
-        f"Payout period {facts['month']}, {moment(facts['begins'])} to {moment(facts['ends'])}; "
+        f"Payout period {facts['month']}, {format_time(facts['begins'])} to {format_time(facts['ends'])}; "
         f"LUCID balances after block {facts['block']}"
     )
     among = (
@@ -96,7 +96,7 @@ def _summary(facts: Mapping[str, Any]) -> Iterator[str]:
         if facts["holders"]
         else "in the next period, because no account has LUCID"
     )
-    goes = f"the vault then has {_plain(facts['vault_after'])} of {_plain(facts['goal'])}"
+    goes = f"the vault then has {_format_amount(facts['vault_after'])} of {_format_amount(facts['goal'])}"
     for what, name, remark in (
         ("income", "income", "paid into the treasury, in USDT"),
         ("taxes", "tax", "18 %"),
@@ -111,7 +111,7 @@ def _summary(facts: Mapping[str, Any]) -> Iterator[str]:
             f"for {facts['rolled']} accounts that are due less than {PAYABLE_MIN // USDT} USDT",
         ),
     ):
-        yield f"  {what:<15}{_plain(facts[name]):>22}  {remark}"
+        yield f"  {what:<15}{_format_amount(facts[name]):>22}  {remark}"
     yield f"  {'hash':<15}{facts['hash']}: the same on every node that agrees"
     if not facts["proven"]:
         yield (
@@ -128,12 +128,12 @@ def _table(rows: list[PayrollRow]) -> Iterator[str]:
     for one in first:
         how = "due, node operator" if one.is_worker else "due"
         how = "" if not one.due else "carried over" if one.due < PAYABLE_MIN else how
-        yield f"{written(one.account):<36}{one.lucid / 10**18:>16.2f}{_plain(one.due):>18}  {how}".rstrip()
+        yield f"{format_address(one.account):<36}{one.lucid / 10**18:>16.2f}{_format_amount(one.due):>18}  {how}".rstrip()
     if len(rows) > len(first):
         yield f"{len(rows) - len(first)} more accounts are due less: `--csv FILE` writes all of them."
 
 
-def _plain(amount: int) -> str:
+def _format_amount(amount: int) -> str:
     return f"{amount // USDT:,}.{amount % USDT:06}"
 
 
@@ -141,10 +141,10 @@ def _csv(month: int, rows: list[PayrollRow]) -> str:
     out = StringIO()
     writer = csv.writer(out)
     writer.writerow(COLUMNS)
-    for one in rows:
-        lucid = f"{one.lucid // 10**18}.{one.lucid % 10**18:018}"
-        says = ("yes" if one.is_worker else "no"), usdt(one.due), ("yes" if 0 < one.due < PAYABLE_MIN else "no")
-        writer.writerow([month, "0x" + one.account.hex(), written(one.account), lucid, *says])
+    for row in rows:
+        lucid = f"{row.lucid // 10**18}.{row.lucid % 10**18:018}"
+        says = ("yes" if row.is_worker else "no"), usdt(row.due), ("yes" if 0 < row.due < PAYABLE_MIN else "no")
+        writer.writerow([month, "0x" + row.account.hex(), format_address(row.account), lucid, *says])
     return out.getvalue()
 
 

@@ -9,7 +9,7 @@ from node.config import Home
 from node.console import Console, clock
 from node.exits import DONE, UsageError
 from node.network_spec.membership import network_of
-from node.sharing.policy import FREE, in_words
+from node.sharing.policy import UNRESTRICTED, describe_policy
 from node.sharing.policy_file import parsed_entries, read_policy
 from pipeline.proofs.policy import ENTRIES_MAX, Policy, policy_digest
 
@@ -27,15 +27,15 @@ def check(args: argparse.Namespace, home: Home, console: Console) -> int:
     if policy.covered or policy.applications:
         console.say("A window pattern matches a whole class or title: write *bank* to match a part.")
     console.say()
-    for sentence in in_words(policy):
+    for sentence in describe_policy(policy):
         console.say(sentence)
     console.say(f"Sessions shared under this policy identify it by the hash {digest}.")
     _print_warnings(args.file, warnings, console)
-    console.result({"policy": digest, "words": [*in_words(policy)], "entries": entries, "warnings": warnings})
+    console.result({"policy": digest, "words": [*describe_policy(policy)], "entries": entries, "warnings": warnings})
     return DONE
 
 
-def chosen(args: argparse.Namespace, console: Console | None = None) -> Policy | None:
+def policy_from_options(args: argparse.Namespace, console: Console | None = None) -> Policy | None:
     """Combine --policy, --for and --visit-lasts of `share` into one policy, and print any warnings.
 
     Return None if none of them was given. Raise UsageError if they conflict.
@@ -43,12 +43,12 @@ def chosen(args: argparse.Namespace, console: Console | None = None) -> Policy |
     if not (args.policy or args.guests or args.visit_lasts):
         return None
     warnings = list[str]()
-    policy = read_policy(args.policy, warnings.append) if args.policy else FREE
+    policy = read_policy(args.policy, warnings.append) if args.policy else UNRESTRICTED
     _print_warnings(args.policy, warnings, console or Console())
     guests = tuple(sorted({NodeId(bytes.fromhex(one)) for one in args.guests or ()}))
     if len(guests) > ENTRIES_MAX:
         raise UsageError(f"--for names {len(guests)} nodes, and the limit is {ENTRIES_MAX}: name fewer")
-    if policy.guests and (others := [one.hex() for one in guests if one not in policy.guests]):
+    if policy.guests and (others := [guest.hex() for guest in guests if guest not in policy.guests]):
         raise UsageError(f"{args.policy} does not admit {', '.join(others)}: add them to the policy, or remove --for")
     if beyond := [right for right in args.allow or () if right not in policy.rights]:
         raise UsageError(f"{args.policy} never allows {', '.join(beyond)}: leave it out of --allow")

@@ -12,7 +12,7 @@ _BLACK_ON_WHITE: Final = "\x1b[30;107m"
 _PLAIN: Final = "\x1b[0m"
 
 
-def drawn(text: str, columns: int) -> str | None:
+def render_qr(text: str, columns: int) -> str | None:
     """Render a text with the lowest error correction level. Return None if it does not fit in `columns`."""
     try:
         code = segno.make_qr(text, error="l", boost_error=False)

@@ -12,15 +12,15 @@ import trio
 from consensus.ids import SessionId
 from node import value_parsers
 from node.commands.options import CommandParser, SingleValue
-from node.commands.recover import guarded, keep_retention, tell_closed, tell_restored
+from node.commands.recover import apply_retention, print_closed, print_recovered, run_guarded
 from node.commands.recover import now as wall_clock
 from node.config import Home, display
-from node.console import Console, clock, counted, size
+from node.console import Console, clock, format_count, size
 from node.exits import DONE, UnavailableError, UsageError
-from node.sessions.open_home import close_interrupted, opened, reclaim
-from node.sessions.pause_control import PAUSE, RESUME, ask
+from node.sessions.open_home import close_interrupted, open_for_writing, reclaim
+from node.sessions.pause_control import PAUSE, RESUME, request_state
 from node.sessions.record_to_home import Beside, record
-from node.sessions.recorder import DesktopOptions, Figures, Recorder, Subject
+from node.sessions.recorder import DesktopOptions, Recorder, RecordingInput, RecordingStats
 from node.sessions.recorder_api import HomeLedger
 from node.settings import Config
 from node.shutdown import is_ignored, terminal_signals, wait_disconnected
@@ -29,7 +29,7 @@ from node.store.migrate import ClusterUnavailableError
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Manifest, Opening
-from pipeline.proofs.policy import is_of_policy
+from pipeline.proofs.policy import is_policy_part
 from pipeline.sealing.chunk import Bounds
 
 
@@ -37,7 +37,7 @@ def run_record(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Record a desktop, a file or a pipe."""
     if args.input is not None:
         _refuse_screen_options(args)
-    return guarded(partial(record_with, args, home, console))
+    return run_guarded(partial(record_with, args, home, console))
 
 
 def _refuse_screen_options(args: argparse.Namespace) -> None:
@@ -57,10 +57,10 @@ async def record_with(args: argparse.Namespace, home: Home, console: Console, be
     # A running daemon owns the store and closes interrupted sessions itself. If the cluster is unreachable, this
     # session's records are spooled.
     with suppress(StoreBusyError, ClusterUnavailableError):
-        async with opened(home, config, secrets) as desk:
-            await close_interrupted(desk, wall_clock, partial(tell_closed, console))
-            tell_restored(console, desk, *await reclaim(desk))
-            await keep_retention(console, desk)
+        async with open_for_writing(home, config, secrets) as desk:
+            await close_interrupted(desk, wall_clock, partial(print_closed, console))
+            print_recovered(console, desk, *await reclaim(desk))
+            await apply_retention(console, desk)
     return await _record_into(args, home, console, secrets, beside)
 
 
@@ -87,7 +87,7 @@ async def _record_into(
             if args.duration is not None:
                 nursery.start_soon(_stop_after, args.duration, recorder, subject)
             if subject.can_pause:
-                nursery.start_soon(_suspended, recorder)
+                nursery.start_soon(_handle_suspend, recorder)
             if is_attended:
                 nursery.start_soon(_stop_when_disconnected, recorder, console)
             manifest = await record(
@@ -107,7 +107,7 @@ async def _record_into(
         return _report(manifest, recorder, secrets, console)
 
 
-async def _subject(recorder: Recorder, args: argparse.Namespace, config: Config) -> Subject:
+async def _subject(recorder: Recorder, args: argparse.Namespace, config: Config) -> RecordingInput:
     if args.input is not None:
         return await recorder.file(args.input)
     name = args.display or display()
@@ -132,17 +132,17 @@ def _report(manifest: Manifest, recorder: Recorder, secrets: Secrets, console: C
     figures = recorder.figures
     if manifest.complete:
         console.say(
-            f"Sealed {counted(manifest.chunk_count, 'chunk')}, {size(figures.sealed)} in, {size(figures.written)} out, "
+            f"Sealed {format_count(manifest.chunk_count, 'chunk')}, {size(figures.sealed)} in, {size(figures.written)} out, "
             f"in {clock((manifest.ended - figures.started) / 1000)}{_pictures(figures)}."
         )
     else:
         console.say(
-            f"Ended early: {manifest.reason}. The part sealed until then ({counted(manifest.chunk_count, 'chunk')}) "
+            f"Ended early: {manifest.reason}. The part sealed until then ({format_count(manifest.chunk_count, 'chunk')}) "
             "can be verified."
         )
     for gap in manifest.gaps:
         console.say(f"Gap of {(gap.last - gap.first) / 1000:.1f} s in the {gap.stream.name.lower()}: {gap.reason}")
-    incidents = [one.what for one in manifest.incidents if not is_of_policy(one)]
+    incidents = [incident.what for incident in manifest.incidents if not is_policy_part(incident)]
     for incident in incidents:
         if incident != manifest.reason:
             console.say(f"Noted: {incident}")
@@ -173,28 +173,30 @@ def _report(manifest: Manifest, recorder: Recorder, secrets: Secrets, console: C
     return DONE if manifest.complete else UnavailableError.code
 
 
-def _pictures(figures: Figures) -> str:
-    return f", {counted(figures.pictures, 'frame')}" if figures.pictures else ""
+def _pictures(figures: RecordingStats) -> str:
+    return f", {format_count(figures.pictures, 'frame')}" if figures.pictures else ""
 
 
 # Tasks that run during a recording
 
 
-async def _show(subject: Subject, console: Console, recorder: Recorder, _opening: Opening, _folder: Path) -> None:
+async def _show(
+    subject: RecordingInput, console: Console, recorder: Recorder, _opening: Opening, _folder: Path
+) -> None:
     """Keep a progress line for the recording on the terminal."""
     progress = console.progress("sealed", total=subject.total)
     try:
         while True:
             if subject.total is None:
-                progress.show(line_of(recorder, has_pictures=subject.can_pause))
+                progress.show(status_line(recorder, has_pictures=subject.can_pause))
             else:
-                progress.update(recorder.figures.sealed, f"({counted(recorder.figures.chunks, 'chunk')})")
+                progress.update(recorder.figures.sealed, f"({format_count(recorder.figures.chunks, 'chunk')})")
             await trio.sleep(0.5)
     finally:
         progress.end()
 
 
-def line_of(recorder: Recorder, *, has_pictures: bool) -> str:
+def status_line(recorder: Recorder, *, has_pictures: bool) -> str:
     """Return a one-line status of a recording."""
     figures = recorder.figures
     now = recorder.now()
@@ -205,10 +207,12 @@ def line_of(recorder: Recorder, *, has_pictures: bool) -> str:
         parts.append("no video yet")
     elif figures.changed is not None:
         ago = (now - figures.changed) // 1000
-        parts.append(f"{counted(figures.pictures, 'frame')}, last change {f'{clock(ago)} ago' if ago > 1 else 'now'}")
+        parts.append(
+            f"{format_count(figures.pictures, 'frame')}, last change {f'{clock(ago)} ago' if ago > 1 else 'now'}"
+        )
     parts.append(f"{size(figures.sealed)} sealed, {size(figures.taken - figures.sealed)} in the journal")
     if figures.gaps:
-        parts.append(counted(figures.gaps, "gap"))
+        parts.append(format_count(figures.gaps, "gap"))
     if recorder.paused:
         parts.append("PAUSED")
     return "  ".join(parts)
@@ -236,7 +240,7 @@ async def _stop_when_disconnected(recorder: Recorder, console: Console) -> None:
     recorder.stop.set()
 
 
-async def _suspended(recorder: Recorder) -> None:
+async def _handle_suspend(recorder: Recorder) -> None:
     """Handle Ctrl-Z: pause the recording while the process is suspended, and resume it after `fg`."""
     with trio.open_signal_receiver(signal.SIGTSTP) as signals:
         async for _ in signals:
@@ -249,7 +253,7 @@ async def _suspended(recorder: Recorder) -> None:
                 recorder.resume()
 
 
-async def _stop_after(seconds: float, recorder: Recorder, subject: Subject) -> None:
+async def _stop_after(seconds: float, recorder: Recorder, subject: RecordingInput) -> None:
     if subject.can_pause:
         await recorder.seen.wait()  # measure the duration from the first frame
     await trio.sleep(seconds)
@@ -261,17 +265,17 @@ async def _stop_after(seconds: float, recorder: Recorder, subject: Subject) -> N
 
 def run_pause(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Pause a running recording."""
-    return _asked(PAUSE, args, home, console)
+    return _request(PAUSE, args, home, console)
 
 
 def run_resume(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Resume a paused recording."""
-    return _asked(RESUME, args, home, console)
+    return _request(RESUME, args, home, console)
 
 
-def _asked(what: str, args: argparse.Namespace, home: Home, console: Console) -> int:
+def _request(what: str, args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
-    session, changed = ask(home, what, args.session)
+    session, changed = request_state(home, what, args.session)
     name = session.hex()[:12]
     if what == PAUSE:
         console.say(

@@ -12,20 +12,20 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, counted
+from node.console import Console, format_count
 from node.exits import DONE, NO, UnavailableError, UsageError
-from node.sessions.deletions.deletion import Deletions
-from node.sessions.deletions.queries import unknown_kept
-from node.sessions.deletions.retention import Applied, Retention
+from node.sessions.deletions.deletion import SessionDeleter
+from node.sessions.deletions.queries import format_orphan_notice
+from node.sessions.deletions.retention import Retention, RetentionResult
 from node.sessions.index.annotations import Annotations
-from node.sessions.open_home import OpenHome, close_interrupted, opened, reclaim
-from node.sessions.orphans import Stray, told
+from node.sessions.open_home import OpenHome, close_interrupted, open_for_writing, reclaim
+from node.sessions.orphans import OrphanFile, orphans_json
 from node.store import CommitConflictError, StoreBusyError
-from node.store.integrity import MEND
+from node.store.integrity import RECOVER_HINT
 from node.store.lmdb import set_damaged_aside
 from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Manifest
-from pipeline.proofs.policy import is_of_policy
+from pipeline.proofs.policy import is_policy_part
 from pipeline.session import SessionNotClosedError, cause
 from pipeline.sources.capture import NoEncoderError
 from pipeline.sources.desktop import NoDisplayError
@@ -56,16 +56,16 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
             console.say(
                 f"The store was damaged and is being rebuilt from {home.redo}. The damaged file is kept as {aside}."
             )
-        async with opened(home, home.config(), secrets) as desk:
-            closed = await close_interrupted(desk, now, partial(tell_closed, console))
+        async with open_for_writing(home, home.config(), secrets) as desk:
+            closed = await close_interrupted(desk, now, partial(print_closed, console))
             back, left = await reclaim(desk)
-            tell_restored(console, desk, back, left)
-            applied = await keep_retention(console, desk)
+            print_recovered(console, desk, back, left)
+            applied = await apply_retention(console, desk)
             orphans = sorted({stray.session for stray in left if stray.session is not None})
             lost = [session for session in orphans if await desk.store.get("sessions", (session,)) is None]
             if lost:
                 console.say(
-                    f"INCOMPLETE: the records of {counted(len(lost), 'session are', 'sessions are')} missing: "
+                    f"INCOMPLETE: the records of {format_count(len(lost), 'session are', 'sessions are')} missing: "
                     "`lucid-node restore --all` or `lucid-node backup restore DIR` may restore them."
                 )
             elif not (closed or back or desk.restored or is_lost):
@@ -73,7 +73,7 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
             facts = {
                 "restored": desk.restored,
                 "taken_in": back,
-                "unknown": told(left),
+                "unknown": orphans_json(left),
                 "lost": lost,
                 "damaged_store": aside and str(aside),
             }
@@ -81,34 +81,34 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
             console.result({"closed": [manifest.session for manifest in closed], **facts, "retention": retention})
         return NO if lost or is_lost else DONE
 
-    return guarded(main)
+    return run_guarded(main)
 
 
-def tell_restored(console: Console, desk: OpenHome, back: Sequence[SessionId], left: Sequence[Stray]) -> None:
+def print_recovered(console: Console, desk: OpenHome, back: Sequence[SessionId], left: Sequence[OrphanFile]) -> None:
     """Print which records were recovered, and how many files have no record."""
     if desk.restored:
         sessions = desk.restored.get("sessions", 0)
         rows = sum(desk.restored.values())
         console.say(
-            f"The store was out of date: recovered {counted(rows, 'record')}, "
-            f"including the start of {counted(sessions, 'session')}."
+            f"The store was out of date: recovered {format_count(rows, 'record')}, "
+            f"including the start of {format_count(sessions, 'session')}."
         )
     if back:
         console.say(f"Sessions recovered from the metadata archives among the chunks: {len(back)}.")
     if left:
-        console.say(unknown_kept(len(left), sum(one.size for one in left)))
+        console.say(format_orphan_notice(len(left), sum(one.size for one in left)))
 
 
-async def keep_retention(console: Console, desk: OpenHome) -> Applied:
+async def apply_retention(console: Console, desk: OpenHome) -> RetentionResult:
     """Delete the sessions that are past the retention period, and announce those that are due next."""
-    deletions = Deletions(desk, Annotations(desk.store, desk.chunks, desk.secrets), now)
+    deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, desk.secrets), now)
     await deletions.finish()
     applied = await Retention(deletions, lambda: desk.config.retention_s, now).apply()
     if applied.deleted:
-        console.say(f"Deleted {counted(len(applied.deleted), 'session')} older than {desk.config.retention}.")
+        console.say(f"Deleted {format_count(len(applied.deleted), 'session')} older than {desk.config.retention}.")
     if applied.coming:
         several = (
-            f"{counted(len(applied.coming), 'session is', 'sessions are')} older than {desk.config.retention} "
+            f"{format_count(len(applied.coming), 'session is', 'sessions are')} older than {desk.config.retention} "
             "(store.retention)"
         )
         console.say(
@@ -117,17 +117,17 @@ async def keep_retention(console: Console, desk: OpenHome) -> Applied:
     return applied
 
 
-def tell_closed(console: Console, manifest: Manifest) -> None:
+def print_closed(console: Console, manifest: Manifest) -> None:
     """Print that an interrupted session was closed, with its incidents."""
     console.say(
         f"Session {manifest.session.hex()} had been interrupted: "
-        f"closed as incomplete with {counted(manifest.chunk_count, 'chunk')}."
+        f"closed as incomplete with {format_count(manifest.chunk_count, 'chunk')}."
     )
-    for incident in filterfalse(is_of_policy, manifest.incidents):
+    for incident in filterfalse(is_policy_part, manifest.incidents):
         console.warn(f"incident: {incident.what}")
 
 
-def guarded(main: Callable[[], Awaitable[int]]) -> int:
+def run_guarded(main: Callable[[], Awaitable[int]]) -> int:
     """Run an asynchronous command, and convert failures of the environment to UnavailableError (exit code 3)."""
     try:
         return trio.run(main)
@@ -149,7 +149,7 @@ def guarded(main: Callable[[], Awaitable[int]]) -> int:
         case UsageError() | UnavailableError() | OSError():
             raise failure
         case MalformedError() | CommitConflictError():
-            raise UnavailableError(f"this node's records are damaged ({failure}): {MEND}") from failure
+            raise UnavailableError(f"this node's records are damaged ({failure}): {RECOVER_HINT}") from failure
         case SessionNotClosedError() | NoSpaceError():
             raise UnavailableError(f"{failure}; free some space, then run `lucid-node recover`") from failure
         case _:

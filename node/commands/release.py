@@ -13,14 +13,14 @@ from node.appliance.release_info import Release, RolloutStage, platform_of
 from node.commands import man_pages
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment, shell_word
+from node.console import Console, format_time, shell_word
 from node.exits import DONE, UnavailableError, UsageError, reason
-from node.input_files import contents
+from node.input_files import read_input
 from node.updates import build, debian
-from node.updates.tuf_repository import KEYS, ReleaseFolder, public, signer
+from node.updates.tuf_repository import KEYS, ReleaseRepository, public, signer
 from node.value_parsers import key as read_key
 from node.wallet.passphrases import new_passphrase, open_data
-from node.wallet.vault import Secrets, close
+from node.wallet.vault import Secrets, seal_vault
 from pipeline import durable
 
 STAGES: Final = ((0, 5), (24, 25), (72, 100))
@@ -28,9 +28,9 @@ ONLINE: Final = "online"
 VAULT_BYTES_MAX: Final = 1 << 20
 
 
-def begin(args: argparse.Namespace, _home: Home, console: Console) -> int:
+def init_repository(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Generate the signing keys, and create a repository signed by them."""
-    folder = ReleaseFolder(Path(args.folder))
+    folder = ReleaseRepository(Path(args.folder))
     keys = Path(args.keys)
     phrase = new_passphrase(args.passphrase_file, "the release keys")
     names = [*(f"{role}-{number + 1}" for role, (count, _) in KEYS.items() for number in range(count)), ONLINE]
@@ -42,7 +42,7 @@ def begin(args: argparse.Namespace, _home: Home, console: Console) -> int:
     try:
         keys.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name, secrets in made.items():
-            durable.create(keys / f"{name}.key", close(secrets, phrase))
+            durable.create(keys / f"{name}.key", seal_vault(secrets, phrase))
     except OSError as error:
         raise UnavailableError(f"{error.filename} cannot be written: {reason(error)}") from error
     folder.sign([signer(one.identity_seed) for one in made.values()])
@@ -51,7 +51,7 @@ def begin(args: argparse.Namespace, _home: Home, console: Console) -> int:
         "Distribute the keys now: one root key and one targets key to each of three people. Keep online.key here."
     )
     console.say(f"Give {folder.path}/metadata/1.root.json to each node once, through a channel that its owner trusts.")
-    return _tell(folder, console)
+    return _print_repository(folder, console)
 
 
 def key(args: argparse.Namespace, _home: Home, console: Console) -> int:
@@ -59,7 +59,7 @@ def key(args: argparse.Namespace, _home: Home, console: Console) -> int:
     phrase = new_passphrase(args.passphrase_file, f"the key {args.file}")
     secrets = Secrets.generate()
     try:
-        durable.create(Path(args.file), close(secrets, phrase))
+        durable.create(Path(args.file), seal_vault(secrets, phrase))
     except OSError as error:
         raise UnavailableError(f"{args.file} cannot be written: {reason(error)}") from error
     console.say(f"Wrote a new key to {args.file}. Its public key, for `lucid-node release replace-key DIR OLD NEW`:")
@@ -71,7 +71,7 @@ def key(args: argparse.Namespace, _home: Home, console: Console) -> int:
 def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Build a release from this checkout and add it to the repository."""
     checkout = Path(consensus.__file__ or "").parent.parent
-    folder = ReleaseFolder(Path(args.folder))
+    folder = ReleaseRepository(Path(args.folder))
     version = build.version_of(checkout)
     before = folder.releases()
     if any(one.version == version for one in before) or folder.was_released(version):
@@ -110,47 +110,47 @@ def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
     stages = tuple(RolloutStage(hours, percent) for hours, percent in args.stages or STAGES)
     now = Millis(time.time_ns() // 1_000_000)
     number = max(now, *(1 + one.number for one in before), 0)  # also higher than the numbers of withdrawn releases
-    made = Release(version, number, now, stages, build.listed(houses))
+    made = Release(version, number, now, stages, build.to_wheelhouses(houses))
     folder.list_releases(lambda known: (made, *known), {file for files in houses.values() for file in files})
     folder.sign(signers)
-    return _tell(folder, console, debian=[str(file) for file in packages])
+    return _print_repository(folder, console, debian=[str(file) for file in packages])
 
 
 def sign(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Sign the repository's pending changes."""
-    folder = ReleaseFolder(Path(args.folder))
+    folder = ReleaseRepository(Path(args.folder))
     if not args.key:
         raise UsageError("name the key to sign with: --key FILE")
     folder.sign(_signers(args))
-    return _tell(folder, console)
+    return _print_repository(folder, console)
 
 
 def show(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Print the state of the repository."""
-    return _tell(ReleaseFolder(Path(args.folder)), console)
+    return _print_repository(ReleaseRepository(Path(args.folder)), console)
 
 
 def renew(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Extend the expiry dates of the repository's metadata."""
-    folder = ReleaseFolder(Path(args.folder))
+    folder = ReleaseRepository(Path(args.folder))
     folder.renew()
     folder.sign(_signers(args))
-    return _tell(folder, console)
+    return _print_repository(folder, console)
 
 
 def withdraw(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Remove a release from the repository's list."""
-    folder = ReleaseFolder(Path(args.folder))
+    folder = ReleaseRepository(Path(args.folder))
     if all(one.version != args.version for one in folder.releases()):
         raise UsageError(f"{folder.path} has no release {args.version}: `lucid-node release show DIR` lists them")
     folder.list_releases(lambda known: tuple(one for one in known if one.version != args.version))
     folder.sign(_signers(args))
-    return _tell(folder, console)
+    return _print_repository(folder, console)
 
 
 def replace_key(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Replace a signing key in the repository's root metadata."""
-    folder = ReleaseFolder(Path(args.folder))
+    folder = ReleaseRepository(Path(args.folder))
     try:
         new = bytes.fromhex(read_key(args.new))
     except argparse.ArgumentTypeError as error:
@@ -158,26 +158,26 @@ def replace_key(args: argparse.Namespace, _home: Home, console: Console) -> int:
     roles = folder.replace_key(args.old.strip().lower(), public(new))
     folder.sign(_signers(args))
     console.say(f"The new key can sign {', '.join(roles)} once enough of the other keys have signed this change.")
-    return _tell(folder, console)
+    return _print_repository(folder, console)
 
 
 def _signers(args: argparse.Namespace) -> list[Any]:
     """Return the signers for the keys given with --key."""
-    opened = [open_data(contents(name, VAULT_BYTES_MAX, "key"), args.passphrase_file, name) for name in args.key]
+    opened = [open_data(read_input(name, VAULT_BYTES_MAX, "key"), args.passphrase_file, name) for name in args.key]
     return [signer(one.identity_seed) for one in opened]
 
 
-def _tell(folder: ReleaseFolder, console: Console, **more: Sequence[str]) -> int:
+def _print_repository(folder: ReleaseRepository, console: Console, **more: Sequence[str]) -> int:
     """Print the repository's releases, keys and missing signatures."""
     releases = folder.releases()
     lacks = folder.missing_signatures()
     until = folder.expires()
     root = folder.root
-    for one in releases:
-        spread = ", ".join(f"{stage.percent}% after {stage.hours}h" for stage in one.stages)
+    for release in releases:
+        spread = ", ".join(f"{stage.percent}% after {stage.hours}h" for stage in release.stages)
         console.say(
-            f"{one.version:<12} {moment(one.published)}  {spread}; "
-            f"{', '.join(each.platform for each in one.wheelhouses)}"
+            f"{release.version:<12} {format_time(release.published)}  {spread}; "
+            f"{', '.join(each.platform for each in release.wheelhouses)}"
         )
     for role, held in root.roles.items():
         ids = ", ".join(each[:12] for each in held.keyids)
@@ -192,7 +192,10 @@ def _tell(folder: ReleaseFolder, console: Console, **more: Sequence[str]) -> int
     if not lacks:
         console.say("All changes are signed and visible to nodes.")
     facts = {
-        "releases": [{"version": one.version, "number": one.number, "published": one.published} for one in releases],
+        "releases": [
+            {"version": release.version, "number": release.number, "published": release.published}
+            for release in releases
+        ],
         "lacks": lacks,
         "expires": {role: round(1000 * one.timestamp()) for role, one in until.items()},
         "keys": {role: held.keyids for role, held in root.roles.items()},
@@ -231,7 +234,7 @@ def define_release(parser: CommandParser) -> None:
 
 
 def _define_init(parser: CommandParser) -> None:
-    parser.describe(begin, examples=["lucid-node release init releases --keys release-keys"])
+    parser.describe(init_repository, examples=["lucid-node release init releases --keys release-keys"])
     parser.add_argument(
         "folder", metavar="DIR", help="the directory to create; any web server or onion service can serve it to nodes"
     )

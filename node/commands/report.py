@@ -9,16 +9,16 @@ from node import value_parsers
 from node.alerts.weekly_report import report as written
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, counted
+from node.console import Console, format_count
 from node.exits import DONE
-from node.health.report_data import week_of
+from node.health.report_data import collect_report_data
 
 
 def report(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the report for the requested number of days."""
     home.check()
-    text = written(week_of(home, Millis(time.time_ns() // 1_000_000), args.days))
-    console.say(text or f"No recordings, stored replicas or alerts in the last {counted(args.days, 'day')}.")
+    text = written(collect_report_data(home, Millis(time.time_ns() // 1_000_000), args.days))
+    console.say(text or f"No recordings, stored replicas or alerts in the last {format_count(args.days, 'day')}.")
     console.result({"report": text})
     return DONE
 
@@ -31,7 +31,7 @@ def define_report(parser: CommandParser) -> None:
     parser.add_argument(
         "--days",
         metavar="N",
-        type=partial(value_parsers.whole, low=1, high=366, what="a number of days"),
+        type=partial(value_parsers.integer, low=1, high=366, what="a number of days"),
         default=7,
         help="the number of days to cover, 1 to 366 (default: 7)",
     )

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, counted, size
+from node.console import Console, format_count, size
 from node.control.client import ask
 from node.exits import DONE, NO, UNAVAILABLE
 from node.sessions.missing_keys import KEYS_MISSING
@@ -23,12 +23,12 @@ def restore(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     found = _ask(home, console, {"session": args.session} if args.session else {"all": args.all})
     if found["sessions"]:
-        console.say(f"Restored the records of {counted(found['sessions'], 'session')}.")
+        console.say(f"Restored the records of {format_count(found['sessions'], 'session')}.")
     if found["chunks"]:
-        console.say(f"Fetched {counted(found['chunks'], 'chunk')} from storage nodes.")
+        console.say(f"Fetched {format_count(found['chunks'], 'chunk')} from storage nodes.")
     if found["deleted"]:
         which = f": {found['session'][:12]}" if args.session else ""
-        console.say(f"Skipped {counted(found['deleted'], 'deleted session')}{which}.")
+        console.say(f"Skipped {format_count(found['deleted'], 'deleted session')}{which}.")
     problems = [] if args.session else [*_problems(found)]
     for _, sentence in problems:
         console.say(sentence)
@@ -40,11 +40,11 @@ def restore(args: argparse.Namespace, home: Home, console: Console) -> int:
     return max((code for code, _ in problems), default=DONE)
 
 
-def bring(wanted: str, home: Home, console: Console) -> None:
+def fetch_session(wanted: str, home: Home, console: Console) -> None:
     """Ensure that a session's records and chunks are on this disk, fetching them from storage nodes if necessary."""
     home.check()
     if chunks := _ask(home, console, {"session": wanted})["chunks"]:
-        console.say(f"Fetched {counted(chunks, 'chunk')} from storage nodes.")
+        console.say(f"Fetched {format_count(chunks, 'chunk')} from storage nodes.")
 
 
 def _ask(home: Home, console: Console, arguments: Mapping[str, Any]) -> dict[str, Any]:
@@ -58,19 +58,19 @@ def _ask(home: Home, console: Console, arguments: Mapping[str, Any]) -> dict[str
 def _progress(facts: Mapping[str, Any]) -> str:
     if facts["checked"]:
         return (
-            f"chunks: {counted(facts['checked'], 'session')} checked, "
+            f"chunks: {format_count(facts['checked'], 'session')} checked, "
             f"{facts['chunks']:,} fetched ({size(facts['fetched_bytes'])})"
         )
     if facts["sessions"] or facts["missing"]:
-        return f"records: {counted(facts['sessions'], 'session')} restored, {facts['missing']:,} to go"
-    return f"looking for your recordings: {counted(facts['holders_asked'], 'node')} asked"
+        return f"records: {format_count(facts['sessions'], 'session')} restored, {facts['missing']:,} to go"
+    return f"looking for your recordings: {format_count(facts['holders_asked'], 'node')} asked"
 
 
 def _summary(found: Mapping[str, Any], *, with_chunks: bool) -> str:
     if not found["known"]:
         return "No node in this network holds a recording for these keys."
     rest = "with all their chunks" if with_chunks else "and `lucid-node restore --all` fetches their chunks"
-    return f"This node has {counted(found['known'], 'session')}, {rest}."
+    return f"This node has {format_count(found['known'], 'session')}, {rest}."
 
 
 def _problems(found: Mapping[str, Any]) -> Iterator[tuple[int, str]]:
@@ -80,20 +80,20 @@ def _problems(found: Mapping[str, Any]) -> Iterator[tuple[int, str]]:
         yield UNAVAILABLE, "This node has not reached any other node: `lucid-node doctor` shows why."
     lost = found.get("pages_lost", 0)
     if unfetched := found["pages_missing"] - lost:
-        yield UNAVAILABLE, f"Could not fetch {counted(unfetched, 'page')} of your session index. {later}"
+        yield UNAVAILABLE, f"Could not fetch {format_count(unfetched, 'page')} of your session index. {later}"
     if lost:
-        pages = counted(lost, "page")
+        pages = format_count(lost, "page")
         yield NO, f"The storage nodes no longer have {pages} of your session index. If sessions are missing, {_BACKUP}."
     if found["missing"]:
-        yield UNAVAILABLE, f"Could not fetch the records of {counted(found['missing'], 'session')}. {later}"
+        yield UNAVAILABLE, f"Could not fetch the records of {format_count(found['missing'], 'session')}. {later}"
     if found["incomplete"]:
-        chunks = counted(found["chunks_missing"], "chunk")
-        sessions = counted(found["incomplete"], "session")
+        chunks = format_count(found["chunks_missing"], "chunk")
+        sessions = format_count(found["incomplete"], "session")
         yield UNAVAILABLE, f"Could not fetch {chunks} of {sessions}: {found['reason']}."
     if found["unreadable"]:
         yield NO, f"{KEYS_MISSING[0].upper()}{KEYS_MISSING[1:]}."
     if found["unindexed_chunks"]:
-        chunks = counted(found["unindexed_chunks"], "chunk")
+        chunks = format_count(found["unindexed_chunks"], "chunk")
         cause = (
             "A session was not yet replicated when the disk was lost, or the nodes that store the index are offline: "
             f"{_BACKUP}."
@@ -108,7 +108,7 @@ def _problems(found: Mapping[str, Any]) -> Iterator[tuple[int, str]]:
         yield (
             UNAVAILABLE,
             (
-                f"Found no session, but {unasked} of {counted(found['holders'], 'storage node')} could not be queried "
+                f"Found no session, but {unasked} of {format_count(found['holders'], 'storage node')} could not be queried "
                 f"({why})."
             ),
         )

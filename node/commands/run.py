@@ -15,19 +15,19 @@ from node.daemon.wiring import Daemon
 from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.log import LEVELS, EventLog, ListenerLog
 from node.net.leaks import forbid_leaks
-from node.net.multiaddrs import written_out
-from node.network_spec.membership import joined
+from node.net.multiaddrs import format_multiaddr
+from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms
 from node.settings import Config
 from node.store import StoreBusyError
-from node.supervisor import Supervision
+from node.supervisor import TaskSupervisor
 from node.wallet.passphrases import unlock
 from node.web.accounts import Accounts
-from node.web.process import PageProcess
+from node.web.process import WebProcess
 from pipeline.session import cause
 from pipeline.stores import NoSpaceError
 
-LOOK_S = 0.5
+POLL_S = 0.5
 """The interval at which a node without a network checks whether it has joined one."""
 
 
@@ -62,7 +62,7 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     forbid_leaks()
     config = home.config()
-    terms = joined(home)
+    terms = joined_network(home)
     if config.rpc_reader and (not config.rpc or config.tor_mode == "external"):
         raise UsageError(
             "network.rpc_reader publishes the JSON-RPC server as an onion service, "
@@ -81,18 +81,18 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
     secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)
     log = EventLog(args.log_level, as_json=args.log_json)
     ListenerLog(log).install()
-    if terms is None and (terms := await joining(home, config, console, log)) is None:
+    if terms is None and (terms := await wait_for_network(home, config, console, log)) is None:
         return DONE
-    await run_node(home, config, terms, secrets, log, partial(_say, console=console))
+    await run_node(home, config, terms, secrets, log, partial(_announce, console=console))
     return DONE
 
 
-async def joining(home: Home, config: Config, console: Console, log: EventLog) -> NetworkTerms | None:
+async def wait_for_network(home: Home, config: Config, console: Console, log: EventLog) -> NetworkTerms | None:
     """Serve only the web UI until the owner joins a network, there or by command.
 
     Return the network specification, or None if the node is stopped first.
     """
-    page = PageProcess(home, config, None, log, Supervision(log, home.path))
+    page = WebProcess(home, config, None, log, TaskSupervisor(log, home.path))
     terms = None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(stop_on_signal, nursery.cancel_scope, nursery.cancel_scope, log)
@@ -103,16 +103,16 @@ async def joining(home: Home, config: Config, console: Console, log: EventLog) -
             "or run `lucid-node network join FILE`."
         )
         invite(home, page.address, console)
-        while (terms := joined(home)) is None:  # noqa: ASYNC110 - a command may write it, too
-            await trio.sleep(LOOK_S)
+        while (terms := joined_network(home)) is None:  # noqa: ASYNC110 - a command may write it, too
+            await trio.sleep(POLL_S)
         console.say(f"Joined {terms.genesis.name}.")
         await trio.sleep(ANSWER_S)
         nursery.cancel_scope.cancel()
     return terms
 
 
-def _say(daemon: Daemon, addresses: tuple[bytes, ...], console: Console) -> None:
-    where = [written_out(address) for address in addresses]
+def _announce(daemon: Daemon, addresses: tuple[bytes, ...], console: Console) -> None:
+    where = [format_multiaddr(address) for address in addresses]
     console.say(f"Node {daemon.me.hex()} of {daemon.terms.genesis.name} runs at {', '.join(where)}. Ctrl-C stops it.")
     facts: dict[str, Any] = {"node": daemon.me, "network": daemon.terms.genesis.name, "addresses": where}
     if (web := daemon.web) is not None and web.address is not None:

@@ -13,8 +13,8 @@ from node.config import Home
 from node.console import Console
 from node.exits import DONE, UnavailableError, reason
 from node.sandbox.blocks import FAUCET_ADDRESS
-from node.sandbox.server import served
-from node.tron.addresses import written
+from node.sandbox.server import serve_sandbox
+from node.tron.addresses import format_address
 
 
 def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
@@ -28,19 +28,19 @@ def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 
 async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
-    async with served(folder, args.port, round(args.block * 1000)) as endpoint:
+    async with serve_sandbox(folder, args.port, round(args.block * 1000)) as endpoint:
         console.say(
             "This is a local simulator, not a testnet: one process controls everything, and its funds have no value."
         )
         console.say(f"  TRON API URL          {endpoint['url']}")
-        console.say(f"  faucet (has all TRX)  {written(FAUCET_ADDRESS)}")
+        console.say(f"  faucet (has all TRX)  {format_address(FAUCET_ADDRESS)}")
         console.say(f"  faucet private key    {endpoint['faucet']}")
         console.say(
             "Press Ctrl-C to stop."
             if args.dir
             else "Press Ctrl-C to stop. All data is then discarded; use --dir DIR to keep it."
         )
-        console.result({**endpoint, "faucet_address": written(FAUCET_ADDRESS)})
+        console.result({**endpoint, "faucet_address": format_address(FAUCET_ADDRESS)})
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
             await anext(signals)
     return DONE

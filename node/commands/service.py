@@ -10,7 +10,7 @@ from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.exits import DONE, NO, UnavailableError, UsageError
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.updates import systemd_units
 from node.wallet.passphrases import passphrase_of, vault_bytes
 from node.wallet.vault import needs_passphrase, open_vault
@@ -19,20 +19,20 @@ from node.wallet.vault import needs_passphrase, open_vault
 def install(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install and start a hardened systemd unit, or with --print only print it."""
     if args.print:
-        made = service.described(home, args.user, closed=_is_closed(home))
+        made = service.describe_service(home, args.user, closed=_is_closed(home))
         text = unit(made)
         console.say(text.rstrip("\n"))
         console.result({"unit": text, "user": made.user, "reach": made.reach.value})
         return DONE
     service.require_systemd()
     home.check()
-    if joined(home) is None:
+    if joined_network(home) is None:
         raise UsageError(f"{home.path} has not joined a network: run `lucid-node network join FILE` first")
     data = vault_bytes(home)
     phrase = passphrase_of(data, args.passphrase_file, str(home.vault), home.tpm)
     if phrase is not None:
         open_vault(data, phrase)  # report a wrong passphrase now instead of at the next boot
-    made = service.described(home, args.user, closed=phrase is not None)
+    made = service.describe_service(home, args.user, closed=phrase is not None)
     unbound = firewall.install(made, home.config().tor_bridges)
     service.install(made, phrase)
     console.say(f"Wrote {service.UNIT}: the node in {made.home} runs as {made.user}, now and after each boot.")

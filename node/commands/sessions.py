@@ -15,13 +15,14 @@ from consensus.ids import Millis, SessionId
 from node import value_parsers
 from node.commands.options import CommandParser
 from node.config import Home, passphrase_file
-from node.console import Console, counted, moment, size
+from node.console import Console, format_count, format_time, size
 from node.control.client import PATIENCE_S, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.sessions.index.entry_view import INDEX
 from node.sessions.index.lookup_client import annotations_of
-from node.sessions.listing import Selection, folded, listed
-from node.sessions.read_home import reading
+from node.sessions.listing import Selection, fold_text
+from node.sessions.listing import list_sessions as listed
+from node.sessions.read_home import open_for_reading
 from node.store.reading import Reader, has_store
 
 STATES: typing.Final = ("open", "sealed", "incomplete", "replicated", "deleted", "elsewhere")
@@ -39,7 +40,7 @@ def list_sessions(args: argparse.Namespace, home: Home, console: Console) -> int
         return _list_chain(args, home, console)
     wanted = _selection(args, is_live=console.is_live)
     with _reading(home) as reader:
-        lookup = partial(_said, args, home, reader, wanted)
+        lookup = partial(_annotations, args, home, reader, wanted)
         rows, more, annotated = listed(home, reader, lookup, wanted, partial(_anchors, home))
         is_empty = reader is None or not reader.count("sessions")
     if rows:
@@ -72,8 +73,8 @@ def _selection(args: argparse.Namespace, *, is_live: bool) -> Selection:
         end=min(ends, default=None),
         longer_s=args.longer_than,
         shorter_s=args.shorter_than,
-        label=folded(args.label or ""),
-        search=folded(args.search or ""),
+        label=fold_text(args.label or ""),
+        search=fold_text(args.search or ""),
         states=frozenset(args.state or ()),
         held=args.held,
         last=PAGE if args.last is None and is_live and not args.all else args.last,
@@ -86,11 +87,11 @@ def _reading(home: Home) -> Iterator[Reader | None]:
     if not has_store(home.store) and not home.redo.exists():
         yield None
         return
-    with reading(home) as reader:
+    with open_for_reading(home) as reader:
         yield reader
 
 
-def _said(
+def _annotations(
     args: argparse.Namespace, home: Home, reader: Reader | None, wanted: Selection, sessions: Sequence[str] | None
 ) -> dict[str, typing.Any] | None:
     """Return the annotations of the given sessions or of all, or None if they cannot be decrypted.
@@ -120,16 +121,16 @@ def _read_index(
     if needs_passphrase(data) and passphrase_file(args.passphrase_file) is None:
         return None
     from node.sessions.index.entry_rows import read_entries
-    from node.store.index_entry import told
+    from node.store.index_entry import entry_json
 
     masters = open_data(data, args.passphrase_file, str(home.vault)).masters
-    named = None if sessions is None else [SessionId(bytes.fromhex(one)) for one in sessions]
+    named = None if sessions is None else [SessionId(bytes.fromhex(session)) for session in sessions]
     entries = read_entries(reader, masters, named)
     if entries is None:
         from node.sessions.index.annotations import read_index
 
         entries = [*read_index(masters, [piece for _, piece in reader.scan(INDEX)]).entries().values()]
-    return {entry.session.hex(): told(entry) for entry in entries}
+    return {entry.session.hex(): entry_json(entry) for entry in entries}
 
 
 def _anchors(home: Home, rows: Sequence[Mapping[str, typing.Any]]) -> Mapping[str, typing.Any]:
@@ -161,24 +162,24 @@ def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"{'session':<14}{'owner':<14}{'state':<11}{'opened':<34}{'last seen':<34}closed")
     for row in rows:
         places = [
-            "–" if row[f"{what}_block"] is None else f"{row[f'{what}_block']} ({moment(Millis(row[what]))})"
+            "–" if row[f"{what}_block"] is None else f"{row[f'{what}_block']} ({format_time(Millis(row[what]))})"
             for what in ("opened", "seen", "closed")
         ]
         console.say(
             f"{row['session'][:12]:<14}{row['owner'][:12]:<14}{row['state']:<11}{places[0]:<34}{places[1]:<34}{places[2]}"
         )
         if row["storage"] is not None:
-            console.say(f"  {_stored(row['storage'])}")
+            console.say(f"  {_format_storage(row['storage'])}")
     if not rows:
         console.say(f"No session was opened on the chain in the last {args.hours} epochs (hours on mainnet).")
     console.result(answer)
     return DONE
 
 
-def _stored(storage: Mapping[str, typing.Any]) -> str:
+def _format_storage(storage: Mapping[str, typing.Any]) -> str:
     """Format the chain's storage record of a session."""
     said = [
-        f"{storage['held']} of {counted(storage['chunks'], 'chunk')} on three storage nodes",
+        f"{storage['held']} of {format_count(storage['chunks'], 'chunk')} on three storage nodes",
         "shown to a storage node" if storage["shown"] else "not shown to any storage node yet",
     ]
     if storage["paid_slot"] is not None:
@@ -188,7 +189,7 @@ def _stored(storage: Mapping[str, typing.Any]) -> str:
 
 def _lines(row: Mapping[str, typing.Any]) -> Iterator[str]:
     """Yield a session's table row, followed by its annotations."""
-    started = "" if row["started"] is None else moment(row["started"])
+    started = "" if row["started"] is None else format_time(row["started"])
     figures = ""
     if row["chunks"] is not None:
         figures = f"{row['chunks']:>7}{row['copies']:>5}/{row['copies_wanted']}{size(row['bytes_out']):>12}"
@@ -198,18 +199,18 @@ def _lines(row: Mapping[str, typing.Any]) -> Iterator[str]:
     ).rstrip()
     if (gone := row["deletion"]) is not None:
         why = f": {gone['reason']}" if gone["reason"] else ""
-        yield f"  deleted at {moment(gone['at'])} by its {gone['cause']}{why}"
+        yield f"  deleted at {format_time(gone['at'])} by its {gone['cause']}{why}"
     if row["missing"]:
-        yield f"  {row['missing']} of {counted(row['chunks'], 'chunk')} not on this disk"
+        yield f"  {row['missing']} of {format_count(row['chunks'], 'chunk')} not on this disk"
     if row["owed"] and row["copies"]:
-        yield f"  {counted(row['owed'], 'replica is', 'replicas are')} waiting for storage nodes"
+        yield f"  {format_count(row['owed'], 'replica is', 'replicas are')} waiting for storage nodes"
     if row["label"]:
         yield f"  label {row['label']}"
     reasons = [hold["reason"] for hold in row["holds"] or () if hold["reason"]]
     if row["legal_hold"]:
         yield "  ON HOLD" + (f" ({'; '.join(reasons)})" if reasons else "")
     for note in row["notes"] or ():
-        yield f"  note  {moment(Millis(note['at']))}  {note['text']}"
+        yield f"  note  {format_time(Millis(note['at']))}  {note['text']}"
 
 
 def define_sessions(parser: CommandParser) -> None:

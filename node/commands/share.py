@@ -13,44 +13,44 @@ import trio
 from consensus.ids import NodeId
 from consensus.records import pack
 from node import value_parsers
-from node.alerts import told as tell_owner
+from node.alerts import queue_alert as tell_owner
 from node.alerts.anomalies import RefusedGuests
 from node.commands.options import CommandParser, SingleValue
-from node.commands.policy import chosen
-from node.commands.qr import drawn
-from node.commands.record import add_sound_option, line_of, record_with
-from node.commands.recover import guarded
+from node.commands.policy import policy_from_options
+from node.commands.qr import render_qr
+from node.commands.record import add_sound_option, record_with, status_line
+from node.commands.recover import run_guarded
 from node.config import Home, display, downloads
 from node.console import Console, clock
-from node.control.client import answers, ask, short_name, start_hint
-from node.control.server import Control, Request
+from node.control.client import answers, ask, short_socket_path, start_hint
+from node.control.server import ControlServer, Request
 from node.exits import CommandError, UnavailableError, UsageError
 from node.log import EventLog
-from node.net.multiaddrs import binary
-from node.net.serving import Serving
-from node.overlay.kademlia.rendezvous import LOOK_MS
+from node.net.multiaddrs import encode_multiaddr
+from node.net.serving import ConnectionServer
+from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
 from node.sessions.recorder import Recorder
 from node.sharing.desktop import SharedDesktop
-from node.sharing.host_commands import DeskOrders, sent
+from node.sharing.host_commands import HostCommandHandler, command_from_args
 from node.sharing.invitation import Invitation
 from node.sharing.owner_view import OwnerView
 from node.sharing.permissions import DOWNLOAD, RIGHTS, UPLOAD
-from node.sharing.policy import FREE, refused_file
-from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, OWNER, Said
+from node.sharing.policy import UNRESTRICTED, file_refusal
+from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, OWNER, SharingMessageKind
 from node.sharing.rdp_host import RdpServer, rdp_server
-from node.sharing.reconnect import Door
+from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.reconnect_grants import Agreements, GuestAgreement
 from node.sharing.shared_folder import Permission, SharedFiles
-from node.sharing.takeover import stay
-from node.sharing.terminal import OwnerTerminal, event_sentence
+from node.sharing.takeover import take_over_display
+from node.sharing.terminal import OwnerTerminal, describe_event
 from node.sharing.virtual_desktop import fresh_desktop
-from node.sharing.wayland_clipboard import clipboard_of
-from node.sharing.wayland_input import hands_of
+from node.sharing.wayland_clipboard import open_clipboard
+from node.sharing.wayland_input import open_input_injector
 from node.sharing.x11_clipboard import Clipboard
-from node.sharing.x11_input import Hands
+from node.sharing.x11_input import InputInjector
 from pipeline.proofs.manifest import Opening, Role
-from pipeline.proofs.policy import spelled_policy
-from pipeline.sealing.participants import keep
+from pipeline.proofs.policy import extract_policy
+from pipeline.sealing.participants import save_participants
 from pipeline.sources.desktop import virtual_display, virtual_speaker
 
 FRESH_SIZE: Final = (1280, 720)
@@ -64,21 +64,21 @@ def share(args: argparse.Namespace, home: Home, console: Console) -> int:
     config = home.config()
     args.fps = args.fps or (FPS if home.is_unset("fps") else config.fps)
     args.audit = config.audit
-    args.policy = chosen(args, console)
+    args.policy = policy_from_options(args, console)
     _check_options(args)
     if not answers(home.path):
         raise UnavailableError(f"guests connect through your node, which is not running: {start_hint(home)}")
     if args.fresh is not None or args.rdp:
-        return guarded(partial(_share_fresh, args, home, console))
+        return run_guarded(partial(_share_fresh, args, home, console))
     args.display = args.display or display()
     if args.display is None:
         raise UsageError("there is no display to share: name one with --display :N")
-    return guarded(partial(record_with, args, home, console, partial(_host, args, home, console)))
+    return run_guarded(partial(record_with, args, home, console, partial(_host, args, home, console)))
 
 
 def _check_options(args: argparse.Namespace) -> None:
     """Raise UsageError if the options, the policy and the settings conflict."""
-    policy = args.policy or FREE
+    policy = args.policy or UNRESTRICTED
     if args.rdp and args.display:
         raise UsageError("--rdp always shares a new virtual desktop: leave --display out")
     if args.rdp and args.fresh:
@@ -109,18 +109,18 @@ async def _share_fresh(args: argparse.Namespace, home: Home, console: Console) -
         return await record_with(args, home, console, partial(_host, args, home, console, rdp=rdp))
 
 
-def _shared(
+def _create_desktop(
     args: argparse.Namespace,
     fps: int,
     recorder: Recorder,
     opening: Opening,
-    hands: Hands,
+    hands: InputInjector,
     clipboard: Clipboard,
     report_event: Callable[..., None],
 ) -> tuple[SharedDesktop, SharedFiles]:
     """Create the shared desktop and its file transfer directory, both restricted by the policy."""
-    policy = args.policy or FREE
-    signed = spelled_policy(recorder.notes) or b""
+    policy = args.policy or UNRESTRICTED
+    signed = extract_policy(recorder.notes) or b""
     now = recorder.now
     under = policy, signed, recorder.breach
     desk = SharedDesktop(
@@ -129,7 +129,9 @@ def _shared(
     recorder.show = desk.show
     recorder.hear = desk.sound
     recorder.notice = desk.process_audit
-    recorder.on_state = lambda: desk.set_recording_state(is_paused=bool(recorder.paused), missing=recorder.figures.missing)
+    recorder.on_state = lambda: desk.set_recording_state(
+        is_paused=bool(recorder.paused), missing=recorder.figures.missing
+    )
     recorder.on_state()
 
     def crossed(kind: str, **fields: object) -> None:
@@ -138,9 +140,12 @@ def _shared(
 
     kept = Path(args.files) if args.files else downloads() / f"lucid-{opening.session.hex()[:12]}"
     files = SharedFiles(
-        kept.absolute(), Permission(desk.refusal, desk.wait_until_refused, partial(refused_file, policy)), crossed, clipboard.offer
+        kept.absolute(),
+        Permission(desk.refusal, desk.wait_until_refused, partial(file_refusal, policy)),
+        crossed,
+        clipboard.offer,
     )
-    desk.streams |= {Said.OFFER: files.receive, Said.FETCH: files.send}
+    desk.streams |= {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send}
     for right in args.allow or ():
         desk.allow(right)
     return desk, files
@@ -156,24 +161,24 @@ async def _host(
     rdp: RdpServer | None = None,
 ) -> None:
     """Serve guests and the owner's controls until cancelled."""
-    hands = await trio.to_thread.run_sync(hands_of, args.display, recorder.monitor)
-    clipboard = await trio.to_thread.run_sync(clipboard_of, args.display)
-    report_event = partial(_told, recorder, console)
-    desk, files = _shared(args, args.fps, recorder, opening, hands, clipboard, report_event)
+    hands = await trio.to_thread.run_sync(open_input_injector, args.display, recorder.monitor)
+    clipboard = await trio.to_thread.run_sync(open_clipboard, args.display)
+    report_event = partial(_report_event, recorder, console)
+    desk, files = _create_desktop(args, args.fps, recorder, opening, hands, clipboard, report_event)
     if rdp:
         desk.by_rdp, rdp.hear = rdp.admit, desk.handle_message
-    desk.keep_participants = partial(keep, folder)
+    desk.keep_participants = partial(save_participants, folder)
     facts = await trio.to_thread.run_sync(ask, home.path, "status")
 
     def invitation(role: Role) -> Invitation:
         secret, expires = desk.invite(round(args.invitation_lasts * 1000), watches=role is Role.OBSERVER)
-        addresses = tuple(binary(one) for one in facts["addresses"])
+        addresses = tuple(encode_multiaddr(address) for address in facts["addresses"])
         return Invitation(opening.identity, addresses, opening.session, secret, expires)
 
     def invite(role: Role = Role.CLIENT) -> str:
         text = invitation(role).text()
         watches = role is Role.OBSERVER
-        console.draw(partial(drawn, text.upper()))
+        console.draw(partial(render_qr, text.upper()))
         console.say(
             f"Invitation for one {'view-only ' if watches else ''}guest, valid for {clock(args.invitation_lasts)}:\n"
         )
@@ -181,24 +186,26 @@ async def _host(
         console.result({"session": opening.session, "invitation": text, "watches": watches})
         return text
 
-    door = Door(opening, Agreements(home.agreements), partial(_signed, home), invitation, recorder.now, report_event)
+    door = ReconnectEndpoint(
+        opening, Agreements(home.agreements), partial(_sign_grant, home), invitation, recorder.now, report_event
+    )
     desk.refused_guest = door.refused_guest = RefusedGuests(recorder.now, partial(tell_owner, home)).note
     door.reserve = desk.invitations.reserve
-    orders = DeskOrders(desk, door, files, recorder, invite, console.say)
+    orders = HostCommandHandler(desk, door, files, recorder, invite, console.say)
     desk.used_up = lambda right: console.say(f"`{right}` was allowed once, and has ended.")
     try:
         async with trio.open_nursery() as nursery:
             await nursery.start(_listen, desk.serve, folder / GUESTS)
             await nursery.start(_listen, door.serve, folder / AGAIN)
-            await nursery.start(_answer, args, home, orders, folder / OWNER)
-            nursery.start_soon(_be_found, home, opening)
+            await nursery.start(_serve_owner, args, home, orders, folder / OWNER)
+            nursery.start_soon(_publish_address, home, opening)
             nursery.start_soon(door.watch, desk.end)
             nursery.start_soon(desk.monitor_guests)
             nursery.start_soon(desk.share_clipboard, files.set_copied_image)
             nursery.start_soon(files.announce, desk.guests)
             nursery.start_soon(desk.enforce_time_limits)
             nursery.start_soon(_close, desk, recorder)
-            for older in stay(home, folder, args.display, alone=args.alone):
+            for older in take_over_display(home, folder, args.display, alone=args.alone):
                 console.say(f"Ending session {older.hex()[:12]}, which you shared earlier. Its recording is kept.")
             if owners_display := display() if args.fresh is not None or rdp else args.display:
                 await nursery.start(OwnerView(orders, owners_display, console.say, console.warn).run)
@@ -213,33 +220,33 @@ async def _host(
             clipboard.close()
 
 
-async def _attend(orders: DeskOrders, recorder: Recorder, console: Console, web_address: str) -> None:
+async def _attend(orders: HostCommandHandler, recorder: Recorder, console: Console, web_address: str) -> None:
     """Print the guests' permissions, and serve the owner's terminal until cancelled."""
     grants = orders.desk.grants
     rights = f"may use: {grants.describe()}" if grants.allowed else "may do nothing until you `allow` it here"
     console.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
     if web_address.startswith("http"):
         console.say(f"You can also manage guests in the web UI: {web_address}remote")
-    terminal = OwnerTerminal(orders, console, partial(line_of, recorder, has_pictures=True), recorder.now)
+    terminal = OwnerTerminal(orders, console, partial(status_line, recorder, has_pictures=True), recorder.now)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(orders.confirmations.expire, console.say)
         nursery.start_soon(terminal.run)
         nursery.start_soon(terminal.report_pauses)
 
 
-def _told(recorder: Recorder, console: Console, kind: str, **fields: Any) -> None:
+def _report_event(recorder: Recorder, console: Console, kind: str, **fields: Any) -> None:
     recorder.log_event(kind, **fields)
-    if sentence := event_sentence(kind, fields):
+    if sentence := describe_event(kind, fields):
         console.say(sentence)
 
 
-async def _signed(home: Home, agreement: GuestAgreement) -> bytes:
+async def _sign_grant(home: Home, agreement: GuestAgreement) -> bytes:
     """Ask the daemon to sign a reconnect grant with this node's identity."""
     facts = await trio.to_thread.run_sync(ask, home.path, "agree", {"agreement": pack(agreement).hex()})
     return bytes.fromhex(facts["signature"])
 
 
-async def _be_found(home: Home, opening: Opening) -> None:
+async def _publish_address(home: Home, opening: Opening) -> None:
     """Periodically ask the daemon to publish this session's address in the DHT, which covers restarts and address
     changes.
     """
@@ -248,7 +255,7 @@ async def _be_found(home: Home, opening: Opening) -> None:
             await trio.to_thread.run_sync(
                 ask, home.path, "meet", {"session": opening.session.hex()}, abandon_on_cancel=True
             )
-        await trio.sleep(LOOK_MS / 1000)
+        await trio.sleep(REPUBLISH_CHECK_MS / 1000)
 
 
 async def _close(desk: SharedDesktop, recorder: Recorder) -> None:
@@ -269,18 +276,20 @@ async def _listen(
             await come(NodeId(bytes(node)), stream)
 
     with trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_STREAM) as listener:
-        with short_name(place) as path:
+        with short_socket_path(place) as path:
             await listener.bind(path)
         listener.listen(GUESTS_MAX)
         try:
-            serving = Serving(EventLog(), 2 * GUESTS_MAX)  # invalid input from a guest ends only that guest's stream
+            serving = ConnectionServer(
+                EventLog(), 2 * GUESTS_MAX
+            )  # invalid input from a guest ends only that guest's stream
             await serving.run(trio.SocketListener(listener), serve, task_status=task_status)
         finally:
             place.unlink(missing_ok=True)
 
 
-async def _answer(
-    args: argparse.Namespace, home: Home, orders: DeskOrders, place: Path, *, task_status: trio.TaskStatus[None]
+async def _serve_owner(
+    args: argparse.Namespace, home: Home, orders: HostCommandHandler, place: Path, *, task_status: trio.TaskStatus[None]
 ) -> None:
     """Serve the control socket through which the daemon relays the owner's commands from the web UI."""
 
@@ -288,13 +297,13 @@ async def _answer(
         return orders.to_json() | {"display": args.display}
 
     async def obey(request: Request) -> Mapping[str, Any]:
-        return await orders.execute(sent(request.args))
+        return await orders.execute(command_from_args(request.args))
 
     async def film(request: Request) -> Mapping[str, Any]:
         await orders.desk.serve_owner(lambda data: request.progress({"data": b64encode(data).decode()}))
         return {}
 
-    control = Control(home.path, place=place)
+    control = ControlServer(home.path, place=place)
     control.add("desk", describe)
     control.add("obey", obey)
     control.add("film", film)

@@ -4,15 +4,15 @@ import argparse
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from node.alerts.findings import TWICE
+from node.alerts.findings import DUPLICATE_IDENTITY
 from node.commands.epochs import EpochFormatter, epoch_number, joined_epoch_formatter
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, counted, moment, size
+from node.console import Console, format_count, format_time, size
 from node.exits import DONE, UNAVAILABLE
 from node.health.status import status_of
 from node.sessions.missing_keys import KEYS_MISSING
-from node.store.compaction import is_worth_it
+from node.store.compaction import should_compact
 
 LOW_BYTES: Final = 1_000_000_000
 LEDGER: Final = {
@@ -25,13 +25,13 @@ LEDGER: Final = {
 def status(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the status. Exit with 3 if no daemon is running or it is not taking part in its network."""
     facts = status_of(home)
-    for line in _awake(facts, joined_epoch_formatter(home)) if facts["running"] else _asleep(facts):
+    for line in _running_lines(facts, joined_epoch_formatter(home)) if facts["running"] else _stopped_lines(facts):
         console.say(line)
     console.result(facts)
     return DONE if facts["running"] else UNAVAILABLE
 
 
-def _awake(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[str]:
+def _running_lines(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[str]:
     yield f"node       {facts['node']}"
     yield f"network    {facts['network']} ({facts['mode']})"
     yield f"currency   {LEDGER[facts['ledger']]}"
@@ -48,15 +48,15 @@ def _awake(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[str]:
         f"peers      {len(facts['peers'])} connected, {facts['mesh']} in the mesh, "
         f"{facts['contacts']} in the routing table"
     )
-    yield f"directory  {counted(facts['directory'], 'node')}, {facts['holders']} of them offering storage"
+    yield f"directory  {format_count(facts['directory'], 'node')}, {facts['holders']} of them offering storage"
     if (chain := facts["chain"]) is not None:
         yield from _chain(chain, when)
     if facts.get("identity_twice"):
-        yield f"DUPLICATE  {TWICE}"
+        yield f"DUPLICATE  {DUPLICATE_IDENTITY}"
     if (account := facts.get("account")) is not None:
         yield (
             f"account    0x{account['address']}: {int(account['lucid']) / 10**18:,.2f} LUCID, coins for gas "
-            f"{int(account['wei']) / 10**18:.6f}; {counted(facts['transactions_waiting'], 'transaction')} pending"
+            f"{int(account['wei']) / 10**18:.6f}; {format_count(facts['transactions_waiting'], 'transaction')} pending"
         )
     yield f"traffic    {size(facts['bytes_in'])} in, {size(facts['bytes_out'])} out on open connections"
     queues = facts["queues"]
@@ -67,14 +67,14 @@ def _awake(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[str]:
         f"{queues['leaving']} out"
     )
     each = [
-        f"{name} of {counted(log['authors'], 'node')}, {counted(log['entries'], 'entry', 'entries')} from this node"
+        f"{name} of {format_count(log['authors'], 'node')}, {format_count(log['entries'], 'entry', 'entries')} from this node"
         for name, log in offsets.items()
     ]
     yield f"logs       {'; '.join(each)}"
-    yield from _holding(facts)
+    yield from _replica_lines(facts)
     yield from _sessions(facts)
     yield from _index(facts)
-    yield from _wanted(facts)
+    yield from _attention_lines(facts)
     if failures := facts.get("failures"):
         parts = ", ".join(f"{part} {count}" for part, count in failures.items())
         yield f"failed     {parts}: restarted each time; see `part.failed` in the node's log for the cause"
@@ -98,7 +98,7 @@ def _chain(chain: Mapping[str, Any], when: EpochFormatter = epoch_number) -> Ite
         )
     if chain["hours_behind"]:
         yield (
-            f"           catching up on {counted(chain['hours_behind'], 'epoch')} (hours on mainnet) without blocks: "
+            f"           catching up on {format_count(chain['hours_behind'], 'epoch')} (hours on mainnet) without blocks: "
             "nothing is validated or signed until then"
         )
     yield f"clock      {_clock(chain)}"
@@ -118,17 +118,17 @@ def _clock(chain: Mapping[str, Any]) -> str:
     return known if chain["on_time"] else f"{known}: this node neither proposes nor votes until it is within 5 s"
 
 
-def _asleep(facts: Mapping[str, Any]) -> Iterator[str]:
+def _stopped_lines(facts: Mapping[str, Any]) -> Iterator[str]:
     yield f"node       {facts['reason']}"
     yield f"network    {facts['network'] or 'none joined yet: `lucid-node network join FILE` joins one'}"
-    yield from _holding(facts)
+    yield from _replica_lines(facts)
     yield from _sessions(facts)
-    yield from _wanted(facts)
+    yield from _attention_lines(facts)
 
 
-def _holding(facts: Mapping[str, Any]) -> Iterator[str]:
+def _replica_lines(facts: Mapping[str, Any]) -> Iterator[str]:
     room = f" of {size(facts['replica_bytes_most'])}" if facts["replica_bytes_most"] else ""
-    yield f"storing    {counted(facts['replicas_held'], 'replica')} for others, {size(facts['replica_bytes'])}{room}"
+    yield f"storing    {format_count(facts['replicas_held'], 'replica')} for others, {size(facts['replica_bytes'])}{room}"
     if facts["disk_free"] < LOW_BYTES:
         taken = "" if facts["replica_room"] or not facts["replica_bytes_most"] else "; no more replicas are accepted"
         yield (
@@ -144,7 +144,7 @@ def _holding(facts: Mapping[str, Any]) -> Iterator[str]:
         yield f"leave      this node is leaving the network; {may}: `lucid-node leave` shows details, --stay cancels"
     if facts.get("replicas_leaving"):
         yield (
-            f"deleting   {counted(facts['replicas_leaving'], 'replica')} of deleted sessions still on storage nodes "
+            f"deleting   {format_count(facts['replicas_leaving'], 'replica')} of deleted sessions still on storage nodes "
             "that have not been reached"
         )
 
@@ -154,11 +154,11 @@ def _sessions(facts: Mapping[str, Any]) -> Iterator[str]:
     yield f"sessions   {facts['sessions']}, {facts['sessions_replicated']} of them replicated{missing}"
     if facts["replicas_owed"]:
         yield (
-            f"pending    {counted(facts['replicas_owed'], 'replica')} of {counted(facts['chunks_owed'], 'chunk')} "
+            f"pending    {format_count(facts['replicas_owed'], 'replica')} of {format_count(facts['chunks_owed'], 'chunk')} "
             "waiting for storage nodes"
         )
     for row in facts["newest"]:
-        yield f"  {row['session'][:12]}  {moment(row['started'])}  {row['state']:<10}  {safety(row)}"
+        yield f"  {row['session'][:12]}  {format_time(row['started'])}  {row['state']:<10}  {safety(row)}"
 
 
 def _index(facts: Mapping[str, Any]) -> Iterator[str]:
@@ -170,14 +170,14 @@ def _index(facts: Mapping[str, Any]) -> Iterator[str]:
         return
     if index["pages"]:
         yield (
-            f"index      {counted(index['pages'], 'page')} ({size(index['bytes'])}), "
+            f"index      {format_count(index['pages'], 'page')} ({size(index['bytes'])}), "
             f"{index['copies']} of {index['copies_wanted']} copies"
         )
     current = facts["holders_current"]
     outdated = facts["holders_outdated"]
     if outdated and (current < index["copies_wanted"] or index["durable_copies"] < index["copies"]):
         yield (
-            f"upgrade    {outdated} of {counted(current + outdated, 'other storage node')} run an older version of "
+            f"upgrade    {outdated} of {format_count(current + outdated, 'other storage node')} run an older version of "
             "Lucid: ask their operators to upgrade. Such a node stores at most 10 GB of yours, refuses to repair "
             "old chunks after the network has grown, and cannot help a restore once your node has been offline "
             "for 390 days"
@@ -195,15 +195,15 @@ def safety(row: Mapping[str, Any]) -> str:
     pending = (
         "; its records are not replicated yet" if row["copies"] == row["copies_wanted"] and not row["filed"] else ""
     )
-    return f"{row['copies']} of {row['copies_wanted']} copies, {counted(row['chunks'], 'chunk')}{gone}{pending}"
+    return f"{row['copies']} of {row['copies_wanted']} copies, {format_count(row['chunks'], 'chunk')}{gone}{pending}"
 
 
-def _kept(facts: Mapping[str, Any]) -> Iterator[str]:
+def _disk_usage_lines(facts: Mapping[str, Any]) -> Iterator[str]:
     """Describe the disk usage of the record store and the chain, which grow over the years."""
     first = facts.get("chain_first") or 1
     free = facts["store_free"]
     chain = facts["chain_bytes"]
-    if is_worth_it(facts["store_bytes"], free):
+    if should_compact(facts["store_bytes"], free):
         yield (
             f"files      {size(free)} of the record store's {size(facts['store_bytes'])} are unused and will be "
             "reclaimed when the node starts"
@@ -213,8 +213,8 @@ def _kept(facts: Mapping[str, Any]) -> Iterator[str]:
         yield f"files      chain {size(chain)} ({since}), record store {size(facts['store_bytes'])}"
 
 
-def _wanted(facts: Mapping[str, Any]) -> Iterator[str]:
-    yield from _kept(facts)
+def _attention_lines(facts: Mapping[str, Any]) -> Iterator[str]:
+    yield from _disk_usage_lines(facts)
     if facts["alerts"]:
         yield f"alerts     {', '.join(facts['alerts'])}: `lucid-node alerts` shows details"
     if facts["records_behind"] and not facts["running"]:
@@ -222,15 +222,15 @@ def _wanted(facts: Mapping[str, Any]) -> Iterator[str]:
     if facts["keys_missing"]:
         yield f"keys       {KEYS_MISSING}"
     if facts["unknown_files"]:
-        files = f"{counted(facts['unknown_files'], 'sealed file')} ({size(facts['unknown_bytes'])})"
+        files = f"{format_count(facts['unknown_files'], 'sealed file')} ({size(facts['unknown_bytes'])})"
         yield f"unknown    {files} kept without a record: `lucid-node recover` shows details"
     if (backup := facts["backup"]) is not None:
-        made = f"{moment(backup['made'])} at {backup['place']}" if backup["made"] else "none yet"
+        made = f"{format_time(backup['made'])} at {backup['place']}" if backup["made"] else "none yet"
         failed = f"; the last attempt failed: {backup['trouble']}" if backup["trouble"] else ""
         yield f"backup     {backup['late'] or made + failed}"
     if facts["retention_due"]:
         yield (
-            f"retention  {counted(facts['retention_due'], 'session')} will be deleted within a day: "
+            f"retention  {format_count(facts['retention_due'], 'session')} will be deleted within a day: "
             "`lucid-node hold SESSION` keeps one"
         )
     for month in facts["payouts_unattested"]:

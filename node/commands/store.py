@@ -7,16 +7,16 @@ from functools import partial
 import trio
 
 from node.commands.options import CommandParser
-from node.commands.recover import guarded
+from node.commands.recover import run_guarded
 from node.commands.tier import define_claim_chunks
 from node.config import Home
-from node.console import Console, Progress, counted
+from node.console import Console, Progress, format_count
 from node.control.client import answers
 from node.exits import DONE, NO, UsageError
 from node.sessions import store_location
-from node.sessions.read_home import reading
+from node.sessions.read_home import open_for_reading
 from node.sessions.tiers import chunks_of
-from node.store.integrity import MEND, is_behind
+from node.store.integrity import RECOVER_HINT, is_behind
 from node.store.reading import has_store
 
 _URL_HELP = "a replica set or a mongos, such as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME"
@@ -27,40 +27,42 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     del args
     home.check()
     config = home.config()
-    move = store_location.begun(home)
+    move = store_location.pending_move(home)
     rows = 0
     is_outdated = False
     elsewhere = sum(1 for _ in chunks_of(home).offloaded_digests())
     if has_store(home.store) or home.redo.exists():
-        with reading(home) as reader:
+        with open_for_reading(home) as reader:
             rows = reader.rows()
             # a running node may be in the middle of a commit
             is_outdated = is_behind(reader.get, home.redo) and not answers(home.path)
     console.say(
-        f"{counted(rows, 'record is', 'records are')} in {home.store}"
+        f"{format_count(rows, 'record is', 'records are')} in {home.store}"
         + (f", and in {config.store_at}" if config.store_at else "")
     )
     if elsewhere:
         console.say(
-            f"{counted(elsewhere, 'chunk')} of recordings at "
+            f"{format_count(elsewhere, 'chunk')} of recordings at "
             f"{config.store_chunks_to or 'an earlier store.chunks_to location'}."
         )
     if undeleted := sum(1 for _ in chunks_of(home).awaiting_removal()):
         console.say(
-            f"{counted(undeleted, 'deleted chunk is', 'deleted chunks are')} still there. A running node removes them, "
+            f"{format_count(undeleted, 'deleted chunk is', 'deleted chunks are')} still there. A running node removes them, "
             "or logs `chunks.not_removed` with the reason."
         )
     try:
         trouble = trio.run(store_location.problem, home)
         if not trouble and is_outdated:
-            trouble = f"{home.store} is older than {home.redo}: {MEND}"
+            trouble = f"{home.store} is older than {home.redo}: {RECOVER_HINT}"
         if trouble:
             console.say(f"Problem: {trouble}.")
     except OSError as error:
         trouble = error.strerror or str(error)
         console.say(f"{trouble}. Existing recordings can still be read, and new records are queued.")
     if move is not None:
-        console.say(f"A move {'from' if move.is_back else 'to'} {move.url} is unfinished: {store_location.ENDS}.")
+        console.say(
+            f"A move {'from' if move.is_back else 'to'} {move.url} is unfinished: {store_location.FINISH_MOVE}."
+        )
     moving = None if move is None else {"url": move.url, "back": move.is_back}
     console.result(
         {
@@ -78,7 +80,7 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
 def move(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Move the records to MongoDB or back, or resume an interrupted move."""
     home.check()
-    begun = store_location.begun(home)
+    begun = store_location.pending_move(home)
     is_back = args.back or (not args.to and begun is not None and begun.is_back)
     url = args.to or (begun.url if begun is not None else home.config().store_at)
     if not is_back and not url:
@@ -104,7 +106,7 @@ def move(args: argparse.Namespace, home: Home, console: Console) -> int:
         brought = await store_location.move_to(home, url, password_file, partial(_show, progress))
         progress.end()
         console.say(
-            f"The records are in MongoDB, and all were compared; {counted(brought, 'row was', 'rows were')} copied in "
+            f"The records are in MongoDB, and all were compared; {format_count(brought, 'row was', 'rows were')} copied in "
             "this run."
         )
         console.say(f"{home.store} remains as a local copy for reading.")
@@ -112,16 +114,16 @@ def move(args: argparse.Namespace, home: Home, console: Console) -> int:
         return DONE
 
     try:
-        return guarded(main)
+        return run_guarded(main)
     finally:
         progress.end()
 
 
 def _show(progress: Progress, rows: int) -> None:
-    progress.show(f"{counted(rows, 'record')} compared")
+    progress.show(f"{format_count(rows, 'record')} compared")
 
 
-def adopting(args: argparse.Namespace, home: Home, console: Console) -> int:
+def adopt(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Take over the records that another machine stored in MongoDB."""
     home.check()
     config = home.config()
@@ -142,10 +144,10 @@ def adopting(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.result({"at": url, "aside": aside and str(aside)})
         return DONE
 
-    return guarded(main)
+    return run_guarded(main)
 
 
-def dropping(args: argparse.Namespace, home: Home, console: Console) -> int:
+def drop(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Remove this node's records from MongoDB."""
     home.check()
 
@@ -157,13 +159,13 @@ def dropping(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.result({"dropped": args.url})
         return DONE
 
-    return guarded(main)
+    return run_guarded(main)
 
 
 def cluster(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the commands that shard the records, and with --apply run them."""
     del home
-    orders = trio.run(partial(store_location.spread, args.url, args.password_file or "", apply=args.apply))
+    orders = trio.run(partial(store_location.shard, args.url, args.password_file or "", apply=args.apply))
     for order in orders:
         console.say(order)
     console.result({"orders": orders, "applied": args.apply})
@@ -211,13 +213,13 @@ def _define_move(parser: CommandParser) -> None:
 
 
 def _define_adopt(parser: CommandParser) -> None:
-    parser.describe(adopting, examples=['lucid-node store adopt "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"'])
+    parser.describe(adopt, examples=['lucid-node store adopt "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"'])
     parser.add_argument("url", metavar="URL", nargs="?", help=f"{_URL_HELP} (default: store.at in config.toml)")
     _add_password(parser)
 
 
 def _define_drop(parser: CommandParser) -> None:
-    parser.describe(dropping, examples=['lucid-node store drop "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"'])
+    parser.describe(drop, examples=['lucid-node store drop "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"'])
     parser.add_argument("url", metavar="URL", help=_URL_HELP)
     parser.add_argument(
         "--force", action="store_true", help="also remove records that were not moved back to any data directory"

@@ -4,7 +4,7 @@ import argparse
 
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, counted
+from node.console import Console, format_count
 from node.exits import DONE, UsageError
 from node.sessions.tier_marker import TierRegistration
 from node.sessions.tiers import chunks_of
@@ -23,7 +23,7 @@ def claim_chunks(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"This data directory is now the only one that uses its recordings at {destination}.")
     if replaced:
         console.say(
-            f"The claim of {counted(replaced, 'other copy', 'other copies')} of this data directory was removed."
+            f"The claim of {format_count(replaced, 'other copy', 'other copies')} of this data directory was removed."
         )
     if args.empty:
         console.say("`lucid-node scrub` lists the recordings that are missing there.")

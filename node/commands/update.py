@@ -15,92 +15,92 @@ from node.appliance.installed_versions import UpdateState, Versions
 from node.appliance.unit import EMPTIED, unit
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
-from node.input_files import contents
-from node.transport_setup import onions_by
+from node.input_files import read_input
+from node.transport_setup import onion_socks_endpoint
 from node.updates import systemd_units
-from node.updates.health_check import WELL_S, ServedNode
-from node.updates.preferences import UpdateWish, wish, wished
-from node.updates.rollback import ProgramAlone
-from node.updates.status import told
+from node.updates.health_check import HEALTHY_S, ServedNode
+from node.updates.preferences import UpdatePreferences, load_preferences, store_preferences
+from node.updates.rollback import ProgramCheck
+from node.updates.status import update_status
 from pipeline import durable
 
 if TYPE_CHECKING:
-    from node.updates.updater import Updating
+    from node.updates.updater import NodeUpdater
 
-LOOK_S: Final = 1.0
-BEGINS_S: Final = 30.0
+POLL_INTERVAL_S: Final = 1.0
+START_TIMEOUT_S: Final = 30.0
 """How long systemd may take to start acting on the owner's request."""
 ROOT_BYTES_MAX: Final = 512_000
 
 
 def status(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the running version, the newest release and the update history."""
-    _tell(told(_served(home), Versions.ours()), console)
+    _print_status(update_status(_service_home(home), Versions.ours()), console)
     return DONE
 
 
 def check(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Refresh the list of releases without installing one."""
-    home = _served(home)
-    versions = _followed()
+    home = _service_home(home)
+    versions = _installed_versions()
     if not os.access(versions.path, os.W_OK):
         raise UnavailableError(
             "only root can check for releases: run the command with sudo, or use `lucid-node update status`"
         )
     with versions.lock():
-        _updating(home, versions).check(_now())
-    _tell(told(home, versions), console)
+        _updater(home, versions).check(_now())
+    _print_status(update_status(home, versions), console)
     return DONE
 
 
 def now(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install the newest release now. Exit with 1 if it is not running afterwards."""
-    home = _served(home)
+    home = _service_home(home)
     home.check()
-    return _wanted(home, console, replace(wished(home), now=_now()))
+    return _request_update(home, console, replace(load_preferences(home), now=_now()))
 
 
 def pin(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Pin a version. Exit with 1 if it is not running afterwards."""
-    home = _served(home)
-    version = args.version or _followed().running
-    return _wanted(home, console, replace(wished(home), pinned=version, now=_now()))
+    home = _service_home(home)
+    version = args.version or _installed_versions().running
+    return _request_update(home, console, replace(load_preferences(home), pinned=version, now=_now()))
 
 
 def unpin(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Remove the pin, so that the next release is installed when it is due."""
-    home = _served(home)
+    home = _service_home(home)
     home.check()
-    wish(home, replace(wished(home), pinned=""))
+    store_preferences(home, replace(load_preferences(home), pinned=""))
     console.say(
         "Automatic updates are enabled again. Each release is installed when its staged rollout reaches this node."
     )
-    console.result(told(home, _followed()))
+    console.result(update_status(home, _installed_versions()))
     return DONE
 
 
 def run(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install a release that is due, or roll back. lucid-update.service runs this."""
-    return _run(home, _followed(), console, args.well)
+    return _run(home, _installed_versions(), console, args.well)
 
 
 def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install the newest release alongside this program, switch the service to it, and enable automatic updates."""
-    from node.updates.tuf_client import checked_source
-    from node.updates.updater import Updating
+    from node.updates.tuf_client import parse_source
+    from node.updates.updater import NodeUpdater
 
-    home = _served(home)
+    home = _service_home(home)
     home.check()
-    source = checked_source(args.source)
+    source = parse_source(args.source)
     if service.BOOTED.exists() and any(Path(source).is_relative_to(folder) for folder in EMPTIED):
         raise UsageError(
             f"{source} is a temporary directory, which is cleaned periodically and is not visible to the service: "
             "choose another directory"
         )
-    root = contents(args.root, ROOT_BYTES_MAX, "root.json")
+    root = read_input(args.root, ROOT_BYTES_MAX, "root.json")
     versions = Versions(Path(args.into).absolute()) if args.into else Versions.ours()
     before = versions.running
     with versions.lock():
@@ -108,7 +108,7 @@ def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
         # the installed version's Python may have been removed
         known = versions.state() if versions.has(versions.running) else UpdateState()
         versions.store_state(replace(known, source=source))
-        node = Updating(home, versions, ProgramAlone(versions), _socks(home, source), lambda: _node(home))
+        node = NodeUpdater(home, versions, ProgramCheck(versions), _socks(home, source), lambda: _node(home))
         progress = console.progress("wheels")
         try:
             node.run(_now(), lambda done, all_of_it: progress.show(f"wheels: {done} of {all_of_it}"))
@@ -118,7 +118,7 @@ def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
     if service.BOOTED.exists() and os.geteuid() == 0:
         systemd_units.install(systemd_units.units(versions, home, _socks(home, source), args.well))
         if service.UNIT.exists():
-            made = service.described(home, None, closed=service.SEALED.exists(), versions=versions)
+            made = service.describe_service(home, None, closed=service.SEALED.exists(), versions=versions)
             if versions.running != before or service.UNIT.read_text() != unit(made):  # this restarts the node
                 service.install(made, None)
             console.say("The service now runs this release, and installs later releases when they are due.")
@@ -127,62 +127,62 @@ def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
     typed = shutil.which("lucid-node")
     if typed is not None and os.path.realpath(typed) != os.path.realpath(program):
         console.say(f"To make `lucid-node` run the same version, run `sudo ln -sfn {program} /usr/local/bin/`.")
-    _tell(told(home, versions), console)
+    _print_status(update_status(home, versions), console)
     return DONE
 
 
-def _wanted(home: Home, console: Console, wanted: UpdateWish) -> int:
+def _request_update(home: Home, console: Console, wanted: UpdatePreferences) -> int:
     """Save the owner's request, then carry it out directly if permitted, or else wait for root's update service."""
-    versions = _followed()
-    wish(home, wanted)
+    versions = _installed_versions()
+    store_preferences(home, wanted)
     if os.access(versions.path, os.W_OK):
         return _run(home, versions, console)
     if not (systemd_units.UNITS / f"{systemd_units.NAME}.path").exists():
         raise UnavailableError("only root can switch versions here: run the command with sudo")
     console.say("Ctrl-C only stops the wait: the update continues, and `lucid-node update status` shows its progress.")
-    end = time.monotonic() + BEGINS_S
+    end = time.monotonic() + START_TIMEOUT_S
     while (state := versions.state()).looked < wanted.now:
         if time.monotonic() > end:
             raise UnavailableError("lucid-update.service did not start: see `systemctl status lucid-update.path`")
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)
     while state.trial is not None or not (state.asked >= wanted.now or state.waits or state.trouble):
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)
         state = versions.state()
-    return _told(home, versions, console)
+    return _report_outcome(home, versions, console)
 
 
-def _run(home: Home, versions: Versions, console: Console, well_s: float = WELL_S) -> int:
+def _run(home: Home, versions: Versions, console: Console, well_s: float = HEALTHY_S) -> int:
     progress = console.progress("wheels")
     with versions.lock():
         try:
-            _updating(home, versions, well_s).run(_now(), lambda done, most: progress.show(f"wheels: {done} of {most}"))
+            _updater(home, versions, well_s).run(_now(), lambda done, most: progress.show(f"wheels: {done} of {most}"))
         finally:
             progress.end()
-    return _told(home, versions, console)
+    return _report_outcome(home, versions, console)
 
 
-def _told(home: Home, versions: Versions, console: Console) -> int:
+def _report_outcome(home: Home, versions: Versions, console: Console) -> int:
     """Print the outcome, and return exit code 1 unless the requested version is running."""
-    facts = told(home, versions)
-    _tell(facts, console)
+    facts = update_status(home, versions)
+    _print_status(facts, console)
     return DONE if facts["running"] == (facts["pinned"] or facts["newest"]) else NO
 
 
-def _updating(home: Home, versions: Versions, well_s: float = WELL_S) -> "Updating":
-    from node.updates.updater import Updating
+def _updater(home: Home, versions: Versions, well_s: float = HEALTHY_S) -> "NodeUpdater":
+    from node.updates.updater import NodeUpdater
 
     served = service.BOOTED.exists() and os.geteuid() == 0 and service.state().get("UnitFileState") == "enabled"
-    judged = ServedNode(home, versions, well_s) if served else ProgramAlone(versions)
-    return Updating(home, versions, judged, _socks(home, versions.state().source), lambda: _node(home))
+    judged = ServedNode(home, versions, well_s) if served else ProgramCheck(versions)
+    return NodeUpdater(home, versions, judged, _socks(home, versions.state().source), lambda: _node(home))
 
 
-def _served(home: Home) -> Home:
+def _service_home(home: Home) -> Home:
     """Return the data directory to use: the service's, if root has none of its own, as is usual with sudo."""
     served = service.served_home() if os.geteuid() == 0 and not home.version.exists() else None
     return home if served is None else Home(served)
 
 
-def _followed() -> Versions:
+def _installed_versions() -> Versions:
     versions = Versions.ours()
     if not versions.running:
         raise UsageError(
@@ -193,7 +193,7 @@ def _followed() -> Versions:
 
 
 def _socks(home: Home, source: str) -> Any:
-    return None if source.startswith("/") else onions_by(home, home.config())
+    return None if source.startswith("/") else onion_socks_endpoint(home, home.config())
 
 
 def _node(home: Home) -> bytes:
@@ -207,21 +207,21 @@ def _now() -> Millis:
     return Millis(time.time_ns() // 1_000_000)
 
 
-def _tell(facts: dict[str, Any], console: Console) -> None:
+def _print_status(facts: dict[str, Any], console: Console) -> None:
     if facts["follows"] is None:
         console.say("Automatic updates are not enabled: run `sudo lucid-node update follow SOURCE --root FILE`.")
     else:
         console.say(f"running    {facts['running'] or 'no release yet'}{', pinned' if facts['pinned'] else ''}")
-        turn = "" if facts["is_newest"] or not facts["turn"] else f", due on this node at {moment(facts['turn'])}"
+        turn = "" if facts["is_newest"] or not facts["turn"] else f", due on this node at {format_time(facts['turn'])}"
         console.say(f"newest     {facts['newest'] or 'unknown'}{turn}")
-        seen = f", last checked {moment(facts['looked'])}" if facts["looked"] else ""
+        seen = f", last checked {format_time(facts['looked'])}" if facts["looked"] else ""
         console.say(f"releases   {facts['follows']}{seen}")
     for name, label in (("under_way", "installing"), ("waits", "waiting"), ("trouble", "error")):
         if facts[name]:
             console.say(f"{label:<10} {facts[name]}")
     for one in facts["history"][:10]:
         failed = f"; {', '.join(one['failed'])} failed the health check: {one['why']}" if one["why"] else ""
-        console.say(f"{moment(one['at'])}  {one['before'] or 'nothing'} → {one['after']}{failed}")
+        console.say(f"{format_time(one['at'])}  {one['before'] or 'nothing'} → {one['after']}{failed}")
     console.result(facts)
 
 

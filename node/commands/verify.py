@@ -8,25 +8,25 @@ from typing import TYPE_CHECKING
 from consensus.ids import SessionId
 from node import value_parsers
 from node.commands.options import CommandParser
-from node.commands.restore import bring
+from node.commands.restore import fetch_session
 from node.config import Home
-from node.console import Console, counted, moment, size
+from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UnavailableError, UsageError
-from node.input_files import mapped, opened
+from node.input_files import map_input, open_input
 from node.network_spec.membership import load
-from node.sessions.onchain.verdict import Anchored
-from node.sessions.read_home import reading, which
-from node.sessions.verification import Verified, verified
-from node.sharing.policy import in_words
-from node.sharing.view_receipts import guests_sights
-from pipeline.proofs.policy import is_of_policy
+from node.sessions.onchain.verdict import AnchorLevel
+from node.sessions.read_home import open_for_reading, resolve_session
+from node.sessions.verification import VerificationResult, verify_session_or_bundle
+from node.sharing.policy import describe_policy
+from node.sharing.view_receipts import count_guest_views
+from pipeline.proofs.policy import is_policy_part
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from consensus.ids import NodeId
     from node.chain.evidence import AnchoredAt
-    from node.sharing.view_receipts import Sight
+    from node.sharing.view_receipts import ViewCount
 
 
 def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -34,11 +34,11 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
     # Report a bad --network or --checkpoint file even if there are no anchors to check with it.
     network = load(Path(args.network))[1] if args.network else None
     if args.checkpoint:
-        with opened(args.checkpoint, "checkpoint"):
+        with open_input(args.checkpoint, "checkpoint"):
             pass
     with contextlib.ExitStack() as stack:
         is_file = Path(args.what).is_file()
-        of = stack.enter_context(mapped(args.what)) if is_file else _session(args, home, console)
+        of = stack.enter_context(map_input(args.what)) if is_file else _session(args, home, console)
         progress = console.progress("verified")
         stack.callback(progress.end)
 
@@ -46,7 +46,7 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
             progress.total = total
             progress.update(done)
 
-        found = verified(
+        found = verify_session_or_bundle(
             of,
             home,
             network=network,
@@ -55,26 +55,26 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
             require=args.require,
             progress=show,
         )
-    _say(found, console, names_signer=args.signer is not None)
+    _print_verdict(found, console, names_signer=args.signer is not None)
     if found.verdict.valid and not found.is_met:
         console.say(_unmet(found))
     policy = found.verdict.policy
-    facts = {**found.to_json(), "policy": None if policy is None else [*in_words(policy)]}
+    facts = {**found.to_json(), "policy": None if policy is None else [*describe_policy(policy)]}
     if not args.seen or not found.verdict.valid:
         console.result(facts)
         return DONE if found.is_good else NO
-    seen = _seen(args, home, console)
+    seen = _check_view_receipts(args, home, console)
     receipts = {node.hex(): sight._asdict() for node, sight in seen.items()}
     console.result({**facts, "seen": receipts})
     return DONE if found.is_good and all(sight.signed == sight.same for sight in seen.values()) else NO
 
 
-def _seen(args: argparse.Namespace, home: Home, console: Console) -> "Mapping[NodeId, Sight]":
+def _check_view_receipts(args: argparse.Namespace, home: Home, console: Console) -> "Mapping[NodeId, ViewCount]":
     """Compare the guests' view receipts with the recording, which must be decrypted for this."""
-    from node.commands.play import open_recording  # loads the key handling, which only --seen needs
+    from node.commands.extract import open_recording  # loads the key handling, which only --seen needs
 
     with contextlib.ExitStack() as stack:
-        found = guests_sights(open_recording(args.what, home, args.passphrase_file, stack))
+        found = count_guest_views(open_recording(args.what, home, args.passphrase_file, stack))
     for node, sight in found.items():
         same = (
             "and they match the recording"
@@ -96,12 +96,12 @@ def _session(args: argparse.Namespace, home: Home, console: Console) -> SessionI
     if "/" in args.what or "." in args.what:
         raise UnavailableError(f"{args.what} does not exist: name a bundle file or a local session")
     if args.from_network:
-        bring(args.what, home, console)
-    with reading(home) as reader:
-        return which(reader, args.what)
+        fetch_session(args.what, home, console)
+    with open_for_reading(home) as reader:
+        return resolve_session(reader, args.what)
 
 
-def _unmet(found: Verified) -> str:
+def _unmet(found: VerificationResult) -> str:
     match found.required:
         case "signer":
             return "Required: a trusted signer. The signer is not the one that --signer names."
@@ -113,12 +113,12 @@ def _unmet(found: Verified) -> str:
             return f"Required: anchored as {level}. It is not: {why}."
 
 
-def _say(found: Verified, console: Console, *, names_signer: bool) -> None:
+def _print_verdict(found: VerificationResult, console: Console, *, names_signer: bool) -> None:
     verdict = found.verdict
     opening = found.verdict.opening
     manifest = found.verdict.manifest
     if not verdict.valid:
-        console.say(f"NOT VALID: {counted(len(verdict.faults), 'fault')}")
+        console.say(f"NOT VALID: {format_count(len(verdict.faults), 'fault')}")
         for fault in verdict.faults[:50]:
             console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
         return
@@ -127,13 +127,15 @@ def _say(found: Verified, console: Console, *, names_signer: bool) -> None:
     if opening and manifest:
         console.say(f"  session  {opening.session.hex()}")
         console.say(f"  signer   {opening.identity.hex()}")
-        console.say(f"  time     {moment(opening.started)} to {moment(manifest.ended)}, by the recorder's own clock")
+        console.say(
+            f"  time     {format_time(opening.started)} to {format_time(manifest.ended)}, by the recorder's own clock"
+        )
         console.say(f"  chunks   {len(verdict.chunks)}, {size(verdict.bytes_checked)} checked")
         console.say(f"  root     {manifest.root.hex()}")
         if (gone := verdict.deletion) is not None:
             why = f": {gone.reason}" if gone.reason else ""
             console.say(
-                f"  DELETED  at {moment(gone.at)} by its {gone.cause.name.lower()}{why}; the signed records remain"
+                f"  DELETED  at {format_time(gone.at)} by its {gone.cause.name.lower()}{why}; the signed records remain"
             )
         if not manifest.complete:
             console.say(f"  ended early: {manifest.reason}")
@@ -142,17 +144,17 @@ def _say(found: Verified, console: Console, *, names_signer: bool) -> None:
                 f"  gap of {(gap.last - gap.first) / 1000:.1f} s in the {gap.stream.name.lower()}: {gap.reason}"
             )
         for incident in manifest.incidents:
-            if not incident.damaging and incident.what != manifest.reason and not is_of_policy(incident):
+            if not incident.damaging and incident.what != manifest.reason and not is_policy_part(incident):
                 console.say(f"  noted: {incident.what}")
     if verdict.policy is not None:
         console.say("  policy   signed by the owner before the first guest connected:")
-        for sentence in in_words(verdict.policy):
+        for sentence in describe_policy(verdict.policy):
             console.say(f"           {sentence}")
     if verdict.handover is not None:
         names = [recipient.key.hex() for recipient in verdict.handover.recipients if recipient.key]
         who = f"by the owner of {' or '.join(names)}" if names else "with the passphrase that was chosen for it"
         console.say(f"  can be played {who}")
-    _say_anchored(found.anchored, console)
+    _print_anchors(found.anchored, console)
     for shown in found.proven:
         console.say(f"  proven: {shown}")
     for missing in found.not_proven:
@@ -161,7 +163,7 @@ def _say(found: Verified, console: Console, *, names_signer: bool) -> None:
         console.say("  compare the signer's key with --signer KEY")
 
 
-def _say_anchored(found: Anchored, console: Console) -> None:
+def _print_anchors(found: AnchorLevel, console: Console) -> None:
     at = found.verdict
     if at is None:
         console.say(f"  anchors  {'none' if found.level == 'none' else 'not checked'}: {found.why}")
@@ -178,7 +180,7 @@ def _say_anchored(found: Anchored, console: Console) -> None:
 
 
 def _where(at: "AnchoredAt") -> str:
-    return f"slot {at.slot} ({moment(at.time_s * 1000)}), block {at.block.hex()[:12]}"
+    return f"slot {at.slot} ({format_time(at.time_s * 1000)}), block {at.block.hex()[:12]}"
 
 
 def define_verify(parser: CommandParser) -> None:

@@ -10,14 +10,14 @@ from node import value_parsers
 from node.commands import wallet_keys, wallet_multisig
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO, UsageError
-from node.tron.addresses import parse, written
-from node.value_parsers import withdrawn
+from node.tron.addresses import format_address, parse
+from node.value_parsers import withdrawal
 
 MICRO: Final = 1_000_000
-ALONE: Final = (
+SINGLE_NODE_WARNING: Final = (
     "Only one TRON node was queried, so its response is unconfirmed: add a second one under [tron] in config.toml."
 )
 
@@ -26,35 +26,35 @@ def wallet(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the TRON account's balances and current fees."""
     home.check()
     facts = ask(home.path, "tron_account")
-    for line in _shown(facts):
+    for line in _format_account(facts):
         console.say(line)
     console.result(facts)
     return DONE
 
 
-def _shown(facts: Mapping[str, Any]) -> Iterator[str]:
+def _format_account(facts: Mapping[str, Any]) -> Iterator[str]:
     bandwidth, energy = facts["staked"]
     yield f"This node's account on TRON is {facts['address']}."
-    yield f"  USDT       {_plain(facts['usdt'])}"
+    yield f"  USDT       {_format_amount(facts['usdt'])}"
     yield (
-        f"  TRX        {_plain(facts['sun'])}, and {_plain(energy + bandwidth)} staked, "
-        f"{_plain(sum(facts['lent']))} lent"
+        f"  TRX        {_format_amount(facts['sun'])}, and {_format_amount(energy + bandwidth)} staked, "
+        f"{_format_amount(sum(facts['lent']))} lent"
     )
     yield f"  energy     {facts['energy']} left now"
     yield f"  bandwidth  {facts['bandwidth'] + facts['free_bandwidth']} bytes left today"
     for sun, at in facts["unfreezing"]:
-        yield f"  {_plain(sun)} TRX can be claimed after {moment(at)}"
+        yield f"  {_format_amount(sun)} TRX can be claimed after {format_time(at)}"
     for name in facts["waiting"]:
         yield f"  transaction {name} is pending"
     holder = facts["payment"]["holder"]
     stranger = facts["payment"]["stranger"]
     if holder is not None and stranger is not None:
         yield (
-            f"Sending USDT costs {_plain(holder['sun'])} TRX now, or {_plain(stranger['sun'])} TRX to an account that "
+            f"Sending USDT costs {_format_amount(holder['sun'])} TRX now, or {_format_amount(stranger['sun'])} TRX to an account that "
             "has no USDT yet."
         )
     for one in facts["former"]:
-        has = f"{_plain(one['usdt'])} USDT, {_plain(one['sun'])} TRX and {_plain(one['staked'])} staked"
+        has = f"{_format_amount(one['usdt'])} USDT, {_format_amount(one['sun'])} TRX and {_format_amount(one['staked'])} staked"
         yield (
             f"The former account {one['address']} still has {has}: "
             f"`lucid-node withdraw all --from {one['address']} --to ADDRESS`"
@@ -62,24 +62,24 @@ def _shown(facts: Mapping[str, Any]) -> Iterator[str]:
     if not facts["exists"]:
         yield "The account is activated when it first receives TRX: send it some to pay for fees."
     if facts["alone"]:
-        yield ALONE
+        yield SINGLE_NODE_WARNING
 
 
 def withdraw(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Send USDT or TRX to an address. Exit with 1 if the user declines."""
-    to = written(parse(args.to))
+    to = format_address(parse(args.to))
     try:
-        coin, args.amount = withdrawn(" ".join(args.amount))
+        coin, args.amount = withdrawal(" ".join(args.amount))
     except argparse.ArgumentTypeError as error:
         raise UsageError(str(error)) from None
     does = "send_trx" if coin == "trx" else "withdraw"
-    return _ordered(args, home, console, does, f"{{amount}} {coin.upper()} will be sent to {to}.", to=to)
+    return _confirm_and_send(args, home, console, does, f"{{amount}} {coin.upper()} will be sent to {to}.", to=to)
 
 
 def stake(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Stake TRX for energy."""
     gives = "Staking {amount} TRX gives {energy_a_day} energy per day, which saves up to {saves} TRX per day."
-    return _ordered(
+    return _confirm_and_send(
         args, home, console, "stake", f"{gives} The TRX can be claimed {{unfreeze_days}} days after `wallet unstake`."
     )
 
@@ -87,32 +87,34 @@ def stake(args: argparse.Namespace, home: Home, console: Console) -> int:
 def unstake(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Unstake TRX."""
     says = "{amount} TRX will stop giving energy, and can be claimed in {unfreeze_days} days."
-    return _ordered(args, home, console, "unstake", says)
+    return _confirm_and_send(args, home, console, "unstake", says)
 
 
 def claim(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Claim unstaked TRX."""
     args.amount = None
-    return _ordered(args, home, console, "claim", "{amount} TRX will return to the balance.")
+    return _confirm_and_send(args, home, console, "claim", "{amount} TRX will return to the balance.")
 
 
 def lend(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Delegate energy to another account, or end the delegation."""
-    to = written(parse(args.to))
+    to = format_address(parse(args.to))
     does, says = ("take_back", "will be taken back from") if args.back else ("lend", "will be lent to")
-    return _ordered(args, home, console, does, f"The energy of {{amount}} TRX {says} {to}.", to=to)
+    return _confirm_and_send(args, home, console, does, f"The energy of {{amount}} TRX {says} {to}.", to=to)
 
 
-def _ordered(args: argparse.Namespace, home: Home, console: Console, does: str, says: str, **more: str) -> int:
+def _confirm_and_send(args: argparse.Namespace, home: Home, console: Console, does: str, says: str, **more: str) -> int:
     """Show a transaction's effect and fee, ask for confirmation, send it, and wait until it is final."""
     home.check()
     if args.account is not None:
-        more["from"] = written(parse(args.account))
+        more["from"] = format_address(parse(args.account))
     order = {"do": does, "amount": args.amount, **more}
     quote = ask(home.path, "tron_order", {**order, "look": True})
     a_day = quote["energy_a_trx"] * quote["amount"] / MICRO
-    saves = _plain(quote["energy_price"] * a_day)
-    console.say(says.format(**{**quote, "amount": _plain(quote["amount"])}, energy_a_day=round(a_day), saves=saves))
+    saves = _format_amount(quote["energy_price"] * a_day)
+    console.say(
+        says.format(**{**quote, "amount": _format_amount(quote["amount"])}, energy_a_day=round(a_day), saves=saves)
+    )
     for line in _cost(quote):
         console.say(line)
     for name in quote["waiting"]:
@@ -136,7 +138,7 @@ def _ordered(args: argparse.Namespace, home: Home, console: Console, does: str, 
     finally:
         progress.end()
     console.say(
-        f"Confirmed in block {done['block']}, for a fee of {_plain(done['sun'])} TRX. Transaction {done['txid']}"
+        f"Confirmed in block {done['block']}, for a fee of {_format_amount(done['sun'])} TRX. Transaction {done['txid']}"
     )
     console.result(done)
     return DONE
@@ -145,16 +147,16 @@ def _ordered(args: argparse.Namespace, home: Home, console: Console, does: str, 
 def _cost(quote: Mapping[str, Any]) -> Iterator[str]:
     spared = quote["full"] - quote["sun"]
     covered = (
-        f"; another {_plain(spared)} TRX is covered by the account's stake or its free daily allowance"
+        f"; another {_format_amount(spared)} TRX is covered by the account's stake or its free daily allowance"
         if spared
         else ""
     )
-    yield f"This costs {_plain(quote['sun'])} TRX, for {quote['energy']} energy and {quote['bytes']} bytes{covered}."
+    yield f"This costs {_format_amount(quote['sun'])} TRX, for {quote['energy']} energy and {quote['bytes']} bytes{covered}."
     if quote["alone"]:
-        yield ALONE
+        yield SINGLE_NODE_WARNING
 
 
-def _plain(micro: float) -> str:
+def _format_amount(micro: float) -> str:
     """Format millionths as a decimal amount, such as 12.5."""
     whole, rest = divmod(round(micro), MICRO)
     return f"{whole}.{rest:06}".rstrip("0").rstrip(".")

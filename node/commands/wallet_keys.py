@@ -9,9 +9,9 @@ from node.config import Home
 from node.console import Console
 from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.secp256k1 import address_of
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.wallet.passphrases import unlock
-from node.wallet.signers import DeviceSigner, named, signer
+from node.wallet.signers import DeviceSigner, parse_signer, signer
 
 
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -22,8 +22,8 @@ def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     for kind in ("vault", "pkcs11", "ledger"):
         try:
             for name, address in _signers(home, kind, args.passphrase_file):
-                found.append({"signer": name, "account": address, "tron": written(address)})
-                console.say(f"{name}\n  on this network 0x{address.hex()}\n  on TRON         {written(address)}")
+                found.append({"signer": name, "account": address, "tron": format_address(address)})
+                console.say(f"{name}\n  on this network 0x{address.hex()}\n  on TRON         {format_address(address)}")
         except CommandError as error:
             if kind == "vault":
                 raise  # every node has a vault
@@ -50,7 +50,7 @@ def _signers(home: Home, kind: str, passphrase_file: str | None) -> Iterator[tup
         secrets = unlock(home, passphrase_file)
         yield kind, secrets.address
         for key in secrets.former:
-            yield f"vault:{written(address_of(key))}", address_of(key)
+            yield f"vault:{format_address(address_of(key))}", address_of(key)
     else:
         with signer(home, kind) as one:
             yield kind, one.address
@@ -61,18 +61,18 @@ def new(args: argparse.Namespace, home: Home, console: Console) -> int:
     from node.wallet import pkcs11_token
 
     home.check()
-    kind, name = named(args.place)
+    kind, name = parse_signer(args.place)
     place, _, label = name.partition("/")
     if kind != "pkcs11" or not place:
         raise UsageError(f"{args.place} does not name a token: write pkcs11:TOKEN or pkcs11:TOKEN/KEY")
     with pkcs11_token.token(home, place, writes=True) as session:
-        made = pkcs11_token.make(session, label or pkcs11_token.LABEL)
+        made = pkcs11_token.generate_key(session, label or pkcs11_token.LABEL)
     address = DeviceSigner(made.public, bytes).address
     console.say(
         f"Created the key pkcs11:{place}/{made.label}. It cannot be copied: if the token is lost, so is the key."
     )
-    console.say(f"  on this network 0x{address.hex()}\n  on TRON         {written(address)}")
-    console.result({"signer": f"pkcs11:{place}/{made.label}", "account": address, "tron": written(address)})
+    console.say(f"  on this network 0x{address.hex()}\n  on TRON         {format_address(address)}")
+    console.result({"signer": f"pkcs11:{place}/{made.label}", "account": address, "tron": format_address(address)})
     return DONE
 
 

@@ -11,29 +11,29 @@ from typing import Any
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address
-from node.commands.keys import put
+from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, counted, moment, shell_word
+from node.console import Console, format_count, format_time, shell_word
 from node.control.client import ask
 from node.exits import DONE, NO, CheckFailedError, UnavailableError, UsageError, reason
-from node.input_files import contents
-from node.network_spec.membership import joined
+from node.input_files import read_input
+from node.network_spec.membership import joined_network
 from node.network_spec.network_file import payouts_of
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
-from node.value_parsers import decoded
-from node.wallet.describe_transaction import USDT, meaning
+from node.value_parsers import decode_text
+from node.wallet.describe_transaction import USDT, describe_transaction
 from node.wallet.signers import signer
 from pipeline import durable
 
 
 def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Describe a transaction from its raw bytes, ignoring any description that came with it."""
-    _, signed = _opened(args.file)
-    _tell(home, signed, console)
-    found = meaning(signed.raw, _names(home))
-    signers = [signer_of(signed.raw, one) for one in signed.signatures]
+    _, signed = _read_transaction(args.file)
+    _print_transaction(home, signed, console)
+    found = describe_transaction(signed.raw, _names(home))
+    signers = [signer_of(signed.raw, signature) for signature in signed.signatures]
     console.result({"txid": txid(signed.raw), **found._asdict(), "signers": signers})
     return DONE
 
@@ -41,24 +41,26 @@ def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Show a transaction, and add a signature to its file after confirmation."""
     home.check()
-    said, signed = _opened(args.file)
-    _tell(home, signed, console)
+    said, signed = _read_transaction(args.file)
+    _print_transaction(home, signed, console)
     if (until := read(signed.raw).expires_ms) < time.time() * 1000:
-        raise UsageError(f"the transaction expired at {moment(until)}: ask for a new one")
+        raise UsageError(f"the transaction expired at {format_time(until)}: ask for a new one")
     if not console.confirm("Sign it?", "nothing was signed", yes=args.yes):
         return NO
     with signer(home, args.by, args.passphrase_file) as key:
-        if key.address in {signer_of(signed.raw, one) for one in signed.signatures}:
+        if key.address in {signer_of(signed.raw, signature) for signature in signed.signatures}:
             raise CheckFailedError(
-                f"{written(key.address)} has already signed this transaction: pass it to the next signer"
+                f"{format_address(key.address)} has already signed this transaction: pass it to the next signer"
             )
         signatures = [*signed.signatures, key.sign(signed.raw)]
         address = key.address
     try:
-        durable.replace(Path(args.file), _json(said | {"signature": [one.hex() for one in signatures]}))
+        durable.replace(Path(args.file), _json(said | {"signature": [signature.hex() for signature in signatures]}))
     except OSError as error:
         raise UnavailableError(f"{args.file} cannot be written: {reason(error)}") from error
-    console.say(f"Signed by {written(address)}; {args.file} now has {counted(len(signatures), 'signature')}.")
+    console.say(
+        f"Signed by {format_address(address)}; {args.file} now has {format_count(len(signatures), 'signature')}."
+    )
     console.say(f"Pass it to the next signer, or send it: `lucid-node wallet send {shell_word(args.file)}`")
     console.result({"file": args.file, "txid": txid(signed.raw), "signer": address, "signatures": len(signatures)})
     return DONE
@@ -67,10 +69,10 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
 def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Broadcast a transaction, and wait until it is final or can no longer succeed."""
     home.check()
-    _, signed = _opened(args.file)
-    _tell(home, signed, console)
+    _, signed = _read_transaction(args.file)
+    _print_transaction(home, signed, console)
     progress = console.progress("Sending", "")
-    asked = {"raw": signed.raw.hex(), "signatures": [one.hex() for one in signed.signatures]}
+    asked = {"raw": signed.raw.hex(), "signatures": [signature.hex() for signature in signed.signatures]}
     found = ask(
         home.path, "send_signed", asked, progress=lambda _: progress.show("Accepted by TRON; final in about a minute")
     )
@@ -84,14 +86,16 @@ def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Compare the treasury's signers with those that the nodes voted for. Exit with 1 if they differ."""
     home.check()
     found = ask(home.path, "treasury_signers")
-    present, voted = ([written(Address(bytes.fromhex(one))) for one in found[name]] for name in ("present", "voted"))
+    present, voted = (
+        [format_address(Address(bytes.fromhex(one))) for one in found[name]] for name in ("present", "voted")
+    )
     for one in present:
         console.say(f"{one}  signs for the treasury{'' if one in voted else ', and was voted out'}")
     for one in voted:
         if one not in present:
             console.say(f"{one}  was voted in, and cannot sign yet")
     if found["raw"] is not None and args.out:
-        put(Path(args.out), _json(_made(bytes.fromhex(found["raw"]))))
+        write_new_file(Path(args.out), _json(_unsigned_json(bytes.fromhex(found["raw"]))))
         console.say(
             f"Wrote {args.out}. Two of the current signers must sign it: "
             f"`lucid-node wallet sign {shell_word(args.out)}`"
@@ -102,22 +106,22 @@ def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE if found["raw"] is None else NO
 
 
-def _tell(home: Home, signed: SignedTransaction, console: Console) -> None:
+def _print_transaction(home: Home, signed: SignedTransaction, console: Console) -> None:
     """Print a transaction's effect, its risks and its signers."""
-    found = meaning(signed.raw, _names(home))
+    found = describe_transaction(signed.raw, _names(home))
     console.say(f"{found.does}.")
     for term in found.terms:
         console.say(f"  It {term}.")
     for danger in found.dangers:
         console.say(f"  Warning: {danger}.")
     console.say(f"  Its transaction ID is {txid(signed.raw).hex()}.")
-    for one in signed.signatures:
-        console.say(f"  {written(signer_of(signed.raw, one))} has signed it.")
+    for signature in signed.signatures:
+        console.say(f"  {format_address(signer_of(signed.raw, signature))} has signed it.")
 
 
 def _names(home: Home) -> dict[Address, str]:
     """Return the names of the TRON accounts in this node's network file."""
-    terms = joined(home) if home.path.exists() else None
+    terms = joined_network(home) if home.path.exists() else None
     payouts = None if terms is None else payouts_of(terms)
     if payouts is None:
         return {}
@@ -125,16 +129,19 @@ def _names(home: Home) -> dict[Address, str]:
     return names | {payouts.kyc_router: "the KYC payout router", payouts.compliance: "the compliance key"}
 
 
-def _opened(name: str) -> tuple[dict[str, Any], SignedTransaction]:
+def _read_transaction(name: str) -> tuple[dict[str, Any], SignedTransaction]:
     """Return a file's JSON and its transaction. Raise UsageError if the transaction is invalid or unsupported."""
-    data = contents(name, 4 * RAW_BYTES_MAX, "transaction")
+    data = read_input(name, 4 * RAW_BYTES_MAX, "transaction")
     try:
-        said = _said(data)
+        said = _parse_transaction(data)
         raw = bytes.fromhex(said["raw_data_hex"])
         signatures = [bytes.fromhex(one) for one in said.get("signature") or ()]
         # Some programs write v as 27 or 28.
         plain = tuple(
-            [one[:64] + bytes([one[64] - 27]) if one[64:] in {b"\x1b", b"\x1c"} else one for one in signatures]
+            [
+                signature[:64] + bytes([signature[64] - 27]) if signature[64:] in {b"\x1b", b"\x1c"} else signature
+                for signature in signatures
+            ]
         )
         read(raw)
         for one in plain:
@@ -144,19 +151,19 @@ def _opened(name: str) -> tuple[dict[str, Any], SignedTransaction]:
     return said, SignedTransaction(raw, plain)
 
 
-def _said(data: bytes) -> dict[str, Any]:
+def _parse_transaction(data: bytes) -> dict[str, Any]:
     """Return the JSON form of a transaction that was given as JSON, hex or raw bytes."""
     try:
-        text = decoded(data).strip()
+        text = decode_text(data).strip()
     except ValueError:
-        return _made(data)
+        return _unsigned_json(data)
     if text.startswith("{"):
         found: dict[str, Any] = json.loads(text)
         return found
-    return _made(bytes.fromhex(text.removeprefix("0x")) if text.isascii() and text[:1].isalnum() else data)
+    return _unsigned_json(bytes.fromhex(text.removeprefix("0x")) if text.isascii() and text[:1].isalnum() else data)
 
 
-def _made(raw: bytes) -> dict[str, Any]:
+def _unsigned_json(raw: bytes) -> dict[str, Any]:
     return {"txID": txid(raw).hex(), "raw_data_hex": raw.hex(), "signature": []}
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, CommandError, UsageError
 from node.wallet.passphrases import new_passphrase
@@ -39,10 +39,10 @@ def _address(listen: str) -> str:
 
 def invite(home: Home, address: str, console: Console, role: str = "operator") -> None:
     """Print a link that signs in one browser, for the local address and for the onion service if there is one."""
-    from node.web.process import places
+    from node.web.process import web_urls
 
     secret = Accounts(home.web).create_link(role)
-    urls = [f"{place}link/{secret}" for place in places(home, address)]
+    urls = [f"{place}link/{secret}" for place in web_urls(home, address)]
     console.say(f"Open this link within {LINK_S // 60} minutes to sign in one browser as {role}:")
     for url in urls:
         console.say(f"  {url}")
@@ -109,7 +109,7 @@ def list_tokens(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """List the API tokens and their scopes."""
     found = _accounts(home).tokens()
     for one in found:
-        console.say(f"{one['name']:<32}  since {moment(1_000 * one['made'])}  {', '.join(one['scopes'])}")
+        console.say(f"{one['name']:<32}  since {format_time(1_000 * one['made'])}  {', '.join(one['scopes'])}")
     if not found:
         console.say("There are no API tokens: `lucid-node web token add NAME --scope read:sessions` creates one.")
     console.result({"tokens": found})
@@ -122,9 +122,9 @@ def _accounts(home: Home) -> Accounts:
 
 
 def _draw(console: Console, text: str) -> None:
-    from node.commands.qr import drawn
+    from node.commands.qr import render_qr
 
-    console.draw(lambda columns: drawn(text, columns))
+    console.draw(lambda columns: render_qr(text, columns))
 
 
 def define_web(parser: CommandParser) -> None:

@@ -49,12 +49,12 @@ class DaemonStartingError(UnavailableError):
 @contextmanager
 def reachable(home: Path) -> Iterator[str]:
     """Yield a path to the control socket that fits into a socket address, however long the directory's path is."""
-    with short_name(Home(home).control) as name:
+    with short_socket_path(Home(home).control) as name:
         yield name
 
 
 @contextmanager
-def short_name(place: Path) -> Iterator[str]:
+def short_socket_path(place: Path) -> Iterator[str]:
     """Yield a path to any Unix socket that fits into a socket address."""
     path = str(place)
     if len(os.fsencode(path)) <= PATH_BYTES_MAX:
@@ -105,7 +105,7 @@ def answers(home: Path) -> bool:
     return True
 
 
-def served_by(sock: socket.socket) -> int:
+def peer_pid(sock: socket.socket) -> int:
     """Return the ID of the process at the other end of a connection."""
     pid: int = struct.unpack("3i", sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
     return pid
@@ -158,28 +158,28 @@ def ask(
     except TimeoutError as error:
         if patience_s is not None:
             raise
-        raise _frozen(home, 0) from error
+        raise _frozen_error(home, 0) from error
     with sock, suppress(ConnectionError):
         sock.settimeout(quiet_s)
         is_awake = partial(_is_awake, home, quiet_s) if patience_s is None else lambda: False
         try:
             _send(sock, json.dumps({"call": name, "args": dict(args or {})}).encode() + b"\n", fd)
-            for line in _lines(sock, is_awake):
+            for line in _read_lines(sock, is_awake):
                 said = json.loads(line)
                 if "result" in said:
                     return said["result"]
                 if "error" in said:
-                    raise DaemonStartingError(said["error"]) if said.get("starting") else _ended(said)
+                    raise DaemonStartingError(said["error"]) if said.get("starting") else _error_from(said)
                 progress(said["progress"])
         except TimeoutError as error:
             if patience_s is not None:
                 raise
-            raise _frozen(home, served_by(sock)) from error
+            raise _frozen_error(home, peer_pid(sock)) from error
     raise UnavailableError("the daemon closed the connection without responding: check its log and `lucid-node status`")
 
 
 @contextmanager
-def in_memory(data: bytes) -> Iterator[int]:
+def memory_file(data: bytes) -> Iterator[int]:
     """Yield the descriptor of an in-memory file that contains `data`, to be sent with a request."""
     with os.fdopen(os.memfd_create("lucid"), "w+b") as file:
         file.write(data)
@@ -187,11 +187,11 @@ def in_memory(data: bytes) -> Iterator[int]:
         yield file.fileno()
 
 
-def _ended(said: Mapping[str, Any]) -> Exception:
+def _error_from(said: Mapping[str, Any]) -> Exception:
     return CODES.get(said["code"], UnavailableError)(said["error"])
 
 
-def _frozen(home: Path, pid: int) -> DaemonUnresponsiveError:
+def _frozen_error(home: Path, pid: int) -> DaemonUnresponsiveError:
     kill = f"`kill -KILL {pid or '$(head -c10 ' + str(Home(home).store / 'owner') + ')'}`"
     return DaemonUnresponsiveError(
         f"the daemon of {home} is frozen and does not respond: run {kill}, then start it again"
@@ -205,7 +205,7 @@ def _send(sock: socket.socket, request: bytes, fd: int | None) -> None:
             sock.sendall(rest)
 
 
-def _lines(sock: socket.socket, is_awake: Callable[[], bool]) -> Iterator[bytes]:
+def _read_lines(sock: socket.socket, is_awake: Callable[[], bool]) -> Iterator[bytes]:
     """Yield the lines of the response. Raise TimeoutError if the daemon is silent and fails the probe.
 
     Lines have no size limit: some results list all sessions, and the daemon runs as the same user.

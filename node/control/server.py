@@ -18,12 +18,12 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 import trio
 
 from node.config import Home
-from node.control.client import DaemonStartingError, short_name
+from node.control.client import DaemonStartingError, short_socket_path
 from node.control.declaration import DaemonCall
 from node.control.schema import check_arguments
 from node.exits import CommandError, UnavailableError, UsageError
 from node.log import EventLog
-from node.net.serving import Serving
+from node.net.serving import ConnectionServer
 
 REQUEST_BYTES_MAX: Final = 64 << 20
 """Large enough for the largest manifest that a recorder can produce, in hex."""
@@ -76,7 +76,7 @@ Page = Callable[[], Awaitable[str]]
 """A function that returns the text of an HTTP page."""
 
 
-class Control:
+class ControlServer:
     """The control socket and its handlers, which the daemon's components register.
 
     An unexpected exception in a handler or page fails only that request. It is logged and counted.
@@ -86,7 +86,7 @@ class Control:
         """Create the server. `place` overrides the socket's path, which defaults to the daemon's control socket."""
         self.home = home
         self.place = place or Home(home).control
-        self.serving = Serving(log or EventLog(), CONNECTIONS_MAX)
+        self.serving = ConnectionServer(log or EventLog(), CONNECTIONS_MAX)
         self.calls: dict[str, Handler] = {}
         self.pages: dict[str, Page] = {}
         self.starting = False
@@ -130,7 +130,7 @@ class Control:
         with trio.socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
             if path.exists() and stat.S_ISSOCK(path.lstat().st_mode):
                 path.unlink()
-            with short_name(path) as name:
+            with short_socket_path(path) as name:
                 before = os.umask(0o177)
                 try:
                     await listener.bind(name)
@@ -144,17 +144,17 @@ class Control:
 
     async def _serve_connection(self, stream: trio.SocketStream) -> None:
         with suppress(OSError, ValueError):  # the client disconnected or sent malformed data
-            if _is_ours(stream.socket):
+            if _is_authorised(stream.socket):
                 await self._handle_request(stream.socket)
 
     async def _handle_request(self, connection: trio.socket.SocketType) -> None:
         async def progress(facts: Mapping[str, Any]) -> None:
-            await _send(connection, _line({"progress": facts}))
+            await _send(connection, _encode_line({"progress": facts}))
 
         line = b""
         fd = None
         with trio.move_on_after(REQUEST_S):
-            line, fd = await _request(connection)
+            line, fd = await _read_request(connection)
         try:
             if line.startswith(b"GET "):
                 await _send(connection, await self._http_response(line))
@@ -163,11 +163,11 @@ class Control:
                 call, request = self._parse(line, fd, progress)
             except CommandError as error:
                 starting = {"starting": True} if isinstance(error, DaemonStartingError) else {}
-                await _send(connection, _line({"error": str(error), "code": error.code, **starting}))
+                await _send(connection, _encode_line({"error": str(error), "code": error.code, **starting}))
                 return
             fd = None
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(_hung_up, connection, nursery.cancel_scope)
+                nursery.start_soon(_cancel_on_disconnect, connection, nursery.cancel_scope)
                 await _send(connection, await self._run_handler(call, request))
                 nursery.cancel_scope.cancel()
         finally:
@@ -194,14 +194,14 @@ class Control:
     async def _run_handler(self, call: Handler, request: Request) -> bytes:
         """Run a handler and return the response line. A result that cannot be encoded as JSON fails the call."""
         try:
-            return _line({"result": await call(request)})
+            return _encode_line({"result": await call(request)})
         except CommandError as error:
-            return _line({"error": str(error), "code": error.code})
+            return _encode_line({"error": str(error), "code": error.code})
         except trio.ClosedResourceError:
             stopping = UnavailableError("the daemon is stopping: try again when it is running")
-            return _line({"error": str(stopping), "code": stopping.code})
+            return _encode_line({"error": str(stopping), "code": stopping.code})
         except Exception as error:
-            return _line(
+            return _encode_line(
                 {
                     "error": self.serving.report_failure(getattr(call, "__name__", "a call"), error),
                     "code": UnavailableError.code,
@@ -234,12 +234,12 @@ class Control:
         return call, Request(args, fd, progress)
 
 
-def _is_ours(connection: trio.socket.SocketType) -> bool:
+def _is_authorised(connection: trio.socket.SocketType) -> bool:
     _, uid, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     return uid in {0, os.geteuid()}
 
 
-async def _request(connection: trio.socket.SocketType) -> tuple[bytes, int | None]:
+async def _read_request(connection: trio.socket.SocketType) -> tuple[bytes, int | None]:
     """Read the request line and the file descriptor sent with it."""
     data = bytearray()
     part = b""
@@ -259,8 +259,8 @@ async def _request(connection: trio.socket.SocketType) -> tuple[bytes, int | Non
             os.close(fd)
 
 
-def _line(facts: Mapping[str, Any]) -> bytes:
-    return json.dumps(facts, default=_hex, ensure_ascii=False).encode() + b"\n"
+def _encode_line(facts: Mapping[str, Any]) -> bytes:
+    return json.dumps(facts, default=_encode_bytes, ensure_ascii=False).encode() + b"\n"
 
 
 async def _send(connection: trio.socket.SocketType, data: bytes) -> None:
@@ -269,13 +269,13 @@ async def _send(connection: trio.socket.SocketType, data: bytes) -> None:
         view = view[await connection.send(view) :]
 
 
-def _hex(value: object) -> str:
+def _encode_bytes(value: object) -> str:
     if isinstance(value, (bytes, memoryview)):
         return bytes(value).hex()
     raise TypeError(f"{type(value).__name__} cannot be encoded as JSON")
 
 
-async def _hung_up(connection: trio.socket.SocketType, scope: trio.CancelScope) -> None:
+async def _cancel_on_disconnect(connection: trio.socket.SocketType, scope: trio.CancelScope) -> None:
     """Cancel the call when its client disconnects."""
     with suppress(OSError):
         while await connection.recv(1):

@@ -5,19 +5,19 @@ from typing import Final
 
 import trio
 
-from node.accounts.sweep_api import Collecting
-from node.accounts.transfer_api import Paying
+from node.accounts.sweep_api import SweepApi
+from node.accounts.transfer_api import TransferApi
 from node.chain.follower import Chain
-from node.chain.governance_api import Governing
+from node.chain.governance_api import GovernanceApi
 from node.chain.jsonrpc.server import RpcServer
-from node.chain.registration_pow import Admitting
-from node.daemon.chain_retention import History
+from node.chain.registration_pow import RegistrationProver
+from node.daemon.chain_retention import ChainRetention
 from node.daemon.context import DaemonContext, SupervisedTasks
 from node.net.endpoints import parse_endpoint
-from node.payouts.month_close import Closing
-from node.payouts.payroll_api import Payrolls
-from node.sessions.onchain.anchoring import Anchoring
-from node.sessions.onchain.storage_claims import Vouching
+from node.payouts.month_close import PayrollCalculator
+from node.payouts.payroll_api import PayrollApi
+from node.sessions.onchain.anchoring import SessionAnchorer
+from node.sessions.onchain.storage_claims import StorageClaimer
 from node.tor.interface import OnionService
 from node.tor.onion import SUFFIX
 from node.transport_setup import onion_seed
@@ -29,19 +29,19 @@ RPC_PORT: Final = 8545
 class ChainFeature:
     """Block execution, registration and pruning, and the calls for accounts, governance and payrolls."""
 
-    def __init__(self, context: DaemonContext, chain: Chain, anchoring: Anchoring) -> None:
+    def __init__(self, context: DaemonContext, chain: Chain, anchoring: SessionAnchorer) -> None:
         desk = context.desk
         control = context.control
         now = context.host.clock.now
         accounts = anchoring.outboxes
         self._chain = chain
-        self._admission = Admitting(context.host, context.network, context.me, context.log)
-        self.payrolls = Closing(chain, context.terms, context.calendar, desk.home.payrolls, context.tron)
-        self._pruner = History(desk, context.terms, chain, self.payrolls, accounts, control, now, context.log)
-        Paying(chain, anchoring.outbox, now).register(control)
-        Governing(chain, anchoring.outbox, now).register(control)
-        Payrolls(self.payrolls, accounts).register(control)
-        Collecting(chain, accounts, anchoring.outbox, now).register(control)
+        self._admission = RegistrationProver(context.host, context.network, context.me, context.log)
+        self.payrolls = PayrollCalculator(chain, context.terms, context.calendar, desk.home.payrolls, context.tron)
+        self._pruner = ChainRetention(desk, context.terms, chain, self.payrolls, accounts, control, now, context.log)
+        TransferApi(chain, anchoring.outbox, now).register(control)
+        GovernanceApi(chain, anchoring.outbox, now).register(control)
+        PayrollApi(self.payrolls, accounts).register(control)
+        SweepApi(chain, accounts, anchoring.outbox, now).register(control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Load the chain and start following it."""
@@ -80,11 +80,11 @@ async def publish_rpc(context: DaemonContext, rpc: RpcServer) -> None:
 class AnchoringFeature:
     """The transactions that anchor this node's sessions and confirm the replicas it stores."""
 
-    def __init__(self, context: DaemonContext, chain: Chain, anchoring: Anchoring) -> None:
+    def __init__(self, context: DaemonContext, chain: Chain, anchoring: SessionAnchorer) -> None:
         inventory = context.peer.replicate.inventory
         self._sessions = context.sessions
         self._anchoring = anchoring
-        self._claims = Vouching(context.me, context.host, chain, inventory, anchoring.outboxes.get)
+        self._claims = StorageClaimer(context.me, context.host, chain, inventory, anchoring.outboxes.get)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Load the outbox of each account and start sending."""

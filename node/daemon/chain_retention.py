@@ -17,16 +17,16 @@ from consensus.history.ancestry import key_of
 from consensus.history.proof import genesis_trust
 from consensus.history.succession import HAND_OVERS
 from consensus.ids import Address, Millis, NodeId, SessionId
-from node.accounts.rewards_api import Earnings
+from node.accounts.rewards_api import RewardsApi
 from node.chain.follower import Chain
 from node.chain.outbox_rows import OUTBOX, read_wanted
-from node.control.server import Control
+from node.control.server import ControlServer
 from node.exits import CommandError
 from node.log import EventLog
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.network_file import NetworkTerms
-from node.payouts.month_close import Closing
-from node.sessions.onchain.anchor_evidence import EVIDENCE, NotAnchoredError, gather, kept_parts, kept_row
+from node.payouts.month_close import PayrollCalculator
+from node.sessions.onchain.anchor_evidence import EVIDENCE, NotAnchoredError, encode_evidence, gather, split_evidence
 from node.sessions.open_home import OpenHome
 from node.store import Delete, Key, Put, Store
 from node.store.chainrows import read_rows
@@ -37,7 +37,7 @@ PARTS: Final = 30
 """The window advances in steps of 1/PARTS of its length."""
 
 
-class KeptRows:
+class CopiedRows:
     """An in-memory copy of some store rows, which a thread can read even if the store is remapped meanwhile."""
 
     def __init__(self, rows: Mapping[tuple[str, Key], bytes | None]) -> None:
@@ -61,7 +61,7 @@ class KeptRows:
         return sum(of == table for of, _ in self._rows)
 
 
-class _FetchedRows(KeptRows):
+class _FetchedRows(CopiedRows):
     """A row source that scans the given rows and fetches single rows from the store, on trio's thread.
 
     The blocks of a session that ran for months do not all fit into memory.
@@ -76,7 +76,7 @@ class _FetchedRows(KeptRows):
         return trio.from_thread.run_sync(self._store.peek, table, key)
 
 
-class History:
+class ChainRetention:
     """The task that prunes the chain to the configured window."""
 
     def __init__(
@@ -84,9 +84,9 @@ class History:
         desk: OpenHome,
         terms: NetworkTerms,
         chain: Chain,
-        closing: Closing,
+        closing: PayrollCalculator,
         accounts: Collection[Address],
-        control: Control,
+        control: ControlServer,
         now: Callable[[], Millis],
         log: EventLog,
     ) -> None:
@@ -96,7 +96,7 @@ class History:
         self._trust = genesis_trust(law_of(terms))
         self._log = log
         self._closing = closing
-        self._earnings = Earnings(chain, accounts, now, desk.store)
+        self._earnings = RewardsApi(chain, accounts, now, desk.store)
         self._earnings.register(control)
         timing = terms.genesis.timing
         self._hour_s = timing.hour_slots * timing.slot_s
@@ -206,9 +206,9 @@ class History:
         except (NotAnchoredError, MalformedError, OSError) as error:
             self._log.warning("chain.unproven", session=session, reason=str(error))
             return False
-        await self._store.commit([Put(EVIDENCE, key, part) for key, part in kept_parts(session, row).items()])
+        await self._store.commit([Put(EVIDENCE, key, part) for key, part in split_evidence(session, row).items()])
         return True
 
     def _gather_evidence(self, session: SessionId, rows: Any) -> bytes:
         with read_rows(self._folder) as chain:
-            return kept_row(gather(session, rows, chain.get, self._trust))
+            return encode_evidence(gather(session, rows, chain.get, self._trust))

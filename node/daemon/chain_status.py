@@ -4,10 +4,10 @@ Source: docs/protocol.md §4 to §8.
 """
 
 from consensus.blocks.checkpoint import votes_per_mille
-from consensus.blocks.state import State, weighing
+from consensus.blocks.state import State, weights_checkpoint
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.machine.participant import ConsensusParticipant
-from consensus.members.tally import Credit, live_ppm, usual
+from consensus.members.tally import Credit, live_ppm, usual_work
 from consensus.params import usual_hours
 from consensus.rewards.reward import RECEIPTS, paid_slots
 from node.health.calls import ChainStatus
@@ -39,7 +39,7 @@ def chain_status(participant: ConsensusParticipant, now: Millis, clocks: Clocks 
         "voters": len(at.voters),
         "next_slot": following,
         "leader": drawn[0].hex() if drawn else participant.law.server.hex(),
-        "why": _why(participant, state, drawn),
+        "why": _explain_leader(participant, state, drawn),
         "doubled": participant.is_doubled,
         "silent_until_hour": None if silence is None else silence.until,
         "clock_offset_ms": None if clocks is None else clocks.offset,
@@ -48,11 +48,11 @@ def chain_status(participant: ConsensusParticipant, now: Millis, clocks: Clocks 
     }
 
 
-def _why(participant: ConsensusParticipant, state: State, drawn: tuple[bytes, ...]) -> str:
+def _explain_leader(participant: ConsensusParticipant, state: State, drawn: tuple[bytes, ...]) -> str:
     """Explain in one sentence how the leader of the next slot was selected."""
     if not drawn:
         return "no registered node has weight: the fallback proposer publishes"
-    past = weighing(state)
+    past = weights_checkpoint(state)
     total = sum(past.weights.values())
     share = 1_000 * past.weights.get(drawn[0], 0) // max(1, total)
     rule = participant.params.leader_rule.name.lower()
@@ -62,7 +62,7 @@ def _why(participant: ConsensusParticipant, state: State, drawn: tuple[bytes, ..
     )
 
 
-def storage(participant: ConsensusParticipant, session: SessionId) -> ChainStorage | None:
+def session_storage(participant: ConsensusParticipant, session: SessionId) -> ChainStorage | None:
     """Return a session's storage as recorded on the chain, with the slot that pays for it.
 
     Return None if the chain does not track the session, or no longer does.
@@ -78,7 +78,7 @@ def storage(participant: ConsensusParticipant, session: SessionId) -> ChainStora
     }
 
 
-def account(participant: ConsensusParticipant, node: NodeId) -> CreditBreakdown:
+def credit_breakdown(participant: ConsensusParticipant, node: NodeId) -> CreditBreakdown:
     """Return the breakdown of a node's credits: work per epoch of the window, cap, votes, missed slots and weight."""
     state, _ = participant.next()
     at = state.checkpoint
@@ -108,7 +108,7 @@ def account(participant: ConsensusParticipant, node: NodeId) -> CreditBreakdown:
         "voter": node in at.key_of,
         "votes_per_mille": votes_per_mille(at.duties, node),
         "cap_mb": participant.params.cap_mb,
-        "usual_mb": usual(at.tally, usual_hours(participant.params)).get(node, 0),
+        "usual_mb": usual_work(at.tally, usual_hours(participant.params)).get(node, 0),
         "window_hours": participant.params.window_hours,
         "work_mb": known.work,
         "floors": known.floors,

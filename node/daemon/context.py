@@ -11,13 +11,13 @@ import trio
 from consensus.calendar import Timeline
 from consensus.ids import Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
-from consensus.machine.signatory import Own
+from consensus.machine.signatory import LocalKeys
 from consensus.reasons import Acceptance
 from consensus.signing import verify_as_is
 from node.chain.executor import Executor
 from node.chain.follower import TOPIC, Chain
 from node.chain.outbox import Outbox
-from node.control.server import Control
+from node.control.server import ControlServer
 from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.clock import SteadyClock
@@ -25,22 +25,22 @@ from node.net.host import Host
 from node.net.presence import Presence
 from node.net.staged_rows import StagedRows
 from node.net.swarm import Swarm
-from node.network_spec.consensus_rules import chain_law_of, law_of, obstacle, rules_of
+from node.network_spec.consensus_rules import chain_law_of, law_of, parameter_problem, rules_of
 from node.network_spec.network_file import NetworkTerms
 from node.network_spec.timeline import calendar_of
-from node.overlay.consensus.agreement import kept
+from node.overlay.consensus.agreement import participant_rows
 from node.overlay.feeds.reconcile import ReconcileLimits
-from node.overlay.peer import Peer, PeerLimits, Surroundings
+from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 from node.overlay.replicas.custody import ReplicateLimits
-from node.sessions.key_restore_test import keep, last, voteless
-from node.sessions.onchain.anchoring import Anchoring
+from node.sessions.key_restore_test import add_voting_key_fault, load_key_test, save_key_test
+from node.sessions.onchain.anchoring import SessionAnchorer
 from node.sessions.open_home import OpenHome
-from node.sessions.replicas.placement_seed import ChainLots, InterimLots, Lots
-from node.sessions.replicas.quota import Offering
+from node.sessions.replicas.placement_seed import ChainSeedSource, InterimSeedSource, SeedSource
+from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.services import StorageServices
 from node.store import Key
 from node.store.replicas import ReplicaFiles
-from node.supervisor import Supervision
+from node.supervisor import TaskSupervisor
 from node.tor.interface import Tor
 from node.transport_setup import tron_of
 from node.wallet.eras import EraKeyFiles
@@ -53,7 +53,7 @@ class SupervisedTasks:
     """The nursery in which features start their tasks, and the supervisor that restarts them."""
 
     nursery: trio.Nursery
-    supervision: Supervision
+    supervision: TaskSupervisor
 
     def keep(self, part: str, run: Callable[[], Awaitable[None]]) -> None:
         """Start a task that is restarted on its own if it fails. `part` names it in the log and in `status`."""
@@ -75,7 +75,7 @@ class DaemonContext:
         tor: Tor | None,
         rows: Rows,
         log: EventLog,
-        parts: Supervision | None = None,
+        parts: TaskSupervisor | None = None,
     ) -> None:
         self.desk = desk
         self.terms = terms
@@ -83,7 +83,7 @@ class DaemonContext:
         self.book = book
         self.tor = tor
         self.log = log
-        self.parts = parts or Supervision(log, desk.home.path)
+        self.parts = parts or TaskSupervisor(log, desk.home.path)
         self.me = NodeId(desk.secrets.identity.public)
         self.network = terms.network
         self.calendar = calendar_of(terms)
@@ -99,7 +99,7 @@ class DaemonContext:
         self.tron = tron_of(desk.home, desk.config, terms)
         self.presence = Presence(self.host, self.peer, book, self.calendar, self.network)
         inventory = self.peer.replicate.inventory
-        self.offering = Offering(
+        self.offering = StorageAdvertiser(
             desk.home, self.capacity, self.replicas, self.host, inventory, self.presence, self.calendar, log
         )
         self.storage = StorageServices(
@@ -110,11 +110,11 @@ class DaemonContext:
         self.index = self.storage.index
         self.annotations = self.storage.annotations
         self.anchoring = self._anchoring()
-        self.control = Control(desk.home.path, log)
+        self.control = ControlServer(desk.home.path, log)
 
     def _peer(self, rows: Rows) -> Peer:
         """Create the peer state machine. Its callbacks refer to components that are created after it."""
-        dependencies = Surroundings(
+        dependencies = PeerDependencies(
             self.network,
             verify_as_is,
             tuple(one.node for one in self.terms.bootstrap if one.node != self.me),
@@ -124,7 +124,7 @@ class DaemonContext:
             seed_at=lambda slot: self.lots.seed_at(slot),  # noqa: PLW0108
             is_here=lambda chunk: self.storage.catalog.has(chunk) or self.desk.chunks.has(chunk),
             has_room=self.replicas.has_space,
-            consensus=self._consensus() if obstacle(self.terms.genesis) is None else None,
+            consensus=self._consensus() if parameter_problem(self.terms.genesis) is None else None,
             execution=None,
             rules={TOPIC: self._validate_transaction},
             rows=self.staged_rows,
@@ -141,10 +141,10 @@ class DaemonContext:
         home = self.desk.home
         now = Millis(time.time_ns() // 1_000_000)
         eras = EraKeyFiles(home.eras, secrets.identity, self.network, self.calendar.era(now))
-        if eras.is_new and (tried := last(home.drill)) is not None:
+        if eras.is_new and (tried := load_key_test(home.drill)) is not None:
             with suppress(OSError):  # the disk may be full
-                keep(home.drill, voteless(tried))
-        own = Own(
+                save_key_test(home.drill, add_voting_key_fault(tried))
+        own = LocalKeys(
             self.me,
             secrets.identity,
             eras.keys_of,
@@ -156,14 +156,21 @@ class DaemonContext:
         )
         store = self.desk.store
         return lambda rows: ConsensusParticipant(
-            rules, genesis, self.calendar.began, own, kept(rows), lambda table, key: store.peek(table, (key,))
+            rules,
+            genesis,
+            self.calendar.began,
+            own,
+            participant_rows(rows),
+            lambda table, key: store.peek(table, (key,)),
         )
 
-    def _lots(self) -> Lots:
+    def _lots(self) -> SeedSource:
         """Create the source of randomness that selects the storage nodes of each chunk."""
         if self.peer.agreement is None:
-            return InterimLots(self.network)
-        return ChainLots(self.peer.agreement.participant, self.me, lambda: self.calendar.slot(self.host.clock.now()))
+            return InterimSeedSource(self.network)
+        return ChainSeedSource(
+            self.peer.agreement.participant, self.me, lambda: self.calendar.slot(self.host.clock.now())
+        )
 
     def _chain(self) -> Chain | None:
         """Create the execution layer, if the network has a chain."""
@@ -175,7 +182,7 @@ class DaemonContext:
         participant = self.peer.agreement.participant
         return Chain(self.host, participant, executor, keys.account_key, self.log, keys.former)
 
-    def _anchoring(self) -> Anchoring | None:
+    def _anchoring(self) -> SessionAnchorer | None:
         """Create the component that anchors this node's sessions on the chain."""
         if self.chain is None:
             return None
@@ -184,7 +191,9 @@ class DaemonContext:
         chain_id = self.chain.executor.law.chain_id
         secrets = (*desk.secrets.former, desk.secrets.account_key)
         outboxes = [Outbox(desk.store, chain, secret, chain_id, self.log) for secret in secrets]
-        return Anchoring(desk.store, chain, outboxes, self.replication, self.calendar, self.network, self.host.clock)
+        return SessionAnchorer(
+            desk.store, chain, outboxes, self.replication, self.calendar, self.network, self.host.clock
+        )
 
     def _validate_transaction(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
         return Acceptance.IGNORE if self.chain is None else self.chain.validate_gossip(topic, author, data)

@@ -4,7 +4,7 @@ from functools import partial
 
 from consensus.blocks.actions import DoubleHeard, NewFinal, RecordRefused, Silent
 from node.daemon.context import DaemonContext
-from node.network_spec.consensus_rules import obstacle
+from node.network_spec.consensus_rules import parameter_problem
 from node.overlay.consensus.agreement import TwinSeen
 from node.overlay.consensus.clocks import OFFSET_MS_MAX, ClockOffset
 from node.overlay.feeds.logs import Outrun
@@ -16,7 +16,7 @@ def subscribe(context: DaemonContext) -> None:
     log = context.log
     host = context.host
     host.on_fact(Rejected, lambda fact: log.debug("frame.rejected", peer=fact.peer, reason=fact.reason))
-    if reason := obstacle(context.terms.genesis):
+    if reason := parameter_problem(context.terms.genesis):
         log.warning("chain.none", reason=reason)
     host.on_fact(ClockOffset, partial(_adjust_clock, context))
     host.on_fact(Outrun, partial(_report_twin, context))

@@ -1,15 +1,15 @@
 """The wiring of the features that connect the node: its peer, its directory entry, and tunnels to shared desktops."""
 
 from node.daemon.context import DaemonContext, SupervisedTasks
-from node.daemon.onion_api import Moving
-from node.sessions.replicas.leave_api import Leaving
+from node.daemon.onion_api import OnionRotator
+from node.sessions.replicas.leave_api import LeaveApi
 from node.sharing.rendezvous import Rendezvous
-from node.sharing.tunnel_api import Visiting
+from node.sharing.tunnel_api import TunnelApi
 from node.tor.onion import Onion
 from node.tor.rotation import RotatingOnion
 from node.tor.transport import multiaddr
 from node.transport_setup import onion_since
-from node.web.process import PageProcess
+from node.web.process import WebProcess
 
 
 class PeerFeature:
@@ -20,7 +20,7 @@ class PeerFeature:
         self._context = context
         rendezvous = Rendezvous(context.host, identity, context.network, context.book)
         rendezvous.register(context.control)
-        Visiting(context.desk.home, identity, context.swarm, context.book, rendezvous).register(context.control)
+        TunnelApi(context.desk.home, identity, context.swarm, context.book, rendezvous).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the host, and record the addresses at which it listens."""
@@ -32,7 +32,7 @@ class PresenceFeature:
 
     def __init__(self, context: DaemonContext) -> None:
         self._context = context
-        Leaving(context.offering, context.storage.review).register(context.control)
+        LeaveApi(context.offering, context.storage.review).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Sweep the replica files, then start advertising the node."""
@@ -49,7 +49,7 @@ class OnionFeature:
     def __init__(self, context: DaemonContext, onion: RotatingOnion) -> None:
         desk = context.desk
         self._context = context
-        self._rotator = Moving(
+        self._rotator = OnionRotator(
             onion,
             desk.secrets.identity,
             context.network,
@@ -77,7 +77,7 @@ class WebFeature:
     """The process that serves the web UI and the HTTP API."""
 
     def __init__(self, context: DaemonContext) -> None:
-        self.process = PageProcess(context.desk.home, context.desk.config, context.tor, context.log, context.parts)
+        self.process = WebProcess(context.desk.home, context.desk.config, context.tor, context.log, context.parts)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the process and wait until it listens."""

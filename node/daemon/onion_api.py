@@ -10,7 +10,7 @@ import trio
 
 from consensus.ids import Millis, Network
 from consensus.signing import KeyPair
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, reason
 from node.log import EventLog
 from node.network_spec import calls
@@ -18,12 +18,12 @@ from node.network_spec.calls import OnionRotateArguments, OnionRotateResult
 from node.tor.onion import Onion
 from node.tor.rotation import NewOnionUnreachableError, RotatingOnion, RotationUnderwayError
 
-LOOK_S: Final = 3600.0
+CHECK_INTERVAL_S: Final = 3600.0
 """The interval between checks for a due rotation."""
 DAY_MS: Final = 86_400_000
 
 
-class Moving:
+class OnionRotator:
     """The task that rotates the node's onion address.
 
     `since` returns the time at which the current address was adopted. `tell` publishes the addresses in the peer
@@ -52,7 +52,7 @@ class Moving:
         self._days = days
         self._is_named = is_named
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handler."""
         control.register(calls.ONION_ROTATE, self._handle_rotate)
 
@@ -75,7 +75,7 @@ class Moving:
                     self._log.warning("onion.stays", reason=str(error), mend="the rotation is retried in an hour")
                 else:
                     continue
-            with trio.move_on_after(LOOK_S):
+            with trio.move_on_after(CHECK_INTERVAL_S):
                 await changed.wait()
 
     def _is_due(self) -> bool:

@@ -9,20 +9,20 @@ from node.chain.governance import signers_of
 from node.daemon.context import DaemonContext, SupervisedTasks
 from node.network_spec.network_file import Carrier, payouts_of
 from node.network_spec.payout_config import Payouts
-from node.payouts.batch_api import Batches, FoundingCalls, PausingCalls
-from node.payouts.disburse import Disbursing
+from node.payouts.batch_api import BatchApi, PayoutPauseApi, PayoutSetupApi
+from node.payouts.disburse import PayoutSender
 from node.payouts.inbox import BatchInbox
-from node.payouts.month_close import Closing
-from node.payouts.prepare import Preparing
-from node.payouts.signature_exchange import Passing
-from node.payouts.signing_api import Approving
-from node.payouts.treasury_api import TreasuryCalls
-from node.payouts.tron_account_api import TronPurse
-from node.tron.outbox import LOOK_S as TRON_LOOK_S
+from node.payouts.month_close import PayrollCalculator
+from node.payouts.prepare import BatchBuilder
+from node.payouts.signature_exchange import SignatureExchange
+from node.payouts.signing_api import SigningApi
+from node.payouts.treasury_api import TreasuryApi
+from node.payouts.tron_account_api import TronAccountApi
+from node.tron.outbox import POLL_S as TRON_LOOK_S
 from node.tron.outbox import TronOutbox
 from node.tron.worker_client import Tron
 
-SANDBOX_LOOK_S: Final = 0.5
+SANDBOX_POLL_S: Final = 0.5
 """The interval at which a devnet polls its TRON transactions. It is short because a devnet uses a local sandbox."""
 
 
@@ -30,12 +30,12 @@ class TronFeature:
     """The TRON client and its outbox of transactions."""
 
     def __init__(self, context: DaemonContext, client: Tron) -> None:
-        interval_s = SANDBOX_LOOK_S if context.terms.genesis.carrier is Carrier.LOOPBACK else TRON_LOOK_S
+        interval_s = SANDBOX_POLL_S if context.terms.genesis.carrier is Carrier.LOOPBACK else TRON_LOOK_S
         self.client = client
         self.outbox = TronOutbox(context.desk.store, client, context.log, interval_s)
         if payouts_of(context.terms) is None:
             secret = context.desk.secrets.account_key
-            FoundingCalls(client, self.outbox, context.network, secret).register(context.control)
+            PayoutSetupApi(client, self.outbox, context.network, secret).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Load the outbox, and start the client and the sender."""
@@ -47,17 +47,19 @@ class TronFeature:
 class PayoutFeature:
     """The preparation, signing and sending of payout batches."""
 
-    def __init__(self, context: DaemonContext, payouts: Payouts, payrolls: Closing, tron: TronFeature) -> None:
+    def __init__(
+        self, context: DaemonContext, payouts: Payouts, payrolls: PayrollCalculator, tron: TronFeature
+    ) -> None:
         control = context.control
         keys = context.desk.secrets.accounts
         signers = partial(_signers, context)
-        builder = Preparing(context.network, payouts, payrolls, tron.client, context.host.clock.now)
-        self._sender = Disbursing(payouts, tron.outbox, context.desk.home.payrolls, signers, context.log)
+        builder = BatchBuilder(context.network, payouts, payrolls, tron.client, context.host.clock.now)
+        self._sender = PayoutSender(payouts, tron.outbox, context.desk.home.payrolls, signers, context.log)
         self._exchange = _signature_exchange(context, payouts)
-        Batches(context.network, builder, self._sender, signers).register(control)
-        PausingCalls(payouts, tron.client, tron.outbox, keys).register(control)
+        BatchApi(context.network, builder, self._sender, signers).register(control)
+        PayoutPauseApi(payouts, tron.client, tron.outbox, keys).register(control)
         self._exchange.register(control)
-        Approving(payouts, builder, self._exchange, signers, keys).register(control)
+        SigningApi(payouts, builder, self._exchange, signers, keys).register(control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start sending batches and exchanging signatures."""
@@ -68,8 +70,8 @@ class PayoutFeature:
 def register_tron_calls(context: DaemonContext, outbox: TronOutbox | None) -> None:
     """Register the account and treasury calls, which also exist without TRON in order to say what is missing."""
     payouts = payouts_of(context.terms)
-    TronPurse(context.tron, outbox, payouts, context.desk.secrets.accounts).register(context.control)
-    TreasuryCalls(payouts, context.tron, outbox, partial(_signers, context)).register(context.control)
+    TronAccountApi(context.tron, outbox, payouts, context.desk.secrets.accounts).register(context.control)
+    TreasuryApi(payouts, context.tron, outbox, partial(_signers, context)).register(context.control)
 
 
 async def _signers(context: DaemonContext) -> Collection[Address]:
@@ -79,7 +81,7 @@ async def _signers(context: DaemonContext) -> Collection[Address]:
     return voted or (() if payouts is None else payouts.signers)
 
 
-def _signature_exchange(context: DaemonContext, payouts: Payouts) -> Passing:
+def _signature_exchange(context: DaemonContext, payouts: Payouts) -> SignatureExchange:
     """Create the exchange with the nodes of the signers and of the compliance key."""
     desk = context.desk
     signers = partial(_signers, context)
@@ -95,7 +97,7 @@ def _signature_exchange(context: DaemonContext, payouts: Payouts) -> Passing:
 
     inbox = BatchInbox(desk.home.inbox, context.network, payouts, signers, context.host.clock.now)
     partners = [NodeId(bytes.fromhex(node)) for node in desk.config.payouts_partners.split()]
-    return Passing(
+    return SignatureExchange(
         context.me,
         desk.secrets.accounts,
         context.network,

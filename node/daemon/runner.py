@@ -18,27 +18,27 @@ import trio
 
 from consensus.ids import NodeId
 from node.alerts.channels import channels_of
-from node.alerts.delivery import AlertSending
-from node.appliance.notify import beat, extend, extended, tell
-from node.backup.api import BackupCalls
-from node.backup.scheduler import DailyBackup
+from node.alerts.delivery import AlertSender
+from node.appliance.notify import extend, extend_while_busy, ping_watchdog, send
+from node.backup.api import BackupApi
+from node.backup.scheduler import BackupScheduler
 from node.config import Home
 from node.daemon.context import SupervisedTasks
 from node.daemon.wiring import Daemon, build
 from node.exits import UNAVAILABLE
-from node.health.monitor import NodeLooking
+from node.health.monitor import HealthMonitor
 from node.libp2p.swarm import Libp2pSwarm
 from node.log import EventLog
 from node.net.addresses import AddressBook
-from node.net.multiaddrs import binary
+from node.net.multiaddrs import encode_multiaddr
 from node.network_spec.network_file import NetworkTerms
 from node.overlay.machine import Received
-from node.sessions.key_api import Safekeeping
-from node.sessions.offload import ChunkMoving
-from node.sessions.open_home import OpenHome, opened, reclaim
+from node.sessions.key_api import KeyApi
+from node.sessions.offload import ChunkOffloader
+from node.sessions.open_home import OpenHome, open_for_writing, reclaim
 from node.settings import Config
-from node.supervisor import Supervision
-from node.transport_setup import Carried, carrier, onions_by
+from node.supervisor import TaskSupervisor
+from node.transport_setup import OpenTransport, onion_socks_endpoint, open_transport
 from node.wallet.vault import Secrets
 
 REFUSED_MAX: Final = 1000
@@ -57,7 +57,7 @@ async def run_node(
 ) -> None:
     """Run a node until SIGTERM or SIGINT. Errors that prevent the first start are raised, later ones are retried."""
     async with trio.open_nursery() as nursery:
-        tasks = SupervisedTasks(nursery, Supervision(log, home.path))
+        tasks = SupervisedTasks(nursery, TaskSupervisor(log, home.path))
         loop = _RestartLoop(home, config, terms, secrets, log, announce, tasks)
         _start_alerts(home, config, secrets, log, tasks)
         await tasks.supervision.supervise("store or tor", loop.run, lambda: loop.was_up)
@@ -67,9 +67,9 @@ async def run_node(
 
 def _start_alerts(home: Home, config: Config, secrets: Secrets, log: EventLog, tasks: SupervisedTasks) -> None:
     """Start alert delivery and the health monitor, which keep running while the daemon is down."""
-    channels = channels_of(config, partial(onions_by, home, config))
-    tasks.keep("alerts", AlertSending(home, secrets.identity.public.hex(), channels, log).run)
-    tasks.keep("looks", NodeLooking(home).run)
+    channels = channels_of(config, partial(onion_socks_endpoint, home, config))
+    tasks.keep("alerts", AlertSender(home, secrets.identity.public.hex(), channels, log).run)
+    tasks.keep("looks", HealthMonitor(home).run)
 
 
 class _RestartLoop:
@@ -102,11 +102,13 @@ class _RestartLoop:
     async def run(self) -> None:
         """Run until a signal arrives. Raise failures of the store or tor, and errors that stop the first start."""
         async with AsyncExitStack() as stack:
-            with extended(self._nursery):
+            with extend_while_busy(self._nursery):
                 desk = await stack.enter_async_context(
-                    opened(self._home, self._config, self._secrets, stays=True, on_full=self._on_full)
+                    open_for_writing(self._home, self._config, self._secrets, stays=True, on_full=self._on_full)
                 )
-                carried = await stack.enter_async_context(carrier(self._home, self._config, self._terms, self._log))
+                carried = await stack.enter_async_context(
+                    open_transport(self._home, self._config, self._terms, self._log)
+                )
                 back, left = await reclaim(desk)
             if desk.restored or back:
                 self._log.warning("store.restored", rows=sum(desk.restored.values()), sessions=len(back))
@@ -116,9 +118,11 @@ class _RestartLoop:
             with trio.CancelScope() as scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(stop_on_signal, nursery.cancel_scope, scope, self._log)
-                    await self._supervision.supervise("node", partial(self._run_daemons, desk, carried), lambda: self.was_up)
+                    await self._supervision.supervise(
+                        "node", partial(self._run_daemons, desk, carried), lambda: self.was_up
+                    )
 
-    async def _run_daemons(self, desk: OpenHome, carried: Carried) -> None:
+    async def _run_daemons(self, desk: OpenHome, carried: OpenTransport) -> None:
         """Run a daemon built from the store, and replace it whenever the keys are rotated."""
         while True:
             self._renewed = trio.Event()
@@ -147,22 +151,22 @@ class _RestartLoop:
 
     def _start_backups(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
         if self._config.backup_to:
-            daily = DailyBackup(self._home, self._secrets, self._log, daemon.host.clock.now)
-            BackupCalls(daily).register(daemon.control)
+            daily = BackupScheduler(self._home, self._secrets, self._log, daemon.host.clock.now)
+            BackupApi(daily).register(daemon.control)
             tasks.keep("backup", daily.run)
 
     def _start_offloading(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
         if self._config.store_chunks_to:
-            offloader = ChunkMoving(self._home, self._secrets.identity_seed, daemon.desk.store, daemon.desk.chunks)
+            offloader = ChunkOffloader(self._home, self._secrets.identity_seed, daemon.desk.store, daemon.desk.chunks)
             tasks.keep("chunks", partial(offloader.run, self._log))
 
-    async def _build(self, desk: OpenHome, carried: Carried) -> Daemon:
+    async def _build(self, desk: OpenHome, carried: OpenTransport) -> Daemon:
         identity = self._secrets.identity
-        nodes = {one.node: [binary(text) for text in one.addresses] for one in self._terms.bootstrap}
+        nodes = {one.node: [encode_multiaddr(text) for text in one.addresses] for one in self._terms.bootstrap}
         book = AddressBook(NodeId(identity.public), nodes)
         swarm = Libp2pSwarm(identity, carried.transport, book.locate, random.Random(os.urandom(16)))  # noqa: S311
         daemon = await build(desk, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion)
-        Safekeeping(daemon.desk, self._on_new_keys).register(daemon.control)
+        KeyApi(daemon.desk, self._on_new_keys).register(daemon.control)
         for peer in self._refused:
             daemon.peer.refuse(daemon.host.clock.now(), peer)
         return daemon
@@ -175,8 +179,8 @@ class _RestartLoop:
         if not self.was_up:
             self.was_up = True
             self._announce(daemon, addresses)
-            tell("READY=1")
-            self._nursery.start_soon(beat)
+            send("READY=1")
+            self._nursery.start_soon(ping_watchdog)
 
     def _on_full(self, why: str) -> None:
         self._log.error(
@@ -200,7 +204,7 @@ async def stop_on_signal(work: trio.CancelScope, everything: trio.CancelScope, l
             if work.cancel_called:
                 os._exit(UNAVAILABLE)
             log.info("node.shutdown")
-            tell("STOPPING=1")
+            send("STOPPING=1")
             work.cancel()
             everything.deadline = trio.current_time() + GRACE_S
             return

@@ -1,13 +1,13 @@
 """The wiring of the features that store sessions: replicas, recording and replication, and deletion."""
 
 from node.daemon.context import DaemonContext, SupervisedTasks
-from node.sessions.deletions.api import Deleting
-from node.sessions.deletions.deletion import Deletions
+from node.sessions.deletions.api import DeletionApi
+from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.retention import Retention
-from node.sessions.deletions.worker import Releasing
-from node.sessions.index.annotation_api import Annotating
-from node.sessions.playback_api import Watching
-from node.sessions.recorder_api import Keeping
+from node.sessions.deletions.worker import DeletionWorker
+from node.sessions.index.annotation_api import AnnotationApi
+from node.sessions.playback_api import PlaybackKeyApi
+from node.sessions.recorder_api import RecorderApi
 from node.sessions.replicas.recount import follows_older_release, recount
 from node.sessions.restore_api import RestoreApi
 
@@ -41,9 +41,9 @@ class SessionFeature:
         store = context.desk.store
         control = context.control
         self._storage = context.storage
-        Keeping(store, context.sessions.notify_sealed).register(control)
-        Annotating(store, context.annotations, context.host.clock.now).register(control)
-        Watching(store, context.desk.secrets).register(control)
+        RecorderApi(store, context.sessions.notify_sealed).register(control)
+        AnnotationApi(store, context.annotations, context.host.clock.now).register(control)
+        PlaybackKeyApi(store, context.desk.secrets).register(control)
         restoration = context.storage.restoration
         RestoreApi(store, restoration, context.index, context.annotations, context.presence).register(control)
 
@@ -58,10 +58,10 @@ class DeletionFeature:
 
     def __init__(self, context: DaemonContext) -> None:
         now = context.host.clock.now
-        deletions = Deletions(context.desk, context.annotations, now)
+        deletions = SessionDeleter(context.desk, context.annotations, now)
         retention = Retention(deletions, lambda: context.desk.config.retention_s, now)
-        self._worker = Releasing(context.host, deletions, context.replication, retention, context.log)
-        Deleting(deletions, self._worker.wake).register(context.control)
+        self._worker = DeletionWorker(context.host, deletions, context.replication, retention, context.log)
+        DeletionApi(deletions, self._worker.wake).register(context.control)
         context.storage.review.on_retired = self._worker.wake
 
     async def start(self, tasks: SupervisedTasks) -> None:

@@ -10,13 +10,13 @@ from typing import Any, Protocol, cast
 
 from consensus.calendar import Timeline
 from consensus.ids import Network, NodeId, SessionId
-from node.alerts.state import watched
+from node.alerts.state import load_health_state
 from node.chain.follower import Chain
 from node.chain.jsonrpc.server import RpcServer
 from node.config import Home
 from node.control.declaration import NoFields
-from node.control.server import Control, Request
-from node.daemon.chain_status import account, chain_status, storage
+from node.control.server import ControlServer, Request
+from node.daemon.chain_status import chain_status, credit_breakdown, session_storage
 from node.exits import UnavailableError, UsageError
 from node.health import check_exposure
 from node.health.calls import (
@@ -34,9 +34,9 @@ from node.health.calls import (
     ServiceAddresses,
     TorSummary,
 )
-from node.health.metrics import exposition
+from node.health.metrics import format_metrics
 from node.net.host import Host
-from node.net.multiaddrs import written_out
+from node.net.multiaddrs import format_multiaddr
 from node.net.presence import Presence
 from node.net.swarm import Swarm
 from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
@@ -56,24 +56,24 @@ from node.sessions.calls import (
     SessionRows,
     SessionsArguments,
 )
-from node.sessions.lifecycle import Sessions
-from node.sessions.onchain.anchoring import ABANDONED_HOURS, Anchoring, told
+from node.sessions.lifecycle import SessionLifecycle
+from node.sessions.onchain.anchoring import ABANDONED_HOURS, SessionAnchorer, anchored_session_json
 from node.sessions.replicas.placement import NEWEST
-from node.sessions.replicas.quota import Offering
+from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.services import StorageServices
 from node.store.replicas import ReplicaFiles
-from node.supervisor import Supervision
+from node.supervisor import TaskSupervisor
 from node.tor.interface import Tor
 
 
-class Met(Protocol):
+class ServiceEndpoint(Protocol):
     """The local address and onion address of a service."""
 
     address: str | None
     onion: str | None
 
 
-class Shown(Protocol):
+class DaemonView(Protocol):
     """The parts of the daemon that the status handlers read."""
 
     me: NodeId
@@ -86,29 +86,29 @@ class Shown(Protocol):
     peer: Peer
     swarm: Swarm
     presence: Presence
-    offering: Offering
-    sessions: Sessions
+    offering: StorageAdvertiser
+    sessions: SessionLifecycle
     storage: StorageServices
     replicas: ReplicaFiles
     tor: Tor | None
     chain: Chain | None
-    anchoring: Anchoring | None
+    anchoring: SessionAnchorer | None
     rpc: RpcServer | None
-    control: Control
-    parts: Supervision
+    control: ControlServer
+    parts: TaskSupervisor
 
     @property
-    def web(self) -> Met | None:
+    def web(self) -> ServiceEndpoint | None:
         """The web UI, if it is enabled."""
 
 
-class Calls:
+class StatusApi:
     """The handlers of the status calls and of the `/metrics` page."""
 
-    def __init__(self, daemon: Shown) -> None:
+    def __init__(self, daemon: DaemonView) -> None:
         self._daemon = daemon
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(STATUS, self._status)
         control.register(LEAKS, self._leaks)
@@ -123,7 +123,9 @@ class Calls:
 
     async def _leaks(self, _request: Request[NoFields]) -> LeakList:
         findings = check_exposure.leaks(os.getpid())
-        return {"findings": [{"code": one.code, "mend": one.mend, "stops": one.stops} for one in findings]}
+        return {
+            "findings": [{"code": finding.code, "mend": finding.mend, "stops": finding.stops} for finding in findings]
+        }
 
     async def _collect_status(self) -> DaemonStatus:
         daemon = self._daemon
@@ -136,14 +138,14 @@ class Calls:
             "network_id": daemon.network.hex(),
             "mode": daemon.terms.genesis.mode.name.lower(),
             "hour": daemon.calendar.hour(daemon.host.clock.now()),
-            "addresses": [written_out(address) for address in daemon.addresses],
+            "addresses": [format_multiaddr(address) for address in daemon.addresses],
             "chain": None
             if agreement is None
             else chain_status(agreement.participant, daemon.host.clock.now(), daemon.peer.clocks),
             "account": _account(daemon.chain),
             "transactions_waiting": 0 if daemon.chain is None else len(daemon.chain.mempool),
-            "rpc": _met(daemon.rpc),
-            "web": _met(daemon.web),
+            "rpc": _service_addresses(daemon.rpc),
+            "web": _service_addresses(daemon.web),
             "tor": _tor(daemon.tor),
             "peers": [node.hex() for node in daemon.peer.connected],
             "bytes_in": sum(received for received, _ in traffic.values()),
@@ -180,10 +182,10 @@ class Calls:
             node = NodeId(b"")
         if len(node) != 32:
             raise UsageError("a node ID must be 64 hex digits")
-        return account(self._daemon.peer.agreement.participant, node)
+        return credit_breakdown(self._daemon.peer.agreement.participant, node)
 
     async def _metrics(self, home: Home) -> str:
-        return exposition(await self._collect_status(), watched(home))
+        return format_metrics(await self._collect_status(), load_health_state(home))
 
     async def _sessions(self, request: Request[SessionsArguments]) -> SessionRows:
         """Return all sessions, or the newest `limit` sessions that precede `before`."""
@@ -221,8 +223,8 @@ class Calls:
         found = await daemon.chain.executor.list_anchored(first, height)
         rows = list[ChainSession]()
         for one in found:
-            row = cast(ChainSession, told(one, now_s, ABANDONED_HOURS * hour_s))
-            stored = storage(daemon.chain.participant, one.session)
+            row = cast(ChainSession, anchored_session_json(one, now_s, ABANDONED_HOURS * hour_s))
+            stored = session_storage(daemon.chain.participant, one.session)
             rows.append({**row, "session": one.session.hex(), "owner": one.owner.hex(), "storage": stored})
         return {"sessions": rows, "height": height}
 
@@ -231,18 +233,18 @@ def _session_row(row: Mapping[str, Any]) -> SessionRow:
     return cast(SessionRow, {**row, "session": row["session"].hex()})
 
 
-def _met(served: Met | None) -> ServiceAddresses | None:
+def _service_addresses(served: ServiceEndpoint | None) -> ServiceAddresses | None:
     return None if served is None else {"address": served.address, "onion": served.onion}
 
 
-def _failures(daemon: Shown) -> dict[str, int]:
+def _failures(daemon: DaemonView) -> dict[str, int]:
     """Count the unexpected errors since the process started, by component."""
     asked = [daemon.control.serving, *([] if daemon.rpc is None else [daemon.rpc.serving])]
     requests = sum(one.failures for one in asked)
     return {**daemon.parts.failures, **({"requests": requests} if requests else {})}
 
 
-def _queues(daemon: Shown) -> QueueLengths:
+def _queues(daemon: DaemonView) -> QueueLengths:
     """Return the lengths of the daemon's queues."""
     ours, others = daemon.peer.gossip.waiting()
     moves = daemon.peer.replicate.inventory.moves()
@@ -257,7 +259,7 @@ def _queues(daemon: Shown) -> QueueLengths:
     }
 
 
-def _offset(daemon: Shown, log: LogName) -> LogOffset:
+def _offset(daemon: DaemonView, log: LogName) -> LogOffset:
     """Return a log's local progress: its authors and size, and the generation and length of this node's own log."""
     shelf = daemon.peer.logs.shelf(log)
     own = shelf.chain(daemon.me)

@@ -24,17 +24,17 @@ from node.daemon.context import DaemonContext, Rows, SupervisedTasks
 from node.daemon.network_features import OnionFeature, PeerFeature, PresenceFeature, WebFeature
 from node.daemon.payout_features import PayoutFeature, TronFeature, register_tron_calls
 from node.daemon.session_features import DeletionFeature, ReplicaFeature, SessionFeature
-from node.daemon.status_api import Calls
+from node.daemon.status_api import StatusApi
 from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.host import TABLES, load
 from node.net.swarm import Swarm
 from node.network_spec.network_file import NetworkTerms, payouts_of
 from node.sessions.open_home import OpenHome
-from node.supervisor import Supervision
+from node.supervisor import TaskSupervisor
 from node.tor.interface import Tor
 from node.tor.rotation import RotatingOnion
-from node.web.process import PageProcess
+from node.web.process import WebProcess
 
 
 class DaemonFeature(Protocol):
@@ -56,13 +56,13 @@ class Daemon(DaemonContext):
         tor: Tor | None,
         rows: Rows,
         log: EventLog,
-        parts: Supervision | None = None,
+        parts: TaskSupervisor | None = None,
         onion: RotatingOnion | None = None,
     ) -> None:
         super().__init__(desk, terms, swarm, book, tor, rows, log, parts)
         self.rpc: RpcServer | None = None
         """The JSON-RPC server, if it is enabled."""
-        self.web: PageProcess | None = None
+        self.web: WebProcess | None = None
         """The web UI, if it is enabled."""
         self._replica_feature = ReplicaFeature(self)
         self._features: list[DaemonFeature] = [self._replica_feature, PeerFeature(self)]
@@ -76,7 +76,7 @@ class Daemon(DaemonContext):
             web = WebFeature(self)
             self.web = web.process
             self._features.append(web)
-        Calls(self).register(self.control)
+        StatusApi(self).register(self.control)
         host_events.subscribe(self)
 
     def _add_chain_features(self) -> None:
@@ -122,7 +122,7 @@ async def build(
     book: AddressBook,
     tor: Tor | None,
     log: EventLog,
-    parts: Supervision | None = None,
+    parts: TaskSupervisor | None = None,
     onion: RotatingOnion | None = None,
 ) -> Daemon:
     """Build a daemon without starting it. `parts` carries over the failure counts of this process's earlier daemons."""

@@ -31,8 +31,8 @@ def permissions(home: Home) -> Iterator[Finding]:
     if about.st_mode & 0o077:
         yield Finding("home.open", f"other users can read the data directory: run chmod 700 {home.path}")
     yield from readonly(home)
-    if (closed := ownership.locked(home.path, whole=True)) is not None:
-        yield Finding("file.foreign", ownership.mend(home.path, closed), stops=True)
+    if (closed := ownership.find_inaccessible(home.path, whole=True)) is not None:
+        yield Finding("file.foreign", ownership.ownership_message(home.path, closed), stops=True)
         return
     for path in (home.vault, home.tpm, home.onion, home.control):  # secrets and the control socket
         with suppress(FileNotFoundError):
@@ -53,7 +53,7 @@ def readonly(home: Home) -> Iterator[Finding]:
         yield Finding("home.readonly", f"{home.path} is not writable: {mend}", stops=True)
 
 
-class Open(NamedTuple):
+class IpSocket(NamedTuple):
     """An IP socket of a process."""
 
     table: str
@@ -67,7 +67,7 @@ class Open(NamedTuple):
         return not _is_loopback(self.local) or not (self.listens or _is_loopback(self.peer))
 
 
-def sockets(pid: int) -> list[Open]:
+def sockets(pid: int) -> list[IpSocket]:
     """Return the IP sockets of a process. Raises OSError without permission to see them."""
     own = set[str]()
     for entry in Path(f"/proc/{pid}/fd").iterdir():
@@ -82,7 +82,9 @@ def sockets(pid: int) -> list[Open]:
                 fields = line.split()
                 if fields[9] in own:
                     local, peer = (_address(text) for text in fields[1:3])
-                    found.append(Open(table, local, peer, table.startswith("tcp") and int(fields[3], 16) == _LISTEN))
+                    found.append(
+                        IpSocket(table, local, peer, table.startswith("tcp") and int(fields[3], 16) == _LISTEN)
+                    )
     return found
 
 
@@ -98,7 +100,7 @@ def leaks(daemon: int) -> Iterator[Finding]:
         yield Finding("leak.unknown", f"cannot inspect the daemon's sockets ({error.strerror}): {mend}")
 
 
-def _leaks(whose: str, found: Iterable[Open], *, may_connect: bool) -> Iterator[Finding]:
+def _leaks(whose: str, found: Iterable[IpSocket], *, may_connect: bool) -> Iterator[Finding]:
     for one in found:
         if one.leaves and one.listens:
             mend = "stop the node and remove whatever opened that port"

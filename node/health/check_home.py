@@ -11,23 +11,23 @@ from consensus.records import unpack
 from node import mounts
 from node.alerts.findings import Finding
 from node.appliance import recovery
-from node.backup.last_run import account_of, incomplete, late
+from node.backup.last_run import incomplete_warning, load_backup_status, overdue_warning
 from node.config import Home
-from node.console import counted, size
+from node.console import format_count, size
 from node.exits import CommandError, reason
-from node.sessions.deletions.queries import DUE, noted
-from node.sessions.key_restore_test import last, mend
-from node.sessions.missing_keys import KEYS_MISSING, lacks_keys
-from node.sessions.read_home import reading
+from node.sessions.deletions.queries import DUE, orphan_totals
+from node.sessions.key_restore_test import key_test_advice, load_key_test
+from node.sessions.missing_keys import KEYS_MISSING, is_missing_keys
+from node.sessions.read_home import open_for_reading
 from node.sessions.records import newest
-from node.store.compaction import is_worth_it
-from node.store.integrity import MEND, is_behind
+from node.store.compaction import should_compact
+from node.store.integrity import RECOVER_HINT, is_behind
 from node.store.reading import StoreDamagedError, has_store, read_only
 from node.wallet.tpm import unseal
 from node.wallet.vault import needs_passphrase
 from pipeline.proofs.manifest import Signed, open_opening
 
-YOUNGEST: Final = 10
+RECENT_SESSIONS: Final = 10
 """The number of recent sessions whose key generation is checked. Later sessions have later keys unless the clock was
 wrong.
 """
@@ -35,9 +35,9 @@ wrong.
 
 def folder(home: Home) -> Iterator[Finding]:
     """Check that the data directory's disk is mounted and its settings are valid."""
-    if (place := mounts.unmounted(home.path)) is not None:
+    if (place := mounts.missing_mount(home.path)) is not None:
         is_home = home.version.exists()  # a stale line in /etc/fstab, or a directory created on the empty mount point
-        yield Finding("home.unmounted", mounts.mend(home.path, place), stops=not is_home)
+        yield Finding("home.unmounted", mounts.unmounted_message(home.path, place), stops=not is_home)
         if not is_home:
             return
     try:
@@ -65,7 +65,7 @@ def vault(home: Home) -> Iterator[Finding]:
     except CommandError as error:
         yield Finding("vault.damaged", str(error), stops=True)
     else:
-        if lacks_keys(home):
+        if is_missing_keys(home):
             yield Finding("vault.outdated", KEYS_MISSING)
         if not closed:
             mend = (
@@ -89,54 +89,58 @@ def records(home: Home) -> Iterator[Finding]:
     """Check for an outdated store, orphaned chunk files, and sessions that the retention policy is about to delete."""
     try:
         with read_only(home.store) as reader:
-            behind, (files, count), due = is_behind(reader.get, home.redo), noted(reader), reader.count(DUE)
+            behind, (files, count), due = is_behind(reader.get, home.redo), orphan_totals(reader), reader.count(DUE)
             taken, free = reader.file_usage()
     except FileNotFoundError:
         if home.redo.exists():
-            yield Finding("store.missing", f"the record store is missing from {home.store}: {MEND}", stops=True)
+            yield Finding("store.missing", f"the record store is missing from {home.store}: {RECOVER_HINT}", stops=True)
         return
     except (OSError, StoreDamagedError):
         return  # reported by the check of the restore test
     if behind:
-        yield Finding("store.behind", f"the record store is out of date: {MEND}")
-    if is_worth_it(taken, free):
+        yield Finding("store.behind", f"the record store is out of date: {RECOVER_HINT}")
+    if should_compact(taken, free):
         mend = "restart the node to compact it, which needs as much free disk space as the live records use"
         yield Finding("store.loose", f"{size(free)} of the store's {size(taken)} is unused: {mend}")
     if files:
         mend = "run `lucid-node recover` for details, or `lucid-node delete --unknown` to free the space"
         yield Finding(
-            "store.unknown", f"found {counted(files, 'chunk file')} ({size(count)}) of no known session: {mend}"
+            "store.unknown", f"found {format_count(files, 'chunk file')} ({size(count)}) of no known session: {mend}"
         )
     if due:
         mend = "keep a session with `lucid-node hold SESSION`, or change store.retention to keep all"
         yield Finding(
-            "retention.due", f"the retention policy will delete {counted(due, 'session')} within a day: {mend}"
+            "retention.due", f"the retention policy will delete {format_count(due, 'session')} within a day: {mend}"
         )
 
 
-def backed_up(home: Home) -> Iterator[Finding]:
+def check_backup(home: Home) -> Iterator[Finding]:
     """Report a backup that is incomplete, or overdue at the configured destination."""
     try:
         config = home.config()
     except CommandError:
         return  # reported by the check of the settings
-    account = account_of(home)
-    if wanted := late(account, Millis(time.time_ns() // 1_000_000)) if config.backup_to else incomplete(account):
+    account = load_backup_status(home)
+    if (
+        wanted := overdue_warning(account, Millis(time.time_ns() // 1_000_000))
+        if config.backup_to
+        else incomplete_warning(account)
+    ):
         yield Finding("backup.late", wanted)
 
 
-def drilled(home: Home) -> Iterator[Finding]:
+def check_restore_test(home: Home) -> Iterator[Finding]:
     """Check that a key export that covers all current keys has passed a restore test."""
     if not has_store(home.store):
         return
     try:
-        with reading(home) as reader:
-            youngest = islice(newest(reader), YOUNGEST)
+        with open_for_reading(home) as reader:
+            youngest = islice(newest(reader), RECENT_SESSIONS)
             openings = [reader.get("sessions", (one.session,)) for one in youngest]
-            used = [open_opening(unpack(Signed, one)).key_generation for one in openings if one is not None]
+            used = [open_opening(unpack(Signed, opening)).key_generation for opening in openings if opening is not None]
     except CommandError as error:
         yield Finding("store.damaged", str(error), stops=True)
         return
-    wanted = mend(last(home.drill), used, Millis(time.time_ns() // 1_000_000))
+    wanted = key_test_advice(load_key_test(home.drill), used, Millis(time.time_ns() // 1_000_000))
     if wanted is not None:
         yield Finding("drill.due", wanted)

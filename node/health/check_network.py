@@ -12,13 +12,13 @@ from typing import Final
 from node.alerts.findings import Finding
 from node.config import Home
 from node.exits import CommandError
-from node.net.endpoints import BadEndpointError, Endpoint, parse_endpoint, spelled
-from node.network_spec.membership import carrier_of, joined
+from node.net.endpoints import BadEndpointError, Endpoint, format_endpoint, parse_endpoint
+from node.network_spec.membership import carrier_of, joined_network
 from node.network_spec.network_file import Carrier
 from node.settings import Config
 from node.tor.bridges import NoTransportError, torrc_of
 from node.tor.interface import SYSTEM_SOCKS, TorOutdatedError, ensure_version, is_private
-from node.transport_setup import more_torrc
+from node.transport_setup import read_extra_torrc
 
 ANSWER_S: Final = 5.0
 _VERSION: Final = re.compile(r"[Tt]or\W+(?:version )?\"?(\d+\.\d+\.\d+\.\d+)")
@@ -28,7 +28,7 @@ _REPLY_BYTES: Final = 4096
 def membership(home: Home) -> Iterator[Finding]:
     """Check that the node has joined a network and that its settings fit that network."""
     try:
-        terms = joined(home)
+        terms = joined_network(home)
         if terms is not None:
             carrier_of(home, terms)
     except CommandError as error:
@@ -45,7 +45,7 @@ def membership(home: Home) -> Iterator[Finding]:
 def tor(home: Home) -> Iterator[Finding]:
     """Check the configured tor, if the network runs over Tor."""
     try:
-        config, terms = home.config(), joined(home)
+        config, terms = home.config(), joined_network(home)
         if terms is None or carrier_of(home, terms) is not Carrier.TOR:
             return
     except CommandError:
@@ -53,7 +53,7 @@ def tor(home: Home) -> Iterator[Finding]:
     if config.tor_mode == "system":
         yield from _system(home, config)
     elif config.tor_mode == "external":
-        yield from _answering(config.tor_socks, "tor.socks")
+        yield from _check_reachable(config.tor_socks, "tor.socks")
     elif shutil.which("tor") is None:
         yield Finding("tor.missing", "tor is not installed: apt-get install tor", stops=True)
     else:
@@ -65,16 +65,16 @@ def tor(home: Home) -> Iterator[Finding]:
             mend = f"check the system load and the disk that holds {shutil.which('tor')}"
             yield Finding("tor.frozen", f"`tor --version` timed out after {ANSWER_S:g} s: {mend}", stops=True)
             return
-        yield from _old(home, config, said)
+        yield from _check_version(home, config, said)
         try:
             torrc_of(config.tor_bridges)
         except NoTransportError as error:
             yield Finding("tor.bridges", str(error), stops=True)
 
 
-def _old(home: Home, config: Config, said: str) -> Iterator[Finding]:
+def _check_version(home: Home, config: Config, said: str) -> Iterator[Finding]:
     found = _VERSION.search(said)
-    private = is_private(more_torrc(home))
+    private = is_private(read_extra_torrc(home))
     try:
         ensure_version(found[1] if found else "unknown", private=private, allow_outdated=config.tor_allow_outdated)
     except TorOutdatedError as error:
@@ -82,43 +82,47 @@ def _old(home: Home, config: Config, said: str) -> Iterator[Finding]:
 
 
 def _system(home: Home, config: Config) -> Iterator[Finding]:
-    unreachable = list(_answering(config.tor_control, "tor.control"))
+    unreachable = list(_check_reachable(config.tor_control, "tor.control"))
     if unreachable:
         yield from unreachable
         return
-    yield from _answering(config.tor_socks or spelled(SYSTEM_SOCKS), "tor.socks")
+    yield from _check_reachable(config.tor_socks or format_endpoint(SYSTEM_SOCKS), "tor.socks")
     control = parse_endpoint(config.tor_control)
     said = _protocol(control)
     if not said:
         mend = "restart it (`systemctl restart tor`)"
-        yield Finding("tor.frozen", f"tor at {spelled(control)} is not responding: {mend}", stops=True)
+        yield Finding("tor.frozen", f"tor at {format_endpoint(control)} is not responding: {mend}", stops=True)
         return
-    yield from _old(home, config, said)
+    yield from _check_version(home, config, said)
     methods = re.search(r"METHODS=([A-Z,]+)", said)
     if methods is not None and "NULL" in methods[1].split(","):
         mend = "set CookieAuthentication 1 in its torrc and reload it"
-        yield Finding("tor.open", f"tor at {spelled(control)} accepts commands from any user on this machine: {mend}")
+        yield Finding(
+            "tor.open", f"tor at {format_endpoint(control)} accepts commands from any user on this machine: {mend}"
+        )
 
 
-def _answering(place: str, code: str) -> Iterator[Finding]:
+def _check_reachable(place: str, code: str) -> Iterator[Finding]:
     try:
         endpoint = parse_endpoint(place)
     except BadEndpointError as error:
         yield Finding(code, f"{code}: {error}", stops=True)
         return
     try:
-        _connected(endpoint).close()
+        _connect(endpoint).close()
     except PermissionError:
         mend = "add this user to the socket's group (Debian: `adduser NAME debian-tor`) and log in again"
-        yield Finding(code, f"this user may not access {spelled(endpoint)}: {mend}", stops=True)
+        yield Finding(code, f"this user may not access {format_endpoint(endpoint)}: {mend}", stops=True)
     except OSError as error:
         mend = "start tor (`systemctl start tor`), or correct the address in config.toml"
         yield Finding(
-            code, f"cannot connect to tor at {spelled(endpoint)} ({error.strerror or error}): {mend}", stops=True
+            code,
+            f"cannot connect to tor at {format_endpoint(endpoint)} ({error.strerror or error}): {mend}",
+            stops=True,
         )
 
 
-def _connected(endpoint: Endpoint) -> socket.socket:
+def _connect(endpoint: Endpoint) -> socket.socket:
     if isinstance(endpoint, Path):
         family: socket.AddressFamily = socket.AF_UNIX
         address: str | tuple[str, int] = str(endpoint)
@@ -137,7 +141,7 @@ def _connected(endpoint: Endpoint) -> socket.socket:
 def _protocol(control: Endpoint) -> str:
     """Return tor's PROTOCOLINFO response (version and authentication methods); empty if it does not respond."""
     try:
-        with _connected(control) as sock:
+        with _connect(control) as sock:
             sock.sendall(b"PROTOCOLINFO 1\r\nQUIT\r\n")
             said, until = b"", time.monotonic() + ANSWER_S
             while len(said) < _REPLY_BYTES and time.monotonic() < until and (part := sock.recv(_REPLY_BYTES)):

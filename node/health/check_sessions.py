@@ -6,12 +6,12 @@ from typing import Final
 
 from consensus.ids import Millis, SessionId
 from node.alerts import Alert
-from node.alerts.anomalies import COMPARED_DAYS, PastSession, abandoned, cut_short, unusual
+from node.alerts.anomalies import COMPARED_DAYS, PastSession, check_aborted, check_interrupted, check_length
 from node.alerts.rules import DAY_MS
 from node.config import Home
 from node.sessions import summaries
-from node.sessions.read_home import reading
-from node.sessions.records import HOLDS, Reading, load, newest, opened_at
+from node.sessions.read_home import open_for_reading
+from node.sessions.records import HOLDS, RowSource, load, newest, opened_at
 from node.sessions.summaries import Summary, read_row
 from node.store.reading import has_store
 
@@ -27,7 +27,7 @@ def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[
         return [], dict(before)
     figures = {name: value for name, value in before.items() if not name.startswith(_OPEN)}
     were_open = [SessionId(bytes.fromhex(name.removeprefix(_OPEN))) for name in before.keys() - figures.keys()]
-    with reading(home) as reader:
+    with open_for_reading(home) as reader:
         found = {one.session: one for one in (*islice(newest(reader), SESSIONS), *_summaries(reader, were_open))}
         figures |= {_OPEN + session.hex(): one.started for session, one in found.items() if one.ended is None}
         past = sorted((_past(one) for one in found.values() if one.ended is not None), key=lambda one: one.ended)
@@ -35,25 +35,25 @@ def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[
         if "ended" not in before:
             return [], figures
         many = None
-        if abs(now - before.get("abandoned", 0)) > DAY_MS and abandoned(past, now):
+        if abs(now - before.get("abandoned", 0)) > DAY_MS and check_aborted(past, now):
             # On a busy machine the newest sessions do not cover the whole baseline period.
             month = takewhile(lambda one: one.started > now - COMPARED_DAYS * DAY_MS, newest(reader))
-            many = abandoned([_past(one) for one in month if one.ended is not None], now)
+            many = check_aborted([_past(one) for one in month if one.ended is not None], now)
     if many:
         figures["abandoned"] = now
     fresh = [at for at, one in enumerate(past) if one.ended > before["ended"]]
-    odd = [unusual(past[at], past[:at]) for at in fresh]
-    odd += [cut_short([past[at] for at in fresh]), many]
+    odd = [check_length(past[at], past[:at]) for at in fresh]
+    odd += [check_interrupted([past[at] for at in fresh]), many]
     return [one for one in odd if one is not None], figures
 
 
-def held_bytes(reader: Reading) -> tuple[int, int]:
+def held_bytes(reader: RowSource) -> tuple[int, int]:
     """Count the sessions on legal hold, and the bytes of their chunks."""
     held = [SessionId(bytes(key[0])) for key, _ in reader.scan(HOLDS)]  # type: ignore[arg-type]
     return len(held), sum(one.bytes_out for one in _summaries(reader, held))
 
 
-def _summaries(reader: Reading, sessions: list[SessionId]) -> Iterator[Summary]:
+def _summaries(reader: RowSource, sessions: list[SessionId]) -> Iterator[Summary]:
     """Yield the summaries of those sessions that are on this disk."""
     for session in sessions:
         if (opening := reader.get("sessions", (session,))) is None:

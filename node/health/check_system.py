@@ -16,9 +16,9 @@ from typing import Final
 from node.alerts.findings import Check, Finding
 from node.appliance import service
 from node.config import Home, display
-from node.console import moment, size
+from node.console import format_time, size
 from node.exits import CommandError
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.store.files import ChunkFiles
 from node.store.replicas import ReplicaFiles
 
@@ -83,7 +83,7 @@ def free_bytes(home: Home) -> int:
 
 def disk(home: Home) -> Iterator[Finding]:
     """Check the disk for errors, for free space, and for room for the replicas that the node has offered to store."""
-    yield from failing(home)
+    yield from check_disk_errors(home)
     free = free_bytes(home)
     if free < DISK_LOW_BYTES:
         full = free < DISK_FULL_BYTES
@@ -107,7 +107,7 @@ def disk(home: Home) -> Iterator[Finding]:
         )
 
 
-def failing(home: Home, system: Path = Path("/sys")) -> Iterator[Finding]:
+def check_disk_errors(home: Home, system: Path = Path("/sys")) -> Iterator[Finding]:
     """Check ext4's error counter, which rises when an SD card wears out, for example."""
     device = home.path.stat().st_dev
     with suppress(OSError, ValueError):
@@ -123,11 +123,11 @@ def failing(home: Home, system: Path = Path("/sys")) -> Iterator[Finding]:
 def clock(home: Home) -> Iterator[Finding]:
     """Check the clock against signed timestamps that must be in the past, and check that it is synchronised."""
     now = time.time()
-    for what, since in _signed(home):
+    for what, since in _signed_times(home):
         if now < since - CLOCK_S:
             yield Finding(
                 "clock.behind",
-                f"the clock shows {moment(int(now * 1000))}, which is before {what} was created: set the clock",
+                f"the clock shows {format_time(int(now * 1000))}, which is before {what} was created: set the clock",
                 stops=True,
             )
             return
@@ -141,10 +141,10 @@ def clock(home: Home) -> Iterator[Finding]:
             )
 
 
-def _signed(home: Home) -> Iterator[tuple[str, float]]:
+def _signed_times(home: Home) -> Iterator[tuple[str, float]]:
     """Yield documents that others signed, each with its time in Unix seconds."""
     try:
-        terms = joined(home)
+        terms = joined_network(home)
     except CommandError:
         terms = None  # reported by the check of the network
     if terms is not None:

@@ -4,10 +4,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
-from node.alerts.findings import TWICE, Check, Finding
+from node.alerts.findings import DUPLICATE_IDENTITY, Check, Finding
 from node.appliance import firewall
 from node.config import Home
-from node.control.client import PATIENCE_S, DaemonStartingError, NoDaemonError, ask, connect, served_by
+from node.control.client import PATIENCE_S, DaemonStartingError, NoDaemonError, ask, connect, peer_pid
 from node.exits import CommandError, reason
 from node.health import check_exposure, check_network, check_system
 from node.health import check_home as at_home
@@ -15,12 +15,12 @@ from node.health.calls import LEAKS, STATUS
 from node.updates.status import updates
 
 
-def examined(home: Home, checks: Mapping[str, Check]) -> list[tuple[str, list[Finding]]]:
+def run_checks(home: Home, checks: Mapping[str, Check]) -> list[tuple[str, list[Finding]]]:
     """Run the checks and return the findings of each."""
-    return [(name, list(_looked(check, home))) for name, check in checks.items()]
+    return [(name, list(_run_check(check, home))) for name, check in checks.items()]
 
 
-def _looked(check: Check, home: Home) -> Iterator[Finding]:
+def _run_check(check: Check, home: Home) -> Iterator[Finding]:
     """Run one check. An unreadable file becomes a finding, so that the other checks still run."""
     try:
         yield from check(home)
@@ -28,7 +28,7 @@ def _looked(check: Check, home: Home) -> Iterator[Finding]:
         yield Finding("file.unreadable", f"{error.filename or home.path}: {reason(error)}", stops=True)
 
 
-def of_machine() -> dict[str, Check]:
+def machine_checks() -> dict[str, Check]:
     """Return the checks that do not depend on the caller's terminal or desktop."""
     return {
         "Python": check_system.python,
@@ -37,14 +37,14 @@ def of_machine() -> dict[str, Check]:
         "permissions": check_exposure.permissions,
         "key vault": at_home.vault,
         "records": at_home.records,
-        "restore drill": at_home.drilled,
-        "backup": at_home.backed_up,
+        "restore drill": at_home.check_restore_test,
+        "backup": at_home.check_backup,
         "network": check_network.membership,
         "tor": check_network.tor,
         "setpriv": check_system.program("setpriv", "util-linux", stops=True),
-        "daemon": daemon,
+        "daemon": check_daemon,
         "service": check_system.boot,
-        "firewall": firewall.loaded,
+        "firewall": firewall.check_loaded,
         "updates": updates,
         "disk": check_system.disk,
         "clock": check_system.clock,
@@ -52,28 +52,28 @@ def of_machine() -> dict[str, Check]:
     }
 
 
-def daemon(home: Home) -> Iterator[Finding]:
+def check_daemon(home: Home) -> Iterator[Finding]:
     """Check that the daemon responds, that its tor is up, and that none of its sockets bypasses tor."""
     try:
         facts = ask(home.path, STATUS, patience_s=PATIENCE_S)
-        pid = _served_by(home)
+        pid = _daemon_pid(home)
     except NoDaemonError as error:
         yield Finding("daemon.absent", str(error))
         return
     except TimeoutError:
-        pid = _served_by(home)
+        pid = _daemon_pid(home)
         mend = f"run `kill -KILL {pid}`, then start it again"
         yield Finding(
             "daemon.frozen", f"the daemon (process {pid}) did not respond within {PATIENCE_S:g} s: {mend}", stops=True
         )
     except DaemonStartingError as error:
-        pid = _served_by(home)
+        pid = _daemon_pid(home)
         yield Finding("daemon.starting", str(error))
     except CommandError as error:
         yield Finding("daemon.refuses", str(error), stops=True)
         return
     else:
-        yield from told(facts)
+        yield from status_findings(facts)
     yield from _leaks(home, pid)
 
 
@@ -85,21 +85,21 @@ def _leaks(home: Home, pid: int) -> list[Finding]:
     found = list(check_exposure.leaks(pid))
     if any(one.code == "leak.unknown" for one in found):
         with suppress(CommandError, TimeoutError):
-            return [Finding(**one) for one in ask(home.path, LEAKS, patience_s=PATIENCE_S)["findings"]]
+            return [Finding(**finding) for finding in ask(home.path, LEAKS, patience_s=PATIENCE_S)["findings"]]
     return found
 
 
-def told(facts: Mapping[str, Any]) -> Iterator[Finding]:
+def status_findings(facts: Mapping[str, Any]) -> Iterator[Finding]:
     """Yield the problems that a daemon's status shows."""
     yield from _tor(facts.get("tor"))
     if facts.get("identity_twice"):
-        yield Finding("identity.twice", TWICE, stops=True)
+        yield Finding("identity.twice", DUPLICATE_IDENTITY, stops=True)
 
 
-def _served_by(home: Home) -> int:
+def _daemon_pid(home: Home) -> int:
     """Return the ID of the process that serves the control socket."""
     with connect(home.path, PATIENCE_S) as sock:
-        return served_by(sock)
+        return peer_pid(sock)
 
 
 def _tor(facts: dict[str, Any] | None) -> Iterator[Finding]:

@@ -19,34 +19,34 @@ import trio
 
 from consensus.errors import LucidError
 from consensus.ids import Millis
-from node.alerts import Alert, AlertState, Severity, told
+from node.alerts import Alert, AlertState, Severity, queue_alert
 from node.alerts.channels import channels_of
 from node.alerts.findings import Check, Finding
-from node.alerts.rules import BLIND_MS, DAY_MS, judged
-from node.alerts.state import NodeWatch, keep_watched, watched
+from node.alerts.rules import BLIND_MS, DAY_MS, evaluate_rules
+from node.alerts.state import HealthState, load_health_state, store_health_state
 from node.alerts.weekly_report import WEEKLY, report
 from node.config import Home
-from node.console import counted, moment, size, span
-from node.control.client import PATIENCE_S, connect, served_by
+from node.console import format_count, format_time, size, span
+from node.control.client import PATIENCE_S, connect, peer_pid
 from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError
 from node.health import check_exposure, check_system, doctor
 from node.health import check_home as at_home
 from node.health.check_sessions import held_bytes, session_alerts
-from node.health.report_data import week_of
+from node.health.report_data import collect_report_data
 from node.health.status import status_of
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.clocks import OFFSET_MS_MAX
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
-from node.sessions.read_home import reading
+from node.sessions.read_home import open_for_reading
 from node.store.reading import has_store
-from node.transport_setup import onions_by
+from node.transport_setup import onion_socks_endpoint
 from node.updates.status import updates
 from pipeline.child import child
 
-LOOK_S: Final = 300.0
+CHECK_INTERVAL_S: Final = 300.0
 OWED_MS: Final = 2 * DAY_MS
 STALLED_HOURS: Final = 6
 WEEK_MS: Final = 7 * DAY_MS
@@ -56,7 +56,7 @@ SENT: Final = 10
 """The exit code of a check whose alerts could not be written to disk but were sent directly."""
 
 
-class NodeLooking:
+class HealthMonitor:
     """The task that starts the health check process periodically."""
 
     def __init__(self, home: Home) -> None:
@@ -67,7 +67,7 @@ class NodeLooking:
         command = [sys.executable, "-P", "-m", "node.health.monitor", str(self._home.path)]
         sent = -math.inf
         while True:
-            await trio.sleep(LOOK_S)
+            await trio.sleep(CHECK_INTERVAL_S)
             quiet = ["quiet"] if trio.current_time() - sent < DAY_MS / 1000 else []
             async with child([*command, *quiet], stderr=STDERR) as running:
                 status = await running.wait()
@@ -86,9 +86,9 @@ class AlertWriteError(LucidError):
         self.node = node
 
 
-def look(home: Home, now: Millis) -> NodeWatch:
+def check_once(home: Home, now: Millis) -> HealthState:
     """Run the checks once and queue the resulting alerts. Raises CommandError, OSError or AlertWriteError."""
-    before = watched(home)
+    before = load_health_state(home)
     status = None
     with suppress(CommandError):  # for example a damaged store, which its own check reports
         status = status_of(home)
@@ -96,19 +96,21 @@ def look(home: Home, now: Millis) -> NodeWatch:
         "home": at_home.folder,
         "permissions": check_exposure.readonly,
         "records": at_home.records,
-        "restore drill": at_home.drilled,
-        "backup": at_home.backed_up,
+        "restore drill": at_home.check_restore_test,
+        "backup": at_home.check_backup,
         "updates": updates,
         "disk": check_system.disk,
         "clock": check_system.clock,
     }
     if status is not None:
-        checks |= {"holds": holds, "daemon": partial(_daemon, status, before.figures, now)}
+        checks |= {"holds": check_holds, "daemon": partial(_daemon, status, before.figures, now)}
     found: dict[str, str] = {}
-    for _, findings in doctor.examined(home, checks):
-        for one in findings:
-            found[one.code] = f"{found[one.code]}; {one.mend}" if one.code in found else one.mend
-    held, alerts = judged(before.held, found, before.looked, now, has_daemon=status is not None and status["running"])
+    for _, findings in doctor.run_checks(home, checks):
+        for finding in findings:
+            found[finding.code] = f"{found[finding.code]}; {finding.mend}" if finding.code in found else finding.mend
+    held, alerts = evaluate_rules(
+        before.held, found, before.looked, now, has_daemon=status is not None and status["running"]
+    )
     if before.looked and now - before.looked > BLIND_MS:
         off = f"the node was off, or could not run its health check, for {span(now - before.looked)}"
         alerts.append(Alert("NodeDown", off, state=AlertState.RESOLVED, since=before.looked, until=now))
@@ -116,18 +118,18 @@ def look(home: Home, now: Millis) -> NodeWatch:
     if status is not None:
         odd, figures = session_alerts(home, before.figures, now)
         alerts += odd
-        figures |= _figures(status)
+        figures |= _measurements(status)
     if home.config().alerts_report and abs(now - figures.setdefault("reported", now)) >= WEEK_MS:
         figures["reported"] = now
-        if text := report(week_of(home, now)):
+        if text := report(collect_report_data(home, now)):
             alerts.append(Alert(WEEKLY, text, Severity.INFO))
-    if lost := [alert for alert in alerts if not told(home, alert)]:
+    if lost := [alert for alert in alerts if not queue_alert(home, alert)]:
         raise AlertWriteError(lost, (status or {}).get("node", ""))
-    keep_watched(home, after := NodeWatch(now, found, held, figures))
+    store_health_state(home, after := HealthState(now, found, held, figures))
     return after
 
 
-def _figures(status: Mapping[str, Any]) -> dict[str, int]:
+def _measurements(status: Mapping[str, Any]) -> dict[str, int]:
     """Return the measurements that the next check compares against."""
     chain = status.get("chain") or {}
     backup = status["backup"] or {}
@@ -143,14 +145,14 @@ def _daemon(status: Mapping[str, Any], before: Mapping[str, int], now: Millis, h
         mend = "run `lucid-node payout sign` to review and sign them"
         yield Finding(
             "payouts.unsigned",
-            f"the payouts of {counted(len(status['payouts_unsigned']), 'payout period')} are waiting for signatures: "
+            f"the payouts of {format_count(len(status['payouts_unsigned']), 'payout period')} are waiting for signatures: "
             f"{mend}",
         )
     if status["payouts_unattested"]:
         mend = "run `lucid-node payout attest --approved FILE` with the recipients who passed the KYC check"
         yield Finding(
             "payouts.unattested",
-            f"the payouts of {counted(len(status['payouts_unattested']), 'payout period')} are waiting for "
+            f"the payouts of {format_count(len(status['payouts_unattested']), 'payout period')} are waiting for "
             f"attestation: {mend}",
         )
     if status["network"] is None:
@@ -158,15 +160,15 @@ def _daemon(status: Mapping[str, Any], before: Mapping[str, int], now: Millis, h
     if not status["running"]:
         yield Finding("node.absent", status["reason"])
         return
-    yield from doctor.told(status)
+    yield from doctor.status_findings(status)
     with connect(home.path, PATIENCE_S) as sock:
-        yield from check_exposure.leaks(served_by(sock))
+        yield from check_exposure.leaks(peer_pid(sock))
     if not status["peers"] and (status["directory"] > 1 or _knows_others(home, status["node"])):
         mend = "check this machine's internet connection, and that `lucid-node status` shows tor as up"
         yield Finding("peers.none", f"none of {status['directory']} known nodes is connected: {mend}")
     if (chain := status["chain"]) is not None:
         yield from _chain(home, chain, status["hour"], before)
-        yield from uncredited(status["replicas_held"])
+        yield from check_uncredited(status["replicas_held"])
     count = sum(status["failures"].values())
     if count and count != before.get("failures", 0):  # the counts start at 0 with each process
         parts = ", ".join(f"{part} {count}" for part, count in status["failures"].items())
@@ -178,13 +180,13 @@ def _daemon(status: Mapping[str, Any], before: Mapping[str, int], now: Millis, h
     if since and now - since > OWED_MS:
         yield Finding(
             "replicas.owed",
-            f"{counted(status['chunks_owed'], 'chunk is', 'chunks are')} under-replicated, the oldest for "
+            f"{format_count(status['chunks_owed'], 'chunk is', 'chunks are')} under-replicated, the oldest for "
             f"{span(now - since)}: the network has too little space or too few nodes; "
             "run `lucid-node backup --chunks` to protect them meanwhile",
         )
 
 
-def uncredited(held: int) -> Iterator[Finding]:
+def check_uncredited(held: int) -> Iterator[Finding]:
     """Report replicas that do not fit into a claim, and so earn no storage credit."""
     if held > ENTRIES_MAX:
         yield Finding(
@@ -196,7 +198,7 @@ def uncredited(held: int) -> Iterator[Finding]:
 
 
 def _knows_others(home: Home, me: str) -> bool:
-    terms = joined(home)
+    terms = joined_network(home)
     return terms is not None and any(one.node.hex() != me for one in terms.bootstrap)
 
 
@@ -207,23 +209,23 @@ def _chain(home: Home, chain: Mapping[str, Any], hour: int, before: Mapping[str,
     final = chain["final_hour"]
     if chain["voters"] and hour - final > STALLED_HOURS and before.get("final_hour") == final:
         mend = "the network resumes automatically once two thirds of its voters are online; check that your node is"
-        terms = joined(home)
-        since = f"epoch {final}" if terms is None else moment(calendar_of(terms).starts(final))
+        terms = joined_network(home)
+        since = f"epoch {final}" if terms is None else format_time(calendar_of(terms).starts(final))
         yield Finding("chain.stalled", f"the chain has finalised nothing since {since}: {mend}")
 
 
-def holds(home: Home) -> Iterator[Finding]:
+def check_holds(home: Home) -> Iterator[Finding]:
     """Report sessions on legal hold that leave too little disk space for anything else."""
     if not has_store(home.store):
         return
-    with reading(home) as reader:
+    with open_for_reading(home) as reader:
         count, taken = held_bytes(reader)
     room = home.config().quota_gb * 10**9 or taken + check_system.free_bytes(home)
     if taken > HELD_PART * room:
         mend = "run `lucid-node hold SESSION --release` for holds that are no longer needed, or add disk space"
         yield Finding(
             "hold.room",
-            f"{counted(count, 'session')} on legal hold: {size(taken)} of {size(room)}: {mend}",
+            f"{format_count(count, 'session')} on legal hold: {size(taken)} of {size(room)}: {mend}",
         )
 
 
@@ -233,7 +235,7 @@ def main(folder: str, quiet: str = "") -> int:
     home = Home(Path(folder))
     log = EventLog()
     try:
-        look(home, Millis(time.time_ns() // 1_000_000))
+        check_once(home, Millis(time.time_ns() // 1_000_000))
     except AlertWriteError as error:
         return UNAVAILABLE if quiet else _send(home, error, log)
     except (CommandError, OSError) as error:
@@ -244,10 +246,12 @@ def main(folder: str, quiet: str = "") -> int:
 
 def _send(home: Home, lost: AlertWriteError, log: EventLog) -> int:
     """Send alerts that could not be written to disk directly to every channel, and return the exit code."""
-    log.error("alerts.unkept", alerts=", ".join([one.alert for one in lost.alerts]), reason="the disk is not writable")
+    log.error(
+        "alerts.unkept", alerts=", ".join([alert.alert for alert in lost.alerts]), reason="the disk is not writable"
+    )
     config = home.config()
     taken = False
-    for name, channel in channels_of(config, partial(onions_by, home, config)).items():
+    for name, channel in channels_of(config, partial(onion_socks_endpoint, home, config)).items():
         try:
             channel.send(lost.alerts, lost.node)
             taken = True

@@ -5,27 +5,27 @@ from typing import Final
 
 from consensus.ids import Millis
 from node.accounts.calls import REWARDS, RewardsArguments
-from node.accounts.monthly_earnings import rewards_of
-from node.alerts import Severity, kept
+from node.accounts.monthly_earnings import fetch_rewards
+from node.alerts import Severity, load_alerts
 from node.alerts.anomalies import PastSession
 from node.alerts.rules import DAY_MS, RULES
-from node.alerts.state import watched
+from node.alerts.state import load_health_state
 from node.alerts.weekly_report import NodeWeek
 from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError
 from node.health.status import status_of
-from node.network_spec.membership import joined
-from node.sessions.read_home import reading
+from node.network_spec.membership import joined_network
+from node.sessions.read_home import open_for_reading
 from node.sessions.records import newest
-from node.sessions.replicas.placement import kept_safety
+from node.sessions.replicas.placement import stored_replication
 from node.sessions.tiers import chunks_of
 from node.store.reading import has_store
 
 _BEYOND_THE_HEAD: Final = 1 << 62
 
 
-def week_of(home: Home, now: Millis, days: int = 7) -> NodeWeek:
+def collect_report_data(home: Home, now: Millis, days: int = 7) -> NodeWeek:
     """Collect the data of the last `days` days. Raises CommandError."""
     since = now - days * DAY_MS
     status = status_of(home)
@@ -34,7 +34,7 @@ def week_of(home: Home, now: Millis, days: int = 7) -> NodeWeek:
     taken = 0
     safe = 0
     if has_store(home.store):
-        with reading(home) as reader:
+        with open_for_reading(home) as reader:
             for one in newest(reader):
                 if one.started < since:
                     break
@@ -42,13 +42,15 @@ def week_of(home: Home, now: Millis, days: int = 7) -> NodeWeek:
                     continue
                 sessions.append(PastSession(one.started, one.ended, bool(one.complete)))
                 taken += one.bytes_out
-                safe += kept_safety(reader.get, one, files.has)["state"] == "replicated"
+                safe += stored_replication(reader.get, one, files.has)["state"] == "replicated"
     rewards = []
     with suppress(CommandError):  # the network has no chain, or the node is not running
         rewards = [
-            one["lucid"] for one in rewards_of(home, first=_first_block(home, now - since))[0] if one["time"] >= since
+            one["lucid"]
+            for one in fetch_rewards(home, first=_first_block(home, now - since))[0]
+            if one["time"] >= since
         ]
-    last = watched(home)
+    last = load_health_state(home)
     firing = last.firing
     known = {code for rule in RULES for code in rule.codes}
     worst = sorted((rule for rule in RULES if rule.alert in firing), key=lambda rule: [*Severity].index(rule.severity))
@@ -59,7 +61,7 @@ def week_of(home: Home, now: Millis, days: int = 7) -> NodeWeek:
         wanted.append(
             "set a backup destination under [backup] in config.toml: this data directory is not being backed up"
         )
-    told = [one.alert for one in kept(home) if max(one.alert.since, one.alert.until) >= since]
+    told = [one.alert for one in load_alerts(home) if max(one.alert.since, one.alert.until) >= since]
     return NodeWeek(
         since=since,
         until=now,
@@ -78,7 +80,7 @@ def week_of(home: Home, now: Millis, days: int = 7) -> NodeWeek:
 
 def _first_block(home: Home, period_ms: int) -> int:
     """Find a block from before the period, to avoid reading years of rewards. A slot has at most one block."""
-    terms = joined(home)
+    terms = joined_network(home)
     if terms is None:
         return 0
     height = ask(home.path, REWARDS, RewardsArguments(first=_BEYOND_THE_HEAD))["height"]

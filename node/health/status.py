@@ -5,19 +5,19 @@ from itertools import islice
 from typing import Any
 
 from consensus.ids import Millis
-from node.alerts.state import watched
-from node.backup.last_run import account_of, late
+from node.alerts.state import load_health_state
+from node.backup.last_run import load_backup_status, overdue_warning
 from node.config import Home
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.health.calls import STATUS
-from node.network_spec.membership import joined, ledger_of
+from node.network_spec.membership import joined_network, ledger_mode_of
 from node.overlay.replicas import custody_index
-from node.sessions.deletions.queries import DUE, deletion_of, noted, settled
+from node.sessions.deletions.queries import DUE, adjust_for_deletion, deletion_of, orphan_totals
 from node.sessions.index.catalog_rows import needs_other_keys
-from node.sessions.read_home import reading
+from node.sessions.read_home import open_for_reading
 from node.sessions.records import newest as summaries
-from node.sessions.replicas.placement import NEWEST, kept_safety
-from node.sessions.replication_status import Standing, read_totals
+from node.sessions.replicas.placement import NEWEST, stored_replication
+from node.sessions.replication_status import ReplicationTally, read_totals
 from node.sessions.tiers import chunks_of
 from node.store.integrity import DATA, is_behind
 from node.store.reading import has_store
@@ -31,7 +31,7 @@ def status_of(home: Home) -> dict[str, Any]:
     """
     home.check()
     try:
-        return {"running": True, **ask(home.path, STATUS), **_kept(home)}
+        return {"running": True, **ask(home.path, STATUS), **_stored_status(home)}
     except (NoDaemonError, DaemonUnresponsiveError, DaemonStartingError) as error:
         state = (
             "frozen"
@@ -40,12 +40,12 @@ def status_of(home: Home) -> dict[str, Any]:
             if isinstance(error, DaemonStartingError)
             else "absent"
         )
-        return {"running": False, "daemon": state, "reason": str(error), **_on_disk(home), **_kept(home)}
+        return {"running": False, "daemon": state, "reason": str(error), **_on_disk(home), **_stored_status(home)}
 
 
 def _on_disk(home: Home) -> dict[str, Any]:
     """Return the status fields that can be read without a daemon."""
-    terms = joined(home)
+    terms = joined_network(home)
     held = ReplicaFiles(home.replicas)
     return {
         "network": None if terms is None else terms.genesis.name,
@@ -60,12 +60,12 @@ def _on_disk(home: Home) -> dict[str, Any]:
 def _counts(home: Home, held: ReplicaFiles) -> dict[str, Any]:
     """Return the counts of sessions and stored replicas, and the newest sessions."""
     if not has_store(home.store):
-        return {**_count_files(held).holding_json(), **Standing().to_json(0), "newest": []}
+        return {**_count_files(held).holding_json(), **ReplicationTally().to_json(0), "newest": []}
     files = chunks_of(home)
-    with reading(home) as reader:
+    with open_for_reading(home) as reader:
         holdings = custody_index.read_totals(reader.get(custody_index.HOLDINGS, custody_index.TOTALS))
         rows = [
-            settled(kept_safety(reader.get, one, files.has), deletion_of(reader, one.session))
+            adjust_for_deletion(stored_replication(reader.get, one, files.has), deletion_of(reader, one.session))
             for one in islice(summaries(reader), NEWEST)
         ]
         return {
@@ -85,20 +85,22 @@ def _payouts(home: Home) -> dict[str, list[int]]:
     """Return the payout periods whose batches are waiting for attestation or for signatures."""
     if not any(home.inbox.glob("*")):
         return {"payouts_unattested": [], "payouts_unsigned": []}
-    from node.payouts.inbox import lacking  # imported late: it is slower to load than the rest of this module
+    from node.payouts.inbox import (
+        incomplete_periods,  # imported late: it is slower to load than the rest of this module
+    )
 
-    unattested, unsigned = lacking(home.inbox, Millis(time.time_ns() // 1_000_000))
+    unattested, unsigned = incomplete_periods(home.inbox, Millis(time.time_ns() // 1_000_000))
     return {"payouts_unattested": unattested, "payouts_unsigned": unsigned}
 
 
 def _backup(home: Home) -> dict[str, Any] | None:
     """Return the backup status, or None if no backup is configured and none was ever attempted."""
-    account = account_of(home)
+    account = load_backup_status(home)
     now = Millis(time.time_ns() // 1_000_000)
     is_daily = bool(home.config().backup_to)
     if not account.tried and not is_daily:
         return None
-    wanted = late(account, now) if is_daily else None
+    wanted = overdue_warning(account, now) if is_daily else None
     return {
         "place": account.place,
         "made": account.made,
@@ -108,18 +110,18 @@ def _backup(home: Home) -> dict[str, Any] | None:
     }
 
 
-def _kept(home: Home) -> dict[str, Any]:
+def _stored_status(home: Home) -> dict[str, Any]:
     """Return the status fields that always come from disk, such as items that need a decision or `recover`."""
-    payouts: dict[str, Any] = {"ledger": ledger_of(home), **_payouts(home), "backup": _backup(home)}
-    payouts["alerts"] = [*watched(home).firing]
+    payouts: dict[str, Any] = {"ledger": ledger_mode_of(home), **_payouts(home), "backup": _backup(home)}
+    payouts["alerts"] = [*load_health_state(home).firing]
     if not has_store(home.store):
         behind = home.redo.exists()
         none = dict.fromkeys(
             ("unknown_files", "unknown_bytes", "retention_due", "store_bytes", "store_free", "chain_bytes"), 0
         )
         return {"records_behind": behind, "keys_missing": False, **none, "chain_first": None, **payouts}
-    with reading(home) as reader:
-        files, count = noted(reader)
+    with open_for_reading(home) as reader:
+        files, count = orphan_totals(reader)
         behind, (store, free) = is_behind(reader.get, home.redo), reader.file_usage()
         chain = home.chain / DATA
         return {

@@ -10,7 +10,7 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
-from node.libp2p.multistream import Proposed, UnsupportedProtocolError, proposal
+from node.libp2p.multistream import NegotiationInitiator, UnsupportedProtocolError, proposal
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ class BulkStream:
     def __init__(self, peer: NodeId, linger_s: float) -> None:
         self._peer, self._linger_s = peer, linger_s
         self._stream: YamuxStream
-        self._proposed: Proposed | None = None
+        self._proposed: NegotiationInitiator | None = None
         self._held = bytearray()
         self._changed = trio.Event()
         self._ended = self._broken = self._closing = False
@@ -38,7 +38,7 @@ class BulkStream:
     def outbound(cls, mux: "Yamux", peer: NodeId, protocol: str, linger_s: float) -> "BulkStream":
         """Open an outbound stream. The peer has not accepted its protocol yet."""
         bulk = cls(peer, linger_s)
-        bulk._proposed = Proposed(protocol)
+        bulk._proposed = NegotiationInitiator(protocol)
         bulk._stream = mux.open(proposal(protocol), bulk)
         bulk._broken = not bulk._stream.open
         return bulk

@@ -20,8 +20,8 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
-from node.libp2p.framing import Frames, prefixed
-from node.libp2p.multistream import Proposed, UnsupportedProtocolError, proposal
+from node.libp2p.framing import Frames, prefix_length
+from node.libp2p.multistream import NegotiationInitiator, UnsupportedProtocolError, proposal
 from node.libp2p.yamux import Yamux, YamuxStream
 from node.net.limits import FRAME_BYTES_MAX, SwarmLimits
 from node.overlay.machine import Channel, Event, Failed, Received, Send
@@ -36,21 +36,21 @@ def frames_protocol(channel: Channel) -> str | None:
     return None if channel is Channel.DHT else channel.value
 
 
-def asking_protocol(channel: Channel) -> str | None:
+def exchange_protocol(channel: Channel) -> str | None:
     """Return the protocol for a channel's exchanges, or None for gossip, which has none."""
     if channel is Channel.GOSSIP:
         return None
     return channel.value if channel is Channel.DHT else channel.value + ASKING
 
 
-HEARD: Final = {
+FRAME_PROTOCOLS: Final = {
     "/meshsub/1.2.0": Channel.GOSSIP,
     **{name: channel for channel in Channel if (name := frames_protocol(channel)) is not None},
 }
 """The protocols accepted for one-way frames. Gossipsub 1.2 is 1.1 plus IDONTWANT. We propose 1.1, which every peer
 accepts, and send IDONTWANT anyway, since peers that do not know it skip it.
 """
-ASKED: Final = {name: channel for channel in Channel if (name := asking_protocol(channel)) is not None}
+EXCHANGE_PROTOCOLS: Final = {name: channel for channel in Channel if (name := exchange_protocol(channel)) is not None}
 
 
 class Switchboard(NamedTuple):
@@ -72,10 +72,10 @@ class Channels:
         self._hearing: dict[Channel, YamuxStream] = {}
         self._telling: dict[Channel, YamuxStream] = {}
         self._notices: dict[YamuxStream, None] = {}
-        self.asked: dict[Channel, dict[int, Asked]] = {channel: {} for channel in Channel}
-        self._asking: dict[Channel, dict[int, _Asking]] = {channel: {} for channel in Channel}
+        self.asked: dict[Channel, dict[int, InboundExchanges]] = {channel: {} for channel in Channel}
+        self._asking: dict[Channel, dict[int, _OutboundExchanges]] = {channel: {} for channel in Channel}
         self._queue: dict[Channel, deque[tuple[int, bytes]]] = {channel: deque() for channel in Channel}
-        self._idle: dict[Channel, list[_Asking]] = {channel: [] for channel in Channel}
+        self._idle: dict[Channel, list[_OutboundExchanges]] = {channel: [] for channel in Channel}
 
     @property
     def busy(self) -> bool:
@@ -88,7 +88,7 @@ class Channels:
         if exchange < 0:
             if (asked := self.asked[channel].get(exchange)) is not None:
                 asked.answer(frame)
-        elif exchange and asking_protocol(channel) is not None:
+        elif exchange and exchange_protocol(channel) is not None:
             self._ask(channel, exchange, frame)
         elif exchange:
             self.board.tell(Failed(self.peer, channel, exchange))
@@ -104,8 +104,8 @@ class Channels:
         if stream is None or not stream.open:
             name = frames_protocol(channel)
             assert name is not None
-            stream = self._telling[channel] = _Telling(self, name).stream
-        stream.write(prefixed(frame))
+            stream = self._telling[channel] = _OutboundFrames(self, name).stream
+        stream.write(prefix_length(frame))
         limits = self.board.limits
         while stream.waiting > limits.queue_frames or stream.queued > limits.queue_bytes:
             if not stream.give_up_oldest():
@@ -117,15 +117,15 @@ class Channels:
             oldest = next(iter(self._notices))
             del self._notices[oldest]
             oldest.reset()
-        self._notices[_Noticing(self, frame).stream] = None
+        self._notices[_OneShotFrame(self, frame).stream] = None
 
-    def accept_frames(self, stream: YamuxStream, channel: Channel) -> "Hearing":
+    def accept_frames(self, stream: YamuxStream, channel: Channel) -> "InboundFrames":
         """Accept the peer's frame stream for a channel, replacing any previous one."""
         before = self._hearing.get(channel)
         if before is not None:
             before.reset()
         self._hearing[channel] = stream
-        return Hearing(self, stream, channel)
+        return InboundFrames(self, stream, channel)
 
     # ------------------------------------------------------------------ outbound exchanges
 
@@ -140,7 +140,7 @@ class Channels:
         queue, asking, idle = self._queue[channel], self._asking[channel], self._idle[channel]
         while queue and len(asking) < CONCURRENT and not self.mux.closed:
             exchange, frame = queue.popleft()
-            asker = idle.pop() if idle else _Asking(self, channel)
+            asker = idle.pop() if idle else _OutboundExchanges(self, channel)
             asking[exchange] = asker
             asker.ask(exchange, frame)
 
@@ -172,7 +172,7 @@ class Channels:
                 self.board.tell(Failed(self.peer, channel, queue.popleft()[0]))
 
 
-class Mute:
+class DiscardingListener:
     """A listener that discards all data. It is the base class of the other listeners."""
 
     def __init__(self, stream: YamuxStream) -> None:
@@ -197,13 +197,13 @@ class Mute:
         self.stream.reset()
 
 
-class _Telling(Mute):
+class _OutboundFrames(DiscardingListener):
     """Our outbound frame stream. Anything received after protocol negotiation is ignored."""
 
     def __init__(self, channels: Channels, protocol: str) -> None:
         super().__init__(channels.mux.open(proposal(protocol), self))
         self._channels = channels
-        self._proposed: Proposed | None = Proposed(protocol)
+        self._proposed: NegotiationInitiator | None = NegotiationInitiator(protocol)
 
     def data(self, data: bytes) -> None:
         self.stream.consumed(len(data))
@@ -221,7 +221,7 @@ class _Telling(Mute):
         self._channels.lost()
 
 
-class Hearing(Mute):
+class InboundFrames(DiscardingListener):
     """An inbound frame stream."""
 
     def __init__(self, channels: Channels, stream: YamuxStream, channel: Channel) -> None:
@@ -243,15 +243,15 @@ class Hearing(Mute):
             self.stream.reset()
 
 
-class _Noticing(Mute):
+class _OneShotFrame(DiscardingListener):
     """A stream that carries a single frame and expects no response."""
 
     def __init__(self, channels: Channels, frame: bytes) -> None:
-        protocol = asking_protocol(Channel.DHT)
+        protocol = exchange_protocol(Channel.DHT)
         assert protocol is not None
         super().__init__(channels.mux.open(proposal(protocol), self))
         self._until = trio.current_time() + channels.board.limits.exchange_ms / 1000
-        self.stream.write(prefixed(frame))
+        self.stream.write(prefix_length(frame))
         self.stream.finish()
 
     def late(self, now: float) -> None:
@@ -259,23 +259,23 @@ class _Noticing(Mute):
             self.stream.reset()
 
 
-class _Asking(Mute):
+class _OutboundExchanges(DiscardingListener):
     """A stream for outbound exchanges, one at a time."""
 
     def __init__(self, channels: Channels, channel: Channel) -> None:
-        protocol = asking_protocol(channel)
+        protocol = exchange_protocol(channel)
         assert protocol is not None
         super().__init__(channels.mux.open(proposal(protocol), self))
         self.channel = channel
         self._channels = channels
-        self._proposed: Proposed | None = Proposed(protocol)
+        self._proposed: NegotiationInitiator | None = NegotiationInitiator(protocol)
         self._frames = Frames(FRAME_BYTES_MAX[channel])
         self._exchange = 0
         self._since = 0.0
 
     def ask(self, exchange: int, frame: bytes) -> None:
         self._exchange, self._since = exchange, trio.current_time()
-        self.stream.write(prefixed(frame))
+        self.stream.write(prefix_length(frame))
 
     def data(self, data: bytes) -> None:
         self.stream.consumed(len(data))
@@ -338,7 +338,7 @@ class _Asking(Mute):
         self._channels.lost()
 
 
-class Asked(Mute):
+class InboundExchanges(DiscardingListener):
     """A stream of inbound exchanges. The next request is read only after the previous response has been sent.
 
     Until then, further data counts against the window. Otherwise small requests could pile up large responses.
@@ -385,7 +385,7 @@ class Asked(Mute):
         del self._channels.asked[self._channel][self._exchange]
         self._exchange = 0
         self._since = trio.current_time()
-        self.stream.write(prefixed(frame))
+        self.stream.write(prefix_length(frame))
 
     def writable(self) -> None:
         """Continue with the next request, now that the response has been sent."""

@@ -13,13 +13,13 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
-from node.libp2p.multistream import Accepting, Proposed, UnsupportedProtocolError, proposal
+from node.libp2p.multistream import NegotiationInitiator, NegotiationResponder, UnsupportedProtocolError, proposal
 from node.libp2p.yamux import Allowance, Yamux, YamuxStream
 from node.net.limits import SwarmLimits
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 
 if TYPE_CHECKING:
-    from node.libp2p.secure import Secured
+    from node.libp2p.secure import NoiseSession
 
 MUXER: Final = "/yamux/1.0.0"
 READ_BYTES: Final = 64 * 1024
@@ -27,10 +27,10 @@ PLAIN_BYTES_MAX: Final = 65_535 - 16
 """The maximum plaintext per Noise message: the 16-bit length limit minus the authentication tag."""
 
 
-class SealedStream:
+class NoiseStream:
     """A stream of Noise messages, each prefixed with its 16-bit big-endian length."""
 
-    def __init__(self, stream: trio.abc.Stream, secured: "Secured") -> None:
+    def __init__(self, stream: trio.abc.Stream, secured: "NoiseSession") -> None:
         self._stream = stream
         self._seal, self._unseal = secured.seal, secured.unseal
         self._held = bytearray(secured.early)
@@ -75,16 +75,16 @@ class SealedStream:
         await trio.aclose_forcefully(self._stream)
 
 
-async def agree_on_yamux(stream: SealedStream, *, dialled: bool) -> bytes:
+async def agree_on_yamux(stream: NoiseStream, *, dialled: bool) -> bytes:
     """Negotiate yamux and return any data that followed. Raises PeerUnreachableError or PeerRejectedError."""
     try:
         if dialled:
             await stream.send(proposal(MUXER))
-            proposed = Proposed(MUXER)
+            proposed = NegotiationInitiator(MUXER)
             while (rest := proposed.feed(await _some(stream))) is None:
                 pass
             return rest
-        accepting = Accepting((MUXER,))
+        accepting = NegotiationResponder((MUXER,))
         rest = b""
         while accepting.chosen is None:
             answer, rest = accepting.feed(await _some(stream))
@@ -97,7 +97,7 @@ async def agree_on_yamux(stream: SealedStream, *, dialled: bool) -> bytes:
     return rest
 
 
-async def _some(stream: SealedStream) -> bytes:
+async def _some(stream: NoiseStream) -> bytes:
     data = await stream.receive()
     if not data:
         raise PeerUnreachableError("the connection was closed during the handshake")
@@ -109,7 +109,7 @@ class Connection:
 
     def __init__(
         self,
-        stream: SealedStream,
+        stream: NoiseStream,
         early: bytes,
         limits: SwarmLimits,
         opened: Callable[["Connection", YamuxStream], None],

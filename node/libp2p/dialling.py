@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ids import NodeId
-from node.libp2p.connection import SealedStream, agree_on_yamux
+from node.libp2p.connection import NoiseStream, agree_on_yamux
 from node.net.limits import SwarmLimits
 from node.net.swarm import Locate, PeerRejectedError, PeerUnreachableError, Transport
 from node.overlay.machine import Send
@@ -47,7 +47,7 @@ class Backoff:
         self._failed.pop(peer, None)
 
 
-class Waiting:
+class PendingDial:
     """A dial in progress, with the frames and tasks that are waiting for it."""
 
     def __init__(self, limits: SwarmLimits) -> None:
@@ -81,7 +81,7 @@ class Dialler:
         handles = self._transport.handles
         return [address for address in self._locate(peer) if handles(address)][: self._limits.addresses]
 
-    async def dial(self, peer: NodeId) -> tuple[SealedStream, bytes]:
+    async def dial(self, peer: NodeId) -> tuple[NoiseStream, bytes]:
         """Return a stream to the peer and any early data. Raises PeerUnreachableError or PeerRejectedError."""
         failure: PeerUnreachableError | PeerRejectedError = PeerUnreachableError(
             "no usable address is known for the peer"
@@ -97,10 +97,10 @@ class Dialler:
                     failure = PeerUnreachableError("the peer did not respond in time")
         raise failure
 
-    async def _reach(self, address: bytes, peer: NodeId) -> tuple[SealedStream, bytes]:
+    async def _reach(self, address: bytes, peer: NodeId) -> tuple[NoiseStream, bytes]:
         stream = await self._transport.dial(address, peer)
         try:
-            sealed = SealedStream(stream, await self._identity.secure_outbound(stream, peer))
+            sealed = NoiseStream(stream, await self._identity.secure_outbound(stream, peer))
             return sealed, await agree_on_yamux(sealed, dialled=True)
         except BaseException:
             with trio.CancelScope(shield=True):

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from consensus.encoding import MalformedError
 
 
-def prefixed(frame: bytes) -> bytes:
+def prefix_length(frame: bytes) -> bytes:
     """Return the frame with its length prefix."""
     length = len(frame)
     if length < 0x80:

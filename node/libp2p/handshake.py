@@ -71,7 +71,7 @@ class Handshake:
         except (InvalidTag, NoiseValueError, ValueError) as error:
             raise MalformedError("invalid Noise handshake message") from error
         if not self._next_is_first():
-            self.peer = _proven(payload, self._messages.rs.public_bytes)
+            self.peer = _verify_proof(payload, self._messages.rs.public_bytes)
 
     def ciphers(self) -> tuple[Cipher, Cipher]:
         """Return the encrypt and decrypt functions of a finished handshake.
@@ -99,7 +99,7 @@ class Handshake:
         return proof
 
 
-def _proven(payload: bytes, noise_public: bytes) -> NodeId:
+def _verify_proof(payload: bytes, noise_public: bytes) -> NodeId:
     try:
         proof = _PROOF.FromString(payload)
     except DecodeError as error:

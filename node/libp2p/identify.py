@@ -8,7 +8,7 @@ from typing import Final
 
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
-from node.libp2p.framing import prefixed
+from node.libp2p.framing import prefix_length
 from node.overlay.protobufs import message_classes
 from node.overlay.wire import peer_id, public_key_pb
 
@@ -40,7 +40,7 @@ def identify(keys: KeyPair, addresses: Sequence[bytes], protocols: Sequence[str]
     key = public_key_pb(node)
     record = _RECORD(id=peer_id(node), sequence=sequence, places=[{"address": address} for address in addresses])
     payload = record.SerializeToString()
-    signature = keys.sign_as_is(b"".join(map(prefixed, (_DOMAIN, _RECORD_TYPE, payload))))
+    signature = keys.sign_as_is(b"".join(map(prefix_length, (_DOMAIN, _RECORD_TYPE, payload))))
     envelope = _ENVELOPE(key=key, type=_RECORD_TYPE, payload=payload, signature=signature)
     said: bytes = _IDENTIFY(
         key=key,

@@ -14,10 +14,10 @@ from typing import Final
 import trio
 
 from consensus.ids import NodeId
-from node.libp2p.channels import asking_protocol
-from node.libp2p.dialling import Backoff, Waiting
+from node.libp2p.channels import exchange_protocol
+from node.libp2p.dialling import Backoff, PendingDial
 from node.libp2p.pipes import MemoryStream, stream_pair
-from node.net.event_queue import Teller
+from node.net.event_queue import HostEventQueue
 from node.net.limits import FRAME_BYTES_MAX, SwarmLimits
 from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Received, Send
@@ -27,7 +27,7 @@ _ADDRESS: Final = bytes((0x89, 0x06))
 """The multiaddr code for /memory, which is followed by eight bytes."""
 
 
-class Meeting:
+class MemoryNetwork:
     """The in-memory network that connects the swarms of one process, each under its own address."""
 
     def __init__(self) -> None:
@@ -126,14 +126,14 @@ class _End:
 class MemorySwarm:
     """An in-memory `Swarm` (node.net.swarm)."""
 
-    def __init__(self, meeting: Meeting, me: NodeId, locate: Locate, rng: Random, limits: SwarmLimits) -> None:
+    def __init__(self, meeting: MemoryNetwork, me: NodeId, locate: Locate, rng: Random, limits: SwarmLimits) -> None:
         self.me, self.limits = me, limits
         self.links: dict[NodeId, _End] = {}
         self._meeting, self._locate = meeting, locate
         self._backoff = Backoff(limits, rng)
-        self._dials: dict[NodeId, Waiting] = {}
+        self._dials: dict[NodeId, PendingDial] = {}
         self._handlers: dict[str, tuple[Handler, int]] = {}
-        self._teller = Teller()
+        self._teller = HostEventQueue()
         self._noticed: dict[_End, None] = {}
         self._woken = trio.Event()
         self._numbers = 0
@@ -205,18 +205,18 @@ class MemorySwarm:
 
     # Links
 
-    def _dial(self, peer: NodeId, known: Sequence[bytes] = ()) -> Waiting | None:
+    def _dial(self, peer: NodeId, known: Sequence[bytes] = ()) -> PendingDial | None:
         dial = self._dials.get(peer)
         if dial is None:
             full = len(self._dials) >= self.limits.waiting_peers
             blocked = self._backoff.blocks(peer, trio.current_time(), known)
             if self._nursery is None or full or peer == self.me or blocked:
                 return None
-            dial = self._dials[peer] = Waiting(self.limits)
+            dial = self._dials[peer] = PendingDial(self.limits)
             self._nursery.start_soon(self._run_dial, peer, dial)
         return dial
 
-    async def _run_dial(self, peer: NodeId, dial: Waiting) -> None:
+    async def _run_dial(self, peer: NodeId, dial: PendingDial) -> None:
         await trio.lowlevel.checkpoint()
         if peer not in self.links:
             try:
@@ -309,7 +309,7 @@ class MemorySwarm:
     def _post(self, end: _End, send: Send) -> None:
         _, channel, frame, exchange = send
         if exchange > 0:
-            if asking_protocol(channel) is None:
+            if exchange_protocol(channel) is None:
                 self._fail(send)
                 return
             of_channel = [key for key in end.asking if key[0] is channel]

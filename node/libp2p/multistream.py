@@ -12,14 +12,14 @@ from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
-from node.libp2p.framing import Frames, prefixed
+from node.libp2p.framing import Frames, prefix_length
 
 LINE_BYTES_MAX: Final = 256
 PROPOSALS_MAX: Final = 16
 """js-libp2p proposes three gossipsub versions at once, and no implementation proposes many more."""
 
-HEAD: Final = prefixed(b"/multistream/1.0.0\n")
-REFUSED: Final = prefixed(b"na\n")
+HEAD: Final = prefix_length(b"/multistream/1.0.0\n")
+REFUSED: Final = prefix_length(b"na\n")
 
 
 class UnsupportedProtocolError(LucidError):
@@ -28,10 +28,10 @@ class UnsupportedProtocolError(LucidError):
 
 def proposal(protocol: str) -> bytes:
     """Return the bytes that the initiator sends first."""
-    return HEAD + prefixed(protocol.encode() + b"\n")
+    return HEAD + prefix_length(protocol.encode() + b"\n")
 
 
-class Proposed:
+class NegotiationInitiator:
     """The initiator's side of a negotiation, waiting for the response."""
 
     def __init__(self, protocol: str) -> None:
@@ -55,7 +55,7 @@ class Proposed:
         return self._lines.rest()
 
 
-class Accepting:
+class NegotiationResponder:
     """The responder's side of a negotiation. `chosen` is set once a supported protocol has been proposed."""
 
     def __init__(self, offered: Container[str]) -> None:
@@ -82,7 +82,7 @@ class Accepting:
             name = line[:-1].decode("ascii", "replace") if line.endswith(b"\n") else ""
             if name in self._offered:
                 self.chosen = name
-                answer += prefixed(line)
+                answer += prefix_length(line)
             else:
                 answer += REFUSED
         return answer, b"" if self.chosen is None else self._lines.rest()

@@ -12,8 +12,8 @@ from typing import Final
 import trio
 
 from consensus.encoding import MalformedError
-from node.libp2p.channels import Mute
-from node.libp2p.multistream import Accepting
+from node.libp2p.channels import DiscardingListener
+from node.libp2p.multistream import NegotiationResponder
 from node.libp2p.yamux import Listener, YamuxStream
 
 PING: Final = "/ipfs/ping/1.0.0"
@@ -22,7 +22,7 @@ ECHO_BYTES_MAX: Final = 4096
 """The limit for echoed ping data that the peer has not read."""
 
 
-class Reception(Mute):
+class InboundNegotiation(DiscardingListener):
     """An inbound stream whose protocol has not been negotiated yet."""
 
     def __init__(
@@ -33,7 +33,7 @@ class Reception(Mute):
         negotiation_ms: int,
     ) -> None:
         super().__init__(stream)
-        self._accepting = Accepting(offered)
+        self._accepting = NegotiationResponder(offered)
         self._settle = settle
         self._until = trio.current_time() + negotiation_ms / 1000
 
@@ -64,7 +64,7 @@ class Reception(Mute):
             self.stream.reset()
 
 
-class Echo(Mute):
+class Echo(DiscardingListener):
     """The listener for libp2p's ping protocol."""
 
     def data(self, data: bytes) -> None:

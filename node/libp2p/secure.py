@@ -14,7 +14,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.libp2p.handshake import Cipher, Handshake
-from node.libp2p.multistream import Accepting, Proposed, UnsupportedProtocolError, proposal
+from node.libp2p.multistream import NegotiationInitiator, NegotiationResponder, UnsupportedProtocolError, proposal
 from node.net.swarm import PeerRejectedError, PeerUnreachableError
 
 NOISE: Final = "/noise"
@@ -22,7 +22,7 @@ READ_BYTES: Final = 4096
 """Handshake messages are a few hundred bytes long."""
 
 
-class Secured(NamedTuple):
+class NoiseSession(NamedTuple):
     """The result of a successful handshake."""
 
     peer: NodeId
@@ -42,7 +42,7 @@ class Identity:
         self._keys = keys
         self._noise_secret = noise_secret or secrets.token_bytes(32)
 
-    async def secure_outbound(self, stream: trio.abc.Stream, expected: NodeId) -> Secured:
+    async def secure_outbound(self, stream: trio.abc.Stream, expected: NodeId) -> NoiseSession:
         """Run the handshake as the initiator.
 
         Raises PeerRejectedError if the peer is not `expected` or is incompatible, and PeerUnreachableError if the
@@ -50,27 +50,27 @@ class Identity:
         """
         handshake = Handshake(self._keys, self._noise_secret, dialled=True)
         try:
-            await stream.send_all(proposal(NOISE) + _sized(handshake.write()))
-            held = await _agreed(stream)
+            await stream.send_all(proposal(NOISE) + _prefix_u16(handshake.write()))
+            held = await _await_acceptance(stream)
             message, held = await _message(stream, held)
             handshake.read(message)
             if handshake.peer != expected:
                 raise PeerRejectedError("a different node answered at the peer's address")
-            await stream.send_all(_sized(handshake.write()))
+            await stream.send_all(_prefix_u16(handshake.write()))
         except (UnsupportedProtocolError, MalformedError) as error:
             raise PeerRejectedError(f"the peer is not a compatible node: {error}") from error
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             raise PeerUnreachableError("the connection failed during the handshake") from error
-        return Secured(expected, *handshake.ciphers(), held)
+        return NoiseSession(expected, *handshake.ciphers(), held)
 
-    async def secure_inbound(self, stream: trio.abc.Stream) -> Secured:
+    async def secure_inbound(self, stream: trio.abc.Stream) -> NoiseSession:
         """Run the handshake as the responder. Raises PeerUnreachableError for any failure."""
         handshake = Handshake(self._keys, self._noise_secret, dialled=False)
         try:
-            held = await _accepted(stream)
+            held = await _accept_proposal(stream)
             message, held = await _message(stream, held)
             handshake.read(message)
-            await stream.send_all(_sized(handshake.write()))
+            await stream.send_all(_prefix_u16(handshake.write()))
             message, held = await _message(stream, held)
             handshake.read(message)
         except MalformedError as error:
@@ -78,10 +78,10 @@ class Identity:
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             raise PeerUnreachableError("the connection failed during the handshake") from error
         assert handshake.peer is not None
-        return Secured(handshake.peer, *handshake.ciphers(), held)
+        return NoiseSession(handshake.peer, *handshake.ciphers(), held)
 
 
-def _sized(message: bytes) -> bytes:
+def _prefix_u16(message: bytes) -> bytes:
     return len(message).to_bytes(2, "big") + message
 
 
@@ -100,17 +100,17 @@ async def _message(stream: trio.abc.Stream, held: bytes) -> tuple[bytes, bytes]:
     return held[2:end], held[end:]
 
 
-async def _agreed(stream: trio.abc.Stream) -> bytes:
+async def _await_acceptance(stream: trio.abc.Stream) -> bytes:
     """Wait until our proposal is accepted, and return any data that followed."""
-    proposed = Proposed(NOISE)
+    proposed = NegotiationInitiator(NOISE)
     while (held := proposed.feed(await _more(stream))) is None:
         pass
     return held
 
 
-async def _accepted(stream: trio.abc.Stream) -> bytes:
+async def _accept_proposal(stream: trio.abc.Stream) -> bytes:
     """Accept the peer's proposal, and return any data that followed."""
-    accepting, held = Accepting((NOISE,)), b""
+    accepting, held = NegotiationResponder((NOISE,)), b""
     while accepting.chosen is None:
         answer, held = accepting.feed(await _more(stream))
         if answer:

@@ -21,15 +21,22 @@ import trio
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.libp2p.bulk import BulkStream
-from node.libp2p.channels import ASKED, HEARD, Asked, Channels, Mute, Switchboard
-from node.libp2p.connection import Connection, SealedStream, agree_on_yamux
-from node.libp2p.dialling import Backoff, Dialler, Waiting
-from node.libp2p.framing import prefixed
+from node.libp2p.channels import (
+    EXCHANGE_PROTOCOLS,
+    FRAME_PROTOCOLS,
+    Channels,
+    DiscardingListener,
+    InboundExchanges,
+    Switchboard,
+)
+from node.libp2p.connection import Connection, NoiseStream, agree_on_yamux
+from node.libp2p.dialling import Backoff, Dialler, PendingDial
+from node.libp2p.framing import prefix_length
 from node.libp2p.identify import identify
-from node.libp2p.reception import IDENTIFY, PING, Echo, Reception
+from node.libp2p.reception import IDENTIFY, PING, Echo, InboundNegotiation
 from node.libp2p.secure import Identity
 from node.libp2p.yamux import Allowance, Listener, YamuxStream
-from node.net.event_queue import Teller
+from node.net.event_queue import HostEventQueue
 from node.net.limits import SwarmLimits
 from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError, Transport
 from node.overlay.machine import Failed, PeerLost, PeerUp, Send
@@ -60,10 +67,10 @@ class Libp2pSwarm:
         self._dialler, self._backoff = Dialler(self._identity, transport, locate, limits), Backoff(limits, rng)
         self._handlers: dict[str, tuple[Handler, int]] = {}
         self._links: dict[NodeId, _Link] = {}
-        self._dials: dict[NodeId, Waiting] = {}
+        self._dials: dict[NodeId, PendingDial] = {}
         self._proving: dict[trio.CancelScope, None] = {}
         self._numbers = 0
-        self._teller = Teller()
+        self._teller = HostEventQueue()
         self._board = Switchboard(limits, self._teller.deliver, self._number)
         self._nursery: trio.Nursery | None = None
         self._identified = b""
@@ -77,8 +84,8 @@ class Libp2pSwarm:
             self._nursery = nursery
             try:
                 addresses = await nursery.start(self._transport.listen, self._accept)
-                protocols = dict.fromkeys([*HEARD, *ASKED, *self._handlers, PING, IDENTIFY])
-                self._identified = prefixed(identify(self._keys, addresses, list(protocols), time.time_ns()))
+                protocols = dict.fromkeys([*FRAME_PROTOCOLS, *EXCHANGE_PROTOCOLS, *self._handlers, PING, IDENTIFY])
+                self._identified = prefix_length(identify(self._keys, addresses, list(protocols), time.time_ns()))
                 nursery.start_soon(self._check_timeouts)
                 task_status.started(addresses)
                 await trio.sleep_forever()
@@ -156,7 +163,7 @@ class Libp2pSwarm:
                 raise dial.failure or PeerUnreachableError("the connection was lost immediately")
         return self._links[peer]
 
-    def _dial(self, peer: NodeId, known: Sequence[bytes] = ()) -> Waiting | None:
+    def _dial(self, peer: NodeId, known: Sequence[bytes] = ()) -> PendingDial | None:
         """Return the dial in progress to a peer, starting one if necessary, or None if dialling is not allowed now.
 
         A caller that needs a stream passes the `known` addresses, so that a new address is tried despite any backoff.
@@ -167,12 +174,12 @@ class Libp2pSwarm:
             blocked = self._backoff.blocks(peer, trio.current_time(), known)
             if self._nursery is None or full or peer == self.me or blocked:
                 return None
-            dial = self._dials[peer] = Waiting(self.limits)
+            dial = self._dials[peer] = PendingDial(self.limits)
             self._nursery.start_soon(self._run_dial, peer, dial)
         return dial
 
-    async def _run_dial(self, peer: NodeId, dial: Waiting) -> None:
-        reached: tuple[SealedStream, bytes] | None = None
+    async def _run_dial(self, peer: NodeId, dial: PendingDial) -> None:
+        reached: tuple[NoiseStream, bytes] | None = None
         tried = self._dialler.addresses(peer)
         with dial.scope:
             try:
@@ -211,7 +218,7 @@ class Libp2pSwarm:
             oldest.cancel()
         scope = trio.CancelScope(deadline=trio.current_time() + limits.handshake_ms / 1000)
         self._proving[scope] = None
-        proven: tuple[SealedStream, bytes] | None = None
+        proven: tuple[NoiseStream, bytes] | None = None
         try:
             with scope:
                 proven = await self._prove(stream)
@@ -225,9 +232,9 @@ class Libp2pSwarm:
         if proven is not None:
             await self._carry(*proven, dialled=False)
 
-    async def _prove(self, stream: trio.abc.Stream) -> tuple[SealedStream, bytes] | None:
+    async def _prove(self, stream: trio.abc.Stream) -> tuple[NoiseStream, bytes] | None:
         """Authenticate an inbound connection. Return None if it should be rejected."""
-        sealed = SealedStream(stream, await self._identity.secure_inbound(stream))
+        sealed = NoiseStream(stream, await self._identity.secure_inbound(stream))
         peer = sealed.peer
         if peer == self.me:
             return None
@@ -243,7 +250,7 @@ class Libp2pSwarm:
         link.connection.close()
         return sealed, early
 
-    async def _carry(self, sealed: SealedStream, early: bytes, *, dialled: bool) -> None:
+    async def _carry(self, sealed: NoiseStream, early: bytes, *, dialled: bool) -> None:
         peer = sealed.peer
         connection = Connection(
             sealed, early, self.limits, self._on_stream, self._on_closed, self._allowance, dialled=dialled
@@ -277,24 +284,29 @@ class Libp2pSwarm:
         def settle(stream: YamuxStream, name: str) -> Listener | None:
             return self._settle(link, stream, name)
 
-        stream.listener = Reception(stream, self, settle, self.limits.negotiation_ms)
+        stream.listener = InboundNegotiation(stream, self, settle, self.limits.negotiation_ms)
 
     def __contains__(self, protocol: object) -> bool:
         """Return whether a protocol is supported."""
-        return protocol in HEARD or protocol in ASKED or protocol in self._handlers or protocol in {PING, IDENTIFY}
+        return (
+            protocol in FRAME_PROTOCOLS
+            or protocol in EXCHANGE_PROTOCOLS
+            or protocol in self._handlers
+            or protocol in {PING, IDENTIFY}
+        )
 
     def _settle(self, link: _Link, stream: YamuxStream, name: str) -> Listener | None:
         """Return the listener for a negotiated stream, or None if it cannot be handled now."""
-        if name in HEARD:
-            return link.channels.accept_frames(stream, HEARD[name])
-        if name in ASKED:
-            return Asked(link.channels, stream, ASKED[name])
+        if name in FRAME_PROTOCOLS:
+            return link.channels.accept_frames(stream, FRAME_PROTOCOLS[name])
+        if name in EXCHANGE_PROTOCOLS:
+            return InboundExchanges(link.channels, stream, EXCHANGE_PROTOCOLS[name])
         if name == PING:
             return Echo(stream)
         if name == IDENTIFY:
             stream.write(self._identified)
             stream.finish()
-            return Mute(stream)
+            return DiscardingListener(stream)
         handler, most = self._handlers[name]
         if self._nursery is None or link.serving.get(name, 0) >= most:
             return None

@@ -22,7 +22,7 @@ class BadEndpointError(LucidError, ValueError):
     """The value is not a usable Unix socket path or loopback address."""
 
 
-def checked(endpoint: Endpoint) -> Endpoint:
+def check_endpoint(endpoint: Endpoint) -> Endpoint:
     """Return the endpoint unchanged. Raises BadEndpointError unless it is local and valid."""
     if isinstance(endpoint, Path):
         if len(bytes(endpoint)) > PATH_BYTES_MAX:
@@ -45,14 +45,14 @@ def checked(endpoint: Endpoint) -> Endpoint:
 def parse_endpoint(text: str) -> Endpoint:
     """Parse `unix:/path`, `/path`, `127.0.0.1:port` or `[::1]:port`. Raises BadEndpointError."""
     if text.startswith(("unix:", "/")):
-        return checked(Path(text.removeprefix("unix:")))
+        return check_endpoint(Path(text.removeprefix("unix:")))
     host, _, port = text.rpartition(":")
     if not port.isascii() or not port.isdecimal():
         raise BadEndpointError(f"{text!r} is neither unix:/PATH nor ADDRESS:PORT")
-    return checked((host.removeprefix("[").removesuffix("]"), int(port)))
+    return check_endpoint((host.removeprefix("[").removesuffix("]"), int(port)))
 
 
-def spelled(endpoint: Endpoint) -> str:
+def format_endpoint(endpoint: Endpoint) -> str:
     """Format an endpoint in tor's notation, which is also used in messages."""
     if isinstance(endpoint, Path):
         return f"unix:{endpoint}"
@@ -63,11 +63,11 @@ def spelled(endpoint: Endpoint) -> str:
 async def connect(endpoint: Endpoint, deadline_s: float = math.inf) -> trio.SocketStream:
     """Connect to an endpoint without resolving any name. Raises OSError if nothing listens there or on timeout."""
     with trio.move_on_after(deadline_s):
-        return await _connected(checked(endpoint))
+        return await _connect(check_endpoint(endpoint))
     raise TimeoutError(errno.ETIMEDOUT, "connection timed out")
 
 
-async def _connected(endpoint: Endpoint) -> trio.SocketStream:
+async def _connect(endpoint: Endpoint) -> trio.SocketStream:
     if isinstance(endpoint, Path):
         return await trio.open_unix_socket(endpoint)
     family = socket.AF_INET6 if ":" in endpoint[0] else socket.AF_INET

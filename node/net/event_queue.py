@@ -14,7 +14,7 @@ from node.net.swarm import Deliver
 from node.overlay.machine import Event, PeerLost, PeerUp, Received
 
 
-class Teller:
+class HostEventQueue:
     """The only path for events to the host. Wrap every method that the host calls in this context manager."""
 
     def __init__(self) -> None:

@@ -56,7 +56,7 @@ WAITING_MAX: Final = 1 << 16
 
 BACKLOG: Final = 2048
 
-Hear = Callable[[Any], None]
+FactHandler = Callable[[Any], None]
 
 
 class WriteBacklogError(LucidError):
@@ -81,7 +81,7 @@ class Host:
     ) -> None:
         """Create a host. Pass `rows` if the state machine reads the store on demand through it."""
         self.machine, self._swarm, self._rows, self.clock = machine, swarm, rows or StagedRows(store), clock
-        self._handlers: dict[type, tuple[Hear, ...]] = {}
+        self._handlers: dict[type, tuple[FactHandler, ...]] = {}
         self._timers: list[tuple[Millis, int, TimerKey]] = []
         self._armed: dict[TimerKey, int] = {}
         self._serial = 0
@@ -98,7 +98,7 @@ class Host:
         self.handling: Event | None = None
         """The event being handled. After a failure, this is the event that caused it."""
 
-    def on_fact(self, kind: type, hear: Hear) -> None:
+    def on_fact(self, kind: type, hear: FactHandler) -> None:
         """Register a handler for noted events of exactly this type. It runs once the step's writes are durable."""
         self._handlers[kind] = (*self._handlers.get(kind, ()), hear)
 
@@ -253,7 +253,7 @@ class Host:
         if at < self._next:
             self._sooner.set()
         if len(self._timers) > 4096 and len(self._timers) > 4 * len(self._armed):
-            self._timers = [one for one in self._timers if self._armed.get(one[2]) == one[1]]
+            self._timers = [timer for timer in self._timers if self._armed.get(timer[2]) == timer[1]]
             self._timers.sort()
 
     async def _watch_timers(self) -> None:

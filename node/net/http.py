@@ -88,7 +88,7 @@ class HttpConnection:
             await self.stream.send_all(found)
 
 
-class Begun(trio.abc.Stream):
+class PrefixedStream(trio.abc.Stream):
     """A stream that first replays bytes already read from the underlying stream."""
 
     def __init__(self, stream: trio.SocketStream, read: bytes) -> None:

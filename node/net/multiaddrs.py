@@ -19,7 +19,7 @@ _LOOPBACK_HEAD: Final = bytes((4, 127, 0, 0, 1, 6))
 _PORT_MAX: Final = 65_535
 
 
-def binary(text: str) -> bytes:
+def encode_multiaddr(text: str) -> bytes:
     """Convert a multiaddr from text to binary. Raises ValueError for an unsupported kind."""
     if (found := _LOOPBACK.fullmatch(text)) and int(found[1]) <= _PORT_MAX:
         return _LOOPBACK_HEAD + int(found[1]).to_bytes(2, "big")
@@ -28,7 +28,7 @@ def binary(text: str) -> bytes:
     raise ValueError(f"{text} is neither /onion3/ADDRESS:PORT nor /ip4/127.0.0.1/tcp/PORT")
 
 
-def written_out(address: bytes) -> str:
+def format_multiaddr(address: bytes) -> str:
     """Convert a multiaddr from binary to text. Raises ValueError for an unsupported kind."""
     port = int.from_bytes(address[-2:], "big")
     if port and address.startswith(_LOOPBACK_HEAD) and len(address) == len(_LOOPBACK_HEAD) + 2:

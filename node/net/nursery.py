@@ -26,7 +26,7 @@ async def bare_nursery() -> AsyncIterator[trio.Nursery]:
         raise error from error.__cause__
 
 
-async def together(*asks: Callable[[], Awaitable[Any]]) -> list[Any]:
+async def run_concurrently(*asks: Callable[[], Awaitable[Any]]) -> list[Any]:
     """Run the calls concurrently and return their results in order. The first error cancels all and is raised."""
     found: dict[int, Any] = {}
 

@@ -17,7 +17,7 @@ from consensus.ids import Millis, Network, NodeId
 from node.net.addresses import AddressBook
 from node.net.host import Host
 from node.overlay.feeds.advert import Advert, read_advert, registry, write_advert
-from node.overlay.feeds.entries import LogItem, LogName, written
+from node.overlay.feeds.entries import LogItem, LogName, decode_item
 from node.overlay.feeds.logs import Learned, Outrun
 from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia.queries import Located
@@ -100,7 +100,7 @@ class Presence:
 
     def _note(self, chain: Iterable[LogItem]) -> None:
         for item in chain:
-            advert = read_advert(written(item).body)
+            advert = read_advert(decode_item(item).body)
             if advert is None:
                 self._listed.pop(item.author, None)
             else:

@@ -8,12 +8,12 @@ from typing import Final
 
 import trio
 
-from node.log import EventLog, where
+from node.log import EventLog, error_location
 
 BACKLOG: Final = 64
 
 
-class Serving:
+class ConnectionServer:
     """Handles up to `most` connections concurrently. `failures` counts unexpected errors."""
 
     def __init__(self, log: EventLog, most: int) -> None:
@@ -23,7 +23,7 @@ class Serving:
     def report_failure(self, what: str, error: Exception) -> str:
         """Log and count an unexpected error, and return the message for the client."""
         self.failures += 1
-        self._log.error("request.failed", what=what, error=repr(error), where=where(error))
+        self._log.error("request.failed", what=what, error=repr(error), where=error_location(error))
         return (
             f"the request failed with an internal error ({type(error).__name__}), but the node is still running: "
             "see its log"

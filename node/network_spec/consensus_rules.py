@@ -7,16 +7,16 @@ node/network_spec/network_file.
 from dataclasses import replace
 from typing import Final
 
-from consensus.blocks.checkpoint import Constitution
+from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import State, genesis_state
-from consensus.members.registry import founding
-from consensus.params import DEVNET, MAINNET, Params, complaints
+from consensus.members.registry import genesis_registry
+from consensus.params import DEVNET, MAINNET, Params, validate_params
 from consensus.signing import verify_as_is
 from node.chain.execution.genesis import ChainLaw
 from node.network_spec.network_file import Genesis, Mode, NetworkTerms
 
-HOURS_A_DAY: Final = 24
+EPOCHS_PER_DAY: Final = 24
 """Epochs per day: leaderWindowDays counts days of 24 epochs, whatever the length of an epoch."""
 
 
@@ -32,21 +32,21 @@ def params_of(genesis: Genesis) -> Params:
         month_hours=timing.month_hours,
         rank_ms=timing.rank_ms,
         vote_ms=timing.vote_ms,
-        window_hours=HOURS_A_DAY * timing.window_days,
+        window_hours=EPOCHS_PER_DAY * timing.window_days,
         leader_rule=genesis.leader_rule,
     )
 
 
-def obstacle(genesis: Genesis) -> str | None:
+def parameter_problem(genesis: Genesis) -> str | None:
     """Return the reason why a network's parameters cannot run a chain, or None if they can."""
-    return "; ".join(complaints(params_of(genesis))) or None
+    return "; ".join(validate_params(params_of(genesis))) or None
 
 
-def law_of(terms: NetworkTerms) -> Constitution:
+def law_of(terms: NetworkTerms) -> ConsensusConfig:
     """Return the constants that determine the validity of a network's blocks."""
     genesis = terms.genesis
     difficulty = 1 << genesis.admission_bits
-    return Constitution(terms.network, params_of(genesis), genesis.founders, difficulty)
+    return ConsensusConfig(terms.network, params_of(genesis), genesis.founders, difficulty)
 
 
 def chain_law_of(terms: NetworkTerms) -> ChainLaw:
@@ -59,6 +59,6 @@ def chain_law_of(terms: NetworkTerms) -> ChainLaw:
     return ChainLaw(chain_id, genesis.created // 1_000, (), genesis.timing.slot_s)
 
 
-def rules_of(law: Constitution) -> tuple[Rules, State]:
+def rules_of(law: ConsensusConfig) -> tuple[Rules, State]:
     """Return the consensus rules, with libsodium's signature verification, and the genesis state."""
-    return Rules(law, verify_as_is), genesis_state(law, founding(law.founders, {}))
+    return Rules(law, verify_as_is), genesis_state(law, genesis_registry(law.founders, {}))

@@ -6,11 +6,11 @@ from consensus.encoding import MalformedError
 from consensus.ids import NO_NETWORK, Network
 from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.input_files import contents
+from node.input_files import read_input
 from node.network_spec.network_file import FILE_CHARACTERS_MAX, Carrier, NetworkTerms, open_terms, payouts_of, read_file
 from node.network_spec.payout_config import LedgerMode, ledger_mode
 from node.settings import AUTO
-from node.value_parsers import decoded
+from node.value_parsers import decode_text
 from pipeline import durable
 from pipeline.proofs.manifest import Signed
 
@@ -20,13 +20,13 @@ def load(file: Path) -> tuple[Signed, NetworkTerms]:
 
     Raises UnavailableError, or UsageError if the file is invalid.
     """
-    return loaded(contents(file, 4 * FILE_CHARACTERS_MAX, "network file"), str(file))
+    return parse_network_file(read_input(file, 4 * FILE_CHARACTERS_MAX, "network file"), str(file))
 
 
-def loaded(data: bytes, file: str) -> tuple[Signed, NetworkTerms]:
+def parse_network_file(data: bytes, file: str) -> tuple[Signed, NetworkTerms]:
     """Parse and verify the contents of a network file. Raises UsageError."""
     try:
-        signed = read_file(decoded(data))
+        signed = read_file(decode_text(data))
         return signed, open_terms(signed)
     except (MalformedError, ValueError) as error:
         raise UsageError(
@@ -34,20 +34,20 @@ def loaded(data: bytes, file: str) -> tuple[Signed, NetworkTerms]:
         ) from error
 
 
-def joined(home: Home) -> NetworkTerms | None:
+def joined_network(home: Home) -> NetworkTerms | None:
     """Return the specification of the joined network, or None if there is none. Raises UnavailableError, UsageError."""
     return load(home.network)[1] if home.network.exists() else None
 
 
 def network_of(home: Home) -> Network:
     """Return the network ID under which this node signs and seals."""
-    terms = joined(home)
+    terms = joined_network(home)
     return NO_NETWORK if terms is None else terms.network
 
 
-def ledger_of(home: Home) -> LedgerMode:
+def ledger_mode_of(home: Home) -> LedgerMode:
     """Return whether the joined network pays real USDT, test tokens or nothing."""
-    terms = joined(home)
+    terms = joined_network(home)
     return ledger_mode(None if terms is None else payouts_of(terms))
 
 
@@ -68,7 +68,7 @@ def carrier_of(home: Home, terms: NetworkTerms) -> Carrier:
     return carrier
 
 
-def keep(home: Home, text: str, *, first: bool) -> None:
+def save_network_file(home: Home, text: str, *, first: bool) -> None:
     """Write the network file atomically and durably.
 
     Raises UsageError if `first` is set and the file exists, and UnavailableError if it cannot be written.

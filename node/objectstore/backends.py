@@ -21,7 +21,7 @@ _LEFTOVER: Final = re.compile(r"\.(?:[0-9a-f]{16,64}\.\d+|[0-9a-f]{16})\.tmp")
 _PROTECTED: Final = (errno.EPERM, errno.EACCES, errno.EROFS)
 
 
-class BackupPlace(Protocol):
+class ObjectStore(Protocol):
     """A thread-safe store of named objects.
 
     All methods raise UnavailableError, or UsageError if a retry cannot succeed.
@@ -49,7 +49,7 @@ class BackupPlace(Protocol):
         """Release open connections and files."""
 
 
-class FolderPlace:
+class DirectoryObjectStore:
     """An object store in a directory, for example on an external disk or a network share."""
 
     def __init__(self, root: Path) -> None:
@@ -121,13 +121,13 @@ class FolderPlace:
 
     def _check(self) -> None:
         """Raise UnavailableError if the directory is missing or unmounted, which would look like an empty store."""
-        if (point := mounts.unmounted(self.root)) is not None:
-            raise UnavailableError(mounts.mend(self.root, point))
+        if (point := mounts.missing_mount(self.root)) is not None:
+            raise UnavailableError(mounts.unmounted_message(self.root, point))
         if not self.root.is_dir():
             raise UnavailableError(f"there is no directory {self.root}: connect its disk, or create the directory")
 
 
-def warnings_of(place: BackupPlace) -> list[str]:
+def warnings_of(place: ObjectStore) -> list[str]:
     """Return warnings about a destination's configuration, such as a bucket's versioning."""
     warnings: Callable[[], list[str]] = getattr(place, "warnings", list)
     return warnings()
@@ -135,19 +135,19 @@ def warnings_of(place: BackupPlace) -> list[str]:
 
 def place_at(
     named: str, keys_file: str, socks: Callable[[], Endpoint], *, region: str = "", addressing: str = "auto"
-) -> BackupPlace:
+) -> ObjectStore:
     """Open the object store at a directory path, or at a bucket URL with the credentials in `keys_file`.
 
     Raises UsageError, UnavailableError.
     """
     if re.match(r"(?i)https?://", named):
-        from node.objectstore.s3 import bucket_at  # not needed for a directory
+        from node.objectstore.s3 import open_bucket  # not needed for a directory
 
-        return bucket_at(named, keys_file, socks, region=region, addressing=addressing)
+        return open_bucket(named, keys_file, socks, region=region, addressing=addressing)
     if re.match(r"(?i)s3:", named):
         raise UsageError(f"{named} names no server: write https://HOST/BUCKET, such as https://s3.amazonaws.com/BUCKET")
     if not named:
         raise UsageError(
             "no backup destination is set: name a directory or a bucket with --to, or backup.to in config.toml"
         )
-    return FolderPlace(Path(named).absolute())
+    return DirectoryObjectStore(Path(named).absolute())

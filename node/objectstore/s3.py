@@ -39,13 +39,13 @@ from node.tor.http import HttpClient, HttpError, HttpResponse, UntrustedCertific
 
 __all__ = ["Bucket", "BucketKeys", "bucket_at", "read_keys"]
 
-SILENCE_S: Final = 60.0
+TIMEOUT_S: Final = 60.0
 PAUSES_S: Final = (0.5, 1.0, 2.0, 4.0, 8.0)
 """The delays between attempts."""
 RETRY_AFTER_MAX_S: Final = 30
 """The longest pause that a server can ask for."""
 REDIRECTS_MAX: Final = 5
-ANSWER_BYTES_MAX: Final = 64 << 20
+RESPONSE_BYTES_MAX: Final = 64 << 20
 """The response size limit, above the size of any object that Lucid stores."""
 _TEMPORARY_REDIRECTS: Final = {HTTPStatus.FOUND, HTTPStatus.TEMPORARY_REDIRECT}
 _REDIRECTS: Final = {HTTPStatus.MOVED_PERMANENTLY, HTTPStatus.PERMANENT_REDIRECT, *_TEMPORARY_REDIRECTS}
@@ -69,7 +69,7 @@ class Bucket:
     ) -> None:
         self._address, self._written_prefix = parse_bucket_url(url, region, addressing)
         self._keys, self._reload_keys, self._pauses_s = keys, reload_keys, pauses_s
-        self._client = HttpClient(socks, "lucid-backup", SILENCE_S)
+        self._client = HttpClient(socks, "lucid-backup", TIMEOUT_S)
         self._is_versioned: bool | None = None
         self.title = url
 
@@ -209,7 +209,7 @@ class Bucket:
         for _ in range(REDIRECTS_MAX + 1):
             url = address.url(key) + (f"?{query_string(query)}" if query else "")
             signed = sign(method, url, headers, body, self._keys, address.region, datetime.now(UTC))
-            response = self._client.request(method, url, signed, body, max_bytes=ANSWER_BYTES_MAX)
+            response = self._client.request(method, url, signed, body, max_bytes=RESPONSE_BYTES_MAX)
             failure = failure_of(response, is_object=method == "GET" and bool(key))
             if failure is None or (target := self._next_address(address, key, response, failure)) == address:
                 if is_permanent and (failure is None or failure.code == "NoSuchKey"):
@@ -246,7 +246,7 @@ class Bucket:
         return self._keys != used
 
 
-def bucket_at(
+def open_bucket(
     url: str, keys_file: str, socks: Callable[[], Endpoint], *, region: str = "", addressing: str = "auto"
 ) -> Bucket:
     """Open the bucket at a URL; raises UsageError, UnavailableError."""

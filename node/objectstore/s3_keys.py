@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from node import value_parsers
 from node.exits import UsageError
-from node.input_files import contents
+from node.input_files import read_input
 
 KEYS_FILE_BYTES_MAX: Final = 1 << 16
 _NAMES: Final = {
@@ -49,7 +49,7 @@ class BucketKeys(NamedTuple):
 def read_keys(file: str) -> BucketKeys:
     """Read the credentials in a file. Raises UsageError, UnavailableError."""
     try:
-        keys = _parse(value_parsers.decoded(contents(file, KEYS_FILE_BYTES_MAX, "file of S3 keys")))
+        keys = _parse(value_parsers.decode_text(read_input(file, KEYS_FILE_BYTES_MAX, "file of S3 keys")))
     except (ValueError, csv.Error) as error:
         raise UsageError(f"{file} contains no valid S3 credentials: {error}") from None
     if not keys.access or not keys.secret:

@@ -27,11 +27,11 @@ from consensus.signing import KeyPair
 from node.overlay.blocklist import BlockLimits, Blocklist
 from node.overlay.consensus import agreement
 from node.overlay.consensus.clocks import Clocks
-from node.overlay.consensus.witnessing import Witnessing
-from node.overlay.feeds.entries import Opener
+from node.overlay.consensus.witnessing import WitnessProtocol
+from node.overlay.feeds.entries import EntryParser
 from node.overlay.feeds.logs import Announce, Logs, LogsLimits, Out, ReadDirectory, ReadLog
 from node.overlay.feeds.own_log import Append
-from node.overlay.feeds.reconcile import Reconcile, ReconcileLimits
+from node.overlay.feeds.reconcile import ReconcileLimits, Reconciler
 from node.overlay.kademlia import queries
 from node.overlay.kademlia.dht import Dht, DhtLimits
 from node.overlay.kademlia.values import validators
@@ -61,7 +61,7 @@ from node.overlay.pubsub.gossip import Gossip
 from node.overlay.pubsub.scoring import AuthorLimits, ScoreLimits
 from node.overlay.pubsub.topics import GossipLimits, Graylisted, Introduced
 from node.overlay.replicas import custody
-from node.overlay.replicas.replicate import ORDERS, Replicate
+from node.overlay.replicas.replicate import ORDERS, Replicator
 from node.overlay.rows import RowAccess
 
 if TYPE_CHECKING:
@@ -103,7 +103,7 @@ class Blocked(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class PeerDependencies:
     """A peer's external dependencies, other than its keys and limits."""
 
     network: Network
@@ -126,9 +126,9 @@ class Surroundings:
     """Returns whether the disk has space for this many more bytes of replicas."""
     consensus: Callable[[Mapping[Row, bytes]], ConsensusParticipant] | None = None
     """Creates the consensus participant from its stored rows. None on a network without consensus."""
-    execution: agreement.Execution | None = field(default_factory=agreement.StandIn)
+    execution: agreement.Execution | None = field(default_factory=agreement.StubExecution)
     """A synchronous execution layer, or None if the host executes payloads elsewhere."""
-    open_entry: Opener | None = None
+    open_entry: EntryParser | None = None
     """An entry parser shared by the peers of one process, so that each entry is parsed and stored once."""
     rows: RowAccess | None = None
     """On-demand access to custody records and other owners' indexes. Without it they are held in memory."""
@@ -140,7 +140,7 @@ class Peer:
     """One node of the overlay. `rows` are the records that it persisted in earlier runs."""
 
     def __init__(
-        self, keys: KeyPair, rng: "Random", around: Surroundings, limits: PeerLimits, rows: Mapping[Row, bytes]
+        self, keys: KeyPair, rng: "Random", around: PeerDependencies, limits: PeerLimits, rows: Mapping[Row, bytes]
     ) -> None:
         me = self.me = NodeId(keys.public)
         self.limits = limits
@@ -155,15 +155,15 @@ class Peer:
         self._announcing = False
         self.gossip, self.dht = self._gossip(keys), self._dht(rows)
         self.logs, self.replicate = self._logs(keys, rows), self._replicate(keys, rows)
-        self.reconcile = Reconcile(self.logs, rng, self._next_exchange, limits.reconcile)
+        self.reconcile = Reconciler(self.logs, rng, self._next_exchange, limits.reconcile)
         self.agreement: agreement.Agreement | None = None
-        self.witnessing: Witnessing | None = None
+        self.witnessing: WitnessProtocol | None = None
         self.clocks: Clocks | None = None
         if around.consensus is not None:
             participant = around.consensus(rows)
             self.agreement = agreement.Agreement(participant, around.execution, self._next_exchange)
             inventory = self.replicate.inventory
-            self.witnessing = Witnessing(me, rng, self.agreement, inventory, self._next_exchange, rows)
+            self.witnessing = WitnessProtocol(me, rng, self.agreement, inventory, self._next_exchange, rows)
             self.clocks = Clocks(me, rng, self.agreement, self._next_exchange)
         self._handlers: dict[type, Callable[[Millis, Any], Sequence[Action]]] = {
             Received: self._on_received,
@@ -220,12 +220,12 @@ class Peer:
             has_room=around.has_room,
         )
 
-    def _replicate(self, keys: KeyPair, rows: Mapping[Row, bytes]) -> Replicate:
+    def _replicate(self, keys: KeyPair, rows: Mapping[Row, bytes]) -> Replicator:
         around = self._around
         kept = [(key, value) for (table, key), value in rows.items() if table == "replicas"]
         ours = (keys, around.verify, around.seed_at, self._next_exchange, kept, around.is_here, around.has_room)
         network, limits = around.network, self.limits.replicate
-        return Replicate(self.me, network, self._rng, limits, *ours, rows=around.rows, is_current=around.is_current)
+        return Replicator(self.me, network, self._rng, limits, *ours, rows=around.rows, is_current=around.is_current)
 
     # ------------------------------------------------------------------ queries for hosts and checks
 

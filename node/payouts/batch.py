@@ -45,17 +45,20 @@ class PayoutAddress:
 
     def check(self, network: Network) -> None:
         """Raise MalformedError unless the account itself signed the request."""
-        if signer_of_digest(wish(network, self.account, self.to, self.since), self.signature) != self.account:
+        if (
+            signer_of_digest(payout_address_digest(network, self.account, self.to, self.since), self.signature)
+            != self.account
+        ):
             raise MalformedError(f"the payout address of 0x{self.account.hex()} is not signed by that account")
 
 
-def wish(network: Network, account: Address, to: Address, since: Millis) -> Digest:
+def payout_address_digest(network: Network, account: Address, to: Address, since: Millis) -> Digest:
     """Return the digest that an account signs to set its payout address."""
     return digest("payout address", network, account + to + since.to_bytes(8, "big"))
 
 
 @dataclass(frozen=True, slots=True)
-class ComplianceWord:
+class KycAttestation:
     """The compliance key's KYC attestation for one payment."""
 
     VERSION: ClassVar = 1
@@ -74,7 +77,7 @@ class PayrollPayment:
     gross: int
     is_worker: bool
     elsewhere: PayoutAddress | None = None
-    attestation: ComplianceWord | None = None
+    attestation: KycAttestation | None = None
 
     @property
     def to(self) -> Address:
@@ -155,7 +158,9 @@ def transactions(network: Network, payouts: Payouts, batch: PayrollBatch) -> lis
         call = ContractCall(payouts.treasury, contract, data)
         return draft(call, ref, batch.made, batch.expires, batch.fee_limit, SIGNING)
 
-    to_kyc_router = max(0, batch.to_kyc_router - sum(net(batch, one) for one in batch.payments if not is_ready(one)))
+    to_kyc_router = max(
+        0, batch.to_kyc_router - sum(net(batch, payment) for payment in batch.payments if not is_ready(payment))
+    )
     orders = [
         PayrollOrder(
             made(payouts.usdt, routers.call("transfer(address,uint256)", router, amount)), router, amount, None
@@ -194,9 +199,11 @@ def to_attest(
     return routers.attestation(payouts.tron, payouts.kyc_router, _payment(network, batch, one), kyc, expires_s)
 
 
-def attested(batch: PayrollBatch, words: Mapping[Address, ComplianceWord]) -> PayrollBatch:
+def with_attestations(batch: PayrollBatch, words: Mapping[Address, KycAttestation]) -> PayrollBatch:
     """Return the batch with attestations added for the given accounts."""
-    payments = [replace(one, attestation=words.get(one.account, one.attestation)) for one in batch.payments]
+    payments = [
+        replace(payment, attestation=words.get(payment.account, payment.attestation)) for payment in batch.payments
+    ]
     return replace(batch, payments=tuple(payments))
 
 
@@ -211,19 +218,19 @@ def check_approval(orders: Sequence[PayrollOrder], approval: Approval) -> None:
             raise MalformedError(f"the signatures of 0x{approval.signer.hex()} do not match this batch")
 
 
-def merged(files: Sequence[BatchFile]) -> BatchFile:
+def merge_batches(files: Sequence[BatchFile]) -> BatchFile:
     """Merge the approvals of several files of one batch. Raises MalformedError for files of different batches."""
     first = files[0]
-    if any((one.network, one.batch) != (first.network, first.batch) for one in files):
+    if any((file.network, file.batch) != (first.network, first.batch) for file in files):
         raise MalformedError("these files belong to different batches")
-    found = {one.signer: one for file in files for one in file.approvals}
+    found = {approval.signer: approval for file in files for approval in file.approvals}
     return replace(first, approvals=tuple(found[signer] for signer in sorted(found))[:SIGNERS])
 
 
-def signed(orders: Sequence[PayrollOrder], approvals: Sequence[Approval]) -> Iterator[SignedTransaction]:
+def attach_signatures(orders: Sequence[PayrollOrder], approvals: Sequence[Approval]) -> Iterator[SignedTransaction]:
     """Yield the transactions for broadcast, with no more signatures than needed, because each one costs bandwidth."""
     for at, order in enumerate(orders):
-        yield SignedTransaction(order.raw, tuple(one.signatures[at] for one in approvals[:NEEDED]))
+        yield SignedTransaction(order.raw, tuple(approval.signatures[at] for approval in approvals[:NEEDED]))
 
 
 def read_batch(data: bytes) -> BatchFile:
@@ -231,14 +238,14 @@ def read_batch(data: bytes) -> BatchFile:
     if len(data) > BATCH_BYTES_MAX:
         raise MalformedError(f"a batch file may have at most {BATCH_BYTES_MAX >> 20} MB")
     file = unpack(BatchFile, data)
-    accounts = [one.account for one in file.batch.payments]
+    accounts = [payment.account for payment in file.batch.payments]
     if accounts != sorted(set(accounts)):
         raise MalformedError("the payments are unsorted or contain a duplicate")
-    for one in file.batch.payments:
-        if one.elsewhere is not None:
-            if one.elsewhere.account != one.account:
+    for payment in file.batch.payments:
+        if payment.elsewhere is not None:
+            if payment.elsewhere.account != payment.account:
                 raise MalformedError("a payment uses the payout address of another account")
-            one.elsewhere.check(file.network)
+            payment.elsewhere.check(file.network)
     return file
 
 

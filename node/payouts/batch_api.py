@@ -14,7 +14,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Network
 from consensus.records import pack
 from node.control.declaration import NoFields
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts import calls
@@ -30,24 +30,24 @@ from node.payouts.calls import (
     SendBatchResult,
     WaitArguments,
 )
-from node.payouts.disburse import Disbursing
-from node.payouts.prepare import Preparing
-from node.payouts.setup import Founding, PayoutsWanted
+from node.payouts.disburse import PayoutSender
+from node.payouts.prepare import BatchBuilder
+from node.payouts.setup import PayoutSetup, PayoutsWanted
 from node.secp256k1 import sign_digest
 from node.tron import routers
-from node.tron.addresses import parse, written
+from node.tron.addresses import format_address, parse
 from node.tron.outbox import TronOutbox
 from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import OutcomeState
 from node.tron.routers import Caps
 from node.tron.transactions import ContractCall, SignedTransaction, draft, txid
 from node.tron.worker_client import Tron
-from node.wallet.signers import suited
+from node.wallet.signers import select_account
 
 ELSEWHERE_MAX: Final = 1_000
 
 
-class FoundingCalls:
+class PayoutSetupApi:
     """The handler that sets up payouts with the account of the network's author."""
 
     def __init__(self, tron: Tron, outbox: TronOutbox, network: Network, secret: bytes) -> None:
@@ -56,7 +56,7 @@ class FoundingCalls:
         self._network = network
         self._secret = secret
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handler."""
         control.register(calls.FOUND_PAYOUTS, self._set_up)
 
@@ -82,11 +82,11 @@ class FoundingCalls:
         async def tell(said: str) -> None:
             await request.progress({"doing": said})
 
-        founding = Founding(self._tron, self._outbox, self._network, self._secret, tell)
+        founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, tell)
         return {"payouts": pack(await founding.run(await self._tron.genesis(), wanted)).hex()}
 
 
-class PausingCalls:
+class PayoutPauseApi:
     """The handler that pauses and resumes the payout routers. Only their pauser, the network's author, may do so."""
 
     def __init__(self, payouts: Payouts, tron: Tron, outbox: TronOutbox, keys: Mapping[Address, bytes]) -> None:
@@ -95,7 +95,7 @@ class PausingCalls:
         self._outbox = outbox
         self._keys = keys
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handler."""
         control.register(calls.PAUSE_PAYOUTS, self._pause)
 
@@ -106,7 +106,7 @@ class PausingCalls:
         for router in (self._payouts.router, self._payouts.kyc_router):
             data = routers.PAUSE if pause else routers.UNPAUSE
             pauser = (await self._tron.view(router, routers.call("pauser()"), self._payouts.treasury)).output[12:]
-            own = suited(self._keys, [Address(pauser)])
+            own = select_account(self._keys, [Address(pauser)])
             now = await self._tron.view(router, routers.call("paused()"), own)
             if bool(int.from_bytes(now.output, "big")) is pause:
                 continue
@@ -124,20 +124,20 @@ class PausingCalls:
                 raise UnavailableError(f"TRON rejected the transaction: {error}") from error
             if row.state is not OutcomeState.SOLID:
                 raise UnavailableError(
-                    f"the router {written(router)} is unchanged: {row.reason or 'the transaction expired'}"
+                    f"the router {format_address(router)} is unchanged: {row.reason or 'the transaction expired'}"
                 )
             changed.append(router.hex())
         return {"paused": pause, "changed": changed}
 
 
-class Batches:
+class BatchApi:
     """The handlers for the payout batches of one network. `signers` returns the current signers."""
 
     def __init__(
         self,
         network: Network,
-        preparing: Preparing,
-        disbursing: Disbursing,
+        preparing: BatchBuilder,
+        disbursing: PayoutSender,
         signers: Callable[[], Awaitable[Collection[Address]]],
     ) -> None:
         self._network = network
@@ -145,7 +145,7 @@ class Batches:
         self._disbursing = disbursing
         self._signers = signers
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(calls.PREPARE_BATCH, self._prepare)
         control.register(calls.REVIEW_BATCH, self._review)
@@ -180,7 +180,7 @@ class Batches:
 
     async def _review(self, request: Request[NoFields]) -> ReviewBatchResult:
         """Recompute a batch's payout period and summarise its transactions. Fail at the first discrepancy."""
-        file = await trio.to_thread.run_sync(read_handed, request.take_fd())
+        file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         found = await self._preparing.review(file)
         sent = self._disbursing.progress(file)
         return {
@@ -193,7 +193,7 @@ class Batches:
 
     async def _send(self, request: Request[WaitArguments]) -> SendBatchResult:
         """Send a batch that two signers have signed, and return the outcome of each payment."""
-        file = await trio.to_thread.run_sync(read_handed, request.take_fd())
+        file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         await self._preparing.review(file)
         await self._preparing.check_unpaid(file)
         if request.args.get("wait") is False:
@@ -231,7 +231,7 @@ def _since(one: PayoutAddress) -> int:
     return one.since
 
 
-def read_handed(fd: int) -> BatchFile:
+def read_batch_fd(fd: int) -> BatchFile:
     """Read a batch from a file descriptor and close it. Raises UsageError or UnavailableError."""
     try:
         with os.fdopen(fd, "rb") as file:

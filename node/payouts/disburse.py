@@ -24,41 +24,41 @@ from node.payouts.batch import (
     Approval,
     BatchFile,
     PayrollOrder,
+    attach_signatures,
     check_approval,
     read_batch,
-    signed,
     transactions,
 )
 from node.store import Key
-from node.tron.outbox import OPEN, TronOutbox, TronSending
+from node.tron.outbox import OPEN, TronOutbox, TronOutboxEntry
 from node.tron.responses import OutcomeState
 from node.tron.transactions import SignedTransaction
 from pipeline import durable
 
-LOOK_S: Final = 0.5
-AGAIN_S: Final = 60.0
+POLL_S: Final = 0.5
+RETRY_S: Final = 60.0
 """The retry interval after a temporary failure."""
 PAYING, FUNDING = "payout", "payout funds"
 """The outbox key prefixes of these transactions."""
 SUFFIX: Final = ".batch"
 
 
-class Disbursed(NamedTuple):
+class PayoutResult(NamedTuple):
     """A transaction of a batch and its outcome."""
 
     order: PayrollOrder
-    sent: TronSending
+    sent: TronOutboxEntry
 
 
-Tell = Callable[[int, int], Awaitable[None]]
+SendProgress = Callable[[int, int], Awaitable[None]]
 """A progress callback that receives the numbers of finished and of all transactions."""
 
 
-async def _to_nobody(_done: int, _of: int) -> None:
+async def _ignore_progress(_done: int, _of: int) -> None:
     """Discard progress reports."""
 
 
-class Disbursing:
+class PayoutSender:
     """Sends one node's batches. `signers` returns the current signers."""
 
     def __init__(
@@ -72,22 +72,24 @@ class Disbursing:
         self._payouts, self._outbox, self._folder, self._signers, self._log = payouts, outbox, folder, signers, log
         self._stirred = trio.Event()
 
-    async def send(self, file: BatchFile, tell: Tell = _to_nobody) -> list[Disbursed]:
+    async def send(self, file: BatchFile, tell: SendProgress = _ignore_progress) -> list[PayoutResult]:
         """Send a batch that has two signatures and wait for the outcome. Raises CheckFailedError or
         UnavailableError.
         """
         orders, approvals = await self._check_approvals(file)
         place = self._store(file)
         try:
-            return await self._send_orders(file, list(zip(orders, signed(orders, approvals), strict=True)), place, tell)
+            return await self._send_orders(
+                file, list(zip(orders, attach_signatures(orders, approvals), strict=True)), place, tell
+            )
         except trio.Cancelled:  # the caller went away, for example with Ctrl-C; `run` sends the rest
             self._stirred.set()
             raise
 
     async def _send_orders(
-        self, file: BatchFile, orders: Sequence[tuple[PayrollOrder, SignedTransaction]], place: Path, tell: Tell
-    ) -> list[Disbursed]:
-        posted = {self._key(file, one[0]): one for one in orders}
+        self, file: BatchFile, orders: Sequence[tuple[PayrollOrder, SignedTransaction]], place: Path, tell: SendProgress
+    ) -> list[PayoutResult]:
+        posted = {self._key(file, order[0]): order for order in orders}
         funding = {key: one for key, one in posted.items() if one[0].payment is None}
         found = await self._send_and_wait(funding, 0, len(posted), tell)
         if lost := [one.sent for one in found if one.sent.state is not OutcomeState.SOLID]:
@@ -110,7 +112,7 @@ class Disbursing:
     def progress(self, file: BatchFile) -> Mapping[str, int]:
         """Count the transactions of a batch that this node has sent, by state."""
         orders = transactions(file.network, self._payouts, file.batch)
-        rows = [self._outbox.status(self._key(file, one)) for one in orders]
+        rows = [self._outbox.status(self._key(file, order)) for order in orders]
         return Counter(row.state.name.lower() for row in rows if row is not None)
 
     async def _check_approvals(self, file: BatchFile) -> tuple[list[PayrollOrder], list[Approval]]:
@@ -119,10 +121,10 @@ class Disbursing:
         """
         orders = transactions(file.network, self._payouts, file.batch)
         now = await self._signers()
-        approvals = [one for one in file.approvals if one.signer in now]
+        approvals = [approval for approval in file.approvals if approval.signer in now]
         try:
-            for one in approvals:
-                check_approval(orders, one)
+            for approval in approvals:
+                check_approval(orders, approval)
         except MalformedError as error:
             raise CheckFailedError(str(error)) from error
         if len(approvals) < NEEDED:
@@ -138,22 +140,22 @@ class Disbursing:
         return PAYING, file.batch.month, order.payment.account
 
     async def _send_and_wait(
-        self, posted: dict[Key, tuple[PayrollOrder, SignedTransaction]], done: int, of: int, tell: Tell
-    ) -> list[Disbursed]:
+        self, posted: dict[Key, tuple[PayrollOrder, SignedTransaction]], done: int, of: int, tell: SendProgress
+    ) -> list[PayoutResult]:
         """Send transactions and wait for their outcomes. An account that another batch pays or has paid is skipped."""
         rows = {key: self._outbox.status(key) for key in posted}
         await self._outbox.put(
             {key: one for key, (_, one) in posted.items() if (row := rows[key]) is None or row.state not in OPEN}
         )
         while True:
-            found = [Disbursed(order, self._row(key)) for key, (order, _) in posted.items()]
+            found = [PayoutResult(order, self._row(key)) for key, (order, _) in posted.items()]
             over = sum(one.sent.state is not OutcomeState.WAITING for one in found)
             await tell(done + over, of)
             if over == len(found):
                 return found
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
 
-    def _row(self, key: Key) -> TronSending:
+    def _row(self, key: Key) -> TronOutboxEntry:
         row = self._outbox.status(key)
         assert row is not None, "the transaction was put into the outbox"
         return row
@@ -184,7 +186,7 @@ class Disbursing:
                 try:
                     found = await self.send(file)
                 except (CheckFailedError, UnavailableError) as error:
-                    again_s = AGAIN_S if isinstance(error, UnavailableError) else again_s
+                    again_s = RETRY_S if isinstance(error, UnavailableError) else again_s
                     self._log.warning("payout.stopped", month=file.batch.month, reason=str(error))
                 else:
                     paid = sum(one.sent.state is OutcomeState.SOLID for one in found)

@@ -20,7 +20,7 @@ from consensus.records import pack
 from consensus.signing import digest
 from node.exits import CheckFailedError, UnavailableError, reason
 from node.network_spec.payout_config import Payouts
-from node.payouts.batch import NEEDED, BatchFile, check_approval, is_ready, merged, read_batch, transactions
+from node.payouts.batch import NEEDED, BatchFile, check_approval, is_ready, merge_batches, read_batch, transactions
 from node.tron.transactions import EXPIRES_MS_MAX
 from pipeline import durable
 
@@ -44,7 +44,7 @@ def batch_id(file: BatchFile) -> str:
     return digest("batch", file.network, pack(file.batch)).hex()
 
 
-def waiting(folder: Path) -> list[WaitingBatch]:
+def list_batches(folder: Path) -> list[WaitingBatch]:
     """List an inbox with the batch to handle next first: the newest, with the most attestations and signatures."""
     found = [WaitingBatch(place, file) for place, file in _read(folder)]
     return sorted(found, key=_rank, reverse=True)
@@ -69,10 +69,10 @@ class WaitingMonths(NamedTuple):
     unsigned: list[int]
 
 
-def lacking(folder: Path, now: Millis) -> WaitingMonths:
+def incomplete_periods(folder: Path, now: Millis) -> WaitingMonths:
     """Return the periods whose batches need an attestation or a signature."""
     newest = dict[int, BatchFile]()
-    for one in waiting(folder):
+    for one in list_batches(folder):
         newest.setdefault(one.file.batch.month, one.file)
     found = WaitingMonths([], [])
     for month, file in sorted(newest.items()):
@@ -117,7 +117,7 @@ class BatchInbox:
         return await trio.to_thread.run_sync(self._fresh, self._now())
 
     def _fresh(self, now: Millis) -> list[WaitingBatch]:
-        found = waiting(self._folder)
+        found = list_batches(self._folder)
         for one in found:
             if one.file.batch.expires <= now:
                 one.place.unlink(missing_ok=True)
@@ -138,7 +138,7 @@ class BatchInbox:
                 check_approval(orders, one)
         except MalformedError as error:
             raise CheckFailedError(str(error)) from error
-        whole = merged([file] if ours is None else [file, ours])
+        whole = merge_batches([file] if ours is None else [file, ours])
         if whole != ours:
             try:
                 self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -8,7 +8,7 @@ from consensus.ids import Address
 from consensus.signing import digest
 from node.exits import UsageError
 from node.network_spec.payout_config import Payouts
-from node.payouts.batch import BatchFile, ComplianceWord, attested, to_attest
+from node.payouts.batch import BatchFile, KycAttestation, to_attest, with_attestations
 from node.secp256k1 import sign_digest
 from node.tron.addresses import parse
 from node.value_parsers import line
@@ -17,7 +17,7 @@ HEADING_CHARS_MAX: Final = 20
 """A longer first field is not a column heading but an address, possibly mistyped."""
 
 
-def people(text: str, name: str) -> dict[Address, str]:
+def parse_approved(text: str, name: str) -> dict[Address, str]:
     """Parse the list of approved people: one line each, with an address and a reference to the identity documents."""
     found, has_heading = dict[Address, str](), False
     for number, row in enumerate(text.splitlines(), 1):
@@ -34,7 +34,9 @@ def people(text: str, name: str) -> dict[Address, str]:
     return found
 
 
-def vouched(file: BatchFile, payouts: Payouts, seen: Mapping[Address, str], key: bytes, expires_s: int) -> BatchFile:
+def attest_payments(
+    file: BatchFile, payouts: Payouts, seen: Mapping[Address, str], key: bytes, expires_s: int
+) -> BatchFile:
     """Return the batch with an attestation for each approved account. Raises UsageError if it is already signed."""
     if file.approvals:
         raise UsageError(
@@ -42,9 +44,9 @@ def vouched(file: BatchFile, payouts: Payouts, seen: Mapping[Address, str], key:
             "then prepare the payout period again for the remaining recipients"
         )
     words = {}
-    for one in file.batch.payments:
-        if one.is_worker and one.account in seen:
-            kyc = digest("kyc", file.network, one.account + seen[one.account].encode())
-            said = to_attest(file.network, payouts, file.batch, one, kyc, expires_s)
-            words[one.account] = ComplianceWord(kyc, expires_s, sign_digest(key, said))
-    return BatchFile(file.network, attested(file.batch, words), ())
+    for payment in file.batch.payments:
+        if payment.is_worker and payment.account in seen:
+            kyc = digest("kyc", file.network, payment.account + seen[payment.account].encode())
+            said = to_attest(file.network, payouts, file.batch, payment, kyc, expires_s)
+            words[payment.account] = KycAttestation(kyc, expires_s, sign_digest(key, said))
+    return BatchFile(file.network, with_attestations(file.batch, words), ())

@@ -24,7 +24,7 @@ from node.chain.contract_calls import calldata
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.worker_protocol import number_of
 from node.chain.follower import Chain
-from node.console import moment
+from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError, UsageError, reason
 from node.network_spec.network_file import NetworkTerms, payouts_of
 from node.network_spec.payout_config import Payouts
@@ -33,23 +33,23 @@ from node.payouts.payroll import (
     MonthSpan,
     Payroll,
     Snapshot,
-    closed,
+    calculate_payroll,
     first_difference,
+    largest_holders,
     payment_id,
     read_payroll,
-    sharing,
 )
-from node.payouts.received import PaymentsSeen, TronBlocks, received
+from node.payouts.received import PaymentsSeen, TronBlocks, find_payments
 from pipeline import durable
 
 PAGE_BLOCKS: Final = 2_000
 PAGE_ACCOUNTS: Final = 2_000
 """The query size, kept small so that new blocks are delayed only briefly."""
-Tell = Callable[[str], Awaitable[None]]
+CloseProgress = Callable[[str], Awaitable[None]]
 """A callback for progress messages."""
 
 
-async def _to_nobody(_said: str) -> None:
+async def _ignore_progress(_said: str) -> None:
     """Discard progress messages."""
 
 
@@ -62,7 +62,7 @@ class ListVerdict(NamedTuple):
     """The inputs that this node could not verify and took from the other payroll."""
 
 
-class Closing:
+class PayrollCalculator:
     """Calculates and stores the payrolls of one network."""
 
     def __init__(
@@ -108,13 +108,13 @@ class Closing:
         own, taken = (self._folder / f"{month}.{kind}" for kind in ("payroll", "taken"))
         return (taken, False) if taken.exists() else (own, True)
 
-    async def closed(self, month: int, tell: Tell = _to_nobody) -> Payroll:
+    async def closed(self, month: int, tell: CloseProgress = _ignore_progress) -> Payroll:
         """Return a period's payroll, calculated entirely by this node. Raises UsageError or UnavailableError."""
         self._check(month)
         async with self._one:
             return await self._closed(month, tell)
 
-    async def known(self, month: int, tell: Tell = _to_nobody) -> Payroll:
+    async def known(self, month: int, tell: CloseProgress = _ignore_progress) -> Payroll:
         """Return a period's payroll, even one that was completed from another node's."""
         self._check(month)
         async with self._one:
@@ -131,11 +131,11 @@ class Closing:
         payouts, tron, file = self.payouts, self._asked, self._folder / "received"
         first, until = self.span(payouts.first_month), (await tron.newest()).time
         over = range(first.month, self._calendar.hour(until) // self._terms.genesis.timing.month_hours)
-        ours = {payment_id(self._terms.network, month, one) for month in over for one in accounts}
+        ours = {payment_id(self._terms.network, month, account) for month in over for account in accounts}
         async with self._one:
-            return await received(tron, payouts, file, ours, first.ends, until)
+            return await find_payments(tron, payouts, file, ours, first.ends, until)
 
-    async def check(self, listed: Payroll, tell: Tell = _to_nobody) -> ListVerdict:
+    async def check(self, listed: Payroll, tell: CloseProgress = _ignore_progress) -> ListVerdict:
         """Calculate the same period and compare it with the given payroll. Raises CommandError."""
         if listed.network != self._terms.network:
             raise CheckFailedError("this is the payroll of another network")
@@ -156,12 +156,12 @@ class Closing:
         if month > self.last:
             span = self.span(month)
             raise UnavailableError(
-                f"payout period {month} is not closed yet: that requires a final block after {moment(span.ends)}"
+                f"payout period {month} is not closed yet: that requires a final block after {format_time(span.ends)}"
             )
 
     # ------------------------------------------------------------------ closing periods in order
 
-    async def _closed(self, month: int, tell: Tell) -> Payroll:
+    async def _closed(self, month: int, tell: CloseProgress) -> Payroll:
         kept = await self._load(month, "payroll")
         if kept is None:
             kept, unseen = await self._calculate(month, tell)
@@ -173,7 +173,7 @@ class Closing:
             await self._store(kept, "payroll")
         return kept
 
-    async def _before(self, month: int, tell: Tell) -> Payroll | None:
+    async def _before(self, month: int, tell: CloseProgress) -> Payroll | None:
         """Return the previous period's payroll, first closing any earlier periods in order."""
         earlier, made = range(self.payouts.first_month, month), None
         kept = next((one for one in reversed(earlier) if self.file_of(one)[0].exists()), earlier.start)
@@ -181,22 +181,24 @@ class Closing:
             made = await self._known(one, tell)
         return made
 
-    async def _known(self, month: int, tell: Tell) -> Payroll:
+    async def _known(self, month: int, tell: CloseProgress) -> Payroll:
         return await self._load(month, "taken") or await self._closed(month, tell)
 
-    async def _calculate(self, month: int, tell: Tell, listed: Payroll | None = None) -> tuple[Payroll, tuple[str, ...]]:
+    async def _calculate(
+        self, month: int, tell: CloseProgress, listed: Payroll | None = None
+    ) -> tuple[Payroll, tuple[str, ...]]:
         """Return a period's payroll, and the inputs that this node could not verify."""
         tron, before, span = self._asked, await self._before(month, tell), self.span(month)
         found, unseen = await self._snapshot(span, before, tell, listed)
         await tell(f"payout period {month}: income")
         came = await income(tron, self.payouts, span)
         await tell(f"payout period {month}: shares")
-        return await trio.to_thread.run_sync(closed, self._terms.network, span, found, came, before), unseen
+        return await trio.to_thread.run_sync(calculate_payroll, self._terms.network, span, found, came, before), unseen
 
     # ------------------------------------------------------------------ the chain
 
     async def _snapshot(
-        self, span: MonthSpan, before: Payroll | None, tell: Tell, listed: Payroll | None
+        self, span: MonthSpan, before: Payroll | None, tell: CloseProgress, listed: Payroll | None
     ) -> tuple[Snapshot, tuple[str, ...]]:
         timing = self._terms.genesis.timing
         times = [
@@ -210,7 +212,7 @@ class Closing:
         unseen = []
         if whole > max(1, begin):
             unseen.append("who worked")
-            workers = {one.account for one in rows if one.is_worker}
+            workers = {row.account for row in rows if row.is_worker}
         else:
             workers = set()
         if name is None:
@@ -230,7 +232,7 @@ class Closing:
         return Snapshot(last, Digest(name), balances, workers), tuple(unseen)
 
     async def _balances(
-        self, span: MonthSpan, block: int, accounts: Sequence[Address], tell: Tell
+        self, span: MonthSpan, block: int, accounts: Sequence[Address], tell: CloseProgress
     ) -> Mapping[Address, int]:
         """Return the balances that share the income after a block. Raises UnavailableError if any supply is unaccounted
         for.
@@ -249,7 +251,7 @@ class Closing:
                 "they received it: check the payroll of a node that has the whole chain with `lucid-node payroll "
                 "check FILE`"
             )
-        return sharing(found)
+        return largest_holders(found)
 
     # ------------------------------------------------------------------ storage
 

@@ -112,14 +112,16 @@ class Payroll:
         return MonthClose(split(self.income), self.stimulus, self.distributable, paid, books)
 
 
-def sharing(balances: Mapping[Address, int], most: int = HOLDERS_MAX) -> Mapping[Address, int]:
+def largest_holders(balances: Mapping[Address, int], most: int = HOLDERS_MAX) -> Mapping[Address, int]:
     """Return the largest balances. Ties go to the lower account."""
     if len(balances) <= most:
         return balances
     return dict(sorted(balances.items(), key=lambda one: (-one[1], one[0]))[:most])
 
 
-def closed(network: Network, span: MonthSpan, found: Snapshot, income: int, before: Payroll | None) -> Payroll:
+def calculate_payroll(
+    network: Network, span: MonthSpan, found: Snapshot, income: int, before: Payroll | None
+) -> Payroll:
     """Calculate a period's payroll. `before` is the previous one, or None for the first period with payouts."""
     made = close_month(Books() if before is None else before.close().books, income, found.balances)
     due, workers = {**made.entitlements, **made.books.rolled}, frozenset(found.workers)
@@ -135,7 +137,7 @@ def closed(network: Network, span: MonthSpan, found: Snapshot, income: int, befo
         *span,
         found.block,
         found.payload,
-        NOTHING_BEFORE if before is None else name_of(before),
+        NOTHING_BEFORE if before is None else payroll_hash(before),
         income,
         made.stimulus,
         made.distributable,
@@ -154,10 +156,10 @@ def payment_id(network: Network, month: int, account: Address) -> Digest:
 
 def root_of(entitlements: Collection[Entitlement]) -> Digest:
     """Return the Merkle root of entitlements in the given order."""
-    return root([leaf(_LEAF.pack(*one)) for one in entitlements])
+    return root([leaf(_LEAF.pack(*entitlement)) for entitlement in entitlements])
 
 
-def name_of(payroll: Payroll) -> Digest:
+def payroll_hash(payroll: Payroll) -> Digest:
     """Return a payroll's hash, by which the next payroll refers to it."""
     return Digest(blake3(pack(payroll)).digest())
 
@@ -171,8 +173,8 @@ def read_payroll(data: bytes) -> Payroll:
     if any(one.account >= other.account for one, other in pairwise(rows)):
         raise MalformedError("the payroll's accounts are not sorted")
     if (
-        any(not one.lucid and not one.due for one in rows)
-        or b"".join([_HOLDING.pack(one.account, one.lucid.to_bytes(16, "big"), one.due, one.is_worker) for one in rows])
+        any(not row.lucid and not row.due for row in rows)
+        or b"".join([_HOLDING.pack(row.account, row.lucid.to_bytes(16, "big"), row.due, row.is_worker) for row in rows])
         != made.holdings
     ):
         raise MalformedError("the payroll has a holding that is not in canonical form")
@@ -186,16 +188,14 @@ def first_difference(ours: Payroll, theirs: Payroll) -> str | None:
     for field, what in _COMPARED.items():
         own, other = getattr(ours, field), getattr(theirs, field)
         if own != other:
-            return f"{what} is {_told(field, own)} on this node, but {_told(field, other)} in the file"
+            return f"{what} is {_format_field(field, own)} on this node, but {_format_field(field, other)} in the file"
     own_rows, other_rows = ({one.account: one for one in payroll.rows()} for payroll in (ours, theirs))
     for account in sorted({*own_rows, *other_rows}):
         one, another = (rows.get(account, PayrollRow(account, 0, 0, False)) for rows in (own_rows, other_rows))
         for field, what in (("lucid", "has LUCID"), ("due", "is due"), ("is_worker", "is a worker")):
             own, other = getattr(one, field), getattr(another, field)
             if own != other:
-                return (
-                    f"0x{account.hex()} {what}: {_told(field, own)} on this node, but {_told(field, other)} in the file"
-                )
+                return f"0x{account.hex()} {what}: {_format_field(field, own)} on this node, but {_format_field(field, other)} in the file"
     return None
 
 
@@ -217,7 +217,7 @@ _COMPARED: Final = {
 _MONEY: Final = ("income", "stimulus", "distributable", "vault", "dust", "due")
 
 
-def _told(field: str, value: object) -> str:
+def _format_field(field: str, value: object) -> str:
     match value:
         case bytes():
             return value.hex()

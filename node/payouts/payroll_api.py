@@ -10,7 +10,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address
 from consensus.rewards.revenue import PAYABLE_MIN, goal
 from node.control.declaration import NoFields
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.payouts import calls
 from node.payouts.calls import (
@@ -22,19 +22,19 @@ from node.payouts.calls import (
     PayrollResult,
     PayrollTotals,
 )
-from node.payouts.month_close import Closing, Tell
-from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, name_of, payment_id, read_payroll
+from node.payouts.month_close import CloseProgress, PayrollCalculator
+from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, payment_id, payroll_hash, read_payroll
 from node.payouts.received import SeenPayment
 
 
-class Payrolls:
+class PayrollApi:
     """The handlers for the payrolls of one network."""
 
-    def __init__(self, closing: Closing, accounts: Collection[Address]) -> None:
+    def __init__(self, closing: PayrollCalculator, accounts: Collection[Address]) -> None:
         self._closing = closing
         self._accounts = accounts
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(calls.PAYROLL, self._payroll)
         control.register(calls.CHECK_PAYROLL, self._check)
@@ -48,20 +48,20 @@ class Payrolls:
             month = max(last, self._closing.payouts.first_month)
         if month < 0:
             raise UsageError("the argument month must be the number of a payout period")
-        made = await self._closing.known(month, _telling(request))
+        made = await self._closing.known(month, _progress_reporter(request))
         file, is_proven = self._closing.file_of(month)
-        return {**_facts(made), "name": self._closing.name, "last": last, "file": str(file), "proven": is_proven}
+        return {**_totals(made), "name": self._closing.name, "last": last, "file": str(file), "proven": is_proven}
 
     async def _check(self, request: Request[NoFields]) -> PayrollCheck:
         """Recompute the payroll sent as a file descriptor, and report the first difference."""
         listed = await trio.to_thread.run_sync(_read, request.take_fd())
-        found = await self._closing.check(listed, _telling(request))
+        found = await self._closing.check(listed, _progress_reporter(request))
         return {"month": listed.month, "difference": found.difference, "not_proven": list(found.not_proven)}
 
     async def _payouts(self, request: Request[NoFields]) -> PayoutList:
         """Return the amounts due to this node's accounts per closed period, in µUSDT, and the payments seen on TRON."""
         closing = self._closing
-        tell = _telling(request)
+        tell = _progress_reporter(request)
         due = list[PayoutDue]()
         for month in range(closing.payouts.first_month, closing.last + 1):
             payroll = await closing.known(month, tell)
@@ -79,18 +79,18 @@ class Payrolls:
             ]
         await tell("payments on TRON")
         seen = await closing.received(self._accounts)
-        paid = {one.id.hex(): one for one in seen.payments}
-        return {"payouts": [{**one, **_paid(one["due"], paid.get(one["id"]))} for one in due], "until": seen.until}
+        paid = {payment.id.hex(): payment for payment in seen.payments}
+        return {"payouts": [{**one, **_receipt(one["due"], paid.get(one["id"]))} for one in due], "until": seen.until}
 
 
-def _paid(due: int, found: SeenPayment | None) -> PayoutReceipt:
+def _receipt(due: int, found: SeenPayment | None) -> PayoutReceipt:
     """Return the fields that describe a payment. They are None if TRON shows no payment."""
     if found is None:
         return {"paid": None, "fee": None, "txid": None, "time": None}
     return {"paid": found.amount, "fee": due - found.amount, "txid": found.txid.hex(), "time": found.at}
 
 
-def _telling(request: Request[Any]) -> Tell:
+def _progress_reporter(request: Request[Any]) -> CloseProgress:
     async def tell(said: str) -> None:
         await request.progress({"doing": said})
 
@@ -107,7 +107,7 @@ def _read(fd: int) -> Payroll:
         raise UsageError(f"the file is not a payroll ({error}): create one with `lucid-node payroll export`") from error
 
 
-def _facts(made: Payroll) -> PayrollTotals:
+def _totals(made: Payroll) -> PayrollTotals:
     """Summarise a payroll without its rows. Amounts are in µUSDT."""
     close = made.close()
     paid = made.entitlements()
@@ -134,5 +134,5 @@ def _facts(made: Payroll) -> PayrollTotals:
         "rolled": len(close.books.rolled),
         "rolled_due": sum(close.books.rolled.values()),
         "root": made.root.hex(),
-        "hash": name_of(made).hex(),
+        "hash": payroll_hash(made).hex(),
     }

@@ -22,10 +22,10 @@ from node.payouts.batch import (
     net,
     transactions,
 )
-from node.payouts.payroll import Payroll, name_of, payment_id
+from node.payouts.payroll import Payroll, payment_id, payroll_hash
 from node.tron import routers
-from node.tron.addresses import written
-from node.tron.responses import BlockAt, Prices, TronAccount, TronLog, Viewed
+from node.tron.addresses import format_address
+from node.tron.responses import BlockAt, Prices, SimulationResult, TronAccount, TronLog
 from node.tron.transactions import ContractCall, read, txid
 
 LASTS_MS: Final = 23 * 3_600_000
@@ -52,7 +52,7 @@ class TronViews(Protocol):
     async def prices(self) -> Prices:
         """Return the prices of energy and bandwidth."""
 
-    async def view(self, contract: Address, data: bytes, caller: Address) -> Viewed:
+    async def view(self, contract: Address, data: bytes, caller: Address) -> SimulationResult:
         """Simulate a contract call."""
 
     async def logs(
@@ -61,10 +61,10 @@ class TronViews(Protocol):
         """Return a contract's solid events."""
 
 
-async def paid(tron: TronViews, payouts: Payouts, since: Millis, until: Millis) -> dict[Digest, Digest]:
+async def find_paid(tron: TronViews, payouts: Payouts, since: Millis, until: Millis) -> dict[Digest, Digest]:
     """Return the transaction of each payment ID that either router paid between two times."""
     logs = [log for router in (payouts.router, payouts.kyc_router) for log in await tron.logs(router, [], since, until)]
-    return {one.id: log.txid for log in logs if (one := routers.paid(log.topics, log.data)) is not None}
+    return {one.id: log.txid for log in logs if (one := routers.parse_paid_event(log.topics, log.data)) is not None}
 
 
 async def balance(tron: TronViews, payouts: Payouts, account: Address) -> int:
@@ -86,7 +86,7 @@ class MonthLists(Protocol):
         """Return a period's payroll. Raises UsageError or UnavailableError."""
 
 
-class Reviewed(NamedTuple):
+class BatchReview(NamedTuple):
     """A batch that this node has verified."""
 
     orders: list[PayrollOrder]
@@ -104,7 +104,7 @@ class PreparedBatch(NamedTuple):
     """The payments above a router's fixed per-payment cap."""
 
 
-class Preparing:
+class BatchBuilder:
     """Prepares and reviews the batches of one network."""
 
     def __init__(
@@ -116,7 +116,7 @@ class Preparing:
         """Prepare a batch of a period's unpaid payments. `trx_price` is in µUSDT per TRX. Raises CommandError."""
         payroll = await self._lists.closed(month)
         newest = await self._tron.newest()
-        done = await paid(self._tron, self._payouts, payroll.ends, newest.time)
+        done = await find_paid(self._tron, self._payouts, payroll.ends, newest.time)
         due = [
             PayrollPayment(one.account, one.gross, one.is_worker, wishes.get(one.account))
             for one in payroll.entitlements()
@@ -140,7 +140,7 @@ class Preparing:
             )
         batch = PayrollBatch(
             month,
-            name_of(payroll),
+            payroll_hash(payroll),
             newest.time,
             Millis(newest.time + LASTS_MS),
             *newest.ref,
@@ -152,7 +152,9 @@ class Preparing:
         )
         payable, too_large = await self._payable(batch)
         later = len(due) - len(payable) - len(too_large)
-        return PreparedBatch(await self._add_funding(replace(batch, payments=payable), prices, energy), later, too_large)
+        return PreparedBatch(
+            await self._add_funding(replace(batch, payments=payable), prices, energy), later, too_large
+        )
 
     async def _payable(self, batch: PayrollBatch) -> tuple[tuple[PayrollPayment, ...], tuple[PayrollPayment, ...]]:
         """Return the payments that the routers would accept today, and those above their per-payment cap.
@@ -196,14 +198,14 @@ class Preparing:
         """Add the funding that the routers need. Raises UnavailableError if the treasury cannot cover it."""
         payouts, lacks = self._payouts, []
         for router, is_worker in ((payouts.router, False), (payouts.kyc_router, True)):
-            wanted = sum(net(batch, one) for one in batch.payments if one.is_worker is is_worker)
+            wanted = sum(net(batch, payment) for payment in batch.payments if payment.is_worker is is_worker)
             lacks.append(max(0, wanted - await balance(self._tron, payouts, router)))
         treasury, count = await self._tron.account(payouts.treasury), len(batch.payments) + sum(map(bool, lacks))
         sun, needs = treasury.sun, _cost(prices, count, max(0, count * energy - treasury.energy))
         if sun < needs:
             raise UnavailableError(
                 f"these payments burn up to {needs / 1_000_000:.0f} TRX, but the treasury has {sun / 1_000_000:.2f}: "
-                f"send the rest to {written(payouts.treasury)}, or lend it energy with `lucid-node wallet lend TRX "
+                f"send the rest to {format_address(payouts.treasury)}, or lend it energy with `lucid-node wallet lend TRX "
                 "--to ADDRESS`"
             )
         has = await balance(self._tron, payouts, payouts.treasury)
@@ -228,29 +230,32 @@ class Preparing:
         """
         batch = file.batch
         begin, now = (await self._lists.closed(batch.month)).ends, (await self._tron.newest()).time
-        done, own = await paid(self._tron, self._payouts, begin, now), transactions(self._network, self._payouts, batch)
-        names = {payment_id(self._network, batch.month, one.account) for one in batch.payments}
-        if others := {done[one] for one in names if one in done} - {txid(one.raw) for one in own}:
+        done, own = (
+            await find_paid(self._tron, self._payouts, begin, now),
+            transactions(self._network, self._payouts, batch),
+        )
+        names = {payment_id(self._network, batch.month, payment.account) for payment in batch.payments}
+        if others := {done[name] for name in names if name in done} - {txid(one.raw) for one in own}:
             raise CheckFailedError(
                 f"{len(others)} of these payments were already made by another batch: "
                 f"prepare payout period {batch.month} again for the rest"
             )
 
-    async def review(self, file: BatchFile) -> Reviewed:
+    async def review(self, file: BatchFile) -> BatchReview:
         """Verify a batch against this node's own payroll. Raises CheckFailedError at the first difference."""
         batch = file.batch
         if file.network != self._network:
             raise CheckFailedError("this batch belongs to another network")
         payroll = await self._lists.closed(batch.month)
-        if batch.payroll != name_of(payroll):
+        if batch.payroll != payroll_hash(payroll):
             raise CheckFailedError(
                 f"this batch is based on a different payroll for period {batch.month} than this node's: "
                 "find the difference with `lucid-node payroll check FILE`"
             )
         due = {one.account: (one.gross, one.is_worker) for one in payroll.entitlements()}
-        for one in batch.payments:
-            if due.get(one.account) != (one.gross, one.is_worker):
-                raise CheckFailedError(f"0x{one.account.hex()} is not due the amount that this batch pays it")
+        for payment in batch.payments:
+            if due.get(payment.account) != (payment.gross, payment.is_worker):
+                raise CheckFailedError(f"0x{payment.account.hex()} is not due the amount that this batch pays it")
         if not 0 <= batch.fee <= FEE_MAX:
             raise CheckFailedError(
                 f"this batch deducts a fee of {batch.fee / USDT:.2f} USDT from each payment, "
@@ -260,10 +265,10 @@ class Preparing:
             (self._payouts.router, batch.to_router, False),
             (self._payouts.kyc_router, batch.to_kyc_router, True),
         ):
-            wanted = sum(net(batch, one) for one in batch.payments if one.is_worker is is_worker)
+            wanted = sum(net(batch, payment) for payment in batch.payments if payment.is_worker is is_worker)
             if given > wanted:
                 raise CheckFailedError(f"this batch gives the router 0x{router.hex()} more than its payments need")
         if batch.expires <= self._now():
             raise CheckFailedError("this batch has expired: prepare another one; nobody will be paid twice")
         orders = transactions(self._network, self._payouts, batch)
-        return Reviewed(orders, [one for one in batch.payments if not is_ready(one)])
+        return BatchReview(orders, [payment for payment in batch.payments if not is_ready(payment)])

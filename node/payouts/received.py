@@ -14,7 +14,7 @@ from node.exits import UnavailableError, reason
 from node.network_spec.payout_config import Payouts
 from node.payouts.income import TronLogs
 from node.tron.responses import BlockAt
-from node.tron.routers import paid
+from node.tron.routers import parse_paid_event
 from pipeline import durable
 
 STEP_MS: Final = 30 * 86_400_000
@@ -54,7 +54,7 @@ class TronBlocks(TronLogs, Protocol):
         """Return the block with a number."""
 
 
-async def received(
+async def find_payments(
     tron: TronBlocks, payouts: Payouts, file: Path, ours: Collection[Digest], since: Millis, until: Millis
 ) -> PaymentsSeen:
     """Return our payments between two times, continuing from the results cached in `file`.
@@ -68,7 +68,7 @@ async def received(
             SeenPayment(one.id, one.amount, log.txid, (await tron.block(log.block)).time)
             for router in (payouts.router, payouts.kyc_router)
             for log in await tron.logs(router, [], known.until, end)
-            if (one := paid(log.topics, log.data)) is not None and one.id in ours
+            if (one := parse_paid_event(log.topics, log.data)) is not None and one.id in ours
         ]
         known = PaymentsSeen(end, (*known.payments, *payments))
         try:

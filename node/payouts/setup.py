@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from consensus.ids import Address, Digest, Network
 from node.exits import UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
-from node.payouts.treasury import ruled_by
+from node.payouts.treasury import multisig_permissions
 from node.secp256k1 import address_of, sign_digest
 from node.tron import routers
 from node.tron.outbox import OPEN, TronOutbox
@@ -53,7 +53,7 @@ class PayoutsWanted(NamedTuple):
     first_month: int
 
 
-class Founding:
+class PayoutSetup:
     """The set-up of one network's payouts by its founder."""
 
     def __init__(
@@ -90,7 +90,7 @@ class Founding:
             raw = await self._send_once(name, Deploy(self.author, code, name), self._secret, DEPLOY_MOST)
             places.append(deployed_at(raw, self.author))
         await self._tell("handing the treasury to the signers")
-        await self._send_once("signers", ruled_by(self.treasury, wanted.signers), self._first_key)
+        await self._send_once("signers", multisig_permissions(self.treasury, wanted.signers), self._first_key)
         router, kyc_router = places
         return Payouts(
             genesis,

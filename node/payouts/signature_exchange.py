@@ -22,31 +22,31 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Network, NodeId
 from consensus.records import pack
 from consensus.signing import digest
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import CommandError
 from node.log import EventLog
 from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm
 from node.payouts import calls
 from node.payouts.batch import BATCH_BYTES_MAX, BatchFile, read_batch
-from node.payouts.batch_api import read_handed
+from node.payouts.batch_api import read_batch_fd
 from node.payouts.calls import StoredBatch, WaitArguments
 from node.payouts.inbox import BatchInbox, WaitingBatch
 from node.secp256k1 import SIGNATURE_BYTES, sign_digest, signer_of_digest
-from node.wallet.signers import suited
+from node.wallet.signers import select_account
 
 PROTOCOL: Final = "/lucid/payouts/1"
 NODES_MAX: Final = 16
 """The maximum number of recipients of a batch. Nodes that registered earliest come first."""
 STREAMS_A_PEER: Final = 4
 """The maximum number of concurrent streams per peer. Only one incoming batch is read at a time."""
-AGAIN_S: Final = 300.0
+RETRY_S: Final = 300.0
 """The retry interval for nodes that were offline."""
 EXCHANGE_S: Final = 600.0
 REASON_CHARS_MAX: Final = 300
 YES = b"\1"
 NO = b"\0"
 """The first byte of a response. NO is followed by the reason."""
-STRANGER: Final = (
+NOT_ADMITTED: Final = (
     "this node only accepts batches from the nodes of payout signers and from those under payouts.partners in "
     "config.toml"
 )
@@ -60,7 +60,7 @@ class BatchPassed(NamedTuple):
     """The reason the node did not accept the batch, or None."""
 
 
-class Passing:
+class SignatureExchange:
     """One node's side of the exchange.
 
     `registered` returns the network's nodes with their accounts, and `may` returns the accounts allowed to take part.
@@ -93,13 +93,13 @@ class Passing:
         self._room = trio.CapacityLimiter(1)
         swarm.serve_streams(PROTOCOL, self._serve_peer, STREAMS_A_PEER)
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handler."""
         control.register(calls.PASS_BATCH, self._handle_pass)
 
     async def _handle_pass(self, request: Request[WaitArguments]) -> StoredBatch:
         """Store a batch and distribute it to all signers."""
-        file = await trio.to_thread.run_sync(read_handed, request.take_fd())
+        file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         if request.args.get("wait") is False:
             return await self.submit(file)
         kept = await self._inbox.take(file)
@@ -117,11 +117,11 @@ class Passing:
         while True:
             self._stirred = trio.Event()
             batches = await self._inbox.batches()
-            names = {one.place.name for one in batches}
+            names = {batch.place.name for batch in batches}
             self._told = {key: signers for key, signers in self._told.items() if key[1] in names}
-            for one in batches:
-                await self._distribute(one)
-            with trio.move_on_after(AGAIN_S):
+            for batch in batches:
+                await self._distribute(batch)
+            with trio.move_on_after(RETRY_S):
                 await self._stirred.wait()
 
     # ------------------------------------------------------------------ sending
@@ -141,7 +141,7 @@ class Passing:
                 await request.progress({"done": len(over), "of": len(problems)})
 
         async with trio.open_nursery() as nursery:
-            for node in list(dict.fromkeys(one for one in nodes if one != self._me))[:NODES_MAX]:
+            for node in list(dict.fromkeys(node for node in nodes if node != self._me))[:NODES_MAX]:
                 problems[node] = None
                 nursery.start_soon(bring, node)
         return [BatchPassed(*one) for one in problems.items()]
@@ -149,7 +149,7 @@ class Passing:
     async def _exchange(self, node: NodeId, kept: WaitingBatch) -> str | None:
         """Exchange a batch with one node. Return None, or the reason it failed."""
         with trio.move_on_after(EXCHANGE_S):
-            secret = self._keys[suited(self._keys, await self._may())]
+            secret = self._keys[select_account(self._keys, await self._may())]
             try:
                 stream = await self._swarm.open_stream(node, PROTOCOL)
                 try:
@@ -186,7 +186,7 @@ class Passing:
                         await stream.write(YES + pack(kept.file))
                         self._told[stream.peer, kept.place.name] = _signers(kept.file)
             else:
-                await stream.write(NO + STRANGER.encode())
+                await stream.write(NO + NOT_ADMITTED.encode())
         await stream.aclose()
 
     async def _is_admitted(self, peer: NodeId, proof: bytes) -> bool:
@@ -216,7 +216,7 @@ def _stored(kept: WaitingBatch) -> StoredBatch:
 
 
 def _signers(file: BatchFile) -> tuple[Address, ...]:
-    return tuple(one.signer for one in file.approvals)
+    return tuple(approval.signer for approval in file.approvals)
 
 
 def _proof(network: Network, passes: NodeId, takes: NodeId) -> Digest:

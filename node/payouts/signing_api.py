@@ -13,31 +13,31 @@ import trio
 
 from consensus.ids import Address
 from node.control.declaration import NoFields
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError
 from node.network_spec.payout_config import Payouts
 from node.payouts import calls
 from node.payouts.batch import Approval, BatchFile, check_payable
-from node.payouts.batch_api import read_handed
+from node.payouts.batch_api import read_batch_fd
 from node.payouts.calls import AttestBatchArguments, PayoutDuties, StoredBatch
-from node.payouts.kyc import people, vouched
-from node.payouts.prepare import Preparing
-from node.payouts.signature_exchange import Passing
-from node.tron.addresses import written
-from node.wallet.signers import VaultSigner, sign_all, suited
+from node.payouts.kyc import attest_payments, parse_approved
+from node.payouts.prepare import BatchBuilder
+from node.payouts.signature_exchange import SignatureExchange
+from node.tron.addresses import format_address
+from node.wallet.signers import VaultSigner, select_account, sign_all
 
 LASTS_S: Final = 30 * 86_400
 """The validity period of an attestation."""
 
 
-class Approving:
+class SigningApi:
     """The signing handlers. `keys` has the current account first; `signers` returns the current signers."""
 
     def __init__(
         self,
         payouts: Payouts,
-        preparing: Preparing,
-        passing: Passing,
+        preparing: BatchBuilder,
+        passing: SignatureExchange,
         signers: Callable[[], Awaitable[Collection[Address]]],
         keys: Mapping[Address, bytes],
     ) -> None:
@@ -47,7 +47,7 @@ class Approving:
         self._signers = signers
         self._keys = keys
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(calls.PAYOUT_DUTIES, self._duties)
         control.register(calls.ATTEST_BATCH, self._attest)
@@ -57,7 +57,7 @@ class Approving:
         """Return whether this node's account is a signer or the compliance key."""
         signers = await self._signers()
         attests = self._payouts.compliance in self._keys
-        me = suited(self._keys, signers)
+        me = select_account(self._keys, signers)
         return {
             "account": me.hex(),
             "signs": me in signers,
@@ -67,24 +67,26 @@ class Approving:
 
     async def _attest(self, request: Request[AttestBatchArguments]) -> StoredBatch:
         """Attest the KYC status of recipients, given as a list in the format of `lucid-node payout attest`."""
-        seen = people(request.args["people"], "the list")
+        seen = parse_approved(request.args["people"], "the list")
         secret = self._keys.get(self._payouts.compliance)
         if secret is None:
             raise CheckFailedError(
-                f"none of this node's accounts is the compliance key, {written(self._payouts.compliance)}"
+                f"none of this node's accounts is the compliance key, {format_address(self._payouts.compliance)}"
             )
-        file = await trio.to_thread.run_sync(read_handed, request.take_fd())
-        return await self._passing.submit(vouched(file, self._payouts, seen, secret, int(time.time()) + LASTS_S))
+        file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
+        return await self._passing.submit(
+            attest_payments(file, self._payouts, seen, secret, int(time.time()) + LASTS_S)
+        )
 
     async def _sign(self, request: Request[NoFields]) -> StoredBatch:
         """Sign a batch after checking that this node computes the same payments."""
-        file = await trio.to_thread.run_sync(read_handed, request.take_fd())
+        file = await trio.to_thread.run_sync(read_batch_fd, request.take_fd())
         orders = (await self._preparing.review(file)).orders
         check_payable(file.batch)
         signers = await self._signers()
-        me = suited(self._keys, signers)
+        me = select_account(self._keys, signers)
         if me not in signers:
-            raise CheckFailedError(f"this node's account, {written(me)}, is not one of the three signers")
-        raws = [one.raw for one in orders]
+            raise CheckFailedError(f"this node's account, {format_address(me)}, is not one of the three signers")
+        raws = [order.raw for order in orders]
         signatures = await trio.to_thread.run_sync(sign_all, VaultSigner(self._keys[me]), raws, lambda _done: None)
         return await self._passing.submit(BatchFile(file.network, file.batch, (Approval(me, signatures),)))

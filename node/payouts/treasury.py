@@ -10,7 +10,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address
 from node.exits import UnavailableError
 from node.payouts.batch import NEEDED
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.tron.transactions import (
     EXPIRES_MS_MAX,
     ContractCall,
@@ -39,9 +39,9 @@ class TreasuryChange(NamedTuple):
     """The transaction that two current signers must sign; None if no change is needed."""
 
 
-def ruled_by(treasury: Address, signers: Collection[Address]) -> UpdatePermissions:
+def multisig_permissions(treasury: Address, signers: Collection[Address]) -> UpdatePermissions:
     """Return the treasury's permissions: any two signers can pay, and any two can change the signers."""
-    keys = tuple((one, 1) for one in signers)
+    keys = tuple((signer, 1) for signer in signers)
     paying = TronPermission("payouts", NEEDED, keys, operations_of(ContractCall))
     return UpdatePermissions(treasury, TronPermission("owner", NEEDED, keys), (paying,))
 
@@ -49,7 +49,7 @@ def ruled_by(treasury: Address, signers: Collection[Address]) -> UpdatePermissio
 async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) -> TreasuryChange:
     """Prepare the change that makes the treasury follow the vote. Raises UnavailableError."""
     account, signers = await tron.account(treasury), tuple(voted)
-    wanted = ruled_by(treasury, signers)
+    wanted = multisig_permissions(treasury, signers)
     owner = account.owner_permission
     present = tuple(key for key, _ in owner.keys) if owner is not None else (treasury,)
     if owner is not None and [*map(_plain, (owner, *account.actives))] == [
@@ -67,7 +67,7 @@ async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) 
     return TreasuryChange(present, signers, draft(wanted, newest.ref, newest.time, newest.time + _TIME_LEFT_MS))
 
 
-async def lacks(tron: Tron, signed: SignedTransaction) -> tuple[Address, ...]:
+async def missing_signers(tron: Tron, signed: SignedTransaction) -> tuple[Address, ...]:
     """Return the keys that could still sign; empty if the threshold is reached.
 
     Raises MalformedError or UnavailableError.
@@ -78,8 +78,8 @@ async def lacks(tron: Tron, signed: SignedTransaction) -> tuple[Address, ...]:
     rules = [account.owner_permission or TronPermission("owner", 1, ((owner, 1),)), None, *account.actives]
     rule = rules[said.permission] if said.permission < len(rules) else None
     if rule is None:
-        raise MalformedError(f"the account {written(owner)} has no permission {said.permission}")
-    signers = {signer_of(signed.raw, one) for one in signed.signatures}
+        raise MalformedError(f"the account {format_address(owner)} has no permission {said.permission}")
+    signers = {signer_of(signed.raw, signature) for signature in signed.signatures}
     if sum(weight for key, weight in rule.keys if key in signers) >= rule.threshold:
         return ()
     return tuple(key for key, _ in rule.keys if key not in signers)

@@ -6,14 +6,14 @@ from typing import Final
 from consensus.encoding import MalformedError
 from consensus.ids import Address
 from node.control.declaration import NoFields
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
 from node.payouts import calls
 from node.payouts.calls import SendSignedArguments, SendSignedResult, TreasurySigners
-from node.payouts.treasury import lacks, succession
-from node.payouts.tron_account_api import asked
-from node.tron.addresses import written
+from node.payouts.treasury import missing_signers, succession
+from node.payouts.tron_account_api import require_tron
+from node.tron.addresses import format_address
 from node.tron.outbox import TronOutbox
 from node.tron.quorum import BroadcastRefusedError
 from node.tron.responses import OutcomeState
@@ -24,7 +24,7 @@ SIGNED: Final = "signed"
 """The prefix of the outbox keys of these transactions. The rest of the key is the transaction ID."""
 
 
-class TreasuryCalls:
+class TreasuryApi:
     """The handlers of the treasury calls. `signing` returns the accounts that should be the signers."""
 
     def __init__(
@@ -39,7 +39,7 @@ class TreasuryCalls:
         self._outbox = outbox
         self._signing = signing
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(calls.TREASURY_SIGNERS, self._signers)
         control.register(calls.SEND_SIGNED, self._send)
@@ -48,7 +48,7 @@ class TreasuryCalls:
         """Return the treasury's current signers, the elected ones, and the transaction that would replace them."""
         if self._payouts is None:
             raise UsageError("this network makes no payouts and has no treasury")
-        tron, _ = asked(self._tron, self._outbox)
+        tron, _ = require_tron(self._tron, self._outbox)
         change = await succession(self._payouts.treasury, tron, await self._signing())
         return {
             "present": [signer.hex() for signer in change.present],
@@ -58,17 +58,19 @@ class TreasuryCalls:
 
     async def _send(self, request: Request[SendSignedArguments]) -> SendSignedResult:
         """Send a signed transaction once, and wait until it is final or has failed permanently."""
-        tron, outbox = asked(self._tron, self._outbox)
+        tron, outbox = require_tron(self._tron, self._outbox)
         said = request.args.get("signatures")
         try:
             signatures = tuple([bytes.fromhex(one) for one in said or ()])
             signed = SignedTransaction(bytes.fromhex(request.args["raw"]), signatures)
             key = (SIGNED, txid(signed.raw))
-            lacking = () if outbox.status(key) else await lacks(tron, signed)
+            lacking = () if outbox.status(key) else await missing_signers(tron, signed)
         except (MalformedError, TypeError, ValueError) as error:
             raise UsageError(f"not a valid signed TRON transaction ({error})") from error
         if lacking:  # the outbox would keep resending it with these incomplete signatures
-            raise UnavailableError(f"this transaction needs more signatures, from {' or '.join(map(written, lacking))}")
+            raise UnavailableError(
+                f"this transaction needs more signatures, from {' or '.join(map(format_address, lacking))}"
+            )
         await outbox.put({key: signed})
         await request.progress({"txid": key[1]})
         try:

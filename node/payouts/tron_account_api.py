@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 
 from consensus.ids import Address, keccak256
 from node.control.declaration import NoFields
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
-from node.net.nursery import together
+from node.net.nursery import run_concurrently
 from node.network_spec.payout_config import Payouts
 from node.payouts import calls
 from node.payouts.calls import (
@@ -30,7 +30,7 @@ from node.payouts.calls import (
 from node.payouts.prepare import balance
 from node.secp256k1 import sign_digest
 from node.tron import routers
-from node.tron.addresses import parse, written
+from node.tron.addresses import format_address, parse
 from node.tron.fees import TRX, TronFee, fee_of, limit_of
 from node.tron.outbox import AlreadySentError, TronOutbox
 from node.tron.responses import BlockAt, OutcomeState, Prices, TronAccount
@@ -51,7 +51,7 @@ from node.tron.transactions import (
 )
 from node.tron.worker_client import Tron
 from node.wallet.describe_transaction import USDT as TOKEN
-from node.wallet.describe_transaction import meaning
+from node.wallet.describe_transaction import describe_transaction
 
 WALLET: Final = "wallet"
 """The prefix of the outbox keys of these transactions. The rest of the key is the name chosen by the caller."""
@@ -75,7 +75,7 @@ class _Order(NamedTuple):
     """Whether the operation activates a new account, which costs extra."""
 
 
-def asked(tron: Tron | None, outbox: TronOutbox | None) -> tuple[Tron, TronOutbox]:
+def require_tron(tron: Tron | None, outbox: TronOutbox | None) -> tuple[Tron, TronOutbox]:
     """Return the TRON client and outbox. Raises UsageError if no TRON node is configured."""
     if tron is None or outbox is None:
         raise UsageError(
@@ -85,7 +85,7 @@ def asked(tron: Tron | None, outbox: TronOutbox | None) -> tuple[Tron, TronOutbo
     return tron, outbox
 
 
-class TronPurse:
+class TronAccountApi:
     """The handlers for the node's TRON accounts. `keys` has the current account first.
 
     If TRON or payouts are not configured, every call fails with a message that says so.
@@ -96,13 +96,13 @@ class TronPurse:
     ) -> None:
         (self._me, self._secret), *former = keys.items()
         self._known = tron, outbox, payouts
-        self._former = {one: TronPurse(tron, outbox, payouts, {one: key}) for one, key in former}
+        self._former = {one: TronAccountApi(tron, outbox, payouts, {one: key}) for one, key in former}
         orders = self._withdraw, self._send_trx, self._stake, self._unstake, self._claim, self._lend, self._take_back
         self._orders: Mapping[str, Callable[[TronAccount, int | None, Address | None], Awaitable[_Order]]] = {
-            one.__name__.strip("_"): one for one in orders
+            order.__name__.strip("_"): order for order in orders
         }
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(calls.TRON_ACCOUNT, self._account)
         control.register(calls.TRON_ORDER, self._order)
@@ -111,7 +111,7 @@ class TronPurse:
         tron, outbox, payouts = self._known
         if payouts is None:
             raise UsageError("this network makes no payouts: its network file has no TRON settings")
-        return *asked(tron, outbox), payouts
+        return *require_tron(tron, outbox), payouts
 
     # ------------------------------------------------------------------ queries
 
@@ -122,7 +122,7 @@ class TronPurse:
     async def _account(self, _request: Request[NoFields]) -> TronAccountSummary:
         """Return the account's balances and the current cost of sending USDT."""
         me, (tron, outbox, payouts) = self._me, self._parts()
-        (has, prices, newest), usdt = await together(partial(tron.fetch_context, me), partial(self._usdt, me))
+        (has, prices, newest), usdt = await run_concurrently(partial(tron.fetch_context, me), partial(self._usdt, me))
         payer = me if usdt else payouts.treasury
         costs = dict[str, FeeEstimate | None]()
         for whom, to in (("holder", payer), ("stranger", STRANGER)):
@@ -131,7 +131,7 @@ class TronPurse:
             call = _Order(ContractCall(self._me, payouts.usdt, data), 0, 1, tried.energy)
             costs[whom] = None if tried.refusal else _estimate(self._draft(call, has, prices, newest)[1])
         return {
-            "address": written(self._me),
+            "address": format_address(self._me),
             "account": me.hex(),
             "usdt": usdt,
             "exists": has.exists,
@@ -151,15 +151,17 @@ class TronPurse:
             "unfreeze_days": prices.unfreeze_days,
             "waiting": _waiting(outbox),
             "orders": _orders(outbox, payouts),
-            "former": [found for one in self._former.values() if (found := await one._remaining_balances()) is not None],
+            "former": [
+                found for one in self._former.values() if (found := await one._remaining_balances()) is not None
+            ],
             "alone": tron.alone,
         }
 
     async def _remaining_balances(self) -> FormerTronAccount | None:
         """Return the remaining balances of a former account, or None if it is empty."""
-        has, usdt = await together(partial(self._parts()[0].account, self._me), partial(self._usdt, self._me))
+        has, usdt = await run_concurrently(partial(self._parts()[0].account, self._me), partial(self._usdt, self._me))
         staked = sum((*has.staked, *has.lent, *(sun for sun, _ in has.unfreezing)))
-        found: FormerTronAccount = {"address": written(self._me), "usdt": usdt, "sun": has.sun, "staked": staked}
+        found: FormerTronAccount = {"address": format_address(self._me), "usdt": usdt, "sun": has.sun, "staked": staked}
         return found if usdt or has.sun or staked else None
 
     # ------------------------------------------------------------------ sending
@@ -170,7 +172,7 @@ class TronPurse:
         if (account := request.args.get("from")) is not None and (chosen := parse(account)) != self._me:
             if chosen not in self._former:
                 raise UsageError(
-                    f"this node has no key for {written(chosen)}: run `lucid-node wallet` to list its accounts"
+                    f"this node has no key for {format_address(chosen)}: run `lucid-node wallet` to list its accounts"
                 )
             return await self._former[chosen]._order(request)
         does = request.args["do"]
@@ -189,7 +191,7 @@ class TronPurse:
         result: TronOrderResult = {
             "do": does,
             "amount": wanted.amount,
-            "from": written(self._me),
+            "from": format_address(self._me),
             "energy": fee.energy,
             "bytes": fee.bytes,
             "sun": fee.sun,
@@ -197,7 +199,7 @@ class TronPurse:
             "alone": tron.alone,
         }
         if whom is not None:
-            result["to"] = written(whom)
+            result["to"] = format_address(whom)
         self._check_funds(wanted, has, fee)
         if request.args.get("look") is True:
             return {
@@ -212,7 +214,7 @@ class TronPurse:
             raise UsageError("an order requires a name and a maximum fee in sun")
         if fee.sun > most:
             raise CheckFailedError(
-                f"the fee has risen to {_trx(fee.sun)} TRX, above the {_trx(most)} you agreed to: nothing was sent"
+                f"the fee has risen to {_format_trx(fee.sun)} TRX, above the {_format_trx(most)} you agreed to: nothing was sent"
             )
         with suppress(AlreadySentError):  # a concurrent request placed the same order
             await outbox.put({name: SignedTransaction(raw, (sign_digest(self._secret, txid(raw)),))})
@@ -232,7 +234,7 @@ class TronPurse:
                 raise UnavailableError(f"nothing was sent, and nothing will be ({why}): try again")
             case OutcomeState.FAILED:
                 raise UnavailableError(
-                    f"the transaction failed on TRON and cost {_trx(done.fee)} TRX in fees ({done.reason})"
+                    f"the transaction failed on TRON and cost {_format_trx(done.fee)} TRX in fees ({done.reason})"
                 )
             case _:
                 return {"txid": done.txid.hex(), "block": done.block, "sun": done.fee, "energy": done.energy}
@@ -246,8 +248,8 @@ class TronPurse:
         lacks = wanted.needs + fee.sun - has.sun
         if lacks > 0:
             raise UnavailableError(
-                f"this requires {_trx(wanted.needs + fee.sun)} TRX, but the account has {_trx(has.sun)}: "
-                f"send {_trx(-(-lacks // TRX) * TRX)} TRX to {written(self._me)} first"
+                f"this requires {_format_trx(wanted.needs + fee.sun)} TRX, but the account has {_format_trx(has.sun)}: "
+                f"send {_format_trx(-(-lacks // TRX) * TRX)} TRX to {format_address(self._me)} first"
             )
 
     # ------------------------------------------------------------------ orders
@@ -258,13 +260,13 @@ class TronPurse:
             raise UsageError("a withdrawal requires a destination: give an address that you control")
         if to in {self._me, payouts.usdt, payouts.router, payouts.kyc_router, payouts.treasury}:
             raise UsageError(
-                f"cannot send USDT to {written(to)}: it is this account itself or part of the payout contracts"
+                f"cannot send USDT to {format_address(to)}: it is this account itself or part of the payout contracts"
             )
         usdt = await self._usdt(self._me)
         amount = usdt if amount is None else amount
         if not 0 < amount <= usdt:
             asked = "" if amount == usdt else f", but you requested {amount / USDT:.6f}"
-            raise UnavailableError(f"{written(self._me)} has {usdt / USDT:.6f} USDT{asked}")
+            raise UnavailableError(f"{format_address(self._me)} has {usdt / USDT:.6f} USDT{asked}")
         data = routers.call(_TRANSFER, to, amount)
         tried = await tron.view(payouts.usdt, data, self._me)
         if tried.refusal is not None:
@@ -276,20 +278,20 @@ class TronPurse:
     async def _send_trx(self, has: TronAccount, amount: int | None, to: Address | None) -> _Order:
         """Build a TRX transfer. Without an amount, send the whole balance minus the fee."""
         tron, _, _ = self._parts()
-        to = _whom(to)
+        to = _require_address(to)
         if to == self._me:
-            raise UsageError(f"{written(to)} is the sending account: give a different address")
+            raise UsageError(f"{format_address(to)} is the sending account: give a different address")
         whole = _Order(TrxTransfer(self._me, to, has.sun), 0, has.sun, activates=not (await tron.account(to)).exists)
         if amount is None:
             amount = has.sun - self._draft(whole, has, await tron.prices(), await tron.newest())[1].sun
         if amount <= 0:
             raise UnavailableError(
-                f"{written(self._me)} has {_trx(has.sun)} TRX, which does not exceed the transfer fee"
+                f"{format_address(self._me)} has {_format_trx(has.sun)} TRX, which does not exceed the transfer fee"
             )
         return whole._replace(operation=TrxTransfer(self._me, to, amount), needs=amount, amount=amount)
 
     async def _stake(self, _has: TronAccount, amount: int | None, _to: Address | None) -> _Order:
-        amount = _given(amount)
+        amount = _require_amount(amount)
         return _Order(FreezeTrx(self._me, amount, Staked.ENERGY), amount, amount)
 
     async def _unstake(self, has: TronAccount, amount: int | None, _to: Address | None) -> _Order:
@@ -297,7 +299,7 @@ class TronPurse:
         amount = staked if amount is None else amount
         if not 0 < amount <= staked:
             raise UnavailableError(
-                f"you can unstake at most {_trx(staked)} TRX, the amount staked for energy and not lent"
+                f"you can unstake at most {_format_trx(staked)} TRX, the amount staked for energy and not lent"
             )
         return _Order(UnfreezeTrx(self._me, amount, Staked.ENERGY), 0, amount)
 
@@ -307,29 +309,29 @@ class TronPurse:
         if ready := sum(sun for sun, at in has.unfreezing if at <= now):
             return _Order(WithdrawUnfrozen(self._me), 0, ready)
         raise UnavailableError(
-            f"no TRX are ready to claim: {_trx(sum(sun for sun, _ in has.unfreezing))} are still being unstaked, "
+            f"no TRX are ready to claim: {_format_trx(sum(sun for sun, _ in has.unfreezing))} are still being unstaked, "
             "see `lucid-node wallet`"
         )
 
     async def _lend(self, has: TronAccount, amount: int | None, to: Address | None) -> _Order:
-        amount = _given(amount)
-        to = _whom(to)
+        amount = _require_amount(amount)
+        to = _require_address(to)
         if amount > has.staked[Staked.ENERGY]:
             raise UnavailableError(
-                f"you can lend at most {_trx(has.staked[Staked.ENERGY])} TRX, the amount staked for energy and not lent"
+                f"you can lend at most {_format_trx(has.staked[Staked.ENERGY])} TRX, the amount staked for energy and not lent"
             )
         if not (await self._parts()[0].account(to)).exists:
             raise UnavailableError(
-                f"cannot lend to {written(to)}, which is not activated on TRON: send it some TRX first"
+                f"cannot lend to {format_address(to)}, which is not activated on TRON: send it some TRX first"
             )
         return _Order(Delegate(self._me, Staked.ENERGY, amount, to), 0, amount)
 
     async def _take_back(self, has: TronAccount, amount: int | None, to: Address | None) -> _Order:
-        amount = _given(amount)
-        to = _whom(to)
+        amount = _require_amount(amount)
+        to = _require_address(to)
         if amount > has.lent[Staked.ENERGY]:
             raise UnavailableError(
-                f"you can take back at most {_trx(has.lent[Staked.ENERGY])} TRX, the amount that is lent"
+                f"you can take back at most {_format_trx(has.lent[Staked.ENERGY])} TRX, the amount that is lent"
             )
         return _Order(Undelegate(self._me, Staked.ENERGY, amount, to), 0, amount)
 
@@ -350,7 +352,7 @@ def _orders(outbox: TronOutbox, payouts: Payouts) -> list[RecentOrder]:
         {
             "txid": row.txid.hex(),
             "at": read(row.raw).expires_ms - LIVES_MS,
-            "does": meaning(row.raw, {payouts.usdt: TOKEN}).does,
+            "does": describe_transaction(row.raw, {payouts.usdt: TOKEN}).does,
             "state": row.state.name.lower(),
             "reason": outbox.refusals.get(key) or row.reason,
         }
@@ -358,17 +360,17 @@ def _orders(outbox: TronOutbox, payouts: Payouts) -> list[RecentOrder]:
     ]
 
 
-def _given(amount: int | None) -> int:
+def _require_amount(amount: int | None) -> int:
     if amount is None:
         raise UsageError("this order requires an amount of TRX")
     return amount
 
 
-def _whom(to: Address | None) -> Address:
+def _require_address(to: Address | None) -> Address:
     if to is None:
         raise UsageError("this order requires the other account's address")
     return to
 
 
-def _trx(sun: int) -> str:
+def _format_trx(sun: int) -> str:
     return f"{sun // TRX}.{sun % TRX:06}".rstrip("0").rstrip(".")

@@ -11,11 +11,11 @@ from typing import NoReturn
 import trio
 
 from node import entrypoint
-from node.sandbox.server import served
+from node.sandbox.server import serve_sandbox
 
 
 async def _serve(*words: str) -> NoReturn:
-    async with served(Path(words[0]), *map(int, words[1:])) as told:
+    async with serve_sandbox(Path(words[0]), *map(int, words[1:])) as told:
         sys.stdout.write(json.dumps(dict(told)) + "\n")
         sys.stdout.flush()
         await trio.sleep_forever()

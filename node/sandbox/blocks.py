@@ -192,8 +192,8 @@ class Sandbox:
     def _undo(self, blocks: int) -> None:
         for _ in range(blocks):
             self._worlds.pop()
-            for one in self.blocks.pop().transactions:
-                del self.places[txid(one)]
+            for transaction in self.blocks.pop().transactions:
+                del self.places[txid(transaction)]
         self._pool, self._pending = {}, None
 
     def warp(self, ms: int) -> None:

@@ -10,7 +10,7 @@ from eth_abi.abi import decode
 
 from consensus.ids import keccak256
 from node.sandbox.blocks import Sandbox, SandboxBlock, txid
-from node.tron.addresses import parse, written
+from node.tron.addresses import format_address, parse
 
 BLOCKS_MAX, LOGS_MAX = 5_000, 10_000
 INVALID_PARAMS, NO_METHOD = -32602, -32601
@@ -92,7 +92,7 @@ class EventApi:
                 yield {
                     "block_number": block.number,
                     "block_timestamp": block.ms,
-                    "contract_address": written(place),
+                    "contract_address": format_address(place),
                     "event_index": int(log["logIndex"], 16),
                     "event_name": entry.name,
                     "result": _values(entry, log),
@@ -137,7 +137,7 @@ def _block(block: SandboxBlock) -> dict[str, Any]:
         "parentHash": f"0x{block.parent.hex()}",
         "transactionsRoot": f"0x{block.trie_root.hex()}",
         "timestamp": hex(block.ms // 1000),
-        "transactions": [f"0x{txid(one).hex()}" for one in block.transactions],
+        "transactions": [f"0x{txid(transaction).hex()}" for transaction in block.transactions],
     }
 
 

@@ -43,8 +43,8 @@ class FaultList:
         return AnswerFault()
 
 
-def laid_over(answer: Any, change: Any) -> Any:
+def override(answer: Any, change: Any) -> Any:
     """Return a response with values overridden, recursively."""
     if not isinstance(answer, dict) or not isinstance(change, Mapping):
         return change
-    return answer | {name: laid_over(answer.get(name), value) for name, value in change.items()}
+    return answer | {name: override(answer.get(name), value) for name, value in change.items()}

@@ -22,7 +22,7 @@ from consensus.ids import Address, Digest, keccak256
 from node.sandbox import tvm
 from node.sandbox.wire import PERMISSION, TYPES, long, operation, sha256
 from node.secp256k1 import signer_of_digest
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 
 TRX: Final = 1_000_000
 DAY_MS: Final = 86_400_000
@@ -124,7 +124,7 @@ class SandboxWorld:
         if holding.owner is None and number == 2:
             usual = {"type": 2, "id": 2, "permission_name": "active", "operations": _ACTIVE_OPERATIONS}
             return PERMISSION(threshold=1, keys=own, **usual)
-        return next((one for one in holding.actives if one.id == number), None)
+        return next((active for active in holding.actives if active.id == number), None)
 
     def lent(self, address: bytes, kind: int, side: int = 0) -> int:
         """Return the stake that an account has lent to others, or with `side` 1 the stake lent to it."""
@@ -161,7 +161,7 @@ def signer(name: Digest, signature: bytes) -> Address:
         raise TransactionRefusedError("SIGERROR", f"{signature.hex()} is not a valid signature: {error}") from error
 
 
-def signed_by(world: SandboxWorld, transaction: Any) -> tuple[Any, int, list[Address]]:
+def check_signatures(world: SandboxWorld, transaction: Any) -> tuple[Any, int, list[Address]]:
     """Return a transaction's permission, the total weight of its signatures, and the signers.
 
     Raises TransactionRefusedError.
@@ -177,14 +177,14 @@ def signed_by(world: SandboxWorld, transaction: Any) -> tuple[Any, int, list[Add
         who = signer(txid, signature)
         if who not in weights or who in signers:
             wrong = "has signed twice" if who in signers else f"has no key in permission {permission.id}"
-            raise TransactionRefusedError("SIGERROR", f"{written(who)} {wrong}")
+            raise TransactionRefusedError("SIGERROR", f"{format_address(who)} {wrong}")
         signers.append(who)
     return permission, sum(weights[who] for who in signers), signers
 
 
 def execute(world: SandboxWorld, at: BlockMoment, transaction: Any) -> tuple[SandboxWorld, dict[str, Any]]:
     """Return the state after a transaction, and its receipt in java-tron's format. Raises TransactionRefusedError."""
-    permission, weight, signers = signed_by(world, transaction)
+    permission, weight, signers = check_signatures(world, transaction)
     if weight < permission.threshold:
         few = (
             f"the signatures have a weight of {weight}, but permission {permission.id} requires {permission.threshold}"
@@ -211,13 +211,13 @@ class _Execution:
 
     def run(self, signatures: int) -> None:
         """Charge the fees, then apply the operation."""
-        self._check(self._owner in self.world.accounts, f"account {written(self._owner)} does not exist")
+        self._check(self._owner in self.world.accounts, f"account {format_address(self._owner)} does not exist")
         if signatures > 1:
             self._pay(PARAMETERS["getMultiSignFee"])
         if self._raw.data:
             self._pay(PARAMETERS["getMemoFee"])
         self._pay_bandwidth()
-        _DOES[TYPES[self._raw.contract[0].type]](self)
+        _OPERATIONS[TYPES[self._raw.contract[0].type]](self)
         self.world.commit(self._evm)
         if self._fee:
             self.told["fee"] = self._fee
@@ -238,7 +238,9 @@ class _Execution:
     def _pay(self, sun: int, code: str = "CONTRACT_VALIDATE_ERROR") -> None:
         """Burn TRX."""
         if self._evm.get_balance(self._owner) < sun:
-            raise TransactionRefusedError(code, f"{written(self._owner)} has fewer than the {sun} sun that this costs")
+            raise TransactionRefusedError(
+                code, f"{format_address(self._owner)} has fewer than the {sun} sun that this costs"
+            )
         self._evm.delta_balance(self._owner, -sun)
         self._fee += sun
 
@@ -278,7 +280,7 @@ class _Execution:
             self._check(1 <= len(one.keys) <= _PERMISSION_KEYS_MAX, "a permission has 1 to 5 keys")
             self._check(len({key.address for key in one.keys}) == len(one.keys), "a key appears twice in a permission")
             self._check(0 < one.threshold <= sum(key.weight for key in one.keys), "the keys do not reach the threshold")
-        self._check(all(len(one.operations) == 32 for one in asked.actives), "operations are 32 bytes")
+        self._check(all(len(active.operations) == 32 for active in asked.actives), "operations are 32 bytes")
         self._pay(PARAMETERS["getUpdateAccountPermissionFee"])
         for number, one in enumerate(asked.actives, 2):
             one.id, one.type = number, 2
@@ -399,7 +401,7 @@ def log_json(ran: tvm.CodeRun) -> list[dict[str, Any]]:
     ]
 
 
-_DOES: Final[Mapping[str, Callable[[_Execution], None]]] = {
+_OPERATIONS: Final[Mapping[str, Callable[[_Execution], None]]] = {
     "TransferContract": _Execution._transfer,
     "CreateSmartContract": _Execution._deploy,
     "TriggerSmartContract": _Execution._call,

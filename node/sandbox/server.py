@@ -18,10 +18,10 @@ import trio
 from node.exits import CommandError, UnavailableError
 from node.log import EventLog
 from node.net.http import HttpConnection, NoHttp
-from node.net.serving import Serving
+from node.net.serving import ConnectionServer
 from node.sandbox.blocks import FAUCET, SOLID_AFTER, Sandbox
 from node.sandbox.events import EventApi
-from node.sandbox.faults import FaultList, laid_over
+from node.sandbox.faults import FaultList, override
 from node.sandbox.wallet_api import WalletApi
 from node.tron.addresses import parse
 from node.tron.messages import UNREADABLE
@@ -30,7 +30,16 @@ BODY_BYTES_MAX: Final = 2 << 20
 BRACKETS_MAX: Final = 20_000
 """Limits a request's nesting. The EVM raises Python's recursion limit so far that 100,000 levels crash the process."""
 CONNECTIONS_MAX: Final = 64
-_WRONG: Final = (ValueError, TypeError, KeyError, IndexError, AttributeError, RecursionError, UNREADABLE, CommandError)
+_REQUEST_ERRORS: Final = (
+    ValueError,
+    TypeError,
+    KeyError,
+    IndexError,
+    AttributeError,
+    RecursionError,
+    UNREADABLE,
+    CommandError,
+)
 """The exceptions that an invalid request can raise."""
 
 
@@ -64,7 +73,7 @@ class SandboxServer:
                     status, told = 413, {"Error": f"a request may have at most {BODY_BYTES_MAX} bytes"}
                 else:
                     status, told = self._answer(path, dict(parse_qsl(target.query)), body)
-                    told = laid_over(told, fault.change) if fault.change else told
+                    told = override(told, fault.change) if fault.change else told
                 if not await connection.answer(status, b"" if fault.empty else json.dumps(told).encode()):
                     return
 
@@ -94,7 +103,7 @@ class SandboxServer:
                     return 200, self._control(name, asked)
                 case _:
                     pass
-        except _WRONG as error:
+        except _REQUEST_ERRORS as error:
             return 200, {"Error": f"{type(error).__name__} : {error}"}
         return 404, {"Error": f"this sandbox has no /{path}"}
 
@@ -125,7 +134,7 @@ class SandboxServer:
 
 
 @asynccontextmanager
-async def served(
+async def serve_sandbox(
     folder: Path, port: int = 0, block_ms: int = 3_000, lag: int = SOLID_AFTER
 ) -> AsyncIterator[Mapping[str, str]]:
     """Serve a sandbox stored in a directory for the duration of the block; yield its URL, faucet key and genesis.
@@ -142,7 +151,7 @@ async def served(
                 f"cannot listen on port {port} ({os.strerror(error.errno or 0)}): choose another port"
             ) from error
         async with trio.open_nursery() as nursery, listener:
-            await nursery.start(Serving(EventLog(), CONNECTIONS_MAX).run, listener, server.serve)
+            await nursery.start(ConnectionServer(EventLog(), CONNECTIONS_MAX).run, listener, server.serve)
             nursery.start_soon(server.make_blocks)
             yield {
                 "url": f"http://127.0.0.1:{listener.socket.getsockname()[1]}",

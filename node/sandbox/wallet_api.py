@@ -20,14 +20,14 @@ from node.sandbox.ledger import (
     TRX,
     SandboxAccount,
     TransactionRefusedError,
+    check_signatures,
     log_json,
-    signed_by,
     used,
 )
 from node.sandbox.wire import TRANSACTION, long, raw_from_json, raw_to_json, sha256, to_json
-from node.tron.addresses import parse, written
+from node.tron.addresses import format_address, parse
 
-Asked = Mapping[str, Any]
+RequestFields = Mapping[str, Any]
 """The fields of a request. If `visible` is true, addresses are in base58."""
 VIEW_ENERGY: Final = 100_000_000
 CALL_LIVES_MS: Final = 60_000
@@ -37,14 +37,14 @@ def _without_zeros(told: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in told.items() if value}
 
 
-def _calldata(asked: Asked) -> bytes:
+def _calldata(asked: RequestFields) -> bytes:
     """Return a request's call data, given either as a function selector with parameters or as raw bytes."""
     if selector := asked.get("function_selector"):
         return keccak256(str(selector).encode())[:4] + bytes.fromhex(str(asked.get("parameter") or ""))
     return bytes.fromhex(str(asked.get("data") or ""))
 
 
-def _unsigned(asked: Asked, raw: Any) -> dict[str, Any]:
+def _format_transaction(asked: RequestFields, raw: Any) -> dict[str, Any]:
     """Format a transaction as java-tron does."""
     visible, data = bool(asked.get("visible")), raw.SerializeToString()
     told = {"txID": sha256(data).hex(), "raw_data": raw_to_json(raw, visible=visible), "raw_data_hex": data.hex()}
@@ -67,12 +67,12 @@ class WalletApi:
     def _world(self) -> Any:
         return self._sandbox.solid_world if self._is_solid else self._sandbox.world
 
-    def _address(self, asked: Asked, address: Address) -> str:
-        return written(address) if asked.get("visible") else long(address).hex()
+    def _address(self, asked: RequestFields, address: Address) -> str:
+        return format_address(address) if asked.get("visible") else long(address).hex()
 
     # ------------------------------------------------------------------ blocks
 
-    def _block(self, asked: Asked, block: SandboxBlock) -> dict[str, Any]:
+    def _block(self, asked: RequestFields, block: SandboxBlock) -> dict[str, Any]:
         raw = {
             "number": block.number,
             "txTrieRoot": block.trie_root.hex(),
@@ -86,47 +86,47 @@ class WalletApi:
             told["transactions"] = [self._transaction(asked, block, at) for at in range(len(block.transactions))]
         return told
 
-    def _transaction(self, asked: Asked, block: SandboxBlock, at: int) -> dict[str, Any]:
+    def _transaction(self, asked: RequestFields, block: SandboxBlock, at: int) -> dict[str, Any]:
         one = block.transactions[at]
-        return _unsigned(asked, one.raw_data) | {
+        return _format_transaction(asked, one.raw_data) | {
             "ret": [{"contractRet": block.receipts[at]["receipt"].get("result", "SUCCESS")}],
             "signature": [signature.hex() for signature in one.signature],
         }
 
-    def getnowblock(self, asked: Asked) -> dict[str, Any]:
+    def getnowblock(self, asked: RequestFields) -> dict[str, Any]:
         return self._block(asked, self._head)
 
-    def getblockbynum(self, asked: Asked) -> dict[str, Any]:
+    def getblockbynum(self, asked: RequestFields) -> dict[str, Any]:
         number = int(asked["num"])
         return self._block(asked, self._sandbox.blocks[number]) if 0 <= number <= self._head.number else {}
 
-    def getblockbyid(self, asked: Asked) -> dict[str, Any]:
+    def getblockbyid(self, asked: RequestFields) -> dict[str, Any]:
         name = bytes.fromhex(asked["value"])
         number = int.from_bytes(name[:8], "big")
         is_here = number <= self._head.number and self._sandbox.blocks[number].id == name
         return self._block(asked, self._sandbox.blocks[number]) if is_here else {}
 
-    def getblock(self, asked: Asked) -> dict[str, Any]:
+    def getblock(self, asked: RequestFields) -> dict[str, Any]:
         which = str(asked.get("id_or_num") or self._head.number)
         does = self.getblockbyid if len(which) == 64 else self.getblockbynum
         found = does({**asked, "value": which, "num": which})
         return found if asked.get("detail") else {name: one for name, one in found.items() if name != "transactions"}
 
-    def getnodeinfo(self, _asked: Asked) -> dict[str, Any]:
+    def getnodeinfo(self, _asked: RequestFields) -> dict[str, Any]:
         head, solid = (f"Num:{one.number},ID:{one.id.hex()}" for one in (self._sandbox.head, self._sandbox.solid))
         version = {"codeVersion": "lucid sandbox, no TRON node", "p2pVersion": "0"}
         return {"block": head, "solidityBlock": solid, "configNodeInfo": version}
 
-    def getchainparameters(self, _asked: Asked) -> dict[str, Any]:
+    def getchainparameters(self, _asked: RequestFields) -> dict[str, Any]:
         return {"chainParameter": [{"key": key, "value": value} for key, value in PARAMETERS.items()]}
 
     # ------------------------------------------------------------------ accounts
 
-    def _holding(self, asked: Asked) -> tuple[Address, SandboxAccount | None]:
+    def _holding(self, asked: RequestFields) -> tuple[Address, SandboxAccount | None]:
         address = parse(str(asked["address"]))
         return address, self._world.accounts.get(address)
 
-    def getaccount(self, asked: Asked) -> dict[str, Any]:
+    def getaccount(self, asked: RequestFields) -> dict[str, Any]:
         address, holding = self._holding(asked)
         if holding is None:
             return {}
@@ -159,7 +159,7 @@ class WalletApi:
         }
         return _without_zeros(told)
 
-    def getaccountresource(self, asked: Asked) -> dict[str, Any]:
+    def getaccountresource(self, asked: RequestFields) -> dict[str, Any]:
         address, holding = self._holding(asked)
         if holding is None:
             return {}
@@ -177,11 +177,11 @@ class WalletApi:
 
     # ------------------------------------------------------------------ contracts
 
-    def getcontract(self, asked: Asked) -> dict[str, Any]:
+    def getcontract(self, asked: RequestFields) -> dict[str, Any]:
         found = self._world.contracts.get(parse(str(asked["value"])))
         return {} if found is None else to_json(found, visible=bool(asked.get("visible")))
 
-    def _view(self, asked: Asked) -> tvm.CodeRun:
+    def _view(self, asked: RequestFields) -> tvm.CodeRun:
         """Run a read-only contract call. Raises TransactionRefusedError."""
         owner, value = parse(str(asked["owner_address"])), int(asked.get("call_value") or 0)
         evm = self._world.evm(self._sandbox.moment())
@@ -192,7 +192,7 @@ class WalletApi:
             raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", "Smart contract is not exist.")
         return tvm.run(evm, owner, to, _calldata(asked), value, VIEW_ENERGY)
 
-    def triggerconstantcontract(self, asked: Asked) -> dict[str, Any]:
+    def triggerconstantcontract(self, asked: RequestFields) -> dict[str, Any]:
         try:
             ran = self._view(asked)
         except TransactionRefusedError as error:
@@ -212,7 +212,7 @@ class WalletApi:
             "transaction": {"ret": [{"ret": "FAILED"} if is_refused else {}]},
         }
 
-    def triggersmartcontract(self, asked: Asked) -> dict[str, Any]:
+    def triggersmartcontract(self, asked: RequestFields) -> dict[str, Any]:
         head = self._head
         call = {
             "type": "TriggerSmartContract",
@@ -222,19 +222,19 @@ class WalletApi:
         times = {"timestamp": self._sandbox.ms, "expiration": head.ms + CALL_LIVES_MS}
         ref = {"ref_block_bytes": head.id[6:8].hex(), "ref_block_hash": head.id[8:16].hex()}
         raw = raw_from_json({"contract": [call], "fee_limit": asked.get("fee_limit"), **times, **ref})
-        return {"result": {"result": True}, "transaction": _unsigned(asked, raw)}
+        return {"result": {"result": True}, "transaction": _format_transaction(asked, raw)}
 
     # ------------------------------------------------------------------ transactions
 
-    def _find_transaction(self, asked: Asked) -> tuple[SandboxBlock, int] | None:
+    def _find_transaction(self, asked: RequestFields) -> tuple[SandboxBlock, int] | None:
         number, at = self._sandbox.places.get(bytes.fromhex(str(asked["value"])), (self._head.number + 1, 0))
         return (self._sandbox.blocks[number], at) if number <= self._head.number else None
 
-    def gettransactionbyid(self, asked: Asked) -> dict[str, Any]:
+    def gettransactionbyid(self, asked: RequestFields) -> dict[str, Any]:
         found = self._find_transaction(asked)
         return {} if found is None else self._transaction(asked, *found)
 
-    def gettransactioninfobyid(self, asked: Asked) -> dict[str, Any]:
+    def gettransactioninfobyid(self, asked: RequestFields) -> dict[str, Any]:
         if (found := self._find_transaction(asked)) is None:
             return {}
         told = dict(found[0].receipts[found[1]])
@@ -242,18 +242,18 @@ class WalletApi:
             told["contract_address"] = self._address(asked, parse(told["contract_address"]))
         return told
 
-    def _parse_signed(self, asked: Asked) -> Any:
+    def _parse_signed(self, asked: RequestFields) -> Any:
         raw = raw_from_json(asked["raw_data"])
         return TRANSACTION(raw_data=raw, signature=[bytes.fromhex(one) for one in asked.get("signature") or ()])
 
-    def getsignweight(self, asked: Asked) -> dict[str, Any]:
+    def getsignweight(self, asked: RequestFields) -> dict[str, Any]:
         one, visible = self._parse_signed(asked), bool(asked.get("visible"))
-        inner = _unsigned(asked, one.raw_data) | {"signature": asked.get("signature") or []}
+        inner = _format_transaction(asked, one.raw_data) | {"signature": asked.get("signature") or []}
         told: dict[str, Any] = {
             "transaction": {"result": {"result": True}, "txid": inner["txID"], "transaction": inner}
         }
         try:
-            permission, weight, signers = signed_by(self._world, one)
+            permission, weight, signers = check_signatures(self._world, one)
         except TransactionRefusedError as error:
             return told | {"result": {"code": "PERMISSION_ERROR", "message": str(error)}}
         return told | {
@@ -263,10 +263,10 @@ class WalletApi:
             "current_weight": weight,
         }
 
-    def broadcasttransaction(self, asked: Asked) -> dict[str, Any]:
+    def broadcasttransaction(self, asked: RequestFields) -> dict[str, Any]:
         return self._broadcast(self._parse_signed(asked))
 
-    def broadcasthex(self, asked: Asked) -> dict[str, Any]:
+    def broadcasthex(self, asked: RequestFields) -> dict[str, Any]:
         one = TRANSACTION.FromString(bytes.fromhex(str(asked["transaction"])))
         return self._broadcast(one) | {"transaction": str(raw_to_json(one.raw_data))}
 

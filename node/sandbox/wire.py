@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from consensus.ids import Address, Digest
 from node.overlay.protobufs import message_classes
-from node.tron.addresses import parse, written
+from node.tron.addresses import format_address, parse
 
 TYPES: Final = {
     1: "TransferContract",
@@ -102,7 +102,7 @@ def to_json(message: Any, *, visible: bool = False) -> dict[str, Any]:
         def plain(one: Any, name: str = field.name) -> Any:
             match one:
                 case bytes() if visible and name.endswith("address") and len(one) == 21:
-                    return written(Address(one[1:]))
+                    return format_address(Address(one[1:]))
                 case bytes():
                     return one.hex()
                 case int() if 0 <= one < len(names := _names(kind, name)):
@@ -159,7 +159,7 @@ def _value(held: Any, kind: str, name: str, value: Any) -> Any:
         case bool():
             return bool(value)
         case _ if isinstance(value, str) and (names := _names(kind, name)):
-            return [one.lower() for one in names].index(value.lower())
+            return [name.lower() for name in names].index(value.lower())
         case _:
             return int(value)
 

@@ -9,12 +9,12 @@ from node.store import Key, Store
 DIGITS_MIN = 4
 
 
-def is_beginning(text: str) -> bool:
+def is_id_prefix(text: str) -> bool:
     """Return whether the text is a hexadecimal ID prefix of acceptable length."""
     return DIGITS_MIN <= len(text) <= 64 and all(digit in "0123456789abcdefABCDEF" for digit in text)
 
 
-async def matching(store: Store, table: str, prefix: Key, digits: str) -> list[SessionId]:
+async def find_by_prefix(store: Store, table: str, prefix: Key, digits: str) -> list[SessionId]:
     """Return the sessions whose ids start with the hex digits, among the rows with keys (*prefix, session)."""
     digits, found = digits.lower(), list[SessionId]()
     async for key, _ in store.scan(table, prefix, (*prefix, bytes.fromhex(digits + "0" * (len(digits) % 2)))):
@@ -24,7 +24,7 @@ async def matching(store: Store, table: str, prefix: Key, digits: str) -> list[S
     return found
 
 
-def begun_by(wanted: str, known: Iterable[SessionId], absent: str = "") -> SessionId:
+def resolve_prefix(wanted: str, known: Iterable[SessionId], absent: str = "") -> SessionId:
     """Return the known session whose ID starts with `wanted`.
 
     Raises UsageError if several match, and UnavailableError if none does.

@@ -11,7 +11,7 @@ from typing import Final
 import trio
 
 from consensus.ids import SessionId
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.sessions import key_calls
 from node.sessions.index.catalog_rows import CATALOG
@@ -24,27 +24,27 @@ from node.sessions.key_calls import (
     RotateKeysArguments,
     RotateKeysResult,
 )
-from node.sessions.key_export import export, tried
+from node.sessions.key_export import check_export, export
 from node.sessions.missing_keys import ROTATION_REFUSED
 from node.sessions.open_home import OpenHome
-from node.sessions.records import Kept, load_one
-from node.wallet.passphrases import chosen, open_typed, vault_bytes
+from node.sessions.records import SessionRecords, load_one
+from node.wallet.passphrases import open_typed, validate_new_passphrase, vault_bytes
 from node.wallet.rotation import rotate
 from node.wallet.vault import Secrets
 
 EXPORT_BYTES_MAX: Final = 1 << 17
-ONE: Final = trio.CapacityLimiter(1)
+VAULT_LIMITER: Final = trio.CapacityLimiter(1)
 """Runs one vault operation at a time, because each briefly needs 128 MB of memory."""
 
 
-class Safekeeping:
+class KeyApi:
     """The handlers of the key calls. `renewed` is called with the new keys after a rotation."""
 
     def __init__(self, desk: OpenHome, renewed: Callable[[Secrets], None]) -> None:
         self._desk = desk
         self._renewed = renewed
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(key_calls.EXPORT_KEYS, self._export)
         control.register(key_calls.DRILL_KEYS, self._drill)
@@ -55,7 +55,7 @@ class Safekeeping:
 
     async def _export(self, request: Request[ExportKeysArguments]) -> ExportKeysResult:
         """Export the keys under a new passphrase. Socket access is not enough: the vault's passphrase is required."""
-        phrase = chosen(request.args["passphrase"], request.args["again"])
+        phrase = validate_new_passphrase(request.args["passphrase"], request.args["again"])
         home = self._desk.home
         secrets = self._desk.secrets
 
@@ -63,7 +63,7 @@ class Safekeeping:
             open_typed(vault_bytes(home), request.args["vault"])
             return export(home, secrets, phrase)
 
-        data, lacks = await trio.to_thread.run_sync(sealed, limiter=ONE)
+        data, lacks = await trio.to_thread.run_sync(sealed, limiter=VAULT_LIMITER)
         return {"export": b64encode(data).decode(), "lacks": lacks}
 
     async def _drill(self, request: Request[DrillKeysArguments]) -> DrillKeysResult:
@@ -75,7 +75,7 @@ class Safekeeping:
         lacks_keys = self._is_missing_keys()
         sessions = [SessionId(bytes(key[0])) async for key, _ in desk.store.scan("sessions")]  # type: ignore[arg-type]
 
-        def kept() -> Iterator[Kept]:
+        def kept() -> Iterator[SessionRecords]:
             for session in sessions:
                 if (one := trio.from_thread.run(load_one, desk.store, session)) is not None:
                     yield one
@@ -85,7 +85,9 @@ class Safekeeping:
                 data = file.read(EXPORT_BYTES_MAX + 1)
             if len(data) > EXPORT_BYTES_MAX:
                 raise UsageError(f"the file is too large for a key export, which has at most {EXPORT_BYTES_MAX} bytes")
-            drill = tried(desk.home, name, open_typed(data, phrase)[1], desk.secrets, kept(), lacks_keys=lacks_keys)
+            drill = check_export(
+                desk.home, name, open_typed(data, phrase)[1], desk.secrets, kept(), lacks_keys=lacks_keys
+            )
             return {
                 "at": drill.at,
                 "file": drill.file,
@@ -95,7 +97,7 @@ class Safekeeping:
                 "faults": list(drill.faults),
             }
 
-        return {"drill": await trio.to_thread.run_sync(found, limiter=ONE)}
+        return {"drill": await trio.to_thread.run_sync(found, limiter=VAULT_LIMITER)}
 
     async def _rotate(self, request: Request[RotateKeysArguments]) -> RotateKeysResult:
         """Add a master key to the vault, or with `account` a new account. The node then restarts with the new keys."""
@@ -108,6 +110,6 @@ class Safekeeping:
             phrase, _ = open_typed(vault_bytes(home), request.args["passphrase"])
             return rotate(home.vault, phrase, account=of_account)
 
-        made = await trio.to_thread.run_sync(renew, limiter=ONE)
+        made = await trio.to_thread.run_sync(renew, limiter=VAULT_LIMITER)
         self._renewed(made)
         return {"account": made.address.hex(), "generations": len(made.masters)}

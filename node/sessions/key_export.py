@@ -9,12 +9,12 @@ from consensus.signing import KeyPair
 from node.config import Home
 from node.exits import CommandError, UnavailableError, reason
 from node.network_spec.membership import network_of
-from node.sessions.key_restore_test import FAULTS_MAX, Drill, drill, keep, voteless
+from node.sessions.key_restore_test import FAULTS_MAX, Drill, add_voting_key_fault, check_exported_keys, save_key_test
 from node.sessions.missing_keys import KEYS_MISSING
-from node.sessions.records import Kept
+from node.sessions.records import SessionRecords
 from node.sessions.tiers import chunks_of
 from node.wallet.eras import EraKeyFiles
-from node.wallet.vault import Secrets, close
+from node.wallet.vault import Secrets, seal_vault
 from pipeline.proofs.manifest import Chunk
 
 
@@ -29,11 +29,11 @@ def export(home: Home, secrets: Secrets, phrase: bytes) -> tuple[bytes, str]:
         eras, lacks = era_keys(home, secrets.identity).secrets, ""
     except CommandError as error:  # the recording keys are still worth exporting
         eras, lacks = None, f"the export cannot restore this node's consensus voting keys: {error}"
-    return close(replace(secrets, eras=eras), phrase), lacks
+    return seal_vault(replace(secrets, eras=eras), phrase), lacks
 
 
-def tried(
-    home: Home, name: str, exported: Secrets, held: Secrets, kept: Iterable[Kept], *, lacks_keys: bool = False
+def check_export(
+    home: Home, name: str, exported: Secrets, held: Secrets, kept: Iterable[SessionRecords], *, lacks_keys: bool = False
 ) -> Drill:
     """Test exported keys against the local sessions, and store the result for `doctor`. Raises UnavailableError."""
     files = chunks_of(home)
@@ -49,13 +49,13 @@ def tried(
             ) from error
 
     now = Millis(time.time_ns() // 1_000_000)
-    found = drill(now, name, exported, held, kept, read, lambda chunk: files.has(chunk.file))
+    found = check_exported_keys(now, name, exported, held, kept, read, lambda chunk: files.has(chunk.file))
     if home.eras.exists() and not era_keys(home, held.identity).is_restorable_from(exported.eras):
-        found = voteless(found)
+        found = add_voting_key_fault(found)
     if lacks_keys:
         found = replace(found, faults=(KEYS_MISSING, *found.faults)[:FAULTS_MAX])
     try:
-        keep(home.drill, found)
+        save_key_test(home.drill, found)
     except OSError as error:
         raise UnavailableError(f"{home.drill} cannot be written: {reason(error)}") from error
     return found

@@ -13,7 +13,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
 from node.exits import UnavailableError
-from node.sessions.records import Kept
+from node.sessions.records import SessionRecords
 from node.wallet.vault import Secrets
 from pipeline import durable
 from pipeline.proofs.manifest import Chunk
@@ -40,12 +40,12 @@ class Drill:
     faults: Annotated[tuple[Annotated[str, Most(400)], ...], Most(FAULTS_MAX)]
 
 
-def drill(
+def check_exported_keys(
     at: Millis,
     file: str,
     exported: Secrets,
     held: Secrets,
-    kept: Iterable[Kept],
+    kept: Iterable[SessionRecords],
     read: Callable[[Chunk], bytes | None],
     has: Callable[[Chunk], bool] | None = None,
 ) -> Drill:
@@ -55,7 +55,7 @@ def drill(
     """
     faults, good = _differences(exported, held), 0
     has = has or (lambda chunk: read(chunk) is not None)
-    newest: dict[int, tuple[Kept, Chunk]] = {}
+    newest: dict[int, tuple[SessionRecords, Chunk]] = {}
     for one in kept:
         session, generation = one.opening.session, one.opening.key_generation
         try:
@@ -81,7 +81,7 @@ def drill(
     return Drill(at, file[-4096:], len(exported.masters), good, opened, tuple(faults[:FAULTS_MAX]))
 
 
-def _keys(secrets: Secrets, kept: Kept) -> SessionKeys:
+def _keys(secrets: Secrets, kept: SessionRecords) -> SessionKeys:
     opening = kept.opening
     secret = secrets.session_secret(opening.key_generation, opening.session)
     return SessionKeys(opening.network, opening.session, secret)
@@ -103,18 +103,18 @@ def _differences(exported: Secrets, held: Secrets) -> list[str]:
     return found
 
 
-def voteless(found: Drill) -> Drill:
+def add_voting_key_fault(found: Drill) -> Drill:
     """Add to a result the fault that the export cannot restore the node's consensus voting keys."""
     fault = "it cannot restore this node's consensus voting keys: export the keys again"
     return replace(found, faults=(fault, *found.faults)[:FAULTS_MAX])
 
 
-def keep(file: Path, found: Drill) -> None:
+def save_key_test(file: Path, found: Drill) -> None:
     """Store the result of a test. Raises OSError."""
     durable.replace(file, pack(found))
 
 
-def last(file: Path) -> Drill | None:
+def load_key_test(file: Path) -> Drill | None:
     """Return the result of the last test, or None if there is none or it is damaged."""
     try:
         return unpack(Drill, file.read_bytes())
@@ -122,7 +122,7 @@ def last(file: Path) -> Drill | None:
         return None
 
 
-def mend(found: Drill | None, generations: Iterable[int], now: Millis) -> str | None:
+def key_test_advice(found: Drill | None, generations: Iterable[int], now: Millis) -> str | None:
     """Return advice if a new key restore test is needed, or else None.
 
     `generations` lists the master key generations under which sessions were recorded.

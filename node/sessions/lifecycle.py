@@ -21,27 +21,27 @@ from node.exits import UnavailableError
 from node.log import EventLog
 from node.net.host import Host
 from node.sessions import summaries
-from node.sessions.deletions.queries import DELETIONS, settled
+from node.sessions.deletions.queries import DELETIONS, adjust_for_deletion
 from node.sessions.index import metadata_archive as dossier
 from node.sessions.index import metadata_archive_parts
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.editions import edition_row
 from node.sessions.index.index_log import IndexLog
 from node.sessions.index.pointer import write_pointer
-from node.sessions.open_home import OpenHome, close_one, is_recording, take_waiting
+from node.sessions.open_home import OpenHome, close_one, import_spools, is_recording
 from node.sessions.records import HOLDS, load_one, opened_at
-from node.sessions.replicas.placement import DOSSIERS, Placement, safety
+from node.sessions.replicas.placement import DOSSIERS, Placement, session_replication
 from node.sessions.replicas.replication import Replication
 from node.sessions.review import SessionReview
 from node.sessions.summaries import Summary, read_row
 from node.store import ABSENT, Key, Put
 from pipeline.proofs.deletion import read_deletion
 
-MOURNING_S: Final = 10
+RECORDER_CHECK_S: Final = 10
 """The interval between checks for recorders that have died."""
 
 
-class Sessions:
+class SessionLifecycle:
     """The lifecycle manager for all sessions of one data directory."""
 
     def __init__(
@@ -100,7 +100,7 @@ class Sessions:
     async def _close_abandoned(self) -> None:
         while True:
             self._opened = trio.Event()
-            for session in await take_waiting(self._desk.home, self._desk.store):
+            for session in await import_spools(self._desk.home, self._desk.store):
                 self.notify_sealed(session)
             for session in [*self._open]:
                 if await self._desk.store.get("manifests", (session,)) is not None:
@@ -108,7 +108,7 @@ class Sessions:
                 elif not is_recording(self._desk.home.journals(session)):
                     async with self._logging_damage(session):
                         await self._close(session)
-            with trio.move_on_after(MOURNING_S):
+            with trio.move_on_after(RECORDER_CHECK_S):
                 await self._opened.wait()
 
     @asynccontextmanager
@@ -170,7 +170,7 @@ class Sessions:
         kept = await load_one(self._desk.store, session)
         assert kept is not None
         placements = [self._replication.seeded_placement(chunk.file) for chunk in kept.chunks]
-        whole = tuple([one for one in placements if one is not None])
+        whole = tuple([placement for placement in placements if placement is not None])
         if len(whole) < len(placements):
             return
         generation = kept.opening.key_generation
@@ -230,8 +230,8 @@ class Sessions:
         filed = await self._desk.store.get(DOSSIERS, (session,))
         deletion = await self._desk.store.get(DELETIONS, (session,))
         dossier = None if filed is None else unpack(Placement, filed).chunk
-        row = safety(of, dossier, self._replication.copies, self._desk.chunks.has)
-        return settled(row, None if deletion is None else read_deletion(deletion))
+        row = session_replication(of, dossier, self._replication.copies, self._desk.chunks.has)
+        return adjust_for_deletion(row, None if deletion is None else read_deletion(deletion))
 
     async def _summary(self, session: SessionId) -> Summary:
         kept = await load_one(self._desk.store, session)

@@ -9,17 +9,17 @@ from typing import Any, Final, NamedTuple
 
 from consensus.ids import Millis, SessionId
 from node.config import Home
-from node.sessions.deletions.queries import deletion_of, settled
+from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.index import entry_view
 from node.sessions.records import HOLDS, newest
-from node.sessions.replicas.placement import kept_safety
+from node.sessions.replicas.placement import stored_replication
 from node.sessions.summaries import Summary
 from node.sessions.tiers import chunks_of
 from node.store.files import ChunkFiles
 from node.store.reading import Reader
-from pipeline.proofs.deletion import told_deletion
+from pipeline.proofs.deletion import deletion_to_json
 
-_UNSAID: Final[Mapping[str, Any]] = {"label": None, "notes": None, "holds": None}
+_UNREADABLE: Final[Mapping[str, Any]] = {"label": None, "notes": None, "holds": None}
 _NOTHING: Final[Mapping[str, Any]] = {"label": "", "notes": [], "holds": []}
 _COUNTS: Final = ("chunks", "here", "missing", "replicated", "copies", "copies_wanted", "owed")
 _ABSENT: Final = (
@@ -34,7 +34,7 @@ _ABSENT: Final = (
     "deletion",
     *_COUNTS,
 )
-LOOKED_UP: Final = 500
+LOOKUP_MAX: Final = 500
 """A page of up to this many sessions looks up their entries by ID; a longer list reads the whole index."""
 
 Lookup = Callable[[Sequence[str] | None], Mapping[str, Any] | None]
@@ -85,8 +85,8 @@ class Selection:
         if self.held and not (held or one["holds"]):
             return False
         words = [one["label"], *(note["text"] for note in one["notes"]), *(hold["reason"] for hold in one["holds"])]
-        is_found = session.startswith(self.search) or any(self.search in folded(text) for text in words)
-        return is_found and self.label in folded(one["label"])
+        is_found = session.startswith(self.search) or any(self.search in fold_text(text) for text in words)
+        return is_found and self.label in fold_text(one["label"])
 
     def matches_row(self, row: Mapping[str, Any]) -> bool:
         """Return whether a row matches the state filter and, for a session on another device, the time filter."""
@@ -97,7 +97,7 @@ class Selection:
         )
 
 
-def listed(
+def list_sessions(
     home: Home,
     reader: Reader | None,
     lookup: Lookup,
@@ -107,7 +107,7 @@ def listed(
     """Return the matching sessions. `reader` is None if there is no store; `on_chain` returns their anchors."""
     files, now = chunks_of(home), Millis(time.time_ns() // 1_000_000)
     held = set() if reader is None else {bytes(key[0]).hex() for key, _ in reader.scan(HOLDS)}  # type: ignore[arg-type]
-    is_page = wanted.last is not None and wanted.last <= LOOKED_UP and not (wanted.needs_annotations or wanted.held)
+    is_page = wanted.last is not None and wanted.last <= LOOKUP_MAX and not (wanted.needs_annotations or wanted.held)
     # A page that does not depend on labels is chosen by the index's view, and only its own entries are opened.
     by_view = reader is not None and is_page and entry_view.is_fresh(reader)
     said = None if by_view else lookup(None)
@@ -116,7 +116,7 @@ def listed(
         return wanted.matches_annotations(session, (said or {}).get(session, _NOTHING), session in held)
 
     rows = list[dict[str, Any]]()
-    spoken = _viewed(reader, wanted.end) if reader is not None and by_view else _spoken(said or {}, fits)
+    spoken = _from_view(reader, wanted.end) if reader is not None and by_view else _from_annotations(said or {}, fits)
     for started, session, of in _candidates(reader, spoken, wanted.end, fits):
         if started < wanted.begin:
             break
@@ -128,7 +128,7 @@ def listed(
             is_deleted = (
                 said[session]["deleted"] if said else reader is not None and entry_view.is_deleted(reader, _id(session))
             )
-            row = _elsewhere(session, started, is_deleted=is_deleted)
+            row = _remote_row(session, started, is_deleted=is_deleted)
         if wanted.matches_row(row):
             rows.append(row)
             if len(rows) - 1 == wanted.last:
@@ -137,8 +137,8 @@ def listed(
     said = lookup([row["session"] for row in shown]) if by_view else said
     anchors = on_chain(shown)
     for row in shown:
-        one = _UNSAID if said is None else said.get(row["session"], _NOTHING)
-        row.update({name: one[name] for name in _UNSAID})
+        one = _UNREADABLE if said is None else said.get(row["session"], _NOTHING)
+        row.update({name: one[name] for name in _UNREADABLE})
         row["legal_hold"] = row["session"] in held or bool(row["holds"])
         row["chain"] = anchors.get(row["session"])
         row["recorder"] = recorder_of(home, row["session"]) if row["state"] == "open" else None
@@ -149,11 +149,11 @@ def _id(session: str) -> SessionId:
     return SessionId(bytes.fromhex(session))
 
 
-def _viewed(reader: Reader, end: int | None) -> Iterator[tuple[int, str]]:
+def _from_view(reader: Reader, end: int | None) -> Iterator[tuple[int, str]]:
     return ((started, session.hex()) for started, session in entry_view.newest_first(reader, end))
 
 
-def _spoken(said: Mapping[str, Any], fits: Callable[[str], bool]) -> Iterator[tuple[int, str]]:
+def _from_annotations(said: Mapping[str, Any], fits: Callable[[str], bool]) -> Iterator[tuple[int, str]]:
     return iter(
         sorted(((one["started"] or 0, session) for session, one in said.items() if fits(session)), reverse=True)
     )
@@ -177,17 +177,17 @@ def _candidates(
 def recorder_of(home: Home, session: str) -> str | None:
     """Return "recording" or "paused" for an open session, or None if it has no recorder or that reports no state."""
     from node.sessions.open_home import is_recording
-    from node.sessions.pause_control import doing
+    from node.sessions.pause_control import recorder_state
 
     folder = home.journals(SessionId(bytes.fromhex(session)))
-    return (is_recording(folder) and doing(folder)) or None
+    return (is_recording(folder) and recorder_state(folder)) or None
 
 
 def _row(reader: Reader, of: Summary, files: ChunkFiles) -> dict[str, Any]:
     deletion = deletion_of(reader, of.session)
     return {
-        **settled(kept_safety(reader.get, of, files.has), deletion),
-        "deletion": None if deletion is None else told_deletion(deletion),
+        **adjust_for_deletion(stored_replication(reader.get, of, files.has), deletion),
+        "deletion": None if deletion is None else deletion_to_json(deletion),
         "session": of.session.hex(),
         "ended": of.ended,
         "bytes_in": of.bytes_in,
@@ -198,13 +198,13 @@ def _row(reader: Reader, of: Summary, files: ChunkFiles) -> dict[str, Any]:
     }
 
 
-def _elsewhere(session: str, started: int, *, is_deleted: bool) -> dict[str, Any]:
+def _remote_row(session: str, started: int, *, is_deleted: bool) -> dict[str, Any]:
     """Return the row for a session whose records are not stored locally."""
     state = "deleted" if is_deleted else "elsewhere"
     return {**dict.fromkeys(_ABSENT), "session": session, "started": started or None, "state": state}
 
 
-def folded(text: str) -> str:
+def fold_text(text: str) -> str:
     """Normalise text for comparison: ignore case, accents and repeated whitespace."""
     plain = unicodedata.normalize("NFKD", text.casefold())
     return " ".join("".join([letter for letter in plain if not unicodedata.combining(letter)]).split())

@@ -17,22 +17,22 @@ _Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
 _Result = TypeVar("_Result", bound=Mapping[str, object])
 
 PATIENCE_S: Final = 30
-LOOK_S: Final = 0.2
+RETRY_S: Final = 0.2
 
 
 @overload
-def ask_or_do(  # noqa: D418
+def ask_or_run_locally(  # noqa: D418
     home: Home, call: DaemonCall[_Arguments, _Result], asked: _Arguments, passphrase_file: str | None
 ) -> _Result:
     """Call by declaration, with a typed result."""
 
 
 @overload
-def ask_or_do(home: Home, call: str, asked: Mapping[str, Any], passphrase_file: str | None) -> dict[str, Any]:  # noqa: D418
+def ask_or_run_locally(home: Home, call: str, asked: Mapping[str, Any], passphrase_file: str | None) -> dict[str, Any]:  # noqa: D418
     """Call by name."""
 
 
-def ask_or_do(
+def ask_or_run_locally(
     home: Home, call: str | DaemonCall[Any, Any], asked: Mapping[str, Any], passphrase_file: str | None
 ) -> Any:
     """Return the result of a call, unlocking the vault if no daemon is running. Raises CommandError.
@@ -51,43 +51,43 @@ def ask_or_do(
         except DaemonStartingError:
             if time.monotonic() > until:
                 raise
-            time.sleep(LOOK_S)
+            time.sleep(RETRY_S)
             continue
         except NoDaemonError:
-            secrets = secrets or _unlocked(home, passphrase_file)
+            secrets = secrets or _unlock(home, passphrase_file)
         try:
-            return _answer_here(home, secrets, name, asked)
+            return _run_without_daemon(home, secrets, name, asked)
         except StoreBusyError as error:
             if time.monotonic() > until:
                 raise UnavailableError(str(error)) from error
-            time.sleep(LOOK_S)
+            time.sleep(RETRY_S)
 
 
-def _unlocked(home: Home, passphrase_file: str | None) -> "Secrets":
+def _unlock(home: Home, passphrase_file: str | None) -> "Secrets":
     from node.wallet.passphrases import unlock
 
     return unlock(home, passphrase_file)
 
 
-def _answer_here(home: Home, secrets: "Secrets", call: str, asked: Mapping[str, Any]) -> dict[str, Any]:
+def _run_without_daemon(home: Home, secrets: "Secrets", call: str, asked: Mapping[str, Any]) -> dict[str, Any]:
     import trio
 
-    from node.control.server import Control
-    from node.sessions.deletions.api import Deleting
-    from node.sessions.deletions.deletion import Deletions
-    from node.sessions.index.annotation_api import Annotating, answered
+    from node.control.server import ControlServer
+    from node.sessions.deletions.api import DeletionApi
+    from node.sessions.deletions.deletion import SessionDeleter
+    from node.sessions.index.annotation_api import AnnotationApi, run_locally
     from node.sessions.index.annotations import Annotations
-    from node.sessions.open_home import opened
+    from node.sessions.open_home import open_for_writing
     from pipeline.stores import NoSpaceError
 
     async def say() -> dict[str, Any]:
-        async with opened(home, home.config(), secrets) as desk:
+        async with open_for_writing(home, home.config(), secrets) as desk:
             annotations = Annotations(desk.store, desk.chunks, secrets)
             now = lambda: Millis(time.time_ns() // 1_000_000)  # noqa: E731
-            control = Control(home.path)  # only its table of handlers is used
-            Annotating(desk.store, annotations, now).register(control)
-            Deleting(Deletions(desk, annotations, now)).register(control)
-            return await answered(control.calls[call], asked)
+            control = ControlServer(home.path)  # only its table of handlers is used
+            AnnotationApi(desk.store, annotations, now).register(control)
+            DeletionApi(SessionDeleter(desk, annotations, now)).register(control)
+            return await run_locally(control.calls[call], asked)
 
     try:
         return trio.run(say)

@@ -26,7 +26,7 @@ from node.store.files import ChunkFiles
 from node.store.tiers import ChunksUnavailableError, RemovalRefusedError, TieredChunks
 from pipeline import durable
 
-LOOK_S: Final = 60.0
+POLL_S: Final = 60.0
 GB: Final = 1_000_000_000
 PAGE_SESSIONS: Final = 256
 """The number of sessions that are examined in one thread call. With fewer sessions, no position is saved."""
@@ -93,7 +93,7 @@ class _Round:
         return True
 
 
-class ChunkMoving:
+class ChunkOffloader:
     """The task that offloads the oldest closed sessions while local chunks exceed `store.chunks_here_gb`."""
 
     def __init__(self, home: Home, identity_seed: bytes, store: Store, chunks: ChunkFiles) -> None:
@@ -128,7 +128,7 @@ class ChunkMoving:
             if (now_deferred := self._chunks.deferred_removals()) > deferred:
                 log.warning("chunks.not_removed", chunks=now_deferred, reason=self._round.deferred_because)
             deferred = now_deferred
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
 
     async def run_once(self) -> int:
         """Remove deleted chunks at the destination, offload the excess, and return how many chunks were moved.

@@ -17,20 +17,20 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from node.config import Home
 from node.exits import UnavailableError
-from node.sessions.orphans import Stray, note, sealed_of, strays_of, take_dossiers
-from node.sessions.records import Kept, StoreLedger, held_files, load_open, summarise
-from node.sessions.spool import is_waiting, take_in
+from node.sessions.orphans import OrphanFile, find_orphans, import_metadata_archives, save_orphan_totals, sealed_of
+from node.sessions.records import SessionRecords, StoreLedger, held_files, load_open, summarise
+from node.sessions.spool import has_spool, import_spool
 from node.sessions.store_location import engine
 from node.sessions.tiers import chunks_of
 from node.settings import Config
 from node.store import Store
-from node.store.disk_full import PatientStore
+from node.store.disk_full import BallastStore
 from node.store.files import ChunkFiles
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Manifest
 from pipeline.sealing import recovery
-from pipeline.sealing.participants import forget
-from pipeline.session import Places
+from pipeline.sealing.participants import remove_session_files
+from pipeline.session import SessionStorage
 
 _LOCK = "lock"
 _LEFT = (_LOCK, "wanted", "doing", "display")
@@ -49,12 +49,14 @@ class OpenHome:
     restored: Mapping[str, int] = field(default_factory=dict)
     """The number of rows of each table that were restored from the redo log when the store was opened."""
 
-    def places(self, session: SessionId) -> Places:
+    def places(self, session: SessionId) -> SessionStorage:
         """Return the storage locations of a session, creating its journal directory."""
-        return Places(self.chunks, StoreLedger(self.store, session), folder_of(self.home, session))
+        return SessionStorage(
+            self.chunks, StoreLedger(self.store, session), ensure_journal_directory(self.home, session)
+        )
 
 
-def folder_of(home: Home, session: SessionId) -> Path:
+def ensure_journal_directory(home: Home, session: SessionId) -> Path:
     """Return a session's journal directory, creating it if necessary."""
     folder = home.journals(session)
     for place in (folder.parent, folder):  # never create the data directory itself: its disk may be gone
@@ -63,7 +65,7 @@ def folder_of(home: Home, session: SessionId) -> Path:
 
 
 @contextmanager
-def recording(folder: Path) -> Iterator[None]:
+def recording_lock(folder: Path) -> Iterator[None]:
     """Lock a session's journal directory while it is recorded. The lock is released however the process ends."""
     fd = os.open(folder / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -92,7 +94,7 @@ def is_recording(folder: Path) -> bool:
 @asynccontextmanager
 async def open_store(
     home: Home, *, stays: bool = False, on_full: Callable[[str], None] = lambda _why: None
-) -> AsyncIterator[PatientStore]:
+) -> AsyncIterator[BallastStore]:
     """Open the store for writing. `stays` and the errors are those of LmdbStore.open; also raises CommandError.
 
     On a full disk, a long-running process (`stays`) calls `on_full` and waits for space; for all others the commit
@@ -100,11 +102,11 @@ async def open_store(
     """
     home.store.mkdir(mode=0o700, exist_ok=True)
     async with engine(home, stays=stays) as plain:
-        yield await PatientStore.open_with_ballast(plain, home.redo, home.ballast, on_full if stays else None)
+        yield await BallastStore.open_with_ballast(plain, home.redo, home.ballast, on_full if stays else None)
 
 
 @asynccontextmanager
-async def opened(
+async def open_for_writing(
     home: Home,
     config: Config,
     secrets: Secrets,
@@ -119,7 +121,7 @@ async def opened(
     """
     async with open_store(home, stays=stays, on_full=on_full) as store:
         await summarise(store)
-        await take_waiting(home, store)
+        await import_spools(home, store)
         chunks = chunks_of(home, quota_bytes=config.quota_gb * 1_000_000_000)
         chunks.hold(await held_files(store))
         if not any(is_recording(folder) for folder in home.journal_directories()):
@@ -127,19 +129,19 @@ async def opened(
         yield OpenHome(home, config, secrets, store, chunks, store.restored)
 
 
-async def take_waiting(home: Home, store: Store) -> list[SessionId]:
+async def import_spools(home: Home, store: Store) -> list[SessionId]:
     """Import the records that recorders left in their spools, and return the affected sessions."""
-    folders = [folder for folder in home.journal_directories() if is_waiting(folder) and not is_recording(folder)]
-    return [session for folder in folders if (session := await take_in(store, folder)) is not None]
+    folders = [folder for folder in home.journal_directories() if has_spool(folder) and not is_recording(folder)]
+    return [session for folder in folders if (session := await import_spool(store, folder)) is not None]
 
 
-async def close_one(desk: OpenHome, kept: Kept, now: Callable[[], Millis]) -> Manifest:
+async def close_one(desk: OpenHome, kept: SessionRecords, now: Callable[[], Millis]) -> Manifest:
     """Close a session whose recorder died, with the data in its journals and sealed files. Raises UnavailableError."""
     found = kept.interrupted()
     opening = found.opening
     secret = desk.secrets.session_secret(opening.key_generation, opening.session)
     places = desk.places(opening.session)
-    sealed = sealed_of(opening.session, await strays_of(desk.store, desk.chunks))
+    sealed = sealed_of(opening.session, await find_orphans(desk.store, desk.chunks))
     try:
         return await recovery.close(found, secret, desk.secrets.identity, places, now, sealed)
     except MalformedError as error:
@@ -170,16 +172,16 @@ def _clear(folder: Path) -> None:
     sockets = [file for file in folder.iterdir() if file.is_socket()]
     for file in (*folder.glob("*.journal"), *sockets, *(folder / name for name in _LEFT)):
         file.unlink(missing_ok=True)
-    forget(folder)
+    remove_session_files(folder)
     with suppress(OSError):
         folder.rmdir()
 
 
-async def reclaim(desk: OpenHome) -> tuple[list[SessionId], list[Stray]]:
+async def reclaim(desk: OpenHome) -> tuple[list[SessionId], list[OrphanFile]]:
     """Recover sessions from orphaned metadata archives. Return those sessions, and the files that remain orphaned."""
-    found = await strays_of(desk.store, desk.chunks)
-    back = await take_dossiers(desk.store, desk.chunks, desk.secrets, found) if found else []
-    left = await strays_of(desk.store, desk.chunks) if back else found
+    found = await find_orphans(desk.store, desk.chunks)
+    back = await import_metadata_archives(desk.store, desk.chunks, desk.secrets, found) if found else []
+    left = await find_orphans(desk.store, desk.chunks) if back else found
     left = [one for one in left if one.session is None or not is_recording(desk.home.journals(one.session))]
-    await note(desk.store, left)
+    await save_orphan_totals(desk.store, left)
     return back, left

@@ -23,7 +23,7 @@ from node.sessions.index import metadata_archive
 from node.store import CommitConflictError, Delete, Put, Store
 from node.store.files import ChunkFiles
 from node.wallet.vault import Secrets
-from pipeline.sealing.recovery import Sealed
+from pipeline.sealing.recovery import SealedFiles
 from pipeline.sealing.sealed_file import parse
 from pipeline.stream import Stream
 
@@ -33,7 +33,7 @@ time.
 """
 
 
-class Stray(NamedTuple):
+class OrphanFile(NamedTuple):
     """A sealed file without a record. Only a chunk has a `session`."""
 
     file: Digest
@@ -43,13 +43,13 @@ class Stray(NamedTuple):
     place: tuple[Stream, int] | None = None
 
 
-def describe(files: ChunkFiles, digest: Digest) -> Stray | None:
+def describe(files: ChunkFiles, digest: Digest) -> OrphanFile | None:
     """Read the header of a sealed file; return None if the file is not on this disk."""
     try:
         status = os.stat(files.path(digest))
     except FileNotFoundError:
         return None
-    nameless = Stray(digest, status.st_size, status.st_mtime)
+    nameless = OrphanFile(digest, status.st_size, status.st_mtime)
     if not status.st_size:
         return nameless
     try:
@@ -64,7 +64,7 @@ def describe(files: ChunkFiles, digest: Digest) -> Stray | None:
     return nameless._replace(session=header.session, place=(header.stream, header.index))
 
 
-async def strays_of(store: Store, files: ChunkFiles) -> list[Stray]:
+async def find_orphans(store: Store, files: ChunkFiles) -> list[OrphanFile]:
     """Return the sealed files that have no record in the store."""
     digests, unknown = files.digests(), list[Digest]()
     while batch := await trio.to_thread.run_sync(lambda: list(islice(digests, 4096))):
@@ -73,7 +73,7 @@ async def strays_of(store: Store, files: ChunkFiles) -> list[Stray]:
     return [one for one in found if one is not None]
 
 
-def sealed_of(session: SessionId, found: Iterable[Stray]) -> Sealed:
+def sealed_of(session: SessionId, found: Iterable[OrphanFile]) -> SealedFiles:
     """Return a session's orphaned chunks in the form that recovery uses."""
     sealed: dict[tuple[Stream, int], list[Digest]] = {}
     for one in found:
@@ -82,7 +82,9 @@ def sealed_of(session: SessionId, found: Iterable[Stray]) -> Sealed:
     return sealed
 
 
-async def take_dossiers(store: Store, files: ChunkFiles, secrets: Secrets, found: Sequence[Stray]) -> list[SessionId]:
+async def import_metadata_archives(
+    store: Store, files: ChunkFiles, secrets: Secrets, found: Sequence[OrphanFile]
+) -> list[SessionId]:
     """Restore the records of sessions whose metadata archives are among the orphans, and return those sessions."""
     lost: dict[SessionId, float] = {}
     for one in found:
@@ -91,7 +93,7 @@ async def take_dossiers(store: Store, files: ChunkFiles, secrets: Secrets, found
     back = []
     for one in sorted((one for one in found if one.session is None), key=lambda one: -one.written):
         near = sorted(lost, key=lambda session, at=one.written: abs(lost[session] - at))[:TRIED_MAX]  # type: ignore[misc]
-        opened = await trio.to_thread.run_sync(_opened, files, one, secrets, near) if near else None
+        opened = await trio.to_thread.run_sync(_decrypt_archive, files, one, secrets, near) if near else None
         if opened is None:
             continue
         session, read = opened
@@ -104,8 +106,8 @@ async def take_dossiers(store: Store, files: ChunkFiles, secrets: Secrets, found
     return back
 
 
-def _opened(
-    files: ChunkFiles, one: Stray, secrets: Secrets, sessions: Iterable[SessionId]
+def _decrypt_archive(
+    files: ChunkFiles, one: OrphanFile, secrets: Secrets, sessions: Iterable[SessionId]
 ) -> tuple[SessionId, metadata_archive.Dossier] | None:
     """Decrypt a file as the metadata archive of one of these sessions, and return the session and the archive."""
     if one.size > metadata_archive.BYTES_MAX:
@@ -123,14 +125,14 @@ def _opened(
     return None
 
 
-async def note(store: Store, found: Sequence[Stray]) -> None:
+async def save_orphan_totals(store: Store, found: Sequence[OrphanFile]) -> None:
     """Store the number and size of the orphans, so that they can be reported without a scan."""
     now = encode([len(found), sum(one.size for one in found)]) if found else None
     if await store.get(UNKNOWN, ()) != now:
         await store.commit([Delete(UNKNOWN, ()) if now is None else Put(UNKNOWN, (), now)])
 
 
-def told(found: Sequence[Stray]) -> dict[str, Any]:
+def orphans_json(found: Sequence[OrphanFile]) -> dict[str, Any]:
     """Return the summary of the orphans for --json."""
     sessions = sorted({one.session.hex() for one in found if one.session is not None})
     return {"files": len(found), "bytes": sum(one.size for one in found), "sessions": sessions}

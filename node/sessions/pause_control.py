@@ -13,24 +13,24 @@ import trio
 from consensus.ids import SessionId
 from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.sessions.id_prefix import begun_by, is_beginning
+from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.open_home import is_recording
 from node.sessions.recorder import Recorder
 
 PAUSE, RESUME, END = "pause", "resume", "end"
 RECORDING, PAUSED = "recording", "paused"
-LOOK_S: Final = 0.2
-PATIENCE_S: Final = 15.0
+POLL_S: Final = 0.2
+TIMEOUT_S: Final = 15.0
 
 
-async def obey(recorder: Recorder, folder: Path) -> None:
+async def serve_pause_requests(recorder: Recorder, folder: Path) -> None:
     """Apply the requests in a journal directory to its recorder and publish its state, until cancelled."""
     wanted, doing = folder / "wanted", folder / "doing"
     wanted.unlink(missing_ok=True)
     said = ""
     try:
         while True:
-            if asked := word(wanted):
+            if asked := read_word(wanted):
                 wanted.unlink(missing_ok=True)
                 if asked == PAUSE:
                     recorder.pause()
@@ -42,18 +42,18 @@ async def obey(recorder: Recorder, folder: Path) -> None:
             if does != said and bool(recorder.paused) == recorder.is_quiet:
                 doing.write_text(does)
                 said = does
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
     finally:
         wanted.unlink(missing_ok=True)
         doing.unlink(missing_ok=True)
 
 
-def doing(folder: Path) -> str:
+def recorder_state(folder: Path) -> str:
     """Return the state of the recorder that holds a journal directory, or an empty string if it publishes none."""
-    return word(folder / "doing")
+    return read_word(folder / "doing")
 
 
-def ask(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
+def request_state(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
     """Ask a recorder to pause or resume, and wait until it has. Return its session, and whether its state changed.
 
     `wanted` is a prefix of the session ID, required if several are being recorded. Raises UsageError, UnavailableError.
@@ -62,8 +62,8 @@ def ask(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
     running = {
         SessionId(bytes.fromhex(folder.name)): folder for folder in home.journal_directories() if is_recording(folder)
     }
-    able = {session: folder for session, folder in running.items() if doing(folder)}
-    if wanted is not None and not is_beginning(wanted):
+    able = {session: folder for session, folder in running.items() if recorder_state(folder)}
+    if wanted is not None and not is_id_prefix(wanted):
         raise UsageError(f"{wanted} is not a session ID or a prefix of one: `lucid-node sessions` lists them")
     if not able:
         raise UnavailableError(
@@ -72,7 +72,7 @@ def ask(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
             else "nothing is being recorded"
         )
     # Without an ID, prefer the sessions that are not in the requested state yet.
-    open_ones = [session for session, folder in able.items() if doing(folder) != done] or list(able)
+    open_ones = [session for session, folder in able.items() if recorder_state(folder) != done] or list(able)
     if wanted is None and len(open_ones) > 1:
         raise UsageError(
             f"{len(open_ones)} sessions are being recorded: name one of "
@@ -81,13 +81,13 @@ def ask(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
     session = (
         open_ones[0]
         if wanted is None
-        else begun_by(wanted, able, f"no session whose ID starts with {wanted} is being recorded")
+        else resolve_prefix(wanted, able, f"no session whose ID starts with {wanted} is being recorded")
     )
     folder = able[session]
-    if doing(folder) == done:
+    if recorder_state(folder) == done:
         return session, False
-    given_up = time.monotonic() + PATIENCE_S
-    while doing(folder) != done:
+    given_up = time.monotonic() + TIMEOUT_S
+    while recorder_state(folder) != done:
         if not is_recording(folder):
             raise UnavailableError(f"session {session.hex()} has just ended")
         if time.monotonic() > given_up:
@@ -96,11 +96,11 @@ def ask(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
                 "type fg in its terminal"
             )
         (folder / "wanted").write_text(what)
-        time.sleep(LOOK_S)
+        time.sleep(POLL_S)
     return session, True
 
 
-def word(file: Path) -> str:
+def read_word(file: Path) -> str:
     """Return the stripped text of a file, or an empty string if it cannot be read."""
     try:
         return file.read_text().strip()

@@ -15,10 +15,10 @@ from pipeline.proofs.manifest import Chunk, GapNote, Head, Opening, Signed
 from pipeline.sealing.restore import DamagedChunkError, Repair, read_chunk, stream_bytes
 from pipeline.sealing.seal import SessionKeys
 from pipeline.stream import Stream
-from pipeline.video.playback import Movie, SeekableMovie, Take, movie, seekable
+from pipeline.video.playback import Movie, RecordedStream, SeekableMovie, movie, seekable
 from pipeline.video.samples import is_timed
 
-HELD: Final = 4
+CACHED_CHUNKS: Final = 4
 """The number of decrypted chunks that are cached in memory, of up to 16 MB each."""
 
 
@@ -67,7 +67,7 @@ class Recording:
             marks += [(gap.first - zero, lost), (gap.last - zero, "recording")]
         return marks if len(marks) > 1 else []
 
-    def take(self, stream: Stream) -> Take:
+    def take(self, stream: Stream) -> RecordedStream:
         """Return a stream as input for the MP4 writer."""
         mine, zero = [chunk for chunk in self.chunks if chunk.stream is stream], self.zero(stream)
         # Of several gaps at one offset the last counts: an encoder that died before its first byte started no segment.
@@ -76,7 +76,7 @@ class Recording:
         last = ends.get(sum(chunk.plain for chunk in mine), 0)
         begins = [0, *accumulate(chunk.plain for chunk in mine)]
         gaps = [(gap.first - zero, gap.last - zero) for gap in self.gaps if gap.stream is stream]
-        return Take(lambda: self.plain(stream), starts, last, partial(self._piece, mine, begins), gaps)
+        return RecordedStream(lambda: self.plain(stream), starts, last, partial(self._piece, mine, begins), gaps)
 
     def _piece(self, chunks: Sequence[Chunk], begins: Sequence[int], place: int, size: int) -> memoryview:
         """Return up to `size` bytes of a stream from an offset, within one chunk. Raises DamagedChunkError."""
@@ -94,15 +94,15 @@ class Recording:
                 keys = SessionKeys(self.opening.network, self.opening.session, self.secret)
                 plain = read_chunk(self.opening, chunk, self.read, keys, self.repair)
             self._held[chunk] = plain
-            if len(self._held) > HELD:
+            if len(self._held) > CACHED_CHUNKS:
                 del self._held[next(iter(self._held))]
             return plain
 
     def seekable(self) -> SeekableMovie:
         """Return the video and audio as a movie with random access. Raises MalformedVideoError, DamagedChunkError."""
         begun = {chunk.stream for chunk in self.chunks} - {Stream.AUDIT}
-        streams = [one for one in self.opening.streams if one in begun]
-        return seekable([self.take(one) for one in streams], self.chapters(streams[0]))
+        streams = [stream for stream in self.opening.streams if stream in begun]
+        return seekable([self.take(stream) for stream in streams], self.chapters(streams[0]))
 
     def needs_index(self, streams: Sequence[Stream]) -> bool:
         """Return whether the raw bytes would play incorrectly: several tracks, gaps, or times since the opening."""
@@ -114,4 +114,4 @@ class Recording:
 
         The gaps of the first stream become chapters. Raises MalformedVideoError, DamagedChunkError.
         """
-        return movie([self.take(one) for one in streams], self.chapters(streams[0], lengths=span is None), span)
+        return movie([self.take(stream) for stream in streams], self.chapters(streams[0], lengths=span is None), span)

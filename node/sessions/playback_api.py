@@ -2,7 +2,7 @@
 
 from consensus.ids import SessionId
 from consensus.records import unpack
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.sessions import key_calls
 from node.sessions.key_calls import SessionKeyArguments, SessionKeyResult
@@ -11,14 +11,14 @@ from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Opening, Signed
 
 
-class Watching:
+class PlaybackKeyApi:
     """The handler of `session_key`."""
 
     def __init__(self, store: Store, secrets: Secrets) -> None:
         self._store = store
         self._secrets = secrets
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handler."""
         control.register(key_calls.SESSION_KEY, self._key)
 

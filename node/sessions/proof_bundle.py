@@ -9,9 +9,9 @@ from consensus import merkle
 from consensus.encoding import encode
 from node.config import Home
 from node.exits import CheckFailedError, reason
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.sessions.onchain.verdict import anchored_level
-from node.sessions.records import Kept
+from node.sessions.records import SessionRecords
 from pipeline.proofs.archive import VERSION_NAME, chunk_name, end, header, layout, padding
 from pipeline.proofs.bundle import verify, with_deletion
 from pipeline.proofs.manifest import Chunk, render
@@ -19,14 +19,18 @@ from pipeline.sealing.restore import Repair
 from pipeline.stores import ChunkSource
 
 
-def check_records(home: Home, kept: Kept, anchors: bytes | None, deletion: bytes | None) -> None:
+def check_records(home: Home, kept: SessionRecords, anchors: bytes | None, deletion: bytes | None) -> None:
     """Verify the records of a bundle as its recipient will, without the chunks. Raises CheckFailedError."""
     verdict = replace(verify(kept.evidence(None)), anchors=anchors)
     if deletion is not None:
         verdict = with_deletion(verdict, deletion)
     # An incident that the manifest itself records is part of the session's history, and is exported with it.
     faults = [fault for fault in verdict.faults if fault.part != "incident"]
-    if not faults and anchors is not None and (fault := anchored_level(verdict, joined(home)).fault) is not None:
+    if (
+        not faults
+        and anchors is not None
+        and (fault := anchored_level(verdict, joined_network(home)).fault) is not None
+    ):
         faults.append(fault)
     if faults:
         raise CheckFailedError(
@@ -56,7 +60,7 @@ def intact_chunk(chunks: ChunkSource, chunk: Chunk, repair: Repair | None = None
 
 
 def bundle(
-    kept: Kept, added: Mapping[str, bytes], chunks: ChunkSource | None, repair: Repair | None = None
+    kept: SessionRecords, added: Mapping[str, bytes], chunks: ChunkSource | None, repair: Repair | None = None
 ) -> Iterator[bytes]:
     """Yield a bundle: the session's records, the `added` files (archive.ADDED), and the chunks if a source is given.
 

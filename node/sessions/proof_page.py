@@ -9,7 +9,7 @@ from node.console import size
 from node.exits import UsageError
 
 PAGE: Final = files("pipeline.proofs") / "page" / "verify.html"
-CARRIED_BYTES_MAX: Final = 50_000_000
+EMBEDDED_BYTES_MAX: Final = 50_000_000
 """The size limit of an embedded bundle. A browser holds several copies of it in memory."""
 _PLACE: Final = b'<template id="carried">'
 
@@ -19,9 +19,9 @@ def page_with(parts: Iterable[bytes]) -> bytes:
     data = bytearray()
     for part in parts:
         data += part
-        if len(data) > CARRIED_BYTES_MAX:
+        if len(data) > EMBEDDED_BYTES_MAX:
             raise UsageError(
-                f"a page can embed a bundle of at most {size(CARRIED_BYTES_MAX)}: omit the chunks, "
+                f"a page can embed a bundle of at most {size(EMBEDDED_BYTES_MAX)}: omit the chunks, "
                 "or write the page beside the bundle with `lucid-node export SESSION --out FILE --page`"
             )
     return PAGE.read_bytes().replace(_PLACE, _PLACE + b64encode(data), 1)

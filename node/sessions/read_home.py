@@ -9,14 +9,14 @@ from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.config import Home
 from node.exits import CheckFailedError, UnavailableError, UsageError
-from node.sessions.id_prefix import begun_by, is_beginning
-from node.sessions.records import Kept, load, newest
-from node.store.integrity import MEND, REDO, is_behind
+from node.sessions.id_prefix import is_id_prefix, resolve_prefix
+from node.sessions.records import SessionRecords, load, newest
+from node.store.integrity import RECOVER_HINT, REDO, is_behind
 from node.store.reading import Reader, StoreDamagedError, read_only
 
 
 @contextlib.contextmanager
-def reading(home: Home) -> Iterator[Reader]:
+def open_for_reading(home: Home) -> Iterator[Reader]:
     """Open the records for reading. Raises UnavailableError, and CheckFailedError if they are damaged."""
     home.check()
     with contextlib.ExitStack() as stack:
@@ -24,14 +24,14 @@ def reading(home: Home) -> Iterator[Reader]:
             reader = stack.enter_context(read_only(home.store))
         except FileNotFoundError:
             if home.redo.exists():
-                raise UnavailableError(f"the records are gone from {home.store}: {MEND}") from None
+                raise UnavailableError(f"the records are gone from {home.store}: {RECOVER_HINT}") from None
             raise UnavailableError(f"nothing was recorded in {home.path} yet: start with `lucid-node record`") from None
         except OSError as error:
-            raise UnavailableError(f"{error.strerror or error}: {MEND}") from error
+            raise UnavailableError(f"{error.strerror or error}: {RECOVER_HINT}") from error
         try:
             yield reader
         except (MalformedError, StoreDamagedError) as error:
-            raise CheckFailedError(f"the records in {home.store} are damaged ({error}): {MEND}") from error
+            raise CheckFailedError(f"the records in {home.store} are damaged ({error}): {RECOVER_HINT}") from error
 
 
 def is_outdated(home: Home, reader: Reader) -> bool:
@@ -47,32 +47,32 @@ def is_outdated(home: Home, reader: Reader) -> bool:
     return True
 
 
-def which(reader: Reader, wanted: str) -> SessionId:
+def resolve_session(reader: Reader, wanted: str) -> SessionId:
     """Return the session with an ID prefix of at least 4 digits. Raises UsageError, UnavailableError."""
-    if not is_beginning(wanted):
+    if not is_id_prefix(wanted):
         raise UsageError(f"{wanted} is neither a file nor a session ID: `lucid-node sessions` lists them")
     rows = reader.scan("sessions", start=(bytes.fromhex(wanted.ljust(64, "0")),))
     ids = (SessionId(bytes(key[0])) for key, _ in rows)  # type: ignore[arg-type]
-    return begun_by(wanted, takewhile(lambda session: session.hex().startswith(wanted.lower()), ids))
+    return resolve_prefix(wanted, takewhile(lambda session: session.hex().startswith(wanted.lower()), ids))
 
 
-def youngest(home: Home) -> SessionId:
+def newest_session(home: Home) -> SessionId:
     """Return the most recently started session. Raises UnavailableError."""
-    with reading(home) as reader:
+    with open_for_reading(home) as reader:
         for summary in newest(reader):
             return summary.session
     raise UnavailableError(f"nothing was recorded in {home.path} yet: start with `lucid-node record`")
 
 
-def records_of(reader: Reader, session: SessionId) -> Kept:
+def records_of(reader: Reader, session: SessionId) -> SessionRecords:
     """Return all records of a session that the reader lists. Raises UnavailableError."""
     kept = load(reader, session)
     if kept is None:
-        raise UnavailableError(f"session {session.hex()} has no opening: the store is damaged, {MEND}")
+        raise UnavailableError(f"session {session.hex()} has no opening: the store is damaged, {RECOVER_HINT}")
     return kept
 
 
-def closed_session(reader: Reader, session: SessionId) -> Kept:
+def closed_session(reader: Reader, session: SessionId) -> SessionRecords:
     """Return all records of a closed session. Raises UnavailableError if it is open."""
     kept = records_of(reader, session)
     if kept.manifest_bytes is None:

@@ -11,19 +11,19 @@ from consensus.ids import SessionId
 from node.config import Home
 from node.exits import CommandError
 from node.network_spec.membership import network_of
-from node.sessions.disk_space import check_room, watch_room
-from node.sessions.open_home import folder_of, recording
-from node.sessions.pause_control import obey
-from node.sessions.recorder import Recorder, Subject, terms
-from node.sessions.spool import is_waiting
+from node.sessions.disk_space import check_space, watch_space
+from node.sessions.open_home import ensure_journal_directory, recording_lock
+from node.sessions.pause_control import serve_pause_requests
+from node.sessions.recorder import Recorder, RecordingInput, new_session_terms
+from node.sessions.spool import has_spool
 from node.sessions.tiers import chunks_of
 from node.wallet.vault import Secrets
 from pipeline.durable import replace
 from pipeline.proofs.manifest import Manifest, Opening
 from pipeline.proofs.policy import POLICY_FILE, policy_incidents, sign_policy
 from pipeline.sealing.chunk import Bounds
-from pipeline.sealing.participants import forget
-from pipeline.session import Places
+from pipeline.sealing.participants import remove_session_files
+from pipeline.session import SessionStorage
 from pipeline.stores import Ledger
 
 Beside = Callable[[Recorder, Opening, Path], Awaitable[None]]
@@ -32,7 +32,7 @@ Beside = Callable[[Recorder, Opening, Path], Awaitable[None]]
 
 async def record(
     recorder: Recorder,
-    subject: Subject,
+    subject: RecordingInput,
     home: Home,
     secrets: Secrets,
     ledger_of: Callable[[SessionId], Ledger],
@@ -47,13 +47,13 @@ async def record(
     The ledger writes to the store if the caller has it open, and otherwise goes through node/sessions/recorder_api.
     Raises the errors of Recorder.record, and UnavailableError if there is no space.
     """
-    agreed = terms(secrets, subject, network_of(home), recorder.now(), bounds)
+    agreed = new_session_terms(secrets, subject, network_of(home), recorder.now(), bounds)
     chunks = chunks_of(home, quota_bytes=home.config().quota_gb * 1_000_000_000)
-    if little := check_room(chunks, subject.total):
+    if little := check_space(chunks, subject.total):
         warn(little)
     session = agreed.opening.session
-    folder = folder_of(home, session)
-    places = Places(chunks, ledger_of(session), folder)
+    folder = ensure_journal_directory(home, session)
+    places = SessionStorage(chunks, ledger_of(session), folder)
     failures = list[Exception]()
 
     async def run_beside() -> None:
@@ -63,22 +63,22 @@ async def record(
             failures.append(group)
             recorder.stop.set()
 
-    with recording(folder):
+    with recording_lock(folder):
         if subject.policy is not None:
             signed = sign_policy(subject.policy, secrets.identity, agreed.opening.network)
             replace(folder / POLICY_FILE, signed)
             recorder.notes += policy_incidents(signed, agreed.opening.started)
         async with trio.open_nursery() as nursery:
             if subject.can_pause:
-                nursery.start_soon(obey, recorder, folder)
+                nursery.start_soon(serve_pause_requests, recorder, folder)
             nursery.start_soon(run_beside)
-            nursery.start_soon(watch_room, chunks, warn)
+            nursery.start_soon(watch_space, chunks, warn)
             manifest = await recorder.record(agreed, places, subject, partial(begun, session))
             nursery.cancel_scope.cancel()
-        forget(folder)
+        remove_session_files(folder)
     with suppress(OSError):
         folder.rmdir()
-    if is_waiting(folder):
+    if has_spool(folder):
         warn(
             f"this session's records are queued in {folder}: it will be listed once the node responds, "
             "or after you run `lucid-node recover`"

@@ -36,16 +36,16 @@ from node.config import sound_server
 from node.exits import UnavailableError, UsageError
 from node.wallet.vault import Secrets
 from pipeline.clock import ClockSet, SessionClock
-from pipeline.pauses import Breaks, Capturing
+from pipeline.pauses import PauseController, RestartableSource
 from pipeline.proofs.manifest import Chunk, GapNote, Incident, Manifest, Opening, Participant
 from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.sealing.chunk import Bounds
-from pipeline.session import Places, Source, SourceLostError, Terms, cause, record
+from pipeline.session import RecordingParams, SessionStorage, Source, SourceLostError, cause, record
 from pipeline.sources import sound
 from pipeline.sources.audit import audit, line
-from pipeline.sources.capture import CaptureLostError, Steering, Viewing, capture, probe, resolve
+from pipeline.sources.capture import CaptureControl, CaptureLostError, CaptureView, capture, probe, resolve
 from pipeline.sources.display import NoDisplayError
-from pipeline.sources.redaction import Hidden
+from pipeline.sources.redaction import RedactionRules
 from pipeline.stream import Fragment, Piece, Stream
 
 READ_BYTES: Final = 1 << 18
@@ -73,7 +73,7 @@ class DesktopOptions:
 
 
 @dataclass(frozen=True, slots=True)
-class Subject:
+class RecordingInput:
     """The input of a recording: a source for each stream, and its description for the opening."""
 
     codec: str
@@ -87,7 +87,7 @@ class Subject:
 
 
 @dataclass(slots=True)
-class Figures:
+class RecordingStats:
     """The running statistics of a recording."""
 
     started: Millis
@@ -113,10 +113,10 @@ class Recorder:
         self.clock = clock or SessionClock()
         self.now = self.clock.now
         self.stop = trio.Event()
-        self.figures = Figures(self.now())
+        self.figures = RecordingStats(self.now())
         self.seen = trio.Event()
         """An event that is set when the first frame is captured."""
-        self.steering = Steering()
+        self.steering = CaptureControl()
         self.monitor = ""
         """The name of the monitor that is recorded; empty unless one was chosen."""
         self.show: Callable[[Fragment], None] = lambda _frame: None
@@ -131,7 +131,7 @@ class Recorder:
         """Called with each audio fragment."""
         self.participants = list[Participant]()
         """The participants for the manifest; more may be added until the session ends."""
-        self._breaks = Breaks(self.clock, self.stop, self._clock_set)
+        self._breaks = PauseController(self.clock, self.stop, self._clock_set)
         self.notes: list[Incident] = []
         """Informational incidents for the manifest, which do not mark the session as damaged."""
         self._told: Callable[[bytes], None] = lambda _line: None
@@ -166,7 +166,11 @@ class Recorder:
         self.on_state()
 
     async def record(
-        self, of: Terms, places: Places, subject: Subject, begun: Callable[[], None] = lambda: None
+        self,
+        of: RecordingParams,
+        places: SessionStorage,
+        subject: RecordingInput,
+        begun: Callable[[], None] = lambda: None,
     ) -> Manifest:
         """Record until `stop` is set or the input ends. Raises the errors of pipeline.session.record.
 
@@ -225,9 +229,9 @@ class Recorder:
 
     # Sources
 
-    async def screen(self, display: str, options: DesktopOptions) -> Subject:
+    async def screen(self, display: str, options: DesktopOptions) -> RecordingInput:
         """Return a desktop as a recording input. Raises NoDisplayError, NoEncoderError, UnavailableError."""
-        view = Viewing(options.monitor, options.window, _hidden(options.policy), self._on_capture, self._missing)
+        view = CaptureView(options.monitor, options.window, _hidden(options.policy), self._on_capture, self._missing)
         view = await resolve(display, view)
         self.monitor = view.identity if view.monitor else ""
         encoder = await probe(None if options.encoder == "auto" else [options.encoder])
@@ -254,7 +258,7 @@ class Recorder:
         if options.sound != "off":
             sources[Stream.SOUND] = await self._sound(options.sound, live=options.live)
             codec += f"; AAC of the {options.sound}"
-        return Subject(codec, sources, can_pause=True, policy=options.policy)
+        return RecordingInput(codec, sources, can_pause=True, policy=options.policy)
 
     async def _sound(self, wanted: str, *, live: bool) -> Source:
         try:
@@ -286,7 +290,7 @@ class Recorder:
         self.figures.missing = reason
         self.on_state()
 
-    def _counted(self, capturing: Capturing) -> Source:
+    def _counted(self, capturing: RestartableSource) -> Source:
         return self._breaks.source(capturing, self._count_bytes)
 
     def _on_frame(self, fragment: Fragment) -> None:
@@ -300,7 +304,7 @@ class Recorder:
     def _count_bytes(self, fragment: Fragment) -> None:
         self.figures.taken += len(fragment.data)
 
-    async def _trail(self, display: str, titles: bool, view: Viewing, send: trio.MemorySendChannel[Piece]) -> None:
+    async def _trail(self, display: str, titles: bool, view: CaptureView, send: trio.MemorySendChannel[Piece]) -> None:
         lines, waiting = trio.open_memory_channel[bytes](float("inf"))
 
         async def emit(data: bytes) -> None:
@@ -363,7 +367,7 @@ class Recorder:
         if self.breached:
             raise SourceLostError(self.breached)
 
-    async def file(self, name: str) -> Subject:
+    async def file(self, name: str) -> RecordingInput:
         """Return a file, or standard input for "-", as a recording input."""
         try:
             fd = sys.stdin.fileno() if name == "-" else os.open(name, os.O_RDONLY | os.O_CLOEXEC)
@@ -377,11 +381,11 @@ class Recorder:
         if stat.S_ISREG(status.st_mode):
             if not status.st_size:
                 raise UnavailableError(f"{name} is empty: there is nothing to record")
-            return Subject("bytes", {Stream.VIDEO: fd}, exact=True, total=status.st_size)
+            return RecordingInput("bytes", {Stream.VIDEO: fd}, exact=True, total=status.st_size)
         first = await trio.to_thread.run_sync(os.read, fd, READ_BYTES, abandon_on_cancel=True)
         if not first:
             raise UnavailableError(f"{name} is empty: there is nothing to record")
-        return Subject("bytes", {Stream.VIDEO: partial(self._pipe, fd, first)}, exact=True)
+        return RecordingInput("bytes", {Stream.VIDEO: partial(self._pipe, fd, first)}, exact=True)
 
     async def _pipe(self, fd: int, data: bytes, send: trio.MemorySendChannel[Piece]) -> None:
         async with trio.open_nursery() as nursery:
@@ -398,11 +402,13 @@ def _hidden(policy: Policy | None) -> str:
     """Return the windows and zones that a policy redacts, encoded for the capture process."""
     if policy is None:
         return ""
-    zones = tuple((one.x, one.y, one.width, one.height) for one in policy.zones)
-    return Hidden(policy.covered, policy.applications, zones).text()
+    zones = tuple((zone.x, zone.y, zone.width, zone.height) for zone in policy.zones)
+    return RedactionRules(policy.covered, policy.applications, zones).text()
 
 
-def terms(secrets: Secrets, subject: Subject, network: Network, started: Millis, bounds: Bounds) -> Terms:
+def new_session_terms(
+    secrets: Secrets, subject: RecordingInput, network: Network, started: Millis, bounds: Bounds
+) -> RecordingParams:
     """Return the opening and keys of a new session: a one-time key certified by the identity, and a derived secret."""
     ephemeral = KeyPair.from_seed(os.urandom(32))
     identity, owner, one_use = secrets.identity, secrets.address, uuid.uuid4().bytes
@@ -426,7 +432,7 @@ def terms(secrets: Secrets, subject: Subject, network: Network, started: Millis,
         chunk_age_ms=bounds.age_ms,
         key_generation=generation,
     )
-    return Terms(opening, identity, ephemeral, secrets.session_secret(generation, session))
+    return RecordingParams(opening, identity, ephemeral, secrets.session_secret(generation, session))
 
 
 def _device(identity: bytes) -> bytes:

@@ -23,12 +23,12 @@ from consensus.ids import SessionId
 from consensus.records import pack
 from node.config import Home
 from node.control.client import DaemonUnresponsiveError, NoDaemonError, ask
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import CommandError, UnavailableError, UsageError
 from node.sessions.calls import KEEP_CHUNK, KEEP_HEAD, KEEP_MANIFEST, KEEP_OPENING, KeepArguments, KeepResult
-from node.sessions.open_home import folder_of, open_store
+from node.sessions.open_home import ensure_journal_directory, open_store
 from node.sessions.records import Row
-from node.sessions.spool import PutOff, forget, keep, put_off, waiting
+from node.sessions.spool import SpooledRecord, append_to_spool, read_spool, remove_spool, store_record
 from node.store import Store, StoreBusyError
 from pipeline.proofs.manifest import Chunk, GapNote, Signed
 from pipeline.stores import NoSpaceError
@@ -48,10 +48,10 @@ class HomeLedger:
     _turn: trio.Lock = field(default_factory=trio.Lock)
     tell: Callable[[str], None] = lambda _sentence: None
     """Called with a message when records start to queue, and when the queue is empty again."""
-    _waiting: deque[PutOff] = field(default_factory=deque)
+    _waiting: deque[SpooledRecord] = field(default_factory=deque)
 
     def __post_init__(self) -> None:
-        self._waiting.extend(waiting(self.home.journals(self.session)))
+        self._waiting.extend(read_spool(self.home.journals(self.session)))
 
     async def opened(self, opening: Signed) -> None:
         """Store the opening record."""
@@ -70,8 +70,8 @@ class HomeLedger:
         await self._keep(KEEP_MANIFEST.name, pack(manifest))
 
     async def _keep(self, call: str, record: bytes) -> None:
-        one = PutOff(call, record)
-        folder = folder_of(self.home, self.session)
+        one = SpooledRecord(call, record)
+        folder = ensure_journal_directory(self.home, self.session)
         async with self._turn:  # LMDB allows a process to open a store only once at a time
             have_waited = bool(self._waiting)
             why = None
@@ -81,15 +81,15 @@ class HomeLedger:
             if why is None:
                 why = await self._deliver(one, hurried=have_waited)
             if why is not None:
-                put_off(folder, one)
+                append_to_spool(folder, one)
                 self._waiting.append(one)
                 if not have_waited:
                     self.tell(f"recording continues without the node ({why}); the records are queued in {folder}")
             elif have_waited:
-                forget(folder)
+                remove_spool(folder)
                 self.tell("the node has received the queued records of this session")
 
-    async def _deliver(self, one: PutOff, *, hurried: bool) -> str | None:
+    async def _deliver(self, one: SpooledRecord, *, hurried: bool) -> str | None:
         """Deliver a record to the store. Return None, or the reason it is unavailable. Raises OSError on rejection."""
         until = time.monotonic() + (0 if hurried else PATIENCE_S)
         while True:
@@ -104,27 +104,27 @@ class HomeLedger:
             else:
                 return None
 
-    async def _write(self, one: PutOff, patience_s: float | None) -> None:
+    async def _write(self, one: SpooledRecord, patience_s: float | None) -> None:
         args = {"session": self.session.hex(), "record": one.record.hex()}
         try:
-            await trio.to_thread.run_sync(_asked, self.home.path, one.call, args, patience_s)
+            await trio.to_thread.run_sync(_send, self.home.path, one.call, args, patience_s)
         except NoDaemonError:
             async with open_store(self.home) as store:
-                await keep(store, self.session, *one)
+                await store_record(store, self.session, *one)
 
 
-def _asked(home: Path, call: str, args: Mapping[str, Any], patience_s: float | None) -> None:
+def _send(home: Path, call: str, args: Mapping[str, Any], patience_s: float | None) -> None:
     ask(home, call, args, patience_s=patience_s)
 
 
-class Keeping:
+class RecorderApi:
     """The daemon's handlers for a recorder's records. `kept` is called after each new record."""
 
     def __init__(self, store: Store, kept: Callable[[SessionId], None]) -> None:
         self._store = store
         self._kept = kept
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         for call in (KEEP_OPENING, KEEP_CHUNK, KEEP_HEAD, KEEP_MANIFEST):
             control.register(call, partial(self._keep, call.name))
@@ -132,7 +132,7 @@ class Keeping:
     async def _keep(self, call: str, request: Request[KeepArguments]) -> KeepResult:
         session, record = _record(request)
         try:
-            is_new = await keep(self._store, session, call, record)
+            is_new = await store_record(self._store, session, call, record)
         except (NoSpaceError, OSError) as error:
             raise UnavailableError(str(error)) from error
         if is_new:

@@ -19,7 +19,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, SessionId
 from consensus.records import Most, pack, unpack
 from node.sessions import summaries
-from node.sessions.summaries import Summary, read_row, summed_up
+from node.sessions.summaries import Summary, build_summary, read_row
 from node.store import ABSENT, Delete, Key, Put, Store
 from pipeline.proofs.bundle import Evidence, Read
 from pipeline.proofs.manifest import (
@@ -86,7 +86,7 @@ class StoreLedger:
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class SessionRecords:
     """All records of one session."""
 
     opening_bytes: bytes
@@ -113,7 +113,7 @@ class Kept:
 
     def summary(self) -> Summary:
         """Return the summary for listings."""
-        return summed_up(self.opening, self.manifest, self.chunks)
+        return build_summary(self.opening, self.manifest, self.chunks)
 
     def interrupted(self) -> Interrupted:
         """Return the input for crash recovery."""
@@ -128,7 +128,7 @@ class Kept:
         )
 
 
-class Reading(Protocol):
+class RowSource(Protocol):
     """The blocking, read-only interface of a store, implemented by node/store/reading."""
 
     def get(self, table: str, key: Key) -> bytes | None:
@@ -143,35 +143,37 @@ class Reading(Protocol):
         """Return the number of rows in a table."""
 
 
-def _kept(opening: bytes, manifest: bytes | None, rows: Iterable[bytes], heads: Iterable[bytes]) -> Kept:
-    return Kept(
+def _decode_records(
+    opening: bytes, manifest: bytes | None, rows: Iterable[bytes], heads: Iterable[bytes]
+) -> SessionRecords:
+    return SessionRecords(
         opening, manifest, tuple(unpack(Row, row) for row in rows), tuple(unpack(Signed, head) for head in heads)
     )
 
 
-def load(reader: Reading, session: SessionId) -> Kept | None:
+def load(reader: RowSource, session: SessionId) -> SessionRecords | None:
     """Return a session's records, or None if there is no such session. Raises MalformedError if they are damaged."""
     opening = reader.get("sessions", (session,))
     if opening is None:
         return None
     rows = [value for _, value in reader.scan("chunks", (session,))]
     heads = [value for _, value in reader.scan("heads", (session,))]
-    return _kept(opening, reader.get("manifests", (session,)), rows, heads)
+    return _decode_records(opening, reader.get("manifests", (session,)), rows, heads)
 
 
-async def load_one(store: Store, session: SessionId) -> Kept | None:
+async def load_one(store: Store, session: SessionId) -> SessionRecords | None:
     """Return a session's records from the store that this process owns, or None if there is no such session."""
     opening = await store.get("sessions", (session,))
     if opening is None:
         return None
     rows = [value async for _, value in store.scan("chunks", (session,))]
     heads = [value async for _, value in store.scan("heads", (session,))]
-    return _kept(opening, await store.get("manifests", (session,)), rows, heads)
+    return _decode_records(opening, await store.get("manifests", (session,)), rows, heads)
 
 
-async def load_open(store: Store) -> list[Kept]:
+async def load_open(store: Store) -> list[SessionRecords]:
     """Return the sessions without a manifest, such as interrupted ones, from the store that this process owns."""
-    unclosed, found = store.count("sessions") - store.count("manifests"), dict[SessionId, Kept]()
+    unclosed, found = store.count("sessions") - store.count("manifests"), dict[SessionId, SessionRecords]()
     # An open session is nearly always among the newest, so the search ends after a few rows however many sessions there
     # are.
     for table in (summaries.TABLE, "sessions"):
@@ -201,19 +203,19 @@ async def held_files(store: Store) -> set[Digest]:
     return found
 
 
-def sessions(reader: Reading) -> list[SessionId]:
+def sessions(reader: RowSource) -> list[SessionId]:
     """Return the IDs of all sessions by start time, beginning with those whose opening is damaged."""
-    return [session for _, session, _ in _listed(reader)][::-1]
+    return [session for _, session, _ in _summary_rows(reader)][::-1]
 
 
 def newest(
-    reader: Reading, before: int | None = None, wanted: Callable[[SessionId], bool] = lambda _session: True
+    reader: RowSource, before: int | None = None, wanted: Callable[[SessionId], bool] = lambda _session: True
 ) -> Iterator[Summary]:
     """Yield session summaries lazily, newest first. Raises MalformedError for a damaged session.
 
     `before` selects the sessions that started before that time. Nothing is read for a session that `wanted` rejects.
     """
-    for started, session, value in _listed(reader, before):
+    for started, session, value in _summary_rows(reader, before):
         if not wanted(session):
             continue
         found = read_row((started, session), value)
@@ -225,7 +227,7 @@ def newest(
         yield found
 
 
-def _listed(reader: Reading, before: int | None = None) -> Iterator[tuple[Millis, SessionId, bytes]]:
+def _summary_rows(reader: RowSource, before: int | None = None) -> Iterator[tuple[Millis, SessionId, bytes]]:
     """Yield the start time, ID and encoded summary of each session, newest first."""
     scan = reader.scan(summaries.TABLE, start=None if before is None else (max(0, before),), reverse=True)
     rows = ((Millis(int(key[0])), _id(key[1]), value) for key, value in scan)

@@ -22,7 +22,7 @@ from node.overlay.replicas.custody import live_holders
 from node.overlay.replicas.custody_index import read_fields
 from node.sessions import summaries
 from node.sessions.deletions.queries import DELETIONS
-from node.sessions.records import Reading, load, newest
+from node.sessions.records import RowSource, load, newest
 from node.sessions.replicas.placement import DOSSIERS, Placement
 from node.sessions.summaries import Summary, read_row
 from node.store import Delete, Key, Put
@@ -33,7 +33,7 @@ RECENT: Final = 32
 """The newest sessions, among which a recorder may have continued one since the daemon stopped."""
 
 
-class Standing(NamedTuple):
+class ReplicationTally(NamedTuple):
     """The counts of one session, or their sum."""
 
     sessions: int = 0
@@ -43,9 +43,9 @@ class Standing(NamedTuple):
     unsettled: int = 0
     """Sessions with work that a restart must resume: open, not placed, or without a published metadata archive."""
 
-    def replacing(self, old: "Standing", new: "Standing") -> "Standing":
+    def replacing(self, old: "ReplicationTally", new: "ReplicationTally") -> "ReplicationTally":
         """Return the sum after one session's counts have changed."""
-        return Standing(*(total - before + after for total, before, after in zip(self, old, new, strict=True)))
+        return ReplicationTally(*(total - before + after for total, before, after in zip(self, old, new, strict=True)))
 
     def to_json(self, owed_since: int) -> dict[str, int]:
         """Return the fields of `status`."""
@@ -53,21 +53,21 @@ class Standing(NamedTuple):
         return {**counts, "owed_since": owed_since}
 
 
-def read_standing(row: bytes | None) -> Standing:
+def read_standing(row: bytes | None) -> ReplicationTally:
     """Parse a row; zeros if it is missing or damaged."""
     numbers = [field for field in read_fields(row) if isinstance(field, int)]
-    return Standing(*numbers) if len(numbers) == len(Standing._fields) else Standing()
+    return ReplicationTally(*numbers) if len(numbers) == len(ReplicationTally._fields) else ReplicationTally()
 
 
-def standing_of(summary: Summary, dossier: Digest | None, copies: Callable[[Digest], int]) -> Standing:
+def standing_of(summary: Summary, dossier: Digest | None, copies: Callable[[Digest], int]) -> ReplicationTally:
     """Return the counts of a session that is not deleted, consistent with node/sessions/replicas/placement."""
     held = [min(REPLICAS, copies(file)) for file in summary.files]
     short = len(held) - held.count(REPLICAS)
     is_replicated = summary.complete is not None and not short and dossier is not None and copies(dossier) >= REPLICAS
-    return Standing(1, int(is_replicated), short, len(held) * REPLICAS - sum(held))
+    return ReplicationTally(1, int(is_replicated), short, len(held) * REPLICAS - sum(held))
 
 
-def standing_rows(started: Millis, session: SessionId, standing: Standing) -> list[Put | Delete]:
+def standing_rows(started: Millis, session: SessionId, standing: ReplicationTally) -> list[Put | Delete]:
     """Return the changes that store the counts of a session; zeros remove it."""
     owed, counts = ("owed", started, session), ("session", started, session)
     return [
@@ -82,7 +82,7 @@ def stale_row(started: Millis, session: SessionId) -> Put:
     return Put(STANDING, ("stale", started, session), b"")
 
 
-def read_totals(reader: Reading) -> dict[str, int]:
+def read_totals(reader: RowSource) -> dict[str, int]:
     """Return the totals without a daemon: the stored ones, corrected for sessions recorded or deleted since."""
     totals = read_standing(reader.get(STANDING, TOTALS))
     has_custodies = any(True for _ in reader.scan(CUSTODIES, ("at",), limit=1))
@@ -95,7 +95,7 @@ def read_totals(reader: Reading) -> dict[str, int]:
     recounted = set[SessionId]()
     for summary in _changed(reader, totals.sessions):
         filed = reader.get(DOSSIERS, (summary.session,)) if has_custodies else None
-        new = Standing(sessions=1)
+        new = ReplicationTally(sessions=1)
         if reader.get(DELETIONS, (summary.session,)) is None:
             new = standing_of(summary, None if filed is None else unpack(Placement, filed).chunk, copies)
         old = reader.get(STANDING, ("session", summary.started, summary.session)) if totals.sessions else None
@@ -106,7 +106,7 @@ def read_totals(reader: Reading) -> dict[str, int]:
     return totals.to_json(min([*owed_since, *islice(stored, 1)], default=0))
 
 
-def _changed(reader: Reading, counted: int) -> Iterator[Summary]:
+def _changed(reader: RowSource, counted: int) -> Iterator[Summary]:
     """Iterate over the sessions whose rows are missing or out of date."""
     if not counted:
         yield from newest(reader)

@@ -36,14 +36,14 @@ from node.sessions.open_home import OpenHome
 from node.sessions.records import load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.sessions.replicas.replication import Replication
-from node.sessions.replicas.restore import AT_ONCE, ReplicaNotFoundError, Restore
+from node.sessions.replicas.restore import AT_ONCE, ReplicaFetcher, ReplicaNotFoundError
 from node.sessions.replicas.survey import Survey
 from node.store import CommitConflictError, Delete, Put
 from pipeline.session import cause
 from pipeline.stores import NoSpaceError
 
 T = TypeVar("T")
-LOOK_S: Final = 15.0
+RETRY_S: Final = 15.0
 """The initial delay before a failed fetch is retried; it doubles up to an hour."""
 PROBED: Final = 8
 """The number of peers that a node without chunks surveys automatically. If any holds replicas, all are surveyed."""
@@ -77,13 +77,13 @@ class Restoration:
         host: Host,
         inventory: Inventory,
         survey: Survey,
-        restore: Restore,
+        restore: ReplicaFetcher,
         reader: CatalogReader,
         annotations: Annotations,
         replication: Replication,
         connected: Callable[[], tuple[NodeId, ...]],
         log: EventLog,
-        look_s: float = LOOK_S,
+        look_s: float = RETRY_S,
     ) -> None:
         self._desk, self._store, self._inventory, self.survey, self._restore = (
             desk,
@@ -182,8 +182,8 @@ class Restoration:
 
     async def _restore_session(self, pointers: Sequence[Placement], progress: RestoreProgress) -> None:
         session = pointers[0].session
-        done = [Delete(CATALOG, ("unrestored", session, one.chunk)) for one in pointers]
-        editions = [edition_row(session, one.chunk) for one in pointers]
+        done = [Delete(CATALOG, ("unrestored", session, pointer.chunk)) for pointer in pointers]
+        editions = [edition_row(session, pointer.chunk) for pointer in pointers]
         entry = await self._annotations.entry(session)
         if self._store.peek("sessions", (session,)) is not None:
             await self._store.commit([*done, *editions])
@@ -253,7 +253,7 @@ class Restoration:
             progress.fetched_bytes += size
 
         placements = {chunk.file: self._replication.seeded_placement(chunk.file) for chunk in kept.chunks}
-        drawn = [one for one in placements.values() if one is not None]
+        drawn = [placement for placement in placements.values() if placement is not None]
         reasons = [str(one) for one in await self._restore.fetch_missing(drawn, count_chunk, read_moved=read_moved)]
         reasons += [
             f"chunk {file.hex()[:12]} was never placed on a storage node, so only a backup can restore it"
@@ -291,7 +291,7 @@ class Restoration:
         orphans, after = set[bytes](), None
         while True:
             chunks, after = self._inventory.owned_after(after, 512)
-            orphans.update(one[:FILE_PREFIX] for one in chunks if self._is_orphan(one) and not is_page(me, one))
+            orphans.update(chunk[:FILE_PREFIX] for chunk in chunks if self._is_orphan(chunk) and not is_page(me, chunk))
             if after is None:
                 break
             await trio.lowlevel.checkpoint()

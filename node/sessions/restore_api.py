@@ -6,12 +6,12 @@ from typing import Final, cast
 import trio
 
 from consensus.ids import SessionId
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.net.presence import Presence
 from node.sessions import calls
 from node.sessions.calls import RestoreArguments, RestoreCounts, RestoreOutcome, RestoreResult
-from node.sessions.id_prefix import begun_by, is_beginning
+from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.index_log import IndexLog
 from node.sessions.restoration import Restoration, RestoreProgress
@@ -36,7 +36,7 @@ class RestoreApi:
         self._annotations = annotations
         self._presence = presence
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handler."""
         control.register(calls.RESTORE, self._restore)
 
@@ -96,7 +96,7 @@ class RestoreApi:
 
     async def _one(self, request: Request[RestoreArguments], progress: RestoreProgress) -> RestoreOutcome:
         digits = request.text("session")
-        if not is_beginning(digits):
+        if not is_id_prefix(digits):
             raise UsageError(
                 f"{digits} is not a session ID or ID prefix: run `lucid-node sessions` to list the sessions"
             )
@@ -105,7 +105,7 @@ class RestoreApi:
             await self._records(progress)
             found = await self._annotations.find_by_prefix(digits)
         absent = f"no session in this data directory or in the session index has an ID that starts with {digits}"
-        session = begun_by(digits, found, absent)
+        session = resolve_prefix(digits, found, absent)
         if self._is_here(session):
             await self._restoration.restore_chunks(session, progress, read_moved=bool(request.args.get("verify")))
         elif (entry := await self._annotations.entry(session)) is not None and entry.deletion is not None:

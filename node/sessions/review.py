@@ -27,12 +27,19 @@ from node.sessions.index.catalog_format import HolderRecord, write_holder_record
 from node.sessions.index.editions import editions_of
 from node.sessions.index.metadata_archive_parts import files_of
 from node.sessions.index.pointer import write_pointer
-from node.sessions.index.superseded import retire_dossiers
+from node.sessions.index.superseded import retire_metadata_archives
 from node.sessions.open_home import OpenHome
 from node.sessions.records import load_one, opened_at
 from node.sessions.replicas.placement import DOSSIERS, Placement
 from node.sessions.replicas.replication import Replication
-from node.sessions.replication_status import STANDING, TOTALS, Standing, read_standing, standing_of, standing_rows
+from node.sessions.replication_status import (
+    STANDING,
+    TOTALS,
+    ReplicationTally,
+    read_standing,
+    standing_of,
+    standing_rows,
+)
 from node.sessions.summaries import Summary, read_row
 from node.store import Delete, Key, Put
 
@@ -133,10 +140,10 @@ class SessionReview:
         """Add up the rows, and note the sessions that have none or are unsettled. Reads two short rows for each
         session.
         """
-        totals = Standing()
+        totals = ReplicationTally()
         async for key, _ in self._store.scan(summaries.TABLE):
             standing = read_standing(self._store.peek(STANDING, ("session", *key)))
-            totals = totals.replacing(Standing(), standing)
+            totals = totals.replacing(ReplicationTally(), standing)
             if not standing.sessions or standing.unsettled or self.is_stale:
                 self.note(SessionId(bytes(key[1])), resume=True)  # type: ignore[arg-type]
         async for key, _ in self._store.scan(summaries.TABLE, reverse=True, limit=BATCH):  # a crash may have hit these
@@ -173,7 +180,7 @@ class SessionReview:
                     started = opened_at(opening)
                     is_stale = self._store.peek(STANDING, ("stale", started, session)) is not None
                     old = read_standing(self._store.peek(STANDING, ("session", started, session)))
-                    new = Standing(sessions=1)
+                    new = ReplicationTally(sessions=1)
                     with suppress(MalformedError):  # `verify` reports damaged records
                         new = await self._review(started, session, rows, resume=resume)
                     if new != old or is_stale:
@@ -193,10 +200,12 @@ class SessionReview:
             self._long.pop(session, None)
         return trio.current_time() < self._long.get(session, -float("inf"))
 
-    async def _review(self, started: Millis, session: SessionId, rows: list[Put | Delete], *, resume: bool) -> Standing:
+    async def _review(
+        self, started: Millis, session: SessionId, rows: list[Put | Delete], *, resume: bool
+    ) -> ReplicationTally:
         """Count one session, and add to `rows` its bodies that are missing from the catalog."""
         if self._store.peek(DELETIONS, (session,)) is not None:
-            return Standing(sessions=1)
+            return ReplicationTally(sessions=1)
         summary = await self._summary(started, session)
         filed = self._store.peek(DOSSIERS, (session,))
         dossier = None if filed is None else unpack(Placement, filed)
@@ -244,7 +253,7 @@ class SessionReview:
         older = await editions_of(self._store, session, current)
         if not older:
             return True
-        if await retire_dossiers(self._desk, self._inventory, self._catalog, session, older, copies):
+        if await retire_metadata_archives(self._desk, self._inventory, self._catalog, session, older, copies):
             self.on_retired()
             return True
         self._retiring.add(session)

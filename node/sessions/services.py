@@ -14,16 +14,16 @@ from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog import Catalog
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.index_log import IndexLog
-from node.sessions.index.sync import Sharing
-from node.sessions.lifecycle import Sessions
+from node.sessions.index.sync import IndexSync
+from node.sessions.lifecycle import SessionLifecycle
 from node.sessions.open_home import OpenHome
 from node.sessions.replicas.custodian import Custodian
 from node.sessions.replicas.download_audit import DownloadAudit
-from node.sessions.replicas.placement_seed import Lots
+from node.sessions.replicas.placement_seed import SeedSource
 from node.sessions.replicas.replication import Replication
-from node.sessions.replicas.restore import Restore
+from node.sessions.replicas.restore import ReplicaFetcher
 from node.sessions.replicas.survey import Survey
-from node.sessions.restoration import LOOK_S, Restoration
+from node.sessions.restoration import RETRY_S, Restoration
 from node.sessions.review import SessionReview
 from node.store.replicas import ReplicaFiles
 
@@ -41,7 +41,7 @@ class StorageServices:
         swarm: Swarm,
         presence: Presence,
         replicas: ReplicaFiles,
-        lots: Lots,
+        lots: SeedSource,
         log: EventLog,
     ) -> None:
         me, inventory, epoch_s = peer.me, peer.replicate.inventory, calendar.hour_ms / 1000
@@ -53,13 +53,15 @@ class StorageServices:
         self.catalog = Catalog(me, host, inventory, store, secrets, calendar, lots, self.index, presence.is_current)
         self.custodian = Custodian(host, inventory, swarm, replicas, self._encoded, self.catalog.encode_replica_by_root)
         survey = Survey(network, host, swarm, store, presence)
-        restore = Restore(me, host, inventory, survey, swarm, store, chunks, secrets, connected, desk.config.stripes)
+        restore = ReplicaFetcher(
+            me, host, inventory, survey, swarm, store, chunks, secrets, connected, desk.config.stripes
+        )
         reader = CatalogReader(store, secrets, inventory, restore, self.index, self.catalog, self.annotations, log)
         self.review = SessionReview(desk, host, inventory, self.replication, self.catalog, epoch_s)
-        self.sessions = Sessions(desk, host, self.replication, self.review, self.index, self.annotations, log)
+        self.sessions = SessionLifecycle(desk, host, self.replication, self.review, self.index, self.annotations, log)
         sources = (survey, restore, reader, self.annotations, self.replication)
-        self.restoration = Restoration(desk, host, inventory, *sources, connected, log, min(LOOK_S, epoch_s / 4))
-        self._sharing = Sharing(me, host, store, self.index, self.annotations, reader, log)
+        self.restoration = Restoration(desk, host, inventory, *sources, connected, log, min(RETRY_S, epoch_s / 4))
+        self._sharing = IndexSync(me, host, store, self.index, self.annotations, reader, log)
         self._audit = DownloadAudit(me, host, inventory, swarm, epoch_s, log)
         self.index.fold = lambda bodies: self.catalog.without_stale_pointers(self.annotations.fold(bodies))
         self.index.is_cataloged, self.index.before_snapshot = self.catalog.is_safe, reader.read_own_log

@@ -25,14 +25,14 @@ from pipeline.proofs.manifest import Head, Signed
 NAME: Final = "waiting"
 
 
-class PutOff(NamedTuple):
+class SpooledRecord(NamedTuple):
     """A spooled record, and the daemon call that stores it."""
 
     call: str
     record: bytes
 
 
-async def keep(store: Store, session: SessionId, call: str, record: bytes) -> bool:
+async def store_record(store: Store, session: SessionId, call: str, record: bytes) -> bool:
     """Store a session's record, and return whether it is new. An identical record was stored by an interrupted call.
 
     Raises CheckFailedError if a different record has its key, UsageError if it does not match the call, and the store's
@@ -70,18 +70,18 @@ def _read(kind: type[Record], record: bytes) -> Record:
         raise UsageError(f"the record does not match this call: {error}") from error
 
 
-def waiting(folder: Path) -> list[PutOff]:
+def read_spool(folder: Path) -> list[SpooledRecord]:
     """Return the spooled records in a session's journal directory."""
-    found = list[PutOff]()
+    found = list[SpooledRecord]()
     with suppress(FileNotFoundError):
         for line in (folder / NAME).read_bytes().splitlines():
             with suppress(ValueError, KeyError):
                 said = json.loads(line)
-                found.append(PutOff(said["call"], bytes.fromhex(said["record"])))
+                found.append(SpooledRecord(said["call"], bytes.fromhex(said["record"])))
     return found
 
 
-def put_off(folder: Path, one: PutOff) -> None:
+def append_to_spool(folder: Path, one: SpooledRecord) -> None:
     """Durably append a record to the spool. Raises OSError."""
     line = json.dumps({"call": one.call, "record": one.record.hex()}).encode() + b"\n"
     file = os.open(folder / NAME, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
@@ -97,28 +97,28 @@ def put_off(folder: Path, one: PutOff) -> None:
     sync(folder)
 
 
-def is_waiting(folder: Path) -> bool:
+def has_spool(folder: Path) -> bool:
     """Return whether a journal directory has a spool."""
     return (folder / NAME).exists()
 
 
-def forget(folder: Path) -> None:
+def remove_spool(folder: Path) -> None:
     """Remove the spool of a journal directory."""
     (folder / NAME).unlink(missing_ok=True)
 
 
-async def take_in(store: Store, folder: Path) -> SessionId | None:
+async def import_spool(store: Store, folder: Path) -> SessionId | None:
     """Import the spool of a recorder that has exited, and return its session.
 
     If a record is rejected, return None and leave the spool in place.
     """
     session = SessionId(bytes.fromhex(folder.name))
     try:
-        for one in waiting(folder):
-            await keep(store, session, one.call, one.record)
+        for one in read_spool(folder):
+            await store_record(store, session, one.call, one.record)
     except (CheckFailedError, UsageError):
         return None  # `verify` reports the state of the stored records
-    forget(folder)
+    remove_spool(folder)
     with suppress(OSError):  # a killed recorder has left its journals there, and they are closed next
         folder.rmdir()
     return session

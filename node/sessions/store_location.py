@@ -27,7 +27,16 @@ from node.exits import UnavailableError, UsageError
 from node.store.counts import SEQUENCE
 from node.store.integrity import REDO, is_behind
 from node.store.lmdb import LmdbStore
-from node.store.migrate import BEGIN, COMPARED, END, STORE_ID, UNKNOWN_COMMITS, RowProgress, bring, ignore_progress
+from node.store.migrate import (
+    BEGIN,
+    COMPARED,
+    END,
+    STORE_ID,
+    UNKNOWN_COMMITS,
+    RowProgress,
+    copy_to_remote,
+    ignore_progress,
+)
 from node.store.reading import has_store, read_only
 from node.store.redo import LoggedStore
 from node.store.rows import encode
@@ -38,7 +47,7 @@ if TYPE_CHECKING:
     from node.store.mongo import MongoStore
     from node.store.mongorows import MongoHead, MongoRows
 
-ENDS: Final = "run `lucid-node store move` to finish the interrupted move"
+FINISH_MOVE: Final = "run `lucid-node store move` to finish the interrupted move"
 _BRING_BACK: Final = (
     "this node's records are in that database: bring them back first with `lucid-node store move --back`"
 )
@@ -55,7 +64,7 @@ class StoreMove:
     is_back: bool = False
 
 
-def begun(home: Home) -> StoreMove | None:
+def pending_move(home: Home) -> StoreMove | None:
     """Return the interrupted move, if there is one."""
     try:
         url, password_file, store, way = home.moving.read_text().splitlines()
@@ -106,7 +115,7 @@ async def engine(home: Home, *, stays: bool = False) -> AsyncIterator[LmdbStore]
     if not config.store_at or home.restoring.exists():
         async with LmdbStore.open(home.store, stays=stays) as store:
             if store.raw(STORE_ID) and not home.restoring.exists():
-                raise UnavailableError(_unplaced(home))
+                raise UnavailableError(_location_unset(home))
             yield store
         return
     async with (
@@ -116,13 +125,17 @@ async def engine(home: Home, *, stays: bool = False) -> AsyncIterator[LmdbStore]
         yield store
 
 
-def _unplaced(home: Home) -> str:
-    remedy = ENDS if home.moving.exists() else "put store.at back into config.toml, or run `lucid-node store adopt URL`"
+def _location_unset(home: Home) -> str:
+    remedy = (
+        FINISH_MOVE
+        if home.moving.exists()
+        else "put store.at back into config.toml, or run `lucid-node store adopt URL`"
+    )
     return f"the records of {home.path} are in MongoDB, but store.at is not set: {remedy}"
 
 
 @asynccontextmanager
-async def _compared(home: Home, progress: RowProgress) -> AsyncIterator["MongoStore"]:
+async def _open_and_compare(home: Home, progress: RowProgress) -> AsyncIterator["MongoStore"]:
     """Open the store at store.at, and compare every row with the local copy."""
     config = home.config()
     async with (
@@ -140,7 +153,9 @@ def _require_restored(home: Home) -> None:
 
 
 def _use(home: Home, url: str, password_file: str) -> None:
-    home.write_settings({"store_at": url, **({"store_password_file": os.path.abspath(password_file)} if password_file else {})})
+    home.write_settings(
+        {"store_at": url, **({"store_password_file": os.path.abspath(password_file)} if password_file else {})}
+    )
     home.moving.unlink(missing_ok=True)
 
 
@@ -150,7 +165,7 @@ async def move_to(home: Home, url: str, password_file: str, progress: RowProgres
     Raises StoreBusyError, CommandError, OSError.
     """
     _require_restored(home)
-    before, now = begun(home), home.config().store_at
+    before, now = pending_move(home), home.config().store_at
     if now not in {"", url}:
         raise UsageError(f"the records are at {now}: bring them back first with `lucid-node store move --back`")
     async with LmdbStore.open(home.store) as store, cluster(url, password_file) as rows:
@@ -170,7 +185,7 @@ async def move_to(home: Home, url: str, password_file: str, progress: RowProgres
             _use(home, url, password_file)
             return brought
         _use(home, url, password_file)
-    async with _compared(home, progress) as copy:
+    async with _open_and_compare(home, progress) as copy:
         return copy.repaired
 
 
@@ -195,7 +210,7 @@ async def _upload(
         await LoggedStore.open(store, home.redo)
     await trio.to_thread.run_sync(rows.replace, head, new)
     empty = await trio.to_thread.run_sync(rows.head)
-    brought = await bring(store, rows, progress)
+    brought = await copy_to_remote(store, rows, progress)
     await trio.to_thread.run_sync(rows.replace, empty, new, store.commits(), store.total())
     await store.write_raw({STORE_ID: new, COMPARED: b""})
     return brought
@@ -208,9 +223,9 @@ async def move_back(home: Home, progress: RowProgress = ignore_progress, *, from
     CommandError, OSError.
     """
     _require_restored(home)
-    config, move = home.config(), begun(home)
+    config, move = home.config(), pending_move(home)
     if config.store_at:
-        async with LmdbStore.open(home.store) if from_copy else _compared(home, progress) as store:
+        async with LmdbStore.open(home.store) if from_copy else _open_and_compare(home, progress) as store:
             if store.commits() == UNKNOWN_COMMITS:
                 raise UnavailableError(_ADOPTING)
             move = StoreMove(config.store_at, config.store_password_file, store.raw(STORE_ID) or b"", is_back=True)
@@ -222,7 +237,7 @@ async def move_back(home: Home, progress: RowProgress = ignore_progress, *, from
             if marked is None:
                 raise UsageError(f"the records of {home.path} are already stored locally")
             if store.commits() == UNKNOWN_COMMITS or not from_copy:
-                raise UnavailableError(_unplaced(home))
+                raise UnavailableError(_location_unset(home))
         elif marked is not None and not from_copy:
             async with cluster(move.url, move.password_file) as rows:
                 await trio.to_thread.run_sync(rows.mark_released, marked, store.commits())
@@ -254,7 +269,7 @@ async def adopt(home: Home, url: str, password_file: str, progress: RowProgress 
         home.redo.unlink(missing_ok=True)  # it would undo what the other machine has changed; its rows are in `aside`
         await store.write_raw({STORE_ID: taken, SEQUENCE: UNKNOWN_COMMITS.to_bytes(8, "big")})
         _use(home, url, password_file)
-    async with _compared(home, progress):
+    async with _open_and_compare(home, progress):
         return aside
 
 
@@ -281,7 +296,7 @@ async def drop(home: Home, url: str, password_file: str, *, force: bool = False)
 
     Raises UsageError for other records.
     """
-    config, move = home.config(), begun(home)
+    config, move = home.config(), pending_move(home)
     if config.store_at == url:
         raise UsageError(_BRING_BACK)
     marked = _copy_state(home)[0]
@@ -352,7 +367,7 @@ async def problem(home: Home) -> str:
     if commits == UNKNOWN_COMMITS:
         return _ADOPTING
     if not config.store_at:
-        return "" if marked is None else _unplaced(home)
+        return "" if marked is None else _location_unset(home)
     from node.store.mongo import incomplete, mismatch  # as in `cluster`
 
     async with cluster(config.store_at, config.store_password_file) as rows:
@@ -367,14 +382,14 @@ async def problem(home: Home) -> str:
     return "" if error is None else str(error.strerror)
 
 
-async def spread(url: str, password_file: str, *, apply: bool) -> list[str]:
+async def shard(url: str, password_file: str, *, apply: bool) -> list[str]:
     """Return the mongosh commands that shard the collection, and with `apply` also run them."""
-    from node.store.mongorows import orders
+    from node.store.mongorows import sharding_commands
 
     if apply:
         async with cluster(url, password_file) as rows:
             await trio.to_thread.run_sync(rows.shard)
-    return orders(url)
+    return sharding_commands(url)
 
 
 def _free(path: Path) -> Path:

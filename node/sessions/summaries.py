@@ -55,7 +55,7 @@ class Summary(NamedTuple):
         return encode([_VERSION, b"".join(self.files), *figures])
 
 
-def summed_up(opening: Opening, manifest: Manifest | None, chunks: Sequence[Chunk]) -> Summary:
+def build_summary(opening: Opening, manifest: Manifest | None, chunks: Sequence[Chunk]) -> Summary:
     """Build the summary of a session from its records. The chunks must be in order."""
     return Summary(
         opening.session,

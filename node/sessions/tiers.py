@@ -12,24 +12,24 @@ from node.config import Home
 from node.exits import CommandError, reason
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.sessions.tier_marker import identify
-from node.store.tiers import ChunksUnavailableError, Elsewhere, RemovalRefusedError, TieredChunks
+from node.store.tiers import ChunksUnavailableError, OffloadStore, RemovalRefusedError, TieredChunks
 from pipeline import durable
 
-AWAY_S: Final = 30.0
+UNREACHABLE_S: Final = 30.0
 """The time for which an unreachable destination is not contacted again, since every request would wait as long."""
 T = TypeVar("T")
 
 
-class _TierPlace:
+class _OffloadDestination:
     """The object store at `store.chunks_to`, with its errors translated to those of chunk storage."""
 
     def __init__(self, home: Home) -> None:
         from node.objectstore.backends import place_at
-        from node.transport_setup import outside_by
+        from node.transport_setup import exit_socks_endpoint
 
         self._home, self._away = home, (0.0, "")
         config = home.config()
-        named, socks = config.store_chunks_to, partial(outside_by, home, config)
+        named, socks = config.store_chunks_to, partial(exit_socks_endpoint, home, config)
         if not named:
             raise ChunksUnavailableError(
                 f"recordings of {home.path} were offloaded, but store.chunks_to is not set: restore that setting"
@@ -57,7 +57,7 @@ class _TierPlace:
         except (
             ChunksUnavailableError
         ) as error:  # only here: a destination that is full or read-only still serves recordings
-            self._away = time.monotonic() + AWAY_S, str(error)
+            self._away = time.monotonic() + UNREACHABLE_S, str(error)
             raise
 
     def put(self, name: str, data: bytes) -> None:
@@ -105,11 +105,11 @@ def _flush(root: Path, name: str) -> None:
 
 def chunks_of(home: Home, *, quota_bytes: int = 0) -> TieredChunks:
     """Return the chunk store of a data directory, including offloaded chunks."""
-    place: Callable[[], Elsewhere] = cache(partial(_TierPlace, home))
+    place: Callable[[], OffloadStore] = cache(partial(_OffloadDestination, home))
     return TieredChunks(home.chunks, home.moved, place, quota_bytes=quota_bytes, identify=partial(identify, home))
 
 
 def destination_warnings(chunks: TieredChunks) -> list[str]:
     """Return warnings about the configuration of `store.chunks_to`. Raises ChunksUnavailableError, OSError."""
     place = chunks.elsewhere()
-    return place.warnings() if isinstance(place, _TierPlace) else []
+    return place.warnings() if isinstance(place, _OffloadDestination) else []

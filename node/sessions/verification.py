@@ -13,18 +13,18 @@ from typing import Any, Final
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.config import Home
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms
 from node.sessions.deletions.queries import DELETIONS
-from node.sessions.onchain.verdict import Anchored, anchored_level, anchors_of
-from node.sessions.read_home import closed_session, reading
+from node.sessions.onchain.verdict import AnchorLevel, anchored_level, anchors_of
+from node.sessions.read_home import closed_session, open_for_reading
 from node.sessions.tiers import chunks_of
 from node.store.files import ChunkFiles
 from node.store.reading import StoreDamagedError
 from pipeline.proofs.bundle import NO_SIGNER, NO_TIME, Fault, Read, Verdict, verify, verify_bundle, with_deletion
-from pipeline.proofs.deletion import told_deletion
+from pipeline.proofs.deletion import deletion_to_json
 from pipeline.proofs.manifest import Chunk
-from pipeline.proofs.policy import is_of_policy
+from pipeline.proofs.policy import is_policy_part
 from pipeline.sealing.sealed_file import OVERHEAD, PLAIN_BYTES_MAX
 
 WORKERS: Final = 2
@@ -35,11 +35,11 @@ Progress = Callable[[int, int], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Verified:
+class VerificationResult:
     """The result of a verification."""
 
     verdict: Verdict
-    anchored: Anchored
+    anchored: AnchorLevel
     is_trusted: bool
     """Whether the signer is the one that the caller trusts."""
     required: str | None
@@ -93,12 +93,14 @@ class Verified:
             "bytes": verdict.bytes_checked,
             "root": manifest.root if manifest else None,
             "gaps": len(manifest.gaps) if manifest else None,
-            "incidents": [one.what for one in manifest.incidents if not is_of_policy(one)] if manifest else None,
-            "guests": [one.key.hex() for one in manifest.participants] if manifest else None,
+            "incidents": [incident.what for incident in manifest.incidents if not is_policy_part(incident)]
+            if manifest
+            else None,
+            "guests": [participant.key.hex() for participant in manifest.participants] if manifest else None,
             "started": opening.started if opening else None,
             "ended": manifest.ended if manifest else None,
             "with_chunks": verdict.with_chunks,
-            "deletion": None if verdict.deletion is None else told_deletion(verdict.deletion),
+            "deletion": None if verdict.deletion is None else deletion_to_json(verdict.deletion),
             "playable": verdict.handover is not None,
             **self.anchored.to_json(),
             "proven": self.proven,
@@ -108,7 +110,7 @@ class Verified:
         }
 
 
-def verified(
+def verify_session_or_bundle(
     of: SessionId | memoryview,
     home: Home,
     *,
@@ -117,26 +119,26 @@ def verified(
     signer: str | None = None,
     require: str | None = None,
     progress: Progress = lambda _done, _total: None,
-) -> Verified:
+) -> VerificationResult:
     """Verify a closed local session, or the bytes of a bundle.
 
     The anchors are verified against `network` (default: the joined network), from its genesis or from the `checkpoint`
     file. `signer` is the key that the caller trusts, in hex. Raises UnavailableError, CheckFailedError, UsageError.
     """
     if isinstance(of, memoryview):
-        verdict, missing = verify_bundle(of, side_by_side), "the bundle contains no anchors"
+        verdict, missing = verify_bundle(of, check_in_parallel), "the bundle contains no anchors"
     else:
         verdict, missing = _verify_session(of, home, progress)
     if network is None and verdict.valid and verdict.anchors is not None:
-        network = joined(home)
+        network = joined_network(home)
     found = anchored_level(verdict, network, checkpoint, missing)
     if found.fault is not None:
         verdict = replace(verdict, faults=(*verdict.faults, found.fault))
     is_trusted = signer is not None and verdict.opening is not None and verdict.opening.identity.hex() == signer.lower()
-    return Verified(verdict, found, is_trusted, require)
+    return VerificationResult(verdict, found, is_trusted, require)
 
 
-def side_by_side(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> Iterable[Fault | None]:
+def check_in_parallel(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> Iterable[Fault | None]:
     """Check chunks in several threads, and return the results in order."""
     with ThreadPoolExecutor(WORKERS) as pool:
         return list(pool.map(check, chunks))
@@ -144,7 +146,7 @@ def side_by_side(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]
 
 def _verify_session(session: SessionId, home: Home, progress: Progress) -> tuple[Verdict, str]:
     """Return the verdict with the local anchors, and the reason if there are no anchors."""
-    with reading(home) as reader:
+    with open_for_reading(home) as reader:
         try:
             kept = closed_session(reader, session)
             evidence = kept.evidence(None)
@@ -156,7 +158,7 @@ def _verify_session(session: SessionId, home: Home, progress: Progress) -> tuple
     if deletion is not None:  # the chunks are gone, so only the records can be checked
         return with_deletion(replace(verify(evidence), anchors=anchors), deletion), missing
     read = _reader(chunks_of(home), lambda done: progress(done, total))
-    return replace(verify(replace(evidence, read=read), side_by_side), anchors=anchors), missing
+    return replace(verify(replace(evidence, read=read), check_in_parallel), anchors=anchors), missing
 
 
 def _reader(files: ChunkFiles, progress: Callable[[int], None]) -> Read:

@@ -10,7 +10,7 @@ import trio
 from consensus.ids import Millis, NodeId
 from consensus.signing import verify
 from node.sharing.guests import GuestRefusedError
-from node.sharing.protocol import DeskMessage, DeskMessages, Said
+from node.sharing.protocol import SharingMessage, SharingMessageKind, SharingMessageReader
 from pipeline.proofs.manifest import Opening, consent
 
 SECRET_BYTES: Final = 16
@@ -59,8 +59,8 @@ class Invitations:
 
     def unused(self, now: Millis) -> list[dict[str, Any]]:
         """Describe the invitations that can still be redeemed."""
-        entries = [one for one in self._entries.values() if one.node is None and one.expires > now]
-        return [{"watches": one.watches, "expires": one.expires} for one in entries]
+        entries = [entry for entry in self._entries.values() if entry.node is None and entry.expires > now]
+        return [{"watches": entry.watches, "expires": entry.expires} for entry in entries]
 
     def is_guest(self, node: NodeId) -> bool:
         """Return whether a node has redeemed an invitation as a non-observer, whether or not it is connected now."""
@@ -75,7 +75,9 @@ class Invitations:
         self._entries.clear()
 
 
-async def ask_consent(node: NodeId, stream: trio.abc.Stream, said: DeskMessages, of: Opening, policy: bytes) -> bytes:
+async def ask_consent(
+    node: NodeId, stream: trio.abc.Stream, said: SharingMessageReader, of: Opening, policy: bytes
+) -> bytes:
     """Send the recording notice and the signed policy, and return the guest's signature.
 
     Raises GuestRefusedError or BadMessageError.
@@ -87,8 +89,8 @@ async def ask_consent(node: NodeId, stream: trio.abc.Stream, said: DeskMessages,
         "started": of.started,
         "signed": policy.hex(),
     }
-    await stream.send_all(DeskMessage(Said.TERMS, json.dumps(facts).encode()).pack())
-    signature = await said.expect(Said.CONSENT)
+    await stream.send_all(SharingMessage(SharingMessageKind.TERMS, json.dumps(facts).encode()).pack())
+    signature = await said.expect(SharingMessageKind.CONSENT)
     if not verify(node, signature, "consent", of.network, consent(of.session, of.policy, of.started)):
         raise GuestRefusedError("your node has not signed the recording notice, which is required of every guest")
     return signature

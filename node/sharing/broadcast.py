@@ -8,12 +8,12 @@ import trio
 from consensus.ids import Millis, NodeId
 from node.sharing.guests import Guest
 from pipeline.stream import Fragment
-from pipeline.video.boxes import parts_of
+from pipeline.video.boxes import split_fragment
 
 FPS_MIN: Final = 2
 
 
-class Pacing(Protocol):
+class FrameControl(Protocol):
     """The controls that a shared desktop needs from the capture."""
 
     def keyframe(self) -> None:
@@ -26,7 +26,7 @@ class Pacing(Protocol):
 class Broadcast:
     """Sends frames to viewers. `guests` is the desktop's own list, which changes as guests connect and leave."""
 
-    def __init__(self, guests: list[Guest], pacing: Pacing, fps: int) -> None:
+    def __init__(self, guests: list[Guest], pacing: FrameControl, fps: int) -> None:
         self._guests, self._pacing, self._fps_max, self._fps = guests, pacing, fps, fps
         self._owners = list[Guest]()
         """The owner's own viewers, which are not announced and sign nothing."""
@@ -39,7 +39,7 @@ class Broadcast:
 
     def show(self, fragment: Fragment) -> bool:
         """Offer a recorded frame to all viewers, and return whether it starts a segment."""
-        epoch, frame, is_key = parts_of(fragment.data)
+        epoch, frame, is_key = split_fragment(fragment.data)
         self._epoch, self._number = epoch or self._epoch, self._number + 1
         for guest in (*self._guests, *self._owners):
             if epoch:

@@ -19,16 +19,24 @@ import trio
 from consensus.ids import Millis, NodeId
 from node.net.nursery import bare_nursery
 from node.sharing.admission import SECRET_BYTES, Invitations, ask_consent
-from node.sharing.broadcast import Broadcast, Pacing
-from node.sharing.file_transfer import Line
+from node.sharing.broadcast import Broadcast, FrameControl
+from node.sharing.file_transfer import TransferStream
 from node.sharing.grants import CONTROL, Grants
 from node.sharing.guests import Guest, GuestRefusedError, display_name
 from node.sharing.permissions import COPY, PASTE, RIGHTS, SOUND
-from node.sharing.policy import FREE, fits, fronts, unwelcome
-from node.sharing.protocol import BY_RDP, GUEST_BYTES_MAX, GUESTS_MAX, BadMessageError, DeskMessage, DeskMessages, Said
-from node.sharing.view_receipts import checked_receipt
+from node.sharing.policy import UNRESTRICTED, focused_classes, guest_refusal, matches_any
+from node.sharing.protocol import (
+    BY_RDP,
+    GUEST_BYTES_MAX,
+    GUESTS_MAX,
+    BadMessageError,
+    SharingMessage,
+    SharingMessageKind,
+    SharingMessageReader,
+)
+from node.sharing.view_receipts import verify_view_receipt
 from node.sharing.x11_clipboard import TEXT_BYTES_MAX, Clipboard
-from node.sharing.x11_input import Hands
+from node.sharing.x11_input import InputInjector
 from pipeline.proofs.manifest import Opening, Participant, Role
 from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.sources.monitors import Monitor
@@ -41,10 +49,10 @@ PARTICIPANTS_MAX: Final = 64
 HELLO_S: Final = 60.0
 READ_S: Final = 600.0
 """Time allowed for a guest to read and accept the policy."""
-LAST_WORD_S: Final = 2.0
+GOODBYE_S: Final = 2.0
 """Time allowed for a guest who is being disconnected to send a last view receipt."""
 PACE_S: Final = 0.25
-LINE_S: Final = 5.0
+STATUS_S: Final = 5.0
 """Interval at which guests are sent their connection's latency."""
 GAP_PATIENCE_S: Final = 3.0
 """How long input waits for the video to resume, so that a brief capture gap loses no keys."""
@@ -58,14 +66,14 @@ class SharedDesktop:
     def __init__(
         self,
         opening: Opening,
-        pacing: Pacing,
-        hands: Hands,
+        pacing: FrameControl,
+        hands: InputInjector,
         clipboard: Clipboard,
         fps: int,
         now: Callable[[], Millis],
         audit: Callable[..., None],
         participants: list[Participant],
-        policy: Policy = FREE,
+        policy: Policy = UNRESTRICTED,
         signed: bytes = b"",
         breach: Callable[[str], None] = lambda _what: None,
     ) -> None:
@@ -90,7 +98,7 @@ class SharedDesktop:
         """The monitors, or None if they must be queried again."""
         self.changed = trio.Event()
         """Set, and replaced, when guests, rights or requests change."""
-        self.streams = dict[Said, Callable[[NodeId, Line, DeskMessage], Awaitable[None]]]()
+        self.streams = dict[SharingMessageKind, Callable[[NodeId, TransferStream, SharingMessage], Awaitable[None]]]()
         """Handlers for streams other than the main one, by the type of their first message."""
         self._one_at_a_time = trio.CapacityLimiter(1)
         self.by_rdp: Callable[..., Guest] | None = None
@@ -133,7 +141,7 @@ class SharedDesktop:
         """Describe the current state for the owner."""
         now, guests = self._now(), sorted(self.guests, key=lambda one: one.since)
         return {
-            "guests": [one.to_json() for one in guests],
+            "guests": [guest.to_json() for guest in guests],
             "asks": [{"node": node, "right": right, "at": at} for (node, right), at in self.grants.asked.items()],
             "allowed": [right for right in RIGHTS if right in self.allowed],
             "once": [right for right in RIGHTS if right in self.grants.once],
@@ -169,11 +177,11 @@ class SharedDesktop:
 
     def process_audit(self, trail: bytes) -> None:
         """Process audit lines. The session may end if a forbidden application gets the focus."""
-        for self._front in fronts(trail):
+        for self._front in focused_classes(trail):
             self._check_focused_application()
 
     def _check_focused_application(self) -> None:
-        if self.guests and self.policy.ends and self._front and not fits(self._front, self.policy.applications):
+        if self.guests and self.policy.ends and self._front and not matches_any(self._front, self.policy.applications):
             self._breach(f"{self._front} came to the front, which the session's policy does not allow")
 
     async def enforce_time_limits(self) -> None:
@@ -186,7 +194,7 @@ class SharedDesktop:
 
     def _policy_refusal(self, node: NodeId) -> str:
         now = self._now()
-        return unwelcome(self.policy, node, self._came.get(node, now), now)
+        return guest_refusal(self.policy, node, self._came.get(node, now), now)
 
     async def close(self, why: str = "the owner of the desktop has ended the session") -> None:
         """Revoke all invitations, and disconnect all guests with immediate effect."""
@@ -196,12 +204,12 @@ class SharedDesktop:
     async def end(self, node: NodeId) -> None:
         """End a guest's visit with immediate effect, and revoke the guest's invitations."""
         self.invitations.revoke(node)
-        his = [one for one in self.guests if one.node == node]
+        his = [guest for guest in self.guests if guest.node == node]
         await self._disconnect(his, "the owner of the desktop has ended your visit")
 
     async def _disconnect(self, guests: Sequence[Guest], why: str) -> None:
         for guest in tuple(guests):
-            guest.enqueue(Said.NO, why)
+            guest.enqueue(SharingMessageKind.NO, why)
             self._leave(guest)
         self._send_status()  # a disconnected guest may still have file transfers
         await self.release()
@@ -235,20 +243,22 @@ class SharedDesktop:
             if self.grants.may(COPY) and (here := [guest for guest in self.guests if not guest.watches]):
                 self._audit("copy", characters=len(text))
                 for guest in here:
-                    guest.enqueue(Said.COPIED, text)
+                    guest.enqueue(SharingMessageKind.COPIED, text)
                 self.note_use(COPY)
 
         def announce(picture: dict[str, int]) -> None:
             for guest in self.guests if self.grants.may(COPY) else ():
                 if not guest.watches:
-                    guest.enqueue(Said.PICTURE, picture)
+                    guest.enqueue(SharingMessageKind.PICTURE, picture)
 
         def pictured(picture: bytes) -> None:
             keep(picture)
             announce({"size": len(picture)})
 
         may_leave = partial(self.grants.may, COPY)
-        await self._clipboard.watch(may_leave, copied, pictured, lambda most: announce({"most": most}), self._send_status)
+        await self._clipboard.watch(
+            may_leave, copied, pictured, lambda most: announce({"most": most}), self._send_status
+        )
 
     async def monitor_guests(self) -> None:
         """Monitor the guests' connections and send them status updates, until cancelled."""
@@ -264,7 +274,7 @@ class SharedDesktop:
                 self._monitors = await self._in_input_thread(self._hands.monitors)
                 for guest in self.guests:
                     self._send_monitors(guest)
-            if trio.current_time() - status_at >= LINE_S or self._input_state() != input_state:
+            if trio.current_time() - status_at >= STATUS_S or self._input_state() != input_state:
                 status_at, input_state = trio.current_time(), self._input_state()
                 self._send_status()
             self._broadcast.adapt()
@@ -283,37 +293,41 @@ class SharedDesktop:
     async def serve(self, node: NodeId, stream: trio.abc.Stream) -> None:
         """Serve one stream from an authenticated node until it ends."""
         async with stream:
-            said = DeskMessages(stream.receive_some, GUEST_BYTES_MAX)
+            said = SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX)
             # These errors mean that the guest disconnected or violated the protocol.
             with suppress(BadMessageError, ValueError, trio.BrokenResourceError):
                 try:
                     with trio.fail_after(HELLO_S):
                         first = await said.next()
                     if (serve := self.streams.get(first.kind)) is not None and self.is_guest(node):
-                        await serve(node, Line(stream, said), first)
+                        await serve(node, TransferStream(stream, said), first)
                         return
-                    if first.kind is not Said.HELLO:
+                    if first.kind is not SharingMessageKind.HELLO:
                         raise BadMessageError("expected a hello message")
                     with trio.fail_after(READ_S if self._signed else HELLO_S):
                         guest = await self._enter(node, stream, said, first.content)
                 except (GuestRefusedError, trio.TooSlowError) as error:
                     self.refused_guest()
                     why = str(error) or "the desktop timed out waiting for your answer: connect again"
-                    await stream.send_all(DeskMessage(Said.NO, json.dumps(why).encode()).pack())
+                    await stream.send_all(SharingMessage(SharingMessageKind.NO, json.dumps(why).encode()).pack())
                     return
                 if guest is not None:
                     await self._host(guest, said)
 
-    async def _enter(self, node: NodeId, stream: trio.abc.Stream, said: DeskMessages, hello: bytes) -> Guest | None:
+    async def _enter(
+        self, node: NodeId, stream: trio.abc.Stream, said: SharingMessageReader, hello: bytes
+    ) -> Guest | None:
         """Admit a guest. Return None for an RDP client that must retry after a pause. Raises GuestRefusedError."""
         secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
         watches = self.invitations.redeem(secret, node, self._now(), self._policy_refusal(node))
         guest = self._guest_factory(hello)(node, self._now(), stream.send_all, watches=watches)
         if self.grants.is_paused and not guest.gets_frames:
-            await stream.send_all(DeskMessage(Said.RIGHTS, json.dumps(self._rights_of(guest)).encode()).pack())
+            await stream.send_all(
+                SharingMessage(SharingMessageKind.RIGHTS, json.dumps(self._rights_of(guest)).encode()).pack()
+            )
             return None
         role = Role.OBSERVER if watches else Role.CLIENT
-        if all((one.role, one.key) != (role, node) for one in self.participants):
+        if all((participant.role, participant.key) != (role, node) for participant in self.participants):
             if len(self.participants) >= PARTICIPANTS_MAX:
                 raise GuestRefusedError(
                     "this recording has reached its maximum number of participants: "
@@ -330,14 +344,14 @@ class SharedDesktop:
                     f"the owner's disk cannot be written to ({error.strerror}): contact the owner"
                 ) from error
         self._check_entry(secret, node)
-        for former in [one for one in self.guests if one.node == node]:
+        for former in [guest for guest in self.guests if guest.node == node]:
             # This is not delivered if the earlier connection is broken.
-            former.enqueue(Said.NO, "you have connected to this desktop again from somewhere else")
+            former.enqueue(SharingMessageKind.NO, "you have connected to this desktop again from somewhere else")
             self._leave(former)
         of = self.opening
         received = self._received.get(node, {"since": 0, "count": 0})
         guest.enqueue(
-            Said.WELCOME,
+            SharingMessageKind.WELCOME,
             {"watches": guest.watches, "network": of.network.hex(), "began": of.started, "received": received},
         )
         self._came.setdefault(node, guest.since)
@@ -352,7 +366,7 @@ class SharedDesktop:
     def _check_entry(self, secret: bytes, node: NodeId) -> None:
         """Check again after each wait: the owner may have ended the visit while the guest read the policy."""
         self.invitations.redeem(secret, node, self._now(), self._policy_refusal(node))
-        if sum(one.node != node for one in self.guests) >= GUESTS_MAX:
+        if sum(guest.node != node for guest in self.guests) >= GUESTS_MAX:
             raise GuestRefusedError(f"the limit of {GUESTS_MAX} guests has been reached: try again later")
 
     def _guest_factory(self, hello: bytes) -> Callable[..., Guest]:
@@ -362,7 +376,7 @@ class SharedDesktop:
             raise GuestRefusedError("this desktop is available only in a browser: run the command again without --rdp")
         return self.by_rdp
 
-    async def _consent(self, node: NodeId, stream: trio.abc.Stream, said: DeskMessages) -> bytes:
+    async def _consent(self, node: NodeId, stream: trio.abc.Stream, said: SharingMessageReader) -> bytes:
         """Obtain the node's signature on the recording notice."""
         of = self.opening
         if of.policy != (policy_digest(self.policy, of.network) if self._signed else bytes(32)):
@@ -372,13 +386,13 @@ class SharedDesktop:
             )
         return await ask_consent(node, stream, said, of, self._signed)
 
-    async def _host(self, guest: Guest, said: DeskMessages) -> None:
+    async def _host(self, guest: Guest, said: SharingMessageReader) -> None:
         try:
             async with bare_nursery() as nursery:
 
                 async def serve() -> None:
                     await guest.serve()
-                    nursery.cancel_scope.deadline = trio.current_time() + LAST_WORD_S
+                    nursery.cancel_scope.deadline = trio.current_time() + GOODBYE_S
 
                 nursery.start_soon(serve)
                 async for message in said:
@@ -398,42 +412,44 @@ class SharedDesktop:
             self.note_use(right)
         self._send_status()
 
-    async def handle_message(self, guest: Guest, message: DeskMessage) -> None:
+    async def handle_message(self, guest: Guest, message: SharingMessage) -> None:
         """Handle a guest's message, as far as the guest's rights allow."""
-        if message.kind in {Said.INPUT, Said.PASTE} and self.grants.missing:
+        if message.kind in {SharingMessageKind.INPUT, SharingMessageKind.PASTE} and self.grants.missing:
             with trio.move_on_at(self._gap_patience):
                 while self.grants.missing:
                     await self.changed.wait()
-        if message.kind in {Said.INPUT, Said.PASTE} and guest in self.guests:
+        if message.kind in {SharingMessageKind.INPUT, SharingMessageKind.PASTE} and guest in self.guests:
             guest.inputs += 1
             self._received[guest.node] = {"since": guest.since, "count": guest.inputs}
         match message.kind:
-            case Said.RDP if guest in self.guests:
+            case SharingMessageKind.RDP if guest in self.guests:
                 await guest.handle_rdp_data(message.content)
-            case Said.SHOWN:
+            case SharingMessageKind.SHOWN:
                 guest.acknowledge(int.from_bytes(message.content, "big"))
                 self._broadcast.ask_for_keyframe([guest])
-            case Said.HELLO if (name := display_name(message.content.decode(errors="replace"))) != guest.name:
+            case SharingMessageKind.HELLO if (
+                name := display_name(message.content.decode(errors="replace"))
+            ) != guest.name:
                 self._note(guest, "name", name=name)
                 guest.name = name
                 self._send_status()
-            case Said.INPUT if not guest.watches and guest in self.guests:
+            case SharingMessageKind.INPUT if not guest.watches and guest in self.guests:
                 done = json.loads(message.content)
                 if isinstance(done, list):
                     await self._inject(guest, done)
                     if ["k", "v", "c"] in done or ["k", "v", "cs"] in done:
                         await self._clipboard.wait_until_pasted()
-            case Said.PASTE if PASTE not in self.allowed:
+            case SharingMessageKind.PASTE if PASTE not in self.allowed:
                 self._request_right(guest, PASTE)
-            case Said.PASTE if self.grants.may(PASTE) and not guest.watches and guest in self.guests:
+            case SharingMessageKind.PASTE if self.grants.may(PASTE) and not guest.watches and guest in self.guests:
                 text = message.content.decode()
                 if len(message.content) <= TEXT_BYTES_MAX:
                     self._note(guest, "paste", characters=len(text))
                     await self._clipboard.put(text)
                     self.note_use(PASTE)
-            case Said.RECEIPT:
+            case SharingMessageKind.RECEIPT:
                 self._keep_receipt(guest, json.loads(message.content))
-            case Said.ASK:
+            case SharingMessageKind.ASK:
                 self._request_right(guest, message.content.decode())
             case _:
                 pass
@@ -446,7 +462,7 @@ class SharedDesktop:
         )
 
     def _keep_receipt(self, guest: Guest, said: Any) -> None:
-        if (fields := checked_receipt(guest.node, self.opening, said)) is not None:
+        if (fields := verify_view_receipt(guest.node, self.opening, said)) is not None:
             guest.signed += fields["frames"]
             self._note(guest, "seen", **fields)
 
@@ -475,7 +491,7 @@ class SharedDesktop:
         for guest in self.guests:
             facts = self._rights_of(guest)
             self.grants.had_control |= not CONTROL.isdisjoint(facts["allowed"])
-            guest.enqueue(Said.RIGHTS, facts)
+            guest.enqueue(SharingMessageKind.RIGHTS, facts)
             if self.grants.is_paused and not guest.gets_frames:  # xrdp would keep showing the desktop
                 guest.hang_up()
 
@@ -495,4 +511,4 @@ class SharedDesktop:
 
     def _send_monitors(self, guest: Guest) -> None:
         if self._monitors is not None:
-            guest.enqueue(Said.MONITORS, [one._asdict() for one in self._monitors])
+            guest.enqueue(SharingMessageKind.MONITORS, [monitor._asdict() for monitor in self._monitors])

@@ -16,15 +16,15 @@ import trio
 
 from consensus.ids import SessionId
 from node.config import Home
-from node.control.client import short_name
+from node.control.client import short_socket_path
 from node.control.declaration import NoFields
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import CODES, CommandError, UnavailableError, UsageError
-from node.sessions.id_prefix import begun_by, is_beginning
+from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sharing import calls
 from node.sharing.calls import DeskArguments, DeskResult, DesktopList, DesktopRow
-from node.sharing.protocol import OWNER, DeskMessages, Said
-from pipeline.video.boxes import at, time_of
+from node.sharing.protocol import OWNER, SharingMessageKind, SharingMessageReader
+from pipeline.video.boxes import time_of, with_time
 
 ANSWER_S: Final = 3.0
 """The response timeout. A `share` process responds immediately unless it is suspended."""
@@ -32,13 +32,13 @@ FRAME_BYTES_MAX: Final = 16 << 20
 OVER: Final = "this desktop is no longer shared: run `lucid-node share` to start a new session"
 
 
-class SharedDesks:
+class DesktopApi:
     """The handlers that forward calls to the `share` processes."""
 
     def __init__(self, home: Home) -> None:
         self._home = home
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(calls.DESKS, self._all)
         control.register(calls.DESK, self._forward)
@@ -49,7 +49,7 @@ class SharedDesks:
 
         async def look(place: Path) -> None:
             try:
-                found.append(cast(DesktopRow, await _asked(place, "desk", {}) | {"answers": True}))
+                found.append(cast(DesktopRow, await _call_desktop(place, "desk", {}) | {"answers": True}))
             except UsageError:  # the session is just ending
                 pass
             except CommandError:
@@ -63,23 +63,23 @@ class SharedDesks:
     async def _forward(self, request: Request[DeskArguments]) -> DeskResult:
         """Forward an owner's command to a desktop. The result contains the invitation, if the command created one."""
         session = request.args["session"].strip().lower()
-        if not is_beginning(session):
+        if not is_id_prefix(session):
             raise UsageError("the session must be given by ID or ID prefix")
         shared = {SessionId(bytes.fromhex(place.parent.name)): place for place in self._sockets()}
         if not any(one.hex().startswith(session) for one in shared):
             raise UsageError(OVER)
-        return cast(DeskResult, await _asked(shared[begun_by(session, shared)], "obey", request.args))
+        return cast(DeskResult, await _call_desktop(shared[resolve_prefix(session, shared)], "obey", request.args))
 
     def _sockets(self) -> list[Path]:
         return [folder / OWNER for folder in self._home.journal_directories() if (folder / OWNER).exists()]
 
 
-async def film(home: Home, session: str) -> AsyncGenerator[bytes, None]:
+async def stream_live_video(home: Home, session: str) -> AsyncGenerator[bytes, None]:
     """Stream a shared desktop's recording as MP4, from now until the session ends, with timestamps starting at 0."""
     began = 0
     place = home.journals(SessionId(bytes.fromhex(session))) / OWNER
     with suppress(OSError, trio.BrokenResourceError):  # the session has ended
-        with short_name(place) as path:
+        with short_socket_path(place) as path:
             stream = await trio.open_unix_socket(path)
         async with stream:
             await stream.send_all(b'{"call": "film"}\n')
@@ -94,21 +94,21 @@ async def film(home: Home, session: str) -> AsyncGenerator[bytes, None]:
                 lines[:] = rest
                 return b64decode(json.loads(line).get("progress", {}).get("data", ""))
 
-            async for kind, content in DeskMessages(receive, FRAME_BYTES_MAX):
-                if kind is Said.EPOCH:
+            async for kind, content in SharingMessageReader(receive, FRAME_BYTES_MAX):
+                if kind is SharingMessageKind.EPOCH:
                     yield content
-                elif kind is Said.FRAME:
+                elif kind is SharingMessageKind.FRAME:
                     frame = content[4:]
                     began = began or time_of(frame)
-                    yield at(frame, time_of(frame) - began)
+                    yield with_time(frame, time_of(frame) - began)
 
 
-async def _asked(place: Path, call: str, args: Mapping[str, Any]) -> dict[str, Any]:
+async def _call_desktop(place: Path, call: str, args: Mapping[str, Any]) -> dict[str, Any]:
     """Call a `share` process. Raise the call's error, or UsageError if the process has exited."""
     answer = b""
     with trio.move_on_after(ANSWER_S) as patience:
         try:
-            with short_name(place) as path:
+            with short_socket_path(place) as path:
                 stream = await trio.open_unix_socket(path)
             async with stream:
                 await stream.send_all(json.dumps({"call": call, "args": dict(args)}).encode() + b"\n")

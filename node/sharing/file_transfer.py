@@ -16,19 +16,19 @@ import trio
 
 from consensus.errors import LucidError
 from node.net.nursery import bare_nursery
-from node.sharing.protocol import PIECE_BYTES, BadMessageError, DeskMessage, DeskMessages, Said
+from node.sharing.protocol import PIECE_BYTES, BadMessageError, SharingMessage, SharingMessageKind, SharingMessageReader
 
-UNDER_WAY_MAX: Final = 4 << 20
+IN_FLIGHT_MAX: Final = 4 << 20
 """The maximum send window, enough for 6 MB/s with a round trip of 700 ms."""
 QUEUE_S: Final = 0.2
 """The target queueing delay above the best round trip."""
-UNEVEN_S: Final = 0.6
+JITTER_S: Final = 0.6
 """Delays that last less than this are treated as jitter, which is constant over Tor."""
-LOOK_S: Final = 30.0
+PROBE_S: Final = 30.0
 """Interval at which the window is briefly reduced in order to measure the base round trip."""
 QUIET_S: Final = 60.0
 """A stream that is idle for this long counts as broken, because Tor does not report dead connections."""
-LAST_WORD_S: Final = 2.0
+GOODBYE_S: Final = 2.0
 """Time allowed for the peer to receive the reason why a transfer ends."""
 
 
@@ -40,7 +40,7 @@ class ConnectionLostError(LucidError):
     """The connection broke before the transfer was complete. It can be retried."""
 
 
-class Giving(Protocol):
+class TransferSource(Protocol):
     """The data to send. It is read sequentially, and a part is read again after a reconnect."""
 
     async def read(self, at: int) -> bytes:
@@ -53,7 +53,7 @@ class Giving(Protocol):
         """Return the hex BLAKE3 of everything read."""
 
 
-class Courtesy:
+class SendWindow:
     """A delay-based send window: enough bytes in flight to fill the connection, but few enough to keep queues short."""
 
     def __init__(self, at: int) -> None:
@@ -85,9 +85,9 @@ class Courtesy:
         while self._lately and self._lately[-1][1] >= took:
             self._lately.pop()
         self._lately.append((now, took))
-        while self._lately[0][0] < now - UNEVEN_S:
+        while self._lately[0][0] < now - JITTER_S:
             self._lately.popleft()
-        if now - self._looked > LOOK_S:  # our own queue hides the base round trip
+        if now - self._looked > PROBE_S:  # our own queue hides the base round trip
             self._best, self._next_best, self._looked, self.room = self._next_best, took, now, self.room / 2
         self._next_best = min(self._next_best, took)
         best = min(self._best, self._next_best)
@@ -95,10 +95,10 @@ class Courtesy:
         self._begins &= min(self._last) - best < QUEUE_S / 4
         grows = 1.5 if self._begins else min(1.2, (best + QUEUE_S) / (best + waits))
         if is_full or grows < 1:
-            self.room = max(2.0 * PIECE_BYTES, min(self.room + (grows - 1) * come, float(UNDER_WAY_MAX)))
+            self.room = max(2.0 * PIECE_BYTES, min(self.room + (grows - 1) * come, float(IN_FLIGHT_MAX)))
 
 
-def facts(message: DeskMessage, **kinds: type) -> dict[str, Any]:
+def parse_fields(message: SharingMessage, **kinds: type) -> dict[str, Any]:
     """Parse a JSON message that must have at least these fields with these types. Raises BadMessageError."""
     try:
         found = json.loads(message.content)
@@ -109,34 +109,34 @@ def facts(message: DeskMessage, **kinds: type) -> dict[str, Any]:
     return found
 
 
-class Line:
+class TransferStream:
     """The stream of one transfer. Either side can end it at any time, with a reason."""
 
-    def __init__(self, stream: trio.abc.Stream, said: DeskMessages) -> None:
+    def __init__(self, stream: trio.abc.Stream, said: SharingMessageReader) -> None:
         self._stream, self._said = stream, said
         self._telling = trio.Lock()
 
-    async def send(self, kind: Said, content: bytes) -> None:
+    async def send(self, kind: SharingMessageKind, content: bytes) -> None:
         """Send a message. Raises ConnectionLostError."""
         try:
             with trio.fail_after(QUIET_S):
                 async with self._telling:
-                    await self._stream.send_all(DeskMessage(kind, content).pack())
+                    await self._stream.send_all(SharingMessage(kind, content).pack())
         except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError) as error:
             raise ConnectionLostError("the connection was lost") from error
 
-    async def send_json(self, kind: Said, facts: Any) -> None:
+    async def send_json(self, kind: SharingMessageKind, facts: Any) -> None:
         """Send a JSON message. Raises ConnectionLostError."""
         await self.send(kind, json.dumps(facts).encode())
 
-    async def next(self) -> DeskMessage:
+    async def next(self) -> SharingMessage:
         """Receive the next message. Raises FileRefusedError, ConnectionLostError or BadMessageError."""
         try:
             with trio.fail_after(QUIET_S):
                 message = await self._said.next()
         except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError) as error:
             raise ConnectionLostError("the connection was lost") from error
-        if message.kind is not Said.NO:
+        if message.kind is not SharingMessageKind.NO:
             return message
         if not message.content:
             raise ConnectionLostError("the connection was lost")
@@ -145,31 +145,31 @@ class Line:
         except ValueError as error:
             raise BadMessageError("the reason for the refusal is not valid JSON") from error
 
-    async def receive_json(self, kind: Said, **kinds: type) -> dict[str, Any]:
+    async def receive_json(self, kind: SharingMessageKind, **kinds: type) -> dict[str, Any]:
         """Receive a JSON message of the given type and return its fields. Raises the same errors as `next`."""
         message = await self.next()
         if message.kind is not kind:
             raise BadMessageError(f"expected a {kind.name.lower()} message")
-        return facts(message, **kinds)
+        return parse_fields(message, **kinds)
 
     async def refuse(self, why: str) -> None:
         """End the transfer with a reason, and wait briefly for the peer to receive it."""
         with (
-            trio.move_on_after(LAST_WORD_S) as waiting,
+            trio.move_on_after(GOODBYE_S) as waiting,
             suppress(ConnectionLostError, FileRefusedError, BadMessageError),
         ):
             waiting.shield = True
-            await self.send_json(Said.NO, why)
+            await self.send_json(SharingMessageKind.NO, why)
             while True:
                 await self.next()
 
 
-async def give(line: Line, what: Giving, at: int) -> dict[str, Any]:
+async def send_file(line: TransferStream, what: TransferSource, at: int) -> dict[str, Any]:
     """Send everything from offset `at`, and return the receiver's final message.
 
     Raises FileRefusedError, ConnectionLostError or BadMessageError.
     """
-    pace, moved, answer = Courtesy(at), trio.Event(), dict[str, Any]()
+    pace, moved, answer = SendWindow(at), trio.Event(), dict[str, Any]()
 
     async def send() -> None:
         nonlocal moved
@@ -180,36 +180,36 @@ async def give(line: Line, what: Giving, at: int) -> dict[str, Any]:
                 await moved.wait()
             end += len(piece)
             pace.record_sent(end)
-            await line.send(Said.DATA, piece)
-        await line.send_json(Said.WHOLE, {"digest": what.digest()})
+            await line.send(SharingMessageKind.DATA, piece)
+        await line.send_json(SharingMessageKind.WHOLE, {"digest": what.digest()})
 
     async with bare_nursery() as nursery:
         nursery.start_soon(send)
         while not answer:
             message = await line.next()
             match message.kind:
-                case Said.TOOK:
+                case SharingMessageKind.TOOK:
                     come = int.from_bytes(message.content, "big")
                     pace.acknowledge(come)
                     what.taken(come)
                     moved.set()
-                case Said.WHOLE:
-                    answer = facts(message, digest=str)
+                case SharingMessageKind.WHOLE:
+                    answer = parse_fields(message, digest=str)
                 case _:
                     raise BadMessageError("unexpected message during a file transfer")
         nursery.cancel_scope.cancel()
     return answer
 
 
-async def take(line: Line, put: Callable[[bytes], Awaitable[None]], at: int) -> str:
+async def receive_file(line: TransferStream, put: Callable[[bytes], Awaitable[None]], at: int) -> str:
     """Pass each received piece to `put` in order, and return the BLAKE3 that the sender states.
 
     Raises FileRefusedError, ConnectionLostError or BadMessageError.
     """
-    while (message := await line.next()).kind is Said.DATA:
+    while (message := await line.next()).kind is SharingMessageKind.DATA:
         await put(message.content)
         at += len(message.content)
-        await line.send(Said.TOOK, at.to_bytes(8, "big"))
-    if message.kind is not Said.WHOLE:
+        await line.send(SharingMessageKind.TOOK, at.to_bytes(8, "big"))
+    if message.kind is not SharingMessageKind.WHOLE:
         raise BadMessageError("unexpected message during a file transfer")
-    return str(facts(message, digest=str)["digest"])
+    return str(parse_fields(message, digest=str)["digest"])

@@ -17,15 +17,15 @@ from blake3 import blake3
 
 from node.exits import CommandError, UnavailableError
 from node.net.http import HttpConnection, HttpRequest, NoHttp
-from node.sharing.file_transfer import ConnectionLostError, FileRefusedError, Line, give, take
+from node.sharing.file_transfer import ConnectionLostError, FileRefusedError, TransferStream, receive_file, send_file
 from node.sharing.filenames import clean
-from node.sharing.protocol import GUEST_BYTES_MAX, BadMessageError, DeskMessages, Said
+from node.sharing.protocol import GUEST_BYTES_MAX, BadMessageError, SharingMessageKind, SharingMessageReader
 
 FILES: Final = "files/"
 STATE: Final = b"b"
 """The message type for a transfer's status on the viewer page: {id, at}, and finally {id, name} or {id, error}."""
-AT_ONCE: Final = 2
-PATIENCE_S: Final = 240.0
+TRANSFERS_MAX: Final = 2
+TIMEOUT_S: Final = 240.0
 """A transfer is abandoned after this long without progress."""
 RETRY_S: Final = 1.0
 REPORT_S: Final = 0.25
@@ -35,7 +35,7 @@ CANCELLED: Final = "cancelled by the guest"
 _Result = TypeVar("_Result")
 
 
-class _Body:
+class _BrowserUpload:
     """An upload from the browser. Data is buffered until it is acknowledged, so that it can be resent."""
 
     def __init__(self, connection: HttpConnection) -> None:
@@ -74,7 +74,7 @@ class _Body:
         return self._digest.hexdigest()
 
 
-class _Page:
+class _BrowserDownload:
     """A download to the browser. The last piece is withheld until the whole file has been verified."""
 
     def __init__(self, connection: HttpConnection, name: str) -> None:
@@ -128,7 +128,7 @@ class GuestFiles:
     ) -> None:
         """Create the handler. `way` opens a new stream to the desktop, and `tell` reports progress to the page."""
         self._way, self._tell = way, tell
-        self._room = trio.CapacityLimiter(AT_ONCE)
+        self._room = trio.CapacityLimiter(TRANSFERS_MAX)
 
     async def serve(self, connection: HttpConnection, asked: HttpRequest, name: str) -> bool:
         """Serve one request, and return whether the connection can be reused."""
@@ -146,11 +146,11 @@ class GuestFiles:
         return await connection.answer(404, b"there is no such page\n")
 
     async def _send(self, connection: HttpConnection, offer: dict[str, Any]) -> bool:
-        body = _Body(connection)
+        body = _BrowserUpload(connection)
 
-        async def attempt(line: Line) -> dict[str, Any]:
-            await line.send_json(Said.OFFER, offer)
-            return await give(line, body, (await line.receive_json(Said.GO, at=int))["at"])
+        async def attempt(line: TransferStream) -> dict[str, Any]:
+            await line.send_json(SharingMessageKind.OFFER, offer)
+            return await send_file(line, body, (await line.receive_json(SharingMessageKind.GO, at=int))["at"])
 
         async def report() -> None:
             while True:
@@ -170,16 +170,18 @@ class GuestFiles:
         return await connection.answer(409 if "error" in became else 200, json.dumps(became).encode(), more)
 
     async def _fetch(self, connection: HttpConnection, name: str, more: dict[str, Any]) -> bool:
-        page = _Page(connection, name)
+        page = _BrowserDownload(connection, name)
 
-        async def attempt(line: Line) -> None:
-            await line.send_json(Said.FETCH, more | {"name": name, "at": page.at, "version": page.version})
-            given = await line.receive_json(Said.GO, size=int, version=str)
+        async def attempt(line: TransferStream) -> None:
+            await line.send_json(
+                SharingMessageKind.FETCH, more | {"name": name, "at": page.at, "version": page.version}
+            )
+            given = await line.receive_json(SharingMessageKind.GO, size=int, version=str)
             await page.begin(given["size"], given["version"])
-            digest = await take(line, page.put, page.at)
+            digest = await receive_file(line, page.put, page.at)
             if digest != page.digest():
                 raise FileRefusedError("the file was corrupted in transit: download it again")
-            await line.send_json(Said.WHOLE, {"digest": digest})
+            await line.send_json(SharingMessageKind.WHOLE, {"digest": digest})
 
         try:
             await self._persist(attempt, lambda: page.moved)
@@ -188,19 +190,21 @@ class GuestFiles:
             await self._tell(STATE, {"id": name, "error": str(error)})
             return not page.version and await connection.answer(409, f"{error}\n".encode())
 
-    async def _persist(self, attempt: Callable[[Line], Awaitable[_Result]], moved: Callable[[], float]) -> _Result:
+    async def _persist(
+        self, attempt: Callable[[TransferStream], Awaitable[_Result]], moved: Callable[[], float]
+    ) -> _Result:
         """Run a transfer, reconnecting as often as needed. Raises FileRefusedError."""
         while True:
             try:
                 async with self._way() as stream:
-                    line = Line(stream, DeskMessages(stream.receive_some, GUEST_BYTES_MAX))
+                    line = TransferStream(stream, SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX))
                     try:
                         return await attempt(line)
                     except FileRefusedError as error:
                         await line.refuse(str(error))
                         raise
             except (ConnectionLostError, UnavailableError) as error:
-                if trio.current_time() - moved() > PATIENCE_S:
+                if trio.current_time() - moved() > TIMEOUT_S:
                     raise FileRefusedError(f"cannot reach the desktop: {error}") from error
             except (CommandError, BadMessageError) as error:
                 raise FileRefusedError(str(error)) from error

@@ -11,7 +11,7 @@ import trio
 from consensus.errors import LucidError
 from consensus.ids import Millis, NodeId
 from node.sharing.pacing import FramePacer
-from node.sharing.protocol import DeskMessage, Said
+from node.sharing.protocol import SharingMessage, SharingMessageKind
 
 NOTES_BURST, NOTES_A_SECOND = 30, 2
 """The rate limit for one guest's audit events: more than a person causes, and too few to fill a disk."""
@@ -42,7 +42,7 @@ class Guest:
         self._send = send
         self.name = ""
         """The display name, which nothing verifies."""
-        self._said, self._sounds = deque[DeskMessage](), deque[bytes](maxlen=SOUNDS_MAX)
+        self._said, self._sounds = deque[SharingMessage](), deque[bytes](maxlen=SOUNDS_MAX)
         self._pacer, self._next_keyframe, self._is_ending = FramePacer(), 0.0, False
         self._heard = trio.current_time()
         self._more = trio.Event()
@@ -81,15 +81,15 @@ class Guest:
         connection = {"ms": self.lag_ms, "signed": self.signed}
         return {"node": self.node, "name": self.name, "since": self.since, "watches": self.watches, **connection}
 
-    def enqueue(self, kind: Said, facts: Any) -> None:
+    def enqueue(self, kind: SharingMessageKind, facts: Any) -> None:
         """Queue a JSON message ahead of all waiting frames."""
-        self._said.append(DeskMessage(kind, json.dumps(facts, ensure_ascii=False).encode()))
+        self._said.append(SharingMessage(kind, json.dumps(facts, ensure_ascii=False).encode()))
         self._more.set()
 
     def expect(self, epoch: bytes) -> None:
         """Send the current segment header before the first frame, so that the viewer knows that video is pending."""
         if epoch and self.gets_frames:
-            self._said.append(DeskMessage(Said.EPOCH, epoch))
+            self._said.append(SharingMessage(SharingMessageKind.EPOCH, epoch))
 
     def hang_up(self) -> None:
         """End the connection after the queued messages, without ending the visit."""
@@ -145,13 +145,13 @@ class Guest:
             self._more, out, ended = trio.Event(), bytearray(), self._is_ending
             while self._said:
                 message = self._said.popleft()
-                ended |= message.kind is Said.NO
+                ended |= message.kind is SharingMessageKind.NO
                 out += message.pack()
             while self._sounds:
-                out += DeskMessage(Said.SOUND, self._sounds.popleft()).pack()
+                out += SharingMessage(SharingMessageKind.SOUND, self._sounds.popleft()).pack()
             if (frame := self._pacer.take(trio.current_time())) is not None:
-                out += DeskMessage(Said.EPOCH, frame.epoch).pack() if frame.epoch else b""
-                out += DeskMessage(Said.FRAME, frame.number.to_bytes(4, "big") + frame.data).pack()
+                out += SharingMessage(SharingMessageKind.EPOCH, frame.epoch).pack() if frame.epoch else b""
+                out += SharingMessage(SharingMessageKind.FRAME, frame.number.to_bytes(4, "big") + frame.data).pack()
             if out:
                 await self._send(bytes(out))
             elif not ended:

@@ -13,21 +13,21 @@ from node.sharing.confirmations import Confirmations
 from node.sharing.desktop import SharedDesktop
 from node.sharing.guests import Guest
 from node.sharing.permissions import DOWNLOAD, KEYBOARD, MOUSE, RIGHTS, SOUND, UPLOAD
-from node.sharing.policy import PolicyViolationError, in_words
-from node.sharing.protocol import Said
-from node.sharing.reconnect import Door
+from node.sharing.policy import PolicyViolationError, describe_policy
+from node.sharing.protocol import SharingMessageKind
+from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.reconnect_grants import DAYS, DAYS_MAX
 from node.sharing.shared_folder import SharedFiles
 from pipeline.proofs.manifest import Role
 from pipeline.stream import Stream
 
 ONCE: Final = "once"
-WORDS: Final = ("allow", "deny", "invite", "end", "again", "stop", "confirm", "cancel")
+COMMANDS: Final = ("allow", "deny", "invite", "end", "again", "stop", "confirm", "cancel")
 GRANTS: Final = ("allow", "invite", "again")
-_LISTS: Final = {"rights": RIGHTS, "do": WORDS}
+_LISTS: Final = {"rights": RIGHTS, "do": COMMANDS}
 
 
-class DeskOrder(NamedTuple):
+class HostCommand(NamedTuple):
     """A command of the owner, with its arguments."""
 
     do: str
@@ -45,24 +45,24 @@ class DeskOrder(NamedTuple):
     """The confirmation code, for `confirm`."""
 
 
-def typed(line: str) -> DeskOrder | None:
+def parse_command(line: str) -> HostCommand | None:
     """Parse a line typed in the terminal. Return None if it is not a command."""
     match line.lower().split():
         case ["allow" | "deny" as do, *named] if {*named} <= {*RIGHTS, ONCE}:
-            return DeskOrder(do, tuple(one for one in named if one != ONCE), once=ONCE in named)
+            return HostCommand(do, tuple(one for one in named if one != ONCE), once=ONCE in named)
         case ["invite", *how] if how in ([], ["watch"]):
-            return DeskOrder("invite", watch=bool(how))
+            return HostCommand("invite", watch=bool(how))
         case ["end", node]:
-            return DeskOrder("end", node=node)
+            return HostCommand("end", node=node)
         case ["again", node, *days] if not days or (len(days) == 1 and days[0].isdecimal()):
-            return DeskOrder("again", node=node, days=int(days[0]) if days else DAYS)
+            return HostCommand("again", node=node, days=int(days[0]) if days else DAYS)
         case _:
             return None
 
 
-def sent(args: Mapping[str, Any]) -> DeskOrder:
+def command_from_args(args: Mapping[str, Any]) -> HostCommand:
     """Build a command from the arguments of a daemon call. Raises UsageError."""
-    usual = DeskOrder("")._asdict() | {"rights": []}
+    usual = HostCommand("")._asdict() | {"rights": []}
     found = usual | {name: value for name, value in args.items() if name in usual}
     for name, value in found.items():
         if type(value) is not type(usual[name]):
@@ -70,16 +70,16 @@ def sent(args: Mapping[str, Any]) -> DeskOrder:
     for name, named in (("do", [found["do"]]), ("rights", found["rights"])):
         if wrong := [one for one in named if one not in _LISTS[name]]:
             raise UsageError(f"invalid value {str(wrong[0])[:40]!r} for {name}: choose from {', '.join(_LISTS[name])}")
-    return DeskOrder(**found | {"rights": tuple(found["rights"])})
+    return HostCommand(**found | {"rights": tuple(found["rights"])})
 
 
-class DeskOrders:
+class HostCommandHandler:
     """Executes the owner's commands on one desktop."""
 
     def __init__(
         self,
         desk: SharedDesktop,
-        door: Door,
+        door: ReconnectEndpoint,
         files: SharedFiles,
         recorder: Recorder,
         invite: Callable[[Role], str],
@@ -88,9 +88,9 @@ class DeskOrders:
         """Create the handler. `invite` creates an invitation and prints it, and `say` prints a message."""
         self.desk, self._door, self._files, self._recorder = desk, door, files, recorder
         self._invite, self._say = invite, say
-        self.confirmations = Confirmations[DeskOrder](desk)
+        self.confirmations = Confirmations[HostCommand](desk)
 
-    async def execute(self, order: DeskOrder) -> dict[str, Any]:
+    async def execute(self, order: HostCommand) -> dict[str, Any]:
         """Execute a command, and return any resulting invitation or confirmation.
 
         Raises CheckFailedError or UsageError.
@@ -117,12 +117,12 @@ class DeskOrders:
             case "again":
                 guest = self._reconnecting_guest(order)
                 self._door.offer(guest.node, Role.OBSERVER if guest.watches else Role.CLIENT, order.days)
-                guest.enqueue(Said.AGAIN, {"days": order.days})
+                guest.enqueue(SharingMessageKind.AGAIN, {"days": order.days})
             case _:
                 self._recorder.stop.set()
         return {}
 
-    def _question(self, order: DeskOrder) -> str:
+    def _question(self, order: HostCommand) -> str:
         """Return the confirmation question for a grant. Raises CheckFailedError or UsageError if it is invalid."""
         if order.do == "invite":
             seen = " Everyone who is connected can read and use it if it appears on the shared screen."
@@ -138,7 +138,7 @@ class DeskOrders:
             raise CheckFailedError(f"the policy of this session never allows {' or '.join(rights)}")
         return f"Allow guests: {', '.join(possible)}{' (once)' if order.once else ''}?"
 
-    def _reconnecting_guest(self, order: DeskOrder) -> Guest:
+    def _reconnecting_guest(self, order: HostCommand) -> Guest:
         if not 0 < order.days <= DAYS_MAX:
             raise UsageError(f"a guest can be allowed to reconnect for 1 to {DAYS_MAX} days")
         return self._find_guest(order.node)
@@ -149,7 +149,7 @@ class DeskOrders:
         suspended = f" Their input is blocked now: {grants.suspension}." if grants.suspension and grants.allowed else ""
         return f"Guests may use: {grants.describe()}.{suspended}"
 
-    async def _permit(self, order: DeskOrder) -> None:
+    async def _permit(self, order: HostCommand) -> None:
         is_allowed, refusal = order.do == "allow", ""
         for right in order.rights or ((KEYBOARD, MOUSE) if is_allowed else RIGHTS):
             try:
@@ -165,7 +165,7 @@ class DeskOrders:
             raise CheckFailedError(refusal)
 
     def _find_guest(self, node: str) -> Guest:
-        found = [one for one in self.desk.guests if node and one.node.hex().startswith(node.lower())]
+        found = [guest for guest in self.desk.guests if node and guest.node.hex().startswith(node.lower())]
         if len(found) == 1:
             return found[0]
         raise UsageError(
@@ -190,5 +190,5 @@ class DeskOrders:
             **self.desk.to_json(),
             "sound": Stream.SOUND in of.streams,
             "files": str(self._files.folder),
-            "policy": [*in_words(self.desk.policy)] if any(of.policy) else [],
+            "policy": [*describe_policy(self.desk.policy)] if any(of.policy) else [],
         }

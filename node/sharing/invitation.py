@@ -14,7 +14,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.records import Most, Size, pack, unpack
 from node.exits import UsageError
-from node.value_parsers import carried
+from node.value_parsers import decode_base32
 
 PREFIX: Final = "lucid-visit:"
 TEXT_CHARACTERS_MAX: Final = 4_096
@@ -39,7 +39,7 @@ class Invitation:
 def read(text: str) -> Invitation:
     """Parse an invitation, even if an email wrapped or quoted it. Raises UsageError if there is none."""
     try:
-        return unpack(Invitation, carried(PREFIX, text, TEXT_CHARACTERS_MAX))
+        return unpack(Invitation, decode_base32(PREFIX, text, TEXT_CHARACTERS_MAX))
     except (ValueError, MalformedError):
         raise UsageError(
             f"this is not a complete invitation: copy all of it, starting with {PREFIX}, "

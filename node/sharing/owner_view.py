@@ -8,7 +8,7 @@ import trio
 
 from node.exits import CommandError
 from node.sharing.grants import CONTROL
-from node.sharing.host_commands import DeskOrder, DeskOrders
+from node.sharing.host_commands import HostCommand, HostCommandHandler
 from node.sharing.indicator import Decision, DesktopView, GuestView, OwnerDesktop, Question
 
 
@@ -16,13 +16,13 @@ class OwnerView:
     """The indicator, the notifications and the hotkey of one session."""
 
     def __init__(
-        self, orders: DeskOrders, display: str, say: Callable[[str], None], warn: Callable[[str], None]
+        self, orders: HostCommandHandler, display: str, say: Callable[[str], None], warn: Callable[[str], None]
     ) -> None:
         self._orders, self._desk, self._say = orders, orders.desk, say
-        self._send, self._clicked = trio.open_memory_channel[DeskOrder](inf)
+        self._send, self._clicked = trio.open_memory_channel[HostCommand](inf)
         self._chosen, self._chosen_at = "", 0
         """The requested right that a confirmation is about, and that confirmation's number."""
-        stop, revoke = (partial(self._send.send_nowait, DeskOrder(word)) for word in ("stop", "deny"))
+        stop, revoke = (partial(self._send.send_nowait, HostCommand(word)) for word in ("stop", "deny"))
         self._desktop = OwnerDesktop(display, stop, revoke, self._answer, warn)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -42,8 +42,8 @@ class OwnerView:
         grants = self._desk.grants
         rights = grants.labels()
         guests = tuple(
-            GuestView(one.name, one.node.hex()[:12], () if one.watches else rights, one.watches)
-            for one in self._desk.guests
+            GuestView(guest.name, guest.node.hex()[:12], () if guest.watches else rights, guest.watches)
+            for guest in self._desk.guests
         )
         note = (
             "paused" if grants.is_paused else "no video" if grants.missing else "input blocked" * grants.is_confirming
@@ -58,7 +58,7 @@ class OwnerView:
         if grants.is_confirming or not grants.asked:
             return None, ""
         (node, right), at = next(iter(grants.asked.items()))
-        guest = next(one for one in self._desk.guests if one.node == node)
+        guest = next(guest for guest in self._desk.guests if guest.node == node)
         return Question(-at, f"{guest.title} asks for: {right}. Allow it?", offers_once=True), right
 
     def _answer(self, key: int, decision: Decision) -> None:
@@ -66,13 +66,15 @@ class OwnerView:
         if question is None or question.key != key:
             return
         if pending is not None:
-            refusal = DeskOrder("deny", (self._chosen,)) if self._chosen_at == pending.number else DeskOrder("cancel")
-            order = refusal if decision == "deny" else DeskOrder("confirm", code=pending.code)
+            refusal = (
+                HostCommand("deny", (self._chosen,)) if self._chosen_at == pending.number else HostCommand("cancel")
+            )
+            order = refusal if decision == "deny" else HostCommand("confirm", code=pending.code)
         elif decision == "deny":
-            order = DeskOrder("deny", (right,))
+            order = HostCommand("deny", (right,))
         else:
             could_be_a_guest = not CONTROL.isdisjoint(self._desk.allowed)
-            order = DeskOrder("allow", (right,), once=decision == "once", interactive=could_be_a_guest)
+            order = HostCommand("allow", (right,), once=decision == "once", interactive=could_be_a_guest)
         self._send.send_nowait(order)
 
     async def _execute_clicks(self) -> None:

@@ -19,7 +19,7 @@ EVERY_DAY: Final = 0b1111111
 _MISLEADING: Final = re.compile("[\u201c-\u201f\u202a-\u202e\u2066-\u2069]")
 """Characters that look like the end of a quotation, or reorder the text around them."""
 
-FREE: Final = Policy(RIGHTS, (), (), (), 0, (), (), "UTC", 0, (), (), False, ())
+UNRESTRICTED: Final = Policy(RIGHTS, (), (), (), 0, (), (), "UTC", 0, (), (), False, ())
 """The default without a policy: nothing is forbidden, and nothing is allowed until the owner grants it."""
 
 
@@ -27,15 +27,15 @@ class PolicyViolationError(LucidError):
     """The session's policy forbids an action. The message is shown to the owner."""
 
 
-def fits(name: str, patterns: tuple[str, ...]) -> bool:
+def matches_any(name: str, patterns: tuple[str, ...]) -> bool:
     """Return whether a name matches one of the patterns, ignoring case. * and ? are wildcards."""
     return any(fnmatchcase(name.casefold(), pattern.casefold()) for pattern in patterns)
 
 
-def refused_file(policy: Policy, name: str, length: int) -> str:
+def file_refusal(policy: Policy, name: str, length: int) -> str:
     """Return why a file may not be transferred, or an empty string if it may."""
     bare = name.replace("\\", "/").rpartition("/")[2].strip(" .")  # Windows treats "a.exe. " as "a.exe"
-    if fits(bare, policy.no_files) or (policy.files and not fits(bare, policy.files)):
+    if matches_any(bare, policy.no_files) or (policy.files and not matches_any(bare, policy.files)):
         return f"the policy of this desktop does not allow a file named {bare}"
     if policy.file_bytes and length > policy.file_bytes:
         return f"{bare} is {size(length)}, but the policy of this desktop limits files to {size(policy.file_bytes)}"
@@ -46,10 +46,10 @@ def is_open(policy: Policy, now: Millis) -> bool:
     """Return whether `now` is within the visiting hours."""
     at = datetime.fromtimestamp(now / 1000, ZoneInfo(policy.clock) if policy.clock != "UTC" else UTC)
     minute, today = 60 * at.hour + at.minute, at.weekday()
-    return not policy.hours or any(_is_within(one, today, minute) for one in policy.hours)
+    return not policy.hours or any(_is_within(hour, today, minute) for hour in policy.hours)
 
 
-def unwelcome(policy: Policy, node: NodeId, came: Millis, now: Millis) -> str:
+def guest_refusal(policy: Policy, node: NodeId, came: Millis, now: Millis) -> str:
     """Return why a guest who first connected at `came` is not allowed now, or an empty string."""
     if policy.guests and node not in policy.guests:
         return f"the policy of this desktop admits only listed nodes, and your node {node.hex()} is not listed"
@@ -60,7 +60,7 @@ def unwelcome(policy: Policy, node: NodeId, came: Millis, now: Millis) -> str:
     return ""
 
 
-def fronts(trail: bytes) -> Iterator[str]:
+def focused_classes(trail: bytes) -> Iterator[str]:
     """Yield the class of each window that got the focus, according to lines of the audit trail."""
     for event in map(json.loads, trail.splitlines()):
         if event["k"] == "focus" and event["class"]:
@@ -74,7 +74,7 @@ def _is_within(hours: Hours, today: int, minute: int) -> bool:
     return bool(begins and minute >= hours.first) or bool(began and minute < hours.end)
 
 
-def in_words(policy: Policy) -> Iterator[str]:
+def describe_policy(policy: Policy) -> Iterator[str]:
     """Describe a policy as sentences. Each is a single line, whatever names the owner chose."""
     return (" ".join(sentence.split()) for sentence in _sentences(policy))
 
@@ -86,33 +86,33 @@ def _sentences(policy: Policy) -> Iterator[str]:
         yield f"Never allowed: {', '.join(never)}."
     yield f"Allowed from the start: {', '.join(policy.begin) or 'nothing'}."
     if policy.files or policy.no_files or policy.file_bytes:
-        rules = [f"only {_listed(policy.files)}"] * bool(policy.files)
-        rules += [f"never {_listed(policy.no_files)}"] * bool(policy.no_files)
+        rules = [f"only {_quote_all(policy.files)}"] * bool(policy.files)
+        rules += [f"never {_quote_all(policy.no_files)}"] * bool(policy.no_files)
         rules += [f"at most {size(policy.file_bytes)}"] * bool(policy.file_bytes)
         yield f"File transfers: {'; '.join(rules)}."
     if policy.guests:
-        yield f"Only these nodes may connect: {', '.join(one.hex() for one in policy.guests)}."
+        yield f"Only these nodes may connect: {', '.join(guest.hex() for guest in policy.guests)}."
     if policy.hours:
         yield f"Guests may connect {'; '.join(map(hours_text, policy.hours))} ({policy.clock})."
     if policy.visit_s:
         yield f"A visit ends after {clock(policy.visit_s)}."
     if policy.covered:
-        yield f"Windows that are covered with stripes: {_listed(policy.covered)}."
+        yield f"Windows that are covered with stripes: {_quote_all(policy.covered)}."
     if policy.applications:
         others = "; the session ends when another one comes to the front" if policy.ends else ""
-        yield f"Only these applications are visible: {_listed(policy.applications)}{others}."
+        yield f"Only these applications are visible: {_quote_all(policy.applications)}{others}."
     if policy.zones:
-        zones = "; ".join([f"{one.width}×{one.height} from {one.x}, {one.y}" for one in policy.zones])
+        zones = "; ".join([f"{zone.width}×{zone.height} from {zone.x}, {zone.y}" for zone in policy.zones])
         yield f"Areas of the screen that are covered: {zones}."
 
 
-def quoted(pattern: str) -> str:
+def quote_pattern(pattern: str) -> str:
     """Quote a pattern so that nothing in it can be mistaken for the boundary between two entries."""
     return _MISLEADING.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(pattern, ensure_ascii=False))
 
 
-def _listed(patterns: tuple[str, ...]) -> str:
-    return ", ".join(map(quoted, patterns))
+def _quote_all(patterns: tuple[str, ...]) -> str:
+    return ", ".join(map(quote_pattern, patterns))
 
 
 def hours_text(hours: Hours) -> str:

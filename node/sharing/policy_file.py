@@ -12,12 +12,12 @@ from consensus.ids import NodeId
 from consensus.records import pack
 from node.console import clock, size
 from node.exits import UsageError
-from node.input_files import contents
+from node.input_files import read_input
 from node.sharing.permissions import RIGHTS
-from node.sharing.policy import FREE, hours_text, quoted
+from node.sharing.policy import UNRESTRICTED, hours_text, quote_pattern
 from node.sharing.policy_hours import read_hours
 from node.sharing.policy_lists import PolicyValueError, Warn, class_patterns, entries, file_patterns, window_patterns
-from node.value_parsers import SCREEN_MAX, decoded, duration, key, line, settings
+from node.value_parsers import SCREEN_MAX, decode_text, duration, key, line, settings
 from node.value_parsers import size as bytes_of
 from pipeline.proofs.policy import BYTES_MAX, ENTRIES_MAX, Hours, Policy, Zone
 
@@ -38,13 +38,13 @@ def _ignore(_warning: str) -> None:
 
 def read_policy(name: str, warn: Warn = _ignore) -> Policy:
     """Read a policy file, passing each doubtful entry to `warn`. Raises UsageError with every error and its line."""
-    return policy_in(contents(name, TEXT_BYTES_MAX, "policy"), name, warn)
+    return parse_policy(read_input(name, TEXT_BYTES_MAX, "policy"), name, warn)
 
 
-def policy_in(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
+def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
     """Parse the content of a policy file, like `read_policy`."""
     try:
-        text = decoded(data)
+        text = decode_text(data)
         table = settings(text)
     except (ValueError, ArgumentTypeError) as error:
         raise UsageError(f"{name}: {error}") from error
@@ -54,7 +54,7 @@ def policy_in(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
         if section not in _SECTIONS or not isinstance(of, dict):
             where, _ = _line(text, heading)
             wrong.append(
-                f"{where}{heading} is not a section; the sections are {', '.join(f'[{one}]' for one in _SECTIONS)}"
+                f"{where}{heading} is not a section; the sections are {', '.join(f'[{section}]' for section in _SECTIONS)}"
             )
             continue
         for word, value in of.items():
@@ -69,7 +69,9 @@ def policy_in(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
             else:
                 warnings = list[str]()
                 try:
-                    found[setting[0]] = _checked(setting[0], value, setting[1](_unwrapped(value, row), warnings.append))
+                    found[setting[0]] = _validate(
+                        setting[0], value, setting[1](_strip_brackets(value, row), warnings.append)
+                    )
                 except (ArgumentTypeError, PolicyValueError) as error:
                     wrong.append(f"{where}{word}: {error}")
                 if setting[0] in {"covered", "no_files"} and re.match(r"[^\"'“„”#]*#\S", row):
@@ -80,7 +82,7 @@ def policy_in(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
         raise UsageError(f"{name}: " + "; ".join(wrong))
     if "clock" in found and "hours" not in found:
         warn(f"{_line(text, 'clock', 'visits')[0]}clock: without `hours` guests may connect at all times")
-    policy = replace(FREE, **found)
+    policy = replace(UNRESTRICTED, **found)
     if len(pack(policy)) > BYTES_MAX:
         raise UsageError(f"{name}: the policy is too large for a session: shorten its lists")
     return policy
@@ -107,7 +109,7 @@ def parsed_entries(policy: Policy) -> dict[str, list[str]]:
 
 
 def _contradictions(found: Mapping[str, Any], text: str) -> Iterator[str]:
-    rights = found.get("rights", FREE.rights)
+    rights = found.get("rights", UNRESTRICTED.rights)
     if beyond := [right for right in found.get("begin", ()) if right not in rights]:
         yield f"{_line(text, 'begin', 'rights')[0]}begin: {', '.join(beyond)} is not among the rights that `may` names"
     if "ends" in found and "applications" not in found:
@@ -115,13 +117,13 @@ def _contradictions(found: Mapping[str, Any], text: str) -> Iterator[str]:
         yield f"{where}others: this requires `applications`: name the applications to show"
 
 
-def _unwrapped(value: object, row: str) -> object:
+def _strip_brackets(value: object, row: str) -> object:
     """Remove the brackets of a list in a file that is not TOML, where every value is a string."""
     is_list = isinstance(value, str) and re.match(r"[^=:]*[=:]\s*\[", row)
     return str(value)[1:].removesuffix("]") if is_list else value
 
 
-def _checked(field: str, written: object, value: object) -> object:
+def _validate(field: str, written: object, value: object) -> object:
     if isinstance(value, tuple) and len(value) > ENTRIES_MAX:
         raise PolicyValueError(f"it has {len(value)} entries, and the limit is {ENTRIES_MAX}: use several policies")
     is_documented = field == "guests" and written == ""
@@ -169,7 +171,7 @@ def _largest(value: object, warn: Warn) -> int:
     text = _one(value)
     if len(text) > 30 or not 0 < (count := bytes_of(text)) < 1 << 63:
         raise PolicyValueError(
-            f'{quoted(text)} is not a usable limit: remove the line for no limit, or write deny = "*" to allow no files'
+            f'{quote_pattern(text)} is not a usable limit: remove the line for no limit, or write deny = "*" to allow no files'
         )
     if text.isdecimal() and count < 1000:
         warn(f"{text} has no unit and means {count} bytes: did you mean {text} MB?")
@@ -192,7 +194,7 @@ def _hours(value: object, warn: Warn) -> tuple[Hours, ...]:
 def _longest(value: object, warn: Warn) -> int:
     text = _one(value)
     if not (seconds := round(duration(text))):
-        raise PolicyValueError(f"{quoted(text)} is less than a second: write a longer time, such as 30 min")
+        raise PolicyValueError(f"{quote_pattern(text)} is less than a second: write a longer time, such as 30 min")
     if re.fullmatch(r"\d+:\d+", text) or (re.fullmatch(r"[\d.]+", text) and seconds <= 120):
         warn(f"{text} has no unit and means {seconds} seconds: write it as 90 min or 2h")
     return seconds
@@ -216,7 +218,7 @@ def _zones(value: object, warn: Warn) -> tuple[Zone, ...]:
         if _ZONE.sub("", entry.lower()) or not all(width * height for width, height, _, _ in zones):
             raise PolicyValueError(f"{entry!r} is not a screen area: write WIDTHxHEIGHT+X+Y, such as 300x40+0+0")
         if any(max(x, y) >= SCREEN_MAX for _, _, x, y in zones):
-            warn(f"{quoted(entry)} starts outside most screens, where it covers nothing: check X and Y")
+            warn(f"{quote_pattern(entry)} starts outside most screens, where it covers nothing: check X and Y")
         found |= {(x, y, width, height) for width, height, x, y in zones}
     return tuple(Zone(*numbers) for numbers in sorted(found))
 

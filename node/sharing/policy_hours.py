@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from node.sharing.policy import DAYS, EVERY_DAY, quoted
+from node.sharing.policy import DAYS, EVERY_DAY, quote_pattern
 from node.sharing.policy_lists import PolicyValueError, split, texts
 from pipeline.proofs.policy import Hours
 
@@ -54,7 +54,9 @@ def _row(row: str) -> Iterator[tuple[int, _Span]]:
         if re.fullmatch("t+d+", shape):
             tokens.sort(key=lambda token: isinstance(token, _Span))
         elif not re.fullmatch("d+|t*(d+t+)*", shape):
-            raise PolicyValueError(f"in {quoted(entry)} it is unclear which times go with which days: add commas")
+            raise PolicyValueError(
+                f"in {quote_pattern(entry)} it is unclear which times go with which days: add commas"
+            )
         if waiting and "d" in shape:
             break
         follows_day = False
@@ -67,7 +69,7 @@ def _row(row: str) -> Iterator[tuple[int, _Span]]:
         waiting = entry if follows_day else ""
     if waiting:
         raise PolicyValueError(
-            f"{quoted(waiting)} has no times of its own: write {waiting} 08:00-12:00 or {waiting} 00:00-24:00, "
+            f"{quote_pattern(waiting)} has no times of its own: write {waiting} 08:00-12:00 or {waiting} 00:00-24:00, "
             "or join days that share times without commas, as Mon Wed 08:00-12:00"
         )
 
@@ -114,7 +116,7 @@ def _span(token: re.Match[str], entry: str) -> _Span:
         is_before_dawn = not token[1].startswith("0") and int(token[1]) <= 5
         if is_overnight or is_before_dawn:
             raise PolicyValueError(
-                f"{quoted(entry)} could mean the day or the night: add am and pm, or write 24-hour times "
+                f"{quote_pattern(entry)} could mean the day or the night: add am and pm, or write 24-hour times "
                 "with two digits, as 09:00-17:00 or 01:00-05:00"
             )
     return span

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from consensus.errors import LucidError
-from node.sharing.policy import quoted
+from node.sharing.policy import quote_pattern
 from node.value_parsers import line
 
 Warn = Callable[[str], None]
@@ -53,10 +53,10 @@ def file_patterns(value: object, warn: Warn) -> tuple[str, ...]:
     """Read patterns for file names; `.exe` means `*.exe`."""
     found = list[str]()
     for text in texts(value):
-        parts = split(_ALTERNATIVES.sub(_expanded, text).replace("|", ","))
+        parts = split(_ALTERNATIVES.sub(_expand_braces, text).replace("|", ","))
         if isinstance(value, list) and len(parts) > 1 and not all(re.search(r"[.*]", part) for part in parts):
             raise PolicyValueError(
-                f"{quoted(text)} could be one name or several: give each its own quotes, "
+                f"{quote_pattern(text)} could be one name or several: give each its own quotes, "
                 "and write ? for a comma or semicolon in a name"
             )
         found += [_file_pattern(part, warn) for part in parts]
@@ -65,7 +65,7 @@ def file_patterns(value: object, warn: Warn) -> tuple[str, ...]:
     return tuple(sorted(set(found)))
 
 
-def _expanded(match: re.Match[str]) -> str:
+def _expand_braces(match: re.Match[str]) -> str:
     """Expand `*.{exe,bat}` as a shell does."""
     alternatives = split(match[2])
     return ",".join(f"{match[1]}{word}{match[3]}" for word in alternatives) if len(alternatives) > 1 else match[0]
@@ -73,7 +73,7 @@ def _expanded(match: re.Match[str]) -> str:
 
 def _file_pattern(entry: str, warn: Warn) -> str:
     _check_pattern(entry)
-    name = quoted(entry)
+    name = quote_pattern(entry)
     if re.search(r"[/\\]", entry):
         raise PolicyValueError(
             f"{name} can never match: write a file name such as *.png, without directories or slashes"
@@ -94,7 +94,7 @@ def _file_pattern(entry: str, warn: Warn) -> str:
         warn(f"{name} does not match names without a dot: write * for all files")
     elif not re.search(r"[*?.]", entry):
         warn(
-            f"{name} matches only a file with exactly this name and no extension: did you mean {quoted(f'*{entry}*')}?"
+            f"{name} matches only a file with exactly this name and no extension: did you mean {quote_pattern(f'*{entry}*')}?"
         )
     elif re.search(r"\.\w+[.+&(]\*|[()]$", entry) or (" " in entry and not _is_enclosed(entry)):
         warn(f"{name} is read as one pattern: if you meant several, separate them with commas")
@@ -114,7 +114,7 @@ def window_patterns(value: object, warn: Warn) -> tuple[str, ...]:
                 # Titles can contain commas. Covering both readings hides what was meant in either case.
                 found.append(_within_length(whole))
                 warn(
-                    f"{quoted(whole)} could be one title or a list, so both are covered: write ? for a comma in a title"
+                    f"{quote_pattern(whole)} could be one title or a list, so both are covered: write ? for a comma in a title"
                 )
     return tuple(sorted(set(found)))
 
@@ -129,7 +129,7 @@ def class_patterns(value: object, warn: Warn) -> tuple[str, ...]:
 
 def _window_pattern(entry: str, warn: Warn, compared: str) -> str:
     _check_pattern(entry)
-    name = quoted(entry)
+    name = quote_pattern(entry)
     if re.search(r"\*\s+\*|\S\|\S", entry):
         raise PolicyValueError(
             f"{name} could be one pattern or several: separate patterns with commas, "
@@ -151,7 +151,7 @@ def _is_enclosed(entry: str) -> bool:
 
 def _check_pattern(entry: str) -> None:
     """Refuse syntax of other pattern languages, which would silently match something else."""
-    name = quoted(_within_length(entry))
+    name = quote_pattern(_within_length(entry))
     if "[" in entry or "]" in entry:
         raise PolicyValueError(
             f"{name} has brackets, which could be literal or a choice of characters: write ? for each literal "

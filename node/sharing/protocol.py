@@ -28,7 +28,7 @@ PIECE_BYTES: Final = 32 << 10
 
 
 @unique
-class Said(IntEnum):
+class SharingMessageKind(IntEnum):
     """The type of a message, as one letter. Each description starts with the sender, unless either side can send it."""
 
     HELLO = ord("H")
@@ -92,13 +92,13 @@ class Said(IntEnum):
     """{digest}, and from the owner also `name`. The whole file has been sent or received."""
 
 
-_KINDS: Final = frozenset(int(kind) for kind in Said)
+_KINDS: Final = frozenset(int(kind) for kind in SharingMessageKind)
 
 
-class DeskMessage(NamedTuple):
+class SharingMessage(NamedTuple):
     """A message between a guest and a desktop."""
 
-    kind: Said
+    kind: SharingMessageKind
     content: bytes
 
     def pack(self) -> bytes:
@@ -110,22 +110,22 @@ class BadMessageError(LucidError):
     """A message is invalid, unexpected or too long."""
 
 
-class DeskMessages:
+class SharingMessageReader:
     """Reads complete messages from a stream until it ends. Raises BadMessageError."""
 
     def __init__(self, receive: Callable[[int], Awaitable[bytes | bytearray]], bytes_max: int) -> None:
         self._receive, self._most, self._held = receive, bytes_max, bytearray()
 
-    def __aiter__(self) -> "DeskMessages":
+    def __aiter__(self) -> "SharingMessageReader":
         return self
 
-    async def next(self) -> DeskMessage:
+    async def next(self) -> SharingMessage:
         """Return the next message, or an empty NO message at the end of the stream."""
         async for message in self:
             return message
-        return DeskMessage(Said.NO, b"")
+        return SharingMessage(SharingMessageKind.NO, b"")
 
-    async def __anext__(self) -> DeskMessage:
+    async def __anext__(self) -> SharingMessage:
         held = self._held
         while len(held) < 5 or len(held) < 5 + int.from_bytes(held[1:5], "big"):
             if held and (held[0] not in _KINDS or int.from_bytes(held[1:5], "big") > self._most):
@@ -136,11 +136,11 @@ class DeskMessages:
         end = 5 + int.from_bytes(held[1:5], "big")
         if held[0] not in _KINDS or end > 5 + self._most:
             raise BadMessageError("invalid message in the desktop sharing protocol")
-        message = DeskMessage(Said(held[0]), bytes(held[5:end]))
+        message = SharingMessage(SharingMessageKind(held[0]), bytes(held[5:end]))
         del held[:end]
         return message
 
-    async def expect(self, kind: Said) -> bytes:
+    async def expect(self, kind: SharingMessageKind) -> bytes:
         """Return the content of the next message. Raises BadMessageError if it has another type."""
         message = await self.next()
         if message.kind is not kind:

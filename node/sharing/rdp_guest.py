@@ -16,7 +16,7 @@ from typing import Any, Final
 import trio
 
 from node.exits import CheckFailedError, CommandError
-from node.sharing.protocol import BY_RDP, READ_BYTES, BadMessageError, Said
+from node.sharing.protocol import BY_RDP, READ_BYTES, BadMessageError, SharingMessageKind
 from node.sharing.viewer import DECLINED, NOTICE, Page, Visit
 
 SOCKETS: Final = Path("/proc/net/tcp")
@@ -97,14 +97,14 @@ class _Client:
         """Return the client's next data, waiting until the desktop has admitted the guest."""
         await self.is_in.wait()
         if data := await self._stream.receive_some(READ_BYTES):
-            return bytes((Said.RDP,)) + data
+            return bytes((SharingMessageKind.RDP,)) + data
         raise trio.BrokenResourceError("the client has disconnected")
 
     async def send_message(self, message: bytes) -> None:
         """Forward RDP data from the desktop to the client, and note the admission. Other messages are ignored."""
-        if message[0] == Said.WELCOME:
+        if message[0] == SharingMessageKind.WELCOME:
             self.is_in.set()
-        elif message[0] == Said.RDP:
+        elif message[0] == SharingMessageKind.RDP:
             await self._stream.send_all(message[1:])
 
 

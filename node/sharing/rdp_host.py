@@ -27,7 +27,7 @@ from node.exits import UnavailableError
 from node.net.nursery import bare_nursery
 from node.sharing.guests import Guest, GuestRefusedError
 from node.sharing.permissions import KEYBOARD, MOUSE, PASTE
-from node.sharing.protocol import READ_BYTES, DeskMessage, Said
+from node.sharing.protocol import READ_BYTES, SharingMessage, SharingMessageKind
 from node.sharing.virtual_desktop import FORBIDDEN
 from node.sharing.x11_clipboard import Clipboard
 from node.sharing.xkb import Xkb
@@ -37,7 +37,7 @@ from pipeline.sources.display import open_display
 
 XORG, XRDP = "/usr/lib/xorg/Xorg", "/usr/sbin/xrdp"
 LAYOUTS: Final = "/etc/xrdp/xrdp_keyboard.ini"
-PLACES: Final = (XORG, XRDP, LAYOUTS, "/etc/X11/xrdp/xorg.conf", "/usr/bin/bwrap", "/usr/bin/openssl")
+REQUIRED_FILES: Final = (XORG, XRDP, LAYOUTS, "/etc/X11/xrdp/xorg.conf", "/usr/bin/bwrap", "/usr/bin/openssl")
 PACKAGES: Final = "xrdp xorgxrdp bubblewrap"
 START_S: Final = 15.0
 DEVICES: Final = {KEYBOARD: ("xrdpKeyboard", 3), MOUSE: ("xrdpMouse", 2)}
@@ -117,13 +117,13 @@ class RdpServer:
     def __init__(self, display: str, lock: str, place: Path) -> None:
         """Connect to both displays and detach the guest's devices. Raises NoDisplayError."""
         self.display, self.door, self.clipboard = display, place / "door", Clipboard(lock)
-        self.hear: Callable[[Guest, DeskMessage], Awaitable[None]]
+        self.hear: Callable[[Guest, SharingMessage], Awaitable[None]]
         """Passes a guest's message to the desktop, which checks the guest's rights."""
         self.taken, self._guest = trio.Lock(), NodeId(b"")
         """The lock held by the connected RDP guest, and that guest's node."""
         self._connection = open_display(display)
         self._connection.xinput_query_version()
-        self._numbers = {one.name: one.deviceid for one in self._connection.xinput_query_device(0).devices}
+        self._numbers = {device.name: device.deviceid for device in self._connection.xinput_query_device(0).devices}
         self._moves = dict[str, bool]()
         """Whether the device for each right is attached."""
         self._xkb = Xkb(self._connection)
@@ -203,14 +203,14 @@ class RdpGuest(Guest):
     def enqueue_sound(self, sound: bytes) -> None:
         """Ignore the sound, which RDP clients cannot play in this format."""
 
-    def enqueue(self, kind: Said, facts: Any) -> None:
+    def enqueue(self, kind: SharingMessageKind, facts: Any) -> None:
         """Queue a message. A change of rights takes effect immediately."""
-        if kind is Said.COPIED:
+        if kind is SharingMessageKind.COPIED:
             with suppress(trio.WouldBlock):
                 self._copied.send_nowait(facts)
             return
-        if kind in {Said.RIGHTS, Said.NO}:
-            self._rights = facts["allowed"] if kind is Said.RIGHTS else []
+        if kind in {SharingMessageKind.RIGHTS, SharingMessageKind.NO}:
+            self._rights = facts["allowed"] if kind is SharingMessageKind.RIGHTS else []
             if self._begun.is_set():
                 self._server.allow(self._rights)
         super().enqueue(kind, facts)
@@ -245,18 +245,18 @@ class RdpGuest(Guest):
             await self._server.clipboard.put(text)
 
     def _paste(self, nursery: trio.Nursery, text: str) -> None:
-        nursery.start_soon(self._server.hear, self, DeskMessage(Said.PASTE, text.encode()))
+        nursery.start_soon(self._server.hear, self, SharingMessage(SharingMessageKind.PASTE, text.encode()))
 
     async def _pass_on(self) -> None:
         while data := await self._xrdp.receive_some(READ_BYTES):
-            await self._send(DeskMessage(Said.RDP, bytes(data)).pack())
+            await self._send(SharingMessage(SharingMessageKind.RDP, bytes(data)).pack())
         raise trio.BrokenResourceError("xrdp has closed the connection")
 
 
 @asynccontextmanager
 async def rdp_server() -> AsyncIterator[RdpServer]:
     """Run an empty display with an RDP server until the context exits. Raises UnavailableError or NoDisplayError."""
-    if missing := [name for name in PLACES if not os.path.exists(name)]:
+    if missing := [name for name in REQUIRED_FILES if not os.path.exists(name)]:
         raise UnavailableError(
             f"{missing[0]} is missing: apt-get install {PACKAGES}, then systemctl disable --now xrdp xrdp-sesman, "
             "because Debian's packages start a server that is open to the network"
@@ -290,7 +290,7 @@ async def rdp_server() -> AsyncIterator[RdpServer]:
                     while not server.door.exists():  # noqa: ASYNC110 - xrdp does not signal readiness
                         await trio.sleep(0.05)
                 if not server.door.exists():
-                    raise UnavailableError(f"xrdp did not start: {_last_words(place / 'log')}")
+                    raise UnavailableError(f"xrdp did not start: {_startup_error(place / 'log')}")
                 yield server
                 server.close()
 
@@ -300,7 +300,7 @@ def _layouts() -> str:
     return Path(LAYOUTS).read_text(errors="replace").replace("=ru\n", "=ru,us\n")
 
 
-def _last_words(log: Path) -> str:
+def _startup_error(log: Path) -> str:
     """Return the reason why xrdp did not start."""
     if not log.exists():
         return FORBIDDEN

@@ -25,12 +25,18 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify
-from node.console import moment
+from node.console import format_time
 from node.exits import CheckFailedError, UnavailableError
 from node.sharing.desktop import HELLO_S
 from node.sharing.guests import GuestRefusedError
 from node.sharing.invitation import Invitation, read
-from node.sharing.protocol import GUEST_BYTES_MAX, BadMessageError, DeskMessage, DeskMessages, Said
+from node.sharing.protocol import (
+    GUEST_BYTES_MAX,
+    BadMessageError,
+    SharingMessage,
+    SharingMessageKind,
+    SharingMessageReader,
+)
 from node.sharing.reconnect_grants import (
     CHECK_INTERVAL_S,
     DAY_MS,
@@ -38,7 +44,7 @@ from node.sharing.reconnect_grants import (
     Agreements,
     GuestAgreement,
     SignedAgreement,
-    joined,
+    count_join,
 )
 from pipeline.proofs.manifest import Opening, Role
 
@@ -51,7 +57,7 @@ Sign = Callable[[GuestAgreement], Awaitable[bytes]]
 """Signs an agreement to which this node is a party, with the node's key."""
 
 
-class Door:
+class ReconnectEndpoint:
     """The host's endpoint for creating reconnect agreements and for admitting guests who have one."""
 
     def __init__(
@@ -91,47 +97,47 @@ class Door:
 
     async def serve(self, node: NodeId, stream: trio.abc.Stream) -> None:
         """Serve one stream from an authenticated node."""
-        said = DeskMessages(stream.receive_some, GUEST_BYTES_MAX)
+        said = SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX)
         async with stream:
             with suppress(BadMessageError, trio.BrokenResourceError, StopAsyncIteration):
                 try:
                     with trio.fail_after(HELLO_S):
                         first = await anext(said)
-                        if first.kind is Said.ASK:
+                        if first.kind is SharingMessageKind.ASK:
                             await self._agree(node, first.content, said, stream)
-                        elif first.kind is Said.HELLO:
+                        elif first.kind is SharingMessageKind.HELLO:
                             await self._admit(node, first.content, said, stream)
                 except (GuestRefusedError, trio.TooSlowError) as error:
                     self.refused_guest()
-                    await stream.send_all(DeskMessage(Said.NO, json.dumps(str(error)).encode()).pack())
+                    await stream.send_all(SharingMessage(SharingMessageKind.NO, json.dumps(str(error)).encode()).pack())
 
-    async def _agree(self, node: NodeId, entry: bytes, said: DeskMessages, stream: trio.abc.Stream) -> None:
+    async def _agree(self, node: NodeId, entry: bytes, said: SharingMessageReader, stream: trio.abc.Stream) -> None:
         if len(entry) != 32 or (offer := self._offers.pop(node, None)) is None:
             raise GuestRefusedError("the owner of the desktop has not offered you an agreement to reconnect")
         of, (role, until) = self._opening, offer
         agreement = GuestAgreement(of.network, of.identity, node, of.session, of.policy, role, entry, until)
         ours = SignedAgreement(agreement, await self._sign(agreement), bytes(64))
-        await stream.send_all(DeskMessage(Said.TERMS, pack(ours)).pack())
-        signature = await said.expect(Said.CONSENT)
+        await stream.send_all(SharingMessage(SharingMessageKind.TERMS, pack(ours)).pack())
+        signature = await said.expect(SharingMessageKind.CONSENT)
         if not agreement.is_signed(node, signature):
             raise GuestRefusedError("your node has not signed the agreement")
         self._agreements.save(replace(ours, guest=signature), self._now())
         self._audit("agreement", node=node.hex(), agreement=agreement.name.hex(), until=until)
-        await stream.send_all(DeskMessage(Said.WELCOME, b"").pack())
+        await stream.send_all(SharingMessage(SharingMessageKind.WELCOME, b"").pack())
 
-    async def _admit(self, node: NodeId, name: bytes, said: DeskMessages, stream: trio.abc.Stream) -> None:
+    async def _admit(self, node: NodeId, name: bytes, said: SharingMessageReader, stream: trio.abc.Stream) -> None:
         kept = self._valid_agreement(node, name)
         agreement = kept.agreement
         question = self._opening.session + secrets.token_bytes(NONCE_BYTES)
-        await stream.send_all(DeskMessage(Said.TERMS, question).pack())
-        answer = await said.expect(Said.CONSENT)
+        await stream.send_all(SharingMessage(SharingMessageKind.TERMS, question).pack())
+        answer = await said.expect(SharingMessageKind.CONSENT)
         if not verify(agreement.entry, answer, ENTRY, agreement.network, name + question):
             raise GuestRefusedError("the phrase or your node's key does not match the agreement: type the phrase again")
         kept = self._valid_agreement(node, name)  # the guest can take long to answer
-        counts = joined(kept.joined, self._opening.session, self._now())
+        counts = count_join(kept.joined, self._opening.session, self._now())
         if isinstance(counts, int):
             raise GuestRefusedError(
-                f"you have joined {JOINED_MAX} sessions within 24 hours: try again after {moment(counts)}, "
+                f"you have joined {JOINED_MAX} sessions within 24 hours: try again after {format_time(counts)}, "
                 f"or {ASK_ANOTHER}"
             )
         if not self._agreements.update(replace(kept, joined=counts), self._now()):
@@ -140,7 +146,7 @@ class Door:
         invitation = self._invite(agreement.role)
         self.reserve(invitation.secret, node)
         self._admitted[agreement.name] = node
-        await stream.send_all(DeskMessage(Said.WELCOME, invitation.text().encode()).pack())
+        await stream.send_all(SharingMessage(SharingMessageKind.WELCOME, invitation.text().encode()).pack())
 
     def _valid_agreement(self, node: NodeId, name: bytes) -> SignedAgreement:
         """Return the named agreement if it admits this node to this session. Raises GuestRefusedError otherwise."""
@@ -149,7 +155,7 @@ class Door:
             raise GuestRefusedError(ENDED)
         agreement = kept.agreement
         if self._now() > agreement.until:
-            raise GuestRefusedError(f"this agreement ended on {moment(agreement.until)}: {ASK_ANOTHER}")
+            raise GuestRefusedError(f"this agreement ended on {format_time(agreement.until)}: {ASK_ANOTHER}")
         if agreement.policy != self._opening.policy:
             raise GuestRefusedError(f"the desktop's policy has changed since this agreement was made: {ASK_ANOTHER}")
         return kept
@@ -160,45 +166,45 @@ async def agree(stream: trio.abc.Stream, host: NodeId, entry: bytes, key: bytes,
 
     Raises CheckFailedError with the host's reason for refusing, or UnavailableError.
     """
-    said = await _ask(stream, Said.ASK, entry)
+    said = await _send_request(stream, SharingMessageKind.ASK, entry)
     try:
-        offered = unpack(SignedAgreement, await _answer(said, Said.TERMS))
+        offered = unpack(SignedAgreement, await _read_response(said, SharingMessageKind.TERMS))
     except MalformedError as error:
         raise UnavailableError("the desktop runs a newer version of Lucid: update yours") from error
     agreement = offered.agreement
     if (agreement.host, agreement.entry) != (host, entry) or not agreement.is_signed(host, offered.host):
         raise UnavailableError("the desktop's node has not signed the agreement")
     signature = await sign(agreement)
-    await stream.send_all(DeskMessage(Said.CONSENT, signature).pack())
-    await _answer(said, Said.WELCOME)
+    await stream.send_all(SharingMessage(SharingMessageKind.CONSENT, signature).pack())
+    await _read_response(said, SharingMessageKind.WELCOME)
     return replace(offered, guest=signature, key=key)
 
 
-async def come_again(stream: trio.abc.Stream, agreement: GuestAgreement, pair: KeyPair) -> Invitation:
+async def redeem_agreement(stream: trio.abc.Stream, agreement: GuestAgreement, pair: KeyPair) -> Invitation:
     """Use an agreement to obtain an invitation to the current session.
 
     Raises CheckFailedError with the host's reason for refusing, or UnavailableError.
     """
-    said = await _ask(stream, Said.HELLO, agreement.name)
-    question = await _answer(said, Said.TERMS)
+    said = await _send_request(stream, SharingMessageKind.HELLO, agreement.name)
+    question = await _read_response(said, SharingMessageKind.TERMS)
     answer = pair.sign(ENTRY, agreement.network, agreement.name + question)
-    await stream.send_all(DeskMessage(Said.CONSENT, answer).pack())
-    return read((await _answer(said, Said.WELCOME)).decode(errors="replace"))
+    await stream.send_all(SharingMessage(SharingMessageKind.CONSENT, answer).pack())
+    return read((await _read_response(said, SharingMessageKind.WELCOME)).decode(errors="replace"))
 
 
-async def _ask(stream: trio.abc.Stream, kind: Said, content: bytes) -> DeskMessages:
-    await stream.send_all(DeskMessage(kind, content).pack())
-    return DeskMessages(stream.receive_some, GUEST_BYTES_MAX)
+async def _send_request(stream: trio.abc.Stream, kind: SharingMessageKind, content: bytes) -> SharingMessageReader:
+    await stream.send_all(SharingMessage(kind, content).pack())
+    return SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX)
 
 
-async def _answer(said: DeskMessages, kind: Said) -> bytes:
+async def _read_response(said: SharingMessageReader, kind: SharingMessageKind) -> bytes:
     """Return the content of the host's response. Raises CheckFailedError for a refusal, or UnavailableError."""
     try:
         message = await anext(said)
     except (StopAsyncIteration, BadMessageError, trio.BrokenResourceError) as error:
         raise UnavailableError("the connection to the desktop was lost: try again") from error
     with suppress(ValueError, RecursionError):
-        if message.kind is Said.NO:
+        if message.kind is SharingMessageKind.NO:
             raise CheckFailedError(str(json.loads(message.content)))
     if message.kind is not kind:
         raise UnavailableError("the desktop runs an incompatible version of Lucid: update both sides")

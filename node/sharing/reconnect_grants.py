@@ -65,7 +65,7 @@ class JoinedSession:
     at: Millis
 
 
-def joined(before: Sequence[JoinedSession], session: SessionId, now: Millis) -> tuple[JoinedSession, ...] | Millis:
+def count_join(before: Sequence[JoinedSession], session: SessionId, now: Millis) -> tuple[JoinedSession, ...] | Millis:
     """Add a session to the recently joined ones. If that exceeds the limit, return when the guest may join instead.
 
     A session counts for 24 hours, during which the guest may reconnect to it any number of times.

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.net.addresses import ADDRESSES_MAX, AddressBook
 from node.net.host import Host
@@ -32,7 +32,7 @@ class Rendezvous:
         self._told = dict[SessionId, tuple[Sequence[bytes], Millis]]()
         self._sought = dict[SessionId, Millis]()
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handler."""
         control.register(calls.MEET, self.meet)
 
@@ -46,7 +46,7 @@ class Rendezvous:
         addresses = tuple(self._book.locate(NodeId(self._keys.public)))[:ADDRESSES_MAX]
         if not rendezvous.is_due(self._told.get(session), addresses, now):
             return {"kept": None}
-        done = await self._host.request(rendezvous.told(self._keys, self._network, session, addresses, now))
+        done = await self._host.request(rendezvous.publish_command(self._keys, self._network, session, addresses, now))
         if kept := done.stored if isinstance(done, ValuePut) else 0:
             _remember(self._told, session, (addresses, now))
         return {"kept": kept}
@@ -54,10 +54,10 @@ class Rendezvous:
     async def find(self, host: NodeId, session: SessionId) -> bool:
         """Look up a session's addresses, and return whether any of them is new to the address book."""
         now = self._host.clock.now()
-        if now - self._sought.get(session, -rendezvous.SOUGHT_MS) < rendezvous.SOUGHT_MS:
+        if now - self._sought.get(session, -rendezvous.LOOKUP_INTERVAL_MS) < rendezvous.LOOKUP_INTERVAL_MS:
             return False
         _remember(self._sought, session, now)
-        addresses = rendezvous.found(await self._host.request(rendezvous.sought(host, session)))
+        addresses = rendezvous.addresses_in(await self._host.request(rendezvous.lookup_command(host, session)))
         is_new = not set(addresses) <= set(self._book.locate(host))
         self._book.add_reported(host, addresses)
         return is_new

@@ -24,11 +24,19 @@ from blake3 import blake3
 from consensus.ids import NodeId
 from node.exits import reason
 from node.net.nursery import bare_nursery
-from node.sharing.file_transfer import LAST_WORD_S, ConnectionLostError, FileRefusedError, Line, facts, give, take
+from node.sharing.file_transfer import (
+    GOODBYE_S,
+    ConnectionLostError,
+    FileRefusedError,
+    TransferStream,
+    parse_fields,
+    receive_file,
+    send_file,
+)
 from node.sharing.filenames import clean, free_names
 from node.sharing.guests import Guest
 from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
-from node.sharing.protocol import PIECE_BYTES, BadMessageError, DeskMessage, Said
+from node.sharing.protocol import PIECE_BYTES, BadMessageError, SharingMessage, SharingMessageKind
 from node.sharing.x11_clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
 from pipeline import durable
 from pipeline.stores import free_bytes
@@ -43,22 +51,22 @@ BLOCK_BYTES: Final = 1 << 20
 """The size of one read from disk."""
 LISTED_MAX: Final = 1_000
 """Maximum files in the list for guests, which is sent again whenever it changes."""
-LOOK_S: Final = 1.0
-KEPT_S: Final = 300.0
+POLL_S: Final = 1.0
+RESUME_S: Final = 300.0
 """How long a partial upload waits for the guest to reconnect."""
-AT_ONCE: Final = 2
+TRANSFERS_MAX: Final = 2
 PAUSE_S: Final = 0.2
 """The delay between a guest's transfers: too short for a person to notice, but it limits the audit events."""
 
 
-class KeptFile(NamedTuple):
+class ListedFile(NamedTuple):
     """A file that a guest may download."""
 
     name: str
     size: int
 
 
-def announced(listing: list[KeptFile]) -> list[dict[str, object]]:
+def build_file_list(listing: list[ListedFile]) -> list[dict[str, object]]:
     """Build the list for guests. If it is truncated, `more` in its last entry counts the omitted files."""
     entries: list[dict[str, object]] = [one._asdict() for one in listing[:LISTED_MAX]]
     if len(listing) > LISTED_MAX:
@@ -77,7 +85,7 @@ class Permission(NamedTuple):
     """Returns why a file of this name and size may not be transferred, or an empty string if it may."""
 
 
-class _Part:
+class _PartialUpload:
     """An upload in progress, which has no name until it is complete. All methods block."""
 
     def __init__(self, folder: Path, name: str, size: int) -> None:
@@ -121,7 +129,7 @@ class _Part:
         self._stack.__exit__(FileRefusedError, gone, None)
 
 
-class _Picture(_Part):
+class _ImageUpload(_PartialUpload):
     """An uploaded image for the clipboard, which is kept in memory and never written to a file."""
 
     def __init__(self, size: int) -> None:
@@ -144,7 +152,7 @@ class _Picture(_Part):
         self.content.close()
 
 
-class _Kept:
+class _Download:
     """A file that is being downloaded."""
 
     def __init__(self, file: BinaryIO, size: int) -> None:
@@ -179,15 +187,15 @@ class _Kept:
         return self._digest.hexdigest()
 
 
-class _Coming:
+class _ResumableTransfer:
     """The state of a transfer across reconnects."""
 
-    def __init__(self, line: Line) -> None:
+    def __init__(self, line: TransferStream) -> None:
         self.line, self._next = line, trio.Event()
         self.over = trio.Event()
         self.scope = trio.CancelScope()
 
-    def resume(self, line: Line) -> None:
+    def resume(self, line: TransferStream) -> None:
         """Switch to a new connection. The previous one is abandoned, even if it has not failed yet."""
         self.line = line
         self._next.set()
@@ -195,7 +203,7 @@ class _Coming:
 
     async def wait_for_resume(self) -> None:
         """Wait for a new connection. Raises FileRefusedError on timeout."""
-        with trio.move_on_after(KEPT_S):
+        with trio.move_on_after(RESUME_S):
             await self._next.wait()
         if not self._next.is_set():
             raise FileRefusedError("the connection was lost and not restored")
@@ -211,54 +219,56 @@ class SharedFiles:
         """Create the handler. `audit` receives the audit events, and `paste` sets the desktop's clipboard."""
         self._paste, self._copied, self._copies = paste, b"", 0
         self.folder, self._permission, self._audit = folder, permission, audit
-        self._coming = dict[tuple[NodeId, str], _Coming]()
+        self._coming = dict[tuple[NodeId, str], _ResumableTransfer]()
         self._finished = dict[tuple[NodeId, str], dict[str, object]]()
         self._promised = 0
-        self._room = defaultdict[NodeId, trio.CapacityLimiter](partial(trio.CapacityLimiter, AT_ONCE))
+        self._room = defaultdict[NodeId, trio.CapacityLimiter](partial(trio.CapacityLimiter, TRANSFERS_MAX))
 
     # ------------------------------------------------------------------ the directory
 
     def ready(self) -> str:
         """Create the directory if needed. Return its path for a message, followed by the error if that failed."""
         try:
-            with _said("made"):
+            with _translate_os_errors("made"):
                 self.folder.mkdir(parents=True, exist_ok=True)
         except FileRefusedError as error:
             return f"{self.folder}. However, {error}"
         return str(self.folder)
 
-    def listing(self) -> list[KeptFile]:
+    def listing(self) -> list[ListedFile]:
         """List the downloadable files, newest first: regular files whose names do not start with a dot."""
-        found = list[tuple[float, KeptFile]]()
-        with _said("read"), os.scandir(self.folder) as entries:
-            for one in entries:
-                about = one.stat(follow_symlinks=False)
-                if stat.S_ISREG(about.st_mode) and not one.name.startswith("."):
-                    found.append((-about.st_mtime, KeptFile(_shown(one.name), about.st_size)))
+        found = list[tuple[float, ListedFile]]()
+        with _translate_os_errors("read"), os.scandir(self.folder) as entries:
+            for entry in entries:
+                about = entry.stat(follow_symlinks=False)
+                if stat.S_ISREG(about.st_mode) and not entry.name.startswith("."):
+                    found.append((-about.st_mtime, ListedFile(_display_name(entry.name), about.st_size)))
         return [listed for _, listed in sorted(found)]
 
     async def announce(self, guests: list[Guest]) -> None:
         """Send the file list to guests who may download, whenever it changes, until cancelled."""
         announced_to = dict[Guest, list[dict[str, object]]]()
         while True:
-            here = [one for one in guests if not one.watches and not self._permission.refusal(one.node, DOWNLOAD)]
+            here = [
+                guest for guest in guests if not guest.watches and not self._permission.refusal(guest.node, DOWNLOAD)
+            ]
             listing = list[dict[str, object]]()
             if here:
                 with suppress(FileRefusedError):  # the directory does not exist
-                    listing = announced(await trio.to_thread.run_sync(self.listing))
+                    listing = build_file_list(await trio.to_thread.run_sync(self.listing))
             for guest in here:
                 if announced_to.get(guest) != listing:
-                    guest.enqueue(Said.LIST, listing)
+                    guest.enqueue(SharingMessageKind.LIST, listing)
             announced_to = dict.fromkeys(here, listing)
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
 
     def _open(self, name: str) -> BinaryIO:
         """Open a listed file, never a symbolic link or a device. Raises FileRefusedError."""
-        with _said("read"), os.scandir(self.folder) as entries:
-            for one in entries:
-                if _shown(one.name) == name and one.name[0] != "." and one.is_file(follow_symlinks=False):
+        with _translate_os_errors("read"), os.scandir(self.folder) as entries:
+            for entry in entries:
+                if _display_name(entry.name) == name and entry.name[0] != "." and entry.is_file(follow_symlinks=False):
                     file = os.fdopen(
-                        os.open(one.path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC), "rb"
+                        os.open(entry.path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC), "rb"
                     )
                     if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                         return file
@@ -289,9 +299,9 @@ class SharedFiles:
 
     # ------------------------------------------------------------------ guests
 
-    async def receive(self, node: NodeId, line: Line, first: DeskMessage) -> None:
+    async def receive(self, node: NodeId, line: TransferStream, first: SharingMessage) -> None:
         """Receive an upload from a guest."""
-        said = facts(first, id=str, name=str, size=int)
+        said = parse_fields(first, id=str, name=str, size=int)
         key, size, name = (node, said["id"][:64]), said["size"], clean(said["name"])
         if (coming := self._coming.get(key)) is not None:
             coming.resume(line)
@@ -299,11 +309,11 @@ class SharedFiles:
             return
         if (done := self._finished.get(key)) is not None:  # the connection broke just before the confirmation
             with suppress(ConnectionLostError, FileRefusedError):
-                await line.send_json(Said.GO, {"at": size})
-                await line.receive_json(Said.WHOLE)
-                await line.send_json(Said.WHOLE, done)
+                await line.send_json(SharingMessageKind.GO, {"at": size})
+                await line.receive_json(SharingMessageKind.WHOLE)
+                await line.send_json(SharingMessageKind.WHOLE, done)
             return
-        coming = self._coming[key] = _Coming(line)
+        coming = self._coming[key] = _ResumableTransfer(line)
         right, run = UPLOAD, partial(self._receive, coming, name, size)
         if said.get("as") == PICTURE:
             right, run = PASTE, partial(self._receive_picture, coming, size)
@@ -316,12 +326,12 @@ class SharedFiles:
                 if len(self._finished) > LISTED_MAX:
                     del self._finished[next(iter(self._finished))]
                 with suppress(ConnectionLostError):
-                    await coming.line.send_json(Said.WHOLE, done)
+                    await coming.line.send_json(SharingMessageKind.WHOLE, done)
         finally:
             del self._coming[key]
             coming.over.set()
 
-    async def _receive(self, coming: _Coming, name: str, size: int, fields: dict[str, object]) -> None:
+    async def _receive(self, coming: _ResumableTransfer, name: str, size: int, fields: dict[str, object]) -> None:
         if why := self._permission.file(name, size):
             raise FileRefusedError(why)
         if not 0 <= size <= FILE_BYTES_MAX:
@@ -330,9 +340,9 @@ class SharedFiles:
             raise FileRefusedError("there is not enough space on the owner's disk")
         self._promised += size
         try:
-            with _said("written"):
+            with _translate_os_errors("written"):
                 self.folder.mkdir(parents=True, exist_ok=True)
-                part = await trio.to_thread.run_sync(_Part, self.folder, name, size)
+                part = await trio.to_thread.run_sync(_PartialUpload, self.folder, name, size)
             try:
                 await self._take(coming, part, fields)
             except BaseException:
@@ -341,33 +351,33 @@ class SharedFiles:
         finally:
             self._promised -= size
 
-    async def _receive_picture(self, coming: _Coming, size: int, fields: dict[str, object]) -> None:
-        part = _Picture(size)
+    async def _receive_picture(self, coming: _ResumableTransfer, size: int, fields: dict[str, object]) -> None:
+        part = _ImageUpload(size)
         await self._take(coming, part, fields)
         await self._paste({PICTURE: part.content.getvalue()})
 
-    async def _take(self, coming: _Coming, part: _Part, fields: dict[str, object]) -> None:
+    async def _take(self, coming: _ResumableTransfer, part: _PartialUpload, fields: dict[str, object]) -> None:
         async def put(piece: bytes) -> None:
-            with _said("written"):
+            with _translate_os_errors("written"):
                 await trio.to_thread.run_sync(part.write, piece)
             fields["passed"] = part.at
 
         digest = ""
         while not digest:
             with trio.CancelScope() as coming.scope, suppress(ConnectionLostError):
-                await coming.line.send_json(Said.GO, {"at": part.at})
-                digest = await take(coming.line, put, part.at)
+                await coming.line.send_json(SharingMessageKind.GO, {"at": part.at})
+                digest = await receive_file(coming.line, put, part.at)
             if not digest:
                 await coming.wait_for_resume()
         if (part.at, part.digest()) != (part.size, digest):
             raise FileRefusedError("the file was corrupted in transit: send it again")
-        with _said("written"):
+        with _translate_os_errors("written"):
             fields["name"] = await trio.to_thread.run_sync(part.finish)
         fields["digest"] = digest
 
-    async def send(self, node: NodeId, line: Line, first: DeskMessage) -> None:
+    async def send(self, node: NodeId, line: TransferStream, first: SharingMessage) -> None:
         """Serve a guest's download."""
-        said = facts(first, name=str, at=int, version=str)
+        said = parse_fields(first, name=str, at=int, version=str)
         is_copied = said.get("as") == PICTURE
         find = self._open_copied if is_copied else partial(self._open, said["name"])
 
@@ -380,16 +390,18 @@ class SharedFiles:
                 version = f"{self._copies}" if is_copied else f"{about.st_ino}-{about.st_mtime_ns}-{size}"
                 if said["version"] not in {"", version} or not 0 <= said["at"] <= size:
                     raise FileRefusedError("the file has changed: download it again")
-                kept = _Kept(file, size)
-                await line.send_json(Said.GO, {"at": said["at"], "size": size, "version": version})
+                kept = _Download(file, size)
+                await line.send_json(SharingMessageKind.GO, {"at": said["at"], "size": size, "version": version})
                 try:
-                    fields["digest"] = (await give(line, kept, said["at"]))["digest"]
+                    fields["digest"] = (await send_file(line, kept, said["at"]))["digest"]
                 finally:
                     fields["passed"] = kept.passed
                 if fields["digest"] != kept.digest():
                     raise BadMessageError("the guest's checksum does not match the file that was sent")
 
-        await self._account(node, COPY if is_copied else DOWNLOAD, clean(said["name"]), 0, _Coming(line), run)
+        await self._account(
+            node, COPY if is_copied else DOWNLOAD, clean(said["name"]), 0, _ResumableTransfer(line), run
+        )
 
     async def _account(
         self,
@@ -397,7 +409,7 @@ class SharedFiles:
         right: str,
         name: str,
         size: int,
-        coming: _Coming,
+        coming: _ResumableTransfer,
         run: Callable[[dict[str, object]], Awaitable[None]],
     ) -> dict[str, object]:
         """Run a transfer while it is allowed, and write the outcome to the audit trail.
@@ -420,7 +432,7 @@ class SharedFiles:
         return fields
 
     async def _while_allowed(
-        self, node: NodeId, right: str, coming: _Coming, run: Callable[[], Awaitable[None]]
+        self, node: NodeId, right: str, coming: _ResumableTransfer, run: Callable[[], Awaitable[None]]
     ) -> None:
         if why := self._permission.refusal(node, right):
             raise FileRefusedError(why)
@@ -428,8 +440,8 @@ class SharedFiles:
 
             async def watch() -> None:
                 why = await self._permission.refused(node, right)
-                with trio.move_on_after(LAST_WORD_S):
-                    await coming.line.send_json(Said.NO, why)
+                with trio.move_on_after(GOODBYE_S):
+                    await coming.line.send_json(SharingMessageKind.NO, why)
                 raise FileRefusedError(why)
 
             nursery.start_soon(watch)
@@ -437,13 +449,13 @@ class SharedFiles:
             nursery.cancel_scope.cancel()
 
 
-def _shown(name: str) -> str:
+def _display_name(name: str) -> str:
     """Return a file name as shown to guests. Names on disk need not be valid UTF-8."""
     return name.encode(errors="surrogateescape").decode(errors="replace")
 
 
 @contextmanager
-def _said(what: str) -> Iterator[None]:
+def _translate_os_errors(what: str) -> Iterator[None]:
     """Convert an OSError to a FileRefusedError whose message discloses no path to the guest."""
     try:
         yield

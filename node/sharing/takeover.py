@@ -6,18 +6,18 @@ from pathlib import Path
 from consensus.ids import SessionId
 from node.config import Home
 from node.sessions.open_home import is_recording
-from node.sessions.pause_control import END, word
+from node.sessions.pause_control import END, read_word
 from node.sharing.protocol import GUESTS
 
 
-def stay(home: Home, folder: Path, display: str, *, alone: bool = False) -> list[SessionId]:
+def take_over_display(home: Home, folder: Path, display: str, *, alone: bool = False) -> list[SessionId]:
     """End this node's other sessions that share `display`, or with `alone` any display. Return their IDs."""
     display, ended = display.removesuffix(".0"), list[SessionId]()
     (folder / "display").write_text(display)
     for other in home.journal_directories():
         if other == folder or not (other / GUESTS).exists() or not is_recording(other):
             continue
-        if alone or word(other / "display") == display:
+        if alone or read_word(other / "display") == display:
             with suppress(OSError):  # it has just ended
                 (other / "wanted").write_text(END)
                 ended.append(SessionId(bytes.fromhex(other.name)))

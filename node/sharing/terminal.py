@@ -8,9 +8,9 @@ from typing import Any, Final
 
 import trio
 
-from node.console import Console, clock, moment, size
+from node.console import Console, clock, format_time, size
 from node.exits import CommandError
-from node.sharing.host_commands import DeskOrder, DeskOrders, typed
+from node.sharing.host_commands import HostCommand, HostCommandHandler, parse_command
 from node.sharing.permissions import COPY, PASTE
 
 HELP: Final = """allow            let guests use keyboard and mouse, or name other rights:
@@ -30,7 +30,9 @@ Ctrl-C           end the session"""
 class OwnerTerminal:
     """The owner's terminal. `status` returns the recording's status line, which `who` prints first."""
 
-    def __init__(self, orders: DeskOrders, console: Console, status: Callable[[], str], now: Callable[[], int]) -> None:
+    def __init__(
+        self, orders: HostCommandHandler, console: Console, status: Callable[[], str], now: Callable[[], int]
+    ) -> None:
         self._orders, self._console, self._status, self._now = orders, console, status, now
         self._accepts_yes = 0
         """The number of the question that `y` confirms, because no guest can have typed it."""
@@ -57,12 +59,14 @@ class OwnerTerminal:
         orders, question = self._orders, self._orders.confirmations.pending
         if line == "who":
             self._list_guests()
-        elif order := typed(line):
+        elif order := parse_command(line):
             if "confirmation" in await orders.execute(order._replace(interactive=is_interactive)):
                 self._ask()
         elif question is not None and is_interactive:
             code = question.code if line in {"y", "yes"} and question.number == self._accepts_yes else line
-            await orders.execute(DeskOrder("cancel") if line in {"", "n", "no"} else DeskOrder("confirm", code=code))
+            await orders.execute(
+                HostCommand("cancel") if line in {"", "n", "no"} else HostCommand("confirm", code=code)
+            )
         elif line:
             self._console.say(HELP if line in {"help", "?"} else f"{HELP}\n“{line[:40]}” is not one of these commands.")
 
@@ -82,7 +86,9 @@ class OwnerTerminal:
         self._console.say(self._status())
         for guest in self._orders.desk.guests:
             since = clock((self._now() - guest.since) / 1000)
-            self._console.say(f"  {guest.title}  since {since}  {guest.connection_summary}{'  observer' * guest.watches}")
+            self._console.say(
+                f"  {guest.title}  since {since}  {guest.connection_summary}{'  observer' * guest.watches}"
+            )
         self._console.say(self._orders.describe_rights())
 
 
@@ -97,7 +103,7 @@ async def _read_line() -> str:
     return line
 
 
-def event_sentence(kind: str, fields: Mapping[str, Any]) -> str:
+def describe_event(kind: str, fields: Mapping[str, Any]) -> str:
     """Describe a line of the audit trail for the owner; empty for those that need no message."""
     node = str(fields.get("node", ""))[:12]
     match kind:
@@ -113,7 +119,7 @@ def event_sentence(kind: str, fields: Mapping[str, Any]) -> str:
             return f"{node} asks for the {what}: `allow {right}`, `allow {right} once`, or do nothing."
         case "agreement":
             return (
-                f"{node} may reconnect until {moment(int(fields['until']))}; "
+                f"{node} may reconnect until {format_time(int(fields['until']))}; "
                 "use `lucid-node again` to end the agreement."
             )
         case "again":

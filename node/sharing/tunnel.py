@@ -11,20 +11,20 @@ from node.exits import CommandError
 from node.net.nursery import bare_nursery
 from node.sharing.invitation import Invitation
 
-Asked = Callable[[str, dict[str, Any], int | None], dict[str, Any]]
+DaemonCaller = Callable[[str, dict[str, Any], int | None], dict[str, Any]]
 """Calls this node's daemon, optionally passing a file descriptor. Blocks, and raises CommandError."""
 REASON_S = 2.0
 """Time allowed for the daemon to report why the desktop is unreachable."""
 
 
-def where(invitation: Invitation) -> dict[str, Any]:
+def tunnel_target(invitation: Invitation) -> dict[str, Any]:
     """Return the daemon call's arguments that identify an invitation's desktop."""
-    addresses = [one.hex() for one in invitation.addresses]
+    addresses = [address.hex() for address in invitation.addresses]
     return {"node": invitation.host.hex(), "session": invitation.session.hex(), "addresses": addresses}
 
 
 @asynccontextmanager
-async def passage(ask: Asked, place: Mapping[str, Any]) -> AsyncIterator[trio.SocketStream]:
+async def open_tunnel(ask: DaemonCaller, place: Mapping[str, Any]) -> AsyncIterator[trio.SocketStream]:
     """Open the stream until the context exits. Raises the daemon's CommandError if the desktop is unreachable."""
     ours, theirs = socket.socketpair()
     failed, carried = list[CommandError](), trio.Event()

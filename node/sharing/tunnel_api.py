@@ -19,17 +19,17 @@ from consensus.ids import Digest, Millis, Network, NodeId, SessionId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
 from node.config import Home
-from node.control.client import short_name
+from node.control.client import short_socket_path
 from node.control.declaration import NoFields
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.net.addresses import AddressBook
 from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm
 from node.sessions.open_home import is_recording
 from node.sharing import calls
 from node.sharing.calls import AgreeArguments, ConsentArguments, NodeSignature, SeenArguments, VisitArguments
-from node.sharing.desktop_api import SharedDesks
-from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, DeskMessage, Said
+from node.sharing.desktop_api import DesktopApi
+from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, SharingMessage, SharingMessageKind
 from node.sharing.reconnect_grants import DOMAIN, GuestAgreement
 from node.sharing.rendezvous import Rendezvous
 from node.sharing.view_receipts import SeenFrames
@@ -48,7 +48,7 @@ OVER: Final = {
 }
 
 
-class Visiting:
+class TunnelApi:
     """The tunnel's outgoing and incoming ends."""
 
     def __init__(self, home: Home, keys: KeyPair, swarm: Swarm, book: AddressBook, rendezvous: Rendezvous) -> None:
@@ -61,9 +61,9 @@ class Visiting:
         for door, protocol in PROTOCOLS.items():
             swarm.serve_streams(protocol, partial(self._serve_guest, door), STREAMS_A_PEER)
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers used by `connect`, and those for locally shared desktops."""
-        SharedDesks(self._home).register(control)
+        DesktopApi(self._home).register(control)
         control.register(calls.VISIT, self.visit)
         control.register(calls.CONSENT, self.consent)
         control.register(calls.SEEN, self.sign_receipt)
@@ -80,14 +80,14 @@ class Visiting:
         addresses = request.args.get("addresses", [])
         ours = trio.SocketStream(trio.socket.from_stdlib_socket(socket.socket(fileno=request.take_fd())))
         async with ours:
-            self._book.add_reported(NodeId(node), [bytes.fromhex(one) for one in addresses])
+            self._book.add_reported(NodeId(node), [bytes.fromhex(address) for address in addresses])
             try:
                 stream = await self._reach(NodeId(node), SessionId(session), protocol)
             except (PeerUnreachableError, PeerRejectedError) as error:
                 raise UnavailableError(f"the desktop's node {node.hex()[:12]} is unreachable: {error}") from error
             with suppress(PeerUnreachableError):
                 await stream.write(session)
-            await _carry(ours, stream)
+            await _relay(ours, stream)
         return {}
 
     async def _reach(self, node: NodeId, session: SessionId, protocol: str) -> PeerStream:
@@ -144,17 +144,17 @@ class Visiting:
             doors = [one for one in shared if one.exists()]
             place = max(doors, key=lambda one: one.stat().st_ctime_ns, default=place)
         try:
-            with short_name(place) as path:
+            with short_socket_path(place) as path:
                 async with self._room, await trio.open_unix_socket(path) as desk:
                     await desk.send_all(stream.peer)
-                    await _carry(desk, stream)
+                    await _relay(desk, stream)
         except OSError:  # no process is listening on the socket
             with suppress(PeerUnreachableError):
-                await stream.write(DeskMessage(Said.NO, json.dumps(OVER[door]).encode()).pack())
+                await stream.write(SharingMessage(SharingMessageKind.NO, json.dumps(OVER[door]).encode()).pack())
         await stream.aclose()
 
 
-async def _carry(ours: trio.SocketStream, theirs: PeerStream) -> None:
+async def _relay(ours: trio.SocketStream, theirs: PeerStream) -> None:
     """Relay data in both directions until either side closes."""
     async with trio.open_nursery() as nursery:
 

@@ -106,7 +106,7 @@ class GuestReceipt(NamedTuple):
         return verify(self.node, self.signature, "seen", network, pack(self.seen))
 
 
-def checked_receipt(node: NodeId, opening: Opening, said: Any) -> dict[str, Any] | None:
+def verify_view_receipt(node: NodeId, opening: Opening, said: Any) -> dict[str, Any] | None:
     """Return the audit trail's fields for a receipt that a guest has sent, or None if its signature is wrong."""
     digest, signature = Digest(bytes.fromhex(said["digest"])), bytes.fromhex(said["signature"])
     first, last, count = (int(said[name]) for name in ("first", "last", "frames"))
@@ -132,7 +132,7 @@ def frames(video: Iterable[bytes]) -> Iterator[Frame]:
         head = data if name == b"moof" else b""
 
 
-class Sight(NamedTuple):
+class ViewCount(NamedTuple):
     """The number of frames that a guest signed for, and how many of them match the recording."""
 
     signed: int
@@ -153,22 +153,24 @@ def receipts(trail: Iterable[bytes], session: SessionId) -> Iterator[GuestReceip
             yield GuestReceipt(NodeId(bytes.fromhex(event["node"])), seen, signature)
 
 
-def compared(signed: Iterable[GuestReceipt], recorded: Sequence[Frame], network: Network) -> dict[NodeId, Sight]:
+def compare_receipts(
+    signed: Iterable[GuestReceipt], recorded: Sequence[Frame], network: Network
+) -> dict[NodeId, ViewCount]:
     """Compare each guest's receipts with the recorded frames. A receipt with a bad signature matches no frames."""
-    found = dict[NodeId, Sight]()
+    found = dict[NodeId, ViewCount]()
     for one in signed:
-        seen, before = one.seen, found.get(one.node, Sight(0, 0))
+        seen, before = one.seen, found.get(one.node, ViewCount(0, 0))
         first, last = (bisect(recorded, at, key=lambda frame: frame.at) for at in (seen.first - 1, seen.last))
         digest = blake3(b"".join([frame.digest for frame in recorded[first:last]])).digest()
         is_same = (last - first, digest) == (seen.frames, seen.digest) and one.is_signed(network)
-        found[one.node] = Sight(before.signed + seen.frames, before.same + is_same * seen.frames)
+        found[one.node] = ViewCount(before.signed + seen.frames, before.same + is_same * seen.frames)
     return found
 
 
-def guests_sights(recording: Recording) -> dict[NodeId, Sight]:
+def count_guest_views(recording: Recording) -> dict[NodeId, ViewCount]:
     """Compare the receipts and frames of a decryptable recording. Raises DamagedChunkError."""
     opening = recording.opening
     if Stream.AUDIT not in opening.streams:
         return {}
     signed = receipts(recording.plain(Stream.AUDIT), opening.session)
-    return compared(signed, [*frames(recording.plain(Stream.VIDEO))], opening.network)
+    return compare_receipts(signed, [*frames(recording.plain(Stream.VIDEO))], opening.network)

@@ -24,16 +24,22 @@ from consensus.encoding import MalformedError
 from consensus.ids import Network
 from node.exits import CheckFailedError, CommandError
 from node.log import EventLog
-from node.net.http import Begun, HttpConnection, NoHttp
+from node.net.http import HttpConnection, NoHttp, PrefixedStream
 from node.net.nursery import bare_nursery
-from node.net.serving import Serving
+from node.net.serving import ConnectionServer
 from node.sharing.guest_files import FILES, GuestFiles
 from node.sharing.invitation import Invitation
-from node.sharing.policy import in_words
-from node.sharing.protocol import GUEST_BYTES_MAX, BadMessageError, DeskMessage, DeskMessages, Said
-from node.sharing.tunnel import Asked, passage, where
+from node.sharing.policy import describe_policy
+from node.sharing.protocol import (
+    GUEST_BYTES_MAX,
+    BadMessageError,
+    SharingMessage,
+    SharingMessageKind,
+    SharingMessageReader,
+)
+from node.sharing.tunnel import DaemonCaller, open_tunnel, tunnel_target
 from node.sharing.view_receipts import ReceiptBudget, SeenFrames, ShownFrames
-from pipeline.proofs.policy import checked_policy
+from pipeline.proofs.policy import verify_policy
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
 
 CONNECTIONS_MAX: Final = 32
@@ -42,7 +48,9 @@ RECEIPT_S: Final = 5.0
 TRY_AGAIN: Final = 1013
 REASON_BYTES_MAX: Final = 123
 """The maximum length of a WebSocket close reason."""
-FROM_PAGE: Final = frozenset({Said.RDP, Said.INPUT, Said.PASTE, Said.ASK})
+FROM_PAGE: Final = frozenset(
+    {SharingMessageKind.RDP, SharingMessageKind.INPUT, SharingMessageKind.PASTE, SharingMessageKind.ASK}
+)
 DECLINED: Final = (
     "you did not agree to the policy of this desktop, so nothing was signed: connect again if you change your mind"
 )
@@ -80,13 +88,15 @@ class Visit:
     way = b""
     """The suffix of the HELLO message, which selects the kind of viewer."""
 
-    def __init__(self, ask: Asked, invitation: Invitation, print_line: Callable[..., None], agree: Agree) -> None:
+    def __init__(
+        self, ask: DaemonCaller, invitation: Invitation, print_line: Callable[..., None], agree: Agree
+    ) -> None:
         self._ask, self._invitation, self._print, self._agree = ask, invitation, print_line, agree
         self._token = secrets.token_urlsafe(16)
         self._port, self._network = 0, ""
         self._telling = trio.Lock()
         self._page: Page | None = None
-        self._files = GuestFiles(partial(passage, ask, where(invitation)), self._send_to_page)
+        self._files = GuestFiles(partial(open_tunnel, ask, tunnel_target(invitation)), self._send_to_page)
         self.name = ""
         """The display name that the owner sees."""
         self._newest, self._one_page = trio.CancelScope(), trio.Lock()
@@ -110,7 +120,7 @@ class Visit:
         """Serve the page until cancelled."""
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=CONNECTIONS_MAX)
         self._port = listener.socket.getsockname()[1]
-        await Serving(EventLog(), CONNECTIONS_MAX).run(listener, self._serve, task_status=task_status)
+        await ConnectionServer(EventLog(), CONNECTIONS_MAX).run(listener, self._serve, task_status=task_status)
 
     async def _serve(self, stream: trio.SocketStream) -> None:
         with suppress(NoHttp, trio.BrokenResourceError):
@@ -132,7 +142,7 @@ class Visit:
                 while await connection.part():
                     pass
                 if name == "desk" and headers.get("upgrade", "").lower() == "websocket":
-                    await self._show(Begun(stream, connection.read))
+                    await self._show(PrefixedStream(stream, connection.read))
                     return
                 name = name or "index.html"
                 if name not in {one.name for one in PAGE.iterdir()}:
@@ -143,7 +153,7 @@ class Visit:
                 if not await connection.answer(200, page, more, kind=KINDS[Path(name).suffix]):
                     return
 
-    async def _show(self, stream: Begun) -> None:
+    async def _show(self, stream: PrefixedStream) -> None:
         """Serve one page's WebSocket, relaying to the desktop until either side closes."""
         with suppress(ConnectionClosed, ConnectionRejected, HandshakeError, trio.BrokenResourceError):
             async with bare_nursery() as nursery:
@@ -173,22 +183,22 @@ class Visit:
     async def _from_page(self, said: bytes, page: Page, desk: trio.SocketStream, run: ShownFrames) -> SeenFrames | None:
         """Handle a message of the page; return a run of visible frames that it has ended."""
         kind, content = said[0], said[1:]
-        if kind == Said.CONSENT:
+        if kind == SharingMessageKind.CONSENT:
             self.agreed.set()
-        elif kind == Said.NO:
+        elif kind == SharingMessageKind.NO:
             await self._leave(DECLINED, page)
-        elif kind == Said.HELLO:
+        elif kind == SharingMessageKind.HELLO:
             self.name = content.decode(errors="replace")
-            await self._send_to_desktop(desk, DeskMessage(Said.HELLO, content))
-        elif kind == Said.SHOWN:
-            await self._send_to_desktop(desk, DeskMessage(Said.SHOWN, content[:4]))
+            await self._send_to_desktop(desk, SharingMessage(SharingMessageKind.HELLO, content))
+        elif kind == SharingMessageKind.SHOWN:
+            await self._send_to_desktop(desk, SharingMessage(SharingMessageKind.SHOWN, content[:4]))
             return run.record_shown(int.from_bytes(content, "big")) if len(content) == 4 else run.end()
         elif kind in FROM_PAGE:
-            await self._send_to_desktop(desk, DeskMessage(Said(kind), content))
+            await self._send_to_desktop(desk, SharingMessage(SharingMessageKind(kind), content))
         return None
 
     async def _relay(self, page: Page) -> None:
-        async with passage(self._ask, where(self._invitation)) as desk, bare_nursery() as nursery:
+        async with open_tunnel(self._ask, tunnel_target(self._invitation)) as desk, bare_nursery() as nursery:
             run = ShownFrames(self._invitation.session)
 
             async def up() -> None:
@@ -213,21 +223,23 @@ class Visit:
             nursery.start_soon(up)
             nursery.start_soon(sign)
             with suppress(trio.BrokenResourceError):
-                await self._send_to_desktop(desk, DeskMessage(Said.HELLO, self._invitation.secret + self.way))
-                async for message in DeskMessages(desk.receive_some, PIECE_BYTES_MAX):
-                    if message.kind is Said.FRAME:
+                await self._send_to_desktop(
+                    desk, SharingMessage(SharingMessageKind.HELLO, self._invitation.secret + self.way)
+                )
+                async for message in SharingMessageReader(desk.receive_some, PIECE_BYTES_MAX):
+                    if message.kind is SharingMessageKind.FRAME:
                         run.record_received(int.from_bytes(message.content[:4], "big"), message.content[4:])
-                    if message.kind is Said.AGAIN:
+                    if message.kind is SharingMessageKind.AGAIN:
                         nursery.start_soon(self._accept_reconnect_offer, page)
                     else:
                         await self._from_desktop(message, page, desk)
-                    if message.kind is Said.NO and (ended := run.end()):
+                    if message.kind is SharingMessageKind.NO and (ended := run.end()):
                         await self._sign(ended, desk)
             nursery.cancel_scope.cancel()
 
-    async def _from_desktop(self, message: DeskMessage, page: Page, desk: trio.SocketStream) -> None:
+    async def _from_desktop(self, message: SharingMessage, page: Page, desk: trio.SocketStream) -> None:
         match message.kind:
-            case Said.TERMS:
+            case SharingMessageKind.TERMS:
                 facts = json.loads(message.content)
                 if facts["session"] != self._invitation.session.hex():
                     raise CheckFailedError(
@@ -240,16 +252,18 @@ class Visit:
                     await self.agreed.wait()
                     self._agreed_policy = facts["policy"]
                 signed = await self._call_daemon("consent", facts)
-                await self._send_to_desktop(desk, DeskMessage(Said.CONSENT, bytes.fromhex(signed["signature"])))
+                await self._send_to_desktop(
+                    desk, SharingMessage(SharingMessageKind.CONSENT, bytes.fromhex(signed["signature"]))
+                )
                 return
-            case Said.WELCOME:
+            case SharingMessageKind.WELCOME:
                 self._network = json.loads(message.content)["network"]
                 self._print("Connected. The session is recorded, and your node has signed the notice.")
                 if self.name:
-                    await self._send_to_desktop(desk, DeskMessage(Said.HELLO, self.name.encode()))
-            case Said.RIGHTS:
+                    await self._send_to_desktop(desk, SharingMessage(SharingMessageKind.HELLO, self.name.encode()))
+            case SharingMessageKind.RIGHTS:
                 self._rights(json.loads(message.content))
-            case Said.NO:
+            case SharingMessageKind.NO:
                 await self._leave(json.loads(message.content), page)
                 return
             case _:
@@ -266,25 +280,25 @@ class Visit:
         except (CommandError, OSError) as error:
             sentence = f"The desktop's owner offered to let you reconnect later, but the agreement failed: {error}"
         self._print(sentence)
-        await page.send_message(bytes((Said.AGAIN,)) + json.dumps(sentence).encode())
+        await page.send_message(bytes((SharingMessageKind.AGAIN,)) + json.dumps(sentence).encode())
 
     async def consent(self, words: Sequence[str], page: Page) -> None:
         """Ask the guest to accept the policy. `agreed` is set on acceptance."""
-        await page.send_message(bytes((Said.TERMS,)) + json.dumps(words, ensure_ascii=False).encode())
+        await page.send_message(bytes((SharingMessageKind.TERMS,)) + json.dumps(words, ensure_ascii=False).encode())
 
     def _policy(self, facts: dict[str, Any]) -> Sequence[str]:
         """Describe the policy for the guest. Raises CheckFailedError if it is not the one that the node would sign."""
         named, network = bytes.fromhex(facts["policy"]), Network(bytes.fromhex(facts["network"]))
         try:
-            policy = checked_policy(bytes.fromhex(facts["signed"]), named, self._invitation.host, network)
+            policy = verify_policy(bytes.fromhex(facts["signed"]), named, self._invitation.host, network)
         except (KeyError, ValueError, MalformedError):
             raise CheckFailedError(UNKNOWN) from None
-        return [*in_words(policy)]
+        return [*describe_policy(policy)]
 
     async def _leave(self, why: str, page: Page) -> None:
         """End the visit permanently."""
         self.refusal = why
-        await page.send_message(bytes((Said.NO,)) + json.dumps(why).encode())
+        await page.send_message(bytes((SharingMessageKind.NO,)) + json.dumps(why).encode())
         self.ended.set()
 
     async def _send_to_page(self, kind: bytes, facts: dict[str, Any]) -> None:
@@ -293,7 +307,7 @@ class Visit:
             if self._page is not None:
                 await self._page.send_message(kind + json.dumps(facts).encode())
 
-    async def _send_to_desktop(self, desk: trio.SocketStream, message: DeskMessage) -> None:
+    async def _send_to_desktop(self, desk: trio.SocketStream, message: SharingMessage) -> None:
         async with self._telling:
             await desk.send_all(message.pack())
 
@@ -302,7 +316,7 @@ class Visit:
         of = {"session": seen.session.hex(), "network": self._network}
         facts = {"first": seen.first, "last": seen.last, "frames": seen.frames, "digest": seen.digest.hex()}
         signature = (await self._call_daemon("seen", of | facts))["signature"]
-        receipt = DeskMessage(Said.RECEIPT, json.dumps(facts | {"signature": signature}).encode())
+        receipt = SharingMessage(SharingMessageKind.RECEIPT, json.dumps(facts | {"signature": signature}).encode())
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             await self._send_to_desktop(desk, receipt)
 

@@ -54,8 +54,8 @@ async def fresh_desktop(display: str, home: Path, warn: Callable[[str], None]) -
     )
     if manager is None or terminal is None:
         raise UnavailableError("a fresh desktop needs a window manager and a terminal: apt-get install openbox xterm")
-    wall = _wall(home)
-    if not await _holds(wall):
+    wall = _sandbox_command(home)
+    if not await _can_sandbox(wall):
         warn(
             "Programs that guests start on this desktop may outlive it and can access this node's files: "
             + (FORBIDDEN if shutil.which("bwrap") else "apt-get install bubblewrap")
@@ -78,7 +78,7 @@ def _paint(display: str) -> None:
     connection.close()
 
 
-def _wall(home: Path) -> list[str]:
+def _sandbox_command(home: Path) -> list[str]:
     """Return the command prefix that runs a command in the sandbox."""
     wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc"]
     if os.path.isdir(RUNTIME):
@@ -86,7 +86,7 @@ def _wall(home: Path) -> list[str]:
     return [*wall, "--tmpfs", str(home.resolve()), "--"]
 
 
-async def _holds(wall: Sequence[str]) -> bool:
+async def _can_sandbox(wall: Sequence[str]) -> bool:
     """Return whether the sandbox can be created on this system."""
     if shutil.which(wall[0]) is None:
         return False

@@ -14,10 +14,10 @@ from typing import Final
 import trio
 
 from node.sharing.wayland_input import SEAT, session_of
-from node.sharing.x11_clipboard import PICTURE, TEXT, Clipboard, forms, most
+from node.sharing.x11_clipboard import PICTURE, TEXT, Clipboard, size_limit, with_aliases
 from pipeline.sources.display import NoDisplayError
-from pipeline.sources.viewport import X_SESSION, Portion
-from pipeline.sources.wayland import WaylandSession, packed_text, text_in
+from pipeline.sources.viewport import X_SESSION, CaptureTarget
+from pipeline.sources.wayland import WaylandSession, pack_string, unpack_string
 
 CONTROL: Final = "zwlr_data_control_manager_v1"
 TEXTS: Final = ("text/plain;charset=utf-8", "UTF8_STRING", "text/plain")
@@ -39,7 +39,7 @@ class _Selection(WaylandSession):
         self._device = self._source = self._copied = 0
         self._offered = dict[str, bytes]()
         self.copies = self.fetches = 0
-        super().__init__(path, Portion("", ""))
+        super().__init__(path, CaptureTarget("", ""))
 
     def _begin(self) -> None:
         if not all(self._globals.values()):
@@ -50,16 +50,16 @@ class _Selection(WaylandSession):
         self._round_trip()
         self._copied = 0  # never share what was copied before the session
 
-    def _select_output(self, _portion: Portion) -> int:
+    def _select_output(self, _portion: CaptureTarget) -> int:
         """Select no monitor: the clipboard belongs to the whole session."""
         return 0
 
     def own(self, what: Mapping[str, bytes]) -> None:
         """Offer this content for pasting, under all equivalent type names."""
-        self._offered, self._source = forms(what), self._new()
+        self._offered, self._source = with_aliases(what), self._new()
         self._send(self._control, 0, struct.pack("=I", self._source))
         for name in (*self._offered, OURS):
-            self._send(self._source, 0, packed_text(name))
+            self._send(self._source, 0, pack_string(name))
         self._send(self._device, 0, struct.pack("=I", self._source))
         self._round_trip()  # the paste keystroke comes over another connection and must not overtake this
 
@@ -73,10 +73,10 @@ class _Selection(WaylandSession):
         if not is_wanted or kind is None or OURS in kinds:
             return []
         reading, writing = os.pipe()
-        self._send(copied, 0, packed_text(kind), writing)
+        self._send(copied, 0, pack_string(kind), writing)
         os.close(writing)
         what = PICTURE if kind == PICTURE else TEXT
-        found = _read(reading, most(what))
+        found = _read(reading, size_limit(what))
         os.close(reading)
         return [(what, found)]
 
@@ -86,14 +86,14 @@ class _Selection(WaylandSession):
                 self._offers[struct.unpack("=I", body)[0]] = []
             case self._device, 1:
                 self._copied = struct.unpack("=I", body)[0]
-                for former in [one for one in self._offers if one != self._copied]:
+                for former in [offer for offer in self._offers if offer != self._copied]:
                     del self._offers[former]
                     self._send(former, 1)
             case self._source, 0:
-                self._give(self._offered.get(text_in(body), b""), self._files.pop(0))
+                self._give(self._offered.get(unpack_string(body), b""), self._files.pop(0))
                 self.fetches += 1
             case _ if thing in self._offers:
-                self._offers[thing].append(text_in(body))
+                self._offers[thing].append(unpack_string(body))
             case _:
                 super()._event(thing, opcode, body)
 
@@ -127,7 +127,7 @@ class WaylandClipboard(Clipboard):
         return news
 
 
-def clipboard_of(display: str) -> Clipboard:
+def open_clipboard(display: str) -> Clipboard:
     """Open the clipboard of a display, using Wayland or X11 as required. Raises NoDisplayError."""
     session = session_of(display)
     return Clipboard(display) if session is None else WaylandClipboard(session)

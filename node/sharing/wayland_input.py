@@ -21,11 +21,11 @@ from node.sharing.input_queue import InputQueue
 from node.sharing.key_readers import KeyReaders
 from node.sharing.keysyms import FUNCTION_KEYS, VOID
 from node.sharing.spare_keys import LEARN_S, Slot, SpareKeys
-from node.sharing.x11_input import Hands
+from node.sharing.x11_input import InputInjector
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.monitors import Monitor, is_xwayland
-from pipeline.sources.viewport import X_SESSION, Portion
-from pipeline.sources.wayland import OUTPUT, WaylandSession, place
+from pipeline.sources.viewport import X_SESSION, CaptureTarget
+from pipeline.sources.wayland import OUTPUT, WaylandSession, find_socket
 
 SEAT, KEYBOARDS, POINTERS = "wl_seat", "zwp_virtual_keyboard_manager_v1", "zwlr_virtual_pointer_manager_v1"
 
@@ -104,7 +104,7 @@ class _Input(WaylandSession):
         self._sizes = dict[int, tuple[int, int]]()
         self._strokes = bytearray()
         """Unsent keystrokes. A compositor disconnects a busy program after a few hundred writes, however small."""
-        super().__init__(path, Portion(monitor, ""))
+        super().__init__(path, CaptureTarget(monitor, ""))
 
     @property
     def size(self) -> tuple[int, int]:
@@ -116,7 +116,9 @@ class _Input(WaylandSession):
     def _begin(self) -> None:
         if not all(self._globals.values()):
             raise NoDisplayError(f"the compositor of {self._name} does not support virtual input devices: {X_SESSION}")
-        seat, keyboards, pointers = (self._bind_global(name, self._globals[name][0]) for name in (SEAT, KEYBOARDS, POINTERS))
+        seat, keyboards, pointers = (
+            self._bind_global(name, self._globals[name][0]) for name in (SEAT, KEYBOARDS, POINTERS)
+        )
         self._keyboard, self._pointer = self._new(), self._new()
         self._send(keyboards, 0, struct.pack("=II", seat, self._keyboard))
         self._send(pointers, 2, struct.pack("=III", seat, self._output, self._pointer))
@@ -163,7 +165,7 @@ class _Input(WaylandSession):
         self._round_trip()
 
 
-class WaylandHands(Hands):
+class WaylandInputInjector(InputInjector):
     """Injects input into one monitor of a Wayland session."""
 
     def __init__(self, path: str, monitor: str = "", xwayland: str = "") -> None:
@@ -277,16 +279,16 @@ def session_of(display: str) -> str | None:
         connection.close()
         if not is_wayland:
             return None
-    if (session := place(display)) is None:
+    if (session := find_socket(display)) is None:
         raise NoDisplayError(f"the display {display} does not exist: use an X display name such as :0 or :1")
     return session
 
 
-def hands_of(display: str, monitor: str = "") -> Hands:
+def open_input_injector(display: str, monitor: str = "") -> InputInjector:
     """Create the input injector for a display, using Wayland or X11 as required. Raises NoDisplayError."""
     if (session := session_of(display)) is None:
-        return Hands(display, monitor)
-    return WaylandHands(session, monitor, display if ":" in display else "")
+        return InputInjector(display, monitor)
+    return WaylandInputInjector(session, monitor, display if ":" in display else "")
 
 
 def _level(modifiers: str) -> int | None:
@@ -295,7 +297,7 @@ def _level(modifiers: str) -> int | None:
 
 
 def _bits(modifiers: str) -> int:
-    return sum(BITS[one] for one in set(modifiers) if one in BITS)
+    return sum(BITS[modifier] for modifier in set(modifiers) if modifier in BITS)
 
 
 def _now() -> int:

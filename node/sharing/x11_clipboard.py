@@ -18,7 +18,7 @@ TEXT_BYTES_MAX: Final = 200_000
 PICTURE_BYTES_MAX: Final = 16 << 20
 PIECE_BYTES: Final = TEXT_BYTES_MAX
 """The size of one INCR piece. X accepts requests of up to 256 KiB."""
-GOING_MAX: Final = 16
+TRANSFERS_MAX: Final = 16
 """Maximum concurrent INCR transfers to programs."""
 
 TEXT, PICTURE, FILES = "UTF8_STRING", "image/png", "text/uri-list"
@@ -27,17 +27,17 @@ _ALSO: Final = {TEXT: ("STRING", "text/plain;charset=utf-8", "text/plain")}
 
 PASTE_WAIT_S: Final = 2.0
 """How long later keys wait for a program to fetch what a guest has pasted."""
-LOOK_S: Final = 0.5
+POLL_S: Final = 0.5
 SETTLE_S: Final = 0.05
 """Delay before requesting a new selection. Some programs announce it twice and answer one request at a time."""
 
 
-def most(kind: str) -> int:
+def size_limit(kind: str) -> int:
     """Return the size limit for a content type, in bytes."""
     return PICTURE_BYTES_MAX if kind == PICTURE else TEXT_BYTES_MAX
 
 
-def forms(what: Mapping[str, bytes]) -> dict[str, bytes]:
+def with_aliases(what: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return the content under all the type names by which programs request it."""
     return {name: data for kind, data in what.items() for name in (kind, *_ALSO.get(kind, ()))}
 
@@ -104,12 +104,12 @@ class Clipboard:
                 changed()
             for kind, data in news:
                 if data is None:
-                    refused(most(kind))
+                    refused(size_limit(kind))
                 elif kind == TEXT:
                     copied(data.decode(errors="replace"))
                 elif pictured is not None:
                     pictured(data)
-            with trio.move_on_after(LOOK_S):  # `put` may have consumed our events
+            with trio.move_on_after(POLL_S):  # `put` may have consumed our events
                 await trio.lowlevel.wait_readable(self._display.fileno())
 
     def close(self) -> None:
@@ -121,7 +121,7 @@ class Clipboard:
         return await trio.to_thread.run_sync(act, limiter=self._one_at_a_time, abandon_on_cancel=True)
 
     def _own(self, what: Mapping[str, bytes]) -> None:
-        self._offered = {self._display.intern_atom(name): data for name, data in forms(what).items()}
+        self._offered = {self._display.intern_atom(name): data for name, data in with_aliases(what).items()}
         self._is_unfetched = True
         self._window.set_selection_owner(self._clipboard, X.CurrentTime)
         self._display.sync()  # the paste keystroke comes over another connection and must not overtake this
@@ -170,18 +170,18 @@ class Clipboard:
         if not happened.property:
             return ()
         kind = PICTURE if happened.target == self._picture else TEXT
-        reply = self._window.get_property(self._here, X.AnyPropertyType, 0, most(kind) // 4 + 1)
+        reply = self._window.get_property(self._here, X.AnyPropertyType, 0, size_limit(kind) // 4 + 1)
         if reply is None:
             return ()
         if reply.property_type == self._incr:
-            if [*reply.value[:1]] > [most(kind)]:  # some programs do not announce a size
+            if [*reply.value[:1]] > [size_limit(kind)]:  # some programs do not announce a size
                 return [(kind, None)]
             self._coming = kind, bytearray()
         self._window.delete_property(self._here)
         if self._coming:
             return ()
         data = bytes(reply.value)
-        return [(kind, data if len(data) <= most(kind) and not reply.bytes_after else None)]
+        return [(kind, data if len(data) <= size_limit(kind) and not reply.bytes_after else None)]
 
     def _continue_transfer(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
         """Continue an incoming or outgoing INCR transfer."""
@@ -195,7 +195,7 @@ class Clipboard:
         reply = self._window.get_full_property(self._here, X.AnyPropertyType)
         if reply is not None and len(reply.value):
             data += bytes(reply.value)
-            if len(data) > most(kind):
+            if len(data) > size_limit(kind):
                 self._coming = None
                 return [(kind, None)]
             self._window.delete_property(self._here)
@@ -220,7 +220,7 @@ class Clipboard:
             to.change_attributes(event_mask=X.PropertyChangeMask)
             to.change_property(place, self._incr, 32, [len(data)])
             self._going[to.id, place] = to, asked.target, memoryview(data)
-            if len(self._going) > GOING_MAX:
+            if len(self._going) > TRANSFERS_MAX:
                 del self._going[next(iter(self._going))]
         to.send_event(
             event.SelectionNotify(

@@ -17,7 +17,7 @@ from node.sharing.key_readers import KeyReaders
 from node.sharing.owner_activity import OwnerActivity
 from node.sharing.x11_keyboard import XKeyboard
 from pipeline.sources.display import NoDisplayError, open_display
-from pipeline.sources.monitors import Monitor, chosen, monitors
+from pipeline.sources.monitors import Monitor, monitors, select_monitor
 
 SIDE_MAX: Final = 0x7FFF
 """The maximum width and height of a screen in the X protocol."""
@@ -25,7 +25,7 @@ CLOSING_S: Final = 3.0
 """How long busy programs get to read the last spare keys before their mappings are removed."""
 
 
-class Hands(InputQueue):
+class InputInjector(InputQueue):
     """Injects input into one X display. All methods block briefly."""
 
     def __init__(self, display: str, monitor: str = "") -> None:
@@ -64,7 +64,7 @@ class Hands(InputQueue):
         if not self._monitor:
             return 0, 0, SIDE_MAX, SIDE_MAX
         try:
-            return chosen(monitors(self._display), self._monitor, self._name)[1:5]
+            return select_monitor(monitors(self._display), self._monitor, self._name)[1:5]
         except NoDisplayError:  # it was unplugged
             return None
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import lmdb
 
-from node.store.compaction import has_room, successor_of, take_place
+from node.store.compaction import has_space, install_successor, successor_of
 from node.store.integrity import DATA
 from node.store.residency import Residency
 
@@ -73,7 +73,7 @@ class LmdbRows:
     def begin_successor(self, expected: int) -> bool:
         """Start a successor database of about `expected` bytes. Return False if the disk has no space for it."""
         self.drop_successor()
-        if not has_room(self._path, expected):
+        if not has_space(self._path, expected):
             return False
         self._next = _environment(successor_of(self._path), self._options | {"sync": False})
         return True
@@ -81,7 +81,7 @@ class LmdbRows:
     def add_to_successor(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
         """Add rows to the successor. Raises OSError already when space is low, because other writers need the rest."""
         assert self._next is not None
-        if not has_room(self._path, 0):
+        if not has_space(self._path, 0):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self._path))
         _write(self._next, rows, self._options)
 
@@ -108,7 +108,7 @@ class LmdbRows:
             os.close(self._lock)
         self._next = self._lock = None
         try:
-            self._lock = take_place(self._path)
+            self._lock = install_successor(self._path)
         finally:
             self._env = _environment(self._path, self._options)
         if self._lock is None:
@@ -140,7 +140,7 @@ def _write(env: lmdb.Environment, rows: Iterable[tuple[bytes, bytes | None]], op
 @contextmanager
 def read_rows(path: Path) -> Iterator[LmdbRows]:
     """Open the rows in a directory read-only, beside the writing process. Raises OSError if there are none."""
-    with _opened(path, readonly=True, create=False, map_size=MAP_BYTES) as rows:  # they may grow while being read
+    with _open(path, readonly=True, create=False, map_size=MAP_BYTES) as rows:  # they may grow while being read
         yield rows
 
 
@@ -148,12 +148,12 @@ def read_rows(path: Path) -> Iterator[LmdbRows]:
 def open_rows(path: Path, *, map_bytes: int = MAP_BYTES) -> Iterator[LmdbRows]:
     """Open the rows in a directory, creating it if necessary. Raises OSError."""
     path.mkdir(mode=0o700, exist_ok=True)
-    with _opened(path, map_size=map_bytes, mode=0o600) as rows:
+    with _open(path, map_size=map_bytes, mode=0o600) as rows:
         yield rows
 
 
 @contextmanager
-def _opened(path: Path, **options: Any) -> Iterator[LmdbRows]:
+def _open(path: Path, **options: Any) -> Iterator[LmdbRows]:
     rows = LmdbRows(path, options)
     try:
         yield rows

@@ -14,7 +14,7 @@ from typing import Final
 
 import lmdb
 
-from node.store.integrity import DATA, cut_short
+from node.store.integrity import DATA, is_truncated
 from node.store.reading import free_bytes
 from pipeline.durable import sync
 
@@ -33,13 +33,13 @@ def successor_of(path: Path) -> Path:
     return folder
 
 
-def has_room(path: Path, wanted: int) -> bool:
+def has_space(path: Path, wanted: int) -> bool:
     """Return whether the disk has `wanted` bytes free in addition to the spare space."""
     disk = os.statvfs(path)
     return disk.f_bavail * disk.f_frsize >= wanted + SPARE_BYTES
 
 
-def take_place(path: Path) -> int | None:
+def install_successor(path: Path) -> int | None:
     """Replace a closed store's file with the complete one in `next`. Return None and change nothing if it has readers.
 
     Otherwise return a lock descriptor, to be closed once the store is. While it is open, LMDB treats this process as
@@ -61,7 +61,7 @@ def take_place(path: Path) -> int | None:
     return lock
 
 
-def compacted(path: Path) -> int | None:
+def compact_store(path: Path) -> int | None:
     """Compact a closed store if that is worthwhile and the disk has space for a copy.
 
     Return a lock descriptor, to be closed once the store is, or None if nothing was done.
@@ -72,14 +72,14 @@ def compacted(path: Path) -> int | None:
     if size < WORTH_BYTES:
         return None
     with lmdb.open(str(path), readonly=True, create=False) as env:
-        free = 0 if cut_short(env, path) else free_bytes(env)
-        if not is_worth_it(size, free) or not has_room(path, size - free):
+        free = 0 if is_truncated(env, path) else free_bytes(env)
+        if not should_compact(size, free) or not has_space(path, size - free):
             return None
         env.copy(str(successor_of(path)), compact=True)
     (path / "next" / DATA).chmod(0o600)
-    return take_place(path)
+    return install_successor(path)
 
 
-def is_worth_it(size: int, free: int) -> bool:
+def should_compact(size: int, free: int) -> bool:
     """Return whether a store with this size and free space is compacted when its node next starts."""
     return free >= max(WORTH_BYTES, size // 2)

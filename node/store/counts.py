@@ -76,7 +76,7 @@ def recount(txn: "lmdb.Transaction[bytes]", touched: Callable[[], None]) -> Coun
     return counts
 
 
-def counted(txn: "lmdb.Transaction[bytes]", table: str, touched: Callable[[], None] = lambda: None) -> int:
+def count_rows(txn: "lmdb.Transaction[bytes]", table: str, touched: Callable[[], None] = lambda: None) -> int:
     """Return the number of rows in a table; its keys are read only if the stored counts are out of date."""
     counts, name = stored_counts(txn), encode((table,))
     return _walk(txn, name, touched) if counts is None else counts[name]

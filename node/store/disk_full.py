@@ -23,7 +23,7 @@ LEAST_BYTES: Final = 1 << 20
 WAIT_S: Final = 5.0
 
 
-def take_ballast(file: Path) -> None:
+def create_ballast(file: Path) -> None:
     """Create the reserve file if it is missing and there is enough space. Failure is ignored."""
     free = free_bytes(file.parent)
     size = min(BALLAST_BYTES, free // 16)
@@ -37,7 +37,7 @@ def take_ballast(file: Path) -> None:
             os.close(descriptor)
 
 
-class PatientStore(LoggedStore):
+class BallastStore(LoggedStore):
     """A store whose commits survive a full disk while the reserve lasts. With `on_full` they then wait instead of
     failing.
     """
@@ -62,7 +62,7 @@ class PatientStore(LoggedStore):
                 raise
             ballast.unlink(missing_ok=True)
             opened = await cls.open(store, redo)
-        await trio.to_thread.run_sync(take_ballast, ballast)
+        await trio.to_thread.run_sync(create_ballast, ballast)
         opened._ballast, opened._on_full = ballast, on_full
         return opened
 

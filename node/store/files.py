@@ -27,7 +27,7 @@ from blake3 import blake3
 from consensus.ids import Digest
 from node.store import LegalHoldError, fanout
 from pipeline.durable import sync
-from pipeline.stores import NoSpaceError, free_bytes, said_full
+from pipeline.stores import NoSpaceError, free_bytes, translate_disk_full
 
 RESERVE_BYTES: Final = 64 << 20
 """The disk space left free for closing a recording, for the store's records, and for other programs."""
@@ -77,7 +77,7 @@ class ChunkFiles:
         """
         data = sealed.cast("B")
         path = self.path(digest)
-        with said_full(self._root):
+        with translate_disk_full(self._root):
             with self._lock:
                 self._root.mkdir(mode=0o700, exist_ok=True)
                 present = file_size(path) == len(data)
@@ -155,7 +155,9 @@ class ChunkFiles:
 
         Call this at startup, in the process that holds the store's lock: it would also remove a running writer's file.
         """
-        orphans = [path for path in _listed(self._root) if path.name.startswith(".") and path.name.endswith(".tmp")]
+        orphans = [
+            path for path in _list_directory(self._root) if path.name.startswith(".") and path.name.endswith(".tmp")
+        ]
         for path in orphans:
             path.unlink(missing_ok=True)
         return len(orphans)
@@ -192,13 +194,13 @@ class ChunkFiles:
 
     def _files(self) -> Iterator[tuple[Path, Digest | None]]:
         """Yield every file in order, with its digest, or with None if its path is not a valid chunk path."""
-        for folder in _listed(self._root):
+        for folder in _list_directory(self._root):
             if folder.name.endswith(".tmp"):
                 continue
             if not (_FOLDER.fullmatch(folder.name) and folder.is_dir()):
                 yield folder, None
                 continue
-            for path in _listed(folder):
+            for path in _list_directory(folder):
                 named = _NAME.fullmatch(path.name) and path.name.startswith(folder.name)
                 yield path, Digest(bytes.fromhex(path.name)) if named else None
 
@@ -308,7 +310,7 @@ def file_size(path: Path) -> int | None:
         return None
 
 
-def _listed(folder: Path) -> list[Path]:
+def _list_directory(folder: Path) -> list[Path]:
     try:
         return sorted(folder.iterdir())
     except FileNotFoundError:

@@ -47,7 +47,7 @@ from node.store.index_entry import KEY_ID_BYTES, derive_key
 from node.store.index_entry import LABEL as LABEL  # noqa: PLC0414 - released under this module
 from node.store.index_entry import IndexEntry as IndexEntry  # noqa: PLC0414
 from node.store.index_entry import Remark as Remark  # noqa: PLC0414
-from node.store.index_entry import told as told  # noqa: PLC0414
+from node.store.index_entry import entry_json as told  # noqa: PLC0414
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 KIND: Final = b"\x02"
@@ -89,7 +89,7 @@ class Index:
         self._updates: list[bytes] = []
         self._merged = dict[bytes, None]()
         self._heads = dict[bytes, None]()
-        self._waiting: dict[bytes, _Said] = {}
+        self._waiting: dict[bytes, _BodyContent] = {}
         self._blocked: dict[bytes, list[bytes]] = {}
         """The waiting bodies, by one body that each of them still needs."""
         self._changed = dict[SessionId, None]()
@@ -102,7 +102,7 @@ class Index:
 
     def _note_keys(self, root: str, event: MapEvent) -> None:
         for key in event.keys:  # type: ignore[attr-defined]
-            place = _place(key, 2 if root in _REMARKS else 1)
+            place = _parse_key(key, 2 if root in _REMARKS else 1)
             if place is not None:
                 self._changed[SessionId(place[0])] = None
                 if root in _REMARKS:
@@ -125,7 +125,7 @@ class Index:
         """
         if body[:1] != KIND:
             return False
-        name = named(body)
+        name = body_name(body)
         if name in self._merged or name in self._waiting:
             return True
         said = self._open(body)
@@ -153,13 +153,13 @@ class Index:
             raise MalformedError("an index body is truncated")
         key = self._keys.get(head[1:])
         try:
-            return None if key is None else _Said.read(key.open(body[_HEAD:], LABEL + head))
+            return None if key is None else _BodyContent.read(key.open(body[_HEAD:], LABEL + head))
         except ChunkAuthenticationError:
             raise MalformedError("an index body was modified") from None
 
     def is_redundant(self, body: bytes) -> bool:
         """Return whether a body was taken before, or is a whole document of which every transaction is merged."""
-        if named(body) in self._merged or named(body) in self._waiting:
+        if body_name(body) in self._merged or body_name(body) in self._waiting:
             return True
         try:
             said = self._open(body)
@@ -173,7 +173,7 @@ class Index:
         except ValueError as error:
             raise MalformedError(f"an index body cannot be read by this version: {error}") from error
         if said.covers is not None:
-            left = [one for one in self._heads if one not in said.covers or one in said.heads]
+            left = [head for head in self._heads if head not in said.covers or head in said.heads]
             self._heads = dict.fromkeys([*left, *sorted(self._unmerged(said.heads))])
             self._merged |= dict.fromkeys(sorted(said.covers))
             self._merged[name] = None
@@ -184,13 +184,13 @@ class Index:
         return [name for name in names if name not in self._merged]
 
     def _follow(self, name: bytes, heads: frozenset[bytes]) -> None:
-        for one in heads:
-            self._heads.pop(one, None)
+        for head in heads:
+            self._heads.pop(head, None)
         self._merged[name] = self._heads[name] = None
 
     def is_merged(self, body: bytes) -> bool:
         """Return whether a body has been merged. One that is waiting for its dependencies has not."""
-        return named(body) in self._merged
+        return body_name(body) in self._merged
 
     @property
     def waiting(self) -> int:
@@ -202,7 +202,7 @@ class Index:
     def entries(self) -> dict[SessionId, IndexEntry]:
         """Return the entries of all sessions, ordered by ID. Data in a newer, unknown format is omitted."""
         places = (
-            _place(key, 2 if root in _REMARKS else 1)
+            _parse_key(key, 2 if root in _REMARKS else 1)
             for root in _ROOTS
             if root != "devices"
             for key in self._keys_of(root)
@@ -243,7 +243,7 @@ class Index:
         """Return the owner's devices in the order in which they were added; empty if none was ever paired."""
         found = []
         for key in self._keys_of("devices"):
-            match _place(key, 1), self._value("devices", key):
+            match _parse_key(key, 1), self._value("devices", key):
                 case [bytes(node)], [int(at), str(name)]:
                     found.append(Device(Millis(at), NodeId(node), name))
                 case [bytes(node)], [int(at), str(name), bytes(offer)]:
@@ -259,14 +259,14 @@ class Index:
 
         With `as_merged` that body counts as merged, so the next whole document replaces it.
         """
-        body = self._seal(_Said(frozenset(self._heads), frozenset(self._merged), self._doc.get_update()))
+        body = self._seal(_BodyContent(frozenset(self._heads), frozenset(self._merged), self._doc.get_update()))
         if as_merged:
-            self._merged[named(body)] = None
+            self._merged[body_name(body)] = None
         return body
 
     def label(self, session: SessionId, text: str) -> Body | None:
         """Set a session's label, or remove it with an empty text. Raises ValueError for a text that is too long."""
-        return self._set("labels", session.hex(), _checked(text) or None)
+        return self._set("labels", session.hex(), _validate_text(text) or None)
 
     def start(self, session: SessionId, started: Millis, dossier: bytes | None = None) -> Body | None:
         """Record a session's start time and the location of its metadata archive. Raises ValueError above 2 KiB."""
@@ -280,11 +280,11 @@ class Index:
 
     def note(self, session: SessionId, at: Millis, text: str) -> Body | None:
         """Add a note; raises ValueError for a text that is too long or empty."""
-        return self._set("notes", self._fresh(session), [int(at), _checked(text, least=1)])
+        return self._set("notes", self._fresh(session), [int(at), _validate_text(text, least=1)])
 
     def hold(self, session: SessionId, at: Millis, reason: str) -> Body | None:
         """Put a legal hold on a session; raises ValueError for a reason that is too long."""
-        return self._set("holds", self._fresh(session), [int(at), _checked(reason)])
+        return self._set("holds", self._fresh(session), [int(at), _validate_text(reason)])
 
     def release(self, session: SessionId) -> Body | None:
         """Remove all holds on a session that this device knows of."""
@@ -301,7 +301,7 @@ class Index:
 
     def add_device(self, node: NodeId, at: Millis, name: str, offer: bytes = b"") -> Body | None:
         """Add one of the owner's devices, with its pairing offer. Raises ValueError for a name that is too long."""
-        value: list[Value] = [int(at), _checked(name, most=NAME_MAX)]
+        value: list[Value] = [int(at), _validate_text(name, most=NAME_MAX)]
         return self._set("devices", node.hex(), [*value, offer] if offer else value)
 
     def _fresh(self, session: SessionId) -> str:
@@ -332,8 +332,8 @@ class Index:
         if not self._updates:
             return None
         heads = frozenset(self._heads)
-        body = self._seal(_Said(heads, None, self._updates.pop()))
-        self._follow(named(body), heads)
+        body = self._seal(_BodyContent(heads, None, self._updates.pop()))
+        self._follow(body_name(body), heads)
         return body
 
     def _seal(self, said: "_Said") -> Body:
@@ -345,11 +345,11 @@ def read(masters: Sequence[bytes], bodies: Iterable[bytes]) -> Index:
     """Build an index from bodies, ignoring those that no device of the owner sealed."""
     index = Index(masters)
     for body in bodies:
-        taken(index, body)
+        try_merge(index, body)
     return index
 
 
-def taken(index: Index, body: bytes) -> bool:
+def try_merge(index: Index, body: bytes) -> bool:
     """Merge a body if it is the owner's, and return whether it is."""
     try:
         return index.merge(body)
@@ -358,7 +358,7 @@ def taken(index: Index, body: bytes) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class _Said:
+class _BodyContent:
     """The plaintext of a body. `covers` is None unless it is the whole document."""
 
     heads: frozenset[bytes]
@@ -377,7 +377,7 @@ class _Said:
                 raise MalformedError("an index body was written by a newer version")
 
 
-def _place(key: str, parts: int) -> list[bytes] | None:
+def _parse_key(key: str, parts: int) -> list[bytes] | None:
     """Parse a key of the document; None for one that a newer program has written differently."""
     try:
         place = [bytes.fromhex(part) for part in key.split("/")]
@@ -397,12 +397,12 @@ def _names(values: list[Value]) -> frozenset[bytes]:
     return frozenset(names)
 
 
-def named(body: bytes) -> bytes:
+def body_name(body: bytes) -> bytes:
     """Return the name by which other bodies refer to a body: 8 bytes of its BLAKE3."""
     return blake3(body).digest(length=_NAME)
 
 
-def _checked(text: str, *, least: int = 0, most: int = TEXT_MAX) -> str:
+def _validate_text(text: str, *, least: int = 0, most: int = TEXT_MAX) -> str:
     if not least <= len(text) <= most:
         raise ValueError(f"the text must have {f'{least} to' if least else 'at most'} {most} characters")
     if not all(line.isprintable() for line in text.split("\n")):

@@ -37,7 +37,7 @@ class IndexEntry:
         return bool(self.holds)
 
 
-def told(entry: IndexEntry) -> dict[str, Any]:
+def entry_json(entry: IndexEntry) -> dict[str, Any]:
     """Return a session's annotations for --json."""
     return {
         "session": entry.session.hex(),

@@ -20,7 +20,7 @@ REDO: Final = "redo"
 """The table whose one row names the redo file (node/store/redo) and its length."""
 REDO_MAGIC: Final = b"LUCRLOG1"
 REDO_ID_BYTES: Final = 16
-MEND: Final = "`lucid-node recover` restores it"
+RECOVER_HINT: Final = "`lucid-node recover` restores it"
 
 
 def redo_position(head: bytes, size: int) -> bytes:
@@ -38,7 +38,7 @@ def is_behind(get: Callable[[str, Key], bytes | None], file: Path) -> bool:
     return get(REDO, ()) != now
 
 
-def cut_short(env: lmdb.Environment, path: Path) -> bool:
+def is_truncated(env: lmdb.Environment, path: Path) -> bool:
     """Return whether the file is too short for the pages of the newest commit."""
     return os.stat(path / DATA).st_size < (env.info()["last_pgno"] + 1) * env.stat()["psize"]
 
@@ -64,7 +64,7 @@ def set_aside(path: Path) -> Path:
 
 def _read(path: Path) -> int:
     with lmdb.open(str(path), readonly=True, create=False, lock=False) as env:
-        if cut_short(env, path):
+        if is_truncated(env, path):
             return 1
         with env.begin() as txn:
             for _, value in txn.cursor():

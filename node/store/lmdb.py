@@ -26,9 +26,9 @@ import lmdb
 import trio
 
 from node.store import CommitConflictError, Delete, Key, Put, StoreBusyError
-from node.store.compaction import compacted
-from node.store.counts import SEQUENCE, counted, recount, store_counts, stored_counts, total_rows, write_row
-from node.store.integrity import DATA, MEND, cut_short, is_readable, set_aside
+from node.store.compaction import compact_store
+from node.store.counts import SEQUENCE, count_rows, recount, store_counts, stored_counts, total_rows, write_row
+from node.store.integrity import DATA, RECOVER_HINT, is_readable, is_truncated, set_aside
 from node.store.migrate import END, PAGE_BYTES, PAGE_ROWS
 from node.store.reading import page
 from node.store.residency import Residency
@@ -47,20 +47,20 @@ QUEUE: Final = 1024
 BATCH_ROWS: Final = 4096
 """A transaction accepts no further commits once it has this many changes, which limits the effect of one failure."""
 
-PATIENCE_S: Final = 5.0
+OPEN_TIMEOUT_S: Final = 5.0
 """The timeout for opening a store that another process holds briefly, for a commit or a command."""
 
 SWEEP: Final = 64
 """The number of transactions between checks for killed readers. Until the check, the file grows by every write."""
 
-_LOOK_S: Final = 0.01
+_POLL_S: Final = 0.01
 
 _SCARCE: Final = 1 << 20
 """A disk that has just truncated a write counts as full if it has fewer free bytes than this."""
 
 
 @dataclass(slots=True, eq=False)
-class _Waiting:
+class _PendingCommit:
     """A commit that is queued for the writer."""
 
     changes: Sequence[Change]
@@ -74,7 +74,7 @@ class LmdbStore:
     def __init__(self, path: Path, env: lmdb.Environment) -> None:
         self._path = path
         self._env = env
-        self._send, self._receive = trio.open_memory_channel[_Waiting](QUEUE)
+        self._send, self._receive = trio.open_memory_channel[_PendingCommit](QUEUE)
         self._drained = trio.Event()
         self._closed = False
         # Held while another thread reads through the map, which must not be moved or closed in the meantime.
@@ -84,7 +84,7 @@ class LmdbStore:
     @classmethod
     @contextlib.asynccontextmanager
     async def open(
-        cls, path: Path, *, map_bytes: int = MAP_BYTES, stays: bool = False, patience_s: float = PATIENCE_S
+        cls, path: Path, *, map_bytes: int = MAP_BYTES, stays: bool = False, patience_s: float = OPEN_TIMEOUT_S
     ) -> AsyncIterator[Self]:
         """Open the store in a directory, creating it if necessary. Pending commits are finished on exit.
 
@@ -95,7 +95,7 @@ class LmdbStore:
         lock, held = await trio.to_thread.run_sync(_claim, path, patience_s, stays), None
         try:
             if stays:
-                held = await trio.to_thread.run_sync(_smaller, path)
+                held = await trio.to_thread.run_sync(_try_compact, path)
             store = cls(path, await trio.to_thread.run_sync(_environment, path, map_bytes))
             try:
                 async with trio.open_nursery() as nursery:
@@ -145,7 +145,7 @@ class LmdbStore:
     def count(self, table: str) -> int:
         self._check_open()
         with self._env.begin() as txn:
-            return counted(txn, table, self._residency.touched)
+            return count_rows(txn, table, self._residency.touched)
 
     def total(self) -> int:
         """Return the number of rows in all tables."""
@@ -157,7 +157,7 @@ class LmdbStore:
         return int.from_bytes(self.raw(SEQUENCE) or b"", "big")
 
     async def commit(self, ops: Sequence[Put | Delete]) -> int:
-        waiting = _Waiting(changes(ops))
+        waiting = _PendingCommit(changes(ops))
         await self._send.send(waiting)
         await waiting.done.wait()
         if isinstance(waiting.outcome, int):
@@ -256,7 +256,7 @@ class LmdbStore:
         finally:
             self._drained.set()
 
-    async def _outcomes(self, batch: Sequence[_Waiting]) -> Sequence[int | Exception]:
+    async def _outcomes(self, batch: Sequence[_PendingCommit]) -> Sequence[int | Exception]:
         """Write a batch, and return for each commit its number or the exception for its caller."""
         try:
             await self._prepare()
@@ -277,9 +277,9 @@ class LmdbStore:
             except lmdb.MapFullError:
                 full = True
             except lmdb.Error as error:
-                raise _blame(error, self._path) from error
+                raise _translate_error(error, self._path) from error
 
-    def _transact(self, batch: Sequence[_Waiting]) -> Sequence[int | CommitConflictError]:
+    def _transact(self, batch: Sequence[_PendingCommit]) -> Sequence[int | CommitConflictError]:
         outcomes: list[int | CommitConflictError] = []
         rows = dict[bytes, bytes | None]()
         if self.transactions % SWEEP == 0:
@@ -330,7 +330,7 @@ def _claim(path: Path, patience_s: float, stays: bool) -> int:
         if time.monotonic() >= until or (others_stay and Path(f"/proc/{owner}").exists()):
             os.close(lock)
             raise StoreBusyError(path, owner)
-        time.sleep(_LOOK_S)
+        time.sleep(_POLL_S)
     # on a full disk the PID is not recorded, but the store must open so that space can be freed
     with contextlib.suppress(OSError):
         os.pwrite(lock, b"%10d %-5b\n" % (os.getpid(), b"stays" if stays else b""), 0)
@@ -342,17 +342,17 @@ def set_damaged_aside(path: Path) -> Path | None:
 
     Return None if the store is readable. Raises StoreBusyError.
     """
-    lock = _claim(path, PATIENCE_S, stays=False)  # a store that another process is writing would look damaged
+    lock = _claim(path, OPEN_TIMEOUT_S, stays=False)  # a store that another process is writing would look damaged
     try:
         return None if is_readable(path) else set_aside(path)
     finally:
         os.close(lock)
 
 
-def _smaller(path: Path) -> int | None:
+def _try_compact(path: Path) -> int | None:
     """Try to compact the store. If it cannot be read or copied, it is opened as it is, which reports the problem."""
     try:
-        return compacted(path)
+        return compact_store(path)
     except (lmdb.Error, OSError):
         return None
 
@@ -362,10 +362,10 @@ def _environment(path: Path, map_bytes: int) -> lmdb.Environment:
         env = lmdb.open(str(path), map_size=map_bytes, mode=0o600, max_readers=512)
         env.reader_check()  # readers that were killed still pin pages
     except lmdb.Error as error:
-        raise OSError(error.code, f"the store in {path} cannot be opened ({error}): {MEND}") from error
-    if cut_short(env, path):
+        raise OSError(error.code, f"the store in {path} cannot be opened ({error}): {RECOVER_HINT}") from error
+    if is_truncated(env, path):
         env.close()
-        raise OSError(errno.EBADMSG, f"the store in {path} is truncated: {MEND}")
+        raise OSError(errno.EBADMSG, f"the store in {path} is truncated: {RECOVER_HINT}")
     return env
 
 
@@ -383,12 +383,12 @@ def _copy(env: lmdb.Environment, dest: Path) -> None:
         partial_copy.rename(dest)
         sync(dest.parent)
     except (lmdb.Error, OSError) as error:
-        blamed = _blame(error, dest.parent)
+        blamed = _translate_error(error, dest.parent)
         shutil.rmtree(partial_copy, ignore_errors=True)
         raise blamed from error
 
 
-def _blame(error: lmdb.Error | OSError, folder: Path) -> Exception:
+def _translate_error(error: lmdb.Error | OSError, folder: Path) -> Exception:
     """Translate an error in `folder` into one of the exceptions that Store specifies."""
     code = error.errno if isinstance(error, OSError) else error.code
     # LMDB reports EIO for a partial write, which is how most disks fill up.

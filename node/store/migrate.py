@@ -40,14 +40,14 @@ class ClusterUnavailableError(UnavailableError, OSError):
     """The cluster is unreachable or has no primary. A write waits or is retried."""
 
 
-class Paged(Protocol):
+class PagedRows(Protocol):
     """Rows in an order of the engine's own choice."""
 
     def page(self, after: bytes) -> tuple[dict[bytes, bytes], bytes]:
         """Return the rows after a key, and the key to continue after: END when there are no more."""
 
 
-class LocalRows(Paged, Protocol):
+class LocalRows(PagedRows, Protocol):
     """The side whose reads are quick enough for the event loop."""
 
     def raw(self, key: bytes) -> bytes | None:
@@ -57,7 +57,7 @@ class LocalRows(Paged, Protocol):
         """Return the number of rows."""
 
 
-class RemoteRows(Paged, Protocol):
+class RemoteRows(PagedRows, Protocol):
     """The side whose calls block."""
 
     def values(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
@@ -118,7 +118,7 @@ async def upload(remote: RemoteRows, found: Differences) -> None:
         await trio.to_thread.run_sync(remote.fill, changed)
 
 
-async def bring(local: LocalRows, remote: RemoteRows, progress: RowProgress = ignore_progress) -> int:
+async def copy_to_remote(local: LocalRows, remote: RemoteRows, progress: RowProgress = ignore_progress) -> int:
     """Make the remote rows equal to the local ones, read them all back, and return how many were written.
 
     Raises UnavailableError.

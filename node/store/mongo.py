@@ -22,7 +22,7 @@ from consensus.errors import LucidError
 from node.store import Delete, Put
 from node.store.counts import SEQUENCE
 from node.store.integrity import REDO
-from node.store.lmdb import MAP_BYTES, PATIENCE_S, LmdbStore
+from node.store.lmdb import MAP_BYTES, OPEN_TIMEOUT_S, LmdbStore
 from node.store.migrate import (
     COMPARED,
     STORE_ID,
@@ -92,7 +92,7 @@ class MongoStore(LmdbStore):
         *,
         map_bytes: int = MAP_BYTES,
         stays: bool = False,
-        patience_s: float = PATIENCE_S,
+        patience_s: float = OPEN_TIMEOUT_S,
         whole: bool = False,
         progress: RowProgress = ignore_progress,
     ) -> AsyncIterator[Self]:

@@ -38,19 +38,19 @@ from pymongo.write_concern import WriteConcern
 
 from consensus.errors import LucidError
 from node.store.migrate import END, PAGE_BYTES, PAGE_ROWS, ClusterUnavailableError
-from node.store.mongourl import InvalidClusterUrlError, checked_url, database_of, first_hello, is_here
+from node.store.mongourl import InvalidClusterUrlError, database_of, first_hello, is_local_host, validate_url
 from node.store.rows import decode
 
 Rows = Mapping[bytes, bytes | None]
 """Changes by encoded key (node/store/rows): a value sets the row, and None removes it."""
-PATIENCE_S: Final = 60.0
+TIMEOUT_S: Final = 60.0
 """The timeout of one call by a daemon, long enough for a cluster to elect a new primary."""
 STORE_ID_BYTES: Final = 16
 KEYS_MAX: Final = 16_384
 """The number of keys that the head can list. At up to 511 bytes each, they fill half of a document's size limit."""
 VALUE_BYTES_MAX: Final = (16 << 20) - 1024
 """MongoDB's limit for a document, less the key and the field names."""
-BULK_PATIENCE_S: Final = 120.0
+BULK_TIMEOUT_S: Final = 120.0
 """The timeout of a call that reads or writes a page of rows, or counts them all, on a busy Raspberry Pi."""
 _BULK_ROWS: Final = 256
 _BULK_BYTES: Final = 1 << 20
@@ -94,7 +94,7 @@ def check_size(table: str, value: bytes) -> None:
         )
 
 
-def orders(url: str) -> list[str]:
+def sharding_commands(url: str) -> list[str]:
     """Return the mongosh commands, to be run once, that shard the rows at a URL."""
     name = database_of(url)
     return [
@@ -113,7 +113,7 @@ def _check(hello: Mapping[str, Any], title: str) -> None:
             f'[{{_id: 0, host: "127.0.0.1:27017"}}]}})'
         )
     members = [member for kind in ("hosts", "passives", "arbiters") for member in hello.get(kind, ())]
-    if others := [member for member in members if not is_here(member)]:
+    if others := [member for member in members if not is_local_host(member)]:
         raise InvalidClusterUrlError(
             f"{title} has members named {', '.join(others)}, and a node does not resolve host names: rename them to "
             "127.0.0.1 and their ports with rs.reconfig in mongosh, "
@@ -136,13 +136,13 @@ class MongoRows:
         self._session: ClientSession | None = None
 
     @classmethod
-    def at(cls, url: str, password: str | None = None, patience_s: float = PATIENCE_S) -> Self:
+    def at(cls, url: str, password: str | None = None, patience_s: float = TIMEOUT_S) -> Self:
         """Connect to a replica set or a mongos. The caller closes the result.
 
         Raises InvalidClusterUrlError, and OSError if the cluster is unreachable.
         """
         wait_ms = int(patience_s * 1000)
-        checked_url(url)
+        validate_url(url)
         try:
             client: MongoClient[dict[str, Any]] = MongoClient(
                 url,
@@ -172,7 +172,7 @@ class MongoRows:
     def translating_errors(self, *, is_bulk: bool = False) -> Iterator[None]:
         """Translate PyMongo's exceptions into OSError with a readable message."""
         try:
-            with pymongo.timeout(BULK_PATIENCE_S) if is_bulk else nullcontext():
+            with pymongo.timeout(BULK_TIMEOUT_S) if is_bulk else nullcontext():
                 yield
         except PyMongoError as error:
             if isinstance(error, OperationFailure) and not error.timeout:

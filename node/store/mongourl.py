@@ -31,7 +31,7 @@ def database_of(url: str) -> str:
     return unquote(urlsplit(url).path.strip("/")) or _DATABASE
 
 
-def checked_url(url: str) -> str:
+def validate_url(url: str) -> str:
     """Return the URL if it names only this machine and contains no password. Raises InvalidClusterUrlError
     otherwise.
     """
@@ -54,7 +54,7 @@ def checked_url(url: str) -> str:
             "and name a file with store.password_file"
         )
     for host in hosts.split(","):
-        if not is_here(host):
+        if not is_local_host(host):
             raise InvalidClusterUrlError(
                 f"{unquote(host)} is not on this machine, and a node connects to other machines only through tor: "
                 "start a mongos or a tunnel to one on this machine, and use its port on 127.0.0.1"
@@ -72,7 +72,7 @@ def _options(query: str) -> list[tuple[str, str]]:
     return [option.partition("=")[::2] for option in re.split("[&;]", query) if option]
 
 
-def is_here(host: str) -> bool:
+def is_local_host(host: str) -> bool:
     """Return whether a host is this machine. The resolver would look up a malformed address like 127.0.0.256 as a
     name.
     """

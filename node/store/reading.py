@@ -14,8 +14,8 @@ import lmdb
 
 from consensus.errors import LucidError
 from node.store import Key
-from node.store.counts import counted, total_rows
-from node.store.integrity import DATA, cut_short
+from node.store.counts import count_rows, total_rows
+from node.store.integrity import DATA, is_truncated
 from node.store.residency import Residency
 from node.store.rows import KEY_BYTES_MAX, Interval, decode, interval, row_key
 
@@ -82,7 +82,7 @@ class Reader:
         """Iterate over rows like `Store.scan`."""
         left = interval(table, prefix, start, reverse)
         while limit is None or limit > 0:
-            with self._begin() as txn, _told():
+            with self._begin() as txn, _translating_errors():
                 rows = page(txn, left, limit)
             self._residency.touched(1 + len(rows))
             if not rows:
@@ -94,12 +94,12 @@ class Reader:
 
     def count(self, table: str) -> int:
         """Return the number of rows in a table."""
-        with self._begin() as txn, _told():
-            return counted(txn, table, self._residency.touched)
+        with self._begin() as txn, _translating_errors():
+            return count_rows(txn, table, self._residency.touched)
 
     def rows(self) -> int:
         """Return the number of rows in all tables."""
-        with self._begin() as txn, _told():
+        with self._begin() as txn, _translating_errors():
             return total_rows(txn)
 
     def file_usage(self) -> tuple[int, int]:
@@ -109,7 +109,7 @@ class Reader:
 
     def snapshot_rows(self, tables: Sequence[str]) -> Iterator[tuple[bytes, bytes]]:
         """Yield the encoded rows of some tables from one snapshot. Until it ends, the store grows by every write."""
-        with self._begin() as txn, _told():
+        with self._begin() as txn, _translating_errors():
             for table in tables:
                 left = interval(table, (), None, reverse=False)
                 while rows := page(txn, left, None):
@@ -133,7 +133,7 @@ def _key(row: bytes) -> Key:
 
 
 @contextlib.contextmanager
-def _told() -> Iterator[None]:
+def _translating_errors() -> Iterator[None]:
     try:
         yield
     except lmdb.Error as error:
@@ -160,7 +160,7 @@ def read_only(path: Path) -> Iterator[Reader]:
     except lmdb.Error as error:
         raise OSError(error.code, f"the store in {path} cannot be read: {error}") from error
     try:
-        if cut_short(env, path):
+        if is_truncated(env, path):
             raise OSError(errno.EBADMSG, f"the store in {path} is truncated")
         yield Reader(env)
     finally:

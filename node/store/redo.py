@@ -31,7 +31,7 @@ from node.store.redofile import HEADER_BYTES, RowChanges
 from node.store.rows import decode as read_key
 from node.store.rows import row_key
 from pipeline.durable import sync
-from pipeline.stores import NoSpaceError, said_full
+from pipeline.stores import NoSpaceError, translate_disk_full
 
 LOGGED: Final = frozenset(
     {
@@ -116,7 +116,7 @@ class LoggedStore:
         """
         head, beside = REDO_MAGIC + os.urandom(REDO_ID_BYTES), self._file.with_name(f".{self._file.name}.tmp")
         try:
-            with said_full(self._file), _create(beside) as out:
+            with translate_disk_full(self._file), _create(beside) as out:
                 out.write(head)
                 await self._copy_removals(out, head)
                 await self._copy_rows(out, head)

@@ -17,7 +17,7 @@ from blake3 import blake3
 
 from consensus.encoding import MalformedError, Value, decode, encode
 from node.store.integrity import REDO_ID_BYTES, REDO_MAGIC
-from pipeline.stores import said_full
+from pipeline.stores import translate_disk_full
 
 HEADER_BYTES: Final = len(REDO_MAGIC) + REDO_ID_BYTES
 BATCH_ROWS: Final = 4096
@@ -53,7 +53,7 @@ def append(file: Path, header: bytes, rows: RowChanges) -> tuple[int, int]:
     try:
         before = os.fstat(descriptor).st_size
         try:
-            with said_full(file):
+            with translate_disk_full(file):
                 while entry:
                     entry = entry[os.write(descriptor, entry) :]
                 os.fdatasync(descriptor)

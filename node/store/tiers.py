@@ -48,7 +48,7 @@ class DamagedNoteError(ChunksUnavailableError):
     """The note that says where a chunk is stored cannot be parsed."""
 
 
-class Elsewhere(Protocol):
+class OffloadStore(Protocol):
     """The object store that holds offloaded chunks. Its methods raise ChunksUnavailableError."""
 
     def names(self, prefix: str) -> dict[str, int]:
@@ -82,7 +82,7 @@ class TieredChunks(ChunkFiles):
         self,
         root: Path,
         moved: Path,
-        elsewhere: Callable[[], Elsewhere],
+        elsewhere: Callable[[], OffloadStore],
         *,
         quota_bytes: int = 0,
         identify: Callable[["TieredChunks"], None] = lambda _chunks: None,

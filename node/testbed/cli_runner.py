@@ -15,7 +15,7 @@ def command(home: Path, words: Sequence[str], options: Sequence[str] = ()) -> li
     return [sys.executable, "-P", "-m", "node", *words, "--home", str(home), *options, "--json"]
 
 
-def typed(home: Path, words: Sequence[str], options: Sequence[str] = (), expected: int = DONE) -> dict[str, Any]:
+def run_command(home: Path, words: Sequence[str], options: Sequence[str] = (), expected: int = DONE) -> dict[str, Any]:
     """Run a command and return its JSON result. Raises UnavailableError for an unexpected exit code."""
     done = subprocess.run(command(home, words, options), capture_output=True, text=True, check=False)
     if done.returncode != expected:

@@ -32,8 +32,8 @@ from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
 from node.network_spec.network_file import Carrier
 from node.sessions.records import load
 from node.store.reading import has_store, read_only
-from node.testbed.cli_runner import command, typed
-from node.testbed.devnet import LOOK_S, Devnet, devnet
+from node.testbed.cli_runner import command, run_command
+from node.testbed.devnet import POLL_S, Devnet, devnet
 from pipeline.child import child
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.manifest import Chunk
@@ -48,7 +48,7 @@ NODES: Final = 5
 SCREEN: Final = (1280, 720)
 CHUNK_BYTES: Final = "5000000:8000000"
 """Smaller than the default, so that the demonstration takes two minutes."""
-PATIENCE_S: Final = 600.0
+TIMEOUT_S: Final = 600.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,7 @@ class Demonstration:
 
     async def ask(self, *words: str, expected: int = DONE, home: Path | None = None) -> dict[str, Any]:
         """Run a command and return its result. Raises UnavailableError for an unexpected exit code."""
-        return await trio.to_thread.run_sync(typed, home or self.home.path, words, (), expected)
+        return await trio.to_thread.run_sync(run_command, home or self.home.path, words, (), expected)
 
 
 @asynccontextmanager
@@ -105,7 +105,7 @@ async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], fl
                 command(stage.home.path, words), stdout=subprocess.PIPE, stderr=log
             )
             try:
-                while recorder.poll() is None and time.monotonic() - began < PATIENCE_S:
+                while recorder.poll() is None and time.monotonic() - began < TIMEOUT_S:
                     video = [chunk for chunk in _progress(stage) if chunk.stream is Stream.VIDEO]
                     progress.update(sum(chunk.plain for chunk in video), f"({len(video)} chunks)")
                     if len(video) >= chunks:
@@ -137,39 +137,37 @@ def _tamper(stage: Demonstration, bundle: Path, session: SessionId) -> tuple[Pat
     return copy, victim.name
 
 
-async def _connected(net: Devnet, console: Console) -> None:
+async def _wait_connected(net: Devnet, console: Console) -> None:
     while net.connected_s is None:
         await net.refresh()
-        await trio.sleep(LOOK_S)
+        await trio.sleep(POLL_S)
     console.say(f"All {len(net.nodes)} nodes are connected after {net.connected_s:.0f} s.")
 
 
 async def _coins(stage: Demonstration) -> None:
     """Wait until the chain has granted the recording node the coins that its anchors cost."""
-    with trio.move_on_after(PATIENCE_S):
+    with trio.move_on_after(TIMEOUT_S):
         while True:
             with suppress(NoDaemonError, CommandError):
                 told = await trio.to_thread.run_sync(ask, stage.home.path, "anchors")
                 if int(told["wei"] or 0):
                     return
-            await trio.sleep(LOOK_S)
-    raise UnavailableError(f"the node in {stage.home.path} was not registered within {PATIENCE_S:.0f} s: see its log")
+            await trio.sleep(POLL_S)
+    raise UnavailableError(f"the node in {stage.home.path} was not registered within {TIMEOUT_S:.0f} s: see its log")
 
 
-async def _bundled(stage: Demonstration, session: str, bundle: Path) -> None:
+async def _export_when_final(stage: Demonstration, session: str, bundle: Path) -> None:
     """Export the session once its anchors are final."""
     stage.console.say("Waiting for the session's anchors to become final …")
-    with trio.move_on_after(PATIENCE_S):
+    with trio.move_on_after(TIMEOUT_S):
         while True:
             told = (await trio.to_thread.run_sync(ask, stage.home.path, "anchors"))["sessions"].get(session)
             is_final = told is not None and told["state"] == "final"
             if is_final and (await stage.ask("verify", session))["anchored"] == "final":
                 await stage.ask("export", session, "--with-chunks", "--anchored", "--out", str(bundle))
                 return
-            await trio.sleep(LOOK_S)
-    raise UnavailableError(
-        f"the session's anchors did not become final within {PATIENCE_S:.0f} s: see {stage.home.log}"
-    )
+            await trio.sleep(POLL_S)
+    raise UnavailableError(f"the session's anchors did not become final within {TIMEOUT_S:.0f} s: see {stage.home.log}")
 
 
 async def _show(root: Path, console: Console, options: argparse.Namespace) -> int:
@@ -179,23 +177,23 @@ async def _show(root: Path, console: Console, options: argparse.Namespace) -> in
     root.mkdir(parents=True, exist_ok=True)
     console.say(f"Starting {NODES} nodes over {options.transport} in {folder} …")
     async with devnet(folder, NODES, Carrier[options.transport.upper()]) as net:
-        await _connected(net, console)
+        await _wait_connected(net, console)
         stage = Demonstration(root, net.nodes[1].home, console)
         await _coins(stage)
-        code = await _told(stage, options.chunks)
+        code = await _record_and_verify(stage, options.chunks)
         if options.keep and code == DONE:
             console.say("The network keeps running. Press Ctrl-C to stop it.")
             await trio.sleep_forever()
     return code
 
 
-async def _told(stage: Demonstration, chunks: int) -> int:
+async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
     root, console = stage.root, stage.console
     recorded, seconds = await _record(stage, chunks)
     session = SessionId(bytes.fromhex(recorded["session"]))
     short = recorded["session"][:12]
     bundle, video, network = root / f"{short}.bundle.tar", root / f"{short}.mp4", root / f"{short}.network"
-    await _bundled(stage, recorded["session"], bundle)
+    await _export_when_final(stage, recorded["session"], bundle)
     shutil.copyfile(stage.home.network, network)
     offline = ("--network", str(network), "--require", "final")
     verdict = await stage.ask("verify", str(bundle), *offline, home=root / "auditor")

@@ -40,14 +40,14 @@ from node.network_spec.network_file import (
 )
 from node.tor.network import NoTorNetworkError, tor_network
 from node.transport_setup import own_address
-from node.wallet.vault import Secrets, close, open_vault
+from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline import durable
 from pipeline.child import Child, child
 
 NODES_MAX: Final = 50
 ENOUGH: Final = 3
 """The number of peers at which a node counts as connected; in a smaller network, all other nodes."""
-LOOK_S: Final = 0.5
+POLL_S: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,13 +72,13 @@ class Devnet:
 
     async def refresh(self) -> None:
         """Query every node's status. Raises UnavailableError if one has exited."""
-        for one in self.nodes:
-            if one.running.process.poll() is not None:
-                raise UnavailableError(f"node {one.number} has exited: see {one.home.log}")
+        for node in self.nodes:
+            if node.running.process.poll() is not None:
+                raise UnavailableError(f"node {node.number} has exited: see {node.home.log}")
             try:
-                self.said[one.number] = await trio.to_thread.run_sync(ask, one.home.path, "status")
+                self.said[node.number] = await trio.to_thread.run_sync(ask, node.home.path, "status")
             except (NoDaemonError, CommandError):
-                self.said.pop(one.number, None)
+                self.said.pop(node.number, None)
         if self.connected_s is None and self._is_connected():
             self.connected_s = time.monotonic() - self.began
 
@@ -93,13 +93,13 @@ class Devnet:
         """Return the devnet's state, for JSON output."""
         nodes = [
             {
-                "number": one.number,
-                "home": str(one.home.path),
-                "node": one.node,
-                "pid": one.running.pid,
-                **self._of(one),
+                "number": node.number,
+                "home": str(node.home.path),
+                "node": node.node,
+                "pid": node.running.pid,
+                **self._of(node),
             }
-            for one in self.nodes
+            for node in self.nodes
         ]
         return {"folder": str(self.folder), "connected_s": self.connected_s, "nodes": nodes}
 
@@ -116,15 +116,15 @@ class Devnet:
         lines = [
             f"{'node':<12}{'peers':>6}{'known':>7}{'held':>6}{'sessions':>10}{'head':>7}{'final':>7}{'tor':>14}  home"
         ]
-        for one in self.nodes:
-            facts = self.said.get(one.number)
+        for node in self.nodes:
+            facts = self.said.get(node.number)
             if facts is None:
-                lines.append(f"{one.node.hex()[:8]:<12}{'starting':>13}{'':>44}  {one.home.path}")
+                lines.append(f"{node.node.hex()[:8]:<12}{'starting':>13}{'':>44}  {node.home.path}")
                 continue
             tor = facts["tor"]["state"] if facts["tor"] else "–"
             sessions = f"{facts['sessions_replicated']}/{facts['sessions']}"
             counts = f"{len(facts['peers']):>6}{facts['directory']:>7}{facts['replicas_held']:>6}{sessions:>10}{_slots(facts)}{tor:>14}"
-            lines.append(f"{one.node.hex()[:8]:<12}{counts}  {one.home.path}")
+            lines.append(f"{node.node.hex()[:8]:<12}{counts}  {node.home.path}")
         return lines
 
 
@@ -150,8 +150,10 @@ async def devnet(
             except NoTorNetworkError as error:
                 raise UnavailableError(f"the private Tor network did not start: {error}") from error
         running = []
-        for number, (home, pair) in enumerate(laid_out(folder, nodes, carrier, timing, torrc)):
-            running.append(DevNode(number, home, NodeId(pair.public), await until.enter_async_context(started(home))))
+        for number, (home, pair) in enumerate(create_nodes(folder, nodes, carrier, timing, torrc)):
+            running.append(
+                DevNode(number, home, NodeId(pair.public), await until.enter_async_context(run_daemon(home)))
+            )
         try:
             yield Devnet(folder, running)
         finally:
@@ -159,7 +161,7 @@ async def devnet(
                 one.running.signal(signal.SIGTERM)
 
 
-def laid_out(
+def create_nodes(
     folder: Path, nodes: int, carrier: Carrier, timing: Timing, torrc: str = "", founders: int = 1, lead_s: int = 0
 ) -> list[tuple[Home, KeyPair]]:
     """Create any missing data directories of a devnet, and return each with its identity.
@@ -179,7 +181,7 @@ def _make_home(home: Home, torrc: str) -> KeyPair:
     """Create a data directory with unencrypted keys and space for replicas, unless it exists."""
     if not home.vault.exists():
         home.create({"replicas_gb": 1})
-        durable.create(home.vault, close(Secrets.generate(), None))
+        durable.create(home.vault, seal_vault(Secrets.generate(), None))
     if torrc:
         durable.replace(home.torrc, torrc.encode())
     return open_vault(home.vault.read_bytes(), None).identity
@@ -192,7 +194,7 @@ def _network(folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing
         if (made := load(file)[1].genesis.carrier) is not carrier:
             raise UsageError(f"{folder} holds a devnet over {made.name.lower()}: choose another directory with --dir")
         return file.read_text()
-    voters = tuple(NodeId(one.public) for one in founders)
+    voters = tuple(NodeId(founder.public) for founder in founders)
     me, server, now = voters[0], Home(folder / "0"), Millis(time.time_ns() // 1_000_000)
     if carrier is Carrier.LOOPBACK:
         settings, listen = server.settings, f'listen = "127.0.0.1:{_free_port()}"'
@@ -214,7 +216,7 @@ def _free_port() -> int:
 
 
 @asynccontextmanager
-async def started(home: Home, *options: str) -> AsyncIterator[Child]:
+async def run_daemon(home: Home, *options: str) -> AsyncIterator[Child]:
     """Run a node's daemon for the duration of the block, logging to its data directory."""
     with home.log.open("ab") as log:
         command = [sys.executable, "-P", "-m", "node", "run", "--home", str(home.path), *options]

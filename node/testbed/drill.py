@@ -29,13 +29,13 @@ from typing import Any, Final
 import trio
 
 from node import entrypoint
-from node.appliance.installed_versions import USUAL, UpdateState, Versions
+from node.appliance.installed_versions import DEFAULT_DIRECTORY, UpdateState, Versions
 from node.appliance.unit import NAME
 from node.console import Console, clock, size
 from node.control.client import ask
 from node.exits import DONE, CheckFailedError, CommandError, UnavailableError
-from node.testbed.drill_releases import DrillPublisher, packed, renamed
-from node.testbed.systemd_container import ROOT, USER, Booted, ContainerUnavailableError, booted
+from node.testbed.drill_releases import DrillPublisher, build_wheels, copy_as_version
+from node.testbed.systemd_container import ROOT, USER, ContainerUnavailableError, SystemdContainer, boot_container
 from node.tor.control import TorControl, open_control
 from node.tor.network import NoTorNetworkError, tor_network
 from node.updates import build, debian, systemd_units
@@ -72,7 +72,13 @@ class UpkeepDrill:
     """The steps of the drill, on one node in its container."""
 
     def __init__(
-        self, machine: Booted, torrc: str, receiver: str, alerts: list[dict[str, Any]], console: Console, began: float
+        self,
+        machine: SystemdContainer,
+        torrc: str,
+        receiver: str,
+        alerts: list[dict[str, Any]],
+        console: Console,
+        began: float,
     ) -> None:
         self._machine, self._torrc, self._console = machine, torrc, console
         self._receiver, self._alerts = receiver, alerts
@@ -175,7 +181,7 @@ class UpkeepDrill:
 
     def wait_for_alerts(self, *names: str) -> None:
         """Wait until the owner's webhook receiver has these alerts."""
-        self._machine.until(lambda: set(names) <= {one["labels"]["alertname"] for one in self._alerts})
+        self._machine.until(lambda: set(names) <= {alert["labels"]["alertname"] for alert in self._alerts})
 
     def remove(self) -> None:
         """Remove the package with dpkg. Raises CheckFailedError if any files remain."""
@@ -186,15 +192,15 @@ class UpkeepDrill:
     def end(self, versions: Mapping[str, str]) -> int:
         """Print the alerts that the owner received and the result; return the exit code."""
         self._console.say("The owner received these alerts over Tor:")
-        for one in self._alerts:
-            self._console.say(f"           {one['labels']['alertname']}: {one['annotations']['summary']}")
+        for alert in self._alerts:
+            self._console.say(f"           {alert['labels']['alertname']}: {alert['annotations']['summary']}")
         took = time.monotonic() - self._began
         self._console.say(f"The node survived every failure, in {clock(took)}.")
         self._console.result({**versions, **self.took, "alerts": self._alerts})
         return DONE
 
     def _state(self) -> UpdateState:
-        return Versions(Path(f"/proc/{self._machine.pid}/root{USUAL}")).state()
+        return Versions(Path(f"/proc/{self._machine.pid}/root{DEFAULT_DIRECTORY}")).state()
 
     def _write(self, name: str, text: str) -> None:
         """Write a file in the data directory, as its owner."""
@@ -245,7 +251,7 @@ def _releases(checkout: Path, place: Path) -> tuple[DrillPublisher, list[Path], 
     """Return the publisher, this checkout's wheels, and its Debian package."""
     wheels = place / "wheels"
     wheels.mkdir()
-    publisher, made = DrillPublisher(place / "releases"), packed(checkout, wheels)
+    publisher, made = DrillPublisher(place / "releases"), build_wheels(checkout, wheels)
     version, compiled = build.version_of(checkout), Path(sys.prefix) / "lib"
     return publisher, made, debian.package(version, MINOR, platform.machine(), made, place, compiled)
 
@@ -266,7 +272,7 @@ async def _drill(place: Path, console: Console) -> int:
             async with _onions(control, served, partial(_Alerts, alerts)) as (releases, receiver):
 
                 def run() -> int:
-                    with booted(place, own_network=False) as machine:
+                    with boot_container(place, own_network=False) as machine:
                         drill = UpkeepDrill(machine, net.torrc, receiver, alerts, console, began)
                         return _play(drill, *made, releases, good, bad)
 
@@ -293,7 +299,7 @@ def _play(
     )
 
     began = time.monotonic()
-    publisher.publish(good, renamed(own, good), packages)
+    publisher.publish(good, copy_as_version(own, good), packages)
     facts, killed = drill.update_with_crash()
     drill.expect(facts, good)
     drill.took["release_to_running_s"] = round(time.monotonic() - began, 1)
@@ -302,7 +308,7 @@ def _play(
         f"{good} was published and was running {drill.took['release_to_running_s']:.0f} s later."
         + " The updater was killed during the update." * killed,
     )
-    publisher.publish(bad, renamed(own, bad, crashes=True), packages)
+    publisher.publish(bad, copy_as_version(own, bad, crashes=True), packages)
     drill.expect(drill.check_for_updates(), good)
     drill.done("rolled_back_s", f"{bad} crashed on start, and the node rolled back to {good} automatically.")
 

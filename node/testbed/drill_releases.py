@@ -13,14 +13,14 @@ from typing import Final
 from zipfile import ZipFile, ZipInfo
 
 from consensus.ids import Millis
-from node.appliance.release_info import Release, RolloutStage, Wheelhouse, here
+from node.appliance.release_info import Release, RolloutStage, Wheelhouse, current_platform
 from node.updates import build
-from node.updates.tuf_repository import KEYS, ReleaseFolder, signer
+from node.updates.tuf_repository import KEYS, ReleaseRepository, signer
 
 _CRASHES: Final = b'raise RuntimeError("this release is bad, for the drill")\n'
 
 
-def packed(checkout: Path, into: Path) -> list[Path]:
+def build_wheels(checkout: Path, into: Path) -> list[Path]:
     """Build Lucid's wheel, followed by a wheel of each pin. Raises UnavailableError or UsageError."""
     made = [build.own_wheel(checkout, into)]
     for pin in build.pins(checkout / "requirements.lock"):
@@ -33,7 +33,7 @@ def packed(checkout: Path, into: Path) -> list[Path]:
     return made
 
 
-def renamed(wheel: Path, version: str, *, crashes: bool = False) -> Path:
+def copy_as_version(wheel: Path, version: str, *, crashes: bool = False) -> Path:
     """Copy Lucid's wheel under another version, optionally with a daemon that crashes on start."""
     made = wheel.with_name(f"lucid_node-{version}-py3-none-any.whl")
     with ZipFile(wheel) as source, ZipFile(made, "w") as archive:
@@ -48,7 +48,7 @@ class DrillPublisher:
     """A release repository together with all of its signing keys."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder = ReleaseFolder(folder)
+        self.folder = ReleaseRepository(folder)
         people = {role: [signer(os.urandom(32)) for _ in range(count)] for role, (count, _) in KEYS.items()}
         online = signer(os.urandom(32))
         self._signers = [*(one for each in people.values() for one in each), online]
@@ -60,7 +60,7 @@ class DrillPublisher:
         """Publish a release that every node installs at once. The dependencies are uploaded with the first release."""
         first = [] if self.folder.releases() else packages
         now = Millis(time.time_ns() // 1_000_000)
-        house = Wheelhouse(here(), tuple(file.name for file in (own, *packages)))
+        house = Wheelhouse(current_platform(), tuple(file.name for file in (own, *packages)))
         made = Release(version, now, now, (RolloutStage(0, 100),), (house,))
         self.folder.list_releases(lambda known: (made, *known), [own, *first])
         self.folder.sign(self._signers)

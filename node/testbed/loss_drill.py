@@ -17,13 +17,13 @@ import trio
 from node.console import Console, size
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError, UnavailableError
-from node.testbed.cli_runner import typed
-from node.testbed.devnet import LOOK_S, Devnet, started
+from node.testbed.cli_runner import run_command
+from node.testbed.devnet import POLL_S, Devnet, run_daemon
 
 SAMPLE_BYTES: Final = 30_000_000
 """Random bytes stand in for encoded video, since neither compresses."""
 CHUNK_BYTES: Final = "4000000:8000000"
-PATIENCE_S: Final = 600
+TIMEOUT_S: Final = 600
 KEPT: Final = ("network", "config.toml", "torrc")
 
 
@@ -39,7 +39,7 @@ async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, Any]:
 
     home, source, back = lost.home.path, folder / "recorded", folder / "played"
     source.write_bytes(await trio.to_thread.run_sync(os.urandom, SAMPLE_BYTES))
-    made = await _typed(home, "record", "--input", str(source), "--chunk-bytes", CHUNK_BYTES)
+    made = await _run_command(home, "record", "--input", str(source), "--chunk-bytes", CHUNK_BYTES)
     done("recorded_s", f"Recorded {size(SAMPLE_BYTES)} on {home.name} as {made['chunks']} sealed chunks.")
     await _until(home, "sessions_replicated")
     done("replicated_s", "Each chunk is replicated on three other nodes.")
@@ -48,21 +48,21 @@ async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, Any]:
     phrase.touch(0o600)
     phrase.write_text(secrets.token_hex(16) + "\n")
     keys = ("--passphrase-file", str(phrase))
-    await _typed(home, "keys", "export", "--out", str(folder / "keys"), *keys)
+    await _run_command(home, "keys", "export", "--out", str(folder / "keys"), *keys)
     kept = {name: (home / name).read_bytes() for name in KEPT if (home / name).exists()}
     lost.running.signal(signal.SIGKILL)
     await lost.running.wait()
     home.rename(folder / f"lost-{made['session'][:12]}")  # it may hold earlier recordings that no other node has
     done("lost_s", f"Killed {home.name} and removed its disk; only its exported keys remain.")
 
-    await _typed(home, "keys", "import", str(folder / "keys"), *keys)
+    await _run_command(home, "keys", "import", str(folder / "keys"), *keys)
     for name, data in kept.items():
         (home / name).write_bytes(data)
-    async with started(lost.home, *keys):
+    async with run_daemon(lost.home, *keys):
         await _until(home, "sessions")
         done("found_s", "A new machine with these keys has found the session's records.")
-        await _typed(home, "play", made["session"], "--out", str(back), "--from-network", *keys)
-        verdict = await _typed(home, "verify", made["session"], "--signer", made["signer"], "--require", "signer")
+        await _run_command(home, "play", made["session"], "--out", str(back), "--from-network", *keys)
+        verdict = await _run_command(home, "verify", made["session"], "--signer", made["signer"], "--require", "signer")
     same = await trio.to_thread.run_sync(lambda: back.read_bytes() == source.read_bytes())
     if not same or verdict["root"] != made["root"]:
         raise UnavailableError("the restored recording differs from the original: keep the directory and report this")
@@ -70,21 +70,19 @@ async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, Any]:
     return {"session": made["session"], "root": made["root"], "same": same, **took}
 
 
-async def _typed(home: Path, *words: str) -> dict[str, Any]:
+async def _run_command(home: Path, *words: str) -> dict[str, Any]:
     """Run a command on a data directory and return its result. Raises UnavailableError if it fails."""
-    return await trio.to_thread.run_sync(typed, home, words)
+    return await trio.to_thread.run_sync(run_command, home, words)
 
 
 async def _until(home: Path, figure: str) -> None:
     """Wait until a counter in the daemon's status is above zero. Raises UnavailableError on timeout."""
-    with trio.move_on_after(PATIENCE_S):
+    with trio.move_on_after(TIMEOUT_S):
         while True:
             try:
                 if (await trio.to_thread.run_sync(ask, home, "status"))[figure]:
                     return
             except (NoDaemonError, CommandError):
                 pass
-            await trio.sleep(LOOK_S)
-    raise UnavailableError(
-        f"after {PATIENCE_S} s the status of {home.name} still shows no {figure}: see {home / 'log'}"
-    )
+            await trio.sleep(POLL_S)
+    raise UnavailableError(f"after {TIMEOUT_S} s the status of {home.name} still shows no {figure}: see {home / 'log'}")

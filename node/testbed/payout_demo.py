@@ -26,17 +26,17 @@ from node.console import Console, Progress, clock
 from node.control.client import ask
 from node.exits import DONE, NO, CheckFailedError, CommandError, UnavailableError
 from node.log import EventLog
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier, Timing, payouts_of
 from node.sandbox.process import RunningSandbox, sandbox
 from node.secp256k1 import address_of, sign_digest
 from node.store import Key
 from node.store.memory import MemoryStore
-from node.testbed.cli_runner import typed
+from node.testbed.cli_runner import run_command
 from node.testbed.demo import RUN
-from node.testbed.devnet import LOOK_S, Devnet, devnet, laid_out, started
+from node.testbed.devnet import POLL_S, Devnet, create_nodes, devnet, run_daemon
 from node.tron import routers
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.tron.outbox import TronOutbox
 from node.tron.responses import OutcomeState
 from node.tron.transactions import (
@@ -64,7 +64,7 @@ BLOCK_MS, LAG = 500, 2
 TRX: Final = 1_000_000
 INCOME: Final = 5_000 * USDT
 PRICE: Final = "0.30"
-PATIENCE_S: Final = 300.0
+TIMEOUT_S: Final = 300.0
 
 
 class Faucet:
@@ -89,7 +89,9 @@ class Faucet:
 
     async def usdt(self) -> Address:
         """Deploy a test token, whose whole supply belongs to the faucet."""
-        return deployed_at(await self.execute(Deploy(self.address, routers.worthless_usdt(10**15), "USDT")), self.address)
+        return deployed_at(
+            await self.execute(Deploy(self.address, routers.worthless_usdt(10**15), "USDT")), self.address
+        )
 
     async def pay(self, usdt: Address, to: Address, amount: int) -> None:
         """Transfer test tokens to an account."""
@@ -99,7 +101,7 @@ class Faucet:
 @asynccontextmanager
 async def _faucet(box: RunningSandbox) -> AsyncIterator[Faucet]:
     async with tron([box.url], None, may_be_plain=True) as asked, trio.open_nursery() as nursery:
-        outbox = TronOutbox(MemoryStore(), asked, EventLog("warning"), LOOK_S)
+        outbox = TronOutbox(MemoryStore(), asked, EventLog("warning"), POLL_S)
         nursery.start_soon(outbox.run)
         yield Faucet(asked, outbox, box.faucet)
         nursery.cancel_scope.cancel()
@@ -111,13 +113,13 @@ class Payday:
     def __init__(self, root: Path, box: RunningSandbox, faucet: Faucet, console: Console) -> None:
         self._root, self._box, self._faucet, self._console = root, box, faucet, console
         self._homes = [
-            home for home, _ in laid_out(root, NODES, Carrier.LOOPBACK, TIMING, founders=NODES, lead_s=LEAD_S)
+            home for home, _ in create_nodes(root, NODES, Carrier.LOOPBACK, TIMING, founders=NODES, lead_s=LEAD_S)
         ]
         self.accounts = [open_vault(home.vault.read_bytes(), None).address for home in self._homes]
 
     async def _run_command(self, at: int, *words: str) -> dict[str, Any]:
         self._console.say(f"  node {at}$ lucid-node {shlex.join(words)}")
-        return await trio.to_thread.run_sync(typed, self._homes[at].path, words)
+        return await trio.to_thread.run_sync(run_command, self._homes[at].path, words)
 
     async def set_up(self) -> tuple[Address, Address]:
         """Set up payouts as the founder and update every node's network file; return the token and the treasury."""
@@ -127,15 +129,15 @@ class Payday:
             text = home.settings.read_text()
             home.settings.write_text(text.replace('# nodes = ""', f'nodes = "{self._box.url}"'))
         file.unlink(missing_ok=True)
-        signers = map(written, self.accounts[:3])
-        async with started(self._homes[0]):
+        signers = map(format_address, self.accounts[:3])
+        async with run_daemon(self._homes[0]):
             await self._retry_call(self._homes[0], "status", {})
-            words = ["payout", "setup", "--usdt", written(usdt), "--signer", *signers]
-            await self._run_command(0, *words, "--compliance", written(self.accounts[4]), "--out", str(file))
+            words = ["payout", "setup", "--usdt", format_address(usdt), "--signer", *signers]
+            await self._run_command(0, *words, "--compliance", format_address(self.accounts[4]), "--out", str(file))
         for at in range(NODES):
             await self._run_command(at, "network", "update", str(file))
         durable.replace(self._root / "devnet.network", file.read_bytes())
-        terms = joined(self._homes[0])
+        terms = joined_network(self._homes[0])
         payouts = None if terms is None else payouts_of(terms)
         assert payouts is not None, "the founder's node has just set up payouts"
         await self._faucet.execute(TrxTransfer(self._faucet.address, payouts.treasury, 1_000 * TRX))
@@ -143,7 +145,7 @@ class Payday:
 
     async def _retry_call(self, home: Home, call: str, asked: dict[str, Any], progress: Progress | None = None) -> None:
         """Retry a daemon call until it succeeds."""
-        until = trio.current_time() + PATIENCE_S
+        until = trio.current_time() + TIMEOUT_S
         while True:
             try:
                 await trio.to_thread.run_sync(ask, home.path, call, asked)
@@ -152,7 +154,7 @@ class Payday:
                     raise
                 if progress is not None:
                     progress.show(str(error))
-                await trio.sleep(LOOK_S)
+                await trio.sleep(POLL_S)
             else:
                 return
 
@@ -160,7 +162,7 @@ class Payday:
         """Pay income into the treasury, wait until its payout period is closed, and return the period's number."""
         while net.connected_s is None:
             await net.refresh()
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
         await self._wait_for_rewards()
         self._console.say(f"Every node has earned LUCID. A customer pays {INCOME // USDT:,} USDT into the treasury.")
         await self._faucet.pay(usdt, treasury, INCOME)
@@ -174,41 +176,43 @@ class Payday:
 
     async def _wait_for_rewards(self) -> None:
         """Wait until each node has earned a reward for publishing a slot."""
-        until, progress = trio.current_time() + PATIENCE_S, self._console.progress("LUCID")
+        until, progress = trio.current_time() + TIMEOUT_S, self._console.progress("LUCID")
         for at, home in enumerate(self._homes):
             while not (await trio.to_thread.run_sync(ask, home.path, "rewards", {"first": 0}))["rewards"]:
                 if trio.current_time() > until:
                     raise UnavailableError(f"node {at} has earned nothing: see {home.log}")
                 progress.show(f"{at} of {NODES} nodes have published a slot")
-                await trio.sleep(LOOK_S)
+                await trio.sleep(POLL_S)
         progress.end()
 
     async def pay(self, month: int) -> list[dict[str, Any]]:
         """Prepare, attest, sign twice and send the batch; return the outcome of each payment."""
         batch, seen = self._root / f"{month}.batch", self._root / "approved.csv"
         batch.unlink(missing_ok=True)
-        rows = [f"{written(one)},passport seen {at}" for at, one in enumerate(self.accounts)]
+        rows = [f"{format_address(one)},passport seen {at}" for at, one in enumerate(self.accounts)]
         seen.write_text("\n".join(["account,papers", *rows, ""]))
         await self._run_command(1, "payout", "prepare", str(month), "--trx-price", PRICE, "--out", str(batch))
-        await self._run_command(1, "payout", "distribute", str(batch))  # from here on the batch travels over the nodes' own network
+        await self._run_command(
+            1, "payout", "distribute", str(batch)
+        )  # from here on the batch travels over the nodes' own network
         await self._run_command(4, "payout", "attest", "--approved", str(seen))
         for signer in (1, 2):
             await self._run_command(signer, "payout", "sign", "--yes")
         sent = await self._run_command(0, "payout", "send")
-        return [one for one in sent["transactions"] if one["account"] is not None]
+        return [transaction for transaction in sent["transactions"] if transaction["account"] is not None]
 
     async def reported_payments(self, month: int) -> dict[str, int]:
         """Return the payments for a period that the volunteers' own nodes report, by account."""
         # Nodes scan for payments only up to the end of the period that their final blocks are in, and periods are short
         # here.
-        paid_ms, until = time.time_ns() // 1_000_000, trio.current_time() + PATIENCE_S
+        paid_ms, until = time.time_ns() // 1_000_000, trio.current_time() + TIMEOUT_S
         for home in self._homes:
             while (await trio.to_thread.run_sync(ask, home.path, "payouts"))["until"] < paid_ms:
                 if trio.current_time() > until:
                     raise UnavailableError(f"a node is not scanning for its payments: see {home.log}")
-                await trio.sleep(LOOK_S)
+                await trio.sleep(POLL_S)
         said = [(await self._run_command(at, "earnings"))["payouts"] for at in range(NODES)]
-        return {one["account"]: one["paid"] for rows in said for one in rows if one["month"] == month and one["txid"]}
+        return {row["account"]: row["paid"] for rows in said for row in rows if row["month"] == month and row["txid"]}
 
     async def payroll_roots(self, month: int) -> set[str]:
         """Return the Merkle roots of the payrolls that the nodes calculated independently."""
@@ -228,11 +232,11 @@ async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
                 raise CheckFailedError(f"the nodes disagree about payout period {month}: {', '.join(sorted(roots))}")
             console.say(f"All {NODES} nodes calculated the same payroll.")
             payments = await day.pay(month)
-            paid = {one["account"]: one["amount"] for one in payments if one["done"]}
+            paid = {payment["account"]: payment["amount"] for payment in payments if payment["done"]}
             if (told := await day.reported_payments(month)) != paid:
                 raise CheckFailedError(f"the volunteers' nodes report different payments than were made: {told}")
-        accounts = [written(one) for one in day.accounts]
-        found = await _read(reader, box.url, written(usdt), accounts)
+        accounts = [format_address(account) for account in day.accounts]
+        found = await _read(reader, box.url, format_address(usdt), accounts)
     for one, account in zip(day.accounts, accounts, strict=True):
         console.say(f"  {account}  {found.get(account, paid.get(one.hex(), 0)) / USDT:>14,.6f} USDT")
     agree = not reader or all(

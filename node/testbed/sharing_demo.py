@@ -21,7 +21,7 @@ from node.exits import DONE, UnavailableError
 from node.network_spec.network_file import Carrier
 from node.testbed.cli_runner import command
 from node.testbed.demo import RUN
-from node.testbed.devnet import LOOK_S, devnet
+from node.testbed.devnet import POLL_S, devnet
 from pipeline.child import child
 from pipeline.session import cause
 from pipeline.sources.desktop import NoDisplayError, virtual_display
@@ -39,21 +39,21 @@ async def _visit(root: Path, carrier: Carrier, options: argparse.Namespace, cons
     async with devnet(root, 2, carrier) as net, virtual_display(*SCREEN) as display:
         while net.connected_s is None:
             await net.refresh()
-            await trio.sleep(LOOK_S)
-        owner, guest = (one.home.path for one in net.nodes)
+            await trio.sleep(POLL_S)
+        owner, guest = (node.home.path for node in net.nodes)
         terminal = ["xterm", "-display", display, "-fa", "Monospace", "-fs", "12", "-geometry", "110x34+40+40"]
         (root / LETTER).write_text("Type here once the owner has granted you the keyboard.\n\n")
         terminal += ["-e", "nano", "--ignorercfiles", "+3", str(root / LETTER)]
         async with child(terminal), trio.open_nursery() as nursery:
             sharing = await trio.lowlevel.open_process(
-                _typed(owner, "share", "--display", display), stdout=subprocess.PIPE
+                _command_line(owner, "share", "--display", display), stdout=subprocess.PIPE
             )
             nursery.start_soon(_end, sharing, nursery.cancel_scope)
             async for line in _lines(sharing):
                 console.say(line)
                 if INVITED in line:
                     words = ["connect", line.split()[-1], *([] if options.browser else ["--no-browser"])]
-                    nursery.start_soon(_be_guest, _typed(guest, *words), console)
+                    nursery.start_soon(_be_guest, _command_line(guest, *words), console)
             await sharing.wait()
             nursery.cancel_scope.cancel()
         return await _prove(owner, root, console)
@@ -64,16 +64,16 @@ async def _prove(owner: Path, root: Path, console: Console) -> int:
     passphrase, bundle = root / "passphrase", root / "visit.bundle"
     passphrase.write_text("a passphrase for the demonstration\n")
     bundle.unlink(missing_ok=True)
-    exported = _typed(owner, "export", "last", "--playable", "--playable-passphrase-file", str(passphrase))
+    exported = _command_line(owner, "export", "last", "--playable", "--playable-passphrase-file", str(passphrase))
     done = await trio.run_process([*exported, "--out", str(bundle)], check=False)
     if done.returncode == DONE:
-        checked = _typed(owner, "verify", str(bundle), "--seen", "--passphrase-file", str(passphrase))
+        checked = _command_line(owner, "verify", str(bundle), "--seen", "--passphrase-file", str(passphrase))
         done = await trio.run_process(checked, check=False)
         console.say(f"To get the video, run `lucid-node play {bundle} --passphrase-file {passphrase} --out visit.mp4`")
     return done.returncode
 
 
-def _typed(home: Path, *words: str) -> list[str]:
+def _command_line(home: Path, *words: str) -> list[str]:
     return [word for word in command(home, words) if word != "--json"]
 
 

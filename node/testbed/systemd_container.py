@@ -55,7 +55,7 @@ class ContainerUnavailableError(UnavailableError):
         super().__init__(f"cannot start a systemd container: {why}")
 
 
-class Booted:
+class SystemdContainer:
     """A running container. `pid` is its first process as the host sees it. Commands start in the checkout."""
 
     def __init__(self, pid: int, log: Path) -> None:
@@ -109,7 +109,7 @@ def _unified() -> Path | None:
 
 
 @contextmanager
-def booted(folder: Path, *, own_network: bool = True) -> Iterator[Booted]:
+def boot_container(folder: Path, *, own_network: bool = True) -> Iterator[SystemdContainer]:
     """Run a container for the duration of the block, logging its console in a directory. Raises
     ContainerUnavailableError.
     """
@@ -127,19 +127,21 @@ def booted(folder: Path, *, own_network: bool = True) -> Iterator[Booted]:
                 stderr=out,
             )
         try:
-            yield _reached(shell, log)
+            yield _wait_for_boot(shell, log)
         finally:
             shell.send_signal(signal.SIGKILL)  # --kill-child then kills PID 1, and with it every other process
             shell.wait()
     finally:
-        _forget(group)
+        _remove_cgroup(group)
 
 
-def _reached(shell: "subprocess.Popen[bytes]", log: Path) -> Booted:
+def _wait_for_boot(shell: "subprocess.Popen[bytes]", log: Path) -> SystemdContainer:
     end = monotonic() + PATIENCE_S
     while monotonic() < end and shell.poll() is None:
         with suppress(OSError, IndexError):
-            machine = Booted(int(Path(f"/proc/{shell.pid}/task/{shell.pid}/children").read_text().split()[0]), log)
+            machine = SystemdContainer(
+                int(Path(f"/proc/{shell.pid}/task/{shell.pid}/children").read_text().split()[0]), log
+            )
             command = machine.enters("systemctl", "is-active", "multi-user.target")
             if subprocess.run(command, capture_output=True, check=False).returncode == 0:
                 return machine
@@ -149,7 +151,7 @@ def _reached(shell: "subprocess.Popen[bytes]", log: Path) -> Booted:
     )
 
 
-def _forget(group: Path) -> None:
+def _remove_cgroup(group: Path) -> None:
     """Remove the cgroup as soon as its last process has exited."""
     end = monotonic() + PATIENCE_S
     while group.exists():

@@ -13,18 +13,18 @@ from node.net.nursery import bare_nursery
 from node.tor.interface import ManagedTor, TorLimits, TorOutdatedError, TorState
 from node.tor.supervisor import open_tor
 
-ARRIVES_S: Final = 300.0
+BOOTSTRAP_TIMEOUT_S: Final = 300.0
 """Bootstrap timeout. A new tor must first download the relay list, which takes minutes over a bridge."""
 
 
 @contextmanager
-def tor_beside(mode: ManagedTor, limits: TorLimits, report: Callable[[str], None]) -> Iterator[None]:
+def run_tor_in_thread(mode: ManagedTor, limits: TorLimits, report: Callable[[str], None]) -> Iterator[None]:
     """Start tor and enter the block once it has bootstrapped, passing progress to `report`. Raises UnavailableError."""
     arrived, ended = Future[None](), Event()
 
     async def keep() -> None:
         async with open_tor(mode, limits) as tor:
-            status, deadline = await tor.changed(tor.status()), trio.current_time() + ARRIVES_S
+            status, deadline = await tor.changed(tor.status()), trio.current_time() + BOOTSTRAP_TIMEOUT_S
             while status.progress < 100:
                 if status.state is TorState.DOWN or trio.current_time() >= deadline:
                     raise UnavailableError(f"cannot connect to the Tor network: {status.reason}")

@@ -25,7 +25,7 @@ from typing import Final
 import trio
 
 from consensus.errors import LucidError
-from node.net.endpoints import BadEndpointError, Endpoint, checked, connect, spelled
+from node.net.endpoints import BadEndpointError, Endpoint, check_endpoint, connect, format_endpoint
 from node.net.nursery import bare_nursery
 from node.tor.onion import Onion, expand, onion_of
 from node.tor.wire import ControlProtocolError, ControlReply, ReplyParser, TorEvent, event_of, line_of, pairs
@@ -276,12 +276,12 @@ async def open_control(endpoint: Endpoint, *, answer_s: float = ANSWER_S) -> Asy
     Raises TorUnreachableError, TorClosedError, TorUnresponsiveError or ControlProtocolError. Exceptions from the body
     are not wrapped in an exception group.
     """
-    stream = await _connected(endpoint, answer_s)
+    stream = await _connect(endpoint, answer_s)
     control = TorControl(stream, answer_s=answer_s)
     async with bare_nursery() as nursery:
         nursery.start_soon(control.read)
         try:
-            await _authenticate(control, spelled(endpoint))
+            await _authenticate(control, format_endpoint(endpoint))
             yield control
         finally:
             with trio.CancelScope(shield=True):
@@ -289,15 +289,15 @@ async def open_control(endpoint: Endpoint, *, answer_s: float = ANSWER_S) -> Asy
             nursery.cancel_scope.cancel()
 
 
-async def _connected(endpoint: Endpoint, deadline_s: float) -> trio.SocketStream:
+async def _connect(endpoint: Endpoint, deadline_s: float) -> trio.SocketStream:
     try:
         return await connect(endpoint, deadline_s)
     except PermissionError as error:
         assert isinstance(endpoint, Path)
-        raise TorUnreachableError(f"{_may_not(endpoint, 'open the control socket')}") from error
+        raise TorUnreachableError(f"{_format_permission_error(endpoint, 'open the control socket')}") from error
     except OSError as error:
         raise TorUnreachableError(
-            f"cannot connect to tor's control port {spelled(endpoint)} ({error.strerror}): start tor with "
+            f"cannot connect to tor's control port {format_endpoint(endpoint)} ({error.strerror}): start tor with "
             f"`{'ControlSocket' if isinstance(endpoint, Path) else 'ControlPort'}` set to it, or correct the address"
         ) from error
 
@@ -329,7 +329,7 @@ async def _proof(control: TorControl, place: str, path: Path) -> str:
     try:
         cookie = path.read_bytes()
     except PermissionError as error:
-        raise TorUnreachableError(_may_not(path, f"read the SAFECOOKIE of tor at {place},")) from error
+        raise TorUnreachableError(_format_permission_error(path, f"read the SAFECOOKIE of tor at {place},")) from error
     except OSError as error:
         raise TorUnreachableError(
             f"cannot read {path}, the SAFECOOKIE of tor at {place} ({error.strerror}): "
@@ -350,7 +350,7 @@ async def _proof(control: TorControl, place: str, path: Path) -> str:
     return hmac.digest(_CLIENT_HASH, message, "sha256").hex()
 
 
-def _may_not(path: Path, act: str) -> str:
+def _format_permission_error(path: Path, act: str) -> str:
     """Format a permission error that names the required group and how to join it."""
     user = getpass.getuser()
     group = _group(path)
@@ -371,7 +371,7 @@ def _group(path: Path) -> str:
 
 def target(endpoint: Endpoint) -> str:
     """Format an endpoint for ADD_ONION. Raises BadEndpointError if it cannot be expressed there."""
-    text = spelled(checked(endpoint))
+    text = format_endpoint(check_endpoint(endpoint))
     if any(character.isspace() or character in '",\\' for character in text):
         raise BadEndpointError(
             f"{text} contains a space, comma or quote, which ADD_ONION does not allow: use another directory"

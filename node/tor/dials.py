@@ -22,7 +22,7 @@ from node.tor.onion import Onion
 from node.tor.socks import DialFailedError, dial_onion
 
 
-class OnionDials:
+class OnionDialer:
     """Dials onion services through one SOCKS port.
 
     `renew` refreshes a service's descriptor. It must return in bounded time and must not raise.

@@ -10,8 +10,8 @@ from dataclasses import replace
 import trio
 
 from consensus.errors import LucidError
-from node.net.endpoints import connect, spelled
-from node.tor.dials import OnionDials
+from node.net.endpoints import connect, format_endpoint
+from node.tor.dials import OnionDialer
 from node.tor.interface import ExternalOnion, LatestStatus, OnionService, TorLimits, TorState, TorStatus
 from node.tor.onion import Onion
 from node.tor.socks import BACKEND_REFUSED, DialFailedError
@@ -27,7 +27,7 @@ class ExternalTor:
     def __init__(self, mode: ExternalOnion, limits: TorLimits) -> None:
         self._mode = mode
         self._limits = limits
-        self._dials = OnionDials(mode.socks, limits, _not_asked)
+        self._dials = OnionDialer(mode.socks, limits, _skip_refresh)
         self._status = LatestStatus(TorStatus(TorState.CONNECTING))
         self._served = False
         self._reached = trio.Event()
@@ -46,7 +46,7 @@ class ExternalTor:
         mode = self._mode
         if dict(service.ports) != {mode.port: mode.backend}:
             raise NoControlPortError(
-                f"this onion service only forwards port {mode.port} to {spelled(mode.backend)}: listen there, "
+                f"this onion service only forwards port {mode.port} to {format_endpoint(mode.backend)}: listen there, "
                 "or change both HiddenServicePort in the torrc and this node's settings"
             )
         if service.readers:
@@ -101,7 +101,7 @@ class ExternalTor:
             await trio.aclose_forcefully(await connect(mode.socks, self._limits.answer_s))
         except OSError as error:
             return self._set_state(
-                TorState.DOWN, f"cannot connect to tor's SOCKS port {spelled(mode.socks)} ({error.strerror})"
+                TorState.DOWN, f"cannot connect to tor's SOCKS port {format_endpoint(mode.socks)} ({error.strerror})"
             )
         try:
             await trio.aclose_forcefully(await self._dials.dial_once(mode.onion, mode.port, "probe"))
@@ -113,7 +113,7 @@ class ExternalTor:
             if self._served:
                 return self._set_state(
                     TorState.DEGRADED,
-                    f"nothing is listening at {spelled(mode.backend)}, the target of this node's onion service",
+                    f"nothing is listening at {format_endpoint(mode.backend)}, the target of this node's onion service",
                 )
         self._reached.set()
         return self._set_state(TorState.UP, "")
@@ -125,6 +125,6 @@ class ExternalTor:
         return state is TorState.UP
 
 
-async def _not_asked(_: Onion) -> None:
+async def _skip_refresh(_: Onion) -> None:
     """Do nothing: without a control port, tor decides when to refresh a descriptor."""
     await trio.lowlevel.checkpoint()

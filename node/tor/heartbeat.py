@@ -88,7 +88,7 @@ class Heartbeat:
 
     def record_skew(self, seconds: int) -> None:
         """Record tor's report that the local clock is `seconds` ahead of the network."""
-        self._skew, self._skewed_at = seconds, _set_to()
+        self._skew, self._skewed_at = seconds, _boot_time()
         self._judge(
             CLOCK,
             f"this machine's clock is {seconds} s off, and onion services need it accurate to within hours: "
@@ -100,12 +100,12 @@ class Heartbeat:
 
         tor's reference may be the latest consensus, which can be up to three hours old.
         """
-        rest = self._skew + _set_to() - self._skewed_at
+        rest = self._skew + _boot_time() - self._skewed_at
         if self._skew < 0:
             rest = -rest
         return -3 * _HOUR_S <= rest <= min(_HOUR_S, abs(self._skew) / 2)
 
 
-def _set_to() -> float:
+def _boot_time() -> float:
     """Return the boot time according to the wall clock. It changes only when the clock is set."""
     return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)

@@ -18,7 +18,7 @@ VERSION: Final = "loopback"
 
 
 @dataclass(frozen=True, slots=True)
-class _Known:
+class _HostedService:
     service: OnionService
     owner: "LoopbackTor"
 
@@ -27,7 +27,7 @@ class LoopbackOnions:
     """The table of onion services shared by all nodes of a test."""
 
     def __init__(self) -> None:
-        self.known: dict[Onion, _Known] = {}
+        self.known: dict[Onion, _HostedService] = {}
 
     def tor(self) -> "LoopbackTor":
         """Create the `Tor` for one more node."""
@@ -49,26 +49,26 @@ class LoopbackTor:
         await trio.lowlevel.checkpoint()
         known = self._onions.known.get(onion)
         if known is None:
-            raise _failed(onion, 0xF0)
+            raise _dial_error(onion, 0xF0)
         service = known.service
         if service.readers and known.owner is not self:
             secret = self._secrets.get(onion)
             if secret is None:
-                raise _failed(onion, 0xF4)
+                raise _dial_error(onion, 0xF4)
             if reader_key(secret) not in service.readers:
-                raise _failed(onion, 0xF5)
+                raise _dial_error(onion, 0xF5)
         if port not in service.ports:
-            raise _failed(onion, 0x05)
+            raise _dial_error(onion, 0x05)
         try:
             return await connect(service.ports[port])
         except OSError as error:
-            raise _failed(onion, BACKEND_REFUSED) from error
+            raise _dial_error(onion, BACKEND_REFUSED) from error
 
     async def serve(self, service: OnionService) -> Onion:
         """Implement `Tor.serve`, without any publication delay."""
         await trio.lowlevel.checkpoint()
         onion = onion_of(service.seed)
-        self._onions.known[onion] = _Known(service, self)
+        self._onions.known[onion] = _HostedService(service, self)
         self._update_status()
         return onion
 
@@ -100,6 +100,6 @@ class LoopbackTor:
         self._status.set(TorStatus(TorState.UP, "", 100, VERSION, tuple(ours)))
 
 
-def _failed(onion: Onion, code: int) -> DialFailedError:
+def _dial_error(onion: Onion, code: int) -> DialFailedError:
     why, retry = MEANINGS[code]
     return DialFailedError(onion + SUFFIX, why, code=code, retry=retry)

@@ -207,7 +207,7 @@ class TorNetwork:
         """Start or restart a client and wait until it has bootstrapped."""
         await self._spawn(node)
         with _stage(f"{node.name} did not bootstrap", node):
-            async with _reached(node) as control, control.events("STATUS_CLIENT") as events:
+            async with _connect_when_ready(node) as control, control.events("STATUS_CLIENT") as events:
                 if (await control.bootstrap())["PROGRESS"] != "100":
                     async for event in events:
                         if event.pairs.get("PROGRESS") == "100":
@@ -230,7 +230,7 @@ class TorNetwork:
         for node in (self.authority, *self.relays):
             await self._spawn(node)
         with _stage("the authority published no consensus", self.authority):
-            async with _reached(self.authority) as control:
+            async with _connect_when_ready(self.authority) as control:
                 with trio.move_on_after(self.lead_s + _VOTE_S) as waiting:
                     await self._consensus(control)
                 if waiting.cancelled_caught:
@@ -301,7 +301,7 @@ class TorNetwork:
 
     async def _wait_for_directory_info(self, relay: TorNode) -> None:
         with _stage(f"{relay.name} did not fetch the consensus", relay):
-            async with _reached(relay) as control:
+            async with _connect_when_ready(relay) as control:
                 while await control.info("status/enough-dir-info") != "1":
                     await control.signal("RELOAD")
                     for _ in range(10):
@@ -312,7 +312,7 @@ class TorNetwork:
     async def _exercise(self) -> None:
         """Give the relays traffic by building circuits that start at each one in turn."""
         names = [relay.fingerprint for relay in self.relays]
-        async with _reached(self.authority) as control:
+        async with _connect_when_ready(self.authority) as control:
             for turn in range(_CIRCUITS * len(names)):
                 first = turn % len(names)
                 await control.begin_circuit([*names[first:], *names[:first]][:3])
@@ -333,21 +333,21 @@ async def tor_network(folder: Path, *, relays: int = 4, lead_s: float = LEAD_S) 
         raise NoTorNetworkError(f"the path {folder} is too long for tor's sockets: use a shorter one")
     folder = folder.absolute()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if not _is_ours(folder):
-        _forget(folder)
+    if not _is_reusable(folder):
+        _reset_state(folder)
     for attempt in range(_ATTEMPTS):
         async with AsyncExitStack() as children:
             net = TorNetwork(folder, relays, children, lead_s + attempt * _LEAD_MORE_S)
-            if await _begun(net):
+            if await _try_start(net):
                 yield net
                 return
-        _forget(folder)
+        _reset_state(folder)
     raise NoTorNetworkError(
         f"a relay missed the first vote {_ATTEMPTS} times because the machine is too busy: try again later"
     )
 
 
-async def _begun(net: TorNetwork) -> bool:
+async def _try_start(net: TorNetwork) -> bool:
     try:
         await net.begin()
     except _MissedVoteError:
@@ -355,13 +355,13 @@ async def _begun(net: TorNetwork) -> bool:
     return True
 
 
-def _is_ours(folder: Path) -> bool:
+def _is_reusable(folder: Path) -> bool:
     """Return whether the stored consensus is usable. Clients reject one that was made with other intervals."""
     made = folder / "authority" / "torrc"
     return not made.exists() or f"{_PERIOD}\n" in made.read_text()
 
 
-def _forget(folder: Path) -> None:
+def _reset_state(folder: Path) -> None:
     """Delete each node's state except for its keys."""
     for path in folder.glob("*/*"):
         if path.name == "keys":
@@ -373,7 +373,7 @@ def _forget(folder: Path) -> None:
 
 
 @asynccontextmanager
-async def _reached(node: TorNode) -> AsyncIterator[TorControl]:
+async def _connect_when_ready(node: TorNode) -> AsyncIterator[TorControl]:
     """Open a control connection to a tor that may still be starting."""
     async with AsyncExitStack() as stack:
         while True:

@@ -31,7 +31,7 @@ from node.tor.socks import DialFailedError
 
 OVERLAP_MS: Final = 14 * 24 * 3_600_000
 _NEVER: Final = Millis(0)
-_LOOK_S: Final = 3600.0
+_CLOCK_CHECK_S: Final = 3600.0
 """How often to check the clock, which may have been set or may have advanced during a suspend."""
 _PROBES: Final = 8
 _PROBE_S: Final = 5.0
@@ -66,7 +66,7 @@ class OnionKeys:
         return unpack(OnionRotation, unpack(SignedOnion, self.record).body).not_before if self.record else None
 
 
-def wall() -> Millis:
+def wall_clock_ms() -> Millis:
     """Return the wall-clock time in Unix ms."""
     return Millis(time.time_ns() // 1_000_000)
 
@@ -83,7 +83,7 @@ class RotatingOnion:
         keys: OnionKeys,
         save: Callable[[OnionKeys], None] = lambda _keys: None,
         *,
-        now: Callable[[], Millis] = wall,
+        now: Callable[[], Millis] = wall_clock_ms,
         seed: Callable[[], bytes] = lambda: secrets.token_bytes(32),
     ) -> None:
         self._tor, self._save, self.now, self._seed = tor, save, now, seed
@@ -120,7 +120,7 @@ class RotatingOnion:
                 if self.keys.old is None:
                     await changed.wait()
                 elif (left := self.keys.old_until - self.now()) > 0:
-                    with trio.move_on_after(min(left / 1000, _LOOK_S)):
+                    with trio.move_on_after(min(left / 1000, _CLOCK_CHECK_S)):
                         await changed.wait()
                 else:
                     await self._forget(self.keys.old)
@@ -161,7 +161,7 @@ class RotatingOnion:
             await self._serve(seed)
             await self._reach(onion_of(seed))
             self._commit(
-                _moved(self.keys, seed, identity, network, self.now(), 0 if emergency else overlap_ms, emergency)
+                _rotate_keys(self.keys, seed, identity, network, self.now(), 0 if emergency else overlap_ms, emergency)
             )
             if emergency and self.keys.old is not None:
                 await self._forget(self.keys.old)
@@ -201,7 +201,7 @@ class RotatingOnion:
         self.recheck()
 
 
-def _moved(
+def _rotate_keys(
     keys: OnionKeys, seed: bytes, identity: KeyPair, network: Network, now: Millis, overlap_ms: int, emergency: bool
 ) -> OnionKeys:
     """Return the state after rotating to `seed`."""

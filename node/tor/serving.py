@@ -26,7 +26,7 @@ class OnionUnreachableError(LucidError):
     """One of our onion services is still unreachable after republishing, so this tor is not working."""
 
 
-class Served:
+class HostedOnion:
     """An onion service that we host, and its publication state."""
 
     def __init__(self, service: OnionService) -> None:
@@ -37,7 +37,7 @@ class Served:
         self.over = trio.CancelScope()
 
 
-class OurOnions:
+class HostedOnions:
     """The onion services hosted through one tor.
 
     `judge` receives a subject and its problem, or "" once the problem clears. `find` returns whether an HSDir has a
@@ -55,7 +55,7 @@ class OurOnions:
         self._dial, self._find = dial, find
         self._judge = judge
         self._publishing = trio.CapacityLimiter(limits.publications)
-        self._served: dict[Onion, Served] = {}
+        self._served: dict[Onion, HostedOnion] = {}
         self._doubt = trio.Event()
 
     @property
@@ -68,9 +68,9 @@ class OurOnions:
         """Whether any service is still waiting to be published."""
         return len(self.published) < len(self._served)
 
-    def add(self, service: OnionService) -> Served:
+    def add(self, service: OnionService) -> HostedOnion:
         """Add a service. Any existing service with the same seed must be removed first."""
-        served = self._served[onion_of(service.seed)] = Served(service)
+        served = self._served[onion_of(service.seed)] = HostedOnion(service)
         return served
 
     def remove(self, onion: Onion) -> bool:
@@ -105,7 +105,7 @@ class OurOnions:
             nursery.start_soon(self.keep_published, control, served)
         nursery.start_soon(self._probe_all, control)
 
-    async def keep_published(self, control: TorControl, served: Served) -> None:
+    async def keep_published(self, control: TorControl, served: HostedOnion) -> None:
         """Publish a service, and republish it when needed, until it is removed or the connection closes."""
         onion, pause = onion_of(served.service.seed), self._limits.retry_first_s
         if self._served.get(onion) is not served:
@@ -116,7 +116,9 @@ class OurOnions:
                 served.again = trio.Event()
                 try:
                     async with self._publishing:
-                        await publish(control, served.service, self._limits, reader=await self._add_probe_key(control, served))
+                        await publish(
+                            control, served.service, self._limits, reader=await self._add_probe_key(control, served)
+                        )
                 except (NotPublishedError, TorCommandError) as error:
                     self._judge(f"publish {onion}", str(error))
                     await trio.sleep(pause)
@@ -127,7 +129,7 @@ class OurOnions:
                 self._judge(f"publish {onion}", "")
                 await served.again.wait()
 
-    async def _add_probe_key(self, control: TorControl, served: Served) -> str | None:
+    async def _add_probe_key(self, control: TorControl, served: HostedOnion) -> str | None:
         """Register a client key for probing a restricted service, and return its public key."""
         if not served.service.readers:
             return None
@@ -159,7 +161,7 @@ class OurOnions:
                         "this node's onion service is still unreachable after republishing: restarting tor"
                     )
 
-    async def _probe(self, onion: Onion, served: Served, failed: int) -> int:
+    async def _probe(self, onion: Onion, served: HostedOnion, failed: int) -> int:
         """Probe a service once and return the updated number of consecutive failures."""
         port, why, times = next(iter(served.service.ports)), "", 0
         if await self._find(onion) is False:

@@ -16,7 +16,7 @@ from typing import Final
 import trio
 
 from consensus.errors import LucidError
-from node.net.endpoints import Endpoint, connect, spelled
+from node.net.endpoints import Endpoint, connect, format_endpoint
 from node.tor.onion import SUFFIX, Onion
 
 DIAL_S: Final = 45.0
@@ -78,7 +78,7 @@ async def dial(
         try:
             stream = await connect(socks)
         except OSError as error:
-            why = f"cannot connect to tor's SOCKS port {spelled(socks)} ({error.strerror}): is tor running?"
+            why = f"cannot connect to tor's SOCKS port {format_endpoint(socks)} ({error.strerror}): is tor running?"
             raise DialFailedError(host, why, code=None, retry=True) from error
         try:
             await _request(stream, host, port, isolation.encode())
@@ -97,17 +97,17 @@ async def _request(stream: trio.SocketStream, host: str, port: int, isolation: b
     user, name = _PREFIX.encode(), host.encode()
     try:
         await stream.send_all(b"\x05\x01\x02")
-        if await _exactly(stream, 2) != b"\x05\x02":
+        if await _read_exactly(stream, 2) != b"\x05\x02":
             raise cut("the process at tor's SOCKS port does not support SOCKS5 with a user name and password")
         credentials = b"\x01" + bytes([len(user)]) + user + bytes([len(isolation)]) + isolation
         await stream.send_all(credentials + b"\x05\x01\x00\x03" + bytes([len(name)]) + name + port.to_bytes(2, "big"))
-        if await _exactly(stream, 2) != b"\x01\x00":
+        if await _read_exactly(stream, 2) != b"\x01\x00":
             raise cut("tor's SOCKS port rejected the user name and password")
-        version, code, _, kind = await _exactly(stream, 4)
+        version, code, _, kind = await _read_exactly(stream, 4)
         size = {1: 4, 3: -1, 4: 16}.get(kind)
         if version != 5 or size is None:
             raise cut("the process at tor's SOCKS port did not send a SOCKS5 reply")
-        await _exactly(stream, (size if size > 0 else (await _exactly(stream, 1))[0]) + 2)
+        await _read_exactly(stream, (size if size > 0 else (await _read_exactly(stream, 1))[0]) + 2)
     except (EOFError, trio.BrokenResourceError) as error:
         raise cut("tor closed the SOCKS connection") from error
     if code:
@@ -115,7 +115,7 @@ async def _request(stream: trio.SocketStream, host: str, port: int, isolation: b
         raise DialFailedError(host, why, code=code, retry=retry)
 
 
-async def _exactly(stream: trio.SocketStream, count: int) -> bytes:
+async def _read_exactly(stream: trio.SocketStream, count: int) -> bytes:
     """Read exactly `count` bytes, since anything after the reply is the peer's data. Raises EOFError."""
     data = b""
     while len(data) < count:

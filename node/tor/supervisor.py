@@ -14,7 +14,7 @@ from typing import Final
 
 import trio
 
-from node.net.endpoints import Endpoint, spelled
+from node.net.endpoints import Endpoint, format_endpoint
 from node.net.nursery import bare_nursery
 from node.tor.control import (
     TorClosedError,
@@ -25,7 +25,7 @@ from node.tor.control import (
     open_control,
 )
 from node.tor.descriptors import DescriptorSearch
-from node.tor.dials import OnionDials
+from node.tor.dials import OnionDialer
 from node.tor.external import ExternalTor
 from node.tor.heartbeat import NETWORK, RELAYS, Heartbeat
 from node.tor.interface import (
@@ -43,7 +43,7 @@ from node.tor.interface import (
 )
 from node.tor.onion import Onion, onion_of
 from node.tor.process import NoTorProcessError, TorProcess
-from node.tor.serving import OnionUnreachableError, OurOnions
+from node.tor.serving import HostedOnions, OnionUnreachableError
 from node.tor.wire import ControlProtocolError, TorEvent
 
 LOST: Final = (
@@ -72,8 +72,8 @@ class SupervisedTor:
             assert process is not None
             self._control_at, socks = process.control, process.socks
         self._descriptors = DescriptorSearch(limits.dialled_most)
-        self._dials = OnionDials(socks, limits, partial(self._find, limits.fetch_s))
-        self._ours = OurOnions(limits, self._dials.dial_once, partial(self._find, limits.dial_s), self._set_problem)
+        self._dials = OnionDialer(socks, limits, partial(self._find, limits.fetch_s))
+        self._ours = HostedOnions(limits, self._dials.dial_once, partial(self._find, limits.dial_s), self._set_problem)
         self._secrets: dict[Onion, bytes] = {}
         self._heart = Heartbeat(limits, self._set_problem)
         self._woken = trio.Event()
@@ -165,7 +165,7 @@ class SupervisedTor:
     async def _run_session(self) -> None:
         if self._process is not None and (said := await self._process.ensure_running()):
             self._ended = f"tor exited and was restarted; its last output was: {said}"
-        waiting = f"waiting for a response from tor's control port {spelled(self._control_at)}"
+        waiting = f"waiting for a response from tor's control port {format_endpoint(self._control_at)}"
         self._set_state(TorState.CONNECTING, self._ended or waiting)
         async with open_control(self._control_at, answer_s=3 * self._limits.answer_s) as control:
             self._ended = ""

@@ -17,7 +17,7 @@ from typing import Final
 import trio
 
 from node.exits import UnavailableError
-from node.net.endpoints import Endpoint, checked
+from node.net.endpoints import Endpoint, check_endpoint
 from node.net.nursery import bare_nursery
 from node.net.swarm import PeerUnreachableError
 from node.tor.interface import Tor
@@ -48,7 +48,7 @@ def parse_multiaddr(address: bytes) -> tuple[Onion, int] | None:
         return None
 
 
-class Onions:
+class OnionTransport:
     """A `Transport` (node.net.swarm) over Tor.
 
     `ours` is our onion service, or its 32-byte seed if it never rotates. `backend` is the local endpoint that tor
@@ -110,7 +110,7 @@ class Onions:
 
 async def _listener(backend: Endpoint) -> tuple[trio.SocketListener, Endpoint]:
     if isinstance(backend, Path):
-        checked(backend)
+        check_endpoint(backend)
         if backend.is_socket():
             backend.unlink()  # left over from a crash
         elif backend.exists():
@@ -121,7 +121,7 @@ async def _listener(backend: Endpoint) -> tuple[trio.SocketListener, Endpoint]:
         await socket.bind(str(backend))
     else:
         host, port = backend
-        checked((host, port or PORT))
+        check_endpoint((host, port or PORT))
         socket = trio.socket.socket(trio.socket.AF_INET6 if ":" in host else trio.socket.AF_INET)
         socket.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_REUSEADDR, 1)
         await socket.bind((host, port))

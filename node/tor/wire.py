@@ -83,11 +83,11 @@ def pairs(text: str) -> dict[str, str]:
     found = {}
     for match in _PAIR.finditer(text):
         quoted = match[2]
-        found[match[1]] = match[3] if quoted is None else _unescaped(quoted)
+        found[match[1]] = match[3] if quoted is None else _unescape(quoted)
     return found
 
 
-def _unescaped(text: str) -> str:
+def _unescape(text: str) -> str:
     """Decode C escapes. tor writes each non-ASCII byte in octal (esc_for_log, lib/string/escape.c)."""
 
     def spelled(match: "re.Match[bytes]") -> bytes:

@@ -12,7 +12,7 @@ from typing import Final
 
 from consensus.ids import Address
 from node.exits import UsageError
-from node.value_parsers import has_slip, line
+from node.value_parsers import has_bad_checksum, line
 
 PREFIX: Final = b"\x41"
 _DIGITS: Final = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
@@ -21,7 +21,7 @@ _SHOWN_MAX: Final = 80
 """The number of input characters that an error message repeats."""
 
 
-def written(address: Address) -> str:
+def format_address(address: Address) -> str:
     """Format an address in base58 (T…), as wallets show it."""
     body = PREFIX + address
     number, text = int.from_bytes(body + _check(body), "big"), ""
@@ -35,7 +35,7 @@ def parse(text: str) -> Address:
     """Parse an address, ignoring whitespace and punctuation copied with it. Raises UsageError with the cause."""
     plain, shown = "".join(line(text[:1000]).split()).strip("\"'`<>(),.;"), repr(text[:_SHOWN_MAX])
     if found := re.fullmatch("(?:0[xX])?(?:41)?([0-9a-fA-F]{40})", plain):
-        if has_slip(found[1]):
+        if has_bad_checksum(found[1]):
             raise UsageError(
                 f"{shown} contains a typo, because its capitalisation checksum is wrong: copy the address again"
             )

@@ -20,7 +20,7 @@ import trio
 from consensus.ids import Address, Digest, Millis
 from node.exits import UnavailableError
 from node.net.endpoints import Endpoint
-from node.net.nursery import together
+from node.net.nursery import run_concurrently
 from node.tor.socks import DialFailedError, dial
 from node.tron import responses
 from node.tron.addresses import PREFIX
@@ -30,12 +30,12 @@ from node.tron.responses import (
     Outcome,
     OutcomeState,
     Prices,
+    SimulationResult,
     TronAccount,
     TronLog,
-    Viewed,
+    as_object,
+    decode_message,
     part,
-    whole,
-    words,
 )
 from node.tron.transactions import SignedTransaction
 
@@ -98,7 +98,7 @@ class TronNode:
         except (ValueError, RecursionError) as error:
             raise BadTronResponseError("not JSON" if data else "nothing") from error
         if isinstance(said, dict) and isinstance(said.get("Error"), str):
-            raise BadTronResponseError(words(said["Error"].encode().hex()))
+            raise BadTronResponseError(decode_message(said["Error"].encode().hex()))
         return said
 
     # ------------------------------------------------------------------ blocks
@@ -140,13 +140,13 @@ class TronNode:
     async def account(self, address: Address) -> TronAccount:
         """Return an account's state."""
         body = {"address": _hex(address), "visible": False}
-        found = await together(
-            partial(self._ask, "wallet/getaccount", body, whole),
-            partial(self._ask, "wallet/getaccountresource", body, whole),
+        found = await run_concurrently(
+            partial(self._ask, "wallet/getaccount", body, as_object),
+            partial(self._ask, "wallet/getaccountresource", body, as_object),
         )
         return responses.account_in(*found)
 
-    async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> Viewed:
+    async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:
         """Simulate a call, or a deployment if there is no contract."""
         body = {"owner_address": _hex(caller), "data": data.hex(), "call_value": value, "visible": False}
         if contract is not None:
@@ -199,12 +199,12 @@ class TronNode:
         """Broadcast a transaction; return why it was rejected, or None."""
 
         def read(said: Any) -> str | None:
-            code = str(whole(said).get("code", ""))
+            code = str(as_object(said).get("code", ""))
             if code in BUSY:
                 raise BadTronResponseError(code)
             if said.get("result") is True or code == "DUP_TRANSACTION_ERROR":
                 return None
-            return f"{code}: {words(said.get('message'))}"
+            return f"{code}: {decode_message(said.get('message'))}"
 
         return await self._ask("wallet/broadcasthex", {"transaction": signed.wire.hex()}, read)
 
@@ -215,7 +215,7 @@ class TronNode:
         found = await self._ask(
             "walletsolidity/gettransactioninfobyid",
             {"value": name.hex()},
-            lambda said: responses.outcome_in(said, name) if whole(said) else None,
+            lambda said: responses.outcome_in(said, name) if as_object(said) else None,
         )
         if found is not None:
             return found
@@ -242,14 +242,14 @@ async def open_node(url: str, socks: Endpoint | None) -> AsyncIterator[TronNode]
             yield TronNode(url, client, [])
         return
     obstacles: list[str] = []
-    async with _passage(httpx.URL(url), socks, obstacles) as place:
+    async with _tor_forwarder(httpx.URL(url), socks, obstacles) as place:
         transport = httpx.AsyncHTTPTransport(uds=place)
         async with httpx.AsyncClient(transport=transport, **options, headers=headers) as client:
             yield TronNode(url, client, obstacles)
 
 
 @asynccontextmanager
-async def _passage(url: httpx.URL, socks: Endpoint, obstacles: list[str]) -> AsyncIterator[str]:
+async def _tor_forwarder(url: httpx.URL, socks: Endpoint, obstacles: list[str]) -> AsyncIterator[str]:
     """Serve a socket, for this process only, that forwards to a host through Tor.
 
     This also works when tor's SOCKS port is a Unix socket.
@@ -266,7 +266,7 @@ async def _passage(url: httpx.URL, socks: Endpoint, obstacles: list[str]) -> Asy
                 try:
                     if peer == os.getpid():
                         async with await dial(socks, host, port, f"tron {host}"[:255]) as theirs:
-                            await _carry(ours, theirs)
+                            await _relay(ours, theirs)
                 except DialFailedError as error:
                     obstacles[:] = [str(error)]
 
@@ -276,7 +276,7 @@ async def _passage(url: httpx.URL, socks: Endpoint, obstacles: list[str]) -> Asy
             nursery.cancel_scope.cancel()
 
 
-async def _carry(one: trio.SocketStream, other: trio.SocketStream) -> None:
+async def _relay(one: trio.SocketStream, other: trio.SocketStream) -> None:
     """Copy data in both directions until either side closes."""
     async with trio.open_nursery() as nursery:
 

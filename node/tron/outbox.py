@@ -31,7 +31,7 @@ TRON: Final = "tron"
 """The name of the store's table."""
 EARLIER_MAX: Final = 64
 REASON_MAX: Final = 500
-LOOK_S: Final = 3.0
+POLL_S: Final = 3.0
 """The polling interval, which is TRON's block time."""
 AT_ONCE: Final = 8
 """The number of concurrent queries. With a thousand at once, each would time out."""
@@ -41,7 +41,7 @@ OPEN: Final = (OutcomeState.WAITING, OutcomeState.SOLID)
 
 
 @dataclass(frozen=True, slots=True)
-class TronSending:
+class TronOutboxEntry:
     """A stored transaction and its state."""
 
     VERSION: ClassVar = 1
@@ -86,9 +86,9 @@ class AlreadySentError(LucidError):
 class TronOutbox:
     """All transactions that this node has sent or is about to send."""
 
-    def __init__(self, store: Store, tron: TronPort, log: EventLog, look_s: float = LOOK_S) -> None:
+    def __init__(self, store: Store, tron: TronPort, log: EventLog, look_s: float = POLL_S) -> None:
         self._store, self._tron, self._log, self._look_s = store, tron, log, look_s
-        self._rows: dict[Key, TronSending] = {}
+        self._rows: dict[Key, TronOutboxEntry] = {}
         self._changed = trio.Event()
         self._due = deque[Key]()
         """The keys that are still to be polled in this round."""
@@ -100,13 +100,13 @@ class TronOutbox:
     async def load(self) -> None:
         """Load the stored transactions. Call this first."""
         async for key, row in self._store.scan(TRON):
-            self._rows[key] = unpack(TronSending, row)
+            self._rows[key] = unpack(TronOutboxEntry, row)
 
-    def status(self, key: Key) -> TronSending | None:
+    def status(self, key: Key) -> TronOutboxEntry | None:
         """Return the transaction under a key, or None."""
         return self._rows.get(key)
 
-    def with_prefix(self, prefix: Key) -> dict[Key, TronSending]:
+    def with_prefix(self, prefix: Key) -> dict[Key, TronOutboxEntry]:
         """Return the transactions whose keys start with a prefix."""
         return {key: row for key, row in self._rows.items() if key[: len(prefix)] == prefix}
 
@@ -116,7 +116,7 @@ class TronOutbox:
         Raises AlreadySentError if a different one under the same key can still take effect, and MalformedError for one
         without a valid signature.
         """
-        rows, ops = dict[Key, TronSending](), list[Put]()
+        rows, ops = dict[Key, TronOutboxEntry](), list[Put]()
         for key, signed in wanted.items():
             read(signed.raw)
             if not signed.signatures:
@@ -131,7 +131,7 @@ class TronOutbox:
                     f"transaction {before.txid.hex()} was already sent for the same purpose, and is {before.state.name}"
                 )
             earlier = () if before is None else (before.txid, *before.earlier)[:EARLIER_MAX]
-            row = TronSending(signed.raw, signed.signatures, OutcomeState.WAITING, 0, 0, 0, "", earlier)
+            row = TronOutboxEntry(signed.raw, signed.signatures, OutcomeState.WAITING, 0, 0, 0, "", earlier)
             rows[key] = row
             ops.append(Put(TRON, key, pack(row), ABSENT if before is None else pack(before)))
         if ops:
@@ -145,13 +145,13 @@ class TronOutbox:
         changed, self._changed = self._changed, trio.Event()
         changed.set()
 
-    async def wait_all(self, keys: Sequence[Key]) -> list[TronSending]:
+    async def wait_all(self, keys: Sequence[Key]) -> list[TronOutboxEntry]:
         """Wait until none of the given transactions is pending, and return them."""
         while any(self._rows[key].state is OutcomeState.WAITING for key in keys):
             await self.wait_changed()
         return [self._rows[key] for key in keys]
 
-    async def wait_settled(self, key: Key) -> TronSending:
+    async def wait_settled(self, key: Key) -> TronOutboxEntry:
         """Wait for one transaction's outcome. Raises BroadcastRefusedError as soon as TRON rejects it."""
         while (row := self._rows[key]).state is OutcomeState.WAITING:
             if (why := self.refusals.get(key)) is not None:

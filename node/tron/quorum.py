@@ -11,7 +11,7 @@ import trio
 from consensus.errors import LucidError
 from consensus.ids import Address, Digest, Millis
 from node.exits import UnavailableError
-from node.tron.responses import BlockAt, Outcome, OutcomeState, Prices, TronAccount, TronLog, Viewed
+from node.tron.responses import BlockAt, Outcome, OutcomeState, Prices, SimulationResult, TronAccount, TronLog
 from node.tron.transactions import SignedTransaction
 
 if TYPE_CHECKING:
@@ -77,8 +77,8 @@ class TronNodes:
             if not tries:
                 second, other = differing[0]
                 raise UnavailableError(
-                    f"two TRON nodes disagree about {what}: {first.name} reports {_shown(compared(one))}, but "
-                    f"{second.name} reports {_shown(compared(other))}. Nothing is signed until they agree: "
+                    f"two TRON nodes disagree about {what}: {first.name} reports {_abbreviate(compared(one))}, but "
+                    f"{second.name} reports {_abbreviate(compared(other))}. Nothing is signed until they agree: "
                     "choose another node in tron.nodes"
                 )
             await trio.sleep(AGAIN_S)
@@ -107,7 +107,7 @@ class TronNodes:
             lambda one: (one.sun, one.staked, one.lent, one.unfreezing, one.owner_permission, one.actives),
         )
 
-    async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> Viewed:
+    async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:
         """Simulate a call."""
         return await self._require_agreement("a contract", lambda node: node.view(contract, data, caller, value))
 
@@ -162,7 +162,7 @@ class TronNodes:
         return await self._require_agreement("a transaction", lambda node: node.outcome(name, expires_ms), tries=1)
 
 
-def _shown(what: Any) -> str:
+def _abbreviate(what: Any) -> str:
     text = str(
         [bytes(one).hex() if isinstance(one, bytes) else one for one in what] if isinstance(what, tuple) else what
     )

@@ -61,7 +61,7 @@ class TronAccount(NamedTuple):
         return self.total_energy / self.total_staked if self.total_staked else 0.0
 
 
-class Viewed(NamedTuple):
+class SimulationResult(NamedTuple):
     """The result of a simulated call."""
 
     output: bytes
@@ -124,7 +124,7 @@ class Outcome(NamedTuple):
     reason: str = ""
 
 
-def whole(said: Any) -> dict[str, Any]:
+def as_object(said: Any) -> dict[str, Any]:
     """Validate that a value is a JSON object."""
     if not isinstance(said, dict):
         raise BadTronResponseError(f"{str(said)[:40]!r} is not an object")
@@ -133,7 +133,7 @@ def whole(said: Any) -> dict[str, Any]:
 
 def number(said: Any, key: str) -> int:
     """Return a non-negative integer field; zero if it is missing."""
-    found = whole(said).get(key, 0)
+    found = as_object(said).get(key, 0)
     if type(found) is not int or not 0 <= found < _MOST:
         raise BadTronResponseError(f"{key} is {str(found)[:40]!r}, not a number")
     return found
@@ -141,12 +141,12 @@ def number(said: Any, key: str) -> int:
 
 def part(said: Any, key: str) -> dict[str, Any]:
     """Return an object field; empty if it is missing."""
-    return whole(whole(said).get(key, {}))
+    return as_object(as_object(said).get(key, {}))
 
 
 def rows(said: Any, key: str) -> list[Any]:
     """Return a list field; empty if it is missing."""
-    found = whole(said).get(key, [])
+    found = as_object(said).get(key, [])
     if not isinstance(found, list):
         raise BadTronResponseError(f"{key} is not a list")
     return found
@@ -186,7 +186,7 @@ def account_in(said: Any, resources: Any) -> TronAccount:
     more = part(said, "account_resource")
     staked = [0, 0]
     for row in rows(said, "frozenV2"):
-        if (kind := str(whole(row).get("type", "BANDWIDTH"))) in Staked.__members__:
+        if (kind := str(as_object(row).get("type", "BANDWIDTH"))) in Staked.__members__:
             staked[Staked[kind]] += number(row, "amount")
     unfreezing = [
         (number(row, "unfreeze_amount"), number(row, "unfreeze_expire_time")) for row in rows(said, "unfrozenV2")
@@ -212,14 +212,14 @@ def account_in(said: Any, resources: Any) -> TronAccount:
 
 
 def _permission_in(said: Any) -> TronPermission:
-    keys = tuple([(_address(whole(key).get("address")), number(key, "weight")) for key in rows(said, "keys")])
-    name = str(whole(said).get("permission_name", ""))
+    keys = tuple([(_address(as_object(key).get("address")), number(key, "weight")) for key in rows(said, "keys")])
+    name = str(as_object(said).get("permission_name", ""))
     return TronPermission(name, number(said, "threshold"), keys, octets(said.get("operations", "")))
 
 
 def prices_in(said: Any) -> Prices:
     """Parse the prices in the response of `getchainparameters`."""
-    known = {str(whole(row).get("key")): number(row, "value") for row in rows(said, "chainParameter")}
+    known = {str(as_object(row).get("key")): number(row, "value") for row in rows(said, "chainParameter")}
     if not known.get("getEnergyFee") or not known.get("getTransactionFee"):
         raise BadTronResponseError("the price of energy or bandwidth is missing")
     return Prices(
@@ -233,20 +233,22 @@ def prices_in(said: Any) -> Prices:
     )
 
 
-def view_in(said: Any) -> Viewed:
+def view_in(said: Any) -> SimulationResult:
     """Parse the response of `triggerconstantcontract`. The energy includes the surcharge for a busy contract."""
     result = part(said, "result")
     if not result.get("result"):
-        raise BadTronResponseError(f"the call was not simulated: {words(result.get('message')) or result.get('code')}")
+        raise BadTronResponseError(
+            f"the call was not simulated: {decode_message(result.get('message')) or result.get('code')}"
+        )
     output = b"".join(map(octets, rows(said, "constant_result")[:1]))
-    message = words(result.get("message"))
+    message = decode_message(result.get("message"))
     refusal = (reason_in(output) or message or "the call reverted") if message else None
-    return Viewed(output, number(said, "energy_used"), refusal)
+    return SimulationResult(output, number(said, "energy_used"), refusal)
 
 
 def outcome_in(said: Any, name: Digest) -> Outcome:
     """Parse the response of `gettransactioninfobyid` for a transaction that is in a block."""
-    if octets(whole(said).get("id"), 32) != name:
+    if octets(as_object(said).get("id"), 32) != name:
         raise BadTronResponseError("it describes a different transaction than the one requested")
     receipt, block = part(said, "receipt"), number(said, "blockNumber")
     result = str(receipt.get("result", "SUCCESS"))
@@ -254,9 +256,9 @@ def outcome_in(said: Any, name: Digest) -> Outcome:
     output = b"".join(map(octets, rows(said, "contractResult")[:1]))
     logs = [
         TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, block, place)
-        for place, row in enumerate(map(whole, rows(said, "log")))
+        for place, row in enumerate(map(as_object, rows(said, "log")))
     ]
-    reason = "" if is_done else f"{result}: {reason_in(output) or words(said.get('resMessage'))}".rstrip(": ")
+    reason = "" if is_done else f"{result}: {reason_in(output) or decode_message(said.get('resMessage'))}".rstrip(": ")
     state = OutcomeState.SOLID if is_done else OutcomeState.FAILED
     return Outcome(
         state, block, number(receipt, "energy_usage_total"), number(said, "fee"), output, tuple(logs), reason
@@ -266,7 +268,7 @@ def outcome_in(said: Any, name: Digest) -> Outcome:
 def logs_in(said: Any) -> list[TronLog]:
     """Parse the response of `eth_getLogs`, sorted in chain order."""
     found = []
-    for row in map(whole, rows({"events": said}, "events")):
+    for row in map(as_object, rows({"events": said}, "events")):
         at, place = (int.from_bytes(octets(_even(row.get(key)))) for key in ("blockNumber", "logIndex"))
         name = Digest(octets(row.get("transactionHash"), 32))
         found.append(TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, at, place))
@@ -282,7 +284,7 @@ def _topics(row: Mapping[str, Any]) -> tuple[bytes, ...]:
     return tuple([octets(topic, 32) for topic in rows(row, "topics")])
 
 
-def words(message: Any) -> str:
+def decode_message(message: Any) -> str:
     """Decode a node's hex-encoded message, without characters that could control a terminal."""
     try:
         text = bytes.fromhex(str(message or "")).decode(errors="replace")
@@ -296,7 +298,7 @@ def reason_in(output: bytes) -> str:
     if output[:4] != _ERROR or len(output) < 68:
         return ""
     size = int.from_bytes(output[36:68])
-    return words(output[68 : 68 + min(size, 200)].hex())
+    return decode_message(output[68 : 68 + min(size, 200)].hex())
 
 
 def permission_from(said: Sequence[Any] | None) -> TronPermission | None:

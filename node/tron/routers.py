@@ -17,7 +17,7 @@ from eth_abi.abi import decode, encode
 from eth_abi.exceptions import DecodingError
 
 from consensus.ids import Address, Digest, keccak256
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 
 UNLIMITED: Final = (1 << 64) - 1
 """The value of a cap that imposes no limit."""
@@ -134,7 +134,7 @@ def attestation(genesis: Digest, router: Address, payment: Disbursement, kyc: Di
 _PAID: Final = "Paid(bytes32,address,uint256,uint16)"
 
 
-def paid(topics: Sequence[bytes], data: bytes) -> Disbursement | None:
+def parse_paid_event(topics: Sequence[bytes], data: bytes) -> Disbursement | None:
     """Decode a router's Paid event; None for any other event."""
     if len(topics) != 3 or topics[0] != keccak256(_PAID.encode()):
         return None
@@ -159,7 +159,7 @@ def _usdt(amount: int) -> str:
 
 
 def _who(address: str) -> str:
-    return written(Address(bytes.fromhex(address[2:])))
+    return format_address(Address(bytes.fromhex(address[2:])))
 
 
 _SILENT: Final = (

@@ -23,7 +23,7 @@ from node.tron.client import open_node
 from node.tron.quorum import BroadcastRefusedError, TronNodes
 from node.tron.transactions import SignedTransaction
 from node.tron.worker_client import DIRECTLY
-from node.worker_rpc import READY, Messages, VerbFault, frame
+from node.worker_rpc import READY, MessageReader, VerbFault, frame
 
 Verb = Callable[..., Awaitable[Any]]
 
@@ -72,7 +72,7 @@ async def serve(stream: trio.SocketStream, socks: str, urls: list[str]) -> None:
 
         await stream.send_all(frame([READY, VerbFault.NONE]))
         async with trio.open_nursery() as nursery:
-            async for question in Messages(stream):
+            async for question in MessageReader(stream):
                 nursery.start_soon(one, question)
             nursery.cancel_scope.cancel()
 

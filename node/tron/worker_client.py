@@ -16,12 +16,21 @@ import trio
 
 from consensus.ids import Address, Digest, Millis
 from node.exits import UnavailableError, UsageError
-from node.net.endpoints import Endpoint, spelled
-from node.net.nursery import together
+from node.net.endpoints import Endpoint, format_endpoint
+from node.net.nursery import run_concurrently
 from node.tron.quorum import BroadcastRefusedError
-from node.tron.responses import BlockAt, Outcome, OutcomeState, Prices, TronAccount, TronLog, Viewed, permission_from
+from node.tron.responses import (
+    BlockAt,
+    Outcome,
+    OutcomeState,
+    Prices,
+    SimulationResult,
+    TronAccount,
+    TronLog,
+    permission_from,
+)
 from node.tron.transactions import BlockRef, SignedTransaction
-from node.worker_rpc import Questions, VerbFault
+from node.worker_rpc import VerbFault, WorkerClient
 
 DIRECTLY: Final = "-"
 """Passed to the worker instead of a SOCKS port, to reach a sandbox on loopback."""
@@ -30,11 +39,11 @@ _OUTSIDE: Final = re.compile(r"https://[\w-]+(?:\.[\w-]+)+(?::\d{1,5})?(?:/[\w./
 _PLAIN: Final = re.compile(r"http://127\.0\.0\.1:\d{1,5}(?:/[\w./~-]*)?")
 
 
-class Tron(Questions):
+class Tron(WorkerClient):
     """Queries TRON; every method can raise UnavailableError. The worker starts with the first request."""
 
     def __init__(self, endpoints: Sequence[str], socks: Endpoint | None, genesis: Digest | None = None) -> None:
-        words = [DIRECTLY if socks is None else spelled(socks), *endpoints]
+        words = [DIRECTLY if socks is None else format_endpoint(socks), *endpoints]
         super().__init__("node.tron.worker", words, "talks to TRON", "see the log")
         self.endpoints = tuple(endpoints)
         self._genesis = genesis
@@ -88,7 +97,7 @@ class Tron(Questions):
 
     async def fetch_context(self, address: Address) -> tuple[TronAccount, Prices, BlockAt]:
         """Fetch the inputs for building a transaction concurrently: the account, the prices and the reference block."""
-        account, prices, newest = await together(partial(self.account, address), self.prices, self.newest)
+        account, prices, newest = await run_concurrently(partial(self.account, address), self.prices, self.newest)
         return account, prices, newest
 
     async def head(self) -> BlockRef:
@@ -118,9 +127,9 @@ class Tron(Questions):
             tuple([one for one in map(permission_from, actives) if one is not None]),
         )
 
-    async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> Viewed:
+    async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:
         """Simulate a call, or a deployment if there is no contract."""
-        return Viewed(*await self._ask("view", contract, data, caller, value))
+        return SimulationResult(*await self._ask("view", contract, data, caller, value))
 
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since_ms: int, until_ms: int
@@ -154,7 +163,7 @@ def _log(said: Sequence[Any]) -> TronLog:
     return TronLog(Address(contract), tuple(topics), data, Digest(name), block, index)
 
 
-def checked_nodes(endpoints: Sequence[str], may_be_plain: bool) -> None:
+def check_urls(endpoints: Sequence[str], may_be_plain: bool) -> None:
     """Raise UsageError if there is no URL, or one that is invalid, duplicate or would bypass Tor."""
     if not endpoints:
         raise UsageError(
@@ -169,11 +178,11 @@ def checked_nodes(endpoints: Sequence[str], may_be_plain: bool) -> None:
         raise UsageError("a TRON node is listed twice, so it would be compared with itself: list a different one")
 
 
-def asked_at(
+def create_client(
     endpoints: Sequence[str], socks: Endpoint | None, may_be_plain: bool = False, genesis: Digest | None = None
 ) -> Tron:
     """Create a client, not yet running, that accepts only nodes with the given genesis. Raises UsageError."""
-    checked_nodes(endpoints, may_be_plain)
+    check_urls(endpoints, may_be_plain)
     is_plain = all(_PLAIN.fullmatch(url) for url in endpoints)
     if not is_plain and socks is None:
         raise UsageError("TRON nodes are reached through Tor, but this node has no tor: check tor.mode in config.toml")
@@ -183,7 +192,7 @@ def asked_at(
 @asynccontextmanager
 async def tron(endpoints: Sequence[str], socks: Endpoint | None, may_be_plain: bool = False) -> AsyncIterator[Tron]:
     """Run the TRON client for the duration of the block. Raises UsageError for invalid URLs."""
-    made = asked_at(endpoints, socks, may_be_plain)
+    made = create_client(endpoints, socks, may_be_plain)
     async with trio.open_nursery() as nursery:
         await nursery.start(made.run)
         yield made

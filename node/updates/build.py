@@ -14,7 +14,7 @@ from hashlib import file_digest
 from pathlib import Path
 from typing import Final
 
-from node.appliance.release_info import Wheelhouse, here, platform_of
+from node.appliance.release_info import Wheelhouse, current_platform, platform_of
 from node.exits import UnavailableError, UsageError
 
 GLIBC: Final = ("2_36", "2_34", "2_28", "2_17", "2_12", "2_5")
@@ -61,7 +61,7 @@ def wheelhouse(
     folder.mkdir(parents=True, exist_ok=True)
     wanted = pins(lock)
     known = {_digest(file): file for file in folder.glob("*.whl")}
-    found = {pin: known[one] for pin, hashes in wanted.items() for one in hashes if one in known}
+    found = {pin: known[hashed] for pin, hashes in wanted.items() for hashed in hashes if hashed in known}
     missing = [pin for pin in wanted if pin not in found]
     refused = dict[str, str]()
     with ThreadPoolExecutor(AT_ONCE) as pool:
@@ -80,7 +80,7 @@ def wheelhouse(
     return [found[pin] for pin in wanted]
 
 
-def listed(houses: Mapping[str, Sequence[Path]]) -> tuple[Wheelhouse, ...]:
+def to_wheelhouses(houses: Mapping[str, Sequence[Path]]) -> tuple[Wheelhouse, ...]:
     """Convert the wheels of each platform to the form in which a release lists them."""
     return tuple(Wheelhouse(one, tuple(sorted(file.name for file in files))) for one, files in houses.items())
 
@@ -90,13 +90,13 @@ def _fetch(pin: str, hashes: frozenset[str], python: str, machine: str, folder: 
     own = folder / f".{pin}"
     own.mkdir(exist_ok=True)
     lock = own / "pin"
-    lock.write_text(f"{pin} {' '.join(f'--hash=sha256:{one}' for one in sorted(hashes))}\n")
+    lock.write_text(f"{pin} {' '.join(f'--hash=sha256:{hashed}' for hashed in sorted(hashes))}\n")
     common = ("--no-deps", "--require-hashes", "-r", str(lock))
     platforms = [f"--platform=manylinux_{one}_{machine}" for one in GLIBC] + [
         f"--platform=manylinux{one}_{machine}" for one in ("2014", "2010", "1")
     ]
     why = _pip("download", "--only-binary=:all:", *platforms, f"--python-version={python}", "-d", str(own), *common)
-    if why and platform_of(python, machine) == here():
+    if why and platform_of(python, machine) == current_platform():
         why = _pip("wheel", "-w", str(own), *common)
     made = next(own.glob("*.whl"), None)
     file = None if made is None else made.replace(folder / made.name)

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from node.appliance.release_info import platform_of
-from node.appliance.venv import make_environment, take_compiled
+from node.appliance.venv import make_environment, reuse_bytecode
 from node.exits import UnavailableError
 from node.updates import build
 
@@ -87,7 +87,7 @@ def package(
         root.chmod(0o755)
         make_environment(place, PLACE, Path(f"/usr/bin/python{python}"), python, wheels)
         if compiled is not None:
-            take_compiled(compiled, place / "lib")
+            reuse_bytecode(compiled, place / "lib")
         programs, about = root / "usr/bin", root / "DEBIAN"
         programs.mkdir()
         about.mkdir()

@@ -14,19 +14,19 @@ from node.appliance.unit import NAME
 from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError, UnavailableError
-from node.updates.rollback import OFFLINE, ProgramAlone
+from node.updates.rollback import OFFLINE, ProgramCheck
 
-LOOK_S: Final = 2.0
-WELL_S: Final = 60.0
+POLL_S: Final = 2.0
+HEALTHY_S: Final = 60.0
 """The time for which the node must stay healthy without interruption."""
 TOR_S: Final = 1200.0
 """The timeout for reconnecting to the Tor network."""
 
 
-class ServedNode(ProgramAlone):
+class ServedNode(ProgramCheck):
     """A node that runs as a systemd service."""
 
-    def __init__(self, home: Home, versions: Versions, well_s: float = WELL_S, tor_s: float = TOR_S) -> None:
+    def __init__(self, home: Home, versions: Versions, well_s: float = HEALTHY_S, tor_s: float = TOR_S) -> None:
         super().__init__(versions)
         self._home = home
         self._well_s = well_s
@@ -41,7 +41,7 @@ class ServedNode(ProgramAlone):
 
     def check_health(self, version: str) -> str:
         """Check the program on its own, then the running node. Return the problem, or an empty string."""
-        return super().check_health(version) or watched(
+        return super().check_health(version) or watch_service(
             service.state, self._answer, self._well_s, self._tor_s, time.monotonic, time.sleep
         )
 
@@ -52,7 +52,7 @@ class ServedNode(ProgramAlone):
             return None
 
 
-def watched(
+def watch_service(
     state: Callable[[], dict[str, str]],
     answer: Callable[[], dict[str, Any] | None],
     well_s: float,
@@ -63,7 +63,7 @@ def watched(
     """Watch the service. Return its problem, or an empty string once it has been healthy for `well_s` seconds."""
     up = well = None
     while True:
-        sleep(LOOK_S)
+        sleep(POLL_S)
         facts = state()
         # with a queued job, the unit is only waiting to start
         is_down = facts.get("ActiveState") in {"failed", "inactive"} and not facts.get("Job")

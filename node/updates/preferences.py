@@ -11,13 +11,13 @@ from consensus.records import Most, pack, unpack
 from node.appliance.release_info import NEVER
 from node.config import Home
 from node.exits import UnavailableError, reason
-from node.input_files import contents
-from node.ownership import in_name_of
+from node.input_files import read_input
+from node.ownership import as_owner
 from pipeline import durable
 
 
 @dataclass(frozen=True, slots=True)
-class UpdateWish:
+class UpdatePreferences:
     """The preferences set with `lucid-node update` or in the web UI."""
 
     VERSION: ClassVar = 1
@@ -27,18 +27,18 @@ class UpdateWish:
     """When the owner last requested an immediate update."""
 
 
-def wished(home: Home) -> UpdateWish:
+def load_preferences(home: Home) -> UpdatePreferences:
     """Load the preferences; the defaults if they are missing or unreadable."""
     try:
-        return unpack(UpdateWish, contents(home.updates, 1000, "wish"))
+        return unpack(UpdatePreferences, read_input(home.updates, 1000, "wish"))
     except (UnavailableError, MalformedError):
-        return UpdateWish()
+        return UpdatePreferences()
 
 
-def wish(home: Home, wanted: UpdateWish) -> None:
+def store_preferences(home: Home, wanted: UpdatePreferences) -> None:
     """Store the preferences. Raises UnavailableError."""
     try:
-        with in_name_of(home.path):
+        with as_owner(home.path):
             durable.replace(home.updates, pack(wanted), 0o644)
     except OSError as error:
         raise UnavailableError(f"cannot write {home.updates}: {reason(error)}") from error

@@ -18,7 +18,7 @@ OFFLINE: Final = "the node did not come back into its network"
 OFFLINE_TRIES: Final = 3
 
 
-class JudgedNode(Protocol):
+class CheckedNode(Protocol):
     """This machine's node, which runs the version that `current` links to."""
 
     def restart(self) -> None:
@@ -28,7 +28,7 @@ class JudgedNode(Protocol):
         """Wait for the result of the health check; return an empty string if it passed, else the reason."""
 
 
-def switch(versions: Versions, node: JudgedNode, wanted: str, number: int, now: Millis) -> bool:
+def switch(versions: Versions, node: CheckedNode, wanted: str, number: int, now: Millis) -> bool:
     """Switch to an installed version, and return whether the node runs it afterwards."""
     state = versions.state()
     before = versions.running
@@ -37,7 +37,7 @@ def switch(versions: Versions, node: JudgedNode, wanted: str, number: int, now: 
     return versions.running == wanted
 
 
-def settle(versions: Versions, node: JudgedNode, now: Millis) -> None:
+def settle(versions: Versions, node: CheckedNode, now: Millis) -> None:
     """Complete the switch that is in progress, if there is one."""
     while (trial := (state := versions.state()).trial) is not None:
         known = [trial.wanted, *(one for one in state.proven if one != trial.wanted)]
@@ -45,10 +45,12 @@ def settle(versions: Versions, node: JudgedNode, now: Millis) -> None:
         if not left:
             _give_up(versions, node, trial, now)
             return
-        trouble = _tried(versions, node, left[0])
+        trouble = _try_version(versions, node, left[0])
         if trouble:
             failed = (*trial.failed, left[0])
-            versions.store_state(replace(state, trial=replace(trial, failed=failed, why=trial.why or trouble[:WHY_MAX])))
+            versions.store_state(
+                replace(state, trial=replace(trial, failed=failed, why=trial.why or trouble[:WHY_MAX]))
+            )
             continue
         versions.point(versions.proven, left[0])
         tries = 1 + sum(trial.wanted in one.failed for one in state.history)
@@ -69,14 +71,14 @@ def settle(versions: Versions, node: JudgedNode, now: Millis) -> None:
         )
 
 
-def _tried(versions: Versions, node: JudgedNode, version: str) -> str:
+def _try_version(versions: Versions, node: CheckedNode, version: str) -> str:
     """Run the node with a version; return an empty string if it is healthy, else the reason."""
     versions.point(versions.current, version)
     node.restart()
     return node.check_health(version)
 
 
-def _give_up(versions: Versions, node: JudgedNode, trial: Trial, now: Millis) -> None:
+def _give_up(versions: Versions, node: CheckedNode, trial: Trial, now: Millis) -> None:
     """Return to the previous version without a check. If every version fails, the machine or its network is at
     fault.
     """
@@ -90,7 +92,7 @@ def _give_up(versions: Versions, node: JudgedNode, trial: Trial, now: Millis) ->
     versions.store_state(replace(state, trial=None, history=(done, *state.history)[:HISTORY_MAX]))
 
 
-class ProgramAlone:
+class ProgramCheck:
     """The health check for a machine without a service: a version is healthy if its program starts."""
 
     def __init__(self, versions: Versions) -> None:

@@ -8,15 +8,15 @@ from node.alerts.findings import Finding
 from node.appliance.installed_versions import Versions
 from node.appliance.release_info import HOUR_MS
 from node.config import Home
-from node.updates.preferences import wished
+from node.updates.preferences import load_preferences
 
-TOLD_MS: Final = 14 * 24 * HOUR_MS
+REPORTED_MS: Final = 14 * 24 * HOUR_MS
 """How long a failed update is reported."""
 
 
-def told(home: Home, versions: Versions) -> dict[str, Any]:
+def update_status(home: Home, versions: Versions) -> dict[str, Any]:
     """Return the update status, as `update status --json` prints it."""
-    state, wish = versions.state(), wished(home)
+    state, wish = versions.state(), load_preferences(home)
     running = versions.running
     return {
         "follows": state.source or None,
@@ -40,9 +40,9 @@ def told(home: Home, versions: Versions) -> dict[str, Any]:
 
 def updates(home: Home) -> Iterator[Finding]:
     """Report a failed update, a failed check for updates, and an update that is waiting."""
-    facts = told(home, Versions.ours())
+    facts = update_status(home, Versions.ours())
     last = next(iter(facts["history"]), None)
-    if last is not None and last["why"] and time.time() * 1_000 - last["at"] < TOLD_MS:
+    if last is not None and last["why"] and time.time() * 1_000 - last["at"] < REPORTED_MS:
         failed = ", ".join(last["failed"]) or "a release"
         yield Finding(
             "update.failed", f"{failed} failed its health check and was rolled back to {last['after']}: {last['why']}"

@@ -12,7 +12,7 @@ from typing import Final
 
 from node.appliance import service
 from node.appliance.installed_versions import Versions
-from node.appliance.unit import Reach, network, quoted
+from node.appliance.unit import Reach, network, quote_value
 from node.config import Home
 from node.exits import UnavailableError, reason
 from node.net.endpoints import Endpoint
@@ -26,7 +26,7 @@ def units(versions: Versions, home: Home, socks: Endpoint | None, well_s: float)
     """Return the text of each unit by file name. Raises UsageError for a path that a unit cannot hold."""
     words = " ".join(
         map(
-            quoted,
+            quote_value,
             [
                 str(versions.proven / "bin" / "lucid-node"),
                 "update",
@@ -44,7 +44,7 @@ def units(versions: Versions, home: Home, socks: Endpoint | None, well_s: float)
             "Unit": [
                 "Description=Updates of the Lucid node",
                 "After=lucid-node.service",
-                f"RequiresMountsFor={quoted(str(versions.path))} {quoted(str(home.path))}",
+                f"RequiresMountsFor={quote_value(str(versions.path))} {quote_value(str(home.path))}",
             ],
             "Service": [
                 "Type=oneshot",
@@ -57,7 +57,7 @@ def units(versions: Versions, home: Home, socks: Endpoint | None, well_s: float)
                 "Nice=10",
                 "IOSchedulingClass=idle",
                 "ProtectSystem=strict",
-                f"ReadWritePaths={quoted(str(versions.path))} {quoted(str(home.path))}",
+                f"ReadWritePaths={quote_value(str(versions.path))} {quote_value(str(home.path))}",
                 "PrivateTmp=yes",
                 "PrivateDevices=yes",
                 "ProtectClock=yes",

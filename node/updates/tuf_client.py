@@ -40,7 +40,7 @@ TRIES: Final = 8
 """The number of consecutive attempts to resume one file."""
 SILENCE_S: Final = 120.0
 _ISOLATION: Final = "lucid updates"
-_SAID: Final = (
+_TUF_MESSAGES: Final = (
     (
         ExpiredMetadataError,
         "its metadata has expired: the publishers must renew it, unless this machine's clock is wrong",
@@ -54,7 +54,7 @@ _SAID: Final = (
 )
 
 
-def checked_source(text: str) -> str:
+def parse_source(text: str) -> str:
     """Validate an update source: an absolute path or http://ADDRESS.onion. Raises UsageError for anything else."""
     if text.startswith(("/", "file:///")):
         return text.removeprefix("file://").rstrip("/") or "/"
@@ -184,7 +184,7 @@ class ReleaseSource:
         try:
             return take()
         except RepositoryError as error:
-            said = next((words for kind, words in _SAID if isinstance(error, kind)), str(error))
+            said = next((words for kind, words in _TUF_MESSAGES if isinstance(error, kind)), str(error))
             raise CheckFailedError(f"rejected the update source {self.source}: {said}") from error
         except MalformedError as error:
             raise CheckFailedError(

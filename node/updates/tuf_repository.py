@@ -33,7 +33,7 @@ DAYS: Final[Mapping[str, int]] = {Root.type: 730, Targets.type: 365, Snapshot.ty
 KEYS: Final[Mapping[str, tuple[int, int]]] = {Root.type: (3, 2), Targets.type: (3, 2)}
 """The number of keys and the signature threshold of each offline role."""
 SIGNED: Final = (Root.type, Targets.type)
-_SPELLED: Final = JSONSerializer(compact=True)
+_SERIALIZER: Final = JSONSerializer(compact=True)
 
 
 def signer(seed: bytes) -> CryptoSigner:
@@ -46,7 +46,7 @@ def public(key: bytes) -> SSlibKey:
     return SSlibKey.from_crypto(Ed25519PublicKey.from_public_bytes(key))
 
 
-class ReleaseFolder:
+class ReleaseRepository:
     """A release repository. Each change is staged, and takes effect once enough keys have signed it."""
 
     def __init__(self, folder: Path, now: Callable[[], datetime] = lambda: datetime.now(UTC)) -> None:
@@ -98,7 +98,7 @@ class ReleaseFolder:
         dropped.
         """
         made, listed = self._next(Targets.type), Releases(change(self.releases())[:RELEASES_MAX])
-        needed = {name for one in listed.releases for each in one.wheelhouses for name in each.wheels}
+        needed = {name for release in listed.releases for each in release.wheelhouses for name in each.wheels}
         known = {name: target for name, target in made.signed.targets.items() if name in needed}
         for wheel in wheels:
             known[wheel.name] = self._add(wheel.name, wheel.read_bytes())
@@ -149,7 +149,7 @@ class ReleaseFolder:
         for role in SIGNED:
             if (self._staged / f"{role}.json").exists():
                 made = self._next(role)
-                found[role] = max(_lacking(made, root, role) for root in self._deciding_roots(made, role))
+                found[role] = max(_count_missing(made, root, role) for root in self._deciding_roots(made, role))
         listed, shown = self._newest(Targets.type), self._newest(Snapshot.type)
         if listed and (shown is None or shown.signed.meta["targets.json"].version != listed.signed.version):
             found[Timestamp.type] = 1
@@ -163,18 +163,18 @@ class ReleaseFolder:
     def _sign_staged(self, role: str, signers: Sequence[CryptoSigner]) -> None:
         made = self._next(role)
         judges = self._deciding_roots(made, role)
-        allowed = {one for root in judges for one in root.roles[role].keyids}
+        allowed = {keyid for root in judges for keyid in root.roles[role].keyids}
         for one in signers:
             if one.public_key.keyid in allowed:
                 made.sign(one, append=True)
-        durable.replace(self._staged / f"{role}.json", made.to_bytes(_SPELLED), 0o644)
-        if not any(_lacking(made, root, role) for root in judges):
-            durable.replace(self._metadata / f"{made.signed.version}.{role}.json", made.to_bytes(_SPELLED), 0o644)
+        durable.replace(self._staged / f"{role}.json", made.to_bytes(_SERIALIZER), 0o644)
+        if not any(_count_missing(made, root, role) for root in judges):
+            durable.replace(self._metadata / f"{made.signed.version}.{role}.json", made.to_bytes(_SERIALIZER), 0o644)
             (self._staged / f"{role}.json").unlink()
             if (
                 role == Root.type
                 and (listed := self._newest(Targets.type))
-                and _lacking(listed, made.signed, Targets.type)
+                and _count_missing(listed, made.signed, Targets.type)
             ):
                 self._stage(listed)  # one of its signatures is no longer valid
 
@@ -187,7 +187,9 @@ class ReleaseFolder:
 
     def _sign_timestamp(self, root: Root, signers: Sequence[CryptoSigner]) -> None:
         """Sign a new snapshot and timestamp, if the online key is among the signers."""
-        online = next((one for one in signers if one.public_key.keyid in root.roles[Timestamp.type].keyids), None)
+        online = next(
+            (signer for signer in signers if signer.public_key.keyid in root.roles[Timestamp.type].keyids), None
+        )
         listed, before, last = self._newest(Targets.type), self._newest(Snapshot.type), self._newest(Timestamp.type)
         if online is None or listed is None:
             return
@@ -199,7 +201,7 @@ class ReleaseFolder:
         for name, signed in ((f"{snapshot.version}.snapshot", snapshot), (Timestamp.type, stamp)):
             made: Metadata[Any] = Metadata(signed)
             made.sign(online)
-            durable.replace(self._metadata / f"{name}.json", made.to_bytes(_SPELLED), 0o644)
+            durable.replace(self._metadata / f"{name}.json", made.to_bytes(_SERIALIZER), 0o644)
 
     def _stage(self, made: "Metadata[Any]") -> None:
         """Stage a change for signing, under the next version number."""
@@ -207,7 +209,7 @@ class ReleaseFolder:
         made.signed.version = 1 if before is None else before.signed.version + 1
         made.signed.expires = self._until(role)
         made.signatures.clear()
-        durable.replace(self._staged / f"{role}.json", made.to_bytes(_SPELLED), 0o644)
+        durable.replace(self._staged / f"{role}.json", made.to_bytes(_SERIALIZER), 0o644)
 
     def _next(self, role: str) -> "Metadata[Any]":
         """Return a role's staged metadata, or else its published metadata. Raises UsageError if there is neither."""
@@ -249,7 +251,7 @@ def _read(file: Path) -> "Metadata[Any]":
         raise UsageError(f"{file} is damaged: restore it from a copy of the repository") from error
 
 
-def _lacking(made: "Metadata[Any]", root: Root, role: str) -> int:
+def _count_missing(made: "Metadata[Any]", root: Root, role: str) -> int:
     """Return how many more signatures the metadata needs under a root."""
     found = root.get_verification_result(role, made.signed_bytes, made.signatures)
     return max(0, found.threshold - len(found.signed))

@@ -8,16 +8,16 @@ from itertools import takewhile
 from typing import Final
 
 from consensus.ids import Millis
-from node.alerts import Alert, Severity, told
+from node.alerts import Alert, Severity, queue_alert
 from node.appliance.installed_versions import SOURCE_LOST, Switch, UpdateState, Versions
-from node.appliance.release_info import HOUR_MS, Release, here
+from node.appliance.release_info import HOUR_MS, Release, current_platform
 from node.config import Home
-from node.console import moment
+from node.console import format_time
 from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.net.endpoints import Endpoint
 from node.sessions.open_home import is_recording
-from node.updates.preferences import UpdateWish, wished
-from node.updates.rollback import JudgedNode, settle, switch
+from node.updates.preferences import UpdatePreferences, load_preferences
+from node.updates.rollback import CheckedNode, settle, switch
 from node.updates.tuf_client import ReleaseSource
 
 PATIENCE_MS: Final = 72 * HOUR_MS
@@ -27,16 +27,20 @@ not.
 PAUSE_MS: Final = 24 * HOUR_MS
 """The delay before retrying an update whose failure was not attributed to the version."""
 
-Tell = Callable[[int, int], None]
+DownloadProgress = Callable[[int, int], None]
 
 
-def choose(state: UpdateState, wish: UpdateWish, releases: Sequence[Release], now: Millis) -> Release | None:
+def choose(state: UpdateState, wish: UpdatePreferences, releases: Sequence[Release], now: Millis) -> Release | None:
     """Return the release that this node should switch to, or None if it already runs the right one."""
     running, forced = state.proven[0] if state.proven else "", wish.now > state.asked or not state.proven
-    good = [one for one in releases if forced or one.version not in state.bad]
+    good = [release for release in releases if forced or release.version not in state.bad]
     if wish.pinned:
         return next((one for one in good if one.version == wish.pinned != running), None)
-    newer = [one for one in good if one.number > state.number and one.version not in state.bad and one.wheels(here())]
+    newer = [
+        one
+        for one in good
+        if one.number > state.number and one.version not in state.bad and one.wheels(current_platform())
+    ]
     if not forced:
         newer = [one for one in newer if (turn := one.turn(state.node)) is not None and turn <= now]
     return max(newer, key=lambda one: one.number, default=None)
@@ -57,12 +61,12 @@ def _alert(one: Switch) -> Alert:
 
 
 @dataclass(frozen=True, slots=True)
-class Updating:
+class NodeUpdater:
     """The updater of one node."""
 
     home: Home
     versions: Versions
-    node: JudgedNode
+    node: CheckedNode
     socks: Endpoint | None
     """The SOCKS endpoint of the node's tor."""
     name: Callable[[], bytes]
@@ -73,7 +77,7 @@ class Updating:
         with self._record_outcome(now):
             return self._fetch_releases()
 
-    def run(self, now: Millis, tell: Tell = lambda _done, _all: None) -> bool:
+    def run(self, now: Millis, tell: DownloadProgress = lambda _done, _all: None) -> bool:
         """Finish an interrupted switch, check for releases and apply the one that is due.
 
         Returns whether the version changed. Raises CommandError.
@@ -83,24 +87,28 @@ class Updating:
             self._run(now, tell)
         finally:
             for one in reversed(_since(self.versions.state().history, known)):
-                told(self.home, _alert(one))
+                queue_alert(self.home, _alert(one))
         return self.versions.running != before
 
-    def _run(self, now: Millis, tell: Tell) -> None:
+    def _run(self, now: Millis, tell: DownloadProgress) -> None:
         before = self.versions.running
         with self._record_outcome(now):
             settle(self.versions, self.node, now)
-            releases, wish = self._fetch_releases(), wished(self.home)
+            releases, wish = self._fetch_releases(), load_preferences(self.home)
             state = self.versions.state()
             wanted = choose(state, wish, releases, now)
             if wanted is not None:
                 self._install(wanted, tell)
                 if waits := self._reason_to_wait(wanted.version, now, at_once=wish.now > state.asked):
-                    self.versions.store_state(replace(state, waits=waits, waits_since=min(state.waits_since or now, now)))
+                    self.versions.store_state(
+                        replace(state, waits=waits, waits_since=min(state.waits_since or now, now))
+                    )
                     return
                 switch(self.versions, self.node, wanted.version, wanted.number, now)
                 self._forget(releases)
-            elif wish.pinned and all(wish.pinned != one for one in (before, *(one.version for one in releases))):
+            elif wish.pinned and all(
+                wish.pinned != one for one in (before, *(release.version for release in releases))
+            ):
                 raise CheckFailedError(
                     f"{wish.pinned} is pinned, but there is no such release: run `lucid-node update unpin`"
                 )
@@ -121,16 +129,16 @@ class Updating:
         state = self.versions.state()
         node = self.name() or state.node or os.urandom(32)
         found = self._source(state).releases()
-        newest = max((one for one in found if one.wheels(here())), key=lambda one: one.number, default=None)
+        newest = max((one for one in found if one.wheels(current_platform())), key=lambda one: one.number, default=None)
         turn = None if newest is None else newest.turn(node)
         self.versions.store_state(replace(state, node=node, newest="" if newest is None else newest.version, turn=turn))
         return found
 
-    def _install(self, wanted: Release, tell: Tell) -> None:
-        names = wanted.wheels(here())
+    def _install(self, wanted: Release, tell: DownloadProgress) -> None:
+        names = wanted.wheels(current_platform())
         if not names:
             raise CheckFailedError(
-                f"{wanted.version} is not available for {here()}: ask its publishers to add that platform"
+                f"{wanted.version} is not available for {current_platform()}: ask its publishers to add that platform"
             )
         if not self.versions.has(wanted.version):
             wheels = self._source(self.versions.state()).wheels(names, tell)
@@ -142,12 +150,14 @@ class Updating:
         last = state.history[0] if state.history else None
         is_again = last is not None and (wanted in last.failed or not last.failed)
         if last and last.why and is_again and 0 <= now - last.at < PAUSE_MS and not at_once:
-            return f"{last.why}; the update will be retried after {moment(last.at + PAUSE_MS)}"
+            return f"{last.why}; the update will be retried after {format_time(last.at + PAUSE_MS)}"
         session = next((one.name for one in self.home.journal_directories() if is_recording(one)), None)
         end = (state.waits_since or now) + PATIENCE_MS
         if session is None or now >= end:
             return ""
-        return f"session {session[:12]} is being recorded: waiting for it to end, until {moment(end)} at the latest"
+        return (
+            f"session {session[:12]} is being recorded: waiting for it to end, until {format_time(end)} at the latest"
+        )
 
     def _source(self, state: UpdateState) -> ReleaseSource:
         if not state.source and self.versions.running:
@@ -161,5 +171,10 @@ class Updating:
     def _forget(self, releases: Sequence[Release]) -> None:
         """Free disk space: keep only the wheels of versions that are still installed."""
         self.versions.prune()
-        kept = frozenset(name for one in releases if self.versions.has(one.version) for name in one.wheels(here()))
+        kept = frozenset(
+            name
+            for release in releases
+            if self.versions.has(release.version)
+            for name in release.wheels(current_platform())
+        )
         self._source(self.versions.state()).forget(kept)

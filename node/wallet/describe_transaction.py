@@ -7,8 +7,8 @@ from eth_abi.abi import decode, encode
 from eth_abi.exceptions import DecodingError
 
 from consensus.ids import Address, keccak256
-from node.console import moment
-from node.tron.addresses import written
+from node.console import format_time
+from node.tron.addresses import format_address
 from node.tron.transactions import (
     CancelUnfreezes,
     ContractCall,
@@ -31,7 +31,7 @@ USDT: Final = "USDT"
 _PAID: Final = "a payment cannot be reversed: confirm the address directly with its owner"
 
 
-class Meaning(NamedTuple):
+class TransactionDescription(NamedTuple):
     """The description of a transaction that is to be signed."""
 
     does: str
@@ -41,11 +41,11 @@ class Meaning(NamedTuple):
     """Its risks."""
 
 
-def meaning(raw: bytes, names: Mapping[Address, str]) -> Meaning:
+def describe_transaction(raw: bytes, names: Mapping[Address, str]) -> TransactionDescription:
     """Describe a transaction's raw data, using `names` for known accounts and contracts. Raises MalformedError."""
-    said, words = read(raw), _Words(names)
+    said, words = read(raw), _Formatter(names)
     does, danger = _operation(said.operation, words)
-    terms = [f"valid until {moment(said.expires_ms)}"]
+    terms = [f"valid until {format_time(said.expires_ms)}"]
     if said.permission:
         terms.append(f"requires the signatures of the account's permission {said.permission}")
     if said.memo:
@@ -55,11 +55,13 @@ def meaning(raw: bytes, names: Mapping[Address, str]) -> Meaning:
         terms.append(f"costs at most {words.trx(said.fee_limit)} for energy")
         dangers.append("if the contract call fails, the fee is still charged")
     if isinstance(said.operation, ContractCall) and said.operation.contract not in names:
-        dangers.append(f"the contract {written(said.operation.contract)} is unknown: anyone can deploy a contract")
-    return Meaning(does, tuple(terms), tuple(dangers))
+        dangers.append(
+            f"the contract {format_address(said.operation.contract)} is unknown: anyone can deploy a contract"
+        )
+    return TransactionDescription(does, tuple(terms), tuple(dangers))
 
 
-class _Words:
+class _Formatter:
     """A formatter for accounts and amounts."""
 
     def __init__(self, names: Mapping[Address, str]) -> None:
@@ -67,7 +69,7 @@ class _Words:
 
     def who(self, address: Address) -> str:
         name = self._names.get(address)
-        return written(address) if name is None else f"{name} ({written(address)})"
+        return format_address(address) if name is None else f"{name} ({format_address(address)})"
 
     def trx(self, sun: int) -> str:
         return f"{_millions(sun)} TRX"
@@ -88,7 +90,7 @@ def _millions(amount: int) -> str:
     return f"{whole:,}.{rest:06}".rstrip("0").rstrip(".")
 
 
-def _operation(one: Operation, words: _Words) -> tuple[str, str]:
+def _operation(one: Operation, words: _Formatter) -> tuple[str, str]:
     """Return the description of an operation, and its risk (empty if it has none)."""
     owner = words.who(one.owner)
     match one:
@@ -135,7 +137,7 @@ def _operation(one: Operation, words: _Words) -> tuple[str, str]:
             )
 
 
-_DOING: Final[Mapping[type[Operation], str]] = {
+_OPERATION_NAMES: Final[Mapping[type[Operation], str]] = {
     TrxTransfer: "paying TRX",
     ContractCall: "calling contracts",
     Deploy: "creating contracts",
@@ -152,14 +154,14 @@ _DOING: Final[Mapping[type[Operation], str]] = {
 def _allowed(use: TronPermission) -> str:
     """List the operations that a permission allows."""
     bits = int.from_bytes(use.operations, "little")
-    known = {name: int.from_bytes(operations_of(kind), "little") for kind, name in _DOING.items()}
+    known = {name: int.from_bytes(operations_of(kind), "little") for kind, name in _OPERATION_NAMES.items()}
     found = [name for name, bit in known.items() if bits & bit]
     if more := (bits & ~sum(known.values())).bit_count():
         found.append(f"{more} unknown transaction types")
     return ", ".join(found) or "nothing"
 
 
-def _call(one: ContractCall, words: _Words) -> tuple[str, str]:
+def _call(one: ContractCall, words: _Formatter) -> tuple[str, str]:
     owner, contract = words.who(one.owner), words.who(one.contract)
     for function, describe in _CALLS.items():
         types = [kind for kind in function.partition("(")[2][:-1].split(",") if kind]
@@ -185,11 +187,11 @@ def _address(text: str) -> Address:
     return Address(bytes.fromhex(text[2:]))
 
 
-def _pays(words: _Words, one: ContractCall, to: str, amount: int) -> str:
+def _pays(words: _Formatter, one: ContractCall, to: str, amount: int) -> str:
     return f"{words.who(one.owner)} pays {words.token(one.contract, amount)} to {words.who(_address(to))}"
 
 
-def _routes(words: _Words, one: ContractCall, said: Sequence[Any]) -> tuple[str, str]:
+def _routes(words: _Formatter, one: ContractCall, said: Sequence[Any]) -> tuple[str, str]:
     name, to, amount = said[:3]
     does = (
         f"{words.who(one.owner)} instructs the router {words.who(one.contract)} to pay {_millions(amount)} USDT to "
@@ -201,7 +203,7 @@ def _routes(words: _Words, one: ContractCall, said: Sequence[Any]) -> tuple[str,
     )
 
 
-_CALLS: Final[Mapping[str, Callable[[_Words, ContractCall, Sequence[Any]], tuple[str, str]]]] = {
+_CALLS: Final[Mapping[str, Callable[[_Formatter, ContractCall, Sequence[Any]], tuple[str, str]]]] = {
     "transfer(address,uint256)": lambda words, one, said: (_pays(words, one, *said), _PAID),
     "approve(address,uint256)": lambda words, one, said: (
         f"{words.who(one.owner)} allows {words.who(_address(said[0]))} to spend {words.token(one.contract, said[1])}",

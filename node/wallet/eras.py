@@ -144,7 +144,7 @@ class EraKeyFiles:
             ) from error
 
     def _open(self, file: Path, name: str, network: Network) -> bytes:
-        label, key = _sealing(name, self._identity, network)
+        label, key = _file_key(name, self._identity, network)
         try:
             data = file.read_bytes()
         except OSError as error:
@@ -180,7 +180,7 @@ def _seeds(secrets: EraSecrets, last: int) -> Iterator[tuple[int, bytes]]:
 
 def write(folder: Path, identity: KeyPair, secrets: EraSecrets) -> None:
     """Store era secrets in a directory, encrypted under the node's identity. Raises OSError."""
-    label, key = _sealing("era secrets", identity, NO_NETWORK)
+    label, key = _file_key("era secrets", identity, NO_NETWORK)
     nonce = os.urandom(_NONCE)
     sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(pack(secrets), label, nonce, key)
     folder.mkdir(mode=0o700, exist_ok=True)
@@ -191,7 +191,7 @@ def write(folder: Path, identity: KeyPair, secrets: EraSecrets) -> None:
             _overwrite(old)
 
 
-def founded(folder: Path, identity: KeyPair) -> None:
+def reset_for_new_network(folder: Path, identity: KeyPair) -> None:
     """Mark the keys as not having signed, because this node is founding a new network. Raises UnavailableError."""
     eras = EraKeyFiles(folder, identity, NO_NETWORK)
     try:
@@ -200,7 +200,7 @@ def founded(folder: Path, identity: KeyPair) -> None:
         raise UnavailableError(f"{folder} cannot be written: {error.strerror}") from error
 
 
-def _sealing(name: str, identity: KeyPair, network: Network) -> tuple[bytes, bytes]:
+def _file_key(name: str, identity: KeyPair, network: Network) -> tuple[bytes, bytes]:
     label = domain(name, network)
     return label, expand(extract(network, identity.secret[:32]), label, 32)
 

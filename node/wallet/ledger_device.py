@@ -25,7 +25,7 @@ from node.tron.messages import RAW
 from node.tron.transactions import txid
 
 DATA_BYTES_MAX: Final = 250
-OWNER_S: Final = 300
+CONFIRM_TIMEOUT_S: Final = 300
 """The timeout for the user to review and confirm on the device."""
 HIDRAW: Final = Path("/sys/class/hidraw")
 DEVICES: Final = Path("/dev")
@@ -38,7 +38,7 @@ _WHOLE, _FIRST, _MORE, _LAST = 0x10, 0x00, 0x80, 0x90
 _DONE: Final = 0x9000
 _PACKET, _HEAD = 64, 5
 _OTHER_APP: Final = "is not running the TRON app: open the Tron app on it, and try again"
-_SAID: Final = {
+_STATUS_MESSAGES: Final = {
     0x5515: "is locked: enter its PIN on the device, and try again",
     0x6982: "is locked: enter its PIN on the device, and try again",
     0x6804: "is locked: enter its PIN on the device, and try again",
@@ -99,7 +99,7 @@ class LedgerDevice:
             answer = self._exchange(bytes([0xE0, what, part, 0, len(data)]) + data)
         except TimeoutError as error:
             raise UnavailableError(
-                f"nothing was confirmed on the Ledger for {OWNER_S // 60} minutes: try again"
+                f"nothing was confirmed on the Ledger for {CONFIRM_TIMEOUT_S // 60} minutes: try again"
             ) from error
         except (EOFError, OSError) as error:
             raise UnavailableError(
@@ -110,7 +110,7 @@ class LedgerDevice:
             raise CheckFailedError("the transaction was rejected on the Ledger: nothing was signed")
         if status != _DONE:
             raise UnavailableError(
-                f"the Ledger {_SAID.get(status, f'failed with {status:04x}: reconnect it, and try again')}"
+                f"the Ledger {_STATUS_MESSAGES.get(status, f'failed with {status:04x}: reconnect it, and try again')}"
             )
         if len(answer) < 67 and (what != _SIGN or part in {_WHOLE, _LAST}):
             raise UnavailableError("the Ledger's response is too short: reconnect it, and try again")
@@ -121,7 +121,7 @@ class LedgerDevice:
 def ledger(where: str, account: int = 0) -> Iterator[LedgerDevice]:
     """Connect to the Ledger at `usb`, or to an emulator at 127.0.0.1:PORT. Raises UnavailableError."""
     if where == "usb":
-        device = _opened()
+        device = _open_device()
         try:
             yield LedgerDevice(usb(device), account)
         finally:
@@ -129,7 +129,7 @@ def ledger(where: str, account: int = 0) -> Iterator[LedgerDevice]:
         return
     host, _, port = where.rpartition(":")
     try:
-        line = socket.create_connection((host, int(port)), timeout=OWNER_S)
+        line = socket.create_connection((host, int(port)), timeout=CONFIRM_TIMEOUT_S)
     except OSError as error:
         raise UnavailableError(
             f"no Ledger emulator responds at {where} ({reason(error)}): start it, "
@@ -139,7 +139,7 @@ def ledger(where: str, account: int = 0) -> Iterator[LedgerDevice]:
         yield LedgerDevice(_emulated(line), account)
 
 
-def _opened() -> int:
+def _open_device() -> int:
     """Open the first connected Ledger, and return its file descriptor."""
     for found in sorted(HIDRAW.glob("hidraw*")):
         description = found / "device" / "report_descriptor"
@@ -165,7 +165,7 @@ def usb(device: int) -> Exchange:
             head = b"\1\1\5" + number.to_bytes(2, "big")
             os.write(device, b"\0" + (head + rest[: _PACKET - _HEAD]).ljust(_PACKET, b"\0"))  # report ID 0
             rest, number = rest[_PACKET - _HEAD :], number + 1
-        answer, number, until = b"", 0, time.monotonic() + OWNER_S
+        answer, number, until = b"", 0, time.monotonic() + CONFIRM_TIMEOUT_S
         while len(answer) < 2 or len(answer) - 2 < int.from_bytes(answer[:2], "big"):
             if not select.select([device], [], [], max(0, until - time.monotonic()))[0]:
                 raise TimeoutError

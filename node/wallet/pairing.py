@@ -29,7 +29,7 @@ from consensus.encoding import MalformedError, encode
 from consensus.ids import Millis, NodeId
 from consensus.records import Between, Most, Size, pack, unpack
 from node.exits import CheckFailedError, UsageError
-from node.value_parsers import carried
+from node.value_parsers import decode_base32
 from node.wallet.vault import MEMORY_BYTES, OPS
 
 PREFIX: Final = "lucid-pair:"
@@ -95,7 +95,7 @@ def new_code(random: Callable[[int], bytes] = os.urandom) -> str:
     return "-".join(["".join(letters[at : at + 4]) for at in range(0, CODE_LETTERS, 4)])
 
 
-def spelled(code: str) -> str:
+def normalise_code(code: str) -> str:
     """Normalise a typed code for hashing. Raises UsageError if it is invalid."""
     plain = code.strip().upper().translate(_ALIKE)
     if len(plain) != CODE_LETTERS or not set(plain) <= set(LETTERS):
@@ -108,7 +108,7 @@ def seal(
 ) -> tuple[bytes, str]:
     """Encrypt an offer, and return its ID and text. This costs as much as one guess: 128 MiB and about 0.3 s."""
     blank = SealedOffer(random(16), expires, *cost, random(16), random(24), b"")
-    key = blank.key(spelled(code))
+    key = blank.key(normalise_code(code))
     sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(pack(offer), blank.associated(), blank.nonce, key)
     whole = SealedOffer(blank.offer, expires, *cost, blank.salt, blank.nonce, sealed)
     return whole.offer, PREFIX + b32encode(pack(whole)).decode().rstrip("=")
@@ -122,7 +122,7 @@ def is_text(text: str) -> bool:
 def read(text: str) -> SealedOffer:
     """Parse an offer's text without decrypting it, even if an email wrapped and quoted it. Raises UsageError."""
     try:
-        return unpack(SealedOffer, carried(PREFIX, text, TEXT_CHARACTERS_MAX))
+        return unpack(SealedOffer, decode_base32(PREFIX, text, TEXT_CHARACTERS_MAX))
     except (ValueError, MalformedError):
         raise UsageError(
             "this is not a pairing offer, or it is damaged: create one with `lucid-node pair offer --out FILE`"
@@ -136,7 +136,7 @@ def unseal(sealed: SealedOffer, code: str, now: Millis) -> Offer:
             "the offer has expired, or this machine's clock is wrong: "
             "create another with `lucid-node pair offer --out FILE`; nothing was changed"
         )
-    key = sealed.key(spelled(code))
+    key = sealed.key(normalise_code(code))
     try:
         plain = crypto_aead_xchacha20poly1305_ietf_decrypt(sealed.sealed, sealed.associated(), sealed.nonce, key)
     except CryptoError:

@@ -17,7 +17,7 @@ from typing import Final
 from node import value_parsers
 from node.config import Home, passphrase_file
 from node.exits import UnavailableError, UsageError, reason
-from node.input_files import contents
+from node.input_files import read_input
 from node.wallet.vault import MEMORY_BYTES, Secrets, WrongPassphraseError, memory_of, needs_passphrase, open_vault
 
 PASSPHRASE_BYTES_MIN = 8
@@ -36,16 +36,16 @@ def pin(file: str, what: str) -> str:
     if file:
         return _in_file(file, "PIN")[0].decode()
     if sys.stdin.isatty():
-        return _typed(f"PIN of {what}: ")[0].decode()
+        return _prompt(f"PIN of {what}: ")[0].decode()
     raise UsageError(f"{what} requires a PIN: put it in a file, and name that file as wallet.pin_file in config.toml")
 
 
-def other(file: str | None, what: str, option: str) -> str:
+def read_other_passphrase(file: str | None, what: str, option: str) -> str:
     """Return a passphrase for something other than the vault, from a file or the terminal. Raises UsageError."""
     if file:
         return _in_file(file)[0].decode()
     if sys.stdin.isatty():
-        return _typed(f"Passphrase of {what}: ")[0].decode()
+        return _prompt(f"Passphrase of {what}: ")[0].decode()
     raise UsageError(f"{what} requires a passphrase: put it in a file, and name that file with {option}")
 
 
@@ -56,7 +56,7 @@ def _in_file(name: str, what: str = "passphrase") -> list[bytes]:
     meant = exact
     for part in (data, exact):  # only the first line has to be valid text
         with suppress(ValueError):
-            meant = value_parsers.line(re.split("[\r\n]", value_parsers.decoded(part), maxsplit=1)[0]).encode()
+            meant = value_parsers.line(re.split("[\r\n]", value_parsers.decode_text(part), maxsplit=1)[0]).encode()
             break
     if not meant:
         raise UsageError(f"the {what} file {name} is empty: its first line is the {what}")
@@ -70,7 +70,7 @@ def _read(name: str, what: str) -> bytes:
     if name in _PIPED:
         return _PIPED[name]
     try:
-        data = contents(name, 1 << 16, f"{what} file")
+        data = read_input(name, 1 << 16, f"{what} file")
     except UnavailableError as error:
         raise UsageError(f"the {what} file {error}") from error
     if stat.S_ISFIFO(os.stat(name).st_mode):
@@ -78,7 +78,7 @@ def _read(name: str, what: str) -> bytes:
     return data
 
 
-def _typed(question: str) -> list[bytes]:
+def _prompt(question: str) -> list[bytes]:
     """Prompt for a passphrase, and return it both normalised and as typed."""
     text = getpass.getpass(question)
     return list(dict.fromkeys([each.encode("utf-8", "surrogateescape") for each in (value_parsers.line(text), text)]))
@@ -92,8 +92,8 @@ def new_passphrase(option: str | None, purpose: str, *, for_others: bool = False
     if name := option if for_others else passphrase_file(option):
         phrase = from_file(name)
     elif sys.stdin.isatty():
-        phrase = _typed(f"Passphrase for {purpose}: ")[0]
-        if phrase != _typed("Once more: ")[0]:
+        phrase = _prompt(f"Passphrase for {purpose}: ")[0]
+        if phrase != _prompt("Once more: ")[0]:
             raise UsageError("the two passphrases differ; nothing was written")
     else:
         raise UsageError(
@@ -103,7 +103,7 @@ def new_passphrase(option: str | None, purpose: str, *, for_others: bool = False
     return _long_enough(phrase)
 
 
-def chosen(typed: str, again: str) -> bytes:
+def validate_new_passphrase(typed: str, again: str) -> bytes:
     """Validate a new passphrase and its confirmation that were entered elsewhere. Raises UsageError."""
     if (phrase := value_parsers.line(typed).encode()) != value_parsers.line(again).encode():
         raise UsageError("the two passphrases differ; nothing was written")
@@ -119,7 +119,7 @@ def _long_enough(phrase: bytes) -> bytes:
 def passphrase_from_others(option: str | None, what: str) -> bytes:
     """Return a passphrase that another person chose. LUCID_PASSPHRASE_FILE is tried only if there is no terminal."""
     if option is None and sys.stdin.isatty():
-        return _typed(f"Passphrase of {what}: ")[0]
+        return _prompt(f"Passphrase of {what}: ")[0]
     if name := passphrase_file(option):
         return from_file(name)
     raise UsageError(f"{what} requires a passphrase: give it in a file with --passphrase-file")
@@ -127,7 +127,7 @@ def passphrase_from_others(option: str | None, what: str) -> bytes:
 
 def unlock(home: Home, option: str | None) -> Secrets:
     """Unlock a node's vault. Raises UnavailableError for a wrong passphrase, and UsageError if none is available."""
-    return _opened(vault_bytes(home), option, str(home.vault), home.tpm)[1]
+    return _unlock(vault_bytes(home), option, str(home.vault), home.tpm)[1]
 
 
 def vault_bytes(home: Home) -> bytes:
@@ -147,7 +147,7 @@ def vault_bytes(home: Home) -> bytes:
 
 def open_data(data: bytes, option: str | None, what: str) -> Secrets:
     """Return the secrets in a vault's bytes, and disable core dumps for this process."""
-    return _opened(data, option, what)[1]
+    return _unlock(data, option, what)[1]
 
 
 def passphrase_of(data: bytes, option: str | None, what: str, sealed: Path | None = None) -> bytes | None:
@@ -156,10 +156,10 @@ def passphrase_of(data: bytes, option: str | None, what: str, sealed: Path | Non
     `sealed` is the file with the TPM-sealed passphrase, which is used if it exists. Raises UsageError if no passphrase
     is available, and UnavailableError for a wrong one.
     """
-    return _opened(data, option, what, sealed)[0]
+    return _unlock(data, option, what, sealed)[0]
 
 
-def _opened(data: bytes, option: str | None, what: str, sealed: Path | None = None) -> tuple[bytes | None, Secrets]:
+def _unlock(data: bytes, option: str | None, what: str, sealed: Path | None = None) -> tuple[bytes | None, Secrets]:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     try:
         if not needs_passphrase(data):
@@ -171,7 +171,7 @@ def _opened(data: bytes, option: str | None, what: str, sealed: Path | None = No
     elif sealed is not None and sealed.exists():
         phrases = _by_tpm(sealed, what)
     elif sys.stdin.isatty():
-        phrases = _typed(f"Passphrase of {what}: ")
+        phrases = _prompt(f"Passphrase of {what}: ")
     else:
         raise UsageError(
             f"{what} is locked: give its passphrase in a file with --passphrase-file or LUCID_PASSPHRASE_FILE"
@@ -212,7 +212,7 @@ def _by_tpm(sealed: Path, what: str) -> list[bytes]:
     except UnavailableError as error:
         if not sys.stdin.isatty():
             raise
-        return _typed(f"{error}\nPassphrase of {what}: ")
+        return _prompt(f"{error}\nPassphrase of {what}: ")
 
 
 def _saved_by_editors(phrase: bytes) -> list[bytes]:

@@ -19,7 +19,7 @@ from node.wallet.passphrases import pin
 SECP256K1: Final = bytes.fromhex("06052b8104000a")
 LABEL: Final = "lucid"
 """The default label of a key."""
-_SAID: Final[dict[type[pkcs11.PKCS11Error], str]] = {
+_ERROR_MESSAGES: Final[dict[type[pkcs11.PKCS11Error], str]] = {
     pkcs11.PinIncorrect: (
         "rejects the PIN. It locks after a few wrong attempts: check the PIN file before you try again"
     ),
@@ -62,7 +62,7 @@ def accounts(home: Home) -> dict[str, bytes]:
     """
     found = dict[str, bytes]()
     for one in _tokens(home):
-        with _said(one.label), one.open() as session:
+        with _translating_errors(one.label), one.open() as session:
             found |= {f"{one.label}/{label}": public for label, _, public in sorted(_publics(session))}
     return found
 
@@ -79,7 +79,7 @@ def token(home: Home, name: str, *, writes: bool = False) -> Iterator[Session]:
             "or name another"
         )
     word = pin(home.config().wallet_pin_file, f"the token {name}")
-    with _said(name), named[0].open(rw=writes, user_pin=word) as session:
+    with _translating_errors(name), named[0].open(rw=writes, user_pin=word) as session:
         yield session
 
 
@@ -100,12 +100,12 @@ def _tokens(home: Home) -> list[Token]:
 
 
 @contextmanager
-def _said(name: str) -> Iterator[None]:
+def _translating_errors(name: str) -> Iterator[None]:
     """Translate a token's errors into UnavailableError with a readable message."""
     try:
         yield
     except pkcs11.PKCS11Error as error:
-        why = _SAID.get(type(error), f"failed ({type(error).__name__}): reconnect it, and try again")
+        why = _ERROR_MESSAGES.get(type(error), f"failed ({type(error).__name__}): reconnect it, and try again")
         raise UnavailableError(f"the token {name} {why}") from error
 
 
@@ -128,7 +128,7 @@ def keys(session: Session) -> list[TokenKey]:
     return sorted(found, key=lambda one: one.label)
 
 
-def make(session: Session, label: str) -> TokenKey:
+def generate_key(session: Session, label: str) -> TokenKey:
     """Generate a non-extractable signing key. Raises UsageError if the label is in use."""
     if any(one.label == label for one in keys(session)):
         raise UsageError(f"the token has a key {label!r} already: name another, as pkcs11:TOKEN/NAME")

@@ -39,7 +39,7 @@ def new_phrase(random: Callable[[int], bytes] = os.urandom) -> str:
     return words(random(2 * WORDS))
 
 
-def said(text: str) -> str:
+def normalise_phrase(text: str) -> str:
     """Normalise a phrase for hashing, ignoring case and separators. Raises UsageError if it is invalid."""
     letters = re.sub(r"[\W\d_]+", "", text).lower()
     if not re.fullmatch(f"(?:{_WORD}){{{WORDS}}}", letters):
@@ -49,5 +49,7 @@ def said(text: str) -> str:
 
 def pair(kept: bytes, phrase: str) -> KeyPair:
     """Derive the key pair from the stored key and the phrase. Raises UsageError for an invalid phrase."""
-    stretched = crypto_pwhash_alg(32, said(phrase).encode(), kept[:16], OPS, MEMORY_BYTES, crypto_pwhash_ALG_ARGON2ID13)
+    stretched = crypto_pwhash_alg(
+        32, normalise_phrase(phrase).encode(), kept[:16], OPS, MEMORY_BYTES, crypto_pwhash_ALG_ARGON2ID13
+    )
     return KeyPair.from_seed(blake3(bytes(stretched), key=kept).digest())

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from node.exits import UnavailableError, UsageError
-from node.wallet.vault import Secrets, close, open_vault
+from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline import durable
 
 GENERATIONS_MAX: Final = 1000
@@ -33,7 +33,7 @@ def rotate(file: Path, phrase: bytes | None, *, account: bool = False) -> Secret
 
 def update(file: Path, phrase: bytes | None, exported: Secrets) -> Secrets:
     """Add the keys of an export of the same node to its vault. No key is removed. Raises the errors of `rotate`."""
-    return _rewrite(file, phrase, lambda held: _merged(held, exported))
+    return _rewrite(file, phrase, lambda held: _merge(held, exported))
 
 
 def _with_new_account(old: Secrets) -> Secrets:
@@ -48,7 +48,7 @@ def _with_new_master(old: Secrets) -> Secrets:
     return replace(old, masters=(*old.masters, os.urandom(32)))
 
 
-def _merged(held: Secrets, exported: Secrets) -> Secrets:
+def _merge(held: Secrets, exported: Secrets) -> Secrets:
     if exported.identity_seed != held.identity_seed:
         raise UsageError("this export has the keys of another node: import it into a new data directory with --home")
     if any(ours != theirs for ours, theirs in zip(held.masters, exported.masters, strict=False)):
@@ -67,7 +67,7 @@ def _rewrite(file: Path, phrase: bytes | None, change: Callable[[Secrets], Secre
     try:
         fcntl.flock(folder, fcntl.LOCK_EX)  # a concurrent rotation could lose a key, and everything sealed with it
         new = change(open_vault(file.read_bytes(), phrase))
-        data = close(new, phrase)
+        data = seal_vault(new, phrase)
         assert open_vault(data, phrase) == new
         durable.replace(file, data)
     except OSError as error:

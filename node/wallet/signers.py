@@ -16,7 +16,7 @@ from consensus.ids import Address, keccak256
 from node.config import Home
 from node.exits import UnavailableError, UsageError
 from node.secp256k1 import HALF_ORDER, address_of, sign_digest
-from node.tron.addresses import parse, written
+from node.tron.addresses import format_address, parse
 from node.tron.transactions import signer_of, txid
 from node.value_parsers import line
 from node.wallet.ledger_device import ledger
@@ -94,7 +94,7 @@ def sign_all(key: TronSigner, raws: Sequence[bytes], progress: Callable[[int], N
     return tuple([signatures[at] for at in range(len(raws))])
 
 
-def suited(held: Iterable[Address], wanted: Collection[Address]) -> Address:
+def select_account(held: Iterable[Address], wanted: Collection[Address]) -> Address:
     """Return the vault's account that is in `wanted`, or else the current one.
 
     A role stays with its account after a rotation, so a former account may be needed.
@@ -103,7 +103,7 @@ def suited(held: Iterable[Address], wanted: Collection[Address]) -> Address:
     return next((one for one in (first, *former) if one in wanted), first)
 
 
-def named(spec: str) -> tuple[str, str]:
+def parse_signer(spec: str) -> tuple[str, str]:
     """Split a signer specifier into its kind and name."""
     kind, _, name = line(spec).partition(":")
     return kind.strip().lower(), name.strip()
@@ -117,13 +117,15 @@ def signer(
 
     If the vault's account was rotated, an account in `wanted` is preferred.
     """
-    kind, name = named(spec)
+    kind, name = parse_signer(spec)
     if kind == "vault":
         secrets = unlock(home, passphrase_file)
         held = secrets.accounts
-        account = parse(name) if name else suited(held, wanted)
+        account = parse(name) if name else select_account(held, wanted)
         if account not in held:
-            raise UsageError(f"the vault has no key for {written(account)}, only for {', '.join(map(written, held))}")
+            raise UsageError(
+                f"the vault has no key for {format_address(account)}, only for {', '.join(map(format_address, held))}"
+            )
         yield VaultSigner(held[account])
     elif kind == "pkcs11" and name:
         from node.wallet import pkcs11_token  # load the PKCS#11 bindings only when a token is used

@@ -27,13 +27,13 @@ from consensus.records import Most, Size, pack, unpack
 from node.exits import UnavailableError, reason
 from pipeline import durable
 
-ANSWERS_S: Final = 60
+TIMEOUT_S: Final = 60
 _STARTED: Final = "sha256:7"
 _FILLING: Final = {"createprimary", "create", "load", "startauthsession", "unseal"}
 """The commands after which transient objects are flushed, because a TPM holds at most three."""
 _LABEL: Final = b"lucid/tpm/v1"
 _AGAIN: Final = "give the passphrase, for example with --passphrase-file, and run `lucid-node keys seal-tpm` again"
-_SAID: Final = {
+_ERROR_MESSAGES: Final = {
     "policy check failed": (
         f"this machine's boot state has changed since the passphrase was sealed, as after a firmware update: {_AGAIN}"
     ),
@@ -110,16 +110,16 @@ def _tool(folder: Path, name: str, *words: str, typed: bytes = b"") -> bytes:
     """Run a tpm2-tools program, and return its output."""
     try:
         command = [f"tpm2_{name}", *words]
-        ran = subprocess.run(command, cwd=folder, input=typed, capture_output=True, timeout=ANSWERS_S, check=False)
+        ran = subprocess.run(command, cwd=folder, input=typed, capture_output=True, timeout=TIMEOUT_S, check=False)
         if name in _FILLING:
-            subprocess.run(["tpm2_flushcontext", "-t"], cwd=folder, capture_output=True, timeout=ANSWERS_S, check=False)
+            subprocess.run(["tpm2_flushcontext", "-t"], cwd=folder, capture_output=True, timeout=TIMEOUT_S, check=False)
     except FileNotFoundError as error:
         raise UnavailableError("the TPM tools are not installed: run `sudo apt install tpm2-tools`") from error
     except subprocess.TimeoutExpired as error:
         raise UnavailableError("the TPM does not respond: restart the machine, or give the passphrase") from error
     if ran.returncode:
         said = ran.stderr.decode(errors="replace").strip()
-        known = next((words for part, words in _SAID.items() if part in said), None)
+        known = next((words for part, words in _ERROR_MESSAGES.items() if part in said), None)
         why = next((line for line in said.splitlines() if " - tpm:" in line), said[-200:] or str(ran.returncode))
         raise UnavailableError(known or f"the TPM refused tpm2_{name} ({why}): {_AGAIN}")
     return ran.stdout

@@ -129,7 +129,7 @@ class _Rotated:
     former: Annotated[tuple[Annotated[bytes, Size(32)], ...], Most(1000)] = field(repr=False)
 
 
-def spelled(secrets: Secrets) -> bytes:
+def encode_secrets(secrets: Secrets) -> bytes:
     """Encode secrets in the oldest version that can hold them."""
     if secrets.eras:
         return pack(secrets)
@@ -182,9 +182,9 @@ class WrongPassphraseError(UnavailableError):
     """The passphrase does not unlock the vault."""
 
 
-def close(secrets: Secrets, passphrase: bytes | None) -> bytes:
+def seal_vault(secrets: Secrets, passphrase: bytes | None) -> bytes:
     """Return the vault file for these secrets, unencrypted if there is no passphrase. Costs 128 MiB and about 0.3 s."""
-    plain = spelled(secrets)
+    plain = encode_secrets(secrets)
     if passphrase is None:
         return pack(_Vault(PLAINTEXT, 0, 0, b"", b"", plain))
     vault = _Vault(ARGON2ID, OPS, MEMORY_BYTES, os.urandom(16), os.urandom(24), b"")

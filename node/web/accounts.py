@@ -74,9 +74,9 @@ class Accounts:
 
     def add(self, name: str, role: str, passphrase: bytes) -> str:
         """Create an account and return its TOTP secret. Raises UsageError."""
-        name = _named(name)
+        name = _validate_name(name)
         secret = base64.b32encode(secrets.token_bytes(20)).decode()
-        facts = {"role": role, "passphrase": _hashed(passphrase), "secret": secret}
+        facts = {"role": role, "passphrase": _hash_passphrase(passphrase), "secret": secret}
         if (self._folder / "accounts" / name).exists():
             raise UsageError(
                 f"account {name} already exists: remove it first with `lucid-node web account remove {name}`"
@@ -88,7 +88,7 @@ class Accounts:
         """Remove an account, which also invalidates its logins. Raises UsageError."""
         self._remove(
             "accounts",
-            _named(name),
+            _validate_name(name),
             f"there is no account {name}: list the accounts with `lucid-node web account list`",
         )
 
@@ -139,7 +139,7 @@ class Accounts:
         name = name.strip().lower()
         facts = self._read("accounts", name) if NAME.fullmatch(name) else None
         # so that an unknown name takes as long as a known one
-        self._nobody = self._nobody or _hashed(secrets.token_bytes())
+        self._nobody = self._nobody or _hash_passphrase(secrets.token_bytes())
         try:
             pwhash.verify((self._nobody if facts is None else facts["passphrase"]).encode(), passphrase)
             is_right = facts is not None
@@ -185,13 +185,13 @@ class Accounts:
 
     def issue_token(self, name: str, scopes: frozenset[Scope]) -> str:
         """Create an API token. Only its hash is stored. Raises UsageError."""
-        if any(facts["name"] == _named(name) for _, facts in self._entries("tokens")):
+        if any(facts["name"] == _validate_name(name) for _, facts in self._entries("tokens")):
             raise UsageError(f"token {name} already exists: revoke it first with `lucid-node web token revoke {name}`")
-        return self._issue("tokens", {"name": _named(name), "scopes": sorted(scopes), "made": int(self._now())})
+        return self._issue("tokens", {"name": _validate_name(name), "scopes": sorted(scopes), "made": int(self._now())})
 
     def revoke(self, name: str) -> None:
         """Revoke an API token. Raises UsageError."""
-        found = next((key for key, facts in self._entries("tokens") if facts["name"] == _named(name)), "-")
+        found = next((key for key, facts in self._entries("tokens") if facts["name"] == _validate_name(name)), "-")
         self._remove("tokens", found, f"there is no token {name}: list the tokens with `lucid-node web token list`")
 
     def tokens(self) -> list[dict[str, Any]]:
@@ -266,7 +266,7 @@ def otpauth(name: str, secret: str) -> str:
     return f"otpauth://totp/Lucid:{quote(name)}?secret={secret}&issuer=Lucid"
 
 
-def _named(name: str) -> str:
+def _validate_name(name: str) -> str:
     name = name.strip().lower()
     if not NAME.fullmatch(name):
         raise UsageError(
@@ -276,7 +276,7 @@ def _named(name: str) -> str:
     return name
 
 
-def _hashed(passphrase: bytes) -> str:
+def _hash_passphrase(passphrase: bytes) -> str:
     return pwhash.argon2id.str(passphrase, OPS, MEMORY_BYTES).decode()
 
 

@@ -16,23 +16,23 @@ from fastapi import APIRouter, Body, Depends, Path, Query, Request
 from fastapi.responses import HTMLResponse, JSONResponse, Response, StreamingResponse
 from fastapi.security import HTTPBearer
 
-from node.alerts.state import watched
+from node.alerts.state import load_health_state
 from node.call_catalog import CALLS
 from node.config import Home
 from node.control.declaration import DaemonCall, HttpRoute
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.health.calls import STATUS
-from node.health.metrics import exposition
+from node.health.metrics import format_metrics
 from node.sessions.calls import SESSIONS, SessionRow, SessionsArguments
 from node.sessions.proof_page import page_with
-from node.sessions.read_home import reading, which
+from node.sessions.read_home import open_for_reading, resolve_session
 from node.store.reading import has_store
 from node.web.accounts import Scope
-from node.web.auth import Signed, named, needs, still_may
-from node.web.daemon_client import Asked
-from node.web.events import KINDS, Changes, EventStream
+from node.web.auth import Authenticated, needs, rate_limit_key, still_has_scope
+from node.web.daemon_client import DaemonClientDep
+from node.web.events import KINDS, ChangeFeed, EventStream
 from node.web.openapi import ERROR_RESPONSES, ErrorBody, arguments_model, result_model
-from node.web.proofs import bundled
+from node.web.proofs import build_bundle
 
 PAGE_MAX: Final = 1_000
 _TEXT: Final = {"schema": {"type": "string"}}
@@ -50,7 +50,7 @@ class SessionsPage(TypedDict):
     next: Annotated[str | None, "The value of `before` for the next page; null on the last page."]
 
 
-async def _require_token(who: Signed) -> None:
+async def _require_token(who: Authenticated) -> None:
     """Reject browser logins, which would otherwise move money without the TOTP code that the forms ask for."""
     if who.csrf:
         raise CheckFailedError(
@@ -61,7 +61,7 @@ async def _require_token(who: Signed) -> None:
 def _add_route(call: DaemonCall[Any, Any], route: HttpRoute) -> None:
     """Add the route that forwards requests to a daemon call."""
 
-    async def forward(ask: Asked, arguments: Any) -> Response:
+    async def forward(ask: DaemonClientDep, arguments: Any) -> Response:
         return JSONResponse(await ask(call, arguments.model_dump(exclude_none=True)))
 
     result: type = call.result
@@ -95,10 +95,10 @@ for _call in CALLS.values():
     response_class=Response,
     responses={200: {"content": {"text/plain": _TEXT}}},
 )
-async def metrics(ask: Asked) -> Response:
+async def metrics(ask: DaemonClientDep) -> Response:
     """Return the node's metrics in the Prometheus text format. Requires the scope `read:sessions`."""
     status = await ask(STATUS)
-    text = exposition(status, watched(ask.home))
+    text = format_metrics(status, load_health_state(ask.home))
     return Response(text, media_type="text/plain; version=0.0.4; charset=utf-8")
 
 
@@ -109,7 +109,7 @@ async def metrics(ask: Asked) -> Response:
     responses={200: {"model": result_model(SessionsPage)}},
 )
 async def sessions(
-    ask: Asked,
+    ask: DaemonClientDep,
     limit: Annotated[int, Query(ge=1, le=PAGE_MAX, description=f"The page size, from 1 to {PAGE_MAX:,}.")] = 100,
     before: Annotated[str, Query(description="The `next` of the previous page.")] = "",
 ) -> Response:
@@ -133,14 +133,14 @@ async def sessions(
     },
 )
 async def proof(
-    ask: Asked,
+    ask: DaemonClientDep,
     session: Annotated[str, Path(description="The session's ID or ID prefix.")],
     chunks: Annotated[bool, Query(description="Include the sealed chunks.")] = False,
     page: Annotated[bool, Query(description="Wrap the bundle in an HTML page that verifies it in a browser.")] = False,
 ) -> Response:
     """Return a closed session's proof bundle, as `lucid-node export` writes it. Requires the scope `read:proofs`."""
     try:
-        name, parts = await trio.to_thread.run_sync(partial(bundled, ask.home, session, with_chunks=chunks))
+        name, parts = await trio.to_thread.run_sync(partial(build_bundle, ask.home, session, with_chunks=chunks))
     except UnavailableError as error:
         if await ask.run_in_thread(_is_unknown, session):  # 503 would tell the client to retry
             return JSONResponse({"error": str(error)}, 404)
@@ -156,9 +156,9 @@ def _is_unknown(home: Home, prefix: str) -> bool:
     """Return whether no session has this ID prefix. A lost store says nothing about that."""
     if not has_store(home.store):
         return not home.redo.exists()
-    with reading(home) as reader:
+    with open_for_reading(home) as reader:
         try:
-            which(reader, prefix)
+            resolve_session(reader, prefix)
         except UnavailableError:
             return True
     return False
@@ -173,7 +173,7 @@ def _is_unknown(home: Home, prefix: str) -> bool:
 )
 async def events(
     request: Request,
-    who: Signed,
+    who: Authenticated,
     since: Annotated[str, Query(description="`now` to skip the current state, or the ID of the last event.")] = "",
     only: Annotated[str, Query(description="A comma-separated list of `session`, `desk` and `node`.")] = "",
 ) -> Response:
@@ -182,10 +182,10 @@ async def events(
     The stream starts with the current state. To resume without missing a change, send the last event's `id` in the
     header `Last-Event-ID`. Requires the scope `read:sessions`.
     """
-    changes: Changes = request.app.state.changes
+    changes: ChangeFeed = request.app.state.changes
     last = request.headers.get("last-event-id") or since
     kinds = frozenset(only.split(",")) if only else KINDS
     if not kinds <= KINDS:
         raise UsageError(f"the parameter only accepts these kinds of events: {', '.join(sorted(KINDS))}")
-    stream = changes.stream(last, lambda: still_may(request, Scope.READ_SESSIONS), kinds)
-    return EventStream(stream, changes.watching, named(who))
+    stream = changes.stream(last, lambda: still_has_scope(request, Scope.READ_SESSIONS), kinds)
+    return EventStream(stream, changes.watching, rate_limit_key(who))

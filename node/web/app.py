@@ -14,10 +14,10 @@ from node.config import Home
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.web import api, login, proofs
 from node.web.accounts import Accounts, Scope
-from node.web.auth import NotAuthenticatedError, Pace, RateLimitError, needs, visitor
-from node.web.daemon_client import Asking
-from node.web.events import Changes
-from node.web.middleware import App, Guard
+from node.web.auth import NotAuthenticatedError, RateLimitError, RequestRateLimiter, needs, visitor
+from node.web.daemon_client import DaemonClient
+from node.web.events import ChangeFeed
+from node.web.middleware import App, SecurityMiddleware
 from node.web.pages.routes import router as pages
 from node.web.playback.recordings import Recordings
 from node.web.playback.routes import router as playback
@@ -38,10 +38,10 @@ class _Files(StaticFiles):
 def make_app(home: Home) -> App:
     """Build the application for one data directory."""
     app = FastAPI(title="Lucid node", docs_url=None, redoc_url=None)  # both pages load scripts from other hosts
-    app.state.ask, app.state.accounts = Asking(home), Accounts(home.web)
+    app.state.ask, app.state.accounts = DaemonClient(home), Accounts(home.web)
     app.state.recordings, app.state.opening = Recordings(home), trio.Lock()
-    app.state.changes = Changes(app.state.ask)
-    app.state.pace, app.state.attempts = Pace(200, 20), Pace(5, 1 / 30)
+    app.state.changes = ChangeFeed(app.state.ask)
+    app.state.pace, app.state.attempts = RequestRateLimiter(200, 20), RequestRateLimiter(5, 1 / 30)
     app.include_router(login.router)
     app.include_router(proofs.router)
     app.include_router(api.router, dependencies=[Depends(visitor)])
@@ -49,14 +49,14 @@ def make_app(home: Home) -> App:
     app.include_router(playback, dependencies=[Depends(visitor)], include_in_schema=False)
     app.mount("/static", _Files(directory=HERE / "pages" / "static"))
     app.mount("/player", _Files(directory=HERE / "playback" / "static"))
-    app.add_exception_handler(CommandError, _told)
-    app.add_exception_handler(RequestValidationError, _misspelled)
-    app.add_exception_handler(HTTPException, _nowhere)
-    app.add_exception_handler(Exception, _failed)
-    return Guard(app)
+    app.add_exception_handler(CommandError, _render_error)
+    app.add_exception_handler(RequestValidationError, _handle_invalid_arguments)
+    app.add_exception_handler(HTTPException, _handle_http_error)
+    app.add_exception_handler(Exception, _handle_crash)
+    return SecurityMiddleware(app)
 
 
-async def _told(request: Request, error: Exception) -> Response:
+async def _render_error(request: Request, error: Exception) -> Response:
     """Render an error as JSON for the API, or as a page for a browser."""
     status = next((code for kind, code in STATUS.items() if isinstance(error, kind)), 503)
     headers = {"retry-after": str(error.wait_s)} if isinstance(error, RateLimitError) else {}
@@ -69,26 +69,26 @@ async def _told(request: Request, error: Exception) -> Response:
     return answer
 
 
-async def _misspelled(request: Request, error: Exception) -> Response:
+async def _handle_invalid_arguments(request: Request, error: Exception) -> Response:
     """Report the invalid arguments of a request."""
     assert isinstance(error, RequestValidationError)
     wrong = [f"{'.'.join(str(part) for part in one['loc'][1:]) or 'body'}: {one['msg']}" for one in error.errors()]
-    return await _told(request, UsageError("; ".join(wrong)))
+    return await _render_error(request, UsageError("; ".join(wrong)))
 
 
-async def _nowhere(request: Request, error: Exception) -> Response:
+async def _handle_http_error(request: Request, error: Exception) -> Response:
     """Report an unknown path, an unsupported method, or a request body that is not JSON."""
     assert isinstance(error, HTTPException)
     if error.status_code == 400:
-        return await _told(request, UsageError("the request body must be a JSON object in UTF-8"))
+        return await _render_error(request, UsageError("the request body must be a JSON object in UTF-8"))
     sentence = f"there is no route for {request.method} {request.url.path}"
     if request.url.path.startswith("/api/"):
         return JSONResponse({"error": f"{sentence}: /openapi.json lists all routes"}, error.status_code)
     return page(request, "error.html", status=error.status_code, sentence=sentence)
 
 
-async def _failed(request: Request, _error: Exception) -> Response:
+async def _handle_crash(request: Request, _error: Exception) -> Response:
     """Report an unexpected exception, which the server logs."""
-    return await _told(
+    return await _render_error(
         request, UnavailableError("internal error: please report it with the details from the node's log")
     )

@@ -39,7 +39,7 @@ class RateLimitError(CommandError):
         super().__init__(sentence or f"too many requests: retry in {self.wait_s} s")
 
 
-class Pace:
+class RequestRateLimiter:
     """A token bucket for each name: a burst of `most` requests, refilled at `each_s` per second."""
 
     def __init__(self, most: int, each_s: float, now: Callable[[], float] = time.monotonic) -> None:
@@ -100,7 +100,7 @@ Form = Annotated[dict[str, str], Depends(form)]
 """The type of a route argument that receives the submitted form."""
 
 
-def _found(request: Request) -> Visitor | None:
+def _identify(request: Request) -> Visitor | None:
     """Return the owner of the request's token or login cookie, or None."""
     kind, _, token = request.headers.get("authorization", "").partition(" ")
     known = accounts(request)
@@ -109,14 +109,14 @@ def _found(request: Request) -> Visitor | None:
     return known.visitor(request.cookies.get(cookie(request), ""))
 
 
-def named(who: Visitor) -> str:
+def rate_limit_key(who: Visitor) -> str:
     """Return the key under which a client's requests are rate-limited."""
     return f"{'account' if who.csrf else 'program'} {who.name}"
 
 
-def still_may(request: Request, scope: Scope) -> bool:
+def still_has_scope(request: Request, scope: Scope) -> bool:
     """Return whether the client still has a scope, so that a streaming response ends when its token is revoked."""
-    found = _found(request)
+    found = _identify(request)
     return found is not None and scope in found.scopes
 
 
@@ -125,12 +125,12 @@ async def visitor(request: Request) -> Visitor:
 
     Raises NotAuthenticatedError, RateLimitError, or CheckFailedError if the CSRF token is wrong.
     """
-    found = _found(request)
+    found = _identify(request)
     if found is None:
         raise NotAuthenticatedError(
             "sign in, or send a valid API token: create one with `lucid-node web token add NAME --scope SCOPE`"
         )
-    request.app.state.pace.take(named(found))
+    request.app.state.pace.take(rate_limit_key(found))
     if found.csrf and request.method not in {"GET", "HEAD"}:
         brought = request.headers.get("x-csrf") or (await form(request))["csrf"]
         if not hmac.compare_digest(brought.encode(), found.csrf.encode()):
@@ -139,26 +139,26 @@ async def visitor(request: Request) -> Visitor:
     return found
 
 
-Signed = Annotated[Visitor, Depends(visitor)]
+Authenticated = Annotated[Visitor, Depends(visitor)]
 """The type of a route argument that receives the authenticated client."""
 
 
 def needs(scope: Scope) -> Any:
     """Return a route dependency that requires a scope."""
 
-    async def check(who: Signed) -> None:
+    async def check(who: Authenticated) -> None:
         if scope not in who.scopes:
             raise CheckFailedError(f"this requires the scope {scope}, which you do not have")
 
     return Depends(check)
 
 
-async def _second_look(request: Request, who: Signed, sent: Form) -> None:
+async def _check_totp(request: Request, who: Authenticated, sent: Form) -> None:
     if not who.csrf:  # a token may have the same name as an account, and must not pass for it
         raise CheckFailedError("this requires an account and its code, not a token: sign in to the web UI")
     request.app.state.attempts.take(who.name)
     await trio.to_thread.run_sync(accounts(request).confirm, who, sent["code"])
 
 
-second_look: Final = Depends(_second_look)
+requires_totp: Final = Depends(_check_totp)
 """The dependency of routes that affect money or keys: the form's `code` must be an unused TOTP code."""

@@ -8,7 +8,7 @@ import trio
 from fastapi import Depends, Request
 
 from node.config import Home
-from node.control.client import ask, in_memory
+from node.control.client import ask, memory_file
 from node.control.declaration import DaemonCall
 
 _Found = TypeVar("_Found")
@@ -18,7 +18,7 @@ THREADS_MAX: Final = 16
 """The maximum number of concurrent calls. The daemon accepts 64 connections, and commands need some of them."""
 
 
-class Asking:
+class DaemonClient:
     """An asynchronous client of one daemon."""
 
     def __init__(self, home: Home) -> None:
@@ -51,7 +51,7 @@ class Asking:
         """Send a call that takes a file descriptor, passing a file that contains `data`."""
 
         def asked() -> Any:
-            with in_memory(data) as fd:
+            with memory_file(data) as fd:
                 return ask(self.home.path, call, arguments if args is None else args, fd=fd)
 
         return await trio.to_thread.run_sync(asked, abandon_on_cancel=True, limiter=self._limit)
@@ -61,10 +61,10 @@ class Asking:
         return await trio.to_thread.run_sync(partial(facts, self.home, *arguments), abandon_on_cancel=True)
 
 
-def _asking(request: Request) -> Asking:
-    found: Asking = request.app.state.ask
+def _daemon_client(request: Request) -> DaemonClient:
+    found: DaemonClient = request.app.state.ask
     return found
 
 
-Asked = Annotated[Asking, Depends(_asking)]
+DaemonClientDep = Annotated[DaemonClient, Depends(_daemon_client)]
 """The annotation that injects the daemon client into a route."""

@@ -23,11 +23,11 @@ from node.health.calls import STATUS
 from node.sessions.calls import SESSIONS, SessionsArguments
 from node.sharing.calls import DESKS
 from node.web.auth import RateLimitError
-from node.web.daemon_client import Asking
+from node.web.daemon_client import DaemonClient
 
 KINDS: Final = frozenset({"session", "node", "desk"})
-LOOK_S: Final = 2.0
-BEAT_S: Final = 15.0
+POLL_S: Final = 2.0
+KEEPALIVE_S: Final = 15.0
 """The interval of the keep-alive comments that detect a lost connection."""
 REST: Final = 9
 """The pause after a poll, as a multiple of its duration. With thousands of sessions a poll is expensive."""
@@ -39,11 +39,11 @@ CHANGES_KEPT: Final = 4_096
 """The number of sessions whose last change is kept in memory."""
 STREAMS_MAX: Final = 16
 """The maximum number of open streams per account or token."""
-NODE_FACTS: Final = ("peers", "sessions", "sessions_replicated", "sessions_missing", "replicas_held", "failures")
+NODE_FIELDS: Final = ("peers", "sessions", "sessions_replicated", "sessions_missing", "replicas_held", "failures")
 """The status fields in `node` events. Fields that change with every poll are left out."""
 
 
-class _Look:
+class _PollThrottle:
     """A throttle that runs one poll at a time and skips a poll that follows another too closely."""
 
     def __init__(self) -> None:
@@ -60,13 +60,13 @@ class _Look:
                 self._rests_until = ended + max(rest_s, rest * (ended - began))
 
 
-class Changes:
+class ChangeFeed:
     """The change feed of one node.
 
     `look_s` is the polling interval. Shared desktops are polled twice as often, because guests wait for a response.
     """
 
-    def __init__(self, ask: Asking, look_s: float = LOOK_S) -> None:
+    def __init__(self, ask: DaemonClient, look_s: float = POLL_S) -> None:
         self._ask = ask
         self._look_s = look_s
         self._life = secrets.token_hex(4)
@@ -84,9 +84,9 @@ class Changes:
         self._rotated_to: str | None = None
         self._knows_all = False
         """Whether every session has been read once, so that an unknown session is a new one."""
-        self._desks = _Look()
-        self._node = _Look()
-        self._older = _Look()
+        self._desks = _PollThrottle()
+        self._node = _PollThrottle()
+        self._older = _PollThrottle()
         self.watching = Counter[str]()
         """The number of open streams, by account or token."""
 
@@ -120,7 +120,7 @@ class Changes:
                 yield self._event(seen, kind, facts)
             if found:
                 quiet_since = trio.current_time()
-            elif trio.current_time() - quiet_since > BEAT_S:
+            elif trio.current_time() - quiet_since > KEEPALIVE_S:
                 quiet_since = trio.current_time()
                 yield ":\n\n"
             await trio.sleep(self._look_s / 2 if "desk" in kinds else self._look_s)
@@ -153,7 +153,9 @@ class Changes:
 
     async def _poll_desktops(self) -> None:
         with suppress(CommandError):  # the node poll reports this error
-            self._note_all("desk", {one["session"]: _steady(one) for one in (await self._ask(DESKS))["desks"]})
+            self._note_all(
+                "desk", {desk["session"]: _without_volatile_fields(desk) for desk in (await self._ask(DESKS))["desks"]}
+            )
 
     async def _poll_node(self) -> None:
         try:
@@ -215,13 +217,13 @@ class Changes:
 
 
 def _node_fields(status: Mapping[str, object]) -> dict[str, object]:
-    return {name: status[name] for name in NODE_FACTS}
+    return {name: status[name] for name in NODE_FIELDS}
 
 
-def _steady(desk: Mapping[str, Any]) -> Mapping[str, Any]:
+def _without_volatile_fields(desk: Mapping[str, Any]) -> Mapping[str, Any]:
     """Remove a desktop's volatile fields: round guests' latency to 100 ms and drop their counts of signed frames."""
     guests = [one | {"ms": round(one["ms"], -2)} for one in desk.get("guests", ())]
-    return {**desk, "guests": [{name: fact for name, fact in one.items() if name != "signed"} for one in guests]}
+    return {**desk, "guests": [{name: fact for name, fact in guest.items() if name != "signed"} for guest in guests]}
 
 
 class EventStream(StreamingResponse):
@@ -235,7 +237,7 @@ class EventStream(StreamingResponse):
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Send the response as an ASGI application. Raises RateLimitError if too many streams are open."""
         if self._watching[self._whose] >= STREAMS_MAX:
-            raise RateLimitError(LOOK_S, f"you already have {STREAMS_MAX} event streams open: close one first")
+            raise RateLimitError(POLL_S, f"you already have {STREAMS_MAX} event streams open: close one first")
         self._watching[self._whose] += 1
         try:
             await super().__call__(scope, receive, send)

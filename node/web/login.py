@@ -12,12 +12,12 @@ from node.web.auth import Form, accounts, cookie, visitor
 from node.web.rendering import page, see_other
 
 router: Final = APIRouter(include_in_schema=False)
-ONE: Final = trio.CapacityLimiter(1)
+PASSPHRASE_CHECKS: Final = trio.CapacityLimiter(1)
 """Allows one passphrase check at a time, because Argon2id uses 64 MiB for each."""
 
 
 @router.get("/login")
-async def ask_who(request: Request) -> Response:
+async def show_form(request: Request) -> Response:
     """Show the sign-in form."""
     return page(request, "login.html", link="")
 
@@ -28,8 +28,8 @@ async def sign_in(request: Request, sent: Form) -> Response:
     request.app.state.attempts.take(sent["name"].strip().lower())
     known = accounts(request)
     phrase = line(sent["passphrase"]).encode()
-    login = await trio.to_thread.run_sync(known.sign_in, sent["name"], phrase, sent["code"], limiter=ONE)
-    return _let_in(request, login)
+    login = await trio.to_thread.run_sync(known.sign_in, sent["name"], phrase, sent["code"], limiter=PASSPHRASE_CHECKS)
+    return _start_login(request, login)
 
 
 @router.get("/link/{secret}")
@@ -41,7 +41,7 @@ async def show_link(request: Request, secret: str) -> Response:
 @router.post("/link/{secret}")
 async def follow(request: Request, secret: str) -> Response:
     """Sign in with a one-time link."""
-    return _let_in(request, accounts(request).redeem_link(secret))
+    return _start_login(request, accounts(request).redeem_link(secret))
 
 
 @router.post("/logout")
@@ -54,7 +54,7 @@ async def sign_out(request: Request) -> Response:
     return answer
 
 
-def _let_in(request: Request, login: str) -> Response:
+def _start_login(request: Request, login: str) -> Response:
     answer = see_other("/")
     answer.set_cookie(cookie(request), login, max_age=LOGIN_S, httponly=True, samesite="strict")
     return answer

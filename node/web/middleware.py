@@ -31,7 +31,7 @@ Send = Callable[[Message], Awaitable[None]]
 App = Callable[[Message, Receive, Send], Awaitable[None]]
 
 
-class Guard:
+class SecurityMiddleware:
     """The ASGI middleware that wraps the application."""
 
     def __init__(self, app: App) -> None:
@@ -46,7 +46,10 @@ class Guard:
         async def answer(message: Message) -> None:
             if message["type"] == "http.response.start":
                 own = {name for name, _ in message.get("headers", [])}
-                message["headers"] = [*message.get("headers", []), *(one for one in HEADERS if one[0] not in own)]
+                message["headers"] = [
+                    *message.get("headers", []),
+                    *(header for header in HEADERS if header[0] not in own),
+                ]
             await send(message)
 
         if (refusal := _refusal(Headers(scope=scope))) is not None:

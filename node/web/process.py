@@ -15,12 +15,12 @@ from typing import Final
 import trio
 
 from node.config import Home
-from node.control.client import short_name
+from node.control.client import short_socket_path
 from node.exits import UnavailableError, reason
 from node.log import EventLog
-from node.net.endpoints import Endpoint, parse_endpoint, spelled
+from node.net.endpoints import Endpoint, format_endpoint, parse_endpoint
 from node.settings import Config
-from node.supervisor import Supervision
+from node.supervisor import TaskSupervisor
 from node.tor.interface import OnionService, Tor
 from node.tor.onion import SUFFIX, onion_of
 from node.transport_setup import onion_seed
@@ -34,10 +34,10 @@ NEXT: Final = 20
 """The number of consecutive ports tried before a random one, so that the same port is chosen after a restart."""
 
 
-class PageProcess:
+class WebProcess:
     """Runs one node's web UI according to its settings."""
 
-    def __init__(self, home: Home, config: Config, tor: Tor | None, log: EventLog, parts: Supervision) -> None:
+    def __init__(self, home: Home, config: Config, tor: Tor | None, log: EventLog, parts: TaskSupervisor) -> None:
         self._home, self._tor, self._log, self._parts = home, tor, log, parts
         self._endpoint, self._reader = parse_endpoint(config.web_listen), config.web_reader
         self.address: str | None = None
@@ -50,7 +50,7 @@ class PageProcess:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises UnavailableError if the socket cannot be opened."""
         with self._listen() as listener:
-            place = spelled(self._endpoint)
+            place = format_endpoint(self._endpoint)
             self.address = place if isinstance(self._endpoint, Path) else f"http://{place}/"
             self._log.info("web.up", address=self.address)
             task_status.started()
@@ -78,17 +78,19 @@ class PageProcess:
         while True:
             place = places.pop(0)
             try:
-                listener = _opened(place)
+                listener = _open_listener(place)
             except OSError as error:
                 if places and error.errno == errno.EADDRINUSE:
                     continue
                 raise UnavailableError(
-                    f"the web UI cannot listen on {spelled(place)} ({reason(error)}): set web.listen to another address"
+                    f"the web UI cannot listen on {format_endpoint(place)} ({reason(error)}): set web.listen to another address"
                 ) from error
             if place != wanted:
                 self._endpoint = listener.getsockname()
                 mend = "run `lucid-node status` to see the web UI's address, or set web.listen to another port"
-                self._log.warning("web.elsewhere", taken=spelled(wanted), address=spelled(self._endpoint), mend=mend)
+                self._log.warning(
+                    "web.elsewhere", taken=format_endpoint(wanted), address=format_endpoint(self._endpoint), mend=mend
+                )
             return listener
 
     async def _publish(self, tor: Tor) -> None:
@@ -99,14 +101,14 @@ class PageProcess:
         self._log.info("web.published", onion=self.onion)
 
 
-def _opened(place: Endpoint) -> socket.socket:
+def _open_listener(place: Endpoint) -> socket.socket:
     """Open a listening socket. A Unix socket is accessible only to this user. Raises OSError."""
     listener = socket.socket(socket.AF_UNIX if isinstance(place, Path) else socket.AF_INET)
     try:
         if isinstance(place, Path):
             if place.is_socket():
                 place.unlink()
-            with short_name(place) as name:
+            with short_socket_path(place) as name:
                 listener.bind(name)
             os.chmod(place, 0o600)
         else:
@@ -119,7 +121,7 @@ def _opened(place: Endpoint) -> socket.socket:
     return listener
 
 
-def places(home: Home, address: str) -> list[str]:
+def web_urls(home: Home, address: str) -> list[str]:
     """Return the web UI's URLs: the local one, then that of its onion service if it has one."""
     found = ["http://localhost/" if address.startswith("unix:") else address]
     if home.config().web_reader and home.web_onion.exists():

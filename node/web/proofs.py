@@ -13,28 +13,28 @@ from node.sessions.deletions.queries import DELETIONS
 from node.sessions.onchain.verdict import anchors_of
 from node.sessions.proof_bundle import bundle, check_records, intact_chunk
 from node.sessions.proof_page import page_with
-from node.sessions.read_home import closed_session, reading, which
+from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.repair_client import repair_session
 from node.sessions.tiers import chunks_of
 from node.web.accounts import Scope
 from node.web.auth import accounts, needs
-from node.web.daemon_client import Asked
-from node.web.process import places
+from node.web.daemon_client import DaemonClientDep
+from node.web.process import web_urls
 from node.web.rendering import page, see_other
-from pipeline.proofs.archive import ADDED
+from pipeline.proofs.archive import OPTIONAL_FILES
 
 router: Final = APIRouter(include_in_schema=False)
 
 
-def bundled(home: Home, session: str, *, with_chunks: bool) -> tuple[str, Iterable[bytes]]:
+def build_bundle(home: Home, session: str, *, with_chunks: bool) -> tuple[str, Iterable[bytes]]:
     """Return the file name and the parts of a closed session's proof bundle. Blocks; raises CommandError."""
-    with reading(home) as reader:
-        kept = closed_session(reader, which(reader, session))
+    with open_for_reading(home) as reader:
+        kept = closed_session(reader, resolve_session(reader, session))
         anchors, _ = anchors_of(home, kept.opening.session, reader)
         deletion = reader.get(DELETIONS, (kept.opening.session,))
     if with_chunks and deletion is not None:
         raise CheckFailedError("the chunks of this session were deleted: request its proof without chunks")
-    added = {key: data for key, data in zip(ADDED, (anchors, deletion), strict=False) if data is not None}
+    added = {key: data for key, data in zip(OPTIONAL_FILES, (anchors, deletion), strict=False) if data is not None}
     check_records(home, kept, anchors, deletion)
     files, repair = chunks_of(home), partial(repair_session, home, kept.opening.session)
     for chunk in kept.chunks if with_chunks else ():  # a response that has started cannot report an error
@@ -43,33 +43,33 @@ def bundled(home: Home, session: str, *, with_chunks: bool) -> tuple[str, Iterab
     return f"lucid-{kept.opening.session.hex()[:16]}", parts if with_chunks else list(parts)
 
 
-def _closed(home: Home, wanted: str) -> str:
-    with reading(home) as reader:
-        return closed_session(reader, which(reader, wanted)).opening.session.hex()
+def _closed_session_id(home: Home, wanted: str) -> str:
+    with open_for_reading(home) as reader:
+        return closed_session(reader, resolve_session(reader, wanted)).opening.session.hex()
 
 
 @router.post("/sessions/{wanted}/link", dependencies=[needs(Scope.OPERATE), needs(Scope.READ_PROOFS)])
-async def hand_on(request: Request, ask: Asked, wanted: str) -> Response:
+async def create_link(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Create a link to a session's proof and show it once."""
-    session = await ask.run_in_thread(_closed, wanted)
+    session = await ask.run_in_thread(_closed_session_id, wanted)
     secret = accounts(request).link_proof(session)
-    *_, place = await ask.run_in_thread(places, str(request.base_url))
+    *_, place = await ask.run_in_thread(web_urls, str(request.base_url))
     return page(request, "proof_link.html", session=session, url=f"{place}proof/{secret}")
 
 
 @router.post("/sessions/{wanted}/unlink", dependencies=[needs(Scope.OPERATE)])
-async def take_back(request: Request, ask: Asked, wanted: str) -> Response:
+async def revoke_links(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Revoke all links to a session's proof."""
-    session = await ask.run_in_thread(_closed, wanted)
+    session = await ask.run_in_thread(_closed_session_id, wanted)
     accounts(request).unlink_proof(session)
     return see_other(f"/sessions/{session}")
 
 
 @router.get("/proof/{secret}")
-async def show(request: Request, ask: Asked, secret: str) -> Response:
+async def show(request: Request, ask: DaemonClientDep, secret: str) -> Response:
     """Serve the self-verifying proof page that a link points to."""
     session = accounts(request).session_of_link(secret)
     request.app.state.pace.take(f"proof {session}")
-    _, parts = await ask.run_in_thread(partial(bundled, with_chunks=False), session)
+    _, parts = await ask.run_in_thread(partial(build_bundle, with_chunks=False), session)
     # The page has its own policy, which allows its one script and no connections. Only a header can forbid framing.
     return HTMLResponse(page_with(parts), headers={"content-security-policy": "frame-ancestors 'none'"})

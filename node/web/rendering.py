@@ -38,7 +38,7 @@ def page(request: Request, template: str, *, status: int = 200, **facts: Any) ->
     return HTMLResponse(TEMPLATES.get_template(template).render(known | facts), status)
 
 
-def anew(request: Request, path: str, **facts: Any) -> Response:
+def restart_page(request: Request, path: str, **facts: Any) -> Response:
     """Render a page that redirects once the node has restarted: by script, or after a delay without one."""
     answer = page(request, "starting.html", **{"joined": "", "next": path, **facts})
     answer.headers["refresh"] = f"45; url={path}"

@@ -27,7 +27,7 @@ RECORDS: Final = ("opening.cbor", "heads.cbor", "listing.cbor", "proofs.cbor", "
 ANCHORS: Final = "anchors.cbor"
 DELETION: Final = "deletion.cbor"
 HANDOVER: Final = "handover.cbor"
-ADDED: Final = (ANCHORS, DELETION, HANDOVER)
+OPTIONAL_FILES: Final = (ANCHORS, DELETION, HANDOVER)
 """The optional files that may follow the records, in this order."""
 _VERSION_LISTED: Final = "3\n"
 _BLOCK: Final = 512
@@ -40,10 +40,10 @@ def layout(added: Sequence[str]) -> bytes:
     return plain.get(tuple(added)) or (_VERSION_LISTED + "".join([f"{name}\n" for name in added])).encode()
 
 
-def added_by(version: bytes) -> tuple[str, ...] | None:
+def optional_files(version: bytes) -> tuple[str, ...] | None:
     """Return the optional files that a `lucid-bundle` file declares, or None for an unknown layout."""
     lines = version.decode("ascii", "replace").split("\n")
-    added = (ANCHORS,) if version == VERSION_ANCHORED else tuple(name for name in ADDED if name in lines)
+    added = (ANCHORS,) if version == VERSION_ANCHORED else tuple(name for name in OPTIONAL_FILES if name in lines)
     return added if layout(added) == version else None
 
 

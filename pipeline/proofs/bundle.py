@@ -27,11 +27,11 @@ from pipeline.proofs.archive import (
     HANDOVER,
     RECORDS,
     VERSION_NAME,
-    added_by,
     chunk_name,
     entries,
+    optional_files,
 )
-from pipeline.proofs.deletion import Deletion, checked_deletion
+from pipeline.proofs.deletion import Deletion, verify_deletion
 from pipeline.proofs.handover import Handover, read_handover
 from pipeline.proofs.manifest import (
     Chunk,
@@ -50,7 +50,7 @@ from pipeline.proofs.manifest import (
     signed_by,
     unpack_heads,
 )
-from pipeline.proofs.policy import Policy, checked_policy, spelled_policy
+from pipeline.proofs.policy import Policy, extract_policy, verify_policy
 from pipeline.sealing.sealed_file import Flags, parse
 
 Read = Callable[[Chunk], "memoryview | bytes | None"]
@@ -133,8 +133,8 @@ class Verdict:
             *sealed,
             closed,
             *(
-                f"that the holder of key {one.key.hex()} signed the recording notice and {_DID[one.role]}"
-                for one in guests
+                f"that the holder of key {guest.key.hex()} signed the recording notice and {_ROLE_TEXTS[guest.role]}"
+                for guest in guests
             ),
         )
 
@@ -159,7 +159,7 @@ class Verdict:
         return self.opening is not None and any(self.opening.policy) and self.policy is None
 
 
-_DID: Final = {
+_ROLE_TEXTS: Final = {
     Role.CLIENT: "was a guest according to the signer",
     Role.OBSERVER: "was an observer according to the signer",
 }
@@ -233,7 +233,7 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     except MalformedError as error:
         findings.add("bundle", str(error))
     version = bytes(found.get(VERSION_NAME, b""))
-    added = added_by(version)
+    added = optional_files(version)
     if added is None:
         unknown = f"of an unsupported layout ({version!r}): use a newer version of Lucid" if version else "missing"
         findings.add("bundle", f"this is not a readable proof bundle: {VERSION_NAME} is {unknown}")
@@ -263,7 +263,7 @@ def with_deletion(verdict: Verdict, signed: bytes) -> Verdict:
     findings, opening, manifest = _Findings(), verdict.opening, verdict.manifest
     if opening is None or manifest is None:
         return verdict  # already has faults
-    deletion = findings.try_parse("deletion", lambda: checked_deletion(signed, opening, manifest))
+    deletion = findings.try_parse("deletion", lambda: verify_deletion(signed, opening, manifest))
     return replace(verdict, faults=(*verdict.faults, *findings.faults), deletion=deletion)
 
 
@@ -307,10 +307,10 @@ def _policy_of(opening: Opening, manifest: Manifest) -> Policy | None:
     """Return the policy that the opening refers to. It may be missing only if the recorder crashed."""
     if not any(opening.policy):
         return None
-    signed = spelled_policy(manifest.incidents)
+    signed = extract_policy(manifest.incidents)
     if signed is None and manifest.closer is Closer.EPHEMERAL:
         raise MalformedError("it is missing from the manifest")
-    return None if signed is None else checked_policy(signed, opening.policy, opening.identity, opening.network)
+    return None if signed is None else verify_policy(signed, opening.policy, opening.identity, opening.network)
 
 
 def _check_listing(findings: _Findings, opening: Opening, manifest: Manifest, listing: Listing) -> None:
@@ -387,11 +387,11 @@ def _check_chunk(opening: Opening, chunk: Chunk, read: Read) -> Fault | None:
         return Fault("chunk", f"cannot be read: {error.strerror or error}", chunk.name)
     if data is None:
         return Fault("chunk", "missing", chunk.name)
-    reason = _wrong(opening, chunk, data)
+    reason = _find_chunk_fault(opening, chunk, data)
     return None if reason is None else Fault("chunk", reason, chunk.name)
 
 
-def _wrong(opening: Opening, chunk: Chunk, data: memoryview | bytes) -> str | None:
+def _find_chunk_fault(opening: Opening, chunk: Chunk, data: memoryview | bytes) -> str | None:
     if Digest(blake3(data).digest()) != chunk.file:
         try:
             other = parse(data)[0]

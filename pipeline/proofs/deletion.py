@@ -57,7 +57,7 @@ def read_deletion(signed: bytes) -> Deletion:
     return unpack(Deletion, unpack(Signed, signed).body)
 
 
-def checked_deletion(signed: bytes, opening: Opening, manifest: Manifest) -> Deletion:
+def verify_deletion(signed: bytes, opening: Opening, manifest: Manifest) -> Deletion:
     """Decode and verify a deletion record. Raises MalformedError unless the session's signer issued it for this
     session.
     """
@@ -69,7 +69,7 @@ def checked_deletion(signed: bytes, opening: Opening, manifest: Manifest) -> Del
     return found
 
 
-def told_deletion(found: Deletion) -> dict[str, Any]:
+def deletion_to_json(found: Deletion) -> dict[str, Any]:
     """Return a deletion record as JSON fields."""
     return {
         "at": found.at,

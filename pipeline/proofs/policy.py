@@ -96,7 +96,7 @@ def sign_policy(policy: Policy, key: KeyPair, network: Network) -> bytes:
     return pack(Signed(body, key.sign(NAME, network, body)))
 
 
-def checked_policy(signed: bytes, named: bytes, signer: NodeId, network: Network) -> Policy:
+def verify_policy(signed: bytes, named: bytes, signer: NodeId, network: Network) -> Policy:
     """Decode and verify a signed policy. Raises MalformedError unless its digest is `named` and `signer` signed it."""
     outer = unpack(Signed, signed)
     if digest(NAME, network, outer.body) != named:
@@ -113,15 +113,15 @@ def policy_incidents(signed: bytes, at: Millis) -> list[Incident]:
     return [Incident(at, False, f"{NAME} {number}/{len(parts)} {part}") for number, part in enumerate(parts, 1)]
 
 
-def is_of_policy(incident: Incident) -> bool:
+def is_policy_part(incident: Incident) -> bool:
     """Return whether an incident encodes a part of the policy rather than an event."""
     first, _, rest = incident.what.partition(" ")
     return first == NAME and rest[:1].isdigit()
 
 
-def spelled_policy(incidents: Iterable[Incident]) -> bytes | None:
+def extract_policy(incidents: Iterable[Incident]) -> bytes | None:
     """Reassemble the signed policy from incidents, or return None. Raises MalformedError if a part is missing."""
-    parts = [incident.what.split(" ", 2) for incident in incidents if is_of_policy(incident)]
+    parts = [incident.what.split(" ", 2) for incident in incidents if is_policy_part(incident)]
     if not parts:
         return None
     if [part[1] for part in parts] != [f"{number}/{len(parts)}" for number in range(1, len(parts) + 1)]:

@@ -82,7 +82,7 @@ class Cutter:
         self.size = 0
 
 
-class Plain(NamedTuple):
+class Plaintext(NamedTuple):
     """The plaintext of a chunk, in memory or in a file."""
 
     size: int
@@ -90,9 +90,9 @@ class Plain(NamedTuple):
     """Takes an offset and a size, and returns those bytes. The view is valid until the next call."""
 
 
-def in_memory(plain: memoryview) -> Plain:
+def in_memory(plain: memoryview) -> Plaintext:
     """Wrap a buffer as a chunk's plaintext."""
-    return Plain(len(plain), lambda at, size: plain[at : at + size])
+    return Plaintext(len(plain), lambda at, size: plain[at : at + size])
 
 
 def compress(plain: memoryview, *, always: bool) -> bytes | None:
@@ -100,7 +100,7 @@ def compress(plain: memoryview, *, always: bool) -> bytes | None:
     return pack(in_memory(plain), always=always)
 
 
-def pack(plain: Plain, *, always: bool) -> bytes | None:
+def pack(plain: Plaintext, *, always: bool) -> bytes | None:
     """Compress to one Zstandard frame, or return None if the data is better stored raw.
 
     Three 64 KiB samples select the level. Unless `always` is set, the samples must shrink by 3 %. Recorded H.264 never

@@ -14,12 +14,12 @@ from pipeline.proofs.policy import POLICY_FILE
 NAME: Final = "participants"
 
 
-def keep(folder: Path, participants: Sequence[Participant]) -> None:
+def save_participants(folder: Path, participants: Sequence[Participant]) -> None:
     """Write the complete list of participants. Raises OSError."""
-    replace(folder / NAME, encode([to_value(one) for one in participants]))
+    replace(folder / NAME, encode([to_value(participant) for participant in participants]))
 
 
-def kept(folder: Path, opening: Opening) -> tuple[Participant, ...]:
+def load_participants(folder: Path, opening: Opening) -> tuple[Participant, ...]:
     """Read the participants and verify their consent signatures. Raises MalformedError if the file is damaged."""
     try:
         found = decode((folder / NAME).read_bytes())
@@ -29,12 +29,14 @@ def kept(folder: Path, opening: Opening) -> tuple[Participant, ...]:
         raise MalformedError("the participants are not an array")
     said = consent(opening.session, opening.policy, opening.started)
     participants = [from_value(Participant, one) for one in found]
-    if not all(verify(one.key, one.signature, "consent", opening.network, said) for one in participants):
+    if not all(
+        verify(participant.key, participant.signature, "consent", opening.network, said) for participant in participants
+    ):
         raise MalformedError("a participant did not sign")
     return tuple(participants)
 
 
-def forget(folder: Path) -> None:
+def remove_session_files(folder: Path) -> None:
     """Delete the participants file and the policy file. Call this once the manifest contains both."""
     for name in (NAME, POLICY_FILE):
         (folder / name).unlink(missing_ok=True)

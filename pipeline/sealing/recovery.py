@@ -26,13 +26,13 @@ from consensus.signing import KeyPair
 from pipeline.durable import replace as keep
 from pipeline.proofs.manifest import Chunk, Closer, GapNote, Head, Incident, Listing, Manifest, Opening, order, sign
 from pipeline.proofs.manifest import identity as identity_of
-from pipeline.proofs.policy import POLICY_FILE, checked_policy, policy_incidents
+from pipeline.proofs.policy import POLICY_FILE, policy_incidents, verify_policy
 from pipeline.sealing import journal, participants
 from pipeline.sealing.restore import DamagedChunkError, holds, open_chunk
 from pipeline.sealing.seal import ChunkAuthenticationError, SessionKeys, open_sealed
 from pipeline.sealing.sealed_file import Flags
-from pipeline.sealing.writer import listed, seal_chunk, sealing_buffer
-from pipeline.session import Places
+from pipeline.sealing.writer import listing_entry, seal_chunk, sealing_buffer
+from pipeline.session import SessionStorage
 from pipeline.stores import Interrupted
 from pipeline.stream import Stream
 
@@ -41,12 +41,12 @@ INCIDENTS_MAX = 256
 """Further incidents are only counted."""
 
 
-Sealed = Mapping[tuple[Stream, int], Sequence[Digest]]
+SealedFiles = Mapping[tuple[Stream, int], Sequence[Digest]]
 """The digests of a session's sealed files, by the stream and index in their headers."""
 
 
 @dataclass(slots=True)
-class _Rest:
+class _RecoveryState:
     """The chunks, gaps and incidents that recovery accumulates for the manifest."""
 
     chunks: list[Chunk]
@@ -63,9 +63,9 @@ async def close(
     found: Interrupted,
     secret: bytes,
     identity: KeyPair,
-    places: Places,
+    places: SessionStorage,
     now: Callable[[], Millis],
-    sealed: Sealed = MappingProxyType({}),
+    sealed: SealedFiles = MappingProxyType({}),
 ) -> Manifest:
     """Seal the journals, sign the manifest as incomplete, store it in the ledger and return it.
 
@@ -74,20 +74,20 @@ async def close(
     """
     opening = found.opening
     keys = SessionKeys(opening.network, opening.session, secret)
-    rest = _Rest(
+    rest = _RecoveryState(
         list(found.chunks), list(found.gaps), last=max((c.last for c in found.chunks), default=opening.started)
     )
     journals = journal.find(places.journals)
     heads = [unpack(Head, head.body) for head in found.heads]
-    for sentence in await trio.to_thread.run_sync(_unvouched, found, heads, keys, places):
+    for sentence in await trio.to_thread.run_sync(_check_unheaded_chunks, found, heads, keys, places):
         rest.incidents.append(Incident(now(), True, sentence))
     for stream in opening.streams:
         entries = [entry for entry in journals if entry[0] is stream]
-        for wrong in await _take_in(stream, entries, heads, sealed, keys, places, rest):
+        for wrong in await _adopt_files(stream, entries, heads, sealed, keys, places, rest):
             rest.incidents.append(Incident(now(), True, wrong))
         await _seal_rest(stream, entries, heads, keys, places, rest, now)
     try:
-        guests = await trio.to_thread.run_sync(participants.kept, places.journals, opening)
+        guests = await trio.to_thread.run_sync(participants.load_participants, places.journals, opening)
     except MalformedError as error:
         guests = ()
         rest.incidents.append(Incident(now(), True, f"who took part cannot be read any more: {error}"))
@@ -125,7 +125,7 @@ async def close(
     await places.ledger.closed(sign(manifest, identity, opening.network))
     for _, _, file in journals:
         file.unlink(missing_ok=True)
-    participants.forget(places.journals)
+    participants.remove_session_files(places.journals)
     return manifest
 
 
@@ -133,19 +133,19 @@ def _policy(folder: Path, opening: Opening) -> list[Incident]:
     """Return the policy file next to the journals as incidents, if it matches the opening."""
     with suppress(OSError, MalformedError):
         signed = (folder / POLICY_FILE).read_bytes()
-        checked_policy(signed, opening.policy, opening.identity, opening.network)
+        verify_policy(signed, opening.policy, opening.identity, opening.network)
         return policy_incidents(signed, opening.started)
     return []
 
 
-async def _take_in(
+async def _adopt_files(
     stream: Stream,
     journals: Sequence[tuple[Stream, int, Path]],
     heads: Sequence[Head],
-    sealed: Sealed,
+    sealed: SealedFiles,
     keys: SessionKeys,
-    places: Places,
-    rest: _Rest,
+    places: SessionStorage,
+    rest: _RecoveryState,
 ) -> list[str]:
     """Adopt the sealed files that continue a stream's recorded chunks. Return their contradictions with the heads."""
     wrong: list[str] = []
@@ -159,7 +159,7 @@ async def _take_in(
         book = None if file is None else await trio.to_thread.run_sync(journal.recover, file, keys, stream, place)
         for name in sealed[stream, place]:
             noted = sum(gap.stream is stream for gap in rest.gaps)
-            found = await trio.to_thread.run_sync(_described, name, (stream, place), keys, places, book, noted)
+            found = await trio.to_thread.run_sync(_inspect_file, name, (stream, place), keys, places, book, noted)
             if found is not None:
                 break  # any candidate will do: their content is the same
         else:
@@ -178,14 +178,14 @@ async def _take_in(
         rest.chunks.append(chunk)
         rest.gaps += gaps
         rest.last = max(rest.last, last)
-        wrong += _contradicted(heads, journal.Recovered(stream, place, plain, first, last, (), ()), keys, "file")
+        wrong += _check_against_heads(heads, journal.Recovered(stream, place, plain, first, last, (), ()), keys, "file")
 
 
-def _described(
+def _inspect_file(
     name: Digest,
     place: tuple[Stream, int],
     keys: SessionKeys,
-    places: Places,
+    places: SessionStorage,
     book: journal.Recovered | None,
     noted: int,
 ) -> tuple[Chunk, bytes] | None:
@@ -204,10 +204,12 @@ def _described(
     is_whole = book is None or (plain.startswith(book.data) and header.gaps - noted >= len(book.gaps))
     if not (is_it and is_whole and blake3(data).digest() == name and header.gaps >= noted):
         return None
-    return listed(name, key, header, data), plain
+    return listing_entry(name, key, header, data), plain
 
 
-def _unvouched(found: Interrupted, heads: Sequence[Head], keys: SessionKeys, places: Places) -> list[str]:
+def _check_unheaded_chunks(
+    found: Interrupted, heads: Sequence[Head], keys: SessionKeys, places: SessionStorage
+) -> list[str]:
     """Check the recorded chunks that no head covers, before the identity key signs them. Return the problems found."""
     vouched = {leaf for head in heads for leaf in head.leaves}
     wrong = []
@@ -222,7 +224,7 @@ def _unvouched(found: Interrupted, heads: Sequence[Head], keys: SessionKeys, pla
     return wrong
 
 
-def _contradicted(
+def _check_against_heads(
     heads: Sequence[Head], found: journal.Recovered, keys: SessionKeys, where: str = "journal"
 ) -> list[str]:
     """Return a message if a head commits to different data than was recovered for an open chunk."""
@@ -238,8 +240,8 @@ async def _seal_rest(
     journals: Sequence[tuple[Stream, int, Path]],
     heads: Sequence[Head],
     keys: SessionKeys,
-    places: Places,
-    rest: _Rest,
+    places: SessionStorage,
+    rest: _RecoveryState,
     now: Callable[[], Millis],
 ) -> None:
     line = [chunk for chunk in rest.chunks if chunk.stream is stream]
@@ -251,7 +253,7 @@ async def _seal_rest(
     for _, index, file in journals:
         found = await trio.to_thread.run_sync(journal.recover, file, keys, stream, index)
         rest.unread += [file] if found.damage else []
-        damage = (*found.damage, *(_contradicted(heads, found, keys) if index >= place else ()))
+        damage = (*found.damage, *(_check_against_heads(heads, found, keys) if index >= place else ()))
         rest.incidents += [Incident(now(), True, sentence[:1000]) for sentence in damage]
         if index >= place and (found.data or found.gaps):
             left[index] = found
@@ -267,7 +269,7 @@ async def _seal_rest(
         rest.chunks.append(chunk)
 
 
-def _seal(keys: SessionKeys, found: journal.Recovered, last: bool, gaps: int, places: Places) -> Chunk:
+def _seal(keys: SessionKeys, found: journal.Recovered, last: bool, gaps: int, places: SessionStorage) -> Chunk:
     plain, place = memoryview(found.data), (found.stream, found.index)
     chunk, sealed = seal_chunk(sealing_buffer(len(plain)), keys, place, plain, last=last, gaps=gaps)
     places.sink.put(chunk.file, sealed, reserve=True)

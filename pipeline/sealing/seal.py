@@ -36,7 +36,7 @@ from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from consensus.errors import LucidError
 from consensus.ids import Digest, Network, SessionId
-from pipeline.sealing.chunk import Plain, decompress, in_memory, pack
+from pipeline.sealing.chunk import Plaintext, decompress, in_memory, pack
 from pipeline.sealing.sealed_file import HEADER_BYTES, OVERHEAD, TAG_BYTES, Flags, Header, parse
 from pipeline.stream import Stream
 
@@ -219,7 +219,7 @@ def seal_pieces(
     return end + TAG_BYTES, Digest(file.digest())
 
 
-def _pieces(payload: Plain) -> Iterator[memoryview]:
+def _pieces(payload: Plaintext) -> Iterator[memoryview]:
     """Split a payload at multiples of PIECE_BYTES in the sealed file, so that BLAKE3 receives whole subtrees."""
     at, end = 0, PIECE_BYTES - HEADER_BYTES
     while at < payload.size:
@@ -227,7 +227,7 @@ def _pieces(payload: Plain) -> Iterator[memoryview]:
         at, end = end, end + PIECE_BYTES
 
 
-def drawn(payload: Plain) -> bytes:
+def nonce_entropy(payload: Plaintext) -> bytes:
     """Return a unique input for a nonce: a hash of random bytes, the clocks and three samples of the payload.
 
     A virtual machine restored with its memory can repeat its random bytes. The nanosecond clocks and the recorded data
@@ -243,7 +243,7 @@ def seal(
     out: memoryview,
     keys: SessionKeys,
     place: tuple[Stream, int],
-    plain: Plain,
+    plain: Plaintext,
     *,
     last: bool,
     gaps: int,
@@ -258,7 +258,7 @@ def seal(
     payload = plain if packed is None else in_memory(memoryview(packed))
     flags = (Flags.LAST if last else Flags.NONE) | (Flags.RAW if packed is None else Flags.NONE)
     header = Header(keys.network, keys.session, *place, flags, gaps, plain.size)
-    nonce = keys.nonce(header, drawn(payload) if draw else payload.read(0, payload.size))
+    nonce = keys.nonce(header, nonce_entropy(payload) if draw else payload.read(0, payload.size))
     return seal_pieces(out, keys.chunk(*place).key, header, nonce, _pieces(payload))
 
 

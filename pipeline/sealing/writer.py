@@ -24,7 +24,7 @@ from blake3 import blake3
 from consensus.errors import LucidError
 from consensus.ids import Digest, Millis
 from pipeline.proofs.manifest import GAPS_MAX, Chunk, GapNote, Tail
-from pipeline.sealing.chunk import Bounds, Cutter, Plain, in_memory
+from pipeline.sealing.chunk import Bounds, Cutter, Plaintext, in_memory
 from pipeline.sealing.journal import Journal
 from pipeline.sealing.seal import ChunkKey, SessionKeys, seal
 from pipeline.sealing.sealed_file import OVERHEAD, Header, parse
@@ -33,7 +33,7 @@ from pipeline.stream import Fragment, Gap, Piece, Stream
 
 FLUSH_SECONDS: Final = 0.25
 SYNC_SECONDS: Final = 1.0
-_LOOK_SECONDS: Final = 0.05
+_POLL_SECONDS: Final = 0.05
 _NEVER: Final = Millis(0)
 Made = TypeVar("Made")
 
@@ -46,7 +46,7 @@ class TooManyGapsError(LucidError):
     """A stream has more gaps than a manifest can list."""
 
 
-def listed(file: Digest, key: ChunkKey, header: Header, sealed: memoryview | bytes) -> Chunk:
+def listing_entry(file: Digest, key: ChunkKey, header: Header, sealed: memoryview | bytes) -> Chunk:
     """Build the listing entry of a sealed chunk, with its timestamps set to 0."""
     segments, size, flags = header.segments(sealed), len(sealed), int(header.flags)
     place = (header.stream, header.index)
@@ -57,7 +57,7 @@ def seal_chunk(
     out: memoryview,
     keys: SessionKeys,
     place: tuple[Stream, int],
-    plain: memoryview | Plain,
+    plain: memoryview | Plaintext,
     *,
     last: bool,
     gaps: int,
@@ -67,7 +67,7 @@ def seal_chunk(
     source = in_memory(plain) if isinstance(plain, memoryview) else plain
     size, file = seal(out, keys, place, source, last=last, gaps=gaps, draw=draw)
     sealed = out[:size]
-    return listed(file, keys.chunk(*place), parse(sealed)[0], sealed), sealed
+    return listing_entry(file, keys.chunk(*place), parse(sealed)[0], sealed), sealed
 
 
 def sealing_buffer(plain_bytes: int) -> memoryview:
@@ -82,7 +82,7 @@ def sealing_buffer(plain_bytes: int) -> memoryview:
     return memoryview(buffer)
 
 
-class Bench:
+class SealingPool:
     """A pool of sealing workers with reusable buffers. Acquiring `places` applies back-pressure to all sources."""
 
     def __init__(self, bounds: Bounds, workers: int) -> None:
@@ -109,7 +109,7 @@ class Bench:
 
 
 @dataclass(slots=True)
-class _Open:
+class _OpenChunk:
     """The chunk that is being filled."""
 
     plain: memoryview | None = None
@@ -125,7 +125,7 @@ class _Open:
 
 
 @dataclass(frozen=True, slots=True)
-class Desk:
+class WriterContext:
     """The dependencies shared by the writers of one session."""
 
     keys: SessionKeys
@@ -133,7 +133,7 @@ class Desk:
     folder: Path
     sink: ChunkSink
     ledger: Ledger
-    bench: Bench
+    bench: SealingPool
     nursery: trio.Nursery
     failed: Callable[[Exception], None]
     """Called when storing fails. The session then shuts down."""
@@ -146,7 +146,7 @@ class Desk:
 class Writer:
     """The writer of one stream. Call `run` or `run_file` once, then `finish`."""
 
-    def __init__(self, desk: Desk, stream: Stream, *, exact: bool) -> None:
+    def __init__(self, desk: WriterContext, stream: Stream, *, exact: bool) -> None:
         self.desk, self.stream = desk, stream
         self.exact = exact
         """Whether the stream is unstructured data, which is cut exactly at the target size."""
@@ -157,7 +157,7 @@ class Writer:
         self.unstored = 0
         """The number of plaintext bytes that were accepted but could not be stored."""
         self.tail: Tail | None = None
-        self._open = _Open()
+        self._open = _OpenChunk()
         self._journal: Journal | None = None
         self._journalling = True
         """False after a journal write has failed, which shuts the session down."""
@@ -167,7 +167,7 @@ class Writer:
         self._flushed = self._synced = trio.current_time()
         self._before = trio.Event()
         self._before.set()
-        self._rest: Plain | None = None
+        self._rest: Plaintext | None = None
 
     @property
     def index(self) -> int:
@@ -255,7 +255,7 @@ class Writer:
         elif opened.size > opened.journalled or len(opened.gaps) > opened.gaps_journalled:
             due = self._flushed + FLUSH_SECONDS
             if not (self._whole or self._before.is_set()):
-                due = max(due, trio.current_time() + _LOOK_SECONDS)
+                due = max(due, trio.current_time() + _POLL_SECONDS)
         elif opened.unsynced:
             due = self._synced + SYNC_SECONDS
         if opened.size:
@@ -280,7 +280,7 @@ class Writer:
         if sync:
             self._synced = self._flushed
 
-    def _flush(self, opened: _Open, sync: bool) -> None:
+    def _flush(self, opened: _OpenChunk, sync: bool) -> None:
         """Journal the open chunk's new data. Runs in a thread while the stream's task waits."""
         if self._journal is None:
             self._journal = Journal.create(self.desk.folder, self.desk.keys, self.stream, self.index)
@@ -300,7 +300,7 @@ class Writer:
     def _new_hasher(self) -> blake3:
         return blake3(key=self.desk.keys.chunk(self.stream, self.index).commitment)
 
-    async def _submit(self, *, last: bool, plain: Plain | None = None) -> None:
+    async def _submit(self, *, last: bool, plain: Plaintext | None = None) -> None:
         """Pass the open chunk to the next free worker and start a new one. Give `plain` if it is not in memory."""
         if self._journal is not None and self._journalling:
             await self._write_journal(sync=True)
@@ -310,14 +310,14 @@ class Writer:
         if plain is None:
             plain = in_memory(memoryview(b"") if opened.plain is None else opened.plain[: opened.size])
         place, draw = (self.stream, self.index), book is None
-        seal = _Seal(self.desk.keys, place, plain, last, len(self.gaps), draw, self.desk.sink)
+        seal = _SealJob(self.desk.keys, place, plain, last, len(self.gaps), draw, self.desk.sink)
         self.cutter.cut()
-        self._open, self._journal, self._before = _Open(), None, done
+        self._open, self._journal, self._before = _OpenChunk(), None, done
         self._hasher = self._new_hasher()
         self.desk.nursery.start_soon(self._store, seal, opened, book, before, done)
 
     async def _store(
-        self, seal: "_Seal", opened: _Open, book: Journal | None, before: trio.Event, done: trio.Event
+        self, seal: "_Seal", opened: _OpenChunk, book: Journal | None, before: trio.Event, done: trio.Event
     ) -> None:
         try:
             try:
@@ -364,12 +364,12 @@ class Writer:
 
 
 @dataclass(frozen=True, slots=True)
-class _Seal:
+class _SealJob:
     """A worker's job: read one chunk if it is not in memory, seal it and store it."""
 
     keys: SessionKeys
     place: tuple[Stream, int]
-    plain: Plain
+    plain: Plaintext
     last: bool
     gaps: int
     draw: bool
@@ -385,7 +385,7 @@ class _Seal:
         return chunk
 
 
-def _in_file(fd: int, start: int, size: int) -> Plain:
+def _in_file(fd: int, start: int, size: int) -> Plaintext:
     """Wrap a range of a file as plaintext that is read on demand into a buffer small enough for the CPU cache."""
     held = memoryview(bytearray())
 
@@ -401,4 +401,4 @@ def _in_file(fd: int, start: int, size: int) -> Plain:
             filled += count
         return held[:size]
 
-    return Plain(size, read)
+    return Plaintext(size, read)

@@ -36,7 +36,7 @@ from Xlib.protocol import rq
 
 from consensus.ids import Millis
 from pipeline.sources.display import NoDisplayError, open_display
-from pipeline.sources.ownership import Hidden
+from pipeline.sources.ownership import RedactionRules
 from pipeline.sources.properties import title as title_of
 from pipeline.sources.selection import has_identity
 from pipeline.sources.stacking import WindowTracker
@@ -91,11 +91,11 @@ def key_class(keysym: int) -> str:
 class _TitleScope(NamedTuple):
     """Determines which window titles are omitted from the audit trail."""
 
-    hidden: Hidden
+    hidden: RedactionRules
     only: str
 
 
-class Log:
+class AuditBuffer:
     """A bounded, thread-safe buffer of the events seen by the watcher threads until their time window ends."""
 
     def __init__(self, now: Callable[[], Millis], window_ms: int) -> None:
@@ -175,19 +175,19 @@ async def audit(
     `only` is the identity of the single window being recorded, if any. Raises NoDisplayError if the display is
     unavailable at the start, unless `patient` is set.
     """
-    scope = _TitleScope(Hidden.read(hidden), only) if titles else None
-    hearing = _Hearing(send, now, Log(now, window_ms), task_status.started)
+    scope = _TitleScope(RedactionRules.read(hidden), only) if titles else None
+    hearing = _AuditSender(send, now, AuditBuffer(now, window_ms), task_status.started)
     begun, wait = trio.current_time(), RETRY_S[0]
     connections: _Connections | None = None
     try:
-        connections = await _connected(display)
+        connections = await _connect(display)
     except NoDisplayError as error:
         if not patient:
             raise
         hearing.lose(str(error))
     while not stop.is_set():
         if connections is None:
-            connections = await _reconnected(display, stop, wait)
+            connections = await _reconnect(display, stop, wait)
             begun, wait = trio.current_time(), min(2 * wait, RETRY_S[1])
             continue
         reason = await _listen(connections, hearing, stop, titles=scope)
@@ -199,11 +199,15 @@ async def audit(
     await hearing.end()
 
 
-class _Hearing:
+class _AuditSender:
     """Sends the collected audit lines, and tracks the periods in which the X server was unavailable."""
 
     def __init__(
-        self, send: "trio.MemorySendChannel[Piece]", now: Callable[[], Millis], log: Log, started: Callable[[], None]
+        self,
+        send: "trio.MemorySendChannel[Piece]",
+        now: Callable[[], Millis],
+        log: AuditBuffer,
+        started: Callable[[], None],
     ) -> None:
         self._send, self._now, self.log = send, now, log
         self._started: Callable[[], None] | None = started
@@ -257,7 +261,7 @@ class _Hearing:
         await self._send.send(Gap(first, max(first, last), reason))
 
 
-async def _reconnected(display: str, stop: trio.Event, wait: float) -> _Connections | None:
+async def _reconnect(display: str, stop: trio.Event, wait: float) -> _Connections | None:
     """Wait for the display's next server and connect to it. Return None if `stop` is set first."""
     found: _Connections | None = None
     async with trio.open_nursery() as nursery:
@@ -265,14 +269,14 @@ async def _reconnected(display: str, stop: trio.Event, wait: float) -> _Connecti
         await trio.sleep(wait)
         while found is None:
             with contextlib.suppress(NoDisplayError):
-                found = await _connected(display)
+                found = await _connect(display)
                 break
             await trio.sleep(RETRY_S[0])
         nursery.cancel_scope.cancel()
     return found
 
 
-async def _connected(display: str) -> _Connections:
+async def _connect(display: str) -> _Connections:
     """Open three connections: one to control key recording, one to receive key events, and one for window events."""
 
     def connect() -> _Connections:
@@ -292,7 +296,9 @@ async def _cancel_when(event: trio.Event, scope: trio.CancelScope) -> None:
     scope.cancel()
 
 
-async def _listen(connections: _Connections, hearing: _Hearing, stop: trio.Event, *, titles: _TitleScope | None) -> str:
+async def _listen(
+    connections: _Connections, hearing: _AuditSender, stop: trio.Event, *, titles: _TitleScope | None
+) -> str:
     """Send events until `stop` is set or a connection is lost, and return the reason for the loss."""
     control, keys, view = connections
     limiter, heard, over = trio.CapacityLimiter(2), [trio.Event(), trio.Event()], trio.Event()
@@ -330,7 +336,7 @@ async def _listen(connections: _Connections, hearing: _Hearing, stop: trio.Event
             finally:
                 nursery.cancel_scope.cancel()
                 for connection in connections:
-                    _cut(connection)
+                    _shut_down(connection)
     finally:
         for connection in connections:
             with contextlib.suppress(error.ConnectionClosedError, OSError):
@@ -343,7 +349,7 @@ async def _either(stop: trio.Event, over: trio.Event) -> None:
     over.set()
 
 
-def _cut(connection: Any) -> None:
+def _shut_down(connection: Any) -> None:
     """Shut down a connection on which a thread is blocked, even if the server no longer responds."""
     with contextlib.suppress(OSError):
         connection.display.socket.shutdown(socket.SHUT_RDWR)
@@ -360,7 +366,7 @@ def _until_lost(watching: Callable[[], None]) -> str | None:
     return None
 
 
-def _watch_keys(control: Any, keys: Any, log: Log, ready: Callable[[], None]) -> None:
+def _watch_keys(control: Any, keys: Any, log: AuditBuffer, ready: Callable[[], None]) -> None:
     """Count key and button presses until the connection is closed. RECORD reports them for all clients."""
     if not control.has_extension("RECORD"):
         log.add("gap", source="keys", reason="the X server has no RECORD extension: keys and buttons are not recorded")
@@ -399,11 +405,15 @@ def _watch_keys(control: Any, keys: Any, log: Log, ready: Callable[[], None]) ->
     raise OSError("it no longer tells of keys")
 
 
-def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, titles: _TitleScope | None) -> None:
+def _watch_windows(view: Any, hearing: _AuditSender, ready: Callable[[], None], *, titles: _TitleScope | None) -> None:
     """Log the active window and the clipboard's owner, at the start and after every change."""
     log, root, active = hearing.log, view.screen().root, view.intern_atom("_NET_ACTIVE_WINDOW")
     root.change_attributes(event_mask=X.PropertyChangeMask)
-    tracker = WindowTracker(view, titles.hidden, X.PropertyChangeMask) if titles and titles.hidden != Hidden() else None
+    tracker = (
+        WindowTracker(view, titles.hidden, X.PropertyChangeMask)
+        if titles and titles.hidden != RedactionRules()
+        else None
+    )
     selections = {view.intern_atom(name): name for name in _SELECTIONS}
     clipboard = view.has_extension("XFIXES")
     if clipboard:

@@ -24,7 +24,7 @@ from pipeline.child import GRACE_S, Child, child
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import ENCODERS, Encoder
 from pipeline.sources.encoders import encoder as named
-from pipeline.sources.messages import KEYFRAME, NO_SERVER, Flag, Inbox, MessageKind, ScreenMessage
+from pipeline.sources.messages import KEYFRAME, NO_SERVER, Flag, MessageKind, ScreenMessage, ScreenMessageParser
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.video.boxes import STILL_MS, frame
 from pipeline.video.fmp4 import MalformedVideoError
@@ -63,7 +63,7 @@ class Limits:
     """The capture ends if the display is unavailable for this long. A user who logs out may return the next morning."""
 
 
-class Steering:
+class CaptureControl:
     """Sends requests to the current screen process of a running capture."""
 
     def __init__(self) -> None:
@@ -92,7 +92,7 @@ class Steering:
 
 
 @dataclass(frozen=True, slots=True)
-class Viewing:
+class CaptureView:
     """The part of a display to record, and the callbacks that report on the capture."""
 
     monitor: str = ""
@@ -119,7 +119,7 @@ async def probe(names: Sequence[str] | None = None) -> Encoder:
     for name in known if names is None else names:
         if (encoder := named(name)) is None:
             raise NoEncoderError(f"unknown encoder {name!r}: choose one of {', '.join(known)}")
-        status, _, said = await _ask("--encoder", name)
+        status, _, said = await _run_check("--encoder", name)
         if not status:
             return encoder
         reasons.append(f"{name}: {said}")
@@ -128,27 +128,27 @@ async def probe(names: Sequence[str] | None = None) -> Encoder:
     )
 
 
-async def screen_size(display: str, view: Viewing | None = None) -> tuple[int, int]:
+async def screen_size(display: str, view: CaptureView | None = None) -> tuple[int, int]:
     """Grab one frame and return its width and height.
 
     Raises NoDisplayError, or CaptureUnavailableError if the display exists but cannot be captured.
     """
-    width, height, _ = await _look(display, view)
+    width, height, _ = await _probe_display(display, view)
     return width, height
 
 
-async def resolve(display: str, view: Viewing) -> Viewing:
+async def resolve(display: str, view: CaptureView) -> CaptureView:
     """Check that a view can be recorded, and bind it to the window or monitor that it names now.
 
     Raises the same errors as `screen_size`.
     """
-    *_, identity = await _look(display, view)
+    *_, identity = await _probe_display(display, view)
     return replace(view, identity=identity)
 
 
-async def _look(display: str, view: Viewing | None) -> tuple[int, int, str]:
+async def _probe_display(display: str, view: CaptureView | None) -> tuple[int, int, str]:
     try:
-        status, output, said = await _ask("--display", display, *_of(view))
+        status, output, said = await _run_check("--display", display, *_view_arguments(view))
     except NoEncoderError as error:
         raise NoDisplayError(str(error)) from error
     if status:
@@ -164,12 +164,12 @@ def _command(*words: str) -> list[str]:
     return [sys.executable, "-P", "-m", "pipeline.sources.screen", *words]
 
 
-def _of(view: Viewing | None) -> list[str]:
+def _view_arguments(view: CaptureView | None) -> list[str]:
     names = ("monitor", "window", "identity", "hidden")
     return [] if view is None else [f"--{name}={getattr(view, name)}" for name in names]
 
 
-async def _ask(*words: str) -> tuple[int, bytes, str]:
+async def _run_check(*words: str) -> tuple[int, bytes, str]:
     """Run the screen process for a single check. Return its exit status, its stdout and the last line of its stderr."""
     result = None
     with trio.move_on_after(PROBE_S):
@@ -188,8 +188,8 @@ async def capture(
     stop: trio.Event,
     fps: int = 15,
     since: Millis | None = None,
-    view: Viewing | None = None,
-    steering: Steering | None = None,
+    view: CaptureView | None = None,
+    steering: CaptureControl | None = None,
     patient: bool = False,
     limits: Limits | None = None,
     on_start: Callable[[int], None] = lambda _: None,
@@ -206,11 +206,11 @@ async def capture(
     Raises NoDisplayError if there is no frame at the start, unless `patient` is set. Raises CaptureLostError, after
     sending the open gap, if one of the `limits` is exceeded.
     """
-    bounds, shown, steered = limits or Limits(), view or Viewing(), steering or Steering()
+    bounds, shown, steered = limits or Limits(), view or CaptureView(), steering or CaptureControl()
     if (shown.window or shown.monitor) and not shown.identity:
         shown = await resolve(display, shown)
-    outlet = _Outlet(send, now, now() if since is None else since, shown, patient=patient)
-    command = _command("--display", display, "--encoder", encoder.name, "--fps", str(fps), *_of(shown))
+    outlet = _FrameSender(send, now, now() if since is None else since, shown, patient=patient)
+    command = _command("--display", display, "--encoder", encoder.name, "--fps", str(fps), *_view_arguments(shown))
     backoff, failing = BACKOFF_S[0], trio.current_time()
     while True:
         sent = outlet.sent
@@ -232,7 +232,7 @@ async def capture(
     await outlet.close()
 
 
-class _Outlet:
+class _FrameSender:
     """Sends frames as timestamped fragments, and sends a gap before the first frame after an interruption."""
 
     def __init__(
@@ -240,7 +240,7 @@ class _Outlet:
         send: "trio.MemorySendChannel[Piece]",
         now: Callable[[], Millis],
         since: Millis,
-        view: Viewing,
+        view: CaptureView,
         *,
         patient: bool,
     ) -> None:
@@ -294,14 +294,14 @@ class _Outlet:
 
 async def _run(
     command: list[str],
-    outlet: _Outlet,
+    outlet: _FrameSender,
     stop: trio.Event,
-    steering: Steering,
+    steering: CaptureControl,
     bounds: Limits,
     on_start: Callable[[int], None],
 ) -> str:
     """Run one screen process and return why it exited, or an empty string if it stopped cleanly after `stop`."""
-    inbox, tail, silenced = Inbox(), bytearray(), trio.Event()
+    inbox, tail, silenced = ScreenMessageParser(), bytearray(), trio.Event()
     (reading, writing), (complaints, complaining), (wishes, wishing) = os.pipe(), os.pipe(), os.pipe()
     os.set_blocking(wishing, False)
     stdout, stderr = trio.lowlevel.FdStream(reading), trio.lowlevel.FdStream(complaints)
@@ -325,13 +325,15 @@ async def _run(
                 with trio.move_on_after(GRACE_S):
                     status = await screen.wait()
                     await silenced.wait()
-                    reason = "" if stop.is_set() and not status else _ending(status, tail)
+                    reason = "" if stop.is_set() and not status else _describe_exit(status, tail)
             nursery.cancel_scope.cancel()
         steering.connect(None)
     return reason
 
 
-async def _read(stdout: trio.abc.ReceiveStream, inbox: Inbox, outlet: _Outlet, bounds: Limits) -> str:
+async def _read(
+    stdout: trio.abc.ReceiveStream, inbox: ScreenMessageParser, outlet: _FrameSender, bounds: Limits
+) -> str:
     """Forward messages until the output ends. Return the reason if reading is abandoned earlier."""
     while True:
         data = None
@@ -360,7 +362,7 @@ async def _keep_tail(stream: trio.abc.ReceiveStream, tail: bytearray, over: trio
     over.set()
 
 
-async def _end(stop: trio.Event, steering: Steering, asking: trio.abc.AsyncResource, screen: Child) -> None:
+async def _end(stop: trio.Event, steering: CaptureControl, asking: trio.abc.AsyncResource, screen: Child) -> None:
     """After `stop`, let the process send a last frame. Kill it if it takes too long, which also closes its output."""
     await stop.wait()
     steering.connect(None)
@@ -369,7 +371,7 @@ async def _end(stop: trio.Event, steering: Steering, asking: trio.abc.AsyncResou
     screen.signal(signal.SIGKILL)
 
 
-def _ending(status: int, tail: bytes | bytearray) -> str:
+def _describe_exit(status: int, tail: bytes | bytearray) -> str:
     if status < 0:
         return f"the process that sees the screen was killed by {signal.Signals(-status).name}"
     return f"the process that sees the screen ended with status {status}: {_last_line(tail)}"

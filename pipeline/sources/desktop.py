@@ -62,7 +62,7 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
             async with numbers, running:
                 os.close(writing)
                 number = await _number(os.path.basename(command[0]), numbers, complaints)
-                with _known(os.path.join(place, "keys"), number, cookie):
+                with _use_cookie(os.path.join(place, "keys"), number, cookie):
                     yield f":{number.decode()}"
 
 
@@ -84,18 +84,18 @@ async def _number(server: str, numbers: trio.lowlevel.FdStream, complaints: str)
 
 
 @contextmanager
-def _known(path: str, number: bytes, cookie: bytes) -> Iterator[None]:
+def _use_cookie(path: str, number: bytes, cookie: bytes) -> Iterator[None]:
     """Point XAUTHORITY to a file with this display's cookie and all existing cookies while the context is active."""
     keys = b""
     with suppress(OSError), open(authority(), "rb") as known:  # missing without a graphical login
         keys = known.read()
     _write(path, _entry(number, cookie).pack() + keys)  # first, to override a stale entry for the same number
-    with _named("XAUTHORITY", path):
+    with _set_variable("XAUTHORITY", path):
         yield
 
 
 @contextmanager
-def _named(variable: str, value: str) -> Iterator[None]:
+def _set_variable(variable: str, value: str) -> Iterator[None]:
     """Set an environment variable for this process and its children while the context is active."""
     before = os.environ.get(variable)
     os.environ[variable] = value
@@ -124,7 +124,7 @@ async def virtual_speaker() -> AsyncIterator[None]:
                     await trio.sleep(0.05)
             if not os.path.exists(door):
                 raise NoSoundError("pulseaudio did not start: run `pulseaudio -n --daemonize=no` to see why")
-            with _named("PULSE_SERVER", f"unix:{door}"):
+            with _set_variable("PULSE_SERVER", f"unix:{door}"):
                 yield
 
 

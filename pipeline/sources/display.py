@@ -86,7 +86,9 @@ def open_display(display: str) -> Any:
         connection = Display(local)
     except (error.DisplayError, error.ConnectionClosedError, error.XauthError, OSError) as problem:
         _close_leftovers(problem)
-        raise NoDisplayError(f"the display {display} cannot be opened ({_reason(problem)}): {_mend(name)}") from problem
+        raise NoDisplayError(
+            f"the display {display} cannot be opened ({_reason(problem)}): {_suggest_fix(name)}"
+        ) from problem
     # Errors of requests without a reply concern windows that have just closed; the default handler prints them.
     connection.set_error_handler(lambda *_: None)
     return connection
@@ -101,7 +103,7 @@ def screen_size(display: str) -> tuple[int, int]:
     return size
 
 
-def _known() -> list[AuthEntry]:
+def _load_entries() -> list[AuthEntry]:
     try:
         with open(authority(), "rb") as file:
             return list(entries(file.read()))
@@ -109,15 +111,15 @@ def _known() -> list[AuthEntry]:
         return []  # no graphical login, or the server needs no cookie
 
 
-def _asked(_socket: object, _name: object, _protocol: object, _host: object, number: int) -> tuple[bytes, bytes]:
-    found = cookie(_known(), socket.gethostname().encode(), str(number).encode())
+def _get_auth(_socket: object, _name: object, _protocol: object, _host: object, number: int) -> tuple[bytes, bytes]:
+    found = cookie(_load_entries(), socket.gethostname().encode(), str(number).encode())
     return (b"", b"") if found is None else (COOKIE, found)
 
 
-connect.get_auth = _asked
+connect.get_auth = _get_auth
 
 
-class _OwnNumbers(xlib._BaseDisplay):  # type: ignore[misc]
+class _IsolatedDisplay(xlib._BaseDisplay):  # type: ignore[misc]
     """A connection with its own tables of extension opcodes, events and errors.
 
     python-xlib shares these tables between all connections, so connecting to a second, different server would break the
@@ -130,7 +132,7 @@ class _OwnNumbers(xlib._BaseDisplay):  # type: ignore[misc]
         super().__init__(*args, **named)
 
 
-xlib._BaseDisplay = _OwnNumbers
+xlib._BaseDisplay = _IsolatedDisplay
 
 
 def _reason(problem: BaseException) -> str:
@@ -138,9 +140,9 @@ def _reason(problem: BaseException) -> str:
     return " ".join(str(problem).split())
 
 
-def _mend(name: str) -> str:
+def _suggest_fix(name: str) -> str:
     """Inspect the cookies and suggest a fix for a display that cannot be opened."""
-    known, host, number = _known(), socket.gethostname(), name[1:].partition(".")[0].encode()
+    known, host, number = _load_entries(), socket.gethostname(), name[1:].partition(".")[0].encode()
     if cookie(known, host.encode(), number) is None:
         for entry in known:
             if entry.family == FAMILY_LOCAL and entry.number == number:

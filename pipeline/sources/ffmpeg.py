@@ -13,7 +13,7 @@ from typing import Any, Final
 from consensus.errors import LucidError
 from pipeline.sources.encoders import Encoder
 
-KEY_PICTURES: Final = 60
+KEY_FRAMES: Final = 60
 """A fixed keyframe interval, because the program cannot be asked for a keyframe."""
 
 _HEADER, _TAG, _VIDEO, _TRAILER = 13, 11, 5, 4
@@ -25,7 +25,7 @@ class FfmpegError(LucidError):
     """The ffmpeg program is missing or has exited. The message is its last line of output."""
 
 
-class Program:
+class FfmpegEncoder:
     """A running ffmpeg process. An encoder may delay a frame until the next one, so frame times are queued."""
 
     def __init__(self, chosen: Encoder, width: int, height: int, fps: int) -> None:
@@ -36,7 +36,7 @@ class Program:
             "-f", "rawvideo", "-pix_fmt", "yuv420p", "-video_size", f"{width}x{height}", "-framerate", str(fps),
             "-i", "pipe:0",
             "-vf", chosen.upload, "-fps_mode", "passthrough", "-c:v", chosen.name, *options,
-            "-g", str(KEY_PICTURES), "-bf", "0", "-bsf:v", "dump_extra=freq=keyframe",
+            "-g", str(KEY_FRAMES), "-bf", "0", "-bsf:v", "dump_extra=freq=keyframe",
             "-colorspace", "bt709", "-color_range", "tv", "-color_primaries", "bt709", "-color_trc", "bt709",
             "-f", "flv", "-flvflags", "no_duration_filesize", "-flush_packets", "1", "pipe:1",
         ]

@@ -17,7 +17,7 @@ from Xlib.ext import damage
 
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.rectangles import SCREEN, Rect, paint
-from pipeline.sources.viewport import Explaining
+from pipeline.sources.viewport import XErrorTranslator
 
 REPAINT_S: Final = 0.3
 """How long a frame waits for an application to repaint its window."""
@@ -39,7 +39,7 @@ class IsolatedWindow:
         self._damage: int | None = None
         self._is_new = True
         """Whether the server has allocated a buffer since the last request to repaint."""
-        with Explaining(display):
+        with XErrorTranslator(display):
             connection.composite_query_version()
             connection.damage_query_version()
             self._window.change_attributes(event_mask=X.StructureNotifyMask | X.VisibilityChangeMask)
@@ -53,13 +53,13 @@ class IsolatedWindow:
 
     def cover(self, grab: Callable[[], Any]) -> Any:
         """Grab a frame of the window, and cover the parts that its application has not painted."""
-        with Explaining(self._name):
+        with XErrorTranslator(self._name):
             self._listen()
             if self._is_new:
                 self._repaint()
         unpainted = self._unpainted
         picture = grab()
-        with Explaining(self._name):
+        with XErrorTranslator(self._name):
             self._listen()
         paint(picture, [SCREEN] if self._is_new else unpainted)
         return picture

@@ -56,7 +56,7 @@ class ScreenMessage(NamedTuple):
 _KINDS: Final = frozenset(int(kind) for kind in MessageKind)
 
 
-class Inbox:
+class ScreenMessageParser:
     """An incremental parser for the messages of the screen process."""
 
     def __init__(self) -> None:

@@ -23,14 +23,14 @@ def monitors(connection: Any) -> list[Monitor]:
         return []
     return [
         Monitor(
-            connection.get_atom_name(one.name),
-            one.x,
-            one.y,
-            one.width_in_pixels,
-            one.height_in_pixels,
-            bool(one.primary),
+            connection.get_atom_name(monitor.name),
+            monitor.x,
+            monitor.y,
+            monitor.width_in_pixels,
+            monitor.height_in_pixels,
+            bool(monitor.primary),
         )
-        for one in connection.screen().root.xrandr_get_monitors().monitors
+        for monitor in connection.screen().root.xrandr_get_monitors().monitors
     ]
 
 
@@ -40,7 +40,7 @@ def is_xwayland(connection: Any) -> bool:
     return bool(connection.query_extension("XWAYLAND")) or any(name.startswith("XWAYLAND") for name in names)
 
 
-def chosen(known: Sequence[Monitor], wanted: str, display: str) -> Monitor:
+def select_monitor(known: Sequence[Monitor], wanted: str, display: str) -> Monitor:
     """Select a monitor by name, by number starting at 1, or as "primary". Raises NoDisplayError with the choices."""
     if wanted == "primary" and known:
         return next((one for one in known if one.is_primary), known[0])  # without a primary, the first has the panel

@@ -14,7 +14,7 @@ from fnmatch import fnmatchcase
 
 
 @dataclass(frozen=True, slots=True)
-class Hidden:
+class RedactionRules:
     """The redaction rules: the windows and areas that are never shown."""
 
     windows: tuple[str, ...] = ()
@@ -26,10 +26,10 @@ class Hidden:
 
     def text(self) -> str:
         """Encode the rules for the screen process. The result is empty if nothing is covered."""
-        return json.dumps(asdict(self)) if self != Hidden() else ""
+        return json.dumps(asdict(self)) if self != RedactionRules() else ""
 
     @classmethod
-    def read(cls, text: str) -> "Hidden":
+    def read(cls, text: str) -> "RedactionRules":
         """Decode the output of `text`."""
         fields = json.loads(text) if text else {"windows": (), "applications": (), "zones": ()}
         return cls(tuple(fields["windows"]), tuple(fields["applications"]), tuple(map(tuple, fields["zones"])))
@@ -65,7 +65,7 @@ class WindowRole(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class WindowFacts:
+class WindowProperties:
     """The properties that a top-level window declares."""
 
     role: WindowRole = WindowRole.MAIN
@@ -88,14 +88,16 @@ class WindowFacts:
         return self.role in {WindowRole.MENU, WindowRole.FLOATING}
 
 
-def is_named(hidden: Hidden, window: WindowFacts) -> bool:
+def is_named(hidden: RedactionRules, window: WindowProperties) -> bool:
     """Check whether a policy covers a window by its own class or title."""
     if window.classes and window.in_use:
         return hidden.hides(window.classes, window.titles)
     return hidden.names((*window.classes, *window.titles))
 
 
-def covered_windows(hidden: Hidden, windows: Mapping[int, WindowFacts], already: Collection[int] = ()) -> set[int]:
+def covered_windows(
+    hidden: RedactionRules, windows: Mapping[int, WindowProperties], already: Collection[int] = ()
+) -> set[int]:
     """Find the covered ones among all top-level windows; `already` are known to be covered."""
     covered = {*already, *(number for number, window in windows.items() if is_named(hidden, window))}
     secondary = [number for number, window in windows.items() if window.in_use and window.role is not WindowRole.MAIN]
@@ -104,7 +106,7 @@ def covered_windows(hidden: Hidden, windows: Mapping[int, WindowFacts], already:
     return covered
 
 
-def _inherits(hidden: Hidden, number: int, windows: Mapping[int, WindowFacts], covered: set[int]) -> bool:
+def _inherits(hidden: RedactionRules, number: int, windows: Mapping[int, WindowProperties], covered: set[int]) -> bool:
     """Check whether a secondary window belongs, or may belong, to a covered one."""
     window = windows[number]
     if window.owner in covered:
@@ -124,7 +126,7 @@ def _inherits(hidden: Hidden, number: int, windows: Mapping[int, WindowFacts], c
     return window.is_popup and not has_program and window.opened_over in covered
 
 
-def _has_main_owner(window: WindowFacts, windows: Mapping[int, WindowFacts]) -> bool:
+def _has_main_owner(window: WindowProperties, windows: Mapping[int, WindowProperties]) -> bool:
     """Check whether the chain of owners leads to a main window that is in use."""
     seen = set[int]()
     while window.owner is not None and window.owner in windows and window.owner not in seen:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from Xlib import X
 
-from pipeline.sources.ownership import WindowFacts, WindowRole
+from pipeline.sources.ownership import WindowProperties, WindowRole
 
 _TITLES: Final = ("_NET_WM_NAME", "WM_NAME")
 DESCRIBING: Final = (*_TITLES, "WM_TRANSIENT_FOR", "_NET_WM_WINDOW_TYPE", "_NET_WM_PID", "WM_CLIENT_LEADER")
@@ -27,17 +27,17 @@ def title(connection: Any, window: Any) -> str:
     for name in _TITLES:
         found = window.get_full_property(connection.get_atom(name), X.AnyPropertyType)
         if found is not None and found.value:
-            return _decoded(found.value)
+            return _decode(found.value)
     return ""
 
 
 def window_class(connection: Any, window: Any) -> str:
     """Read a window's class; empty if it has none."""
     found = window.get_full_property(connection.get_atom("WM_CLASS"), X.AnyPropertyType)
-    return "" if found is None else [*_decoded(found.value).split("\0"), ""][1]
+    return "" if found is None else [*_decode(found.value).split("\0"), ""][1]
 
 
-def _decoded(value: object) -> str:
+def _decode(value: object) -> str:
     data = value if isinstance(value, bytes) else str(value).encode()
     try:
         return data.decode()
@@ -57,7 +57,7 @@ def top_level(window: Any) -> int:
     return int(window.id)
 
 
-def describe(connection: Any, clients: Sequence[Any], *, shown: bool) -> tuple[WindowFacts, int]:
+def describe(connection: Any, clients: Sequence[Any], *, shown: bool) -> tuple[WindowProperties, int]:
     """Describe the top-level window that holds these clients. Also return the ID of the owner that it names, or 0."""
     first, program = clients[0], set[tuple[str, int]]()
     for client in clients:
@@ -69,7 +69,7 @@ def describe(connection: Any, clients: Sequence[Any], *, shown: bool) -> tuple[W
     owners = numbers(connection, first, "WM_TRANSIENT_FOR")
     role = _role(connection, first, is_independent=bool(classes) and not owners)
     in_use = shown or any(numbers(connection, first, "WM_STATE")[:1])
-    return WindowFacts(role, classes, titles, frozenset(program), in_use=in_use), owners[0] if owners else 0
+    return WindowProperties(role, classes, titles, frozenset(program), in_use=in_use), owners[0] if owners else 0
 
 
 def _role(connection: Any, window: Any, *, is_independent: bool) -> WindowRole:

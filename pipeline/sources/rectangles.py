@@ -67,10 +67,10 @@ def paint(picture: Any, places: Iterable[Rect]) -> None:
     pixels = memoryview(plane).cast("B")
     dark, light = (bytes((grey,)) * pixel * STRIPE for grey in _GREYS)
     stripes = (dark + light) * (picture.width // (2 * STRIPE) + 2)
-    cuts = {cut for one in places if not (cut := one.within(whole)).is_empty}
-    for top, bottom in pairwise(sorted({edge for one in cuts for edge in (one.top, one.bottom)})):
+    cuts = {cut for place in places if not (cut := place.within(whole)).is_empty}
+    for top, bottom in pairwise(sorted({edge for cut in cuts for edge in (cut.top, cut.bottom)})):
         painted = 0  # paint each pixel once, even if areas overlap
-        for left, right in sorted((one.left, one.right) for one in cuts if one.top <= top and bottom <= one.bottom):
+        for left, right in sorted((cut.left, cut.right) for cut in cuts if cut.top <= top and bottom <= cut.bottom):
             begin, length = max(left, painted), (right - max(left, painted)) * pixel
             for row in range(top, bottom) if length > 0 else ():
                 start, shift = row * line + begin * pixel, (begin + row) % (2 * STRIPE) * pixel

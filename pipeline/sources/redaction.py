@@ -15,7 +15,7 @@ from typing import Any, Final
 from Xlib import error
 
 from pipeline.sources.display import open_display
-from pipeline.sources.ownership import Hidden
+from pipeline.sources.ownership import RedactionRules
 from pipeline.sources.rectangles import SCREEN, Rect, paint
 from pipeline.sources.stacking import WindowTracker
 from pipeline.sources.viewport import NoXServerError
@@ -25,10 +25,10 @@ __all__ = ["LINGER_MS", "Hidden", "Shield"]
 LINGER_MS: Final = 1_000
 
 
-class Shield:
+class Redactor:
     """Redacts the frames of a display, using a separate X connection. All methods may raise NoDisplayError."""
 
-    def __init__(self, display: str, hidden: Hidden) -> None:
+    def __init__(self, display: str, hidden: RedactionRules) -> None:
         self._name, self._hidden = display, hidden
         self._connection = open_display(display)
         self._windows = WindowTracker(self._connection, hidden)

@@ -30,13 +30,13 @@ from av.video.frame import PictureType
 
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import Encoder, encoder
-from pipeline.sources.ffmpeg import FfmpegError, Program
+from pipeline.sources.ffmpeg import FfmpegEncoder, FfmpegError
 from pipeline.sources.isolation import IsolatedWindow
 from pipeline.sources.messages import KEYFRAME, NO_SERVER, Flag, MessageKind, ScreenMessage
-from pipeline.sources.redaction import Hidden, Shield
-from pipeline.sources.viewport import X_SESSION, Area, NoXServerError, Portion, Viewport
-from pipeline.sources.wayland import Compositor, Pixels, ScreencopyUnavailableError, place
-from pipeline.video.boxes import STILL_MS, beginning, parameters_and_picture
+from pipeline.sources.redaction import RedactionRules, Redactor
+from pipeline.sources.viewport import X_SESSION, Area, CaptureTarget, NoXServerError, Viewport
+from pipeline.sources.wayland import Compositor, Pixels, ScreencopyUnavailableError, find_socket
+from pipeline.video.boxes import STILL_MS, segment_header, split_access_unit
 
 KEY_MS, KEY_PICTURES = 20_000, 120
 """Maximum time and number of frames between keyframes. This limits how much a player must decode to seek."""
@@ -44,7 +44,7 @@ MISSING_MS: Final = 2 * STILL_MS
 """An interval between frames of this length or more is a gap."""
 DARK_MS: Final = 30_000
 """A screen that stays black for this long is treated as a gap."""
-TRIAL_PICTURES: Final = 8
+TRIAL_FRAMES: Final = 8
 DOUBT_MS: Final = 5_000
 """How long every frame is compared after a change that the server did not report."""
 BACKOFF_S: Final = (0.1, 2.0)
@@ -58,7 +58,7 @@ DRAWN_MS: Final = 4
 _memcmp: Final = ctypes.CDLL(None).memcmp
 _memcmp.argtypes = [ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t]
 
-Tell = Callable[[ScreenMessage], None]
+SendMessage = Callable[[ScreenMessage], None]
 Cover = Callable[[Callable[[], av.VideoFrame]], av.VideoFrame]
 
 
@@ -67,7 +67,7 @@ def clock(which: int = time.CLOCK_BOOTTIME) -> int:
     return time.clock_gettime_ns(which) // 1_000_000
 
 
-class Wishes:
+class ParentRequests:
     """Reads the parent's requests while waiting for the next frame."""
 
     def __init__(self, fd: int, fps: int) -> None:
@@ -117,18 +117,18 @@ class Grabber:
 class XScreen(Viewport):
     """A part of an X display whose frames are grabbed with redaction."""
 
-    def __init__(self, display: str, part: Portion, hidden: Hidden) -> None:
-        if part.window and hidden != Hidden():
+    def __init__(self, display: str, part: CaptureTarget, hidden: RedactionRules) -> None:
+        if part.window and hidden != RedactionRules():
             raise NoDisplayError(
                 "one window alone cannot be recorded while others are covered: record the whole screen"
             )
-        self._shield: Shield | IsolatedWindow | None = None  # set first: close() also runs if the screen is rejected
+        self._shield: Redactor | IsolatedWindow | None = None  # set first: close() also runs if the screen is rejected
         super().__init__(display, part)
         try:
             if part.window:
                 self._shield = IsolatedWindow(display, self.area().window)
-            elif hidden != Hidden():
-                self._shield = Shield(display, hidden)
+            elif hidden != RedactionRules():
+                self._shield = Redactor(display, hidden)
         except BaseException:
             self.close()
             raise
@@ -141,7 +141,7 @@ class XScreen(Viewport):
 
     def grabber(self, area: Area) -> Grabber:
         """Create a grabber for a fixed area."""
-        if isinstance(self._shield, Shield):
+        if isinstance(self._shield, Redactor):
             return Grabber(self.name, area, partial(self._shield.cover, x=area.x, y=area.y))
         return Grabber(self.name, area, None if self._shield is None else self._shield.cover)
 
@@ -157,9 +157,9 @@ class XScreen(Viewport):
 class WaylandScreen(Compositor):
     """A monitor of a Wayland session, as a source of frames."""
 
-    def __init__(self, path: str, part: Portion) -> None:
+    def __init__(self, path: str, part: CaptureTarget) -> None:
         super().__init__(path, part)
-        self._taken = _copied(self.pixels())
+        self._taken = _copy_frame(self.pixels())
         self.request_frame()
 
     def grabber(self, _area: Area) -> "WaylandScreen":
@@ -170,7 +170,7 @@ class WaylandScreen(Compositor):
         """Return the compositor's latest copy. After a change of size, wait for a new one, which comes immediately."""
         while self.changed() or (self._taken.width, self._taken.height) != (self.area().width, self.area().height):
             self.wait()
-            self._taken = _copied(self.pixels())
+            self._taken = _copy_frame(self.pixels())
             self.request_frame()
         return self._taken
 
@@ -179,7 +179,7 @@ class WaylandScreen(Compositor):
         return False
 
 
-def _copied(pixels: Pixels) -> av.VideoFrame:
+def _copy_frame(pixels: Pixels) -> av.VideoFrame:
     frame = av.VideoFrame(pixels.width, pixels.height, pixels.form)
     plane = frame.planes[0]
     if plane.line_size == pixels.stride:
@@ -188,10 +188,10 @@ def _copied(pixels: Pixels) -> av.VideoFrame:
         rows = range(0, pixels.height * pixels.stride, pixels.stride)
         spare = bytes(plane.line_size - 4 * pixels.width)
         plane.update(b"".join(bytes(pixels.data[at : at + 4 * pixels.width]) + spare for at in rows))
-    return filtered(frame, pixels.filters) if pixels.filters else frame
+    return apply_filters(frame, pixels.filters) if pixels.filters else frame
 
 
-def filtered(frame: av.VideoFrame, filters: str) -> av.VideoFrame:
+def apply_filters(frame: av.VideoFrame, filters: str) -> av.VideoFrame:
     """Apply a chain of FFmpeg filters to a frame."""
     graph = Graph()
     source = graph.add_buffer(width=frame.width, height=frame.height, format=frame.format, time_base=Fraction(1, 1000))
@@ -203,10 +203,10 @@ def filtered(frame: av.VideoFrame, filters: str) -> av.VideoFrame:
     return graph.pull()  # type: ignore[return-value]
 
 
-def open_screen(display: str, part: Portion, hidden: Hidden) -> XScreen | WaylandScreen:
+def open_screen(display: str, part: CaptureTarget, hidden: RedactionRules) -> XScreen | WaylandScreen:
     """Open a display by name. For Xwayland, which sees only X windows, open its Wayland session instead."""
-    session = None if hidden != Hidden() else place(display)  # Wayland windows cannot be covered
-    if ":" not in display and hidden != Hidden():
+    session = None if hidden != RedactionRules() else find_socket(display)  # Wayland windows cannot be covered
+    if ":" not in display and hidden != RedactionRules():
         raise NoDisplayError(
             f"the policy covers parts of the screen, but nothing can be covered on {display}, a Wayland session: "
             f"{X_SESSION}"
@@ -229,7 +229,7 @@ def open_screen(display: str, part: Portion, hidden: Hidden) -> XScreen | Waylan
     raise NoDisplayError(f"{display} belongs to a Wayland session, whose windows no X program can see: {X_SESSION}")
 
 
-class Library:
+class LibraryEncoder:
     """An encoder from FFmpeg's libraries."""
 
     def __init__(self, chosen: Encoder, width: int, height: int, fps: int) -> None:
@@ -251,7 +251,7 @@ class Library:
         """Do nothing: this encoder buffers no frames."""
 
 
-class Reel:
+class SegmentEncoder:
     """Grabs and encodes one segment: the frames of an area of constant size."""
 
     def __init__(self, screen: XScreen | WaylandScreen, chosen: Encoder, fps: int) -> None:
@@ -259,7 +259,7 @@ class Reel:
         self._screen = screen
         self._grabber = screen.grabber(area)
         self._size = area.width + area.width % 2, area.height + area.height % 2  # H.264 requires even sizes
-        self._encoder = (Program if chosen.program else Library)(chosen, *self._size, fps)
+        self._encoder = (FfmpegEncoder if chosen.program else LibraryEncoder)(chosen, *self._size, fps)
         self._begun, self._keyed, self._since_key = clock(), 0, 0
         self._light = self._begun
         """The last time at which the screen changed or was found not to be black."""
@@ -289,7 +289,7 @@ class Reel:
         self._picture, self._light = None, clock()
         return True
 
-    def encode(self, at: int, flags: Flag, send: Tell) -> None:
+    def encode(self, at: int, flags: Flag, send: SendMessage) -> None:
         """Encode and send the last frame, grabbed at time `at`, preceded by a segment header if it needs one."""
         if self._picture is None:
             assert self._last is not None
@@ -297,10 +297,10 @@ class Reel:
         overdue = at - self._keyed >= KEY_MS or self._since_key >= KEY_PICTURES
         key = not self._parameters or overdue or Flag.KEY in flags
         for ms, stream in self._encoder.encode(self._picture, at - self._begun, key=key):
-            parameters, data, is_key = parameters_and_picture(stream)
+            parameters, data, is_key = split_access_unit(stream)
             if parameters and parameters != self._parameters:
                 self._parameters = parameters
-                send(ScreenMessage(MessageKind.EPOCH, self._begun + ms, beginning(parameters, *self._size)))
+                send(ScreenMessage(MessageKind.EPOCH, self._begun + ms, segment_header(parameters, *self._size)))
             self._since_key += 1
             if is_key:
                 self._keyed, self._since_key = self._begun + ms, 1
@@ -318,21 +318,21 @@ class Reel:
 
     def _convert(self, frame: av.VideoFrame) -> av.VideoFrame:
         if (frame.width, frame.height) != self._size:
-            frame = filtered(frame, f"pad={self._size[0]}:{self._size[1]}")
+            frame = apply_filters(frame, f"pad={self._size[0]}:{self._size[1]}")
         return frame.reformat(format="yuv420p", dst_colorspace="ITU709", dst_color_range="MPEG", threads=1)
 
 
-class Camera:
+class ScreenCapture:
     """Captures one display until the parent requests exit, recovering from any interruption."""
 
     def __init__(
         self,
         display: str,
-        part: Portion,
+        part: CaptureTarget,
         chosen: Encoder,
-        wishes: Wishes,
-        send: Tell,
-        hidden: Hidden = Hidden(),  # noqa: B008 - it never changes
+        wishes: ParentRequests,
+        send: SendMessage,
+        hidden: RedactionRules = RedactionRules(),  # noqa: B008 - it never changes
     ) -> None:
         self._display, self._part, self._encoder, self._wishes = display, part, chosen, wishes
         self._tell, self._hidden = send, hidden
@@ -363,7 +363,7 @@ class Camera:
 
     def _watch(self, view: XScreen | WaylandScreen) -> None:
         """Capture on one connection until exit is requested, then send a last frame of the screen at that time."""
-        reel: Reel | None = None
+        reel: SegmentEncoder | None = None
         doubtful = 0
         try:
             while True:
@@ -374,7 +374,7 @@ class Camera:
                     if reel is None or reel.area != area or self._lost:
                         if reel is not None:
                             reel.close()
-                        reel = Reel(view, self._encoder, self._wishes.fps)
+                        reel = SegmentEncoder(view, self._encoder, self._wishes.fps)
                     fresh = reel.is_fresh
                     due = fresh or last or self._wishes.key or begun + again - self._at >= STILL_MS
                     new = (changed or due or begun < doubtful) and reel.grab()
@@ -406,7 +406,7 @@ class Camera:
             self._wishes.wait((until - DRAWN_MS - clock()) / 1000, news)
         self._wishes.wait(DRAWN_MS / 1000)
 
-    def _send_frame(self, reel: Reel, at: int, *, new: bool, last: bool) -> None:
+    def _send_frame(self, reel: SegmentEncoder, at: int, *, new: bool, last: bool) -> None:
         wanted = Flag(Flag.CHANGED * new | Flag.KEY * self._wishes.key | Flag.LAST * last)
         self._wishes.key = self._lost = False
         with self._during("the recorder did not take its pictures"):
@@ -422,7 +422,7 @@ class Camera:
         self._report_gap("the machine was suspended" if asleep >= MISSING_MS else busy)
         return True
 
-    def _wait_for_light(self, view: XScreen | WaylandScreen, reel: Reel) -> None:
+    def _wait_for_light(self, view: XScreen | WaylandScreen, reel: SegmentEncoder) -> None:
         """Report a gap instead of sending frames while the screen is black."""
         while (
             not self._wishes.stopped and view.area() == reel.area and not (reel.grab() and not view.is_dark(reel.area))
@@ -456,16 +456,16 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--fps", type=int, default=15)
     parser.add_argument("--wishes", type=int)
     options = parser.parse_args(arguments)
-    part, chosen = Portion(options.monitor, options.window, options.identity), encoder(options.encoder)
-    hidden = Hidden.read(options.hidden)
+    part, chosen = CaptureTarget(options.monitor, options.window, options.identity), encoder(options.encoder)
+    hidden = RedactionRules.read(options.hidden)
     try:
         if options.display is None and chosen is not None:
-            _try(chosen)
+            _test_encoder(chosen)
         elif chosen is None or options.wishes is None:
-            _look(options.display, part, hidden)
+            _probe_display(options.display, part, hidden)
         else:
-            wishes = Wishes(options.wishes, options.fps)
-            Camera(options.display, part, chosen, wishes, _tell, hidden).run()
+            wishes = ParentRequests(options.wishes, options.fps)
+            ScreenCapture(options.display, part, chosen, wishes, _write_message, hidden).run()
     except NoXServerError as problem:
         sys.stderr.write(f"{problem}\n")
         sys.exit(NO_SERVER)
@@ -473,13 +473,13 @@ def main(arguments: Sequence[str] | None = None) -> None:
         sys.exit(str(problem))
 
 
-def _tell(message: ScreenMessage) -> None:
+def _write_message(message: ScreenMessage) -> None:
     data = memoryview(message.pack())
     while data:
         data = data[os.write(1, data) :]
 
 
-def _look(display: str, part: Portion, hidden: Hidden) -> None:
+def _probe_display(display: str, part: CaptureTarget, hidden: RedactionRules) -> None:
     """Grab one frame, and print its size and the identity of its window or monitor."""
     with closing(open_screen(display, part, hidden)) as screen:
         frame = screen.grabber(screen.area()).grab()
@@ -487,14 +487,14 @@ def _look(display: str, part: Portion, hidden: Hidden) -> None:
     json.dump([frame.width, frame.height, *identity], sys.stdout)
 
 
-def _try(chosen: Encoder) -> None:
+def _test_encoder(chosen: Encoder) -> None:
     """Test an encoder on a few blank frames, and raise or exit if it fails."""
     side, encoded = 320, list[bytes]()
-    with closing((Program if chosen.program else Library)(chosen, side, side, 15)) as encoding:
-        for number in range(TRIAL_PICTURES):
+    with closing((FfmpegEncoder if chosen.program else LibraryEncoder)(chosen, side, side, 15)) as encoding:
+        for number in range(TRIAL_FRAMES):
             picture = av.VideoFrame(side, side, "yuv420p")
             encoded += [stream for _, stream in encoding.encode(picture, number * 66, key=not number)]
-    if not any(parameters_and_picture(stream)[2] for stream in encoded):
+    if not any(split_access_unit(stream)[2] for stream in encoded):
         sys.exit("the encoder produced no keyframe")
 
 

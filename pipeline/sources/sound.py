@@ -143,7 +143,7 @@ class SoundClock:
         return start, missing
 
 
-def beginning() -> bytes:
+def segment_header() -> bytes:
     """Return the `ftyp` and `moov` boxes of a segment: stereo, 48 kHz, AAC-LC."""
     setup = b"\x11\x90"  # object type 2, frequency index 3, two channels
     decoder = b"\x04" + bytes((13 + 2 + len(setup),)) + struct.pack(">BB3sII", 0x40, 0x15, bytes(3), BITS, BITS)
@@ -171,7 +171,7 @@ def fragment(number: int, start: int, frames: Sequence[bytes]) -> bytes:
     return box(b"moof", box(b"mfhd", 0, number), track) + box(b"mdat", *frames)
 
 
-class _Sounding:
+class _SoundSender:
     """Sends sound fragments, each preceded by any pending gap."""
 
     def __init__(
@@ -195,7 +195,7 @@ class _Sounding:
         await self._gap(first)
         data = fragment(number, start, ready)
         self.end, self._last = timeline.end, self._moment(timeline.end)
-        await self._send.send(Fragment(beginning() + data if number == 1 else data, first, self._last))
+        await self._send.send(Fragment(segment_header() + data if number == 1 else data, first, self._last))
 
     async def close(self) -> None:
         """Send the gap that is still open, if any."""
@@ -226,7 +226,7 @@ async def listen(
     `check`, or a key of SOURCES. `count` is the number of frames per fragment. If the server exits, stalls or is not
     yet running, a gap is recorded and the connection is retried.
     """
-    out, wait = _Sounding(send, now, since, count), RETRY_S[0]
+    out, wait = _SoundSender(send, now, since, count), RETRY_S[0]
     while True:
         begun = trio.current_time()
         out.lost = await _run(command(place, source), out, stop) or out.lost
@@ -253,7 +253,7 @@ async def check(place: str, source: str) -> str:
         if device:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(hear)
-                out = _Sounding(send, lambda: Millis(0), Millis(0), FRAMES_LIVE)
+                out = _SoundSender(send, lambda: Millis(0), Millis(0), FRAMES_LIVE)
                 reason = await _run(command(place, device), out, stop)
                 nursery.cancel_scope.cancel()
     if not stop.is_set():
@@ -263,13 +263,13 @@ async def check(place: str, source: str) -> str:
     return device
 
 
-async def _run(program: Sequence[str], out: _Sounding, stop: trio.Event) -> str:
+async def _run(program: Sequence[str], out: _SoundSender, stop: trio.Event) -> str:
     """Run FFmpeg once and return why it exited, or an empty string if `stop` was set."""
     reading, writing = pipe()
     with tempfile.TemporaryFile() as complaints:
         async with trio.lowlevel.FdStream(reading) as sound, child(program, stdout=writing, stderr=complaints.fileno()):
             close(writing)
-            reason = await _hear(sound, out, stop)
+            reason = await _forward_frames(sound, out, stop)
         complaints.seek(0)
         lines = complaints.read(4096).decode(errors="replace").split("\n")
     if stop.is_set():
@@ -277,7 +277,7 @@ async def _run(program: Sequence[str], out: _Sounding, stop: trio.Event) -> str:
     return reason or next((line.strip() for line in reversed(lines) if line.strip()), "FFmpeg ended and says nothing")
 
 
-async def _hear(sound: trio.lowlevel.FdStream, out: _Sounding, stop: trio.Event) -> str:
+async def _forward_frames(sound: trio.lowlevel.FdStream, out: _SoundSender, stop: trio.Event) -> str:
     """Send frames until the output ends. Return the reason for a failure, or an empty string to use FFmpeg's error."""
     timeline, pending, ready, number, reason = SoundClock(out.end, out.count), bytearray(), list[bytes](), 0, ""
     while True:

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from Xlib import X, Xatom, error
 
-from pipeline.sources.ownership import Hidden, WindowFacts, WindowRole, covered_windows, is_named
+from pipeline.sources.ownership import RedactionRules, WindowProperties, WindowRole, covered_windows, is_named
 from pipeline.sources.properties import DESCRIBING, describe, is_client, top_level
 from pipeline.sources.rectangles import Rect
 
@@ -23,7 +23,7 @@ _WITH_ALPHA: Final = 32
 _SHAPING: Final = ("_NET_WM_WINDOW_OPACITY", "_NET_WM_OPAQUE_REGION")
 
 
-class _Doubt(IntFlag):
+class _Stale(IntFlag):
     """The aspects of a window that may have changed since it was last queried."""
 
     PARTS = 1
@@ -43,8 +43,8 @@ class _Window:
     """The opaque parts, relative to the window's top left corner."""
     programs: list[Any] = field(default_factory=list)
     """The application windows inside this window, or the window itself."""
-    doubt: _Doubt = _Doubt.ALL
-    facts: WindowFacts = field(default_factory=WindowFacts)
+    doubt: _Stale = _Stale.ALL
+    facts: WindowProperties = field(default_factory=WindowProperties)
     owner: int = 0
     """The window that it names as its owner, which may be inside a frame."""
     focus: int = 0
@@ -78,7 +78,7 @@ class Stack:
 
     def covers(self, screen: Rect) -> Iterator[Rect]:
         """Yield the areas in which covered windows are visible."""
-        rest, shown = [screen], [one for one in self.windows.values() if one.is_shown]
+        rest, shown = [screen], [window for window in self.windows.values() if window.is_shown]
         while shown and (self._alone or any(one.is_hidden for one in shown)):
             one = shown.pop()
             if one.is_hidden:
@@ -93,16 +93,16 @@ class Stack:
 class WindowTracker:
     """The stack of a screen, kept current by the events of a connection that the caller reads."""
 
-    def __init__(self, connection: Any, hidden: Hidden, root_events: int = 0) -> None:
+    def __init__(self, connection: Any, hidden: RedactionRules, root_events: int = 0) -> None:
         """Query the current windows. `root_events` is the mask of further root window events that the caller needs."""
         self._connection, self._hidden = connection, hidden
         self._root = connection.screen().root
         self.stack = Stack(alone=bool(hidden.applications))
         self._within = dict[int, int]()
         """Maps each nested window to its top-level window."""
-        self._telling = {connection.get_atom(name): _Doubt.SHAPE for name in _SHAPING}
-        self._telling |= {connection.get_atom(name): _Doubt.NAMES for name in DESCRIBING}
-        self._telling |= {connection.get_atom(name): _Doubt.ALL for name in ("WM_CLASS", "WM_STATE")}
+        self._telling = {connection.get_atom(name): _Stale.SHAPE for name in _SHAPING}
+        self._telling |= {connection.get_atom(name): _Stale.NAMES for name in DESCRIBING}
+        self._telling |= {connection.get_atom(name): _Stale.ALL for name in ("WM_CLASS", "WM_STATE")}
         self._has_shapes = connection.query_extension("SHAPE") is not None
         self._root.change_attributes(event_mask=X.SubstructureNotifyMask | root_events)
         for window in self._root.query_tree().children:
@@ -120,7 +120,7 @@ class WindowTracker:
 
     def visible_title(self, window: int) -> str | None:
         """Read the current title of a window; None if it has none, is covered or is unknown."""
-        self._mark_stale(window, _Doubt.ALL)
+        self._mark_stale(window, _Stale.ALL)
         self._examine()
         self._decide()
         one = self.stack.windows.get(self._within.get(window, window))
@@ -142,31 +142,31 @@ class WindowTracker:
         elif event.type in {X.DestroyNotify, X.ReparentNotify} and here:
             windows.pop(number, None)
             if event.type == X.ReparentNotify:
-                self._mark_stale(int(event.parent.id), _Doubt.ALL)
+                self._mark_stale(int(event.parent.id), _Stale.ALL)
         elif event.type == X.ConfigureNotify and here and number in windows:
             former, place = windows[number].place, _outer(event)
             windows[number].place = place
             if former.size != place.size:
-                windows[number].doubt |= _Doubt.SHAPE
+                windows[number].doubt |= _Stale.SHAPE
             self.stack.put(number, int(getattr(event.above_sibling, "id", event.above_sibling)))
         elif event.type == X.CirculateNotify and here and number in windows:
             self.stack.put(number, None if event.place == X.PlaceOnTop else 0)
         elif event.type in {X.MapNotify, X.UnmapNotify} and here and number in windows:
             self._show(windows[number], shown=event.type == X.MapNotify)
         elif event.type == X.PropertyNotify:
-            self._mark_stale(number, self._telling.get(event.atom, _Doubt(0)))
+            self._mark_stale(number, self._telling.get(event.atom, _Stale(0)))
         elif event.type in {X.CreateNotify, X.DestroyNotify, X.ReparentNotify} and not here:
-            self._mark_stale(int(event.event.id if event.type != X.CreateNotify else event.parent.id), _Doubt.ALL)
+            self._mark_stale(int(event.event.id if event.type != X.CreateNotify else event.parent.id), _Stale.ALL)
         elif (shaped := getattr(event, "affected_window", None)) is not None:
-            self._mark_stale(int(shaped.id), _Doubt.SHAPE)
+            self._mark_stale(int(shaped.id), _Stale.SHAPE)
 
     def _show(self, one: _Window, *, shown: bool) -> None:
         one.is_shown = shown
-        one.doubt |= _Doubt.ALL if shown else _Doubt.NAMES
+        one.doubt |= _Stale.ALL if shown else _Stale.NAMES
         if shown and one.facts.is_popup:  # programs reuse these for other owners
             one.inherited, one.focus = False, 0
 
-    def _mark_stale(self, window: int, what: _Doubt) -> None:
+    def _mark_stale(self, window: int, what: _Stale) -> None:
         """Mark a window, or the top-level window that contains it, to be queried again."""
         if (one := self.stack.windows.get(self._within.get(window, window))) is not None:
             one.doubt |= what
@@ -201,14 +201,14 @@ class WindowTracker:
         for number, one in doubtful:
             window = self._connection.create_resource_object("window", number)
             with suppress(error.XError):  # the window or a child has just closed; it stays marked as stale
-                if one.doubt & _Doubt.PARTS:
+                if one.doubt & _Stale.PARTS:
                     one.programs = self._programs(window)
-                if one.doubt & (_Doubt.PARTS | _Doubt.NAMES):
+                if one.doubt & (_Stale.PARTS | _Stale.NAMES):
                     one.facts, one.owner = describe(self._connection, one.programs or [window], shown=one.is_shown)
                 if one.is_shown and one.facts.is_popup and not one.focus:
                     one.focus = self._focus()
                 one.solid = self._solid(window, one) if one.is_shown else []
-                one.doubt = _Doubt(0)
+                one.doubt = _Stale(0)
         return bool(doubtful)
 
     def _decide(self) -> None:

@@ -14,7 +14,7 @@ from Xlib import X, error
 from Xlib.ext import damage, randr
 
 from pipeline.sources.display import NoDisplayError, open_display
-from pipeline.sources.monitors import chosen, monitors
+from pipeline.sources.monitors import monitors, select_monitor
 from pipeline.sources.selection import find_window, has_identity, identify, window_id
 
 SIDE_MIN: Final = 16
@@ -31,7 +31,7 @@ class NoXServerError(NoDisplayError):
 
 
 @dataclass(frozen=True, slots=True)
-class Portion:
+class CaptureTarget:
     """The part of the screen to record: a monitor, a window, or the whole screen if both are empty."""
 
     monitor: str = ""
@@ -54,7 +54,7 @@ class Area:
 class Viewport:
     """Tracks a part of a display on a separate X connection. All methods may raise NoDisplayError."""
 
-    def __init__(self, display: str, part: Portion) -> None:
+    def __init__(self, display: str, part: CaptureTarget) -> None:
         self.name, self._part = display, part
         self._identity = part.identity
         self._damaged = True
@@ -124,8 +124,8 @@ class Viewport:
         self._process_events()
         return None if self._damaged else int(self._connection.fileno())
 
-    def _translate_errors(self) -> "Explaining":
-        return Explaining(self.name)
+    def _translate_errors(self) -> "XErrorTranslator":
+        return XErrorTranslator(self.name)
 
     def belongs_to_wayland(self) -> bool:
         """Return whether the server is Xwayland."""
@@ -192,7 +192,7 @@ class Viewport:
 
     def _monitor(self) -> Area:
         known = monitors(self._connection)
-        self._identity = self._identity or chosen(known, self._part.monitor, self.name).name
+        self._identity = self._identity or select_monitor(known, self._part.monitor, self.name).name
         for one in known:
             if one.name == self._identity:
                 return self._check_size(Area(one.x, one.y, one.width, one.height))
@@ -216,7 +216,7 @@ class Viewport:
 
 
 @dataclass(frozen=True, slots=True)
-class Explaining:
+class XErrorTranslator:
     """A context manager that converts X connection and protocol errors to NoDisplayError."""
 
     display: str

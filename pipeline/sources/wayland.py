@@ -14,13 +14,13 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from pipeline.sources.display import NoDisplayError
-from pipeline.sources.viewport import X_SESSION, Area, NoXServerError, Portion
+from pipeline.sources.viewport import X_SESSION, Area, CaptureTarget, NoXServerError
 
 SHM, OUTPUT, SCREENCOPY = "wl_shm", "wl_output", "zwlr_screencopy_manager_v1"
 VERSIONS: Final = {SHM: 1, OUTPUT: 4, SCREENCOPY: 3}
 FORMATS: Final = {0: "bgr0", 1: "bgr0", 0x34324258: "rgb0", 0x34324241: "rgb0"}
 """Maps wl_shm pixel formats to FFmpeg's names."""
-TURNS: Final = ("", "transpose=clock", "hflip,vflip", "transpose=cclock", "hflip")
+TRANSFORM_FILTERS: Final = ("", "transpose=clock", "hflip,vflip", "transpose=cclock", "hflip")
 """The filters that make a frame upright, by output transform. The rare rotated and mirrored ones are unsupported."""
 
 FAILURES: Final = 5
@@ -48,7 +48,7 @@ class Pixels(NamedTuple):
     """The FFmpeg filters that make the frame upright."""
 
 
-def place(display: str) -> str | None:
+def find_socket(display: str) -> str | None:
     """Return the socket of a Wayland session, given its name or that of its X display, or None if there is none."""
     folder = os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{os.getuid()}"
     name = os.environ.get("WAYLAND_DISPLAY", "wayland-0") if ":" in display else display
@@ -62,7 +62,7 @@ class WaylandSession:
     wanted: Mapping[str, int] = VERSIONS
     """The interfaces to bind, with the versions that this client implements."""
 
-    def __init__(self, path: str, portion: Portion) -> None:
+    def __init__(self, path: str, portion: CaptureTarget) -> None:
         self._name = os.path.basename(path)
         self._socket = socket.socket(socket.AF_UNIX)
         self._pending, self._events = b"", deque[tuple[int, int, bytes]]()
@@ -109,11 +109,11 @@ class WaylandSession:
 
     def _bind_global(self, interface: str, number: int) -> int:
         new = self._new()
-        wanted = packed_text(interface) + struct.pack("=II", self.wanted[interface], new)
+        wanted = pack_string(interface) + struct.pack("=II", self.wanted[interface], new)
         self._send(_REGISTRY, 0, struct.pack("=I", number) + wanted)
         return new
 
-    def _select_output(self, portion: Portion) -> int:
+    def _select_output(self, portion: CaptureTarget) -> int:
         if portion.window:
             raise NoDisplayError("a single window cannot be recorded in a Wayland session: record a monitor")
         outputs = {name or str(number): new for number, (new, (name, _)) in enumerate(self._outputs.items(), 1)}
@@ -167,8 +167,8 @@ class WaylandSession:
 
     def _event(self, thing: int, opcode: int, body: bytes) -> None:
         if thing == _DISPLAY and opcode == 0:
-            raise NoDisplayError(f"the compositor of {self._name} refuses: {text_in(body, 8)}")
-        if thing == _REGISTRY and opcode == 0 and (name := text_in(body, 4)) in self._globals:
+            raise NoDisplayError(f"the compositor of {self._name} refuses: {unpack_string(body, 8)}")
+        if thing == _REGISTRY and opcode == 0 and (name := unpack_string(body, 4)) in self._globals:
             self._globals[name].append(struct.unpack_from("=I", body)[0])
         elif thing == self._awaited:
             self._awaited = 0
@@ -176,17 +176,17 @@ class WaylandSession:
             name, transform = self._outputs[thing]
             if opcode == 0:
                 transform = struct.unpack_from("=I", body, len(body) - 4)[0]
-                if transform >= len(TURNS):
+                if transform >= len(TRANSFORM_FILTERS):
                     raise NoDisplayError(f"the Wayland session {self._name} is mirrored and turned: undo one of them")
             elif opcode == 4:
-                name = text_in(body, 0)
+                name = unpack_string(body, 0)
             self._outputs[thing] = name, transform
 
 
 class Compositor(WaylandSession):
     """A screencopy client that captures the frames of one monitor."""
 
-    def __init__(self, path: str, portion: Portion) -> None:
+    def __init__(self, path: str, portion: CaptureTarget) -> None:
         self._memory: mmap.mmap | None = None
         self._shape = self._made = (0, 0, 0, 0)
         self._frame = self._buffer = self._pool = self._failures = 0
@@ -220,7 +220,7 @@ class Compositor(WaylandSession):
         form, width, height, stride = self._shape
         transform = self._outputs[self._output][1]
         filters = ["vflip"] if self._flipped else []
-        filters += [TURNS[transform]] if transform else []
+        filters += [TRANSFORM_FILTERS[transform]] if transform else []
         return Pixels(memoryview(self._memory), width, height, stride, FORMATS[form], ",".join(filters))
 
     def request_frame(self) -> None:
@@ -282,13 +282,13 @@ class Compositor(WaylandSession):
                 self._request_copy()
 
 
-def packed_text(text: str) -> bytes:
+def pack_string(text: str) -> bytes:
     """Encode a string argument."""
     data = text.encode() + b"\0"
     return struct.pack("=I", len(data)) + data + bytes(-len(data) % 4)
 
 
-def text_in(body: bytes, at: int = 0) -> str:
+def unpack_string(body: bytes, at: int = 0) -> str:
     """Decode the string argument at offset `at`."""
     length = struct.unpack_from("=I", body, at)[0]
     return body[at + 4 : at + 3 + length].decode(errors="replace")

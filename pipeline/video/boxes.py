@@ -35,7 +35,7 @@ def box(name: bytes, *parts: bytes | int) -> bytes:
     return struct.pack(">I4s", 8 + len(body), name) + body
 
 
-def beginning(parameters: Sequence[bytes], width: int, height: int, *, bt709: bool = True) -> bytes:
+def segment_header(parameters: Sequence[bytes], width: int, height: int, *, bt709: bool = True) -> bytes:
     """Return the `ftyp` and `moov` boxes of a segment with these parameter sets. `bt709` declares limited-range
     BT.709.
     """
@@ -64,7 +64,7 @@ def frame(number: int, ms: int, picture: bytes, *, key: bool, lasts: int = STILL
     return box(b"moof", box(b"mfhd", 0, number), track) + box(b"mdat", picture)
 
 
-def parts_of(fragment: bytes) -> tuple[bytes, bytes, bool]:
+def split_fragment(fragment: bytes) -> tuple[bytes, bytes, bool]:
     """Split a fragment into its segment header (possibly empty), its frame, and whether that is a keyframe."""
     at = 0
     while fragment[at + 4 : at + 8] != b"moof":
@@ -78,12 +78,12 @@ def time_of(frame: bytes) -> int:
     return int.from_bytes(frame[60:68], "big")
 
 
-def at(frame: bytes, ms: int) -> bytes:
+def with_time(frame: bytes, ms: int) -> bytes:
     """Return a copy of a frame with another time."""
     return frame[:60] + ms.to_bytes(8, "big") + frame[68:]
 
 
-def parameters_and_picture(stream: bytes) -> tuple[list[bytes], bytes, bool]:
+def split_access_unit(stream: bytes) -> tuple[list[bytes], bytes, bool]:
     """Split an Annex B stream into parameter sets, the other NAL units with length prefixes, and a keyframe flag."""
     parameters, picture, key = list[bytes](), list[bytes](), False
     for unit in stream.split(b"\0\0\1")[1:]:
@@ -99,7 +99,7 @@ def parameters_and_picture(stream: bytes) -> tuple[list[bytes], bytes, bool]:
 
 def _configuration(parameters: Sequence[bytes]) -> bytes:
     """Build the decoder configuration record: profile and level, then the parameter sets."""
-    sets = [[one for one in parameters if one[0] & 31 == kind] for kind in (_SPS, _PPS)]
+    sets = [[parameter for parameter in parameters if parameter[0] & 31 == kind] for kind in (_SPS, _PPS)]
     sequences, pictures = (b"".join(struct.pack(">H", len(one)) + one for one in ones) for ones in sets)
     profile = sets[0][0][1:4]
     # High profiles also state chroma format and bit depths: 4:2:0, 8 bits, and no SPS extensions.

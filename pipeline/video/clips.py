@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import Final
 
 from pipeline.video.fmp4 import MalformedVideoError
-from pipeline.video.samples import MS, NOWHERE, Samples, read, rescaled
+from pipeline.video.samples import MS, NOWHERE, Samples, read, rescale
 
 H264: Final = {b"avc1", b"avc3"}
 """The types of H.264 sample entries."""
@@ -59,7 +59,7 @@ def cut_video(
 def cut_sound(samples: Samples, span: tuple[int, int]) -> None:
     """Reduce an audio track to a span, in ms of its own clock."""
     # An edit list skips the encoder's start-up samples. A clip has none, because a player would skip real sound.
-    skipped = rescaled(samples.epochs[0].edit, samples.epochs[0].scale, MS)
+    skipped = rescale(samples.epochs[0].edit, samples.epochs[0].scale, MS)
     since, until = span[0] + skipped, span[1] + skipped
     samples.keep(samples.shown_at(since), until)
     starts_inside = samples.begins * MS >= since * samples.scale

@@ -57,7 +57,7 @@ def boxes(
         del head[:passed]
 
 
-def epochs(data: Iterable[bytes]) -> Iterator[int]:
+def segment_offsets(data: Iterable[bytes]) -> Iterator[int]:
     """Yield the offset of each `ftyp` box, which is the start of a segment.
 
     A truncated last box counts if its header is complete. Raises MalformedVideoError for an invalid box.

@@ -24,8 +24,8 @@ from typing import Final
 
 from pipeline.video.boxes import MATRIX, box
 from pipeline.video.clips import H264, cut_sound, cut_video
-from pipeline.video.fmp4 import MalformedVideoError, epochs
-from pipeline.video.samples import MS, NOWHERE, Samples, read, rescaled
+from pipeline.video.fmp4 import MalformedVideoError, segment_offsets
+from pipeline.video.samples import MS, NOWHERE, Samples, read, rescale
 
 _VIDEO: Final = b"vide"
 _CHAPTERS, _TITLE_BYTES = 255, 255  # both counts are stored in one byte
@@ -33,7 +33,7 @@ _AVCC_AT: Final = 86  # offset of the child boxes in a visual sample entry
 
 
 @dataclass(frozen=True, slots=True)
-class Take:
+class RecordedStream:
     """A recorded stream, as input for playback."""
 
     parts: Callable[[], Iterable[bytes]]
@@ -85,13 +85,13 @@ class SeekableMovie:
             at += 1
 
 
-def seekable(takes: Sequence[Take], chapters: Sequence[tuple[int, str]] = ()) -> SeekableMovie:
+def seekable(takes: Sequence[RecordedStream], chapters: Sequence[tuple[int, str]] = ()) -> SeekableMovie:
     """Build the same MP4 as `movie` for random access. Indexing reads each stream once. Raises MalformedVideoError."""
-    return SeekableMovie(*_laid_out(_tracks(takes, None), chapters)[:3])
+    return SeekableMovie(*_lay_out(_tracks(takes, None), chapters)[:3])
 
 
 def movie(
-    takes: Sequence[Take], chapters: Sequence[tuple[int, str]] = (), span: tuple[int, int] | None = None
+    takes: Sequence[RecordedStream], chapters: Sequence[tuple[int, str]] = (), span: tuple[int, int] | None = None
 ) -> Movie:
     """Build one MP4 with a track for each stream that has samples. `chapters` are start times in ms with titles.
 
@@ -100,10 +100,10 @@ def movie(
     Each stream is read once now, and again as the parts are consumed. Memory use is one part per stream plus about 30
     bytes per sample. Raises MalformedVideoError if a stream is not single-track fragmented MP4.
     """
-    return _streamed(*_laid_out(_tracks(takes, span), chapters))
+    return _stream_movie(*_lay_out(_tracks(takes, span), chapters))
 
 
-def _streamed(head: bytes, tracks: "Sequence[_Track]", order: Sequence[int], lasts: int) -> Movie:
+def _stream_movie(head: bytes, tracks: "Sequence[_Track]", order: Sequence[int], lasts: int) -> Movie:
     def parts() -> Iterator[bytes]:
         yield head
         chunks = [track.chunks() for track in tracks]
@@ -113,7 +113,7 @@ def _streamed(head: bytes, tracks: "Sequence[_Track]", order: Sequence[int], las
     return Movie(len(head) + sum(sum(track.lengths) for track in tracks), lasts, parts())
 
 
-def _tracks(takes: Sequence[Take], span: tuple[int, int] | None) -> "list[_Track]":
+def _tracks(takes: Sequence[RecordedStream], span: tuple[int, int] | None) -> "list[_Track]":
     """Index the streams that have samples, and cut them to a span."""
     indexed = [(read(take.parts(), take.starts, span), take) for take in takes]
     held = [(samples, take) for samples, take in indexed if samples.sizes]
@@ -129,7 +129,7 @@ def _tracks(takes: Sequence[Take], span: tuple[int, int] | None) -> "list[_Track
     return [_Track(samples, take) for samples, take in held if samples.sizes]
 
 
-def _laid_out(
+def _lay_out(
     tracks: "list[_Track]", chapters: Sequence[tuple[int, str]]
 ) -> "tuple[bytes, list[_Track], list[int], int]":
     """Return the bytes before the first sample, the tracks, the track number of each chunk, and the duration in ms."""
@@ -144,43 +144,43 @@ def _laid_out(
         track.offsets.append(content)
         content += track.lengths[len(track.offsets) - 1]
     ftyp = box(b"ftyp", b"isom", 512, b"isomiso2avc1mp41")
-    lasts = _lasts(tracks, begins)
-    marks = _marks({max(0, ms - begins): title for ms, title in chapters if ms - begins < lasts})
+    lasts = _duration(tracks, begins)
+    marks = _chapter_box({max(0, ms - begins): title for ms, title in chapters if ms - begins < lasts})
     before = len(ftyp) + len(_moov(tracks, begins, 0, marks)) + 16
     head = ftyp + _moov(tracks, begins, before, marks) + struct.pack(">I4sQ", 1, b"mdat", 16 + content)
 
     return head, tracks, order, lasts
 
 
-def _cut(samples: Samples, take: Take, span: tuple[int, int]) -> Take:
+def _cut(samples: Samples, take: RecordedStream, span: tuple[int, int]) -> RecordedStream:
     """Reduce a sample table to a span, and return the stream that it then refers to."""
-    if rescaled(samples.ends, samples.scale, MS) <= span[0]:
+    if rescale(samples.ends, samples.scale, MS) <= span[0]:
         samples.keep(len(samples.sizes), span[1])
     elif samples.handler == _VIDEO:
         reencoded = cut_video(samples, span, take.gaps, partial(_mux, take))
-        return Take(lambda: itertools.chain([reencoded], take.parts()))
+        return RecordedStream(lambda: itertools.chain([reencoded], take.parts()))
     else:
         cut_sound(samples, span)
     return take
 
 
-def _mux(take: Take, samples: Samples) -> Iterator[bytes]:
+def _mux(take: RecordedStream, samples: Samples) -> Iterator[bytes]:
     """Build an MP4 of some samples, without reading the stream from its start if it is seekable."""
-    layout = _laid_out([_Track(samples, take)], ())
+    layout = _lay_out([_Track(samples, take)], ())
     if take.piece is None:
-        return _streamed(*layout).parts
+        return _stream_movie(*layout).parts
     part = SeekableMovie(*layout[:3])
     return part.read(0, part.size)
 
 
-def _lasts(tracks: "Sequence[_Track]", begins: int) -> int:
+def _duration(tracks: "Sequence[_Track]", begins: int) -> int:
     return max(track.ms(track.samples.ends) for track in tracks) - begins
 
 
 class _Track:
     """A recorded stream as an MP4 track."""
 
-    def __init__(self, samples: Samples, take: Take) -> None:
+    def __init__(self, samples: Samples, take: RecordedStream) -> None:
         self.samples, self._take = samples, take
         self.offsets = array("Q")
         """The offset of each chunk in the `mdat` box."""
@@ -206,7 +206,7 @@ class _Track:
 
     def ms(self, ticks: int) -> int:
         """Convert a time in this track's ticks to ms."""
-        return rescaled(ticks, self.samples.scale, MS)
+        return rescale(ticks, self.samples.scale, MS)
 
     def _bounds(self) -> Iterator[tuple[int, int]]:
         """Yield the first sample number of each chunk and of its successor."""
@@ -328,12 +328,12 @@ class _Track:
 
 
 def _moov(tracks: Sequence[_Track], begins: int, before: int, marks: bytes) -> bytes:
-    lasts = struct.pack(">Q", _lasts(tracks, begins))
+    lasts = struct.pack(">Q", _duration(tracks, begins))
     head = box(b"mvhd", 1 << 24, bytes(16), MS, lasts, 0x10000, 0x1000000, bytes(8), MATRIX, bytes(24), len(tracks) + 1)
     return box(b"moov", head, *(track.encode(number, begins, before) for number, track in enumerate(tracks, 1)), marks)
 
 
-def _marks(chapters: Mapping[int, str]) -> bytes:
+def _chapter_box(chapters: Mapping[int, str]) -> bytes:
     """Encode chapters as Nero's `chpl` box, which VLC, mpv and FFmpeg read: a time in 100 ns units and a short
     title.
     """
@@ -377,4 +377,4 @@ def join_epochs(parts: Iterable[bytes], starts_ms: Sequence[int]) -> Iterator[by
     disk.
     """
     held = list(parts)
-    return movie([Take(lambda: held, dict(zip(epochs(held), starts_ms, strict=False)))]).parts
+    return movie([RecordedStream(lambda: held, dict(zip(segment_offsets(held), starts_ms, strict=False)))]).parts

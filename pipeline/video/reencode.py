@@ -54,9 +54,9 @@ def encode(frames: Iterable[TimedFrame]) -> Iterator[bytes]:
             picture.pts, picture.time_base = ms, Fraction(1, boxes.TIMESCALE)
             picture.pict_type = av.video.frame.PictureType.NONE
             (packet,) = context.encode(picture)
-            parameters, data, is_key = boxes.parameters_and_picture(bytes(packet))
+            parameters, data, is_key = boxes.split_access_unit(bytes(packet))
             if number == 1:
-                yield boxes.beginning(parameters, *size, bt709=frame.colorspace == _BT709)
+                yield boxes.segment_header(parameters, *size, bt709=frame.colorspace == _BT709)
             yield boxes.frame(number, ms, data, key=is_key)
 
 

@@ -55,7 +55,7 @@ class Defaults(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Epoch:
+class VideoSegment:
     """A segment: a run of samples with the same encoder settings."""
 
     first: int
@@ -90,7 +90,7 @@ class Samples:
         self._part = part
         self.handler = b""
         self.scale = MS
-        self.epochs: list[Epoch] = []
+        self.epochs: list[VideoSegment] = []
         self.begins = 0
         """The start time of the first sample in the table."""
         self.origin = 0
@@ -114,7 +114,7 @@ class Samples:
         """The end time of the last sample."""
         return self._last + self.durations[-1] if self.durations else 0
 
-    def begin(self, handler: bytes, epoch: Epoch, start_ms: int | None) -> None:
+    def begin(self, handler: bytes, epoch: VideoSegment, start_ms: int | None) -> None:
         """Start a segment. `start_ms` is the time of its clock's zero, or None to continue from the previous one."""
         if not self.epochs:
             self.handler, self.scale = handler, epoch.scale
@@ -126,18 +126,18 @@ class Samples:
     def add(self, time: int, run: TrackRun, place: int) -> None:
         """Add a run of samples that starts at `time` on the current segment's clock and at stream offset `place`."""
         scale = self.epochs[-1].scale
-        at = self._offset + rescaled(time, scale, self.scale)
+        at = self._offset + rescale(time, scale, self.scale)
         if at <= self._last:  # the clock went backwards: shift all later samples by that amount
             self._offset += self._last + 1 - at
             at = self._last + 1
         ahead = (self.begins + self._lasted - at) * MS
         if self.silence and self.sizes and ahead > _GAP_MS * self.scale:  # the card's clock has drifted
-            place, at = place + run.sizes[0], at + rescaled(run.durations[0], scale, self.scale)
+            place, at = place + run.sizes[0], at + rescale(run.durations[0], scale, self.scale)
             run = TrackRun(*(column[1:] for column in run))
         if self.sizes:
             self._reach(at)
         else:
-            self.begins, self.origin = at, rescaled(at, self.scale, MS)
+            self.begins, self.origin = at, rescale(at, self.scale, MS)
         number = len(self.sizes)
         second = at // self.scale
         if not number or second != self.seconds[-1] or self.epochs[-1].first == number:
@@ -145,13 +145,13 @@ class Samples:
             self.chunks.append(number)
         if self.shifts or any(run.shifts):
             self.shifts.extend([0] * (number - len(self.shifts)))
-            self.shifts.extend(rescaled(shift, scale, self.scale) for shift in run.shifts or [0] * len(run.sizes))
+            self.shifts.extend(rescale(shift, scale, self.scale) for shift in run.shifts or [0] * len(run.sizes))
         begun, passed = at, 0
         for duration, size, flags in zip(run.durations, run.sizes, run.flags, strict=True):
             if not flags & _IS_NO_KEY:
                 self.keys.append(number)
             number, passed = number + 1, passed + duration
-            self._last, at = at, begun + rescaled(passed, scale, self.scale)
+            self._last, at = at, begun + rescale(passed, scale, self.scale)
             self.durations.append(at - self._last)
             self.sizes.append(size)
             self.places.append(place)
@@ -214,7 +214,7 @@ class Samples:
         """Free space for `count` samples by dropping those before the requested part. Raises MalformedVideoError."""
         if len(self.sizes) + count > SAMPLES_MAX and self._part is not None and self.sizes:
             since, until = self._part
-            if rescaled(self._last, self.scale, MS) > self.origin + until:
+            if rescale(self._last, self.scale, MS) > self.origin + until:
                 raise _PartReadError
             self._drop_before(self.key_before(since))
         if len(self.sizes) + count > SAMPLES_MAX:
@@ -246,13 +246,13 @@ class Samples:
 
     def _coarsen(self) -> None:
         fine, at = self.scale, self.begins
-        self.scale, self.begins = MS, rescaled(at, fine, MS)
+        self.scale, self.begins = MS, rescale(at, fine, MS)
         self._last = now = self.begins
         for number, duration in enumerate(self.durations):
             at += duration
-            self._last, now = now, rescaled(at, fine, MS)
+            self._last, now = now, rescale(at, fine, MS)
             self.durations[number] = now - self._last
-        self.shifts = array("i", (rescaled(shift, fine, MS) for shift in self.shifts))
+        self.shifts = array("i", (rescale(shift, fine, MS) for shift in self.shifts))
 
     def shown_at(self, ms: int) -> int:
         """Return the number of the sample shown at time `ms`, or 0 if that is before the first sample."""
@@ -266,7 +266,7 @@ class Samples:
 
     def time_of(self, number: int) -> int:
         """Compute when a sample begins, in ms."""
-        return rescaled(self.begins + sum(self.durations[:number]), self.scale, MS)
+        return rescale(self.begins + sum(self.durations[:number]), self.scale, MS)
 
     def keep(self, first: int, until_ms: int) -> None:
         """Keep only the samples from number `first` on that start before `until_ms`."""
@@ -301,14 +301,14 @@ class Samples:
 
     def move(self, ms: int) -> None:
         """Shift all samples in time."""
-        ticks = rescaled(ms, MS, self.scale)
+        ticks = rescale(ms, MS, self.scale)
         self.begins, self._last = self.begins + ticks, self._last + ticks
 
     def prepend(self, head: "Samples", length: int, span: tuple[int, int]) -> None:
         """Insert samples that fill a span in ms before these. Their stream, of `length` bytes, precedes this one."""
         count = len(head.sizes)
         offsets = accumulate(head.durations[:-1], initial=0)
-        times = [(span[0] + rescaled(offset, head.scale, MS)) * self.scale // MS for offset in offsets]
+        times = [(span[0] + rescale(offset, head.scale, MS)) * self.scale // MS for offset in offsets]
         times.append(max(times[-1] + 1, self.begins if self.sizes else span[1] * self.scale // MS))
         if not self.sizes:
             self._last, self.epochs = times[-2], []
@@ -327,7 +327,7 @@ class Samples:
             self.durations[-1] = max(self.durations[-1], until_ms * self.scale // MS - self._last)
 
 
-def rescaled(ticks: int, scale: int, wanted: int) -> int:
+def rescale(ticks: int, scale: int, wanted: int) -> int:
     """Convert ticks to another timescale, rounding to the nearest tick."""
     return ticks if scale == wanted else (2 * ticks * wanted + scale) // (2 * scale)
 
@@ -354,7 +354,7 @@ def read(parts: Iterable[bytes], starts: Mapping[int, int], part: tuple[int, int
             length += len(data)
             yield data
 
-    with _bounded(), contextlib.suppress(_PartReadError):
+    with _translate_range_errors(), contextlib.suppress(_PartReadError):
         for name, place, size, body in boxes(measured(), {b"ftyp", b"moov", b"moof"}, samples.frames):
             if name == b"moof":
                 moof = place, body
@@ -371,13 +371,13 @@ def read(parts: Iterable[bytes], starts: Mapping[int, int], part: tuple[int, int
                 began, timed = place, is_timed(body)
             elif name == b"moov":
                 samples.begin(*_settings(body, len(samples.sizes)), 0 if timed else starts.get(began))
-    with _bounded():
+    with _translate_range_errors():
         samples.finish(length)
     return samples
 
 
 @contextlib.contextmanager
-def _bounded() -> Iterator[None]:
+def _translate_range_errors() -> Iterator[None]:
     try:
         yield
     except (struct.error, IndexError, OverflowError) as error:
@@ -403,7 +403,7 @@ def _leaves(data: bytes, start: int, end: int) -> Iterator[tuple[bytes, int, int
             yield name, first, last
 
 
-def _settings(moov: bytes, first: int) -> tuple[bytes, Epoch]:
+def _settings(moov: bytes, first: int) -> tuple[bytes, VideoSegment]:
     """Return the handler type and the settings of the track in a `moov` box."""
     tracks = sum(name == b"trak" for name, _, _ in _children(moov, 8, len(moov)))
     found = {name: (start, end) for name, start, end in _leaves(moov, 8, len(moov))}
@@ -418,7 +418,7 @@ def _settings(moov: bytes, first: int) -> tuple[bytes, Epoch]:
         raise MalformedVideoError("its track settings are truncated")
     edit = _edit(moov, *found[b"elst"]) if b"elst" in found else 0
     defaults = Defaults(*_ONE.unpack_from(moov, trex + 12))
-    return moov[hdlr + 8 : hdlr + 12], Epoch(first, moov[stsd + 8 : stsd + 8 + size], scale, edit, defaults)
+    return moov[hdlr + 8 : hdlr + 12], VideoSegment(first, moov[stsd + 8 : stsd + 8 + size], scale, edit, defaults)
 
 
 def _edit(moov: bytes, start: int, end: int) -> int:

@@ -17,8 +17,8 @@ from typing import Any, Final
 
 import trio
 
-from consensus.blocks.block import FIRST
-from consensus.blocks.payload import PayloadTerms
+from consensus.blocks.block import GENESIS_PAYLOAD
+from consensus.blocks.payload import PayloadAttributes
 from consensus.ids import Address, Digest, Millis, NodeId, session_id
 from consensus.records import pack
 from consensus.signing import KeyPair
@@ -30,7 +30,7 @@ from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier
 from node.secp256k1 import address_of
 from node.store.chainrows import open_rows
@@ -86,7 +86,7 @@ async def _devnet() -> tuple[list[float], dict[str, float]]:
             home = net.nodes[1].home
             while not int((await _asked(home.path))["wei"] or 0):
                 await trio.sleep(0.5)
-            secrets, terms = open_vault(home.vault.read_bytes(), None), joined(home)
+            secrets, terms = open_vault(home.vault.read_bytes(), None), joined_network(home)
             assert terms is not None
             waited = []
             for number in range(ANCHORS):
@@ -159,9 +159,9 @@ async def _lateness(folder: Path) -> list[float]:
         await nursery.start(executor.run)
         await nursery.start(builder.run)
         grants = tuple(address_of(secret) for secret in SECRETS)
-        parent, payloads, nonces = FIRST, list[tuple[PayloadTerms, Digest, bytes]](), dict[bytes, int]()
+        parent, payloads, nonces = GENESIS_PAYLOAD, list[tuple[PayloadAttributes, Digest, bytes]](), dict[bytes, int]()
         for slot in range(1, 6):
-            terms = PayloadTerms(
+            terms = PayloadAttributes(
                 parent,
                 slot,
                 Digest(bytes(32)),
@@ -208,7 +208,7 @@ def _year(folder: Path, count: int) -> tuple[float, float, float, float]:
             parent, blocks = name, blocks + len(payload)
         grown = rows.size() - before
         pruning.LEAST_BYTES = 0
-        pruned = pruning.Pruning(evm, rows)
+        pruned = pruning.ChainPruner(evm, rows)
         pruned.request(0, YEAR_BLOCKS + 1)
         while pruned.pause_s is not None:
             pruned.work()

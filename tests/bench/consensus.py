@@ -24,7 +24,7 @@ from consensus.blocks.block import (
     sign_header,
     vrf_input,
 )
-from consensus.blocks.checkpoint import Checkpoint, Constitution, checkpoint_digest, weigh
+from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig, checkpoint_digest, compute_weights
 from consensus.blocks.finality import Vote, sign_vote, voters_root
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import State, at_slot, leaders, state_digest
@@ -33,11 +33,11 @@ from consensus.history.snapshot import credits_row, read, rows_of
 from consensus.ids import Digest, Network
 from consensus.members import report
 from consensus.members.schedule import ranks
-from consensus.members.tally import Credit, HourCredits, Work, advance, recompute, settled, usual, weights
+from consensus.members.tally import Credit, EpochCredits, Work, advance, recompute, sum_credits, usual_work, weights
 from consensus.params import MAINNET, USUAL_HOURS, LeaderRule
 from consensus.records import pack
 from consensus.signing import verify_as_is
-from netsim.consensus.network import Society
+from netsim.consensus.network import SharedConsensusSetup
 from tests.bench.measure import spread, table
 
 ENTITIES: Final = 10_000
@@ -51,7 +51,7 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
     heavy = {entity: rng.randrange(1, 1 << 50) for entity in entities}
     network, seed = Network(bytes(32)), Digest(bytes(32))
     hours = [
-        settled(hour, [(one, Credit(rng.randrange(1, 1 << 22), 0, 1, 1_000, 1 << 22)) for one in entities])
+        sum_credits(hour, [(one, Credit(rng.randrange(1, 1 << 22), 0, 1, 1_000, 1 << 22)) for one in entities])
         for hour in range(HOURS)
     ]
     whole = recompute(hours)
@@ -75,7 +75,7 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
     law, state = _settled_state(hours)
     snapshot = rows_of(state)
     rows_kept = {name: credits_row(hour) for name, hour in snapshot.hours.items()}
-    measured["usual work of 10,000 nodes"] = None, _times(rounds, lambda: usual(whole, USUAL_HOURS))
+    measured["usual work of 10,000 nodes"] = None, _times(rounds, lambda: usual_work(whole, USUAL_HOURS))
     measured["a snapshot of 10,000 nodes"] = None, _times(rounds, lambda: rows_of(state))
     measured["loading that snapshot"] = (
         None,
@@ -102,7 +102,7 @@ def _times(rounds: int, what: Callable[[], object]) -> list[float]:
 
 def _full_block() -> tuple[Rules, State, bytes]:
     """A block in HOUR 1 that carries as much as one may."""
-    society = Society(1, 400, 400, replace(MAINNET, voter_hours=0))
+    society = SharedConsensusSetup(1, 400, 400, replace(MAINNET, voter_hours=0))
     law, network = society.law, society.law.network
     rules = Rules(law, verify_as_is)
     slot = law.params.hour_slots + 5
@@ -126,17 +126,17 @@ def _full_block() -> tuple[Rules, State, bytes]:
     return rules, parent, pack(Block(sign_header(header, keys.signing, network), body))
 
 
-def _settled_state(hours: list[HourCredits]) -> tuple[Constitution, State]:
+def _settled_state(hours: list[EpochCredits]) -> tuple[ConsensusConfig, State]:
     """A state of 10,000 nodes with a full window, and the eight checkpoints that it remembers, an HOUR of credits
     apart.
     """
-    society = Society(1, ENTITIES, 128, MAINNET)
+    society = SharedConsensusSetup(1, ENTITIES, 128, MAINNET)
     whole = recompute(hours)
     names = tuple(Digest(one.hour.to_bytes(32, "big")) for one in hours)
     checkpoints: list[Checkpoint] = []
     for at in range(8):
         made = replace(society.genesis.checkpoint, hour=HOURS + at, tally=whole, credit_digests=names)
-        checkpoints.append(replace(made, weights=weigh(made)))
+        checkpoints.append(replace(made, weights=compute_weights(made)))
         latest = replace(hours[at], hour=HOURS + at)
         whole = advance(whole, latest, HOURS)
         names = (*names[1:], Digest(latest.hour.to_bytes(32, "big")))

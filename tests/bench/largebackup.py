@@ -27,7 +27,7 @@ from node.sessions.open_home import open_store
 from node.sessions.records import Row
 from node.store import Put
 from node.store.files import ChunkFiles
-from node.wallet.vault import Secrets, close
+from node.wallet.vault import Secrets, seal_vault
 from pipeline.proofs.manifest import Chunk
 from pipeline.stream import Stream
 from tests.bench.measure import answer_of, spread, table
@@ -66,7 +66,7 @@ async def grow(home: Home, sessions: range) -> None:
     """Add synthetic sessions to a home, which is created if need be."""
     if not home.vault.exists():
         home.create({})
-        home.vault.write_bytes(close(Secrets.generate(), None))
+        home.vault.write_bytes(seal_vault(Secrets.generate(), None))
     random, files = Random(sessions.start), ChunkFiles(home.chunks)
     async with open_store(home) as store:
         for first in range(0, len(sessions), 1000):

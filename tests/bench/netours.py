@@ -23,7 +23,7 @@ from node.net.swarm import Locate, Transport
 from node.overlay.kademlia.queries import Bootstrap, GetValue, PutValue, ValueFound, ValuePut
 from node.overlay.kademlia.values import NamedValue, SignedValue, key_of, write
 from node.overlay.machine import Channel, Send, Verify
-from node.overlay.peer import Peer, PeerLimits, Surroundings
+from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 from node.overlay.pubsub.topics import Delivered, GossipRefused, Publish, Subscribe
 from node.store.memory import MemoryStore
 from tests.bench.netlatency import Latency
@@ -46,7 +46,7 @@ def peer_of(number: int, rng: Random, verify: Verify, locate: Locate, limits: Pe
     """The machine of a node, in the topic of the bench if it subscribes; `seeds` of the first nodes are its bootstrap nodes."""
     first = tuple(NodeId(keys_of(one).public) for one in range(seeds))
     rules = {TOPIC: lambda _topic, _author, _data: Acceptance.ACCEPT}
-    around = Surroundings(NETWORK, verify, first, locate=locate, rules=rules)
+    around = PeerDependencies(NETWORK, verify, first, locate=locate, rules=rules)
     return Peer(keys_of(number), rng, around, limits, {})
 
 

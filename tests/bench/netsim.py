@@ -23,8 +23,8 @@ from netsim.engine.replay import Recipe
 from netsim.peers.setup import stage
 from netsim.results.chart import Axis, Figure, Panel
 from netsim.results.chart import Series as Drawn
-from netsim.results.run import drawn
 from netsim.results.run import table as write_csv
+from netsim.results.run import write_charts
 from netsim.scenarios import named, recipe
 from tests.bench.measure import answer_of, own_peak_mb, spread, table
 from tests.netsim.toys import gossip_world
@@ -153,7 +153,7 @@ def main(folder: Path, rounds: int, *, large: bool = False, out: Path | None = N
         table(shown)
     if out is not None:
         write_csv(out / "netsim.csv", rows)
-        drawn(out, [figure(rows)])
+        write_charts(out, [figure(rows)])
         print(f"  {out / 'netsim.csv'}, netsim.svg, netsim.png")
     return {"rows": rows}
 

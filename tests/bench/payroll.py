@@ -22,7 +22,7 @@ from node.chain.execution.evm import _Layer
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.index import EmittedLog, TransactionReceipt
 from node.network_spec.network_file import Timing
-from node.payouts.month_close import Closing
+from node.payouts.month_close import PayrollCalculator
 from node.payouts.payroll import read_payroll
 from tests.bench.measure import spread, table
 from tests.node.chain.test_governance_api import Hall
@@ -55,12 +55,12 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     return dict(measured)
 
 
-def _node(hall: Any, folder: Path) -> Closing:
+def _node(hall: Any, folder: Path) -> PayrollCalculator:
     genesis = replace(GENESIS, timing=Timing(LAW.slot_s, 30, 168, 720, 300, 3_000, 30))
     terms = replace(TERMS, genesis=genesis, payouts=replace(TERMS.payouts, first_month=0))
     hall.participant = SimpleNamespace(final=SimpleNamespace(hour=720), head=lambda: SimpleNamespace(payload=hall.head))
     paid = Paid((GENESIS.created, b"\x55" * 20, 10**12))
-    return Closing(hall, terms, replace(CALENDAR, hour_slots=30), folder, paid)
+    return PayrollCalculator(hall, terms, replace(CALENDAR, hour_slots=30), folder, paid)
 
 
 def _month() -> Hall:

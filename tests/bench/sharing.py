@@ -19,10 +19,10 @@ import trio
 
 from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
-from node.control.client import short_name
+from node.control.client import short_socket_path
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.sharing.invitation import Invitation, read
-from node.sharing.protocol import GUESTS, DeskMessage, DeskMessages, Said
+from node.sharing.protocol import GUESTS, SharingMessage, SharingMessageKind, SharingMessageReader
 from node.testbed.cli_runner import command
 from node.testbed.devnet import devnet
 from pipeline.child import child
@@ -47,34 +47,34 @@ class Decoding:
 
     async def press(self, letter: str) -> None:
         """As the page tells it."""
-        await self._say(Said.INPUT, json.dumps([["t", letter]]).encode())
+        await self._say(SharingMessageKind.INPUT, json.dumps([["t", letter]]).encode())
 
-    async def _say(self, kind: Said, content: bytes) -> None:
+    async def _say(self, kind: SharingMessageKind, content: bytes) -> None:
         async with self._telling:
-            await self._stream.send_all(DeskMessage(kind, content).pack())
+            await self._stream.send_all(SharingMessage(kind, content).pack())
 
     async def watch(self) -> None:
         """From the first word to the end."""
-        await self._say(Said.HELLO, self._invitation.secret)
-        async for message in DeskMessages(self._stream.receive_some, PIECE_BYTES_MAX):
+        await self._say(SharingMessageKind.HELLO, self._invitation.secret)
+        async for message in SharingMessageReader(self._stream.receive_some, PIECE_BYTES_MAX):
             match message.kind:
-                case Said.TERMS:
+                case SharingMessageKind.TERMS:
                     of = json.loads(message.content)
                     session, policy = SessionId(bytes.fromhex(of["session"])), bytes.fromhex(of["policy"])
                     signed = consent(session, policy, Millis(of["started"]))
                     network = Network(bytes.fromhex(of["network"]))
-                    await self._say(Said.CONSENT, self._keys.sign("consent", network, signed))
-                case Said.EPOCH:
+                    await self._say(SharingMessageKind.CONSENT, self._keys.sign("consent", network, signed))
+                case SharingMessageKind.EPOCH:
                     at = message.content.index(b"avcC")
                     size = int.from_bytes(message.content[at - 4 : at], "big")
                     self._decoder = av.CodecContext.create("h264", "r")
                     self._decoder.extradata = message.content[at + 4 : at - 4 + size]
                     self._decoder.options = {"flags": "low_delay"}
                     self._decoder.thread_count = 1
-                case Said.FRAME:
+                case SharingMessageKind.FRAME:
                     await trio.to_thread.run_sync(self._show, message.content[4 + BEFORE_PICTURE :])
-                    await self._say(Said.SHOWN, message.content[:4])
-                case Said.NO:
+                    await self._say(SharingMessageKind.SHOWN, message.content[:4])
+                case SharingMessageKind.NO:
                     raise RuntimeError(f"the desktop reported: {json.loads(message.content)}")
                 case _:
                     pass
@@ -99,7 +99,7 @@ async def _guest(invitation: Invitation, keys: KeyPair, port: int) -> AsyncItera
 
 async def _brought(place: Path, node: NodeId) -> trio.SocketStream:
     """As the daemon brings a guest: it says first who he is."""
-    with short_name(place) as path:
+    with short_socket_path(place) as path:
         stream: Any = await trio.open_unix_socket(path)
     await stream.send_all(node)
     return stream  # type: ignore[no-any-return]

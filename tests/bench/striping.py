@@ -24,7 +24,7 @@ from node.net.transfer import PROTOCOL, Readable, Replica, pieces, serve
 from node.tor.interface import ManagedTor, TorLimits, TorState
 from node.tor.network import tor_network
 from node.tor.supervisor import open_tor
-from node.tor.transport import Onions
+from node.tor.transport import OnionTransport
 from pipeline.sealing.replica import encode
 from tests.bench.measure import spread, table
 
@@ -67,7 +67,7 @@ async def _rounds(place: Path, rounds: int) -> dict[int, list[float]]:
         swarms = []
         for number, keys in enumerate([asker, *(one.keys for one in holders)]):
             tor = await stack.enter_async_context(open_tor(ManagedTor(place / str(number), net.torrc), LIMITS))
-            onions = Onions(tor, bytes([number]) * 32, place / f"{number}.socket")
+            onions = OnionTransport(tor, bytes([number]) * 32, place / f"{number}.socket")
             swarm = Libp2pSwarm(keys, onions, lambda node: where.get(node, ()), random.Random(number))
             if number:
                 swarm.serve_streams(PROTOCOL, holders[number - 1].handle, 8)

@@ -16,7 +16,7 @@ from blake3 import blake3
 
 from consensus.ids import Digest, Millis, SessionId
 from node.config import Home
-from node.sessions.offload import ChunkMoving
+from node.sessions.offload import ChunkOffloader
 from node.sessions.open_home import open_store
 from node.sessions.summaries import Summary
 from node.sessions.tier_marker import TierRegistration
@@ -67,13 +67,13 @@ async def _measure(out: Path, rounds: int) -> dict[str, list[float]]:
             root = Digest(bytes(32))
             await store.commit([Summary(one, at, True, files, at, root=root).row() for one, at, files in sessions])
 
-        async def cpu_s(task: ChunkMoving) -> float:
+        async def cpu_s(task: ChunkOffloader) -> float:
             before = time.process_time()
             assert await task.run_once() == 0
             return time.process_time() - before
 
-        def started() -> ChunkMoving:
-            return ChunkMoving(home, SEED, store, chunks_of(home))
+        def started() -> ChunkOffloader:
+            return ChunkOffloader(home, SEED, store, chunks_of(home))
 
         async def measured() -> list[float]:
             await trio.sleep(SETTLED_NS / 1e9)

@@ -23,8 +23,8 @@ from consensus.blocks.block import (
     SignedHeader,
     block_id,
     body_digest,
-    contradict_headers,
     header_signable,
+    headers_conflict,
     next_seed,
     read_block,
     sign_header,
@@ -124,15 +124,15 @@ def test_seeds_are_hashes_of_the_one_before_and_the_output_or_the_slot() -> None
 
 
 def test_headers_contradict_each_other_for_one_slot_rank_and_entity() -> None:
-    assert not contradict_headers(HEADER, HEADER)
+    assert not headers_conflict(HEADER, HEADER)
     other_name: Any = named(99)
     for name in ("parent", "body", "payload", "state"):
         other = replace(HEADER, **{name: other_name})
-        assert contradict_headers(HEADER, other)
-        assert contradict_headers(other, HEADER)
+        assert headers_conflict(HEADER, other)
+        assert headers_conflict(other, HEADER)
         for apart in (replace(other, slot=1), replace(other, rank=1), replace(other, entity=named(98))):
-            assert not contradict_headers(HEADER, apart)
-    assert contradict_headers(HEADER, replace(HEADER, proof=b"\1" * 80))
+            assert not headers_conflict(HEADER, apart)
+    assert headers_conflict(HEADER, replace(HEADER, proof=b"\1" * 80))
 
 
 def test_a_body_is_busy_with_anything_but_uncles() -> None:

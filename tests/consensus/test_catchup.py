@@ -9,15 +9,15 @@ from hypothesis import strategies as st
 
 from consensus.blocks.block import BLOCK_BYTES_MAX
 from consensus.encoding import MalformedError
-from consensus.history.ancestry import REMEMBERED, Ancestry, key_of
+from consensus.history.ancestry import CACHED_BLOCKS, Ancestry, key_of
 from consensus.history.catchup import (
     ANSWER_BLOCKS,
     ANSWER_BYTES,
     QUESTION_IDS,
     BlockAnswer,
     BlockQuestion,
-    answer,
-    question,
+    blocks_after_locator,
+    build_locator,
 )
 from consensus.ids import Digest
 from consensus.records import pack, unpack
@@ -41,7 +41,7 @@ def past(chain: list[Digest]) -> Ancestry:
 def reply(asked: bytes, branch: list[Digest], stored: Callable[[Digest], bytes | None]) -> list[bytes]:
     """The answer by one whose branch is final up to its middle."""
     final = len(branch) // 2
-    return [*unpack(BlockAnswer, answer(asked, past(branch[: final + 1]), branch[final:], stored)).blocks]
+    return [*unpack(BlockAnswer, blocks_after_locator(asked, past(branch[: final + 1]), branch[final:], stored)).blocks]
 
 
 def told(asked: bytes, branch: list[Digest]) -> list[Digest]:
@@ -91,19 +91,19 @@ def test_an_answer_ends_before_a_block_that_is_not_kept() -> None:
 
 def test_a_question_names_the_nearest_then_even_steps_then_doubling_ones_and_the_genesis() -> None:
     recent = list(reversed(OURS[1_000:1_100]))
-    asked = unpack(BlockQuestion, question(recent, past(OURS[:1_001]))).known
+    asked = unpack(BlockQuestion, build_locator(recent, past(OURS[:1_001]))).known
     places = [OURS.index(name) for name in asked]
     nearest, even, chain = places[:8], places[8:21], places[21:]
     assert nearest == [*range(1_099, 1_091, -1)]
     assert even == [*range(1_085, 1_000, -7)]
     assert chain == [1_000, 999, 997, 993, 985, 969, 937, 873, 745, 489, 0]
-    assert unpack(BlockQuestion, question([OURS[0]], past(OURS[:1]))).known == (OURS[0],)
+    assert unpack(BlockQuestion, build_locator([OURS[0]], past(OURS[:1]))).known == (OURS[0],)
 
 
 @given(st.integers(1, 2_000), st.integers(0, 2_500))
 def test_a_question_is_bounded_names_head_root_and_genesis_and_each_once(final: int, more: int) -> None:
     have = OURS[:1] + [named(number) for number in range(1, final + more)]
-    asked = unpack(BlockQuestion, question(reversed(have[final - 1 :]), past(have[:final]))).known
+    asked = unpack(BlockQuestion, build_locator(reversed(have[final - 1 :]), past(have[:final]))).known
     assert len(asked) <= QUESTION_IDS
     assert len({*asked}) == len(asked)
     assert asked[0] == have[-1]
@@ -121,7 +121,7 @@ def test_whoever_is_behind_or_on_another_branch_catches_up_in_rounds(
     recent = OURS[final - 1 : final + common] + [theirs(number) for number in range(forked)]
     known = {*OURS[: final + common]}
     rounds = 0
-    while sent := told(question(reversed(recent), past(OURS[:final])), branch):
+    while sent := told(build_locator(reversed(recent), past(OURS[:final])), branch):
         rounds += 1
         assert branch.index(sent[0]) == 0 or branch[branch.index(sent[0]) - 1] in known
         if not ({*sent} - known):
@@ -143,8 +143,8 @@ def test_a_chain_that_grows_knows_every_height_and_reads_rows_of_old_ones_alone(
     made = Ancestry(OURS[0], OURS[0], 0, stored)
     kept = [*made.extend(OURS[1:])]
     assert made.height == len(OURS) - 1
-    assert [made.at(height) for height in range(len(OURS) - REMEMBERED, len(OURS))] == OURS[-REMEMBERED:]
-    assert [made.height_of(name) for name in OURS[-REMEMBERED:]] == [*range(len(OURS) - REMEMBERED, len(OURS))]
+    assert [made.at(height) for height in range(len(OURS) - CACHED_BLOCKS, len(OURS))] == OURS[-CACHED_BLOCKS:]
+    assert [made.height_of(name) for name in OURS[-CACHED_BLOCKS:]] == [*range(len(OURS) - CACHED_BLOCKS, len(OURS))]
     assert (made.at(0), made.height_of(OURS[0]), asked) == (OURS[0], 0, [])
     assert (made.at(5), made.height_of(OURS[5])) == (None, None), "its rows are lost"
     rows |= {(one.table, bytes(one.key[0])): one.value or b"" for one in kept if isinstance(one.key[0], bytes)}

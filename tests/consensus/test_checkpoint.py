@@ -10,64 +10,67 @@ from hypothesis import strategies as st
 
 from consensus.blocks.checkpoint import (
     Checkpoint,
-    Constitution,
+    ConsensusConfig,
     Duty,
-    Happened,
-    Included,
-    active,
+    EpochChanges,
+    IncludedReport,
+    active_voters,
     candidates,
     checkpoint_digest,
     genesis_checkpoint,
+    next_checkpoint,
     part_digests,
-    roll,
     votes_per_mille,
 )
 from consensus.blocks.finality import Candidate, Point, Voter
 from consensus.ids import Address, Digest, NodeId
 from consensus.members.admission import PoolRegistration, Registration
-from consensus.members.registry import Pool, founding
-from consensus.members.tally import Credit, HourCredits, Work, recompute
+from consensus.members.registry import Pool, genesis_registry
+from consensus.members.tally import Credit, EpochCredits, Work, recompute
 from consensus.params import DEVNET, PPM, settled_hours
 from consensus.rewards.electorate import Electorate
 from tests.consensus.worlds import NETWORK, key, named
 
 A, B, C, D, E = (NodeId(named(number)) for number in range(1, 6))
 POOL = bytes(named(50))
-LAW = Constitution(NETWORK, DEVNET, (A, B, C))
+LAW = ConsensusConfig(NETWORK, DEVNET, (A, B, C))
 LASTING = replace(LAW, params=replace(DEVNET, era_hours=100, month_hours=100))
-GENESIS = genesis_checkpoint(LAW, founding(LAW.founders, {}))
+GENESIS = genesis_checkpoint(LAW, genesis_registry(LAW.founders, {}))
 SETTLED = settled_hours(DEVNET)
-WORKED = Included(Work(6_400, 0, 1_000), bytes(A))
+WORKED = IncludedReport(Work(6_400, 0, 1_000), bytes(A))
 
 
-def happened(before: Checkpoint, **what: Any) -> Happened:
+def happened(before: Checkpoint, **what: Any) -> EpochChanges:
     """What an HOUR brought: nothing but that."""
-    return Happened(**{"justified": before.justified, "final": before.final, **what})
+    return EpochChanges(**{"justified": before.justified, "final": before.final, **what})
 
 
 def next_one(
-    law: Constitution, recent: Sequence[Checkpoint], at_final: Checkpoint | None = None, **what: Any
+    law: ConsensusConfig, recent: Sequence[Checkpoint], at_final: Checkpoint | None = None, **what: Any
 ) -> Checkpoint:
     """The checkpoint after an HOUR that brought that."""
     before = recent[-1]
     block, seed = named(1_000 + before.hour), named(2_000 + before.hour)
-    return roll(law, recent, GENESIS if at_final is None else at_final, happened(before, **what), block, seed)
+    return next_checkpoint(
+        law, recent, GENESIS if at_final is None else at_final, happened(before, **what), block, seed
+    )
 
 
-USED: tuple[HourCredits, ...] = tuple(
-    HourCredits.of(hour, ((bytes(node), Credit(0, 0, 0, 0, 6_400)) for node in (A, B, C, D))) for hour in range(-26, -2)
+USED: tuple[EpochCredits, ...] = tuple(
+    EpochCredits.of(hour, ((bytes(node), Credit(0, 0, 0, 0, 6_400)) for node in (A, B, C, D)))
+    for hour in range(-26, -2)
 )
 """Credits that make nodes used to 6,400 MB an HOUR, and are worth nothing themselves."""
 
 
 def used(*nodes: NodeId, hours: int = 24) -> Checkpoint:
     """The genesis of nodes that did a day's work before it."""
-    known = [HourCredits.of(one.hour, (row for row in one.entries() if row[0] in nodes)) for one in USED[-hours:]]
+    known = [EpochCredits.of(one.hour, (row for row in one.entries() if row[0] in nodes)) for one in USED[-hours:]]
     return replace(GENESIS, tally=recompute(known), credit_digests=(named(77),) * hours)
 
 
 def after(
-    law: Constitution, hours: Mapping[int, dict[str, Any]], until: int, first: Checkpoint = GENESIS
+    law: ConsensusConfig, hours: Mapping[int, dict[str, Any]], until: int, first: Checkpoint = GENESIS
 ) -> list[Checkpoint]:
     """The checkpoints up to an HOUR; what the HOURs brought, by HOUR."""
     made = [first]
@@ -141,7 +144,7 @@ def test_a_vote_that_came_an_hour_late_counts_for_its_hour_and_makes_it_due() ->
 
 def test_who_begins_to_vote_owes_nothing_of_before() -> None:
     before = replace(GENESIS, hour=7, voters=(*GENESIS.voters, Voter(D, D)), duties={A: Duty(1, 1), E: Duty(1, 1)})
-    made = roll(LASTING, [before], GENESIS, happened(before, **voted(6, A, B)), named(0), named(0))
+    made = next_checkpoint(LASTING, [before], GENESIS, happened(before, **voted(6, A, B)), named(0), named(0))
     assert made.duties == {A: Duty(2, 2), B: Duty(2, 0), C: Duty(0, 0), D: Duty(0, 0)}
 
 
@@ -150,14 +153,14 @@ def test_signatory_are_remembered_for_24_hours() -> None:
     made = after(LASTING, plan, 40)
     assert [votes_per_mille(made[hour].duties, B) for hour in (2, 3, 25, 26)] == [1_000, 500, 41, 0]
     assert made[40].duties[A] == Duty((1 << 24) - 1, (1 << 24) - 1)
-    assert active(made[25].duties, GENESIS.voters) == {A, B}
-    assert active(made[26].duties, GENESIS.voters) == {A}
+    assert active_voters(made[25].duties, GENESIS.voters) == {A, B}
+    assert active_voters(made[26].duties, GENESIS.voters) == {A}
 
 
 def test_who_gave_none_of_24_votes_is_away_and_nobody_else() -> None:
     all_due = (1 << 24) - 1
     duties = {A: Duty(1 << 23, all_due), B: Duty(0, all_due), C: Duty(0, all_due >> 1)}
-    assert active(duties, [Voter(node, node) for node in (A, B, C, D)]) == {A, C, D}
+    assert active_voters(duties, [Voter(node, node) for node in (A, B, C, D)]) == {A, C, D}
 
 
 # ------------------------------------------------------------------ settlement
@@ -171,7 +174,7 @@ def test_an_hour_is_settled_when_none_of_its_reports_can_come_any_more() -> None
     assert SETTLED == 3
     settled = made[1 + SETTLED]
     assert settled.reports == {2: {C: WORKED}}
-    assert settled.tally.hours[-1] == HourCredits.of(
+    assert settled.tally.hours[-1] == EpochCredits.of(
         1,
         (
             (bytes(A), Credit(200, 0)),
@@ -186,8 +189,8 @@ def test_an_hour_is_settled_when_none_of_its_reports_can_come_any_more() -> None
 
 
 def test_who_includes_a_report_earns_a_sixty_fourth_and_of_less_nothing() -> None:
-    small = Included(Work(63, 0, 1_000), bytes(A))
-    one = Included(Work(64, 0, 1_000), bytes(A))
+    small = IncludedReport(Work(63, 0, 1_000), bytes(A))
+    one = IncludedReport(Work(64, 0, 1_000), bytes(A))
     made = after(LASTING, {2: {"reports": {(1, B): small, (1, C): one}}}, 1 + SETTLED, used(B, C))[-1]
     assert dict(made.tally.hours[-1].entries()) == {
         A: Credit(1, 0),
@@ -197,7 +200,7 @@ def test_who_includes_a_report_earns_a_sixty_fourth_and_of_less_nothing() -> Non
 
 
 def test_an_hour_of_a_hundred_times_the_usual_counts_for_one_and_a_half() -> None:
-    captured = {2: {"reports": {(1, node): Included(Work(640_000, 0, 1_000), bytes(D)) for node in (A, B, C)}}}
+    captured = {2: {"reports": {(1, node): IncludedReport(Work(640_000, 0, 1_000), bytes(D)) for node in (A, B, C)}}}
     first = used(A, B, hours=13)  # of the last 24 HOURs, where 12 are half
     made = after(LASTING, captured, 1 + SETTLED, first)[-1]
     counted = dict(made.tally.hours[-1].entries())
@@ -252,7 +255,7 @@ def test_the_expelled_weigh_nothing_whether_nodes_or_pools() -> None:
 def test_members_count_for_their_pool_and_what_it_earned_itself_counts_too() -> None:
     pools = {POOL: PoolRegistration(1, (named(9),), 1, named(9), Address(bytes(20)), (B, C))}
     joining = {node: joins(node, pool=None if node == A else POOL) for node in (A, B, C)}
-    reports = {hour: {(hour, one): Included(WORKED.work, POOL) for one in (A, B, C)} for hour in (2, 3, 4)}
+    reports = {hour: {(hour, one): IncludedReport(WORKED.work, POOL) for one in (A, B, C)} for hour in (2, 3, 4)}
     hours = {0: {"registrations": joining, "pools": pools}} | {hour + 1: {"reports": reports[hour]} for hour in reports}
     made = after(LAW, hours, 4 + SETTLED + 1)  # what they are used to is known in HOUR 4
     assert made[3].registry.entities == {A: A, B: POOL, C: POOL}
@@ -312,7 +315,7 @@ def test_no_other_voters_are_named_while_a_hand_over_is_not_final() -> None:
 
 def test_voters_come_from_the_final_checkpoint_and_the_expelled_leave_at_once() -> None:
     founded = replace(LAW, founders=(A, B, C, D))
-    wider = genesis_checkpoint(founded, founding(founded.founders, {}))
+    wider = genesis_checkpoint(founded, genesis_registry(founded.founders, {}))
     hours: dict[int, dict[str, Any]] = {
         0: {"registrations": {node: joins(node) for node in (A, B, C, D)}},
         1: {"expelled": (bytes(C),)},
@@ -331,13 +334,13 @@ def test_signatory_of_who_is_neither_voter_nor_elector_are_forgotten() -> None:
     era = replace(era, voters=(Voter(A, A),), successors=(Voter(A, A),), electors=(Voter(A, A),), final=era.point)
     later = [era, next_one(LAW, [era]), era]
     before = replace(later[1], hour=5, duties={A: Duty(1, 1), B: Duty(1, 1)})
-    again = roll(LAW, [era, later[1], before], before, happened(before), named(0), named(0))
+    again = next_checkpoint(LAW, [era, later[1], before], before, happened(before), named(0), named(0))
     assert again.duties == {A: Duty(2, 2)}
 
 
 def test_the_difficulty_follows_the_newcomers_of_the_era() -> None:
     law = replace(LAW, difficulty=8, newcomers_wanted=2)
-    first = genesis_checkpoint(law, founding(law.founders, {}))
+    first = genesis_checkpoint(law, genesis_registry(law.founders, {}))
     assert first.difficulty == 8
     came = {node: joins(node) for node in (A, B, D, E, NodeId(named(6)), NodeId(named(7)))}
     made = [first, next_one(law, [first], registrations=came)]
@@ -348,7 +351,7 @@ def test_the_difficulty_follows_the_newcomers_of_the_era() -> None:
 
 def test_a_candidate_is_judged_by_the_hours_that_are_settled_since_it_is_registered() -> None:
     """An HOUR without a report counts as none, but one whose reports may still come does not."""
-    report = Included(Work(100, 0, 900), bytes(A))
+    report = IncludedReport(Work(100, 0, 900), bytes(A))
     hours = {
         hour + 1: {"reports": {(hour, B): report} | ({(hour, C): report} if hour % 2 else {})} for hour in range(9)
     }
@@ -413,8 +416,8 @@ DEEPER: list[tuple[str, Any]] = [
     ("voters", (Voter(A, B), *FULL_ONE.voters[1:])),
     ("justified", {0: GENESIS.block, 3: named(34), 4: named(44)}),
     ("joining", dict(FULL_ONE.joining) | {D: joins(D, era_key=named(1))}),
-    ("reports", {3: FULL_ONE.reports[3], 4: {C: Included(WORKED.work, bytes(B))}}),
-    ("reports", {3: FULL_ONE.reports[3], 4: {C: Included(Work(1, 0, 0), bytes(A))}}),
+    ("reports", {3: FULL_ONE.reports[3], 4: {C: IncludedReport(WORKED.work, bytes(B))}}),
+    ("reports", {3: FULL_ONE.reports[3], 4: {C: IncludedReport(Work(1, 0, 0), bytes(A))}}),
     ("reports", {3: FULL_ONE.reports[3], 5: FULL_ONE.reports[4]}),
     ("duties", dict(FULL_ONE.duties) | {C: Duty(1, 1)}),
     ("misses", dict(FULL_ONE.misses) | {bytes(B): (4, 3)}),

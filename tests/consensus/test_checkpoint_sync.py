@@ -10,17 +10,25 @@ from hypothesis import strategies as st
 
 from consensus.blocks.actions import FetchBlocks, Keep
 from consensus.blocks.block import read_block
-from consensus.blocks.checkpoint import Constitution
+from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.encoding import MalformedError, decode, encode
 from consensus.history import prover
 from consensus.history.ancestry import key_of
-from consensus.history.checkpoint_sync import MAGIC, SECTION_BYTES_MAX, Offered, accept, sections, spell, split
+from consensus.history.checkpoint_sync import (
+    MAGIC,
+    SECTION_BYTES_MAX,
+    VerifiedCheckpoint,
+    accept,
+    encode_sections,
+    sections,
+    split,
+)
 from consensus.history.proof import HAND_OVERS_MAX, PROOF_BYTES_MAX, Finality, HandOver, InvalidProofError, read_proof
 from consensus.history.snapshot import SNAPSHOT_HOURS, VERSION, credits_row
 from consensus.history.succession import NEWEST, Succession, stored_hand_overs, with_hand_overs
 from consensus.ids import Network
 from consensus.machine.participant import ConsensusParticipant
-from consensus.members.tally import HourCredits
+from consensus.members.tally import EpochCredits
 from consensus.params import DEVNET, ERA_LOT
 from consensus.records import pack, unpack
 from tests.consensus.test_participant import STRANGER, again, carried
@@ -50,7 +58,7 @@ class Stay:
         return self.town.up[0]
 
     @property
-    def law(self) -> Constitution:
+    def law(self) -> ConsensusConfig:
         return self.town.law
 
 
@@ -59,7 +67,7 @@ def stay() -> Stay:
     return Stay()
 
 
-def rows_of(offered: Offered) -> dict[Any, bytes]:
+def rows_of(offered: VerifiedCheckpoint) -> dict[Any, bytes]:
     return {(one.table, one.key): one.value or b"" for one in offered.rows}
 
 
@@ -210,7 +218,7 @@ def test_a_snapshot_whose_hour_has_no_block_gets_no_proof_of_another(stay: Stay)
 
 
 def test_a_file_is_its_sections(stay: Stay) -> None:
-    data = b"".join(spell(stay.last))
+    data = b"".join(encode_sections(stay.last))
     assert split(data) == stay.last
     assert data.startswith(b"lucid-checkpoint\x03")
     for cut in (len(MAGIC), len(MAGIC) + 3, len(data) // 2, len(data) - 1):
@@ -238,7 +246,7 @@ def test_a_snapshot_of_another_hour_or_network_is_refused(stay: Stay) -> None:
     with pytest.raises(MalformedError, match="credits that are missing"):
         accept(stay.law, late[:-1], verify)
     with pytest.raises(MalformedError, match="credits that are missing"):
-        accept(stay.law, [*late[:-1], credits_row(HourCredits(9_999))], verify)
+        accept(stay.law, [*late[:-1], credits_row(EpochCredits(9_999))], verify)
     body: Any = decode(late[1][33:])
     wordy = rehashed(
         encode([body[0], [*body[1], body[1][0]], *body[2:]])
@@ -320,7 +328,7 @@ def test_a_file_holds_twenty_years_of_hand_overs_by_the_most_voters(stay: Stay) 
     step = HandOver(Finality(largest, largest), bytes(64 * ERA_LOT))
     assert HAND_OVERS_MAX * len(pack(step)) + (1 << 20) < min(PROOF_BYTES_MAX, SECTION_BYTES_MAX)
     five_years = replace(proof, hand_overs=(step,) * 5 * 52)
-    assert read_proof(split(b"".join(spell([pack(five_years), *stay.last[1:]])))[0]) == five_years
+    assert read_proof(split(b"".join(encode_sections([pack(five_years), *stay.last[1:]])))[0]) == five_years
 
 
 def test_long_proofs_are_stored_without_their_hand_overs_and_offered_whole(

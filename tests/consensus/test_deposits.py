@@ -22,16 +22,16 @@ from consensus.replicas.deposits import (
     Segment,
     challenge,
     discrepancy,
-    passed,
+    prove_segments,
     read_deposit,
     read_receipt,
     receipt_id,
     replica_key,
     segment_count,
-    show,
-    shown,
     signable,
     term,
+    verify_response,
+    verify_segment,
 )
 from consensus.replicas.placement import (
     MEMBERS_MAX,
@@ -237,24 +237,24 @@ def test_every_segment_is_asked_for_about_equally_often() -> None:
 
 
 def test_the_stored_answer_is_shown_and_holds() -> None:
-    parts = show(memoryview(made.REPLICA), [0, 2, 3])
+    parts = prove_segments(memoryview(made.REPLICA), [0, 2, 3])
     for part, stored in zip(parts, STORED["answer"], strict=True):
         assert (part.number, blake3(part.data).hexdigest()) == (stored["number"], stored["bytes"])
         assert [one.hex() for one in part.proof] == stored["proof"]
-        assert shown(RECEIPT.root, RECEIPT.size, part)
+        assert verify_segment(RECEIPT.root, RECEIPT.size, part)
 
 
 @pytest.mark.parametrize("number", [-1, 4, 1 << 40])
 def test_a_segment_that_is_not_there_is_not_shown(number: int) -> None:
     with pytest.raises(IndexError):
-        show(made.REPLICA, [number])
-    assert not shown(RECEIPT.root, made.SIZE, Segment(number, b"", ()))
+        prove_segments(made.REPLICA, [number])
+    assert not verify_segment(RECEIPT.root, made.SIZE, Segment(number, b"", ()))
 
 
 @given(st.data())
 def test_a_segment_with_anything_changed_does_not_hold(data: st.DataObject) -> None:
     number = data.draw(st.integers(0, 3))
-    (part,) = show(made.REPLICA, [number])
+    (part,) = prove_segments(made.REPLICA, [number])
     at, bit = data.draw(st.integers(0, len(part.data) - 1)), data.draw(st.integers(0, 7))
     flipped = bytearray(part.data)
     flipped[at] ^= 1 << bit
@@ -268,21 +268,21 @@ def test_a_segment_with_anything_changed_does_not_hold(data: st.DataObject) -> N
         *[part._replace(number=other) for other in range(-1, 6) if other != number],
     ]
     for one in wrong:
-        assert not shown(RECEIPT.root, made.SIZE, one)
-    assert not shown(made.ROOTS[0], made.SIZE, part)
-    assert not shown(RECEIPT.root, made.SIZE + 1, part) or number < 3  # the size binds the last segment,
-    assert not shown(RECEIPT.root, made.SIZE + SEGMENT, part)  # and their number all
+        assert not verify_segment(RECEIPT.root, made.SIZE, one)
+    assert not verify_segment(made.ROOTS[0], made.SIZE, part)
+    assert not verify_segment(RECEIPT.root, made.SIZE + 1, part) or number < 3  # the size binds the last segment,
+    assert not verify_segment(RECEIPT.root, made.SIZE + SEGMENT, part)  # and their number all
 
 
 def test_an_answer_passes_whole_and_in_order_only() -> None:
     asked = challenge(NETWORK, SEED, receipt_id(RECEIPT), 5, made.SIZE)
-    answer = show(made.REPLICA, asked)
-    assert passed(RECEIPT.root, made.SIZE, asked, answer)
-    assert not passed(RECEIPT.root, made.SIZE, asked, answer[:-1])
-    assert not passed(RECEIPT.root, made.SIZE, asked, answer[::-1])
-    assert not passed(RECEIPT.root, made.SIZE, asked, (*answer, answer[0]))
-    assert not passed(made.ROOTS[2], made.SIZE, asked, answer)
-    assert not passed(RECEIPT.root, made.SIZE, asked, ())
+    answer = prove_segments(made.REPLICA, asked)
+    assert verify_response(RECEIPT.root, made.SIZE, asked, answer)
+    assert not verify_response(RECEIPT.root, made.SIZE, asked, answer[:-1])
+    assert not verify_response(RECEIPT.root, made.SIZE, asked, answer[::-1])
+    assert not verify_response(RECEIPT.root, made.SIZE, asked, (*answer, answer[0]))
+    assert not verify_response(made.ROOTS[2], made.SIZE, asked, answer)
+    assert not verify_response(RECEIPT.root, made.SIZE, asked, ())
 
 
 REGISTRY = made.REGISTRY

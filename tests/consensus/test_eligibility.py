@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import NodeId
-from consensus.rewards.eligibility import Attendance, electorate, shortcoming
+from consensus.rewards.eligibility import Attendance, electorate, ineligibility_reason
 from consensus.rewards.reward import LUCID
 
 MONTH_HOURS = 720
@@ -38,7 +38,7 @@ attendances = st.builds(
     ],
 )
 def test_who_may_vote_and_why_not(since: int, uptime: tuple[int, ...], earned: int, reason: str | None) -> None:
-    assert shortcoming(Attendance(NODE, since, uptime, earned), 10, MONTH_HOURS) == reason
+    assert ineligibility_reason(Attendance(NODE, since, uptime, earned), 10, MONTH_HOURS) == reason
 
 
 def test_nobody_votes_in_a_networks_first_three_months_and_founders_may_in_the_fourth() -> None:
@@ -48,7 +48,7 @@ def test_nobody_votes_in_a_networks_first_three_months_and_founders_may_in_the_f
 
 def test_an_attendance_of_another_number_of_months_is_refused() -> None:
     with pytest.raises(ValueError, match="3 payout periods"):
-        shortcoming(Attendance(NODE, 0, (FULL,), LUCID), 10, MONTH_HOURS)
+        ineligibility_reason(Attendance(NODE, 0, (FULL,), LUCID), 10, MONTH_HOURS)
 
 
 @given(st.lists(attendances, max_size=8), st.integers(2, 12), st.data())

@@ -14,9 +14,9 @@ from consensus.rewards.facts import (
     NOBODY,
     REWARD,
     VOTERS,
+    BlockReward,
     Facts,
-    Listed,
-    Minting,
+    ListCommitment,
     credits_entries,
     facts_leaves,
     facts_proof,
@@ -31,13 +31,13 @@ from tests.examples import examples
 NUMBERS = st.one_of(st.integers(0, 3), st.integers(0, 2**256 - 1))
 HASHES = st.binary(min_size=32, max_size=32).map(Digest)
 ADDRESSES = st.binary(min_size=20, max_size=20).map(Address)
-LISTS = st.builds(Listed, NUMBERS, HASHES, NUMBERS)
-FACTS = st.builds(Facts, HASHES, st.builds(Minting, NUMBERS, ADDRESSES, NUMBERS), LISTS, LISTS)
+LISTS = st.builds(ListCommitment, NUMBERS, HASHES, NUMBERS)
+FACTS = st.builds(Facts, HASHES, st.builds(BlockReward, NUMBERS, ADDRESSES, NUMBERS), LISTS, LISTS)
 SAID = Facts(
     Digest(b"b" * 32),
-    Minting(7, Address(b"p" * 20), 50),
-    Listed(3, Digest(b"c" * 32), 9),
-    Listed(1, Digest(b"v" * 32), 4),
+    BlockReward(7, Address(b"p" * 20), 50),
+    ListCommitment(3, Digest(b"c" * 32), 9),
+    ListCommitment(1, Digest(b"v" * 32), 4),
 )
 NONE = Digest(bytes(32))
 
@@ -126,7 +126,7 @@ def test_what_is_no_word_of_a_contracts_is_refused(wrong: Facts) -> None:
 
 def test_the_largest_numbers_and_nobody_are_words() -> None:
     most = (1 << 256) - 1
-    facts = SAID._replace(reward=Minting(most, NOBODY, most))
+    facts = SAID._replace(reward=BlockReward(most, NOBODY, most))
     assert facts_root(facts) == top([hashed(0, data) for data in spelled(facts)])
 
 

@@ -14,16 +14,16 @@ from consensus.blocks.finality import (
     SignedVote,
     Vote,
     Voter,
-    contradict,
-    era_lot,
+    eligible_voters,
     is_quorum,
-    may_vote,
     next_electors,
     read_vote,
+    select_era_voters,
     sign_vote,
     vote_signable,
     vote_slot,
     voters_root,
+    votes_conflict,
 )
 from consensus.encoding import MalformedError, decode
 from consensus.ids import Digest, NodeId
@@ -59,20 +59,20 @@ votes = st.builds(
 
 def test_two_votes_of_one_hour_contradict_and_one_does_not_contradict_itself() -> None:
     one = vote(3, 4)
-    assert not contradict(one, one)
+    assert not votes_conflict(one, one)
     for other in (vote(2, 4), vote(3, 4, head=1), vote(3, 4, block=1)):
-        assert contradict(one, other)
-        assert contradict(other, one)
-        assert not contradict(one, replace(other, voter=OTHER))
+        assert votes_conflict(one, other)
+        assert votes_conflict(other, one)
+        assert not votes_conflict(one, replace(other, voter=OTHER))
 
 
 def test_a_vote_that_surrounds_another_contradicts_it_and_one_that_follows_does_not() -> None:
     inner = vote(3, 4)
-    assert contradict(inner, vote(2, 5))
-    assert contradict(vote(2, 5), inner)
+    assert votes_conflict(inner, vote(2, 5))
+    assert votes_conflict(vote(2, 5), inner)
     for honest in (vote(3, 5), vote(4, 5), vote(5, 9), vote(2, 3), vote(0, 1)):
-        assert not contradict(inner, honest)
-        assert not contradict(honest, inner)
+        assert not votes_conflict(inner, honest)
+        assert not votes_conflict(honest, inner)
 
 
 @given(votes, votes)
@@ -80,7 +80,7 @@ def test_contradiction_is_symmetric_and_is_what_the_rule_says(one: Vote, other: 
     (s1, t1), (s2, t2) = ((each.source_hour, each.target_hour) for each in (one, other))
     surrounds = s1 < s2 < t2 < t1 or s2 < s1 < t1 < t2
     by_rule = one.voter == other.voter and ((t1 == t2 and one != other) or surrounds)
-    assert contradict(one, other) == contradict(other, one) == by_rule
+    assert votes_conflict(one, other) == votes_conflict(other, one) == by_rule
 
 
 # ------------------------------------------------------------------ quorums
@@ -174,16 +174,18 @@ def test_who_may_vote_was_there_long_enough_was_up_and_worked() -> None:
     founder = candidate(9, registered=0, uptime=0, work=0)
     able = [candidate(1), candidate(2, uptime=800), candidate(3, work=25), candidate(4, registered=721)]
     unable = [candidate(5, registered=719), candidate(6, uptime=799), candidate(7, work=24)]
-    found = may_vote([*unable, founder, *able], [founder.node], MAINNET)
+    found = eligible_voters([*unable, founder, *able], [founder.node], MAINNET)
     assert found == [NodeId(named(number)) for number in (4, 1, 2, 3, 9)]
-    assert may_vote([*unable, founder, *able], [], MAINNET) == found[:-1]
-    assert may_vote([], [founder.node], MAINNET) == []
+    assert eligible_voters([*unable, founder, *able], [], MAINNET) == found[:-1]
+    assert eligible_voters([], [founder.node], MAINNET) == []
 
 
 def test_the_median_is_the_lower_of_two() -> None:
     works = [candidate(1, work=4), candidate(2, work=16), candidate(3, work=17), candidate(4, work=100)]
-    assert may_vote(works, [], MAINNET) == [one.node for one in works]
-    assert may_vote([*works, candidate(5, work=100)], [], MAINNET) == [NodeId(named(number)) for number in (2, 3, 4, 5)]
+    assert eligible_voters(works, [], MAINNET) == [one.node for one in works]
+    assert eligible_voters([*works, candidate(5, work=100)], [], MAINNET) == [
+        NodeId(named(number)) for number in (2, 3, 4, 5)
+    ]
 
 
 pool_of_nodes = [NodeId(named(number)) for number in range(24)]
@@ -229,15 +231,15 @@ def test_who_is_there_or_expelled_takes_up_no_place_of_those_who_join() -> None:
 
 def test_an_era_has_all_electors_or_512_by_lot_in_any_order() -> None:
     few, many = voters(ERA_LOT), voters(ERA_LOT + 100)
-    assert era_lot(few[::-1], NETWORK, named(0)) == tuple(few)
-    drawn = era_lot(many, NETWORK, named(0))
+    assert select_era_voters(few[::-1], NETWORK, named(0)) == tuple(few)
+    drawn = select_era_voters(many, NETWORK, named(0))
     assert len({*drawn}) == ERA_LOT
     assert [*drawn] == sorted(drawn)
     assert {*drawn} < {*many}
-    assert era_lot(many[::-1], NETWORK, named(0)) == drawn
+    assert select_era_voters(many[::-1], NETWORK, named(0)) == drawn
     lots = sorted(many, key=lambda voter: blake3(b"lucid/lot/v1" + NETWORK + named(0) + voter.node).digest())
     assert {*drawn} == {*lots[:ERA_LOT]}
-    others = era_lot(many, NETWORK, named(1))
+    others = select_era_voters(many, NETWORK, named(1))
     assert others != drawn
     assert 400 < len({*drawn} & {*others}) < 460  # 512²/612 = 428
 

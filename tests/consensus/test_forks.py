@@ -6,9 +6,9 @@ from typing import NamedTuple
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.blocks.checkpoint import Happened
+from consensus.blocks.checkpoint import EpochChanges
 from consensus.blocks.finality import Point
-from consensus.blocks.forks import Tree
+from consensus.blocks.forks import BlockTree
 from consensus.blocks.state import State
 from consensus.ids import Digest, NodeId
 from consensus.params import SERVER_RANK
@@ -23,7 +23,7 @@ def block(number: int, rank: int = 0, justified: Point | None = None) -> State:
     """The state after a block that is named by a number."""
     point = Point(0, ROOT) if justified is None else justified
     return replace(
-        GENESIS, id=named(number), rank=rank, happened=Happened({point.hour: point.block}, GENESIS.happened.final)
+        GENESIS, id=named(number), rank=rank, happened=EpochChanges({point.hour: point.block}, GENESIS.happened.final)
     )
 
 
@@ -36,9 +36,9 @@ class Plan(NamedTuple):
     late: bool
 
 
-def planted(*plans: Plan) -> tuple[Tree, list[Digest]]:
+def planted(*plans: Plan) -> tuple[BlockTree, list[Digest]]:
     """The tree of a plan, and its blocks' names; the first is the root's."""
-    tree, names = Tree(GENESIS), [ROOT]
+    tree, names = BlockTree(GENESIS), [ROOT]
     for plan in plans:
         parent = names[plan.parent % len(names)]
         tree.add(block(plan.name, plan.rank), parent, is_late=plan.late)
@@ -46,7 +46,7 @@ def planted(*plans: Plan) -> tuple[Tree, list[Digest]]:
     return tree, names
 
 
-def chain(tree: Tree, *numbers: int, parent: Digest = ROOT) -> None:
+def chain(tree: BlockTree, *numbers: int, parent: Digest = ROOT) -> None:
     for number in numbers:
         tree.add(block(number), parent, is_late=False)
         parent = named(number)
@@ -56,7 +56,7 @@ def chain(tree: Tree, *numbers: int, parent: Digest = ROOT) -> None:
 
 
 def test_a_tree_without_a_fork_has_its_last_block_as_head() -> None:
-    tree = Tree(GENESIS)
+    tree = BlockTree(GENESIS)
     assert tree.head({}) == GENESIS
     chain(tree, 1, 2, 3)
     assert tree.head({}).id == named(3)
@@ -71,13 +71,13 @@ def test_a_tree_without_a_fork_has_its_last_block_as_head() -> None:
 
 
 def test_weight_comes_before_length_and_length_before_rank_and_rank_before_the_name() -> None:
-    tree = Tree(GENESIS)
+    tree = BlockTree(GENESIS)
     chain(tree, 1, 2, 3)
     chain(tree, 9)
     assert tree.head({}).id == named(3)
     assert tree.head({VOTERS[0]: named(9)}).id == named(9)
     assert tree.head({VOTERS[0]: named(9), VOTERS[1]: named(1)}).id == named(3)
-    ranked = Tree(GENESIS)
+    ranked = BlockTree(GENESIS)
     ranked.add(block(1, rank=2), ROOT, is_late=False)
     ranked.add(block(2, rank=1), ROOT, is_late=False)
     ranked.add(block(3, rank=1), ROOT, is_late=False)
@@ -85,20 +85,20 @@ def test_weight_comes_before_length_and_length_before_rank_and_rank_before_the_n
 
 
 def test_a_block_that_came_late_counts_behind_the_servers() -> None:
-    tree = Tree(GENESIS)
+    tree = BlockTree(GENESIS)
     tree.add(block(1, rank=0), ROOT, is_late=True)
     tree.add(block(2, rank=SERVER_RANK), ROOT, is_late=False)
     assert tree.head({}).id == named(2)
     tree.add(block(0, rank=SERVER_RANK), ROOT, is_late=True)
     assert tree.head({}).id == named(2)
-    only_late = Tree(GENESIS)
+    only_late = BlockTree(GENESIS)
     only_late.add(block(5, rank=0), ROOT, is_late=True)
     only_late.add(block(4, rank=6), ROOT, is_late=True)
     assert only_late.head({}).id == named(4)  # late ones are alike: the lower name
 
 
 def test_votes_of_the_expelled_and_for_unknown_blocks_count_nothing() -> None:
-    tree = Tree(GENESIS)
+    tree = BlockTree(GENESIS)
     chain(tree, 1)
     chain(tree, 2)
     votes = {VOTERS[0]: named(2), VOTERS[1]: named(77)}
@@ -108,14 +108,14 @@ def test_votes_of_the_expelled_and_for_unknown_blocks_count_nothing() -> None:
 
 
 def test_a_vote_for_a_block_counts_for_all_below_it() -> None:
-    tree = Tree(GENESIS)
+    tree = BlockTree(GENESIS)
     chain(tree, 5, 6)
     chain(tree, 1, 2, 3)
     assert tree.head({VOTERS[0]: named(6), VOTERS[1]: named(2), VOTERS[2]: named(5)}).id == named(6)
 
 
 def test_votes_high_up_on_a_branch_outweigh_fewer_at_its_foot() -> None:
-    tree = Tree(GENESIS)
+    tree = BlockTree(GENESIS)
     chain(tree, 1, 2)
     chain(tree, 5, 6, 7)
     assert tree.head({VOTERS[0]: named(1), VOTERS[1]: named(7), VOTERS[2]: named(6)}).id == named(7)
@@ -124,7 +124,7 @@ def test_votes_high_up_on_a_branch_outweigh_fewer_at_its_foot() -> None:
 
 def test_the_longer_of_two_branches_wins_at_every_length() -> None:
     for length in range(1, 6):
-        tree = Tree(GENESIS)
+        tree = BlockTree(GENESIS)
         chain(tree, *range(10, 10 + length))
         chain(tree, *range(20, 21 + length))
         assert tree.head({}).id == named(20 + length)
@@ -134,7 +134,7 @@ def test_the_longer_of_two_branches_wins_at_every_length() -> None:
 
 
 def test_the_highest_justified_checkpoint_is_taken_and_of_two_the_lower_name() -> None:
-    tree = Tree(GENESIS)
+    tree = BlockTree(GENESIS)
     chain(tree, 1, 2)
     chain(tree, 7)
     assert tree.justify() == Point(0, ROOT)
@@ -151,7 +151,7 @@ def test_the_highest_justified_checkpoint_is_taken_and_of_two_the_lower_name() -
 
 
 def test_the_tree_of_a_final_block_starts_from_it_while_what_it_knows_as_justified_lies_before() -> None:
-    tree = Tree(block(5, justified=Point(3, named(2))))
+    tree = BlockTree(block(5, justified=Point(3, named(2))))
     assert tree.head({}).id == named(5)
     chain(tree, 6, parent=named(5))
     assert tree.justify() == Point(3, named(2))
@@ -222,7 +222,7 @@ def test_pruning_keeps_exactly_what_is_on_top_of_the_final_block(
 
 
 def test_a_final_checkpoint_of_another_history_changes_nothing() -> None:
-    tree = Tree(GENESIS)
+    tree = BlockTree(GENESIS)
     chain(tree, 1, 2)
     assert tree.prune(Point(3, named(99))) == []
     assert tree.prune(Point(0, ROOT)) == []
@@ -230,7 +230,7 @@ def test_a_final_checkpoint_of_another_history_changes_nothing() -> None:
 
 
 def test_the_root_made_final_once_more_changes_nothing() -> None:
-    tree = Tree(block(5, justified=Point(3, named(2))))
+    tree = BlockTree(block(5, justified=Point(3, named(2))))
     chain(tree, 6, parent=named(5))
     assert tree.prune(Point(4, named(5))) == []
     assert tree.justified == Point(3, named(2))
@@ -238,7 +238,7 @@ def test_the_root_made_final_once_more_changes_nothing() -> None:
 
 
 def test_pruning_keeps_the_justified_checkpoint_if_it_is_on_top_of_the_final_one() -> None:
-    tree = Tree(GENESIS)
+    tree = BlockTree(GENESIS)
     chain(tree, 1, 2)
     chain(tree, 7)
     tree.add(block(3, justified=Point(4, named(2))), named(2), is_late=False)

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from consensus.blocks.block import BlockBody
-from consensus.blocks.checkpoint import Included
+from consensus.blocks.checkpoint import IncludedReport
 from consensus.blocks.finality import sign_vote
 from consensus.blocks.inclusion import (
     InvalidBlockError,
@@ -45,10 +45,10 @@ def test_a_report_may_be_included_from_the_end_of_its_hour_for_so_many_slots() -
     for slot in range(1, 20):
         state = V.at(V.genesis, slot)
         found[slot] = check_report(V.rules, state, slot, V.report(V.at(V.genesis, 4), 1, 0)) if slot >= 4 else None
-    good = {slot for slot, seen in found.items() if isinstance(seen, Included)}
+    good = {slot for slot, seen in found.items() if isinstance(seen, IncludedReport)}
     assert good == {*range(8, 8 + LASTING.report_slots)}
     assert {seen for seen in found.values() if isinstance(seen, Reason)} == {Reason.OUT_OF_TIME}
-    assert found[8] == Included(FULL, b"")
+    assert found[8] == IncludedReport(FULL, b"")
 
 
 def test_a_vote_is_checked_against_the_checkpoint_that_it_is_for() -> None:

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from consensus.blocks.actions import (
     BeginsLater,
     BuildPayload,
-    Doing,
+    ConsensusAction,
     DoubleHeard,
     DutyDone,
     ExecutePayload,
@@ -29,10 +29,10 @@ from consensus.blocks.actions import (
     Wake,
 )
 from consensus.blocks.block import Block, BlockBody, block_id, read_block, sign_header
-from consensus.blocks.checkpoint import Checkpoint, Constitution, roll
+from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig, next_checkpoint
 from consensus.blocks.finality import SignedVote, read_vote, sign_vote
 from consensus.blocks.inclusion import Rules
-from consensus.blocks.payload import terms_of
+from consensus.blocks.payload import payload_attributes
 from consensus.blocks.state import State
 from consensus.blocks.transition import extend
 from consensus.history import catchup
@@ -43,14 +43,14 @@ from consensus.machine import participant
 from consensus.machine.intake import WAITING_MAX
 from consensus.machine.orphans import EARLY_MAX, ORPHANS_MAX
 from consensus.machine.participant import (
+    INVALID_PAYLOAD,
     REMEMBERED_MAX,
-    SERVED,
-    UNPAYABLE,
+    SERVED_CACHE_BLOCKS,
     ConsensusParticipant,
 )
 from consensus.machine.signatory import SILENCE
 from consensus.machine.signing_journal import SigningJournal
-from consensus.machine.state_cache import EMPTY_HOURS, EMPTY_PAUSE_MS, FOLLOWED_MAX, Conclusions
+from consensus.machine.state_cache import EMPTY_HOURS, EMPTY_PAUSE_MS, FOLLOWED_MAX, StateCache
 from consensus.members.admission import SignedRegistration
 from consensus.params import DEVNET, EARLY_MS, OMISSION_SLOTS, SERVER_RANK, Params
 from consensus.reasons import Acceptance, Reason
@@ -84,9 +84,9 @@ def observer(town: Town, rules: Rules | None = None) -> ConsensusParticipant:
     return made
 
 
-def carried(town: Town, participant: ConsensusParticipant, doing: list[Doing]) -> list[Doing]:
+def carried(town: Town, participant: ConsensusParticipant, doing: list[ConsensusAction]) -> list[ConsensusAction]:
     """Payloads are valid; all else that follows."""
-    out: list[Doing] = []
+    out: list[ConsensusAction] = []
     waiting = [*doing]
     while waiting:
         one = waiting.pop(0)
@@ -97,7 +97,9 @@ def carried(town: Town, participant: ConsensusParticipant, doing: list[Doing]) -
     return out
 
 
-def hear(town: Town, participant: ConsensusParticipant, topic: Topic, record: Any) -> tuple[Acceptance, list[Doing]]:
+def hear(
+    town: Town, participant: ConsensusParticipant, topic: Topic, record: Any
+) -> tuple[Acceptance, list[ConsensusAction]]:
     data = record if isinstance(record, bytes) else pack(record)
     heard, doing = participant.on_record(town.now, topic, data, STRANGER)
     return heard, carried(town, participant, doing)
@@ -294,7 +296,9 @@ def test_who_answers_with_what_is_known_is_asked_on_only_while_that_leads_furthe
     me = observer(town)
     blocks = unpack(BlockAnswer, town.up[0].participant.serve_blocks(pack_question(town))).blocks
     once, twice = pack(BlockAnswer(blocks[:3])), pack(BlockAnswer(blocks[:5]))
-    assert me.on_sync_response(town.now, STRANGER, once)[1] == [FetchBlocks(STRANGER, me.block_locator(block_name(blocks[2])))]
+    assert me.on_sync_response(town.now, STRANGER, once)[1] == [
+        FetchBlocks(STRANGER, me.block_locator(block_name(blocks[2])))
+    ]
     assert me.on_sync_response(town.now, STRANGER, once) == (Acceptance.ACCEPT, [])
     assert len(me.on_sync_response(town.now, STRANGER, once)[1]) == 1
     assert len(me.on_sync_response(town.now, STRANGER, twice)[1]) == 1
@@ -346,11 +350,11 @@ def test_a_payload_that_comes_after_another_block_or_after_its_slot_is_not_signe
     town.run(5, into=100)
     me = town.up[0].participant
     head, state = me.head(), me.next()[0]
-    builds: list[Doing] = []
+    builds: list[ConsensusAction] = []
     for _ in range(3):
         builds += me.wake(town.now, ("propose", 5, SERVER_RANK))
     first, second, third = (one.call for one in builds if isinstance(one, BuildPayload))
-    assert builds[0] == BuildPayload(first, terms_of(state, 5, me.own.node), state)  # type: ignore[union-attr]
+    assert builds[0] == BuildPayload(first, payload_attributes(state, 5, me.own.node), state)  # type: ignore[union-attr]
     assert builds[0].terms[:3] == (head.payload, 5, state.seed)
     hear(town, me, Topic.BLOCKS, a_block(town, me, 5, 0))
     assert me.head().slot == 5
@@ -358,7 +362,11 @@ def test_a_payload_that_comes_after_another_block_or_after_its_slot_is_not_signe
     assert me.wake(town.now, ("propose", 5, SERVER_RANK)) == []
     me._building[first] = me.next()[0], 5, SERVER_RANK
     me.wake(Millis(BEGAN + 6 * SLOT), ("slot", 6))
-    assert me.on_payload_built(town.now, second, Digest(EMPTY), b"") == me.on_payload_built(town.now, first, Digest(EMPTY), b"") == []
+    assert (
+        me.on_payload_built(town.now, second, Digest(EMPTY), b"")
+        == me.on_payload_built(town.now, first, Digest(EMPTY), b"")
+        == []
+    )
     assert me.on_payload_built(town.now, third, Digest(EMPTY), b"") == []
 
 
@@ -386,7 +394,7 @@ def test_a_block_with_an_invalid_payload_is_refused_once_executed_and_at_once_af
     assert heard is Acceptance.ACCEPT
     assert isinstance(wish, ExecutePayload)
     assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.IGNORE, [])  # being executed
-    refused = [Told(RecordRefused(Topic.BLOCKS, UNPAYABLE))]
+    refused = [Told(RecordRefused(Topic.BLOCKS, INVALID_PAYLOAD))]
     assert me.on_payload_executed(town.now, wish.call, valid=False) == refused
     assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.REJECT, refused)
     assert kept(me) == before
@@ -463,11 +471,11 @@ def test_a_machine_that_slept_does_nothing_of_what_was_due() -> None:
 def test_a_network_that_stood_still_for_long_is_followed_in_pieces_and_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
     rolled: list[int] = []
 
-    def counted(law: Constitution, recent: Sequence[Checkpoint], *rest: Any) -> Checkpoint:
+    def counted(law: ConsensusConfig, recent: Sequence[Checkpoint], *rest: Any) -> Checkpoint:
         rolled.append(recent[-1].hour)
-        return roll(law, recent, *rest)
+        return next_checkpoint(law, recent, *rest)
 
-    monkeypatch.setattr("consensus.blocks.state.roll", counted)
+    monkeypatch.setattr("consensus.blocks.state.next_checkpoint", counted)
     town = Town(3)
     town.run(4 * LASTING.hour_slots)
     vote = town.up[0].spread(Topic.VOTES)[-1]
@@ -501,7 +509,7 @@ def test_a_network_that_stood_still_for_long_is_followed_in_pieces_and_goes_on(m
 
 def test_of_the_ways_that_were_followed_the_last_ones_are_remembered() -> None:
     town = Town(1)
-    me = Conclusions(town.rules)
+    me = StateCache(town.rules)
     for number in range(FOLLOWED_MAX + 3):
         branch = replace(town.village.genesis, id=Digest(bytes([number]) * 32))
         me.approach(branch, 2 * LASTING.hour_slots)
@@ -717,7 +725,7 @@ def test_rows_of_other_branches_are_left_alone() -> None:
     made = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, rows)
     made.start(town.now)
     assert made.head().slot == middle[0] - 1
-    assert len(town.up[1].participant._bytes) <= SERVED
+    assert len(town.up[1].participant._bytes) <= SERVED_CACHE_BLOCKS
 
 
 # ---------------------------------------------------------------------- hostile peers
@@ -983,7 +991,9 @@ def test_one_who_proposes_twice_is_expelled_and_a_third_block_is_not_spread() ->
     assert heard == [Acceptance.ACCEPT, Acceptance.ACCEPT, Acceptance.IGNORE, Acceptance.IGNORE]
     assert {*me.pools.double_proposals} == {twice[0].header.entity}
     third = pack(twice[2])
-    assert carried(town, me, me.on_sync_response(town.now, STRANGER, pack(BlockAnswer((third,))))[1])  # asked for, it is taken
+    assert carried(
+        town, me, me.on_sync_response(town.now, STRANGER, pack(BlockAnswer((third,))))[1]
+    )  # asked for, it is taken
     for dweller in town.up.values():
         for block in twice[:2]:
             town.give(dweller, Topic.BLOCKS, pack(block), STRANGER)

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.blocks.block import FIRST, BlockBody
-from consensus.blocks.payload import PayloadTerms, facts_of, payout_of, terms_of
-from consensus.blocks.state import left_open
+from consensus.blocks.block import GENESIS_PAYLOAD, BlockBody
+from consensus.blocks.payload import PayloadAttributes, facts_of, payload_attributes, payout_of
+from consensus.blocks.state import pending_state_value
 from consensus.ids import Address, Digest
 from consensus.members.registry import Member, Pool, registry_of
 from consensus.replicas.session_events import BUSY, IDLE, is_busy
-from consensus.rewards.facts import NOBODY, REWARD, Minting, facts_leaves, facts_root
+from consensus.rewards.facts import NOBODY, REWARD, BlockReward, facts_leaves, facts_root
 from tests.consensus.reference import is_fact
 from tests.consensus.worlds import Village, key, named
 
@@ -27,17 +27,17 @@ def test_a_payload_follows_that_of_its_parent_and_its_publisher_is_paid_where_it
     village = Village(2)
     first = village.after(village.genesis, 1)
     state = village.at(first, 2)
-    assert village.genesis.payload == FIRST
+    assert village.genesis.payload == GENESIS_PAYLOAD
     assert first.payload == village.block(village.genesis, 1).header.payload
-    founder = terms_of(state, 2, village.nodes[1])
-    assert founder == PayloadTerms(first.payload, 2, state.seed, NOBODY, facts_root(facts_of(state)), (), None, ())
+    founder = payload_attributes(state, 2, village.nodes[1])
+    assert founder == PayloadAttributes(first.payload, 2, state.seed, NOBODY, facts_root(facts_of(state)), (), None, ())
     paid, shared = Address(b"\1" * 20), Address(b"\2" * 20)
     member = Member(village.nodes[1], village.nodes[1], named(1), named(1), paid, 0, 0)
     registry = registry_of(1, [member], {b"pool": Pool((), 1, b"", shared)})
     later = replace(state, recent=(replace(state.checkpoint, registry=registry),))
-    assert terms_of(later, 2, village.nodes[1]).recipient == paid
-    assert terms_of(later, 2, b"pool").recipient == shared
-    assert terms_of(later, 2, village.nodes[0]).recipient == NOBODY
+    assert payload_attributes(later, 2, village.nodes[1]).recipient == paid
+    assert payload_attributes(later, 2, b"pool").recipient == shared
+    assert payload_attributes(later, 2, village.nodes[0]).recipient == NOBODY
 
 
 def test_who_registers_is_granted_coins_by_the_next_block_and_by_no_other() -> None:
@@ -46,10 +46,10 @@ def test_who_registers_is_granted_coins_by_the_next_block_and_by_no_other() -> N
     signed = village.registration(village.at(first, 2), 5)
     with_it = village.after(first, 2, BlockBody(registrations=(signed,)))
     assert with_it.granted == (signed.registration.address,)
-    assert terms_of(village.at(with_it, 5), 5, village.nodes[0]).grants == with_it.granted
+    assert payload_attributes(village.at(with_it, 5), 5, village.nodes[0]).grants == with_it.granted
     assert village.after(with_it, 5).granted == ()
-    assert left_open(with_it) != left_open(replace(with_it, granted=()))
-    assert left_open(with_it) != left_open(replace(with_it, payload=named(3)))
+    assert pending_state_value(with_it) != pending_state_value(replace(with_it, granted=()))
+    assert pending_state_value(with_it) != pending_state_value(replace(with_it, payload=named(3)))
     assert key(5).public == signed.registration.node
 
 
@@ -61,13 +61,13 @@ def test_a_block_is_worth_what_the_next_one_mints_with_a_proof_that_leads_to_its
     first = village.after(village.genesis, 1)
     assert (first.payout, first.minted) == (None, 0)  # founders have no address yet
     known = replace(village.at(first, 2), recent=(replace(first.checkpoint, registry=registry_of(0, members, {})),))
-    assert payout_of(known, 2, server, server, ()) == Minting(2, paid, 2)
-    assert payout_of(known, 2, other, server, ()) == Minting(2, paid, 1)
-    assert payout_of(replace(known, minted=10**18), 2, server, server, ()) == Minting(2, paid, 1)
-    after = replace(known, payout=Minting(1, paid, 2))
-    terms = terms_of(after, 2, other)
+    assert payout_of(known, 2, server, server, ()) == BlockReward(2, paid, 2)
+    assert payout_of(known, 2, other, server, ()) == BlockReward(2, paid, 1)
+    assert payout_of(replace(known, minted=10**18), 2, server, server, ()) == BlockReward(2, paid, 1)
+    after = replace(known, payout=BlockReward(1, paid, 2))
+    terms = payload_attributes(after, 2, other)
     assert terms.payout == after.payout
-    told, other_way = facts_of(after), facts_of(replace(after, payout=Minting(1, paid, 3)))
+    told, other_way = facts_of(after), facts_of(replace(after, payout=BlockReward(1, paid, 3)))
     assert is_fact(terms.root, REWARD, facts_leaves(told)[REWARD], [*map(Digest, terms.siblings)])
     assert not is_fact(terms.root, REWARD, facts_leaves(other_way)[REWARD], [*map(Digest, terms.siblings)])
-    assert left_open(after) != left_open(known) != left_open(replace(known, minted=1))
+    assert pending_state_value(after) != pending_state_value(known) != pending_state_value(replace(known, minted=1))

@@ -15,10 +15,10 @@ from consensus.blocks.block import (
     SignedHeader,
     sign_header,
 )
-from consensus.blocks.finality import DoubleVote, SignedVote, Vote, contradict, sign_vote
+from consensus.blocks.finality import DoubleVote, SignedVote, Vote, sign_vote, votes_conflict
 from consensus.blocks.state import State
 from consensus.ids import Address, NodeId
-from consensus.machine.pools import VOTES_KEPT, Pools
+from consensus.machine.pools import VOTES_KEPT, RecordPools
 from consensus.members.admission import PoolRegistration, SignatureList, SignedPool, pool_id, pool_signable
 from consensus.params import DEVNET, OMISSION_SLOTS, UNCLE_SLOTS
 from consensus.signing import KeyPair
@@ -59,7 +59,7 @@ def named_pool(era: int, *signers: KeyPair) -> tuple[SignedPool, bytes]:
 
 
 def test_each_thing_is_new_once_even_if_it_is_the_same_object() -> None:
-    pools = Pools()
+    pools = RecordPools()
     state = WORLD.at(WORLD.genesis, 9)
     report = WORLD.report(state, 0, 0)
     registration = WORLD.registration(state, 7)
@@ -78,7 +78,7 @@ def test_each_thing_is_new_once_even_if_it_is_the_same_object() -> None:
 
 def test_two_votes_that_contradict_each_other_are_evidence_whichever_comes_first() -> None:
     for first, second in ((voted(3, 4), voted(3, 4, head=1)), (voted(2, 5), voted(3, 4)), (voted(3, 4), voted(2, 5))):
-        pools = Pools()
+        pools = RecordPools()
         assert pools.add_vote(first)
         pools.add_vote(second)
         assert pools.double_votes == {first.vote.voter: DoubleVote(first, second)}
@@ -90,17 +90,17 @@ def test_two_votes_that_contradict_each_other_are_evidence_whichever_comes_first
 def test_evidence_is_kept_for_just_those_who_contradicted_themselves(
     plan: list[tuple[int, int, int, int]],
 ) -> None:
-    pools, given_ = Pools(), [voted(source, source + more, head, voter) for source, more, head, voter in plan]
+    pools, given_ = RecordPools(), [voted(source, source + more, head, voter) for source, more, head, voter in plan]
     for one in given_:
         pools.add_vote(one)
     kept = [*pools.votes.values()]
-    assert all(contradict(one.first.vote, one.second.vote) for one in pools.double_votes.values())
-    doubled = {one.vote.voter for one in given_ for other in kept if contradict(one.vote, other.vote)}
+    assert all(votes_conflict(one.first.vote, one.second.vote) for one in pools.double_votes.values())
+    doubled = {one.vote.voter for one in given_ for other in kept if votes_conflict(one.vote, other.vote)}
     assert {*pools.double_votes} == doubled
 
 
 def test_two_headers_of_one_rank_are_evidence() -> None:
-    pools = Pools()
+    pools = RecordPools()
     first, second = proposed(9), proposed(9, state=1)
     for header in (first, first, proposed(9, rank=1), proposed(9, by=2), proposed(10, state=2)):
         pools.add_header(header)
@@ -119,7 +119,7 @@ def in_hour_two() -> State:
 
 
 def test_a_body_takes_what_fits_this_branch_and_leaves_the_rest() -> None:
-    state, pools = in_hour_two(), Pools()
+    state, pools = in_hour_two(), RecordPools()
     good, early = WORLD.vote(state, 0), WORLD.vote(WORLD.at(WORLD.genesis, 2), 1)
     elsewhere = WORLD.vote(WORLD.at(WORLD.genesis, 9), 2)
     report, silent = WORLD.report(state, 1, 0), WORLD.report(state, 1, 1, silent=(0, 1))
@@ -143,7 +143,7 @@ def test_a_body_takes_what_fits_this_branch_and_leaves_the_rest() -> None:
 
 
 def test_a_body_takes_evidence_and_one_proof_for_each_of_the_accused() -> None:
-    state, pools = in_hour_two(), Pools()
+    state, pools = in_hour_two(), RecordPools()
     first, second = WORLD.vote(state, 1), WORLD.vote(state, 1, head=named(5))
     pools.add_vote(first)
     pools.add_vote(second)
@@ -168,7 +168,7 @@ def test_a_body_takes_evidence_and_one_proof_for_each_of_the_accused() -> None:
 
 
 def test_a_body_takes_headers_of_ranks_that_were_passed_over() -> None:
-    pools = Pools()
+    pools = RecordPools()
     slot = 7
     passed = WORLD.block(WORLD.genesis, slot, rank=0)
     head = WORLD.after(WORLD.genesis, slot, BlockBody(payload=b"something"), rank=1)
@@ -180,7 +180,7 @@ def test_a_body_takes_headers_of_ranks_that_were_passed_over() -> None:
 
 def test_a_body_is_bounded_in_everything() -> None:
     many = Village(2, replace(DEVNET, era_hours=12))
-    state, pools = many.at(many.genesis, 5), Pools()
+    state, pools = many.at(many.genesis, 5), RecordPools()
     for number in range(REGISTRATIONS_MAX + 2):
         pools.add_registration(many.registration(state, 100 + number))
         pools.add_pool(*named_pool(1, key(200 + number)))
@@ -198,7 +198,7 @@ def test_a_body_is_bounded_in_everything() -> None:
 
 def test_a_block_leaves_out_a_report_that_was_held_for_long_and_could_be_included() -> None:
     parent = LASTING.after(LASTING.genesis, 24)
-    pools = Pools()
+    pools = RecordPools()
     report = LASTING.report(LASTING.at(parent, 25), 0, 0)
     pools.add_report(report, 25)
     just_held = LASTING.after(parent, 25 + OMISSION_SLOTS)
@@ -209,7 +209,7 @@ def test_a_block_leaves_out_a_report_that_was_held_for_long_and_could_be_include
     assert not pools.omits_report(LASTING.rules, including)
     out_of_time = LASTING.after(LASTING.at(parent, 49), 49)
     assert not pools.omits_report(LASTING.rules, out_of_time)
-    invalid = Pools()
+    invalid = RecordPools()
     invalid.add_report(LASTING.report(LASTING.at(parent, 25), 0, 0, silent=(0, 1)), 25)
     assert not invalid.omits_report(LASTING.rules, long_held)
 
@@ -218,7 +218,7 @@ def test_a_block_leaves_out_a_report_that_was_held_for_long_and_could_be_include
 
 
 def test_what_can_be_included_no_more_is_forgotten() -> None:
-    pools = Pools()
+    pools = RecordPools()
     early = WORLD.at(WORLD.genesis, 9)
     for target in range(1, 9):
         pools.add_vote(voted(target - 1, target))
@@ -244,7 +244,7 @@ def test_what_can_be_included_no_more_is_forgotten() -> None:
 
 
 def test_evidence_is_forgotten_when_its_author_is_expelled() -> None:
-    pools = Pools()
+    pools = RecordPools()
     state = WORLD.at(WORLD.genesis, 9)
     for one in (voted(0, 1), voted(0, 1, head=1), voted(0, 1, voter=2), voted(0, 1, head=1, voter=2)):
         pools.add_vote(one)
@@ -259,7 +259,7 @@ def test_evidence_is_forgotten_when_its_author_is_expelled() -> None:
 def test_a_registration_goes_when_its_checkpoint_is_too_old_or_of_another_branch() -> None:
     """So that its node can make another one: the first of each node and ERA is the only one that is kept."""
     world = Village(1, replace(DEVNET, era_hours=100, month_hours=100))
-    pools, begin = Pools(), world.at(world.genesis, 5)
+    pools, begin = RecordPools(), world.at(world.genesis, 5)
     assert pools.add_registration(world.registration(begin, 7))
     on_branch = world.at(world.genesis, 4 * 25)
     pools.forget(on_branch, 100)

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from nacl.signing import VerifyKey
 
 from consensus.blocks.block import Block, BlockBody, BlockHeader, SignedHeader, block_id, read_block
-from consensus.blocks.checkpoint import Checkpoint, Constitution
+from consensus.blocks.checkpoint import Checkpoint, ConsensusConfig
 from consensus.blocks.finality import Point, SignedVote, Vote, Voter, sign_vote, voters_root
 from consensus.blocks.state import State, at_slot, genesis_state, parts_of
 from consensus.blocks.transition import extend
@@ -37,12 +37,12 @@ from consensus.history.proof import (
 from consensus.history.prover import certify, prove, prove_old
 from consensus.ids import Digest, Network, NodeId
 from consensus.members.admission import SignatureList
-from consensus.members.registry import founding
+from consensus.members.registry import genesis_registry
 from consensus.members.tally import Work
 from consensus.params import DEVNET, MAINNET
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify_as_is
-from netsim.consensus.network import Citizen, Society
+from netsim.consensus.network import ConsensusOnlyNode, SharedConsensusSetup
 from netsim.consensus.scenarios import LINKS
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import World
@@ -77,8 +77,8 @@ class Story:
     ) -> None:
         self.size, self.network = size, network
         founders = tuple(NodeId(key(number).public) for number in range(size))
-        self.law = Constitution(network, DEVNET, founders)
-        self.genesis = genesis_state(self.law, founding(founders, {}))
+        self.law = ConsensusConfig(network, DEVNET, founders)
+        self.genesis = genesis_state(self.law, genesis_registry(founders, {}))
         self.points = [self.genesis.checkpoint.point]
         self.chain: Chain = []
         self.checkpoints: list[Checkpoint] = []
@@ -177,16 +177,16 @@ def story(size: int = 9) -> Story:
 
 
 @cache
-def lived() -> tuple[Society, Chain]:
+def lived() -> tuple[SharedConsensusSetup, Chain]:
     """A world of seven replicas, ten HOURs of six slots and three HOURs an ERA, as its first node has it."""
-    society = Society(1, 7, 7, replace(MAINNET, era_hours=3, hour_slots=6, report_slots=12, voter_hours=0))
+    society = SharedConsensusSetup(1, 7, 7, replace(MAINNET, era_hours=3, hour_slots=6, report_slots=12, voter_hours=0))
     number = {node: place for place, node in enumerate(society.ids)}
-    world = World(1, lambda me, _rng, rows: Citizen(society, number[me], rows, Work(1_000, 0, 1_000)), LINKS)
+    world = World(1, lambda me, _rng, rows: ConsensusOnlyNode(society, number[me], rows, Work(1_000, 0, 1_000)), LINKS)
     for node in society.ids:
         world.add(node)
     world.run(world.now + 10 * 6 * MAINNET.slot_ms)
     citizen = world.nodes[0].machine
-    assert isinstance(citizen, Citizen)
+    assert isinstance(citizen, ConsensusOnlyNode)
     blocks, name = [], citizen.participant.head().id
     while name != society.genesis.id:
         blocks.append(read_block(citizen._disk["blocks", name]))
@@ -198,7 +198,7 @@ def lived() -> tuple[Society, Chain]:
     return society, chain
 
 
-def parts_at(society: Society, chain: Chain, block: Block) -> tuple[Digest, ...]:
+def parts_at(society: SharedConsensusSetup, chain: Chain, block: Block) -> tuple[Digest, ...]:
     """The parts of the state at the beginning of a block's HOUR."""
     first = block.header.slot - block.header.slot % society.law.params.hour_slots
     before = [state for one, state in chain if one.header.slot < first]

@@ -15,12 +15,12 @@ from consensus.members.report import (
     HourReport,
     SignedReport,
     assemble,
-    judge_report,
-    numbers,
+    encode_work,
     read_report,
     report_signable,
-    state_work,
+    sign_statement,
     statement_signable,
+    verify_report,
     witnesses,
 )
 from consensus.members.tally import Work, median
@@ -41,7 +41,7 @@ works = st.builds(Work, st.integers(0, MB_MAX), st.integers(0, MB_MAX), st.integ
 def said(*works_by_place: Work | None) -> HourReport:
     """A report with a statement by each witness that has something to say."""
     stated = {
-        place: state_work(WITNESS_KEYS[place], NETWORK, ME, HOUR, ROOT, work)
+        place: sign_statement(WITNESS_KEYS[place], NETWORK, ME, HOUR, ROOT, work)
         for place, work in enumerate(works_by_place)
         if work is not None
     }
@@ -49,7 +49,7 @@ def said(*works_by_place: Work | None) -> HourReport:
 
 
 def judged(report: HourReport, keys: list[bytes] = PUBLIC) -> Work | Reason:
-    return judge_report(report, NETWORK, keys, verify_as_is)
+    return verify_report(report, NETWORK, keys, verify_as_is)
 
 
 # ------------------------------------------------------------------ who witnesses
@@ -116,7 +116,7 @@ def test_of_a_crowd_of_one_entity_the_draw_ends_in_bounded_time() -> None:
 
 @given(works)
 def test_numbers_are_packed_as_they_are_defined(work: Work) -> None:
-    packed = numbers(work)
+    packed = encode_work(work)
     assert len(packed) == 8
     as_read = [int.from_bytes(part, "big") for part in (packed[:3], packed[3:6], packed[6:])]
     assert as_read == [*work]
@@ -127,11 +127,11 @@ def test_numbers_are_packed_as_they_are_defined(work: Work) -> None:
 )
 def test_numbers_beyond_a_statement_are_refused(work: Work) -> None:
     with pytest.raises(ValueError, match="does not fit"):
-        numbers(work)
+        encode_work(work)
 
 
 def test_a_witness_signs_node_hour_root_and_numbers() -> None:
-    stated = state_work(WITNESS_KEYS[0], NETWORK, ME, HOUR, ROOT, Work(1, 2, 3))
+    stated = sign_statement(WITNESS_KEYS[0], NETWORK, ME, HOUR, ROOT, Work(1, 2, 3))
     assert stated[:8] == bytes.fromhex("0000010000020003")
     message = ME + HOUR.to_bytes(8, "big") + ROOT + stated[:8]
     assert verify(PUBLIC[0], stated[8:], "statement", NETWORK, message)
@@ -182,7 +182,7 @@ def signed(report: HourReport, by: KeyPair = WITNESS_KEYS[0]) -> SignedReport:
 
 
 def test_a_full_report_is_read_back_and_within_its_size() -> None:
-    full = signed(assemble(ME, (1 << 64) - 1, ROOT, dict.fromkeys(range(9), numbers(LARGEST) + bytes(64))))
+    full = signed(assemble(ME, (1 << 64) - 1, ROOT, dict.fromkeys(range(9), encode_work(LARGEST) + bytes(64))))
     data = pack(full)
     assert len(data) == 847 <= REPORT_BYTES_MAX
     assert read_report(data) == unpack(SignedReport, data) == full

@@ -15,14 +15,14 @@ from consensus.rewards.reward import (
     HALVING,
     LUCID,
     SUPPLY,
+    ChainReceipt,
     ClosedSession,
-    Receipted,
     SlotWork,
-    counted,
+    count_recent_sessions,
+    eligible_sessions,
     halvings,
     paid_slot,
     receipted_bytes,
-    recent,
     reward,
     slot_max,
     work_done,
@@ -125,11 +125,11 @@ def entity(number: int) -> bytes:
     return bytes((number,)) * 32
 
 
-def receipts(chunk: int, size: int, *holders: int, placed: bool = True) -> tuple[Receipted, ...]:
-    return tuple(Receipted(Digest(bytes((chunk,)) * 32), size, entity(holder), placed) for holder in holders)
+def receipts(chunk: int, size: int, *holders: int, placed: bool = True) -> tuple[ChainReceipt, ...]:
+    return tuple(ChainReceipt(Digest(bytes((chunk,)) * 32), size, entity(holder), placed) for holder in holders)
 
 
-def session(number: int, owner: int, kept: Sequence[Receipted], passed: int = 1) -> ClosedSession:
+def session(number: int, owner: int, kept: Sequence[ChainReceipt], passed: int = 1) -> ClosedSession:
     return ClosedSession(SessionId(bytes((number,)) * 32), entity(owner), tuple(kept), passed)
 
 
@@ -146,14 +146,14 @@ def test_sessions_without_receipts_or_challenge_are_not_paid_for_and_use_up_no_p
     kept = receipts(1, 700, 1, 2, 3)
     good, other = session(3, 0, kept), session(4, 0, kept)
     unshown, unheld = session(1, 0, kept, passed=0), session(2, 0, kept[:2])
-    assert counted([other, unheld, unshown, good], {}) == (good, other)
+    assert eligible_sessions([other, unheld, unshown, good], {}) == (good, other)
     assert work_done((good, other), 9) == SlotWork(2, 1400, 9)
     assert work_done((), 9) == SlotWork(0, 0, 9)
 
 
 def test_a_single_byte_that_is_held_makes_a_session_count_and_an_empty_chunk_does_not() -> None:
     least, nothing = session(1, 0, receipts(1, 1, 1, 2, 3)), session(2, 0, receipts(2, 0, 1, 2, 3))
-    assert counted([nothing, least], {}) == (least,)
+    assert eligible_sessions([nothing, least], {}) == (least,)
     assert work_done([least], 1) == SlotWork(1, 1, 1)
 
 
@@ -171,19 +171,19 @@ def test_an_owner_has_two_sessions_a_day_whatever_their_order(
         for number, (owner, more, passed) in enumerate(drawn)
     ]
     earlier = {entity(owner): count for owner, count in had.items()}
-    kept = counted(sessions, earlier)
+    kept = eligible_sessions(sessions, earlier)
     sound = [one for one in sessions if one.passed and len(one.receipts) >= 3]
     for owner in range(2):
         mine = [one for one in sound if one.owner == entity(owner)]
         room = max(0, 2 - had.get(owner, 0))
         assert [one for one in kept if one.owner == entity(owner)] == mine[:room]
-    assert counted(data.draw(st.permutations(sessions)), earlier) == kept
+    assert eligible_sessions(data.draw(st.permutations(sessions)), earlier) == kept
 
 
 def test_the_day_of_an_owner_rolls() -> None:
     history = [(279, b"a"), (280, b"a"), (281, b"a"), (281, b"b"), (999, b"a"), (1000, b"a")]
-    assert recent(history, 1000, 30) == Counter({b"a": 2, b"b": 1})
-    assert recent(history, 1000, 4) == {b"a": 1}
+    assert count_recent_sessions(history, 1000, 30) == Counter({b"a": 2, b"b": 1})
+    assert count_recent_sessions(history, 1000, 4) == {b"a": 1}
 
 
 def test_a_slot_pays_for_the_corresponding_one_two_hours_before() -> None:

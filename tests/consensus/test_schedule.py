@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from consensus.ids import Digest, Network
 from consensus.members import schedule
-from consensus.members.schedule import cooldown, draw_key, drawing, log2fix, ranks, uniform
+from consensus.members.schedule import cooldown, draw_key, election_prefix, log2fix, ranks, uniform
 from consensus.params import RANKS, LeaderRule
 from tests.consensus.reference import sortition_exact
 from tests.examples import EXAMPLES, examples
@@ -59,7 +59,7 @@ def test_the_logarithm_of_a_power_of_two_is_exact(power: int) -> None:
 
 
 def test_a_number_is_one_more_than_eight_bytes_of_the_hash() -> None:
-    start, entity = drawing(NETWORK, SEED, 7), entities(1)[0]
+    start, entity = election_prefix(NETWORK, SEED, 7), entities(1)[0]
     hashed = blake3(b"lucid/draw/v1" + NETWORK + SEED + (7).to_bytes(8, "big") + entity).digest()
     assert uniform(start, entity) == 1 + int.from_bytes(hashed[:8], "big")
 
@@ -68,7 +68,7 @@ def test_a_number_is_one_more_than_eight_bytes_of_the_hash() -> None:
 def test_the_quick_draw_is_the_draw_as_defined(able: dict[bytes, int], slot: int) -> None:
     drawn = ranks(LeaderRule.SORTITION, NETWORK, SEED, slot, able)
     positive = {entity: weight for entity, weight in able.items() if weight}
-    assert drawn == sortition_exact(drawing(NETWORK, SEED, slot), positive)
+    assert drawn == sortition_exact(election_prefix(NETWORK, SEED, slot), positive)
     assert len(drawn) == min(RANKS, len(positive)) == len(set(drawn))
 
 
@@ -76,7 +76,7 @@ def test_the_quick_draw_is_the_draw_as_defined_among_thousands_alike() -> None:
     able = dict.fromkeys(entities(3_000), 7)
     for slot in range(examples(25)):
         assert ranks(LeaderRule.SORTITION, NETWORK, SEED, slot, able) == sortition_exact(
-            drawing(NETWORK, SEED, slot), able
+            election_prefix(NETWORK, SEED, slot), able
         )
 
 
@@ -87,7 +87,7 @@ def test_a_draw_that_looked_at_too_few_begins_anew(able: dict[bytes, int], slot:
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr("consensus.members.schedule._NEAR", 2)
         drawn = ranks(LeaderRule.SORTITION, NETWORK, SEED, slot, able, resting)
-    assert drawn == sortition_exact(drawing(NETWORK, SEED, slot), awake)
+    assert drawn == sortition_exact(election_prefix(NETWORK, SEED, slot), awake)
 
 
 @pytest.mark.parametrize("near", [1, 3, 6, 9])
@@ -97,7 +97,7 @@ def test_a_draw_stops_only_where_nobody_it_left_out_can_be_ahead(near: int, monk
     able = {entity: 40 if number < 7 else 1 for number, entity in enumerate(entities(200))}
     for slot in range(5 * EXAMPLES):
         assert ranks(LeaderRule.SORTITION, NETWORK, SEED, slot, able) == sortition_exact(
-            drawing(NETWORK, SEED, slot), able
+            election_prefix(NETWORK, SEED, slot), able
         )
 
 
@@ -118,7 +118,7 @@ def test_who_weighs_nothing_or_rests_has_no_rank(rule: LeaderRule) -> None:
 
 def test_whoever_is_ahead_by_what_only_integers_can_tell_leads() -> None:
     for slot in range(20, 20 + EXAMPLES // 2):
-        start = drawing(NETWORK, SEED, slot)
+        start = election_prefix(NETWORK, SEED, slot)
         costs = {entity: draw_key(uniform(start, entity), 1) >> 64 for entity in entities(40)}
         alike = {entity: cost << 20 for entity, cost in costs.items()}  # so that all keys are the same
         assert ranks(LeaderRule.SORTITION, NETWORK, SEED, slot, alike) == tuple(entities(RANKS))

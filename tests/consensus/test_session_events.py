@@ -18,10 +18,10 @@ from consensus.replicas.session_events import (
     ReplicaShown,
     SessionEnded,
     SessionEvent,
+    encode_payload,
     is_busy,
-    roots_name,
+    roots_digest,
     split,
-    told,
 )
 from tests.consensus.worlds import Village
 
@@ -41,7 +41,7 @@ S, A, H = bytes(32), bytes(20), b"\1" * 32
 
 @given(st.lists(NEWS, min_size=1, max_size=6), st.binary(max_size=40))
 def test_what_is_told_is_read_with_the_block_behind_it(events: list[SessionEvent], block: bytes) -> None:
-    payload = told(events, block)
+    payload = encode_payload(events, block)
     assert split(payload) == (tuple(events), block)
     assert is_busy(payload)
 
@@ -54,7 +54,7 @@ def test_other_payloads_say_nothing_and_bytes_that_spell_no_news_are_malformed(d
         events, block = split(b"\2" + data)
     except MalformedError:
         return
-    assert told(events, block) == b"\2" + data
+    assert encode_payload(events, block) == b"\2" + data
 
 
 def spelled(*items: Value) -> bytes:
@@ -108,4 +108,4 @@ def test_a_block_whose_news_are_malformed_is_none() -> None:
 
 def test_the_roots_of_replicas_have_one_name_in_their_order() -> None:
     one, two = b"\1" * 32, b"\2" * 32
-    assert roots_name([one, two]) == Digest(blake3(one + two).digest()) != roots_name([two, one])
+    assert roots_digest([one, two]) == Digest(blake3(one + two).digest()) != roots_digest([two, one])

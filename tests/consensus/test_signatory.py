@@ -5,14 +5,14 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.blocks.actions import Doing, DoubleHeard, DutyDone, Keep, Prove, Silent, Told, Wake
+from consensus.blocks.actions import ConsensusAction, DoubleHeard, DutyDone, Keep, Prove, Silent, Told, Wake
 from consensus.blocks.block import Block, BlockBody, sign_header
 from consensus.blocks.finality import sign_vote
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import State, leaders
 from consensus.blocks.transition import extend
 from consensus.ids import Digest, Millis
-from consensus.machine.pools import Pools
+from consensus.machine.pools import RecordPools
 from consensus.machine.signatory import SILENCE, Signatory
 from consensus.machine.signing_journal import FRESH, SigningJournal, journal_key
 from consensus.params import SERVER_RANK
@@ -33,7 +33,7 @@ def signatory(
     return Signatory(TOWN.law, TOWN.own(number), rows or {}, since)
 
 
-def silent_until(keep: Doing) -> int:
+def silent_until(keep: ConsensusAction) -> int:
     """The last HOUR in which nothing is signed."""
     assert isinstance(keep, Keep)
     assert (keep.table, keep.key) == ("journal", SILENCE)
@@ -43,8 +43,8 @@ def silent_until(keep: Doing) -> int:
     return journal.target_hour
 
 
-def pools_with_votes() -> Pools:
-    made = Pools()
+def pools_with_votes() -> RecordPools:
+    made = RecordPools()
     for vote in V.votes(STATE):
         made.add_vote(vote)
     return made
@@ -90,7 +90,7 @@ def test_who_has_just_begun_or_has_a_double_signs_nothing() -> None:
     me.stop()
     assert me.schedule_duties(STATE, 6, drawn, Millis(0)) == []
     assert me.vote(STATE, FIRST.id) == (None, [])
-    assert me.propose(TOWN.rules, Pools(), STATE, 6, SERVER_RANK, named(0), b"") == (None, [])
+    assert me.propose(TOWN.rules, RecordPools(), STATE, 6, SERVER_RANK, named(0), b"") == (None, [])
 
 
 def test_a_vote_is_from_the_highest_justified_checkpoint_once_and_not_due_again() -> None:
@@ -133,7 +133,7 @@ def test_what_another_key_of_the_node_signed_is_not_contradicted() -> None:
 def test_nothing_is_published_where_there_is_nothing_but_by_the_server() -> None:
     for number in range(3):
         rank = leaders(TOWN.law, STATE, 6).index(V.nodes[number])
-        assert signatory(number).propose(TOWN.rules, Pools(), STATE, 6, rank, Digest(EMPTY), b"") == (None, [])
+        assert signatory(number).propose(TOWN.rules, RecordPools(), STATE, 6, rank, Digest(EMPTY), b"") == (None, [])
         block, (keep, told) = signatory(number).propose(
             TOWN.rules, pools_with_votes(), STATE, 6, rank, Digest(EMPTY), b""
         )
@@ -142,7 +142,7 @@ def test_nothing_is_published_where_there_is_nothing_but_by_the_server() -> None
         assert extend(TOWN.rules, FIRST, block).slot == 6
         assert isinstance(keep, Keep)
         assert told == Told(DutyDone("block", 6))
-    block, _ = signatory(0).propose(TOWN.rules, Pools(), STATE, 6, SERVER_RANK, Digest(EMPTY), b"")
+    block, _ = signatory(0).propose(TOWN.rules, RecordPools(), STATE, 6, SERVER_RANK, Digest(EMPTY), b"")
     assert block is not None
     assert extend(TOWN.rules, FIRST, block).rank == SERVER_RANK
 
@@ -150,17 +150,17 @@ def test_nothing_is_published_where_there_is_nothing_but_by_the_server() -> None
 def test_two_blocks_of_a_slot_are_never_signed_whatever_the_rank() -> None:
     me = signatory(0)
     assert me.propose(TOWN.rules, pools_with_votes(), STATE, 6, 0, Digest(EMPTY), b"")[0] is not None
-    assert me.propose(TOWN.rules, Pools(), STATE, 6, SERVER_RANK, Digest(EMPTY), b"") == (None, [])
-    assert me.propose(TOWN.rules, Pools(), V.at(FIRST, 5), 5, SERVER_RANK, Digest(EMPTY), b"") == (None, [])
+    assert me.propose(TOWN.rules, RecordPools(), STATE, 6, SERVER_RANK, Digest(EMPTY), b"") == (None, [])
+    assert me.propose(TOWN.rules, RecordPools(), V.at(FIRST, 5), 5, SERVER_RANK, Digest(EMPTY), b"") == (None, [])
 
 
 def test_without_its_keys_or_a_place_in_the_registry_a_node_signs_nothing() -> None:
     stranger = signatory(7)
     assert stranger.vote(STATE, FIRST.id) == (None, [])
-    assert stranger.propose(TOWN.rules, Pools(), STATE, 6, 0, named(0), b"") == (None, [])
+    assert stranger.propose(TOWN.rules, RecordPools(), STATE, 6, 0, named(0), b"") == (None, [])
     lost = Signatory(TOWN.law, replace(TOWN.own(1), keys_of=lambda _: None), {}, 0)
     assert lost.vote(STATE, FIRST.id) == (None, [])
-    assert lost.propose(TOWN.rules, Pools(), STATE, 6, 0, named(0), b"") == (None, [])
+    assert lost.propose(TOWN.rules, RecordPools(), STATE, 6, 0, named(0), b"") == (None, [])
 
 
 def test_registering_is_tried_once_an_hour_until_it_is_on_the_chain() -> None:

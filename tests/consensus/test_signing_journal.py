@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.blocks.block import BlockHeader, contradict_headers, header_signable, sign_header
-from consensus.blocks.finality import SignedVote, Vote, contradict, sign_vote, vote_signable
+from consensus.blocks.block import BlockHeader, header_signable, headers_conflict, sign_header
+from consensus.blocks.finality import SignedVote, Vote, sign_vote, vote_signable, votes_conflict
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.machine.signing_journal import FRESH, Signer, SigningJournal, journal_key
@@ -89,10 +89,10 @@ def test_no_two_things_that_are_signed_contradict_each_other(asked: list[Vote | 
                 proposed += [one] if signer.propose(one) is not None else []
             case _:
                 signer = begun(signer.row)
-    assert not any(contradict(one, other) for one in voted for other in voted)
+    assert not any(votes_conflict(one, other) for one in voted for other in voted)
     assert len({one.target_hour for one in voted}) == len(voted)
     assert len({one.slot for one in proposed}) == len(proposed)
-    assert not any(contradict_headers(one, other) for one in proposed for other in proposed)
+    assert not any(headers_conflict(one, other) for one in proposed for other in proposed)
 
 
 @given(st.lists(votes, max_size=20), st.lists(headers, max_size=20), st.data())
@@ -115,7 +115,7 @@ def test_an_old_copy_that_hears_what_was_signed_later_contradicts_nothing(
     everything = [signed.vote for signed in voted]
     for one in data.draw(st.lists(votes, max_size=10)):
         if (signed_later := copy.vote(one)) is not None:
-            assert not any(contradict(signed_later.vote, other) for other in everything)
+            assert not any(votes_conflict(signed_later.vote, other) for other in everything)
     for block in data.draw(st.lists(headers, max_size=10)):
         if copy.propose(block) is not None:
             assert block.slot not in {shown.header.slot for shown in proposed}

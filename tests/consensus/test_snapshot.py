@@ -8,7 +8,7 @@ from consensus.blocks.state import State, at_slot
 from consensus.encoding import MalformedError
 from consensus.history.snapshot import Rows, credits_row, read, rows_of
 from consensus.ids import Digest, Network
-from consensus.members.tally import HourCredits, Tally
+from consensus.members.tally import EpochCredits, Tally
 from consensus.params import DEVNET
 from tests.consensus.towns import Town
 from tests.consensus.worlds import FULL
@@ -90,7 +90,7 @@ def test_a_snapshot_that_names_credits_twice_or_too_many_is_refused_before_any_i
     name = state.checkpoint.credit_digests[-1]
     for names in ((name, name), tuple(Digest(at.to_bytes(32, "big")) for at in range(most + 1))):
         doubled = tuple(
-            replace(one, credit_digests=names, tally=Tally(((HourCredits(0),) * len(names)), {}))
+            replace(one, credit_digests=names, tally=Tally(((EpochCredits(0),) * len(names)), {}))
             for one in state.recent
         )
         rows = rows_of(replace(state, recent=doubled, at_final=doubled[0]))

@@ -12,7 +12,16 @@ from consensus import vrf
 from consensus.blocks.block import BlockBody
 from consensus.blocks.checkpoint import checkpoint_digest
 from consensus.blocks.inclusion import Rules
-from consensus.blocks.state import RECENT, State, at_hour, at_slot, genesis_state, leaders, proposer, state_digest
+from consensus.blocks.state import (
+    RECENT,
+    State,
+    at_slot,
+    checkpoint_at_epoch,
+    genesis_state,
+    leaders,
+    proposer,
+    state_digest,
+)
 from consensus.ids import Digest, NodeId
 from consensus.members.schedule import ranks
 from consensus.params import DEVNET, RANKS, SERVER_RANK, STATE_HOURS, settled_hours
@@ -81,7 +90,7 @@ def test_leaders_are_the_same_for_all_and_those_of_the_draw(state: State, ahead:
     drawn = leaders(V.law, now, slot)
     assert drawn == leaders(V.law, V.at(V.at(state, slot - 1), slot), slot)
     assert len({*drawn}) == len(drawn) <= RANKS
-    past = at_hour(now, max(0, now.checkpoint.hour - STATE_HOURS))
+    past = checkpoint_at_epoch(now, max(0, now.checkpoint.hour - STATE_HOURS))
     assert past is not None
     rest = min(LASTING.cooldown_slots, sum(past.weights.values()) // (8 * max(past.weights.values())))
     tired = {entity for at, entity in now.publishers if at >= slot - rest}
@@ -106,8 +115,8 @@ def test_a_branch_forgets_checkpoints_that_no_report_is_for() -> None:
     late = V.at(V.genesis, 40 * 4)
     kept = settled_hours(LASTING) + RECENT
     assert [one.hour for one in late.recent] == [*range(41 - kept, 41)]
-    assert at_hour(late, 40 - kept) is None
-    assert at_hour(late, 40) is late.checkpoint
+    assert checkpoint_at_epoch(late, 40 - kept) is None
+    assert checkpoint_at_epoch(late, 40) is late.checkpoint
     assert late.final.hour == 0
     assert late.justified == late.at_final.point
 

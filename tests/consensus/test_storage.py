@@ -9,13 +9,13 @@ from hypothesis import strategies as st
 
 from consensus.blocks.block import BlockBody
 from consensus.blocks.payload import payout_of
-from consensus.blocks.state import State, at_slot, left_open
+from consensus.blocks.state import State, at_slot, pending_state_value
 from consensus.encoding import decode, encode
 from consensus.ids import Address, NodeId, SessionId
 from consensus.members.registry import Member, Registry, registry_of
-from consensus.members.tally import Credit, HourCredits, Tally
+from consensus.members.tally import Credit, EpochCredits, Tally
 from consensus.replicas.deposits import REPLICA_BYTES_MAX
-from consensus.replicas.placement import REVEALED, drawn, order, placement_key
+from consensus.replicas.placement import REVEALED, is_selected, order, placement_key
 from consensus.replicas.placement import Registrant as Offering
 from consensus.replicas.session_events import (
     ChunkNamed,
@@ -24,7 +24,7 @@ from consensus.replicas.session_events import (
     ReplicaShown,
     SessionEnded,
     SessionEvent,
-    told,
+    encode_payload,
 )
 from consensus.replicas.storage import (
     CHUNKS_MAX,
@@ -33,14 +33,14 @@ from consensus.replicas.storage import (
     OWNED_MAX,
     PAID_RANKS,
     Storage,
-    due,
-    learned,
+    apply_events,
+    apply_seed,
+    payable_sessions,
     read_storage,
-    revealed,
-    settled,
-    spell_storage,
+    settle_sessions,
+    storage_value,
 )
-from consensus.rewards.reward import OWNER_HOURS, PAID_SLOTS_MIN, ClosedSession, Receipted, paid_slots
+from consensus.rewards.reward import OWNER_HOURS, PAID_SLOTS_MIN, ChainReceipt, ClosedSession, paid_slots
 from tests.consensus.worlds import NETWORK, Village, named
 
 HOUR_SLOTS: Final = 4
@@ -81,12 +81,12 @@ def shown(holder: int, prober: int, number: int = 0) -> ReplicaShown:
 
 
 def grown(storage: Storage, slot: int, *events: SessionEvent, among: Registry | None = None) -> Storage:
-    return learned(storage, events, slot, among or registry(), NETWORK)
+    return apply_events(storage, events, slot, among or registry(), NETWORK)
 
 
 def committed(slot: int = 10, among: Registry | None = None) -> Storage:
     """A session that was closed and committed to in a slot, and whose seed is known."""
-    return revealed(grown(NOTHING, slot, ENDED, NAMED, among=among), slot + REVEALED, SEED)
+    return apply_seed(grown(NOTHING, slot, ENDED, NAMED, among=among), slot + REVEALED, SEED)
 
 
 def holders(storage: Storage, number: int = 0) -> set[NodeId]:
@@ -98,15 +98,15 @@ def test_a_session_counts_in_one_slot_once_three_others_hold_a_chunk_and_one_was
     pays = 10 + PAID_SLOTS_MIN
     storage = grown(storage, 13, held(1), held(2, replica=1), held(3, replica=2), shown(1, 2))
     assert holders(storage) == {node(1), node(2), node(3)}
-    (paid,) = due(storage, pays, HOUR_SLOTS)
+    (paid,) = payable_sessions(storage, pays, HOUR_SLOTS)
     receipts = tuple(
-        Receipted(chunk.chunk, chunk.size, node(number), placed=True) for chunk in CHUNKS for number in (1, 2, 3)
+        ChainReceipt(chunk.chunk, chunk.size, node(number), placed=True) for chunk in CHUNKS for number in (1, 2, 3)
     )
     assert paid == ClosedSession(SESSION, node(OWNER), receipts, 1)
-    assert due(storage, pays - 1, HOUR_SLOTS) == due(storage, pays + 1, HOUR_SLOTS) == ()
-    after = settled(storage, pays, HOUR_SLOTS, [paid])
+    assert payable_sessions(storage, pays - 1, HOUR_SLOTS) == payable_sessions(storage, pays + 1, HOUR_SLOTS) == ()
+    after = settle_sessions(storage, pays, HOUR_SLOTS, [paid])
     assert after == Storage({}, ((10, node(OWNER)),))
-    assert settled(storage, pays - 1, HOUR_SLOTS, []).sessions == storage.sessions
+    assert settle_sessions(storage, pays - 1, HOUR_SLOTS, []).sessions == storage.sessions
 
 
 @pytest.mark.parametrize(
@@ -126,19 +126,19 @@ def test_a_session_counts_in_one_slot_once_three_others_hold_a_chunk_and_one_was
     ],
 )
 def test_what_is_not_stored_by_three_and_shown_is_not_paid_for(events: list[SessionEvent]) -> None:
-    assert due(grown(committed(10), 13, *events), 10 + PAID_SLOTS_MIN, HOUR_SLOTS) == ()
+    assert payable_sessions(grown(committed(10), 13, *events), 10 + PAID_SLOTS_MIN, HOUR_SLOTS) == ()
 
 
 def test_a_chunk_may_be_committed_to_before_its_session_is_closed_and_after() -> None:
     more = NAMED._replace(first=2, chunks=(ChunkNamed(named(23), SIZE, named(33)),))
     storage = grown(NOTHING, 5, NAMED)
     assert storage.sessions[SESSION].closed == 0
-    storage = grown(revealed(storage, 7, SEED), 8, held(1), held(2), ENDED, held(3), shown(2, 3), more)
+    storage = grown(apply_seed(storage, 7, SEED), 8, held(1), held(2), ENDED, held(3), shown(2, 3), more)
     assert [one.slot for one in storage.sessions[SESSION].chunks] == [5, 5, 8]
     assert [bool(one.seed) for one in storage.sessions[SESSION].chunks] == [True, True, False]
-    storage = revealed(revealed(storage, 9, named(50)), 10, named(51))
+    storage = apply_seed(apply_seed(storage, 9, named(50)), 10, named(51))
     assert [one.seed for one in storage.sessions[SESSION].chunks] == [SEED, SEED, named(51)]
-    assert len(due(storage, 8 + PAID_SLOTS_MIN, HOUR_SLOTS)) == 1
+    assert len(payable_sessions(storage, 8 + PAID_SLOTS_MIN, HOUR_SLOTS)) == 1
 
 
 def test_nobody_holds_what_is_not_drawn_for_yet_nor_what_is_too_large_for_it() -> None:
@@ -174,7 +174,7 @@ def test_chunks_are_committed_to_in_their_order_and_each_counts_for_one_session(
     again = NAMED._replace(session=other, chunks=(*CHUNKS, ChunkNamed(named(40), REPLICA_BYTES_MAX + 1, named(0))))
     storage = grown(storage, 12, again)
     assert [one.size for one in storage.sessions[other].chunks] == [0, 0, 0]
-    storage = grown(revealed(storage, 14, SEED), 15, held(1)._replace(session=other))
+    storage = grown(apply_seed(storage, 14, SEED), 15, held(1)._replace(session=other))
     assert not any(one.holders for one in storage.sessions[other].chunks)
     many = tuple(ChunkNamed(named(1_000 + number), 1, named(0)) for number in range(CHUNKS_MAX))
     storage = grown(storage, 16, NAMED._replace(first=2, chunks=many))
@@ -201,27 +201,27 @@ def test_of_an_owner_two_sessions_in_a_day_are_paid_for() -> None:
         (((9, node(OWNER)), (9, node(1))), 1),
     ):
         known = Storage(storage.sessions, history)
-        assert len(due(known, pays, HOUR_SLOTS)) == count
-    assert settled(Storage(storage.sessions, ((10 - day, node(1)), (10 - day + 1, node(2)))), pays, HOUR_SLOTS, []) == (
-        Storage({}, ((10 - day + 1, node(2)),))
-    )
+        assert len(payable_sessions(known, pays, HOUR_SLOTS)) == count
+    assert settle_sessions(
+        Storage(storage.sessions, ((10 - day, node(1)), (10 - day + 1, node(2)))), pays, HOUR_SLOTS, []
+    ) == (Storage({}, ((10 - day + 1, node(2)),)))
 
 
 def test_an_open_session_is_followed_for_a_day_after_the_last_that_was_heard() -> None:
     storage = grown(NOTHING, 10, NAMED)
     last = 10 + FOLLOWED_HOURS * HOUR_SLOTS - 1
-    assert settled(storage, last, HOUR_SLOTS, []).sessions == storage.sessions
-    assert settled(storage, last + 1, HOUR_SLOTS, []) is NOTHING
-    assert settled(NOTHING, 5, HOUR_SLOTS, []) is NOTHING
-    assert due(storage, PAID_SLOTS_MIN, HOUR_SLOTS) == ()  # slot 0, as if it were closed there
-    assert due(storage, 3, HOUR_SLOTS) == ()
+    assert settle_sessions(storage, last, HOUR_SLOTS, []).sessions == storage.sessions
+    assert settle_sessions(storage, last + 1, HOUR_SLOTS, []) is NOTHING
+    assert settle_sessions(NOTHING, 5, HOUR_SLOTS, []) is NOTHING
+    assert payable_sessions(storage, PAID_SLOTS_MIN, HOUR_SLOTS) == ()  # slot 0, as if it were closed there
+    assert payable_sessions(storage, 3, HOUR_SLOTS) == ()
 
 
 @given(st.integers(0, 2**31), st.integers(1, 60))
 def test_who_is_drawn_is_among_the_first_of_the_order_and_all_are_where_few_have_room(start: int, count: int) -> None:
     key = placement_key(NETWORK, named(start), named(1), 0)
     nodes = [node(start + number) for number in range(count)]
-    chosen = {one for one in nodes if drawn(key, one, count, PAID_RANKS)}
+    chosen = {one for one in nodes if is_selected(key, one, count, PAID_RANKS)}
     ranked = order(key, [Offering(one, one, SIZE) for one in nodes], SIZE, count)
     assert chosen == {*ranked[: len(chosen)]}
     assert count > PAID_RANKS or chosen == {*nodes}
@@ -231,9 +231,9 @@ def test_so_many_are_drawn_on_average_and_the_first_eight_of_the_order_nearly_al
     nodes, chosen, first = [node(number) for number in range(1_000)], 0, 0
     for round_ in range(50):
         key = placement_key(NETWORK, named(round_), named(1), 0)
-        chosen += sum(drawn(key, one, len(nodes), PAID_RANKS) for one in nodes)
+        chosen += sum(is_selected(key, one, len(nodes), PAID_RANKS) for one in nodes)
         ranked = order(key, [Offering(one, one, SIZE) for one in nodes], SIZE, 8)
-        first += drawn(key, ranked[-1], len(nodes), PAID_RANKS)
+        first += is_selected(key, ranked[-1], len(nodes), PAID_RANKS)
     assert 13 * 50 < chosen < 19 * 50
     assert first >= 48
 
@@ -241,13 +241,13 @@ def test_so_many_are_drawn_on_average_and_the_first_eight_of_the_order_nearly_al
 def test_storage_is_spelled_and_read_as_a_part_of_what_a_state_leaves_open() -> None:
     storage = grown(committed(10), 13, held(1), shown(1, 2))
     storage = Storage(storage.sessions, ((9, node(1)),))
-    assert read_storage(decode(encode(spell_storage(storage)))) == storage
-    assert read_storage(decode(encode(spell_storage(NOTHING)))) == NOTHING
+    assert read_storage(decode(encode(storage_value(storage)))) == storage
+    assert read_storage(decode(encode(storage_value(NOTHING)))) == NOTHING
     state = Village(2).genesis
-    before, after = left_open(state), left_open(replace(state, storage=storage))
+    before, after = pending_state_value(state), pending_state_value(replace(state, storage=storage))
     assert isinstance(before, list)
     assert isinstance(after, list)
-    assert after == [*before[:-1], spell_storage(storage)]
+    assert after == [*before[:-1], storage_value(storage)]
 
 
 # ---------------------------------------------------------------------- in blocks
@@ -279,7 +279,7 @@ def test_blocks_tell_of_sessions_and_the_slot_that_pays_for_them_mints_by_the_ru
         return made
 
     def after(state: State, slot: int, *said: SessionEvent) -> State:
-        return village.after(state, slot, BlockBody(payload=told(said, b"block")))
+        return village.after(state, slot, BlockBody(payload=encode_payload(said, b"block")))
 
     state = after(first, 2, *events(0))
     assert {one.closed for one in state.storage.sessions.values()} == {2}
@@ -290,9 +290,9 @@ def test_blocks_tell_of_sessions_and_the_slot_that_pays_for_them_mints_by_the_ru
     assert {one.passed for one in state.storage.sessions.values()} == {1}
     pays = 2 + paid_slots(law.params.hour_slots)
     at = at_slot(law, state, pays)
-    sessions = due(at.storage, pays, law.params.hour_slots)
+    sessions = payable_sessions(at.storage, pays, law.params.hour_slots)
     assert [one.session for one in sessions] == others
-    credited = HourCredits.of(11, sorted((one, Credit(9 * (one != village.nodes[5]), 0)) for one in village.nodes))
+    credited = EpochCredits.of(11, sorted((one, Credit(9 * (one != village.nodes[5]), 0)) for one in village.nodes))
     at = replace(at, recent=(replace(at.checkpoint, tally=Tally((credited,), {})),))
     payout = payout_of(at, pays, village.nodes[1], law.server, sessions)
     assert payout is not None
@@ -305,7 +305,7 @@ def test_blocks_tell_of_sessions_and_the_slot_that_pays_for_them_mints_by_the_ru
 
 def test_a_seed_that_a_block_brings_draws_the_holders_of_two_slots_before() -> None:
     village, first = town()
-    state = village.after(first, 2, BlockBody(payload=told([ENDED, NAMED], b"")))
+    state = village.after(first, 2, BlockBody(payload=encode_payload([ENDED, NAMED], b"")))
     state = village.after(state, 4)
     assert state.storage.sessions[SESSION].chunks[0].seed == state.seed
     assert village.after(state, 5).storage.sessions[SESSION].chunks[0].seed == state.seed

@@ -9,20 +9,20 @@ from consensus.ids import NodeId
 from consensus.members.tally import (
     LIVE_MIN_PPM,
     Credit,
-    HourCredits,
+    EpochCredits,
     Tally,
     Work,
     advance,
     credit,
+    decode_credits,
+    encode_credits,
     live_ppm,
     median,
-    of_entities,
     quorum,
-    read_spelled,
     recompute,
-    settled,
-    spell,
-    usual,
+    sum_by_entity,
+    sum_credits,
+    usual_work,
     weights,
 )
 from consensus.params import PPM
@@ -88,42 +88,42 @@ def test_an_hour_counts_for_half_as_much_again_as_the_usual_one_and_without_a_us
 @given(hours, st.integers(-9, 1 << 40))
 def test_an_hours_credits_have_one_spelling(made: list[dict[bytes, Credit]], hour: int) -> None:
     for one in made:
-        credits_of = settled(hour, one.items())
-        data = spell(credits_of)
-        assert read_spelled(data) == credits_of
+        credits_of = sum_credits(hour, one.items())
+        data = encode_credits(credits_of)
+        assert decode_credits(data) == credits_of
         assert len(data) == 8 + 60 * len(one)
 
 
 def test_what_spells_no_credits_is_refused() -> None:
-    data = spell(settled(7, [(A, Credit(1, 0)), (B, Credit(2, 0))]))
+    data = encode_credits(sum_credits(7, [(A, Credit(1, 0)), (B, Credit(2, 0))]))
     assert data == bytes(7) + b"\7" + A + bytes(7) + b"\1" + bytes(20) + B + bytes(7) + b"\2" + bytes(20)
     for wrong in (b"", data[:-1], data[:7], data + b"\0"):
         with pytest.raises(MalformedError, match="not a whole number"):
-            read_spelled(wrong)
+            decode_credits(wrong)
     for names in ((B, A), (A, A)):
         with pytest.raises(MalformedError, match="not in ascending order"):
-            read_spelled(data[:8] + b"".join(name + bytes(28) for name in names))
+            decode_credits(data[:8] + b"".join(name + bytes(28) for name in names))
 
 
 def test_the_usual_hour_is_the_median_of_the_last_ones_and_one_without_a_report_is_one_without_work() -> None:
     def named(name: str) -> bytes:
         return name.encode().rjust(32)
 
-    def hour(at: int, **seen: int) -> HourCredits:
-        return settled(at, [(named(name), Credit(0, 1, 1, 1_000, mb)) for name, mb in seen.items()])
+    def hour(at: int, **seen: int) -> EpochCredits:
+        return sum_credits(at, [(named(name), Credit(0, 1, 1, 1_000, mb)) for name, mb in seen.items()])
 
     tally = recompute([hour(0, a=9, b=9, c=9), hour(1, a=10, b=1), hour(2, a=900), hour(3, a=30, b=70), hour(4, c=8)])
-    assert usual(tally, 4) == {named("a"): 10}  # of b: 0, 0, 1, 70
-    assert usual(tally, 3) == {named("a"): 30}
-    assert usual(tally, 1) == {named("c"): 8}
-    assert usual(tally, 9) == usual(Tally(), 24) == {}
+    assert usual_work(tally, 4) == {named("a"): 10}  # of b: 0, 0, 1, 70
+    assert usual_work(tally, 3) == {named("a"): 30}
+    assert usual_work(tally, 1) == {named("c"): 8}
+    assert usual_work(tally, 9) == usual_work(Tally(), 24) == {}
 
 
 def test_the_nodes_of_an_entity_are_added_up_and_those_of_none_are_not() -> None:
     sums = {A: Credit(5, 1, 2, 3), B: Credit(7, 0, 1, 1), C: Credit(9, 0)}
-    assert of_entities(sums, {NodeId(A): C, NodeId(B): C, NodeId(b"d" * 32): A}) == {C: Credit(12, 1, 3, 4)}
-    made = settled(7, [(B, Credit(5, 0)), (A, Credit(0, 1)), (B, Credit(6, 0))])
-    assert made == HourCredits.of(7, ((A, Credit(0, 1)), (B, Credit(11, 0))))
+    assert sum_by_entity(sums, {NodeId(A): C, NodeId(B): C, NodeId(b"d" * 32): A}) == {C: Credit(12, 1, 3, 4)}
+    made = sum_credits(7, [(B, Credit(5, 0)), (A, Credit(0, 1)), (B, Credit(6, 0))])
+    assert made == EpochCredits.of(7, ((A, Credit(0, 1)), (B, Credit(11, 0))))
 
 
 @given(
@@ -132,7 +132,7 @@ def test_the_nodes_of_an_entity_are_added_up_and_those_of_none_are_not() -> None
     )
 )
 def test_packed_credits_give_back_what_was_put_in(plan: dict[bytes, Credit]) -> None:
-    made = HourCredits.of(7, sorted(plan.items()))
+    made = EpochCredits.of(7, sorted(plan.items()))
     assert dict(made.entries()) == {name: made.get(name) for name in plan} == plan
     assert dict(made.witnessed()) == {name: one.witnessed for name, one in plan.items()}
     assert [name for name, _ in made.entries()] == sorted(plan)
@@ -148,7 +148,7 @@ def test_the_window_moved_hour_by_hour_is_the_window_summed_afresh(
 ) -> None:
     tally, made = Tally(), []
     for hour, entries in enumerate(plan):
-        made.append(settled(hour, entries.items()))
+        made.append(sum_credits(hour, entries.items()))
         tally = advance(tally, made[-1], window_hours)
         assert tally == recompute(made[-window_hours:])
 

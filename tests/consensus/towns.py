@@ -15,7 +15,7 @@ from blake3 import blake3
 from consensus import vrf
 from consensus.blocks.actions import (
     BuildPayload,
-    Doing,
+    ConsensusAction,
     ExecutePayload,
     FetchBlocks,
     Keep,
@@ -28,11 +28,11 @@ from consensus.blocks.actions import (
 from consensus.blocks.block import Block
 from consensus.blocks.finality import SignedVote, read_vote
 from consensus.blocks.inclusion import Rules
-from consensus.blocks.state import State, at_hour
+from consensus.blocks.state import State, checkpoint_at_epoch
 from consensus.ids import Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
-from consensus.machine.signatory import EraKeys, Own
-from consensus.members.report import SignedReport, assemble, report_signable, state_work, witnesses
+from consensus.machine.signatory import EraKeys, LocalKeys
+from consensus.members.report import SignedReport, assemble, report_signable, sign_statement, witnesses
 from consensus.members.tally import Work
 from consensus.params import DEVNET, Params
 from consensus.signing import KeyPair, verify_as_is
@@ -115,7 +115,7 @@ class Town:
         for number in range(founders):
             self.start(number)
 
-    def own(self, number: int) -> Own:
+    def own(self, number: int) -> LocalKeys:
         """What a node is given of its own."""
         me = key(number)
 
@@ -124,7 +124,7 @@ class Town:
             return self.keys.setdefault(made.public, EraKeys(made, made.secret[:32]))
 
         ours = {key(1_000 * era + number).public for era in range(9)}
-        return Own(
+        return LocalKeys(
             NodeId(me.public),
             me,
             lambda public: self.keys.get(public) if public in ours else None,
@@ -134,13 +134,13 @@ class Town:
 
     def report(self, state: State, hour: int, node: NodeId, work: Work = FULL) -> SignedReport:
         """A node's report, signed by all its witnesses."""
-        at = at_hour(state, hour)
+        at = checkpoint_at_epoch(state, hour)
         assert at is not None
         members = at.registry.members
         signing = {one: self.keys[members[one].era_key].signing for one in members}
         drawn = witnesses(NETWORK, at.seed, hour, node, at.registry.entities, at.registry.order)
         root = Digest(bytes(32))
-        said = {place: state_work(signing[one], NETWORK, node, hour, root, work) for place, one in enumerate(drawn)}
+        said = {place: sign_statement(signing[one], NETWORK, node, hour, root, work) for place, one in enumerate(drawn)}
         made = assemble(node, hour, root, said)
         return SignedReport(made, signing[node].sign_as_is(report_signable(made, NETWORK)))
 
@@ -181,7 +181,7 @@ class Town:
 
     # what happens
 
-    def do(self, dweller: Dweller, doing: Iterable[Doing]) -> None:
+    def do(self, dweller: Dweller, doing: Iterable[ConsensusAction]) -> None:
         """What a participant wants."""
         wanted = [*doing]
         kinds = [
@@ -257,7 +257,7 @@ class Town:
         slot = dweller.participant.slot_at(self.now)
         if name[0] == "slot" and self.work is not None and slot % size == 1 and slot > size:
             state = dweller.participant.next()[0]
-            at = at_hour(state, slot // size - 1)
+            at = checkpoint_at_epoch(state, slot // size - 1)
             if at is not None and dweller.node in at.registry.members:
                 made = self.report(state, slot // size - 1, dweller.node, self.work)
                 self.do(dweller, dweller.participant.submit(made))
@@ -273,7 +273,7 @@ class Town:
         return {one.participant.head().final.hour for one in self.up.values()}
 
 
-def is_row(one: Doing) -> bool:
+def is_row(one: ConsensusAction) -> bool:
     """Whether it is a journal's row."""
     return isinstance(one, Keep) and one.table == "journal"
 

@@ -7,15 +7,15 @@ from typing import Final
 
 from consensus import vrf
 from consensus.blocks.block import Block, BlockBody, BlockHeader, body_digest, sign_header, vrf_input
-from consensus.blocks.checkpoint import Constitution
+from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.finality import SignedVote, Vote, sign_vote, voters_root
 from consensus.blocks.inclusion import Rules
-from consensus.blocks.state import State, at_hour, at_slot, genesis_state, leaders
+from consensus.blocks.state import State, at_slot, checkpoint_at_epoch, genesis_state, leaders
 from consensus.blocks.transition import extend
 from consensus.ids import Address, Digest, Network, NodeId
 from consensus.members.admission import Registration, SignedRegistration, registration_signable
-from consensus.members.registry import founding
-from consensus.members.report import SignedReport, assemble, report_signable, state_work, witnesses
+from consensus.members.registry import genesis_registry
+from consensus.members.report import SignedReport, assemble, report_signable, sign_statement, witnesses
 from consensus.members.tally import Work
 from consensus.params import DEVNET, Params
 from consensus.signing import KeyPair, verify_as_is
@@ -42,9 +42,9 @@ class Village:
     def __init__(self, founders: int, params: Params = DEVNET, difficulty: int = 1) -> None:
         self.nodes = tuple(NodeId(key(number).public) for number in range(founders))
         self.keys: Mapping[bytes, KeyPair] = {key(number).public: key(number) for number in range(founders)}
-        self.law = Constitution(NETWORK, params, self.nodes, difficulty)
+        self.law = ConsensusConfig(NETWORK, params, self.nodes, difficulty)
         self.rules = Rules(self.law, verify_as_is)
-        self.genesis = genesis_state(self.law, founding(self.nodes, {}))
+        self.genesis = genesis_state(self.law, genesis_registry(self.nodes, {}))
 
     def at(self, state: State, slot: int) -> State:
         """The state at the beginning of a slot."""
@@ -83,12 +83,12 @@ class Village:
         self, state: State, hour: int, number: int, work: Work = FULL, silent: Sequence[int] = ()
     ) -> SignedReport:
         """A founder's report of an HOUR, signed by its witnesses but for those at some places of the draw."""
-        at = at_hour(state, hour)
+        at = checkpoint_at_epoch(state, hour)
         assert at is not None
         node, root = self.nodes[number], named(0)
         drawn = witnesses(NETWORK, at.seed, hour, node, at.registry.entities, at.registry.order)
         said = {
-            place: state_work(self.keys[one], NETWORK, node, hour, root, work)
+            place: sign_statement(self.keys[one], NETWORK, node, hour, root, work)
             for place, one in enumerate(drawn)
             if place not in silent
         }

@@ -9,9 +9,9 @@ from consensus.rewards.facts import (
     NOBODY,
     REWARD,
     VOTERS,
+    BlockReward,
     Facts,
-    Listed,
-    Minting,
+    ListCommitment,
     credits_entries,
     facts_proof,
     list_proofs,
@@ -56,9 +56,9 @@ def _facts(slot: int = 0) -> Facts:
     credited = credits_entries(dict.fromkeys(NODES, 1_000))
     return Facts(
         Digest(bytes(32)),
-        Minting(slot, Address(OTHER.address) if slot else NOBODY, 50),
-        Listed(1, list_root(credited), 100),
-        Listed(1, list_root(LIST), 100),
+        BlockReward(slot, Address(OTHER.address) if slot else NOBODY, 50),
+        ListCommitment(1, list_root(credited), 100),
+        ListCommitment(1, list_root(LIST), 100),
     )
 
 

@@ -13,9 +13,9 @@ from consensus.rewards.facts import (
     NOBODY,
     REWARD,
     VOTERS,
+    BlockReward,
     Facts,
-    Listed,
-    Minting,
+    ListCommitment,
     credits_entries,
     facts_proof,
     list_proofs,
@@ -31,8 +31,8 @@ pytestmark = pytest.mark.component
 
 ANYBODY, *NODES = ACCOUNTS
 PAYEES: Final = [Address(node.address) for node in NODES]
-NO_LIST: Final = Listed(0, list_root([]), 0)
-NOTHING: Final = Facts(Digest(b"b" * 32), Minting(0, NOBODY, 0), NO_LIST, NO_LIST)
+NO_LIST: Final = ListCommitment(0, list_root([]), 0)
+NOTHING: Final = Facts(Digest(b"b" * 32), BlockReward(0, NOBODY, 0), NO_LIST, NO_LIST)
 RING: Final = 8_191
 """Roots that EIP-4788 keeps."""
 
@@ -52,7 +52,7 @@ def world() -> World:
 
 
 def rewarding(slot: int, payee: Address = PAYEES[0], amount: int = 7) -> Facts:
-    return NOTHING._replace(reward=Minting(slot, payee, amount))
+    return NOTHING._replace(reward=BlockReward(slot, payee, amount))
 
 
 def minting(world: World, facts: Facts) -> tuple[Any, ...]:
@@ -168,7 +168,7 @@ def test_there_is_as_much_lucid_as_distinct_slots_minted(steps: list[tuple[int, 
 
 def of_hour(hour: int, credited: dict[Address, int]) -> Facts:
     entries = credits_entries(credited)
-    return NOTHING._replace(credits=Listed(hour, list_root(entries), len(entries)))
+    return NOTHING._replace(credits=ListCommitment(hour, list_root(entries), len(entries)))
 
 
 def committing(world: World, facts: Facts) -> tuple[Any, ...]:
@@ -207,7 +207,7 @@ def test_an_hours_credits_are_committed_once_and_each_can_be_shown(world: World)
 
 
 def test_nothing_is_committed_that_no_block_was_told(world: World) -> None:
-    facts = of_hour(3, CREDITED)._replace(voters=Listed(4, Digest(b"v" * 32), 5))
+    facts = of_hour(3, CREDITED)._replace(voters=ListCommitment(4, Digest(b"v" * 32), 5))
     _, _, hour, root, count, time, proof = committing(world, facts)
     for said in (
         (2, root, count, time, proof),
@@ -220,7 +220,7 @@ def test_nothing_is_committed_that_no_block_was_told(world: World) -> None:
         assert world.refusal(ANYBODY, "WorkCreditsOracle", "commit", *said) == ("NotAFact", (CREDITS, time))
     unknown = (hour, root, count, time + SLOT_S, proof)
     assert world.refusal(ANYBODY, "WorkCreditsOracle", "commit", *unknown) == ("NoBlockAt", (time + SLOT_S,))
-    rootless = facts._replace(credits=Listed(3, Digest(bytes(32)), 0))
+    rootless = facts._replace(credits=ListCommitment(3, Digest(bytes(32)), 0))
     assert world.refusal(ANYBODY, *committing(world, rootless)) == ("NoList", ())
     world.send(ANYBODY, *committing(world, of_hour(3, {})))  # an HOUR without credits is an HOUR
     assert not world.ask("WorkCreditsOracle", "hasCredits", 3, PAYEES[0], 0, 0, 0, [])
@@ -253,7 +253,7 @@ def test_the_chain_takes_the_proofs_that_the_consensus_does(count: int, data: st
 
 def of_era(era: int, eligible: dict[Address, bool]) -> Facts:
     entries = voters_entries(eligible)
-    return NOTHING._replace(voters=Listed(era, list_root(entries), len(entries)))
+    return NOTHING._replace(voters=ListCommitment(era, list_root(entries), len(entries)))
 
 
 def enrolling(world: World, era: int, eligible: dict[Address, bool], accounts: Sequence[Address]) -> tuple[Any, ...]:

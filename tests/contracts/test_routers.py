@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from consensus.ids import Address, Digest, keccak256
 from node.secp256k1 import sign_digest
 from node.tron import routers
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.tron.routers import (
     PAUSE,
     UNPAUSE,
@@ -20,7 +20,7 @@ from node.tron.routers import (
     Disbursement,
     PayoutReason,
     call,
-    paid,
+    parse_paid_event,
     reclaim,
     refusal,
 )
@@ -74,7 +74,7 @@ def test_a_payment_arrives_and_is_told_although_usdt_says_false(tron: Tron, plac
     assert done.result == "SUCCESS"
     assert tron.has(VOLUNTEER.address) == 123_456_789
     assert tron.has(place) == SUPPLY // 10 - 123_456_789
-    told = [paid([topic.to_bytes(32, "big") for topic in topics], data) for _, topics, data in done.logs]
+    told = [parse_paid_event([topic.to_bytes(32, "big") for topic in topics], data) for _, topics, data in done.logs]
     assert told == [None, made]  # USDT's own event, then the router's
 
 
@@ -96,7 +96,7 @@ def test_caps_hold_for_a_payment_a_day_and_a_recipient_until_midnight(tron: Tron
         assert tron.pay(place, payment(number, amount=amount)).result == "SUCCESS"
     tron.now_s += DAY_S - 1
     assert refused(tron.pay(place, payment(4, amount=1))) == (
-        f"0.000001 USDT is more than the 0 USDT left of the daily cap for {written(VOLUNTEER.address)}: continue after midnight UTC"
+        f"0.000001 USDT is more than the 0 USDT left of the daily cap for {format_address(VOLUNTEER.address)}: continue after midnight UTC"
     )
     left = tron.send(OTHER, place, call("leftToday(address)", OTHER.address)).output
     assert [int.from_bytes(left[at : at + 32], "big") for at in (0, 32)] == [500 * USDT_1, 1_500 * USDT_1]
@@ -138,7 +138,7 @@ def test_what_usdt_refuses_or_cuts_leaves_the_id_unpaid(tron: Tron, place: Addre
         assert "USDT rejected the transfer" in refused(tron.pay(place, payment(1)))
         owner(on, *said)
     owner("setParams(uint256,uint256)", 10, 1)
-    assert f"{written(VOLUNTEER.address)} would receive only 9.99 USDT of 10 USDT" in refused(
+    assert f"{format_address(VOLUNTEER.address)} would receive only 9.99 USDT of 10 USDT" in refused(
         tron.pay(place, payment(1))
     )
     assert (
@@ -155,7 +155,7 @@ def test_whoever_is_frozen_is_paid_once_he_can_use_it(tron: Tron, place: Address
     tron.send(ISSUER, USDT, call("addBlackList(address)", VOLUNTEER.address))
     assert tron.send(ISSUER, USDT, call("transfer(address,uint256)", VOLUNTEER.address, 1)).result == "SUCCESS"
     assert tron.send(VOLUNTEER, USDT, call("transfer(address,uint256)", OTHER.address, 1)).result == "REVERT"
-    assert f"USDT has frozen {written(VOLUNTEER.address)}" in refused(tron.pay(place, payment(1)))
+    assert f"USDT has frozen {format_address(VOLUNTEER.address)}" in refused(tron.pay(place, payment(1)))
     assert tron.pay(place, payment(1, OTHER)).result == "SUCCESS"
 
 

@@ -10,7 +10,7 @@ from node.cli import main
 
 
 def without_chain():
-    return patch("node.daemon.context.obstacle", lambda _genesis: "this test has no chain")
+    return patch("node.daemon.context.parameter_problem", lambda _genesis: "this test has no chain")
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ import trio
 
 from consensus.ids import Digest, NodeId
 from consensus.reasons import Acceptance
-from consensus.replicas.deposits import Segment, show
+from consensus.replicas.deposits import Segment, prove_segments
 from node.config import Home
 from node.daemon.wiring import Daemon, build
 from node.libp2p.swarm import Libp2pSwarm
@@ -23,9 +23,9 @@ from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.clock import SteadyClock
 from node.net.loopback import Loopback
-from node.net.multiaddrs import binary
+from node.net.multiaddrs import encode_multiaddr
 from node.network_spec.network_file import NetworkTerms
-from node.overlay.feeds.logs import Checked
+from node.overlay.feeds.logs import EntryCheck
 from node.overlay.machine import Action, Channel, Send, SetTimer
 from node.overlay.peer import Peer
 from node.overlay.replicas.replicate import JOBS
@@ -57,7 +57,7 @@ class SeededReplicas(ReplicaFiles):
 
     def segments(self, name: Digest, indexes: Sequence[int]) -> tuple[Segment, ...] | None:
         data = self._store.peek(REPLICA_BYTES, (name,))
-        return super().segments(name, indexes) if data is None else show(data, indexes)
+        return super().segments(name, indexes) if data is None else prove_segments(data, indexes)
 
 
 def holder_home(folder: Path, secrets: Secrets, store: Store) -> OpenHome:
@@ -87,7 +87,7 @@ def answers(actions: Sequence[Action]) -> list[Action]:
 
 async def _daemon(desk: OpenHome, terms: NetworkTerms, log: EventLog, ago_ms: int, peer: type[Peer]) -> Daemon:
     identity, (bootstrap,) = desk.secrets.identity, terms.bootstrap
-    book = AddressBook(NodeId(identity.public), {bootstrap.node: [binary(bootstrap.addresses[0])]})
+    book = AddressBook(NodeId(identity.public), {bootstrap.node: [encode_multiaddr(bootstrap.addresses[0])]})
     port = int(bootstrap.addresses[0].rpartition("/")[2]) if bootstrap.node == identity.public else 0
     swarm = Libp2pSwarm(identity, Loopback(port), book.locate, random.Random(identity.public))
     with (
@@ -117,7 +117,7 @@ async def holders_running(
         entries = [daemon.peer.logs.directory.chain(daemon.me) for daemon in daemons]
         for daemon in daemons:
             logs = daemon.peer.logs
-            checked = [Checked(Acceptance.ACCEPT, entry) for entry in entries]
+            checked = [EntryCheck(Acceptance.ACCEPT, entry) for entry in entries]
             daemon.host.step(
                 lambda _now, logs=logs, checked=checked: [a for one in checked for a in logs.admit(logs.me, one)]
             )

@@ -19,13 +19,13 @@ from consensus.records import pack
 from consensus.replicas.deposits import Receipt, replica_key, term
 from consensus.replicas.placement import REPLICAS, REVEALED, Registrant
 from consensus.signing import KeyPair
-from node.overlay.replicas.custody import Custody, Holding
+from node.overlay.replicas.custody import Custody, HolderState
 from node.overlay.replicas.replica_frames import SignedReceipt
 from node.sessions.index import metadata_archive
-from node.sessions.records import Kept, Row
+from node.sessions.records import Row, SessionRecords
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.store import Put, Store
-from node.store.index import Index, named
+from node.store.index import Index, body_name
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Chunk, Closer, Head, Listing, Manifest, Opening, identity, sign
 from pipeline.sealing.replica import encode, replica_secret
@@ -57,7 +57,7 @@ def label_of(number: int) -> str:
     return f"ticket {number}"
 
 
-def fingerprint(kept: Kept) -> int:
+def fingerprint(kept: SessionRecords) -> int:
     """Hash all records of a session. Fingerprints are added up, so the order of sessions does not matter."""
     parts = [kept.opening_bytes, kept.manifest_bytes or b"", *map(pack, kept.rows), *map(pack, kept.heads)]
     return int.from_bytes(blake2b(b"".join(parts), digest_size=16).digest())
@@ -95,7 +95,7 @@ class History:
                     await stores[node].commit(rows)
                 progress(number + 1)
         whole = index.whole()
-        await stores[self.me].commit([Put("index", (named(whole),), whole)])
+        await stores[self.me].commit([Put("index", (body_name(whole),), whole)])
 
     def _session(self, number: int) -> Opening:
         generation = number * len(self.owner.masters) // self.size.sessions
@@ -119,7 +119,7 @@ class History:
         self.checksum += fingerprint(kept)
         return opening
 
-    def _records(self, generation: int, started: Millis, contents: Sequence[bytes]) -> Kept:
+    def _records(self, generation: int, started: Millis, contents: Sequence[bytes]) -> SessionRecords:
         one_use, ephemeral, network = self.rng.randbytes(16), KeyPair.from_seed(self.rng.randbytes(32)), self.network
         session, ended = session_id(self.address, one_use, ephemeral.public), Millis(started + 600_000)
         opening = Opening(
@@ -163,7 +163,7 @@ class History:
             participants=(),
         )
         signed = pack(sign(opening, self.identity, network)), pack(sign(manifest, ephemeral, network))
-        return Kept(*signed, tuple(Row(chunk, ()) for chunk in chunks), (sign(head, ephemeral, network),))
+        return SessionRecords(*signed, tuple(Row(chunk, ()) for chunk in chunks), (sign(head, ephemeral, network),))
 
     def _place(self, opening: Opening, data: bytes, registry: Sequence[Registrant]) -> Placement:
         """Place a file on the three storage nodes selected by that day's seed."""
@@ -183,7 +183,7 @@ class History:
             body = pack(receipt)
             receipts[node] = receipt, SignedReceipt(body, self.keys[node].sign("receipt", network, body))
             self.rows.setdefault(node, []).append(Put(REPLICA_BYTES, (roots[j],), replicas[j]))
-        holdings = {node: Holding(*signed, Millis(0), live=True) for node, signed in receipts.items()}
+        holdings = {node: HolderState(*signed, Millis(0), live=True) for node, signed in receipts.items()}
         for member in (self.me, *receipts):
             custody = Custody(deposit, packed, signature, owned=member == self.me)
             custody.holders = {node: holding for node, holding in holdings.items() if node != member}

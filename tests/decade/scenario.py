@@ -37,7 +37,7 @@ from node.network_spec.network_file import (
     write_file,
 )
 from node.network_spec.timeline import calendar_of
-from node.sessions.open_home import opened
+from node.sessions.open_home import open_for_writing
 from node.sessions.records import load
 from node.store import Store
 from node.store.files import ChunkFiles
@@ -114,7 +114,7 @@ async def decade(folder: Path, size: Size, say: Say) -> AsyncIterator[Restored]:
             store = await stack.enter_async_context(LmdbStore.open(place / "store", map_bytes=1 << 35))
             homes.append(holder_home(place, secrets, store))
             stores[NodeId(secrets.identity.public)] = store
-        async with opened(Home(old), replace(Home(old).config(), web_listen=""), owner) as desk:
+        async with open_for_writing(Home(old), replace(Home(old).config(), web_listen=""), owner) as desk:
             await history.write(stores | {history.me: desk.store}, lambda done: say(f"recorded {done:,} sessions"))
             async with (
                 holders_running(homes, terms, log, SILENCE_MS),

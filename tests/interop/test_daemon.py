@@ -13,7 +13,7 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from node.control.client import ask
 from node.network_spec.network_file import Carrier
 from node.overlay.feeds.advert import Advert, write_advert
-from node.overlay.feeds.entries import LogEntry, LogName, seal_entry
+from node.overlay.feeds.entries import LogEntry, LogName, sign_entry
 from node.overlay.kademlia.values import NamedValue, key_of, write
 from node.overlay.peer import DIRECTORY
 from node.testbed.devnet import Devnet, DevNode, devnet
@@ -66,7 +66,7 @@ async def test_js_nodes_take_part_in_a_network_of_daemons(net: Devnet) -> None:
 
         advert = write_advert(Advert((), 0, "js-libp2p"))
         entry = LogEntry(one.id, LogName.DIRECTORY, 1, 0, 0, 0, 0, Digest(bytes(32)), expiry, advert)
-        signed = seal_entry(entry, keys, network).hex()
+        signed = sign_entry(entry, keys, network).hex()
         while not await one.asks("subscribers", topic=DIRECTORY):
             await trio.sleep(0.1)
         await one.asks("publish", topic=DIRECTORY, data=signed)

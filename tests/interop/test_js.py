@@ -17,18 +17,18 @@ import trio
 from consensus.ids import Millis, Network, NodeId
 from consensus.reasons import Acceptance
 from consensus.signing import KeyPair, verify_as_is
-from node.libp2p.channels import ASKED, HEARD
+from node.libp2p.channels import EXCHANGE_PROTOCOLS, FRAME_PROTOCOLS
 from node.libp2p.identify import AGENT, PROTOCOL_VERSION
 from node.libp2p.reception import IDENTIFY, PING
 from node.libp2p.swarm import Libp2pSwarm
 from node.net.clock import SteadyClock
 from node.net.host import Host
 from node.net.loopback import Loopback
-from node.net.multiaddrs import written_out
+from node.net.multiaddrs import format_multiaddr
 from node.overlay.kademlia.queries import GetValue, PutValue, ValueFound, ValuePut
 from node.overlay.kademlia.values import NamedValue, key_of, write
 from node.overlay.machine import Rejected
-from node.overlay.peer import Peer, PeerLimits, Surroundings
+from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 from node.overlay.pubsub.topics import Delivered, Publish, Subscribe
 from node.store.memory import MemoryStore
 from tests.interop.js import JsNode, Refused, js_node, until
@@ -48,7 +48,7 @@ class OurPeer:
     def __init__(self, number: int, book: dict[NodeId, tuple[bytes, ...]]) -> None:
         self.keys = keys_of(number)
         self.id = NodeId(self.keys.public)
-        around = Surroundings(
+        around = PeerDependencies(
             NETWORK,
             verify_as_is,
             tuple(book),
@@ -109,7 +109,7 @@ async def company(nursery: trio.Nursery) -> AsyncIterator[Company]:
         book[one.id] = one.addresses
         ours.append(one)
     async with js_node(JS, NETWORK, ROOM) as js:
-        assert await js.asks("dial", address=written_out(ours[0].addresses[0])) == {
+        assert await js.asks("dial", address=format_multiaddr(ours[0].addresses[0])) == {
             "encryption": "/noise",
             "multiplexer": "/yamux/1.0.0",
         }
@@ -120,10 +120,10 @@ async def company(nursery: trio.Nursery) -> AsyncIterator[Company]:
 async def test_it_identifies_us_and_we_answer_its_pings(company: Company) -> None:
     first, js = company.ours[0], company.js
     said = await js.hears("identify", lambda event: event["peer"] == first.id.hex())
-    where = [written_out(address) for address in first.addresses]
+    where = [format_multiaddr(address) for address in first.addresses]
     assert (said["agent"], said["version"]) == (AGENT, PROTOCOL_VERSION)
     assert (said["addresses"], said["signed"]) == (where, where)
-    assert set(said["protocols"]) == {*HEARD, *ASKED, PING, IDENTIFY}
+    assert set(said["protocols"]) == {*FRAME_PROTOCOLS, *EXCHANGE_PROTOCOLS, PING, IDENTIFY}
     answered = 0
     while answered < 3:  # it has one stream for pings at a time, and the one before must have ended on both sides
         with suppress(Refused):

@@ -12,7 +12,7 @@ from netsim.catalogue import SEEDS
 from netsim.engine.checks import judge
 from netsim.engine.faults import Plan
 from netsim.peers import adversaries
-from netsim.peers.adversaries import HOARD_MAX, KNOWN_MAX, Intruder, MeshSpam, Replayer, ground
+from netsim.peers.adversaries import HOARD_MAX, KNOWN_MAX, Intruder, MeshSpam, Replayer, grind_keys
 from netsim.peers.setup import Stage, stage
 from netsim.scenarios import keys_of, named, recipe
 from node.overlay.feeds.logs import Learned
@@ -189,13 +189,13 @@ def test_adversaries_keep_no_more_than_their_bounds(name: str) -> None:
 def test_ground_ids_lie_beside_their_target_and_are_the_same_again() -> None:
     target = NodeId(keys_of(1, SEEDS).public)
     aim, nodes, count = place(target), 60, 8
-    made = [NodeId(pair.public) for pair in ground(1, aim, count, nodes)]
+    made = [NodeId(pair.public) for pair in grind_keys(1, aim, count, nodes)]
     honest = [NodeId(keys_of(1, number).public) for number in range(nodes) if number != SEEDS]
     nearest = sorted((place(node) ^ aim, node) for node in (*made, *honest))[:count]
     assert sum(node in made for _, node in nearest) >= count - 1
-    assert made == [NodeId(pair.public) for pair in ground(1, aim, count, nodes)]
+    assert made == [NodeId(pair.public) for pair in grind_keys(1, aim, count, nodes)]
 
 
 def test_grinding_ends_however_large_the_network_is(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(adversaries, "GRIND_MAX", 50)
-    assert len(ground(1, place(NodeId(keys_of(1, SEEDS).public)), 3, 10**9)) == 3
+    assert len(grind_keys(1, place(NodeId(keys_of(1, SEEDS).public)), 3, 10**9)) == 3

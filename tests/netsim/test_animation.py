@@ -8,7 +8,7 @@ from netsim.engine.fault_types import Crash, Freeze
 from netsim.engine.faults import Plan
 from netsim.results import animation
 from netsim.results.animation import AWAY, FROZEN, UP, Animation
-from netsim.scenario_kinds import KINDS, Scrutiny
+from netsim.scenario_kinds import KINDS, Instrumentation
 from netsim.scenarios import named, recipe
 from node.overlay.feeds.logs import Learned
 
@@ -25,7 +25,7 @@ WHAT = recipe(
 
 def played() -> tuple[Animation, Any]:
     kind = KINDS["overlay"]
-    made = kind.stage(WHAT, (), Scrutiny())
+    made = kind.stage(WHAT, (), Instrumentation())
     assert kind.travels is not None
     seen = Animation(made, kind.travels, WHAT.duration_ms)
     kind.play(made, WHAT.duration_ms, False)

@@ -13,8 +13,8 @@ import pytest
 
 from netsim.__main__ import main
 from netsim.results import batch
-from netsim.results.batch import FILE, MACHINE, Batch, SeedFailedError, figures, merged, play
-from netsim.results.batch_comparison import say, versus
+from netsim.results.batch import FILE, MACHINE, Batch, SeedFailedError, figures, merge_results, play
+from netsim.results.batch_comparison import compare_batches, format_lines
 from netsim.results.comparison import leaves
 from netsim.scenario_kinds import KINDS, kind_of
 from tests.netsim.test_cli import QUICK, ROOT
@@ -40,7 +40,7 @@ def test_seeds_side_by_side_are_what_they_are_one_by_one(tmp_path: Path, capsys:
         assert main(["run", *WORDS, "--seed", str(seed), "--json"]) == 0
         alone.append(json.loads(capsys.readouterr().out))
         assert plain(json.loads((tmp_path / f"seed-{seed}" / "result.json").read_text())) == plain(alone[-1])
-    assert plain(together) == plain(merged(Batch(tuple(alone), partial=False)))
+    assert plain(together) == plain(merge_results(Batch(tuple(alone), partial=False)))
     assert together["seeds"] == [3, 4, 5]
     assert together["figures"]["messages"]["mean"] == 10
     assert main(["run", *WORDS, "--seeds", "2", "--jobs", "1"]) == 0
@@ -98,33 +98,33 @@ def runs(*values: float, name: str = "hops", **more: Any) -> dict[str, Any]:
     made = [
         {**base, "seed": seed, name: value, "same": 1, "wall_s": value, **more} for seed, value in enumerate(values)
     ]
-    return merged(Batch(tuple(made), partial=False))
+    return merge_results(Batch(tuple(made), partial=False))
 
 
 def test_a_difference_is_told_from_luck_seed_by_seed() -> None:
     a = runs(*[10.0 + number % 3 for number in range(12)])
     b = runs(*[11.0 + number % 3 for number in range(12)])
-    found = versus(a, b)
+    found = compare_batches(a, b)
     rows = {one.name: one for one in found.rows}
     assert (found.paired, found.needed, found.differ) == (True, None, [])
     assert rows["hops"].differs
     assert rows["hops"].ratio == pytest.approx(12 / 11)
     assert rows["same"].chance is None
     assert rows["wall_s"].chance is None  # the machine's
-    assert any(line.startswith("  hops") and line.endswith("differs") for line in say(found))
+    assert any(line.startswith("  hops") and line.endswith("differs") for line in format_lines(found))
 
 
 def test_few_seeds_say_how_many_it_takes_and_luck_is_no_difference() -> None:
-    found = versus(runs(1.0, 2.0, 3.0), runs(1.5, 2.5, 3.5))
+    found = compare_batches(runs(1.0, 2.0, 3.0), runs(1.5, 2.5, 3.5))
     assert found.needed == 6
-    assert "both sides need at least 6" in "\n".join(say(found))
-    scattered = versus(runs(*range(12)), runs(*[float(11 - number) for number in range(12)]))
+    assert "both sides need at least 6" in "\n".join(format_lines(found))
+    scattered = compare_batches(runs(*range(12)), runs(*[float(11 - number) for number in range(12)]))
     assert not any(one.differs for one in scattered.rows)
 
 
 def test_what_was_run_differently_is_told() -> None:
     a, b = runs(1.0), runs(2.0, 3.0, scenario="t", options={"x": 1}, virtual_s=90.0, broken={"check": "C"})
-    found = versus(a, b)
+    found = compare_batches(a, b)
     assert found.differ == [
         "scenario: s and t",
         "option x: none and 1",
@@ -134,7 +134,7 @@ def test_what_was_run_differently_is_told() -> None:
         "in B, seed 1 failed C",
     ]
     assert not found.paired
-    assert "seeds are not paired" in say(found)
+    assert "seeds are not paired" in format_lines(found)
 
 
 def test_one_run_is_laid_beside_several(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

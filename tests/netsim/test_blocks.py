@@ -20,7 +20,7 @@ from node.chain.contract_calls import (
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm
 from node.chain.execution.genesis import ChainLaw
-from node.chain.execution.worker_protocol import of_terms
+from node.chain.execution.worker_protocol import encode_terms
 from node.secp256k1 import address_of
 from node.store.chainrows import open_rows
 from tests.consensus.worlds import named
@@ -64,7 +64,7 @@ def written(folder: Path, sessions: int) -> tuple[int, int, int]:
             if slot == FIRST:
                 before, payloads = rows.size(), 0
             terms, name, payload, block = town.built(slot, *calls.get(slot, ()))
-            town.engine.verbs["judge"](of_terms(terms), name, payload)
+            town.engine.verbs["judge"](encode_terms(terms), name, payload)
             town.state = extend(town.village.rules, town.state, block)
             payloads += len(payload)
         return rows.size() - before, payloads, sum(map(len, calls.values()))

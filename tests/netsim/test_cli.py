@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from netsim.__main__ import DOES, ORDERS, main
+from netsim.__main__ import COMMAND_TYPES, HANDLERS, main
 from netsim.arguments import parser
 from netsim.engine import replay
 from netsim.scenarios import from_file, named
@@ -170,7 +170,7 @@ def test_what_broke_is_kept_shrunk_and_breaks_again_exactly(
     assert all(one in (out / "report.md").read_text() for one in numbers["faults"])
     path = out / "bootstrap-1.tape"
     assert f"lucid-netsim replay {path}" in err
-    kept = replay.read(path, ORDERS)
+    kept = replay.read(path, COMMAND_TYPES)
     assert [fault.name for fault in kept.recipe.plan.faults] == ["forever"]  # type: ignore[union-attr]
     assert main(["replay", str(path), "--json"]) == 1
     facts = json.loads(capsys.readouterr().out)
@@ -231,13 +231,13 @@ def test_ctrl_c_leaves_a_report_that_says_it_is_partial(tmp_path: Path) -> None:
     assert not list(tmp_path.glob("*.tape"))
 
 
-@pytest.mark.parametrize("command", DOES)
+@pytest.mark.parametrize("command", HANDLERS)
 def test_the_help_of_each_command_shows_examples_that_parse(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
-        parser(DOES).parse_args([command, "--help"])
+        parser(HANDLERS).parse_args([command, "--help"])
     examples = capsys.readouterr().out.partition("examples:\n")[2].splitlines()
     assert examples
     for example in examples:
         program, *arguments = example.partition(">")[0].split()
         assert program == "lucid-netsim"
-        assert parser(DOES).parse_args(arguments).does is DOES[command]
+        assert parser(HANDLERS).parse_args(arguments).does is HANDLERS[command]

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netsim.__main__ import main
-from netsim.results.batch_comparison import versus
-from netsim.results.comparison import InvalidResultError, Pair, compare, read, say
+from netsim.results.batch_comparison import compare_batches
+from netsim.results.comparison import InvalidResultError, Pair, compare, format_lines, read
 
 A: dict[str, Any] = {
     "scenario": "bootstrap",
@@ -35,7 +35,7 @@ def test_faults_of_one_side_alone_are_a_difference() -> None:
     assert compare(A | {"faults": [cut]}, A | {"faults": [cut]}).differ == []
     assert compare(A | {"faults": [cut, cut]}, A | {"faults": [cut]}).differ == [f"fault only in A: {cut}"]
     assert compare(A | {"faults": [cut, freeze]}, A | {"faults": [freeze, cut]}).differ == ["the order of the faults"]
-    assert versus(A | {"faults": [cut]}, A | {"faults": [freeze]}).differ == [
+    assert compare_batches(A | {"faults": [cut]}, A | {"faults": [freeze]}).differ == [
         f"fault only in A: {cut}",
         f"fault only in B: {freeze}",
     ]
@@ -51,7 +51,7 @@ def test_the_same_run_twice_differs_in_nothing() -> None:
         Pair("network.dials", 4, 4),
     ]
     assert [one.ratio for one in compared.figures] == [1.0] * 4
-    assert say(compared)[:2] == ["the same settings", "identical traces"]
+    assert format_lines(compared)[:2] == ["the same settings", "identical traces"]
 
 
 def test_figures_of_one_side_are_absent_on_the_other_and_counters_are_nothing() -> None:
@@ -97,7 +97,7 @@ def test_swapping_the_sides_swaps_the_figures(numbers: dict[str, float]) -> None
     forth, back = compare(A, b).figures, compare(b, A).figures
     assert {(one.name, one.a, one.b) for one in forth} == {(one.name, one.b, one.a) for one in back}
     assert {one.name for one in forth} >= {f"facts.{name}" for name in numbers}
-    assert len(say(compare(A, b))) == 3 + len(forth)
+    assert len(format_lines(compare(A, b))) == 3 + len(forth)
 
 
 @pytest.mark.parametrize("text", ["[]", "{}", '{"scenario": "bootstrap", "seed": 1}', "no JSON", "\x00"])

@@ -20,7 +20,7 @@ from netsim.replicas import holder
 from netsim.replicas.adversaries import SERVED, SHOWN, THROWN, TURN_MS, Fickle, Forgetful, lot
 from netsim.replicas.census import YEAR_MS, Census, closed_form, poisson_bounds
 from netsim.replicas.durability import DurabilityStage, InvalidOptionsError, stage
-from netsim.replicas.holder import Disk, corrupted, replica
+from netsim.replicas.holder import Disk, corrupt, replica
 from netsim.replicas.population import MONTH_MS, PLACING_MS, exponential, lifetime_ms
 from netsim.scenarios import keys_of, named, recipe
 from node.exits import USAGE
@@ -143,7 +143,7 @@ def test_corrupt_replicas_are_served_and_never_signed_for(monkeypatch: pytest.Mo
 
     def blind(data: bytes) -> Digest:
         """A host that does not see the bit that is wrong."""
-        return real(data) if real(data) in roots else real(corrupted(data))
+        return real(data) if real(data) in roots else real(corrupt(data))
 
     monkeypatch.setattr(holder, "segment_root", blind)
     broken = ran(20, 14, **heavy).broken
@@ -153,7 +153,7 @@ def test_corrupt_replicas_are_served_and_never_signed_for(monkeypatch: pytest.Mo
 
 
 def test_who_takes_a_false_answer_breaks_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(challenges, "shown", lambda *_: True)
+    monkeypatch.setattr(challenges, "verify_segment", lambda *_: True)
     broken = ran(20, 3, **QUIET | {"liars": 30}).broken
     assert broken is not None
     assert broken.check == "NothingFalseBelieved"
@@ -178,12 +178,12 @@ def test_a_fickle_host_is_true_for_two_days_each_time_that_it_takes_a_replica() 
     root = segment_root(data)
     disk.keep(Millis(0), root, data)
     assert (disk.shown(Millis(TURN_MS - 1), root), disk.turned) == (data, {})
-    assert (disk.shown(Millis(TURN_MS), root), disk.turned) == (corrupted(data), {root: TURN_MS})
+    assert (disk.shown(Millis(TURN_MS), root), disk.turned) == (corrupt(data), {root: TURN_MS})
     disk.pop(root)
     assert disk.shown(Millis(TURN_MS), root) is None
     disk.keep(again, root, data)
     assert (disk.shown(again, root), disk.turned) == (data, {})
-    assert disk.served(root) == corrupted(data)
+    assert disk.served(root) == corrupt(data)
 
 
 @given(percent=st.integers(0, 100), phase=st.integers(0, 99), count=st.integers(0, 300), split=st.integers(0, 300))

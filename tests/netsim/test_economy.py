@@ -14,7 +14,7 @@ from netsim.engine.faults import Plan
 from netsim.rewards import cases
 from netsim.rewards.cases import Share, gini, stage, target
 from netsim.rewards.economy import Economy
-from netsim.rewards.operators import Operator, Rig, attendance, rigs, share_of, show, sized
+from netsim.rewards.operators import Operator, Rig, attendance, create_identities, rig_with_rate, rigs, share_of
 from netsim.rewards.strategies import HONEST, Collude, Withhold
 from netsim.scenarios import SCENARIOS, named, recipe
 
@@ -84,7 +84,7 @@ def test_what_witnesses_report_is_the_truth_within_some_per_cent() -> None:
 @pytest.mark.parametrize("identities", [1, 5, 20])
 def test_work_that_is_split_leads_as_often_as_work_that_is_not(identities: int) -> None:
     slots = 3_000
-    whole = sized(share_of(rigs(1, 40), 10), 1000)
+    whole = rig_with_rate(share_of(rigs(1, 40), 10), 1000)
     economy = world(40, slots, Operator("split", (whole,), identities))
     economy.run(slots)
     work, led = shares(economy, 40)
@@ -94,7 +94,7 @@ def test_work_that_is_split_leads_as_often_as_work_that_is_not(identities: int) 
 
 def test_under_rank_and_bands_seventeen_nodes_above_the_best_lead_nearly_always() -> None:
     best = max(rig._replace(up=1000).rate for rig in rigs(1, 60))
-    above = Operator("above", (sized(best * 101 // 100, 1000),) * 17, 17)
+    above = Operator("above", (rig_with_rate(best * 101 // 100, 1000),) * 17, 17)
     led, ever = {}, {}
     for rule in LeaderRule:
         economy = world(60, 1_400, above, rule=rule)
@@ -129,7 +129,7 @@ def cartel(strategy: Collude) -> tuple[float, float]:
 
 
 def test_one_identity_that_is_away_a_tenth_of_the_time_leads_for_most_of_its_work() -> None:
-    economy = world(30, 2_500, Operator("one", (sized(share_of(rigs(1, 30), 15), 900),)))
+    economy = world(30, 2_500, Operator("one", (rig_with_rate(share_of(rigs(1, 30), 15), 900),)))
     economy.run(2_500)
     work, led = shares(economy, 30)
     assert led > 0.7 * work
@@ -137,7 +137,7 @@ def test_one_identity_that_is_away_a_tenth_of_the_time_leads_for_most_of_its_wor
 
 def test_a_slot_is_let_pass_only_if_the_next_draw_makes_up_for_it() -> None:
     slots = 1_500
-    whole = sized(share_of(rigs(1, 40), 20), 1000)
+    whole = rig_with_rate(share_of(rigs(1, 40), 20), 1000)
     for late, charged in ((True, False), (False, True)):
         economy = world(40, slots, Operator("choosy", (whole,), 10, Withhold(late_header=late)))
         economy.run(slots)
@@ -164,7 +164,7 @@ def test_a_machine_is_away_for_as_much_of_the_time_as_it_says_and_its_work_is_ne
     slots = 200_000
     assert attendance(1, 3, 900, slots).count(1) / slots == pytest.approx(0.9, abs=0.02)
     assert set(attendance(1, 3, 1000, 10)) == {1}
-    shown = show([Operator("a", (Rig(100, 10, 1000), Rig(7, 0, 1000)), 5)], 1)
+    shown = create_identities([Operator("a", (Rig(100, 10, 1000), Rig(7, 0, 1000)), 5)], 1)
     assert [one.storage for one in shown] == [33, 3, 33, 3, 33]
     assert len({one.node for one in shown}) == 5
 
@@ -212,7 +212,9 @@ def test_a_share_beyond_the_target_is_a_breach_only_where_it_is_more_than_luck()
     assert row.bound is not None
     assert row.margin > 0
     far, near = row.bound + 2 * row.margin, row.bound + row.margin / 2
-    told = [(one.is_within, one.is_conclusive) for one in (replace(row, share_slots=share) for share in (0.0, near, far))]
+    told = [
+        (one.is_within, one.is_conclusive) for one in (replace(row, share_slots=share) for share in (0.0, near, far))
+    ]
     assert told == [(True, True), (True, False), (False, True)]
     longer = rows("poot-split", 12, 2 * DAY, n=4)[0]
     assert longer.margin < row.margin

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import NodeId
-from netsim.engine.event_queue import Agenda
+from netsim.engine.event_queue import SimulationQueue
 from netsim.engine.nodes import Node
 from netsim.engine.seeds import derive
 from node.overlay.machine import TimerFired
@@ -36,7 +36,7 @@ def test_entries_come_in_the_order_of_time_and_then_of_scheduling(delays: list[i
 
 
 def test_pruning_takes_replaced_timers_and_nothing_else() -> None:
-    agenda = Agenda(0)
+    agenda = SimulationQueue(0)
     node = Node(0, NodeId(bytes(32)), Puppet, derive(1))
     kept = (node, TimerFired(("a",)), 50)
     node.armed[("a",)] = kept

@@ -8,16 +8,16 @@ import pytest
 
 from netsim.__main__ import main
 from netsim.engine.faults import Plan
-from netsim.explain import MEANS_IN, OPTIONS, example, explained, means, say
+from netsim.explain import MEANS_IN, OPTIONS, describe_option, describe_scenario, example, format_description
 from netsim.scenario_kinds import KINDS
 from netsim.scenarios import SCENARIOS, Scenario, from_file, named, recipe
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=lambda one: one.name)
 def test_every_scenario_is_explained_with_all_its_options(scenario: Scenario) -> None:
-    told = explained(scenario)
+    told = describe_scenario(scenario)
     assert all(told[part] for part in ("runs", "stands_in", "leaves_out", "checks"))
-    lines = [*say(told)]
+    lines = [*format_description(told)]
     assert all(any(line.startswith(f"  {name}") for line in lines) for name in told["options"])
 
 
@@ -31,14 +31,14 @@ def test_nothing_is_explained_that_is_not_there() -> None:
 
 def test_an_option_is_told_for_the_scenario_that_is_asked_about_and_no_other() -> None:
     told = {
-        (name, key): means(named(name), key)
+        (name, key): describe_option(named(name), key)
         for name in ("agree-slow", "agree-partition", "poot-split")
         for key in ["share"]
     }
     assert len({*told.values()}) == 3
-    assert "0: one row for each" in means(named("poot-rank17"), "rule")
-    assert "0:" not in means(named("poot-split"), "rule")
-    assert "0:" not in means(named("gossip-calm"), "latency_ms")
+    assert "0: one row for each" in describe_option(named("poot-rank17"), "rule")
+    assert "0:" not in describe_option(named("poot-split"), "rule")
+    assert "0:" not in describe_option(named("gossip-calm"), "latency_ms")
 
 
 def test_the_command_explains_for_people_and_as_json(capsys: pytest.CaptureFixture[str]) -> None:

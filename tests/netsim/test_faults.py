@@ -23,7 +23,7 @@ from netsim.engine.fault_types import (
     Slow,
     StepClock,
 )
-from netsim.engine.faults import InvalidPlanError, Plan, apply, complaints, described, expand, parse
+from netsim.engine.faults import InvalidPlanError, Plan, apply, expand, format_fault, parse, validate_plan
 from tests.examples import examples
 from tests.netsim.toys import Stage, digest_of
 
@@ -49,8 +49,10 @@ at = 9_000
 
 
 def test_a_fault_is_described_by_its_kind_and_its_fields() -> None:
-    assert described(Freeze(2, 100_000, 5_000)) == "freeze: node = 2, at = 100000, for_ms = 5000"
-    assert described(Cut("a", 7, (0,), (1, 2))) == "cut: name = a, at = 7, sources = [0], targets = [1, 2], for_ms = 0"
+    assert format_fault(Freeze(2, 100_000, 5_000)) == "freeze: node = 2, at = 100000, for_ms = 5000"
+    assert (
+        format_fault(Cut("a", 7, (0,), (1, 2))) == "cut: name = a, at = 7, sources = [0], targets = [1, 2], for_ms = 0"
+    )
 
 
 def test_a_plan_is_read_from_toml() -> None:
@@ -109,7 +111,7 @@ def test_what_is_no_plan_is_refused_with_a_sentence(text: str, sentence: str) ->
     ],
 )
 def test_a_contradiction_is_rejected_with_a_sentence(faults: list[Fault], sentence: str) -> None:
-    assert sentence in "; ".join(complaints(Plan(tuple(faults)), NODES))
+    assert sentence in "; ".join(validate_plan(Plan(tuple(faults)), NODES))
     stage = Stage(NODES)
     with pytest.raises(InvalidPlanError):
         apply(stage.world, Plan(tuple(faults)))
@@ -126,7 +128,7 @@ def test_a_contradiction_is_rejected_with_a_sentence(faults: list[Fault], senten
     ],
 )
 def test_what_only_looks_like_a_contradiction_is_accepted(faults: list[Fault]) -> None:
-    assert complaints(Plan(tuple(faults)), NODES) == []
+    assert validate_plan(Plan(tuple(faults)), NODES) == []
 
 
 def test_expansion_is_fixed_by_the_seed_and_each_fault_by_itself() -> None:
@@ -213,7 +215,7 @@ def possible(faults: list[Fault]) -> Plan:
     """The faults that do not contradict those before them."""
     plan = Plan()
     for fault in faults:
-        if not complaints(longer := replace(plan, faults=(*plan.faults, fault)), NODES):
+        if not validate_plan(longer := replace(plan, faults=(*plan.faults, fault)), NODES):
             plan = longer
     return plan
 

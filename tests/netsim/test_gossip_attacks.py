@@ -11,7 +11,7 @@ from netsim.__main__ import main
 from netsim.engine.faults import Plan
 from netsim.engine.replay import Recipe
 from netsim.peers import gossip_attacks, gossip_attacks_report
-from netsim.peers.gossip_attacks import ATTACKS, DIALS, THIN, Router, SiegeStage, Sybil, stage
+from netsim.peers.gossip_attacks import ATTACKS, DIALS, THIN, GossipAttackStage, Router, Sybil, stage
 from netsim.scenarios import SCENARIOS, UnknownScenarioError, named, recipe
 from node.overlay.pubsub.lazy_push import LazyPush
 from node.overlay.pubsub.topics import GossipLimits
@@ -31,7 +31,7 @@ def made(name: str, nodes: int = NODES, seed: int = 1, **options: Any) -> Recipe
     return recipe(scenario, nodes, seed, None, small, Plan())
 
 
-def played(what: Recipe) -> SiegeStage:
+def played(what: Recipe) -> GossipAttackStage:
     from netsim.engine.checks import judge
 
     found = stage(what)

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 from consensus.ids import Digest, Network, NodeId
-from consensus.replicas.placement import REPLICAS, REVEALED, Registrant, opening, order, placement_key
+from consensus.replicas.placement import REPLICAS, REVEALED, Registrant, opening_range, order, placement_key
 from netsim.engine.seeds import derive
 from node.overlay.replicas.custody import ReplicateLimits
 from tests.consensus.reference import first_holders
@@ -71,7 +71,7 @@ def test_whose_chunk_and_slot_are_fixed_before_the_seed_gets_no_more_than_his_sh
 @pytest.mark.component
 def test_every_choice_after_the_seed_is_known_is_a_draw_more() -> None:
     rng = derive(4, "chosen")
-    first, end = opening(1000, 30)
+    first, end = opening_range(1000, 30)
     slots = [max(mine(seed_of(slot + REVEALED), drawn(rng)) for slot in range(first, end)) for _ in range(1)]
     sealed_anew = [max(mine(seed_of(1002), drawn(rng)) for _ in range(500)) for _ in range(3)]
     skipped = []

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netsim.results.live import BARS, POINTS, Curve, spoken
+from netsim.results.live import BARS, POINTS, Curve, format_duration
 from tests.netsim.test_cli import ROOT
 
 RUNS = {
@@ -81,4 +81,4 @@ def test_a_curve_shows_what_rose_and_what_fell() -> None:
     ("ms", "said"), [(0, "0 s"), (61_000, "1 m 1 s"), (3_600_000, "1 h 0 m"), (90_000_000, "1 d 1 h")]
 )
 def test_a_time_is_told_in_its_two_largest_units(ms: int, said: str) -> None:
-    assert spoken(ms) == said
+    assert format_duration(ms) == said

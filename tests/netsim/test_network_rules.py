@@ -9,12 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Millis, NodeId
-from consensus.params import DEVNET, MAINNET, LeaderRule, bounds, complaints
+from consensus.params import DEVNET, MAINNET, LeaderRule, bounds, validate_params
 from consensus.signing import KeyPair
 from netsim.__main__ import HELD, main
 from netsim.engine.faults import Plan
-from netsim.explain import means
-from netsim.network_rules import RULES, broken_by, law_of, limits_of, options_of
+from netsim.explain import describe_option
+from netsim.network_rules import RULES, limits_of, options_of, params_from_options, validate_options
 from netsim.scenario_kinds import KINDS
 from netsim.scenarios import SCENARIOS, named, recipe
 from node.exits import USAGE
@@ -39,34 +39,34 @@ def network_file(
 
 
 def test_without_options_the_law_is_mainnets_and_replication_has_the_daemons_limits() -> None:
-    assert law_of({}) == MAINNET
+    assert params_from_options({}) == MAINNET
     assert limits_of(MAINNET, challenge_hours=3, repair_hours=24) == ReplicateLimits()
     assert {*RULES} == {*bounds()} - {"voter_hours"}
 
 
 @given(st.integers(1_100, 3_600_000))
 def test_any_slot_makes_a_law_that_a_network_can_run_on(slot_ms: int) -> None:
-    assert complaints(law_of({"slot_ms": slot_ms})) == []
+    assert validate_params(params_from_options({"slot_ms": slot_ms})) == []
 
 
 def test_the_law_of_a_devnet_can_be_said_in_options() -> None:
     said = {name: int(value) for name, value in asdict(DEVNET).items() if name in RULES}
-    assert law_of(said) == replace(DEVNET, voter_hours=MAINNET.voter_hours)
+    assert params_from_options(said) == replace(DEVNET, voter_hours=MAINNET.voter_hours)
 
 
 @pytest.mark.parametrize("slot_s", [32, 60, 70, 120, 300])
 def test_a_file_says_the_same_law_as_to_the_daemon(slot_s: int, tmp_path: Path) -> None:
     file = network_file(tmp_path / "ours.network", slot_s=slot_s)
     theirs = params_of(load(file)[1].genesis)
-    assert law_of(options_of(file)) == theirs
+    assert params_from_options(options_of(file)) == theirs
     assert bool(options_of(file)) == (slot_s != 120)
 
 
 def test_what_contradicts_itself_is_told() -> None:
-    assert broken_by({"slot_ms": 60_000, "vote_ms": 45_000}) == [
+    assert validate_options({"slot_ms": 60_000, "vote_ms": 45_000}) == [
         "vote_ms must be below two thirds of a slot (docs/protocol.md)"
     ]
-    assert ", not 7" in broken_by({"rule": 7})[0]
+    assert ", not 7" in validate_options({"rule": 7})[0]
 
 
 @pytest.mark.component
@@ -117,5 +117,5 @@ def test_each_rule_is_an_option_with_a_meaning(kind: str) -> None:
     for name in RULES:
         text = str(int(getattr(MAINNET, name)))
         assert recipe(scenario, 100, 1, None, {name: text}, Plan()).options
-        assert means(scenario, name)
+        assert describe_option(scenario, name)
     assert named(scenario.name) is scenario

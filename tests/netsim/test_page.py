@@ -9,7 +9,7 @@ import pytest
 
 from netsim.__main__ import main
 from netsim.results.chart import Axis, Figure, Panel, Series, read, svg
-from netsim.results.comparison import leaves, spell
+from netsim.results.comparison import format_metric, leaves
 from netsim.results.page import NAME, page, write
 from netsim.scenario_kinds import KINDS
 from netsim.scenarios import SCENARIOS
@@ -86,7 +86,7 @@ async def test_the_page_of_a_run_stands_by_itself(tmp_path: Path, capsys: pytest
     assert re.fullmatch(r"seconds until a node has the entry \S+: arrived \S+ \(% of deliveries\)", pointed)
     assert pointed == left != right
     known = dict(leaves(numbers))
-    assert seen["cards"] == {name: spell(known[name]) for name in KINDS["overlay"].decides}
+    assert seen["cards"] == {name: format_metric(known[name]) for name in KINDS["overlay"].decides}
     *_, on, back, end, node = seen["played"]
     assert on != back
     last = f"directory entry {numbers['messages']} has reached {numbers['up']} nodes"

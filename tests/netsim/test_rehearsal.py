@@ -10,9 +10,9 @@ import pytest
 import trio
 
 from netsim.__main__ import main
-from netsim.rehearsal import NODES, Rehearsal, Rehearsed, rehearse
+from netsim.rehearsal import NODES, Rehearsal, RehearsalResult, rehearse
 from node.net.host import Host
-from node.overlay.feeds.reconcile import Reconcile
+from node.overlay.feeds.reconcile import Reconciler
 from tests.netsim.test_cli import ROOT
 
 pytestmark = pytest.mark.component
@@ -49,7 +49,7 @@ def test_hosts_come_together_again_whatever_happened(seed: int) -> None:
 
 
 def test_hosts_that_never_compare_their_directories_are_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Reconcile, "_open", lambda *_: [])
+    monkeypatch.setattr(Reconciler, "_open", lambda *_: [])
     assert any("different directories" in one for told in _some(4) for one in told.complaints)
 
 
@@ -62,7 +62,7 @@ def test_a_host_that_takes_its_time_to_stop_is_found_out(monkeypatch: pytest.Mon
     assert any("to stop" in one for told in _some(1) for one in told.complaints)
 
 
-def _some(count: int) -> list[Rehearsed]:
+def _some(count: int) -> list[RehearsalResult]:
     return [rehearse(seed, 6, 12) for seed in range(count)]
 
 

@@ -18,7 +18,7 @@ from netsim.engine.links import LOSSY
 from netsim.engine.world import World
 from netsim.peers.desktops import Desktops, HostsFound
 from netsim.peers.expectations import LinksTook, Trust
-from netsim.peers.metrics import Measures
+from netsim.peers.metrics import OverlayMetrics
 from netsim.peers.setup import Stage, stage
 from netsim.scenarios import SCENARIOS, UnknownScenarioError, from_file, named, recipe
 from node.overlay.machine import Rejected
@@ -198,7 +198,7 @@ def test_watching_a_run_leaves_no_trace() -> None:
     minutes, options = small("bootstrap")
     what = recipe(named("bootstrap"), 6, 5, minutes, options, Plan())
     watched = stage(what)
-    other = Measures(watched.world, watched.measures.begun)
+    other = OverlayMetrics(watched.world, watched.measures.begun)
     other.watch(777)
     assert judge(watched.world, watched.world.now + what.duration_ms, watched.checks) is None
     assert len(other.samples) > 1000

@@ -13,10 +13,10 @@ from netsim.results.significance import (
     LEVEL,
     Estimate,
     at_least,
-    chance,
     estimate,
     holm,
-    least_chance,
+    min_p_value,
+    p_value,
     seeds_needed,
 )
 
@@ -43,11 +43,11 @@ def test_intervals_hold_the_mean_in_nineteen_of_twenty_cases() -> None:
 
 
 def test_exact_chances_are_counted_by_hand() -> None:
-    assert chance([1, 2, 3], [4, 5, 6], paired=False) == 2 / 20  # this order and its mirror, of C(6, 3)
-    assert chance([1, 2, 3], [2, 3, 4], paired=True) == 2 / 8
-    assert chance([1, 2], [1, 2], paired=True) == chance([1, 2], [2, 1], paired=False) == 1
-    assert chance([0, 0, 0, 1], [5, 5, 5, 5], paired=False) == 2 / 70
-    assert [least_chance(3, 3, paired=False), least_chance(3, 3, paired=True), least_chance(2, 3, paired=False)] == [
+    assert p_value([1, 2, 3], [4, 5, 6], paired=False) == 2 / 20  # this order and its mirror, of C(6, 3)
+    assert p_value([1, 2, 3], [2, 3, 4], paired=True) == 2 / 8
+    assert p_value([1, 2], [1, 2], paired=True) == p_value([1, 2], [2, 1], paired=False) == 1
+    assert p_value([0, 0, 0, 1], [5, 5, 5, 5], paired=False) == 2 / 70
+    assert [min_p_value(3, 3, paired=False), min_p_value(3, 3, paired=True), min_p_value(2, 3, paired=False)] == [
         0.1,
         0.25,
         0.1,
@@ -59,26 +59,26 @@ def test_a_chance_is_a_share_the_same_from_both_sides_and_whatever_is_added(
     values: list[float], more: float, paired: bool
 ) -> None:
     other = [value + (number % 3) * 1_000 for number, value in enumerate(values)]
-    found = chance(values, other, paired=paired)
+    found = p_value(values, other, paired=paired)
     assert 0 < found <= 1
-    assert chance(other, values, paired=paired) == pytest.approx(found)
+    assert p_value(other, values, paired=paired) == pytest.approx(found)
     shifted = [[round(one + more, 3) for one in side] for side in (values, other)]
-    assert 0 < chance(*shifted, paired=paired) <= 1
+    assert 0 < p_value(*shifted, paired=paired) <= 1
 
 
 def test_where_nothing_differs_luck_is_believed_one_time_in_twenty() -> None:
     rng, fooled = Random(7), 0
     for _ in range(400):
         a, b = ([rng.gauss(0, 1) for _ in range(6)] for _ in range(2))
-        fooled += chance(a, b, paired=False) < LEVEL
+        fooled += p_value(a, b, paired=False) < LEVEL
     assert 8 <= fooled <= 34
 
 
 def test_of_many_orders_some_are_drawn_and_always_the_same() -> None:
     a, b = [float(number) for number in range(16)], [number + 0.5 for number in range(16)]
     assert EXACT_MAX < 2**16
-    assert chance(a, b, paired=True) == chance(a, b, paired=True) < 0.001
-    assert 0.7 < chance(a, b, paired=False) <= 1
+    assert p_value(a, b, paired=True) == p_value(a, b, paired=True) < 0.001
+    assert 0.7 < p_value(a, b, paired=False) <= 1
 
 
 def test_holm_corrects_for_all_that_was_looked_at() -> None:

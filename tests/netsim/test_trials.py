@@ -7,18 +7,18 @@ from pathlib import Path
 
 import pytest
 
-from consensus.machine.signatory import Own
+from consensus.machine.signatory import LocalKeys
 from netsim.__main__ import BROKE, HELD, main
 from netsim.consensus import report
-from netsim.consensus.scenarios import SITTINGS, AgreementStage, Filled, Finalises, stage
+from netsim.consensus.scenarios import CONSENSUS_SCENARIOS, AgreementStage, Filled, Finalises, stage
 from netsim.engine.checks import judge
 from netsim.engine.replay import Recipe
-from netsim.network_rules import hour_ms
+from netsim.network_rules import epoch_ms
 from netsim.scenarios import UnknownScenarioError, named
 
 SHORT = {"hour_slots": 10, "report_slots": 24}
 """HOURs of a third of mainnet's length, and reports of as many of them: what is judged is counted in HOURs."""
-HOUR_MS = hour_ms(SHORT)
+HOUR_MS = epoch_ms(SHORT)
 WORDS = [word for name, value in SHORT.items() for word in ("--option", f"{name}={value}")]
 
 pytestmark = pytest.mark.component
@@ -31,7 +31,7 @@ def played(scenario: str, nodes: int, hours: int = 9, seed: int = 1, **options: 
     return made
 
 
-@pytest.mark.parametrize("scenario", SITTINGS)
+@pytest.mark.parametrize("scenario", CONSENSUS_SCENARIOS)
 def test_every_scenario_holds(scenario: str) -> None:
     made = played(scenario, 7, 12 if scenario == "agree-partition" else 9)
     assert made.broken is None, made.broken
@@ -65,7 +65,7 @@ def test_finality_returns_when_voters_are_restored_without_their_journals(
     world, society = made.world, made.measures.society
     usual, gone = society.own, set[int]()
 
-    def own(number: int) -> Own:
+    def own(number: int) -> LocalKeys:
         found = usual(number)
         for era in range(1, hours // 4 + 2):
             found.new_keys(era)
@@ -104,7 +104,7 @@ def test_where_too_many_are_dead_finality_stops_and_the_run_says_so(
     said = json.loads(capsys.readouterr().out.splitlines()[-1])
     assert said["broken"]["check"] == "Finalises"
     assert said["blocks"] > 0
-    assert "no checkpoint was finalised" in report.say(said)
+    assert "no checkpoint was finalised" in report.summarize(said)
     assert [*tmp_path.iterdir()] == [tmp_path / "agree-dead-1.tape"]
 
 
@@ -127,6 +127,6 @@ def test_what_makes_no_world_is_told() -> None:
     with pytest.raises(
         UnknownScenarioError, match="a consensus scenario requires at least 5 epochs: use --minutes 300"
     ):
-        stage(Recipe("agree-steady", 1, 5, hour_ms({})))
+        stage(Recipe("agree-steady", 1, 5, epoch_ms({})))
     with pytest.raises(UnknownScenarioError, match="crooked is 100: must be a percentage below 100"):
-        stage(replace(Recipe("agree-equivocate", 1, 5, 9 * hour_ms({})), options=(("crooked", 100),)))
+        stage(replace(Recipe("agree-equivocate", 1, 5, 9 * epoch_ms({})), options=(("crooked", 100),)))

@@ -8,11 +8,11 @@ import pytest
 
 from consensus.blocks.actions import NewBlock
 from consensus.params import PER_MILLE, SERVER_RANK
-from netsim.consensus.network import Citizen
+from netsim.consensus.network import ConsensusOnlyNode
 from netsim.consensus.scenarios import stage
 from netsim.engine.checks import judge
 from netsim.engine.replay import Recipe
-from netsim.network_rules import hour_ms, law_of
+from netsim.network_rules import epoch_ms, params_from_options
 from netsim.rewards.economy import Economy
 from netsim.rewards.operators import Operator, Rig
 
@@ -20,8 +20,8 @@ pytestmark = pytest.mark.component
 
 SHORT = {"hour_slots": 10, "report_slots": 24}
 """HOURs of a third of mainnet's length, and reports of as many of them."""
-LAW = replace(law_of(SHORT), voter_hours=0)
-NODES, HOURS, HOUR_MS = 12, 60, hour_ms(SHORT)
+LAW = replace(params_from_options(SHORT), voter_hours=0)
+NODES, HOURS, HOUR_MS = 12, 60, epoch_ms(SHORT)
 DEVIATIONS = 4
 """Draws of one slot are nearly independent of those of the next: beyond four deviations lies one share of 15,000."""
 
@@ -39,7 +39,7 @@ def test_shares_of_the_slots_are_the_same_with_machines_and_without() -> None:
     operators = [
         Operator(f"{number}", (Rig(one.work.storage, 0, PER_MILLE),))
         for number, one in enumerate(citizens)
-        if isinstance(one, Citizen) and one.work is not None
+        if isinstance(one, ConsensusOnlyNode) and one.work is not None
     ]
     assert len(operators) == NODES
     slots = HOURS * LAW.hour_slots
@@ -53,7 +53,7 @@ def test_shares_of_the_slots_are_the_same_with_machines_and_without() -> None:
     here, there = led.total(), drawn.total()
     assert here > 300
     for citizen, identity in zip(citizens, economy.identities, strict=True):
-        assert isinstance(citizen, Citizen)
+        assert isinstance(citizen, ConsensusOnlyNode)
         shares = led[citizen.me] / here, drawn[identity.node] / there
         share = (led[citizen.me] + drawn[identity.node]) / (here + there)
         assert abs(shares[0] - shares[1]) <= DEVIATIONS * sqrt(share * (1 - share) * (1 / here + 1 / there)), shares

@@ -17,14 +17,14 @@ from netsim.engine.faults import Plan
 from netsim.replicas.census import YEAR_MS, closed_form
 from netsim.replicas.population import lifetime_ms
 from netsim.scenarios import SCENARIOS, UnknownScenarioError, named, recipe
-from netsim.whatif import WHOLE, Described, Part, assumed, example, lost_by_formula, parts, read
+from netsim.whatif import WHOLE, NetworkDescription, Part, deviations, example, lost_by_formula, parts, read
 from tests.netsim.test_network_rules import network_file
 
 SMALL = "nodes = 10\nsessions = 60\ndeparture = 20\n"
 
 
 def test_the_example_says_what_stands_for_a_line_that_is_left_out() -> None:
-    assert tomllib.loads(example()) == asdict(Described())
+    assert tomllib.loads(example()) == asdict(NetworkDescription())
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_who_repairs_soon_and_says_no_more_challenges_soon(tmp_path: Path) -> No
 
 @given(
     st.builds(
-        Described,
+        NetworkDescription,
         nodes=st.integers(10, 100_000),
         availability=st.integers(50, 100),
         departure=st.integers(0, 90),
@@ -69,7 +69,9 @@ def test_who_repairs_soon_and_says_no_more_challenges_soon(tmp_path: Path) -> No
     ),
     st.booleans(),
 )
-def test_each_network_that_can_be_described_makes_runs_that_can_be_run(network: Described, whole: bool) -> None:
+def test_each_network_that_can_be_described_makes_runs_that_can_be_run(
+    network: NetworkDescription, whole: bool
+) -> None:
     for part in parts(network, whole=whole):
         scenario, words = part.words[0], part.words[1:]
         given_options = dict(word.split("=") for word in words[words.index("--option") + 1 :: 2])
@@ -81,23 +83,23 @@ def test_each_network_that_can_be_described_makes_runs_that_can_be_run(network: 
 def test_with_three_copies_the_formula_is_the_one_of_the_durability_runs(departure: int, hours: float) -> None:
     mean_ms = lifetime_ms(departure)
     assert mean_ms is not None
-    found = lost_by_formula(Described(departure=departure), hours)
+    found = lost_by_formula(NetworkDescription(departure=departure), hours)
     assert found == pytest.approx(closed_form(mean_ms, hours * 3_600_000))
-    fewer = lost_by_formula(Described(departure=departure, replicas=2), hours)
+    fewer = lost_by_formula(NetworkDescription(departure=departure, replicas=2), hours)
     assert found / fewer == pytest.approx(1.5 * hours * 3_600_000 / mean_ms)
 
 
 def test_nobody_departs_and_nothing_is_lost() -> None:
-    assert lost_by_formula(Described(departure=0), 24) == 0.0
+    assert lost_by_formula(NetworkDescription(departure=0), 24) == 0.0
 
 
 def test_a_node_stores_what_closes_while_it_is_kept() -> None:
-    network = Described(sessions=100, session_mb=1_000, replicas=3, kept_days=1)
+    network = NetworkDescription(sessions=100, session_mb=1_000, replicas=3, kept_days=1)
     assert network.stored_gb == 72  # each node closes a session an hour, and 24 of them, of a GB each, are kept thrice
     assert replace(network, kept_days=10).stored_gb == 720
 
 
-def shorter(network: Described, *, whole: bool) -> list[Part]:
+def shorter(network: NetworkDescription, *, whole: bool) -> list[Part]:
     """The parts, of which chunks are watched for a month, blocks made for six hours and credits earned for two days."""
     minutes = {"durability": 30 * 24 * 60, "consensus": 6 * 60, "credits": 2 * 24 * 60}
     found = []
@@ -154,11 +156,11 @@ def test_the_command_refuses_what_it_cannot_read(tmp_path: Path, capsys: pytest.
     (tmp_path / "n.toml").write_bytes(b"\xff\xfe\x00\xd8")
     assert main(["what-if", str(tmp_path / "n.toml")]) == 2
     assert main(["what-if", "--example"]) == 0
-    assert tomllib.loads(capsys.readouterr().out) == asdict(Described())
+    assert tomllib.loads(capsys.readouterr().out) == asdict(NetworkDescription())
 
 
 def test_each_part_is_a_scenario_that_there_is() -> None:
-    assert {part.words[0] for part in parts(Described(), whole=False)} <= SCENARIOS.keys()
+    assert {part.words[0] for part in parts(NetworkDescription(), whole=False)} <= SCENARIOS.keys()
 
 
 def test_a_networks_own_file_says_what_the_description_does_not(tmp_path: Path) -> None:
@@ -175,11 +177,11 @@ def test_a_networks_own_file_says_what_the_description_does_not(tmp_path: Path) 
     with pytest.raises(UnknownScenarioError, match="six times rank_ms"):
         read(file)
     file.write_text("slot_s = 20\nslot_timeout_ms = 1500\n")
-    assert assumed(read(file)) == [
+    assert deviations(read(file)) == [
         "durability uses mainnet's epoch length: with epochs of 600 s, simulating three months would take days"
     ]
 
 
 def test_what_is_described_reaches_the_world_of_chunks() -> None:
-    words = parts(Described(availability=80, disk_failure=5), whole=False)[0].words
+    words = parts(NetworkDescription(availability=80, disk_failure=5), whole=False)[0].words
     assert {"away=20", "disks=5"} <= {*words}

@@ -12,7 +12,7 @@ import trio.testing
 from consensus.blocks.actions import Prove
 from consensus.ids import Digest, Network, NodeId
 from consensus.members.admission import DIFFICULTY_MAX, is_proof
-from node.chain.registration_pow import Admitting
+from node.chain.registration_pow import RegistrationProver
 from node.log import EventLog
 from node.overlay.consensus.agreement import ProofFound
 from tests.system.waiting import PATIENCE_S
@@ -44,7 +44,7 @@ def searching() -> bool:
 
 async def test_what_is_found_proves_the_work_that_was_asked_last() -> None:
     host: Any = Hearing()
-    admitting = Admitting(host, NETWORK, ME, EventLog(out=StringIO()))
+    admitting = RegistrationProver(host, NETWORK, ME, EventLog(out=StringIO()))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(admitting.run)
         host.ask(Prove(1, AT, DIFFICULTY_MAX))

@@ -8,7 +8,7 @@ import pytest
 
 from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
-from node.commands.again import invited
+from node.commands.grants import redeem_grant
 from node.commands.recover import now
 from node.config import Home
 from node.exits import CheckFailedError, CommandError, UsageError
@@ -66,7 +66,7 @@ def test_nothing_is_sent_without_the_phrase_and_a_host_that_is_meant(home: Path,
 
         written.write_text(text)
         with pytest.raises(CommandError) as caught:
-            invited(Namespace(again=host, passphrase_file=str(written)), Home(home), ask)
+            redeem_grant(Namespace(again=host, passphrase_file=str(written)), Home(home), ask)
         return caught.value
 
     keep(home, "aa")

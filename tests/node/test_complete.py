@@ -12,12 +12,12 @@ import trio
 
 from consensus.records import pack, unpack
 from node.config import Home
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError
 from node.sessions.open_home import open_store
 from node.sessions.records import Row
 from node.store import Delete, Put
-from node.wallet.vault import close, open_vault
+from node.wallet.vault import open_vault, seal_vault
 from node.web.accounts import Accounts, Scope
 from node.web.app import make_app
 from tests.node.backup.machines import files_in, flip_a_bit
@@ -86,7 +86,7 @@ async def test_export_play_and_the_api_have_the_daemon_repair_a_chunk_and_check_
         file.write_bytes(intact)
         flip_a_bit(file)
 
-    control, is_repaired = Control(home), daemon == "repairs"
+    control, is_repaired = ControlServer(home), daemon == "repairs"
     control.add("restore", restore)
     transport = httpx.ASGITransport(make_app(Home(home)))
     async with trio.open_nursery() as nursery, httpx.AsyncClient(transport=transport) as client:
@@ -147,7 +147,7 @@ def test_an_import_keeps_the_voting_keys_that_the_export_lacks(
     monkeypatch.setattr("node.wallet.vault.MEMORY_BYTES", 1 << 16)
     opens = ("--passphrase-file", passphrase)
     typed("keys", "export", "--out", tmp_path / "whole", *opens)
-    (tmp_path / "old").write_bytes(close(open_vault((home / "vault").read_bytes(), None), None))
+    (tmp_path / "old").write_bytes(seal_vault(open_vault((home / "vault").read_bytes(), None), None))
     (home / "vault").unlink()
     assert typed("keys", "import", tmp_path / "old", *opens)[0] == 0
     assert typed("keys", "drill", "--from", tmp_path / "whole", *opens)[0] == 0

@@ -10,11 +10,11 @@ import trio
 
 from consensus.ids import Millis, SessionId
 from node.config import Home
-from node.sessions.deletions.deletion import Deletions
+from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.deletions.retention import NOTICE_MS, Retention
 from node.sessions.index.annotations import Annotations
-from node.sessions.open_home import opened, recording
+from node.sessions.open_home import open_for_writing, recording_lock
 from node.settings import Config
 from node.store.files import ChunkFiles
 from node.wallet.passphrases import unlock
@@ -103,7 +103,7 @@ def test_a_legal_hold_keeps_it_and_says_whose_it_is(recorded: str, typed: Typed,
 def test_a_session_that_is_being_recorded_is_not_deleted(recorded: str, typed: Typed, home: Path) -> None:
     folder = home / "journals" / recorded
     folder.mkdir(parents=True, exist_ok=True)
-    with recording(folder):
+    with recording_lock(folder):
         code, _, said = typed("delete", recorded, "--yes")
     assert (code, "being recorded" in said) == (3, True)
     assert files(home)
@@ -130,7 +130,7 @@ async def test_killed_at_any_moment_it_ends_deleted_or_not_begun(
                 raise Killed
 
         async def run(copy: Path, dies: bool) -> bool:
-            async with opened(Home(copy), Config(), secrets) as desk:
+            async with open_for_writing(Home(copy), Config(), secrets) as desk:
                 commit, remove = desk.store.commit, desk.chunks.delete
 
                 async def committed(ops: Any) -> int:
@@ -141,7 +141,7 @@ async def test_killed_at_any_moment_it_ends_deleted_or_not_begun(
                     step()
                     remove(digest)
 
-                deletions = Deletions(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(5))
+                deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(5))
                 if dies:
                     monkeypatch.setattr(desk.store, "commit", committed)
                     monkeypatch.setattr(desk.chunks, "delete", removed)
@@ -172,13 +172,13 @@ async def test_another_device_of_the_owner_learns_it_unless_it_is_on_hold_there(
     others = [tmp_path / "other", tmp_path / "held"]
     for other in others:
         shutil.copytree(home, other)
-    async with opened(Home(home), Config(), secrets) as desk:
-        deletions = Deletions(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(5))
+    async with open_for_writing(Home(home), Config(), secrets) as desk:
+        deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(5))
         await deletions.delete(session, Cause.OWNER, "")
         said = await deletions.annotations.pending_bodies()
     for other in others:
-        async with opened(Home(other), Config(), secrets) as desk:
-            deletions = Deletions(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(6))
+        async with open_for_writing(Home(other), Config(), secrets) as desk:
+            deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(6))
             assert await deletions.apply_remote_deletions() == []
             if other.name == "held":
                 await deletions.annotations.edit(lambda index: index.hold(session, Millis(1), "case 7"))
@@ -197,8 +197,8 @@ def test_retention_deletes_what_is_due_a_day_after_it_was_told_and_nothing_on_ho
     secrets, clock, setting = unlock(Home(home), None), [began], [90 * 86_400]
 
     async def days() -> None:
-        async with opened(Home(home), Config(), secrets) as desk:
-            deletions = Deletions(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(clock[0]))
+        async with open_for_writing(Home(home), Config(), secrets) as desk:
+            deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(clock[0]))
             retention = Retention(deletions, lambda: setting[0], lambda: Millis(clock[0]))
 
             async def at(days: float) -> tuple[list[SessionId], list[SessionId]]:
@@ -233,9 +233,9 @@ def test_a_session_of_a_machine_that_did_not_know_the_year_is_kept_as_long_as_ot
     secrets = unlock(Home(home), None)
 
     async def due(days: float) -> list[SessionId]:
-        async with opened(Home(home), Config(), secrets) as desk:
+        async with open_for_writing(Home(home), Config(), secrets) as desk:
             now = Millis(ended + round(days * NOTICE_MS))
-            deletions = Deletions(desk, Annotations(desk.store, desk.chunks, secrets), lambda: now)
+            deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, secrets), lambda: now)
             return (await Retention(deletions, lambda: 90 * 86_400, lambda: now).apply()).coming
 
     assert trio.run(due, 20 * 365 + 1) == []

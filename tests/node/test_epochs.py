@@ -8,7 +8,7 @@ import pytest
 from node.cli import main
 from node.commands.epochs import joined_epoch_formatter
 from node.config import Home
-from node.console import moment
+from node.console import format_time
 
 
 @pytest.mark.component
@@ -26,6 +26,6 @@ def test_an_epoch_is_shown_as_its_start_time(tmp_path: Path, capsys: pytest.Capt
     run("network", "join", file)
     network = json.loads(capsys.readouterr().out.splitlines()[-1])
     start = network["created"] + 3 * network["hour_slots"] * network["slot_s"] * 1000
-    assert joined_epoch_formatter(home)(3) == moment(start)
+    assert joined_epoch_formatter(home)(3) == format_time(start)
     home.network.write_text("damaged")
     assert joined_epoch_formatter(home)(3) == "epoch 3"

@@ -10,13 +10,13 @@ import httpx
 import pytest
 import trio
 
-from node.commands.run import _say, joining
+from node.commands.run import _announce, wait_for_network
 from node.config import Home
 from node.console import Console
 from node.log import EventLog
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
-from node.settings import PAGE
-from node.testbed.devnet import laid_out
+from node.settings import INITIAL_SETTINGS
+from node.testbed.devnet import create_nodes
 from node.web.accounts import Accounts
 from tests.node.web.test_process import free_port
 from tests.system.waiting import within
@@ -30,7 +30,7 @@ class Terminal(StringIO):
 @pytest.fixture
 def daemon(tmp_path: Path) -> Any:
     home = Home(tmp_path / "home")
-    home.create(PAGE)
+    home.create(INITIAL_SETTINGS)
     web, terms = (
         SimpleNamespace(address="http://127.0.0.1:8080/"),
         SimpleNamespace(genesis=SimpleNamespace(name="club")),
@@ -41,13 +41,13 @@ def daemon(tmp_path: Path) -> Any:
 def test_a_link_is_shown_at_a_terminal_until_somebody_has_signed_in(daemon: Any) -> None:
     accounts = Accounts(daemon.desk.home.web)
     said = Terminal()
-    _say(daemon, (), Console(out=said))
+    _announce(daemon, (), Console(out=said))
     links = re.findall(r"http://127\.0\.0\.1:8080/link/(\S+)", said.getvalue())
     assert len(links) == 1
     assert not accounts.was_used
     accounts.redeem_link(links[0])
     for out in (Terminal(), StringIO()):
-        _say(daemon, (), Console(out=out))
+        _announce(daemon, (), Console(out=out))
         assert "/link/" not in out.getvalue()
         assert "http://127.0.0.1:8080/" in out.getvalue()
 
@@ -56,12 +56,12 @@ def test_a_link_is_shown_at_a_terminal_until_somebody_has_signed_in(daemon: Any)
 async def test_a_home_without_a_network_joins_one_on_its_page(tmp_path: Path) -> None:
     home, file, said = Home(tmp_path / "home"), tmp_path / "net", Terminal()
     home.create({"web_listen": f"127.0.0.1:{free_port()}"})
-    laid_out(tmp_path / "other", 1, Carrier.LOOPBACK, TIMINGS[Mode.DEVNET])
+    create_nodes(tmp_path / "other", 1, Carrier.LOOPBACK, TIMINGS[Mode.DEVNET])
     file.write_bytes((tmp_path / "other" / "devnet.network").read_bytes())
     async with trio.open_nursery() as nursery:
 
         async def run() -> None:
-            terms = await joining(home, home.config(), Console(out=said), EventLog("error"))
+            terms = await wait_for_network(home, home.config(), Console(out=said), EventLog("error"))
             said.write("goes on" if terms else "stopped")
 
         nursery.start_soon(run)
@@ -85,5 +85,5 @@ async def test_a_home_without_a_network_joins_one_on_its_page(tmp_path: Path) ->
 
 def test_a_service_log_holds_no_link(daemon: Any) -> None:
     for out in (StringIO(), Terminal()):
-        _say(daemon, (), Console(as_json=isinstance(out, Terminal), out=out))
+        _announce(daemon, (), Console(as_json=isinstance(out, Terminal), out=out))
         assert "/link/" not in out.getvalue()

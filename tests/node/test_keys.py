@@ -9,7 +9,7 @@ import trio
 
 from consensus.ids import NO_NETWORK
 from node.cli import main
-from node.control.server import Control
+from node.control.server import ControlServer
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.records import load
 from node.store import Put
@@ -18,7 +18,7 @@ from node.store.lmdb import LmdbStore
 from node.store.reading import read_only
 from node.tor.onion import reader_key
 from node.wallet.eras import EraKeyFiles
-from node.wallet.vault import close, open_vault
+from node.wallet.vault import open_vault, seal_vault
 from tests.node.backup.machines import Machine, disk, machine
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 
@@ -98,7 +98,7 @@ def test_an_export_brings_back_what_a_node_votes_with_and_a_drill_tells_one_that
 ) -> None:
     phrase = ("--export-passphrase-file", passphrase)
     secrets = open_vault((home / "vault").read_bytes(), None)
-    (tmp_path / "old").write_bytes(close(secrets, b"an old export's"))  # as release b870cf2 wrote it
+    (tmp_path / "old").write_bytes(seal_vault(secrets, b"an old export's"))  # as release b870cf2 wrote it
     (tmp_path / "phrase").write_text("an old export's")
     old = ("keys", "drill", "--from", tmp_path / "old", "--export-passphrase-file", tmp_path / "phrase")
     assert typed(*old)[0] == 0, "this home has never taken part in a network"
@@ -132,7 +132,7 @@ def test_a_drill_of_what_is_no_export_is_refused(words: list[str], code: int, ho
 async def test_keys_are_not_rotated_under_a_running_node(home: Path, typed: Typed) -> None:
     before = (home / "vault").read_bytes()
     async with trio.open_nursery() as nursery:
-        await nursery.start(Control(home).serve)
+        await nursery.start(ControlServer(home).serve)
         code, _, said = await trio.to_thread.run_sync(typed, "keys", "rotate")
         nursery.cancel_scope.cancel()
     assert (code, "stop it" in said) == (3, True)

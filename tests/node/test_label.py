@@ -13,10 +13,10 @@ import trio
 
 from consensus.ids import Millis, SessionId
 from node.config import Home
-from node.control.server import Control
-from node.sessions.index.annotation_api import Annotating
+from node.control.server import ControlServer
+from node.sessions.index.annotation_api import AnnotationApi
 from node.sessions.index.annotations import Annotations
-from node.sessions.open_home import OpenHome, opened
+from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.records import load_one
 from node.settings import Config
 from node.store import Delete, LegalHoldError
@@ -31,10 +31,10 @@ pytestmark = pytest.mark.component
 async def daemon(home: Path) -> AsyncIterator[OpenHome]:
     """The part of one that takes down what is said."""
     secrets = unlock(Home(home), None)
-    async with opened(Home(home), Config(), secrets) as desk, trio.open_nursery() as nursery:
-        control = Control(home)
+    async with open_for_writing(Home(home), Config(), secrets) as desk, trio.open_nursery() as nursery:
+        control = ControlServer(home)
         annotations = Annotations(desk.store, desk.chunks, secrets)
-        Annotating(desk.store, annotations, lambda: Millis(7)).register(control)
+        AnnotationApi(desk.store, annotations, lambda: Millis(7)).register(control)
         await nursery.start(control.serve)
         yield desk
         nursery.cancel_scope.cancel()

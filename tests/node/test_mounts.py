@@ -9,7 +9,7 @@ import pytest
 
 from node import mounts
 from node.config import Home
-from node.sessions.open_home import folder_of
+from node.sessions.open_home import ensure_journal_directory
 from node.sessions.recorder_api import HomeLedger
 from pipeline.proofs.manifest import sign
 from tests.node.test_cli import Typed, home, passphrase, typed
@@ -76,13 +76,13 @@ def test_a_unit_and_a_stick_count_as_the_table_does(
     tmp_path: Path, expected: Expect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     expected(Path("/nowhere"))
-    assert mounts.unmounted(tmp_path / "a" / "b") is None
+    assert mounts.missing_mount(tmp_path / "a" / "b") is None
     (tmp_path / "units" / "a.mount").write_text(f"[Mount]\nWhat=/dev/sdx\nWhere={tmp_path}/a\n")
-    assert mounts.unmounted(tmp_path / "a" / "b") == tmp_path / "a"
-    monkeypatch.setattr(mounts, "PLUGGED", (tmp_path,))
-    assert mounts.unmounted(tmp_path / "ann" / "STICK" / "lucid") == tmp_path / "ann" / "STICK"
+    assert mounts.missing_mount(tmp_path / "a" / "b") == tmp_path / "a"
+    monkeypatch.setattr(mounts, "REMOVABLE_MEDIA", (tmp_path,))
+    assert mounts.missing_mount(tmp_path / "ann" / "STICK" / "lucid") == tmp_path / "ann" / "STICK"
     monkeypatch.setattr("os.path.ismount", lambda place: Path(place).name in {"", "STICK"})
-    assert mounts.unmounted(tmp_path / "ann" / "STICK" / "lucid") is None
+    assert mounts.missing_mount(tmp_path / "ann" / "STICK" / "lucid") is None
 
 
 async def test_a_recorder_whose_disk_went_away_makes_no_folder_in_its_place(tmp_path: Path) -> None:
@@ -91,5 +91,5 @@ async def test_a_recorder_whose_disk_went_away_makes_no_folder_in_its_place(tmp_
     with pytest.raises(OSError, match="gone"):
         await HomeLedger(gone, made.opening.session).opened(opening)
     with pytest.raises(OSError, match="gone"):
-        folder_of(gone, made.opening.session)
+        ensure_journal_directory(gone, made.opening.session)
     assert not gone.path.exists()

@@ -13,8 +13,8 @@ import pytest
 from consensus.ids import NO_NETWORK
 from node.cli import main
 from node.config import Home
-from node.net.multiaddrs import written_out
-from node.network_spec.membership import joined
+from node.net.multiaddrs import format_multiaddr
+from node.network_spec.membership import joined_network
 from node.network_spec.network_file import PayingTerms, seal_terms, write_file
 from node.tor.onion import onion_of
 from node.tor.transport import multiaddr
@@ -47,16 +47,16 @@ def test_a_network_is_met_at_its_makers_onion_and_joined_by_its_file_alone(typed
     file = tmp_path / "first.network"
     code, made, _ = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file)
     assert code == 0
-    onion = written_out(multiaddr(onion_of(onion_keys(Home(tmp_path / "a")).current)))
+    onion = format_multiaddr(multiaddr(onion_of(onion_keys(Home(tmp_path / "a")).current)))
     assert made["bootstrap"] == [{"node": made["author"], "addresses": [onion]}]
     code, _, _ = typed("c", "init", "--insecure-plaintext-keys", "--network", file, "--quota-gb", "1")
     assert code == 0
-    terms = joined(Home(tmp_path / "c"))
+    terms = joined_network(Home(tmp_path / "c"))
     assert terms is not None
     assert terms.network.hex() == made["network"]
     assert (Home(tmp_path / "c").config().replicas_gb, Home(tmp_path / "c").config().quota_gb) == (1, 1)
     assert typed("b", "network", "join", file)[0] == 0
-    assert joined(Home(tmp_path / "b")) == terms
+    assert joined_network(Home(tmp_path / "b")) == terms
 
 
 def test_a_later_file_moves_a_network_and_an_older_or_anothers_never_does(typed: Typed, tmp_path: Path) -> None:
@@ -69,23 +69,26 @@ def test_a_later_file_moves_a_network_and_an_older_or_anothers_never_does(typed:
     assert typed("b", "network", "update", first)[0] == 2, "it has joined none"
     assert typed("b", "network", "join", first)[0] == 0
     assert typed("b", "network", "update", moved)[0] == 0
-    held = joined(Home(tmp_path / "b"))
+    held = joined_network(Home(tmp_path / "b"))
     assert held is not None
     assert held.bootstrap[0].addresses == where[1:]
     for wrong, why in ((first, "not newer"), (other, "another network")):
         code, _, error = typed("b", "network", "update", wrong)
         assert (code, why in error) == (2, True), error
-        assert joined(Home(tmp_path / "b")) == held
+        assert joined_network(Home(tmp_path / "b")) == held
     code, _, error = typed("b", "network", "join", other)
     assert code == 2, error
-    assert joined(Home(tmp_path / "b")) == held
+    assert joined_network(Home(tmp_path / "b")) == held
 
 
 def test_payouts_that_a_network_has_stay_as_they_are(typed: Typed, tmp_path: Path) -> None:
     first, paying, poor, later = (tmp_path / name for name in ("first", "paying", "poor", "later"))
     assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", first)[0] == 0
     assert typed("b", "network", "join", first)[0] == 0
-    terms, author = joined(Home(tmp_path / "b")), open_vault(Home(tmp_path / "a").vault.read_bytes(), None).identity
+    terms, author = (
+        joined_network(Home(tmp_path / "b")),
+        open_vault(Home(tmp_path / "a").vault.read_bytes(), None).identity,
+    )
     assert terms is not None
     named = PayingTerms(terms.genesis, 2, terms.issued, terms.bootstrap, PAYOUTS)
     paying.write_text(write_file(seal_terms(named, author), []))
@@ -182,7 +185,7 @@ def test_a_file_that_was_touched_is_refused_and_a_file_is_never_replaced(typed: 
     for command in ("show", "join"):
         code, _, error = typed("b", "network", command, file)
         assert code != 0, error
-    assert joined(Home(tmp_path / "b")) is None
+    assert joined_network(Home(tmp_path / "b")) is None
     assert made["network"]
 
 

@@ -12,7 +12,7 @@ import pytest
 from consensus.ids import Millis, NodeId
 from node.cli import main
 from node.config import Home
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.wallet.pairing import CODE_LETTERS, Offer, new_code, seal
 from node.wallet.passphrases import unlock
 from tests.node.test_network_commands import Typed, typed
@@ -51,7 +51,9 @@ def test_a_second_device_has_the_owners_keys_and_an_identity_of_its_own(
     second = unlock(Home(tmp_path / "laptop"), None)
     assert second.masters == first.masters
     assert len({first.identity_seed, second.identity_seed, first.account_key, second.account_key}) == 4
-    assert joined(Home(tmp_path / "laptop")) == joined(Home(tmp_path / "a")), "the offer brings the network"
+    assert joined_network(Home(tmp_path / "laptop")) == joined_network(Home(tmp_path / "a")), (
+        "the offer brings the network"
+    )
     code, listed, _ = typed("laptop", "pair", "devices")
     assert code == 0
     names = [(row["name"], row["node"]) for row in listed["devices"]]
@@ -79,14 +81,14 @@ def tell(home: Path, other: Path) -> None:
     import trio
 
     from node.sessions.index.annotations import Annotations
-    from node.sessions.open_home import opened
+    from node.sessions.open_home import open_for_writing
     from node.settings import Config
 
     async def carry() -> None:
         bodies: list[bytes] = []
         for one in (home, other):
             secrets = unlock(Home(one), None)
-            async with opened(Home(one), Config(), secrets) as desk:
+            async with open_for_writing(Home(one), Config(), secrets) as desk:
                 annotations = Annotations(desk.store, desk.chunks, secrets)
                 await annotations.merge(bodies)
                 bodies += await annotations.pending_bodies()

@@ -14,7 +14,7 @@ from consensus.records import pack
 from node.exits import UsageError
 from node.wallet import passphrases, vault
 from node.wallet.passphrases import from_file, new_passphrase, open_data, open_typed, passphrase_of
-from node.wallet.vault import Secrets, WrongPassphraseError, close
+from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
 
 PHRASE = "Grüße vom Pferd"
 SAVED = {
@@ -48,7 +48,7 @@ def test_every_form_of_a_passphrase_opens_every_other(form: str, secrets: Secret
     file = tmp_path / "passphrase"
     file.write_bytes(SAVED[form])
     assert from_file(str(file)) == PHRASE.encode()
-    made = close(secrets, new_passphrase(str(file), "a vault"))
+    made = seal_vault(secrets, new_passphrase(str(file), "a vault"))
     for other in SAVED.values():
         file.write_bytes(other)
         assert open_data(made, str(file), "a vault") == secrets
@@ -60,7 +60,7 @@ def test_a_vault_made_from_the_bytes_of_a_file_still_opens_with_it(form: str, se
     file = tmp_path / "passphrase"
     file.write_bytes(SAVED[form])
     exact = SAVED[form].split(b"\n", 1)[0].rstrip(b"\r")
-    old = close(secrets, exact)
+    old = seal_vault(secrets, exact)
     assert open_data(old, str(file), "a vault") == secrets
     assert passphrase_of(old, str(file), "a vault") == exact
 
@@ -71,7 +71,7 @@ def test_it_opens_for_who_lost_the_file_and_knows_the_passphrase(
 ) -> None:
     monkeypatch.setattr("sys.stdin.isatty", lambda: True, raising=False)
     monkeypatch.setattr(passphrases.getpass, "getpass", lambda _question: PHRASE)  # type: ignore[attr-defined]
-    old = close(secrets, SAVED[form].split(b"\n", 1)[0].rstrip(b"\r"))
+    old = seal_vault(secrets, SAVED[form].split(b"\n", 1)[0].rstrip(b"\r"))
     assert open_data(old, None, "a vault") == secrets
     monkeypatch.setattr(passphrases.getpass, "getpass", lambda _question: "Grüße vom Esel")  # type: ignore[attr-defined]
     with pytest.raises(WrongPassphraseError):
@@ -82,8 +82,8 @@ def test_random_bytes_are_a_passphrase_too(secrets: Secrets, tmp_path: Path) -> 
     file = tmp_path / "passphrase"
     for _ in range(50):
         file.write_bytes(os.urandom(32).replace(b"\n", b"x").replace(b"\r", b"x"))
-        assert open_data(close(secrets, from_file(str(file))), str(file), "a vault") == secrets
-        assert open_data(close(secrets, file.read_bytes()), str(file), "a vault") == secrets
+        assert open_data(seal_vault(secrets, from_file(str(file))), str(file), "a vault") == secrets
+        assert open_data(seal_vault(secrets, file.read_bytes()), str(file), "a vault") == secrets
 
 
 def test_a_passphrase_from_a_pipe_can_be_asked_for_twice(tmp_path: Path) -> None:
@@ -113,9 +113,9 @@ def test_a_file_without_a_passphrase_is_named(data: bytes, part: str, tmp_path: 
 
 
 def test_a_passphrase_that_was_typed_on_a_page_opens_an_export_and_no_file_takes_all_memory(secrets: Secrets) -> None:
-    closed = close(secrets, PHRASE.encode())
+    closed = seal_vault(secrets, PHRASE.encode())
     assert open_typed(closed, f" {PHRASE}\u00a0") == (PHRASE.encode(), secrets)
-    assert open_typed(close(secrets, None), "whatever") == (None, secrets)
+    assert open_typed(seal_vault(secrets, None), "whatever") == (None, secrets)
     with pytest.raises(WrongPassphraseError):
         open_typed(closed, "another one")
     with pytest.raises(UsageError, match="3072 MB of memory"):

@@ -4,12 +4,12 @@ import re
 
 import segno
 
-from node.commands.qr import QUIET, drawn
+from node.commands.qr import QUIET, render_qr
 
 
 def test_the_drawing_is_the_code_module_by_module() -> None:
     text = "LUCID-NETWORK:1:" + "ABCDEFGH234567" * 20
-    picture = drawn(text, 80)
+    picture = render_qr(text, 80)
     assert picture is not None
     halves = {" ": (0, 0), "▄": (0, 1), "▀": (1, 0), "█": (1, 1)}
     rows: list[list[int]] = []
@@ -24,5 +24,5 @@ def test_the_drawing_is_the_code_module_by_module() -> None:
 
 
 def test_what_does_not_fit_the_terminal_or_any_code_is_not_drawn() -> None:
-    assert drawn("A" * 100, 20) is None
-    assert drawn("A" * 5000, 1000) is None
+    assert render_qr("A" * 100, 20) is None
+    assert render_qr("A" * 5000, 1000) is None

@@ -13,7 +13,7 @@ from consensus.ids import Millis
 from node.config import Home
 from node.log import EventLog
 from node.overlay.replicas.custody import KeepAtMost
-from node.sessions.replicas.quota import LOOK_S, Offering
+from node.sessions.replicas.quota import POLL_S, StorageAdvertiser
 from node.store.replicas import RESERVE_BYTES
 
 GB = 10**9
@@ -36,7 +36,7 @@ class Told:
             Timeline(Millis(0), 1000, 30, 168),
             EventLog(out=self.log),
         )
-        self.offering = Offering(Home(home), 4 * GB, *parts)
+        self.offering = StorageAdvertiser(Home(home), 4 * GB, *parts)
 
 
 @pytest.fixture
@@ -54,10 +54,10 @@ def told(tmp_path: Path) -> Told:
 async def test_a_promise_shrinks_and_grows_with_the_disk(told: Told, patient_clock: trio.testing.MockClock) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(told.offering.run)
-        await trio.sleep(LOOK_S / 2)
+        await trio.sleep(POLL_S / 2)
         for spare in (GB, -GB // 10, -RESERVE_BYTES, 5 * GB):
             told.spare = spare
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
         nursery.cancel_scope.cancel()
     sizes = [4 * GB, 3 * GB, 2 * GB - GB // 10, 2 * GB - RESERVE_BYTES, 4 * GB]
     assert [one.size for one in told.bounds[:5]] == sizes
@@ -76,7 +76,7 @@ async def test_who_leaves_takes_nothing_more_and_is_listed_until_all_is_handed_o
         await trio.sleep(1)
         assert (told.bounds[-1], told.offered[-1]) == (KeepAtMost(0), 2 * GB)
         told.held = 0
-        await trio.sleep(LOOK_S)
+        await trio.sleep(POLL_S)
         assert told.offered[-1] == 0
         assert Told(tmp_path, 0).offering.is_leaving, "also after a restart"
         await told.offering.leave(for_good=False)

@@ -6,7 +6,7 @@ import pytest
 
 from node.config import Home
 from node.exits import UsageError
-from node.settings import Config, template, written
+from node.settings import Config, set_values, template
 
 WANTED = Config(fps=30, encoder="libx264", audit=False, quota_gb=50, transport="tor", rpc="127.0.0.1:8545")
 PLAIN = """\
@@ -111,4 +111,4 @@ def test_a_chosen_setting_stands_in_its_section_and_changes_no_other(tmp_path: P
         "[web]\n[network]\nstripes = 3\n",
         '[web]\nlisten = "unix:/a"\n[store]\nquota_gb=1',
     ):
-        assert read(tmp_path, written(chosen, text)) == wanted, text
+        assert read(tmp_path, set_values(chosen, text)) == wanted, text

@@ -10,7 +10,7 @@ import trio
 
 from node.exits import UnavailableError
 from node.log import EventLog
-from node.supervisor import PAUSE_MOST_S, PAUSE_S, Supervision
+from node.supervisor import PAUSE_MAX_S, PAUSE_S, TaskSupervisor
 from pipeline.stores import NoSpaceError
 
 
@@ -18,12 +18,12 @@ async def test_what_fails_is_logged_counted_and_begun_anew_after_longer_and_long
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     log, begun, beside = io.StringIO(), list[float](), list[float]()
-    parts = Supervision(EventLog(out=log), tmp_path)
+    parts = TaskSupervisor(EventLog(out=log), tmp_path)
 
     async def fails() -> None:
         begun.append(trio.current_time())
         if len(begun) == 10:
-            await trio.sleep(2 * PAUSE_MOST_S)
+            await trio.sleep(2 * PAUSE_MAX_S)
         if len(begun) == 12:
             return
         async with trio.open_nursery():
@@ -40,7 +40,7 @@ async def test_what_fails_is_logged_counted_and_begun_anew_after_longer_and_long
         nursery.cancel_scope.cancel()
     assert parts.failures == {"one": 11}
     pauses = [later - earlier for earlier, later in itertools.pairwise(begun)]
-    assert pauses == [1, 2, 4, 8, 16, 32, 60, 60, 60, 2 * PAUSE_MOST_S + PAUSE_S, 2]
+    assert pauses == [1, 2, 4, 8, 16, 32, 60, 60, 60, 2 * PAUSE_MAX_S + PAUSE_S, 2]
     assert len(beside) == pytest.approx(begun[-1] - begun[0], abs=1)
     assert log.getvalue().count("part.failed part=one") == 11
     assert "tests/node/test_supervisor.py:" in log.getvalue().splitlines()[0]
@@ -48,7 +48,7 @@ async def test_what_fails_is_logged_counted_and_begun_anew_after_longer_and_long
 
 
 async def test_what_would_not_begin_anew_either_is_raised(tmp_path: Path) -> None:
-    parts = Supervision(EventLog(out=io.StringIO()), tmp_path)
+    parts = TaskSupervisor(EventLog(out=io.StringIO()), tmp_path)
 
     async def fails() -> None:
         raise UnavailableError("the port is taken")
@@ -59,7 +59,7 @@ async def test_what_would_not_begin_anew_either_is_raised(tmp_path: Path) -> Non
 
 
 async def test_what_fails_while_it_is_ended_ends(tmp_path: Path) -> None:
-    parts = Supervision(EventLog(out=io.StringIO()), tmp_path)
+    parts = TaskSupervisor(EventLog(out=io.StringIO()), tmp_path)
 
     async def fails_at_last() -> None:
         async with trio.open_nursery() as nursery:
@@ -77,7 +77,7 @@ async def test_what_fails_while_it_is_ended_ends(tmp_path: Path) -> None:
 
 async def test_a_full_disk_is_no_fault_of_the_program(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
     log = io.StringIO()
-    await Supervision(EventLog(out=log), tmp_path).supervise(
+    await TaskSupervisor(EventLog(out=log), tmp_path).supervise(
         "sessions", AsyncMock(side_effect=[NoSpaceError("free some"), None])
     )
     assert ('reason="free some"' in log.getvalue(), [*tmp_path.iterdir()]) == (True, [])

@@ -16,7 +16,7 @@ from node.value_parsers import (
     account,
     chunk_bytes,
     coins,
-    decoded,
+    decode_text,
     dollars,
     dollars_or_all,
     duration,
@@ -32,7 +32,7 @@ from node.value_parsers import (
     session_or_file,
     setting,
     size,
-    withdrawn,
+    withdrawal,
 )
 
 KEY = "3dac3c75" * 8
@@ -44,10 +44,10 @@ TEXTS = st.text(st.characters(codec="utf-8", exclude_categories=("Cc", "Cs", "Cn
 
 @given(TEXTS)
 def test_a_text_is_read_from_utf_8_and_from_utf_16_with_a_mark(text: str) -> None:
-    assert decoded(text.encode()) == text
-    assert decoded(codecs.BOM_UTF8 + text.encode()) == text
+    assert decode_text(text.encode()) == text
+    assert decode_text(codecs.BOM_UTF8 + text.encode()) == text
     for mark, order in ((codecs.BOM_UTF16_LE, "utf-16-le"), (codecs.BOM_UTF16_BE, "utf-16-be")):
-        assert decoded(mark + text.encode(order)) == text
+        assert decode_text(mark + text.encode(order)) == text
 
 
 @pytest.mark.parametrize(
@@ -55,14 +55,14 @@ def test_a_text_is_read_from_utf_8_and_from_utf_16_with_a_mark(text: str) -> Non
 )
 @pytest.mark.parametrize("order", ["utf-16-le", "utf-16-be"])
 def test_utf_16_without_a_mark_is_told_from_utf_8(text: str, order: str) -> None:
-    assert decoded(text.encode(order)) == text
+    assert decode_text(text.encode(order)) == text
 
 
 def test_bytes_that_are_no_text_are_refused_or_kept() -> None:
     with pytest.raises(ValueError, match="save it as UTF-8"):
-        decoded(b"gr\xfcn!")
+        decode_text(b"gr\xfcn!")
     with pytest.raises(ValueError, match="save it as UTF-8"):
-        decoded(bytes(range(0x80, 0xC0)))
+        decode_text(bytes(range(0x80, 0xC0)))
 
 
 def test_a_line_is_the_same_however_it_was_typed() -> None:
@@ -327,7 +327,7 @@ def test_amounts_are_exact() -> None:
         dollars("100,000")
     assert dollars_or_all(" ALL ") is None
     said = ("12,5", "all", "20 TRX", "all trx")
-    assert [withdrawn(text) for text in said] == [
+    assert [withdrawal(text) for text in said] == [
         ("usdt", 12_500_000),
         ("usdt", None),
         ("trx", 20_000_000),

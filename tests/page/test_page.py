@@ -21,8 +21,8 @@ from consensus.signing import KeyPair, verify_as_is
 from node.config import Home
 from node.network_spec.membership import load
 from node.network_spec.network_file import qr_text, read_file
-from node.sessions.verification import verified
-from node.sharing.policy import in_words
+from node.sessions.verification import verify_session_or_bundle
+from node.sharing.policy import describe_policy
 from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, RECORDS, VERSION_NAME, entries, layout
 from pipeline.proofs.deletion import Cause, Deletion, sign_deletion
 from pipeline.proofs.manifest import Participant, Role, consent, identity
@@ -76,8 +76,8 @@ def agreed(bundles: Sequence[bytes], home: Home, network: Path | None = None) ->
     more = [] if network is None else [network.read_bytes()]
     answers = page_says("verify", [(bundle, *more) for bundle in bundles])
     for number, (bundle, found) in enumerate(zip(bundles, answers, strict=True)):
-        said = verified(memoryview(bundle), home, network=terms)
-        policy = None if said.verdict.policy is None else [*in_words(said.verdict.policy)]
+        said = verify_session_or_bundle(memoryview(bundle), home, network=terms)
+        policy = None if said.verdict.policy is None else [*describe_policy(said.verdict.policy)]
         expected = json.loads(json.dumps({**said.to_json(), "policy": policy}, default=bytes.hex))
         for fault in expected["faults"]:  # which of its exceptions a library raised is its own affair
             fault["reason"] = re.sub("(are not valid RLP|lead to a receipt): .+", r"\1", fault["reason"])

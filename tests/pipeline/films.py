@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from pipeline.video.boxes import beginning, box, frame
+from pipeline.video.boxes import box, frame, segment_header
 
 CONTAINERS = {b"moov", b"trak", b"mdia", b"minf", b"stbl", b"edts"}
 SETS = {size: [bytes((0x67, 0x42, 0xC0, size)), bytes((0x68, size))] for size in (1, 2, 3)}
@@ -15,12 +15,12 @@ SETS = {size: [bytes((0x67, 0x42, 0xC0, size)), bytes((0x68, size))] for size in
 def recorded(times: Mapping[int, bytes], size: int = 1) -> bytes:
     """An epoch as this program records it: a frame each at its ms, of which those that begin with K are keyframes."""
     frames = (frame(n, ms, data, key=data[:1] == b"K") for n, (ms, data) in enumerate(times.items(), 1))
-    return beginning(SETS[size], 100 * size, 80 * size) + b"".join(frames)
+    return segment_header(SETS[size], 100 * size, 80 * size) + b"".join(frames)
 
 
 def encoded(scale: int, lasts: int, frames: Sequence[bytes], *, wide: bool = True, size: int = 1) -> bytes:
     """An epoch as FFmpeg wrote it: a time scale of its own, times from its own beginning, two frames a fragment."""
-    head = beginning(SETS[size], 100 * size, 80 * size).replace(b"lucd", b"isom")
+    head = segment_header(SETS[size], 100 * size, 80 * size).replace(b"lucd", b"isom")
     at = head.index(b"mdhd") + 16
     parts = [head[:at] + struct.pack(">I", scale) + head[at + 4 :]]
     for first in range(0, len(frames), 2):

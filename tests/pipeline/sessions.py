@@ -45,7 +45,7 @@ from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.journal import Journal
 from pipeline.sealing.seal import SessionKeys
 from pipeline.sealing.writer import seal_chunk, sealing_buffer
-from pipeline.session import Places, Source, Terms, record
+from pipeline.session import RecordingParams, SessionStorage, Source, record
 from pipeline.stores import Interrupted
 from pipeline.stream import Fragment, Gap, Piece, Stream
 from tests.node.store.memory_chunks import MemoryChunks
@@ -61,7 +61,7 @@ def seed(name: str) -> bytes:
 
 def terms(
     name: str = "one", *, streams: tuple[Stream, ...] = BOTH, bounds: Bounds = BOUNDS, signer: str = "owner"
-) -> Terms:
+) -> RecordingParams:
     """The terms of a session whose owner, keys and secret follow from its name."""
     owner, uuid, ephemeral = (
         Address(seed("address")[:20]),
@@ -87,10 +87,10 @@ def terms(
         chunk_age_ms=bounds.age_ms,
         key_generation=0,
     )
-    return Terms(opening, key, ephemeral, seed(f"secret {name}"))
+    return RecordingParams(opening, key, ephemeral, seed(f"secret {name}"))
 
 
-def keys(of: Terms) -> SessionKeys:
+def keys(of: RecordingParams) -> SessionKeys:
     return SessionKeys(of.opening.network, of.opening.session, of.secret)
 
 
@@ -98,7 +98,7 @@ def keys(of: Terms) -> SessionKeys:
 class Made:
     """A session: its records unsigned, for a test to change, and its sealed files."""
 
-    terms: Terms
+    terms: RecordingParams
     heads: tuple[Head, ...]
     chunks: tuple[Chunk, ...]
     manifest: Manifest
@@ -152,7 +152,7 @@ def archived(parts: Mapping[str, bytes] | Iterable[tuple[str, bytes]]) -> bytes:
 
 
 def seal(
-    of: Terms, plain: Mapping[Stream, Sequence[bytes]], gaps: Mapping[tuple[Stream, int], int] | None = None
+    of: RecordingParams, plain: Mapping[Stream, Sequence[bytes]], gaps: Mapping[tuple[Stream, int], int] | None = None
 ) -> Made:
     """A complete session of these chunks; `gaps` says how many gaps begin in a chunk.
 
@@ -191,7 +191,7 @@ def seal(
 
 
 def told(
-    of: Terms, heads: Sequence[Head], chunks: Sequence[Chunk], files: Mapping[Digest, bytes], **manifest: Any
+    of: RecordingParams, heads: Sequence[Head], chunks: Sequence[Chunk], files: Mapping[Digest, bytes], **manifest: Any
 ) -> Made:
     """A session that says this, its heads chained anew and its manifest made to fit, then changed as told."""
     opening, chained = of.opening, []
@@ -288,7 +288,7 @@ class MemoryLedger:
     def interrupted(self, opening: Opening) -> Interrupted:
         return Interrupted(opening, self.chunks, [gap for _, gaps in self.rows for gap in gaps], self.heads)
 
-    def made(self, of: Terms, chunks: MemoryChunks) -> Made:
+    def made(self, of: RecordingParams, chunks: MemoryChunks) -> Made:
         """What was kept, as a session that can be verified; raises if it is not closed."""
         assert self.manifest is not None
         heads = tuple(unpack(Head, head.body) for head in self.heads)
@@ -350,8 +350,8 @@ class Disk:
     died_at: Millis | None = None
 
     @property
-    def places(self) -> Places:
-        return Places(self, self, self.folder)
+    def places(self) -> SessionStorage:
+        return SessionStorage(self, self, self.folder)
 
     def copy(self, folder: Path, dies_at: int | None = None) -> "Disk":
         """Another disk that holds the same."""
@@ -478,7 +478,11 @@ def steady(data: bytes, piece: int, every: float) -> list[Piece | float]:
 
 
 async def recording(
-    of: Terms, places: Places, sources: Mapping[Stream, Source | int], stop: trio.Event | None = None, **options: Any
+    of: RecordingParams,
+    places: SessionStorage,
+    sources: Mapping[Stream, Source | int],
+    stop: trio.Event | None = None,
+    **options: Any,
 ) -> Manifest:
     """`record` with a stop event of its own and virtual time."""
     return await record(of, places, sources, stop=trio.Event() if stop is None else stop, **({"now": now} | options))

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Millis
-from pipeline.sources.audit import LINES_MAX, Log, key_class, line
+from pipeline.sources.audit import LINES_MAX, AuditBuffer, key_class, line
 
 texts = st.text(max_size=20)
 
@@ -41,7 +41,7 @@ presses = st.lists(
 @given(presses)
 def test_keys_are_counted_in_windows_and_none_is_lost_or_timed(events: list[tuple[int, str, bool, bool]]) -> None:
     time = 1_700_000_000_123
-    log = Log(lambda: Millis(time), 500)
+    log = AuditBuffer(lambda: Millis(time), 500)
     fragments, truth, held = [], Counter[str](), Counter[str]()
     for wait, what, with_modifier, look in events:
         time += wait
@@ -62,7 +62,7 @@ def test_keys_are_counted_in_windows_and_none_is_lost_or_timed(events: list[tupl
 
 def test_a_window_is_told_when_it_is_over_and_not_before() -> None:
     time = 1_000
-    log = Log(lambda: Millis(time), 500)
+    log = AuditBuffer(lambda: Millis(time), 500)
     log.count("button", "1")
     log.add("focus", pid=7)
     time = 1_499
@@ -81,7 +81,7 @@ def test_a_window_is_told_when_it_is_over_and_not_before() -> None:
 
 
 def test_a_flood_is_cut_and_the_cut_is_told() -> None:
-    log = Log(lambda: Millis(7), 500)
+    log = AuditBuffer(lambda: Millis(7), 500)
     for _ in range(LINES_MAX + 5):
         log.add("focus", pid=1)
     fragment = log.take()

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipeline.video.boxes import BRAND, STILL_MS, beginning, box, frame, parameters_and_picture, parts_of
-from pipeline.video.fmp4 import boxes, epochs
+from pipeline.video.boxes import BRAND, STILL_MS, box, frame, segment_header, split_access_unit, split_fragment
+from pipeline.video.fmp4 import boxes, segment_offsets
 
 SPS, PPS = bytes.fromhex("6742c00ad90b09a8"), bytes.fromhex("68cb83cb20")
 
@@ -33,9 +33,9 @@ def test_a_frame_says_where_its_picture_is_and_when(number: int, ms: int, pictur
 
 
 def test_each_frame_is_a_piece_and_the_first_has_its_epochs_beginning() -> None:
-    head, frames = beginning([SPS, PPS], 64, 48), [frame(n, 10 * n, b"x" * n, key=n == 1) for n in range(1, 4)]
+    head, frames = segment_header([SPS, PPS], 64, 48), [frame(n, 10 * n, b"x" * n, key=n == 1) for n in range(1, 4)]
     assert [name for name, _, _, _ in boxes([head, *frames])] == [b"ftyp", b"moov", *[b"moof", b"mdat"] * 3]
-    assert list(epochs([head, *frames, head, *frames])) == [0, len(head + b"".join(frames))]
+    assert list(segment_offsets([head, *frames, head, *frames])) == [0, len(head + b"".join(frames))]
     assert head[8:12] == b"iso5"
     assert BRAND in head[16 : int.from_bytes(head[:4], "big")]
 
@@ -43,7 +43,7 @@ def test_each_frame_is_a_piece_and_the_first_has_its_epochs_beginning() -> None:
 @given(st.lists(units, max_size=6), st.data())
 def test_no_unit_is_lost_however_its_start_is_marked(parts: list[bytes], data: st.DataObject) -> None:
     stream = b"".join(data.draw(st.sampled_from([b"\0\0\1", b"\0\0\0\1"])) + unit for unit in parts)
-    parameters, picture, key = parameters_and_picture(stream)
+    parameters, picture, key = split_access_unit(stream)
     kinds = [unit[0] & 31 for unit in parts]
     assert parameters == [unit for unit, kind in zip(parts, kinds, strict=True) if kind in (7, 8)]
     kept = [unit for unit, kind in zip(parts, kinds, strict=True) if kind not in (7, 8, 9)]
@@ -58,13 +58,13 @@ def test_ffmpeg_reads_size_colours_times_and_keyframes(profile: str, tmp_path: P
     encode += ["-pix_fmt", "yuv420p", "-c:v", "libx264", "-profile:v", profile, "-g", "5", "-bf", "0"]
     encode += ["-x264-params", "aud=1:slices=1", "-f", "h264", "-"]
     stream = subprocess.run(encode, check=True, capture_output=True, stdin=subprocess.DEVNULL).stdout
-    pictures = [parameters_and_picture(b"\0\0\1\x09" + part) for part in stream.split(b"\0\0\0\1\x09")[1:]]
+    pictures = [split_access_unit(b"\0\0\1\x09" + part) for part in stream.split(b"\0\0\0\1\x09")[1:]]
     times = [7, 20, 90, 100, 700, 1200, 1210, 1300, 1310, 2**33]
     out = tmp_path / "frames.mp4"
     frames = [
         frame(n, ms, data, key=key) for n, (ms, (_, data, key)) in enumerate(zip(times, pictures, strict=True), 1)
     ]
-    out.write_bytes(beginning(pictures[0][0], 70, 50) + b"".join(frames))
+    out.write_bytes(segment_header(pictures[0][0], 70, 50) + b"".join(frames))
     shown = ["-show_streams", "-show_packets", "-of", "json", str(out)]
     found = subprocess.run(["ffprobe", "-v", "error", *shown], check=True, capture_output=True)
     assert found.stderr == b""
@@ -96,5 +96,5 @@ def test_ffmpeg_reads_size_colours_times_and_keyframes(profile: str, tmp_path: P
 
 @given(st.binary(max_size=50), st.booleans(), st.booleans())
 def test_a_fragment_comes_apart_into_its_epochs_beginning_and_its_frame(picture: bytes, key: bool, first: bool) -> None:
-    head, one = beginning([SPS, PPS], 64, 48) if first else b"", frame(1, 10, picture, key=key)
-    assert parts_of(head + one) == (head, one, key)
+    head, one = segment_header([SPS, PPS], 64, 48) if first else b"", frame(1, 10, picture, key=key)
+    assert split_fragment(head + one) == (head, one, key)

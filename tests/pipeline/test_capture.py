@@ -16,11 +16,11 @@ from consensus.ids import Millis
 from pipeline.sources.capture import (
     LAST_MS,
     START_MS,
+    CaptureControl,
     CaptureLostError,
+    CaptureView,
     Limits,
     NoEncoderError,
-    Steering,
-    Viewing,
     capture,
     probe,
     screen_size,
@@ -227,7 +227,7 @@ for n in range(10):
 out(head, picture(2)); until_stopped()
 """)
     missing, seen = list[str](), list[bool]()
-    view = Viewing(missing=missing.append, seen=lambda _at, changed: seen.append(changed))
+    view = CaptureView(missing=missing.append, seen=lambda _at, changed: seen.append(changed))
     pieces = await record(2, Limits(failing_s=0.1), view=view)
     assert told(pieces) == [b"head0picture1", "its server has gone", b"head0picture2"]
     assert missing == ["its server has gone"] * 10
@@ -272,7 +272,7 @@ if run == 0:
     sys.exit(0)
 out(picture(2 + os.read(wishes, 1)[0])); until_stopped()
 """)
-    steering, pictures = Steering(), itertools.count(1)
+    steering, pictures = CaptureControl(), itertools.count(1)
 
     def seen(_at: Millis, _changed: bool) -> None:
         if next(pictures) == 1:
@@ -280,7 +280,7 @@ out(picture(2 + os.read(wishes, 1)[0])); until_stopped()
             steering.keyframe()
 
     ended = "the process that sees the screen ended with status 0: it says nothing"
-    pieces = await record(4, view=Viewing(seen=seen), steering=steering)
+    pieces = await record(4, view=CaptureView(seen=seen), steering=steering)
     assert told(pieces) == [b"head0picture1", b"picture9", ended, b"head1picture1", b"picture9"]
     steering.keyframe()  # nobody is there, which is no error
 
@@ -315,7 +315,7 @@ async def test_a_screen_that_cannot_be_seen_is_refused_in_its_own_words(fake: Fa
     fake("sys.exit(':7 has colours of 30 bits') if '--monitor=' in sys.argv else print('[640, 480]')")
     assert await screen_size(":7") == (640, 480)
     with pytest.raises(NoDisplayError, match=r"^:7 has colours of 30 bits$"):
-        await screen_size(":7", Viewing())
+        await screen_size(":7", CaptureView())
 
 
 async def test_a_missing_setpriv_names_its_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pipeline.video.playback import Take, movie
+from pipeline.video.playback import RecordedStream, movie
 from tests.pipeline.films import ffmpeg, since_opening, tracks
 
 pytestmark = pytest.mark.component
@@ -21,7 +21,7 @@ def numbered(seconds: int, encoder: tuple[str, ...] = RECORDER, size: str = "64x
     return ffmpeg("-f", "lavfi", "-i", source, *encoder, "-g", "20", "-sc_threshold", "0")
 
 
-def clip(folder: Path, takes: list[Take], span: tuple[int, int]) -> Path:
+def clip(folder: Path, takes: list[RecordedStream], span: tuple[int, int]) -> Path:
     made, file = movie(takes, (), span), folder / "clip.mp4"
     file.write_bytes(b"".join(made.parts))
     assert file.stat().st_size == made.size
@@ -60,14 +60,14 @@ def duration_ms(file: Path) -> int:
 )
 def test_a_clip_has_exactly_the_frames_of_its_span(encoder: str, since: int, until: int, tmp_path: Path) -> None:
     video = since_opening(numbered(6, ENCODERS[encoder]), 700)
-    file, end = clip(tmp_path, [Take(lambda: [video])], (since, until)), min(until, 6000)
+    file, end = clip(tmp_path, [RecordedStream(lambda: [video])], (since, until)), min(until, 6000)
     assert numbers(file) == list(range(since // 100, -(-end // 100)))
     assert duration_ms(file) == pytest.approx(end - since, abs=1)
 
 
 def test_frames_after_the_next_keyframe_are_copied_also_across_a_change_of_size(tmp_path: Path) -> None:
     video = since_opening(numbered(3), 0) + since_opening(numbered(2, size="96x64"), 3000)
-    takes = [Take(lambda: [video], piece=lambda place, size: video[place : place + size])]
+    takes = [RecordedStream(lambda: [video], piece=lambda place, size: video[place : place + size])]
     (whole,) = tracks(b"".join(movie(takes).parts))
     file = clip(tmp_path, takes, (1500, 3500))
     assert numbers(file) == [*range(15, 30), *range(5)]
@@ -83,7 +83,7 @@ def test_a_clip_that_starts_in_a_gap_does_not_show_the_frame_before_the_gap(
     span: tuple[int, int], expected: list[int | None], tmp_path: Path
 ) -> None:
     video = since_opening(numbered(1), 0) + since_opening(numbered(1), 5000)
-    file = clip(tmp_path, [Take(lambda: [video], gaps=[(900, 4900)])], span)
+    file = clip(tmp_path, [RecordedStream(lambda: [video], gaps=[(900, 4900)])], span)
     assert (numbers(file), duration_ms(file)) == (expected, span[1] - span[0])
 
 
@@ -96,7 +96,7 @@ def test_no_sound_from_outside_the_span_is_in_a_clip(
     source = "aevalsrc='sin(2*PI*440*t)*if(between(t,1.5,3.5),0.02,0.9)':s=48000:d=5"
     sound = since_opening(ffmpeg("-f", "lavfi", "-i", source, "-ac", "2", "-c:a", codec), 0)
     video = since_opening(numbered(5), 0)
-    takes = [Take(lambda: [video])] * with_video + [Take(lambda: [sound])]
+    takes = [RecordedStream(lambda: [video])] * with_video + [RecordedStream(lambda: [sound])]
     file = clip(tmp_path, takes, (1500 + delay_ms, 3499 + delay_ms))
     heard = array("f", decode(file, "-vn", "-ac", "1", "-f", "f32le"))
     assert 0.01 < max(heard) < 0.06

@@ -11,7 +11,7 @@ from consensus.ids import Digest, Millis, NodeId, SessionId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
 from pipeline.proofs.bundle import Verdict, with_deletion
-from pipeline.proofs.deletion import Cause, Deletion, checked_deletion, read_deletion, sign_deletion, told_deletion
+from pipeline.proofs.deletion import Cause, Deletion, deletion_to_json, read_deletion, sign_deletion, verify_deletion
 from pipeline.proofs.manifest import Closer, Manifest, identity
 from tests.examples import examples
 from tests.pipeline.sessions import terms
@@ -50,11 +50,11 @@ def test_its_spelling_is_version_1() -> None:
 
 
 def test_the_signers_own_is_believed_and_told() -> None:
-    assert checked_deletion(SIGNED, OPENING, MANIFEST) == FOUND
+    assert verify_deletion(SIGNED, OPENING, MANIFEST) == FOUND
     verdict = with_deletion(Verdict((), OPENING, MANIFEST), SIGNED)
     assert (verdict.valid, verdict.deletion) == (True, FOUND)
     assert verdict.not_proven[0] == "what was recorded: the recording was deleted"
-    assert told_deletion(FOUND)["cause"] == "retention"
+    assert deletion_to_json(FOUND)["cause"] == "retention"
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_the_signers_own_is_believed_and_told() -> None:
 )
 def test_anybody_elses_is_a_fault(signed: bytes, reason: str) -> None:
     with pytest.raises(MalformedError, match=reason):
-        checked_deletion(signed, OPENING, MANIFEST)
+        verify_deletion(signed, OPENING, MANIFEST)
     verdict = with_deletion(Verdict((), OPENING, MANIFEST), signed)
     assert ([fault.part for fault in verdict.faults], verdict.deletion) == (["deletion"], None)
 
@@ -86,7 +86,7 @@ def test_a_changed_byte_is_malformed_or_unsigned(at: int, by: int) -> None:
     changed = bytearray(SIGNED)
     changed[at] ^= by
     with pytest.raises(MalformedError):
-        checked_deletion(bytes(changed), OPENING, MANIFEST)
+        verify_deletion(bytes(changed), OPENING, MANIFEST)
 
 
 def test_reading_needs_no_key() -> None:

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError, boxes, epochs
+from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError, boxes, segment_offsets
 
 
 def box(name: bytes, body: bytes = b"", *, long: bool = False) -> bytes:
@@ -64,4 +64,4 @@ def test_epochs_are_found_at_each_ftyp_and_nowhere_else(
         starts.append(len(whole))
         # The bytes of a ftyp box inside a frame are a frame's bytes.
         whole += head + b"".join(body) + box(b"moof") + box(b"mdat", box(b"ftyp", b"isom"))
-    assert list(epochs(data.draw(portions(whole + tail)))) == starts
+    assert list(segment_offsets(data.draw(portions(whole + tail)))) == starts

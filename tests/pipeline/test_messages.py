@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipeline.sources.messages import Flag, Inbox, MessageKind, ScreenMessage
+from pipeline.sources.messages import Flag, MessageKind, ScreenMessage, ScreenMessageParser
 from pipeline.video.fmp4 import MalformedVideoError
 
 messages = st.lists(
@@ -25,7 +25,7 @@ def test_messages_come_out_as_they_went_in_however_their_bytes_arrive(
 ) -> None:
     stream = b"".join(message.pack() for message in sent)
     cuts = [0, *sorted(data.draw(st.lists(st.integers(0, len(stream)), max_size=9))), len(stream)]
-    inbox, found = Inbox(), list[ScreenMessage]()
+    inbox, found = ScreenMessageParser(), list[ScreenMessage]()
     for begin, end in pairwise(cuts):
         found += inbox.feed(stream[begin:end])
     assert found == sent
@@ -33,7 +33,7 @@ def test_messages_come_out_as_they_went_in_however_their_bytes_arrive(
 
 @given(st.lists(st.binary(max_size=60), max_size=6))
 def test_other_bytes_are_malformed_and_nothing_else(portions: list[bytes]) -> None:
-    inbox = Inbox()
+    inbox = ScreenMessageParser()
     for portion in portions:
         try:
             list(inbox.feed(portion))
@@ -43,4 +43,4 @@ def test_other_bytes_are_malformed_and_nothing_else(portions: list[bytes]) -> No
 
 def test_a_claim_of_gigabytes_is_refused_before_they_are_waited_for() -> None:
     with pytest.raises(MalformedVideoError):
-        list(Inbox().feed(b"\2\0" + bytes(8) + b"\xff\xff\xff\xff"))
+        list(ScreenMessageParser().feed(b"\2\0" + bytes(8) + b"\xff\xff\xff\xff"))

@@ -8,7 +8,7 @@ import trio.testing
 
 from consensus.ids import Millis
 from pipeline.clock import ClockSet, SessionClock
-from pipeline.pauses import SUSPENDED, Breaks, Capturing
+from pipeline.pauses import SUSPENDED, PauseController, RestartableSource
 from pipeline.stream import Fragment, Gap, Piece
 
 BEGUN = 1_700_000_000_000
@@ -22,7 +22,7 @@ class Machine:
         self.stop, self.set = trio.Event(), list[ClockSet]()
         self.clock = SessionClock(self.read)
         self.opened = self.clock.now()
-        self.breaks = Breaks(self.clock, self.stop, self.set.append)
+        self.breaks = PauseController(self.clock, self.stop, self.set.append)
 
     def read(self, clock: int) -> int:
         seconds = trio.current_time()
@@ -36,7 +36,7 @@ class Machine:
         """Milliseconds since the opening."""
         return self.clock.now() - self.opened
 
-    def steady(self, every: float, runs: list[tuple[int, int]]) -> Capturing:
+    def steady(self, every: float, runs: list[tuple[int, int]]) -> RestartableSource:
         """A source that has something every so many seconds; `runs` learns from when to when it captured."""
 
         async def source(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
@@ -49,7 +49,7 @@ class Machine:
 
         return source
 
-    async def play(self, *sources: Capturing, act: Callable[[], Awaitable[None]]) -> list[list[Piece]]:
+    async def play(self, *sources: RestartableSource, act: Callable[[], Awaitable[None]]) -> list[list[Piece]]:
         """What comes of each source while something is done to the machine."""
         pieces: list[list[Piece]] = [[] for _ in sources]
         async with trio.open_nursery() as watching:
@@ -62,7 +62,7 @@ class Machine:
             watching.cancel_scope.cancel()
         return pieces
 
-    async def _collect(self, source: Capturing, into: list[Piece]) -> None:
+    async def _collect(self, source: RestartableSource, into: list[Piece]) -> None:
         send, receive = trio.open_memory_channel[Piece](0)
 
         async def run() -> None:

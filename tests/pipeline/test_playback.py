@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pipeline.video.fmp4 import MalformedVideoError
-from pipeline.video.playback import Take, join_epochs, movie, seekable
+from pipeline.video.playback import RecordedStream, join_epochs, movie, seekable
 from pipeline.video.samples import SAMPLES_MAX
 from tests.pipeline.films import SETS, Shown, encoded, picture, recorded, since_opening, tone, tracks
 
@@ -19,7 +19,7 @@ from tests.pipeline.films import SETS, Shown, encoded, picture, recorded, since_
 def film(data: bytes, starts: Mapping[int, int] | None = None, ends: int = 0, sizes: list[int] | None = None) -> bytes:
     cuts = [0, *sorted({min(size, len(data)) for size in sizes or []}), len(data)]
     parts = [data[a:b] for a, b in pairwise(cuts)]
-    made = movie([Take(lambda: parts, starts or {}, ends)])
+    made = movie([RecordedStream(lambda: parts, starts or {}, ends)])
     whole = b"".join(made.parts)
     assert len(whole) == made.size
     return whole
@@ -82,7 +82,7 @@ def test_any_part_can_be_read_without_what_is_before_it(
 ) -> None:
     times = accumulate(step for step, _, _ in steps)
     data = recorded({ms: key + data for ms, (_, key, data) in zip(times, steps, strict=True)})
-    take = Take(lambda: [data], piece=lambda place, size: data[place : place + min(size, most)])
+    take = RecordedStream(lambda: [data], piece=lambda place, size: data[place : place + min(size, most)])
     whole, made = b"".join(movie([take]).parts), seekable([take])
     assert made.size == len(whole)
     assert b"".join(made.read(first, first + length)) == whole[first : first + length]
@@ -144,7 +144,7 @@ def test_a_clip_that_starts_while_a_keyframe_is_shown_is_copied() -> None:
 
     def part(since: int, until: int) -> list[tuple[int, bytes]]:
         chapters = [(500, "recording"), (7000, "nothing"), (8000, "recording")]
-        (found,) = tracks(b"".join(movie([Take(lambda: [first + second])], chapters, (since, until)).parts))
+        (found,) = tracks(b"".join(movie([RecordedStream(lambda: [first + second])], chapters, (since, until)).parts))
         assert found.duration == min(until, 8750) - since
         return [(ms, data[-4:]) for ms, data, _ in found.samples]
 
@@ -166,7 +166,7 @@ def test_bytes_in_memory_are_joined_as_well() -> None:
 def test_players_find_the_chapters_however_long_their_titles(tmp_path: Path) -> None:
     chapters = [(0, "recording"), (700, "nothing for 0:02: " + "é" * 200), (2700, "recording")]
     file = tmp_path / "film.mp4"
-    file.write_bytes(b"".join(movie([Take(lambda: [recorded({500: b"Ka", 3000: b"Kb"})])], chapters).parts))
+    file.write_bytes(b"".join(movie([RecordedStream(lambda: [recorded({500: b"Ka", 3000: b"Kb"})])], chapters).parts))
     command = ["ffprobe", "-v", "error", "-show_chapters", "-of", "json", str(file)]
     told = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)["chapters"]
     starts = [float(one["start_time"]) for one in told]
@@ -224,7 +224,7 @@ def test_sound_stands_beside_the_picture_and_its_gaps_are_silent(codec: str, tmp
     video = since_opening(picture("64x48", 10, 4), 300)
     sound = since_opening(tone(440, 1, codec), 100) + since_opening(tone(880, 1, codec), 3100)
     file = tmp_path / "film.mp4"
-    made = movie([Take(lambda: [video]), Take(lambda: [sound])])
+    made = movie([RecordedStream(lambda: [video]), RecordedStream(lambda: [sound])])
     file.write_bytes(b"".join(made.parts))
     times, lasts = probed(file)
     assert times.pop("h264") == pytest.approx([0.2 + n / 10 for n in range(40)], abs=0.001)
@@ -261,7 +261,7 @@ def test_any_part_plays_of_a_recording_that_outgrows_the_index(monkeypatch: pyte
     )
     heard = tone(440, 20, "aac")
     sound = since_opening(heard, 100) + since_opening(heard, 49_000)
-    takes = [Take(lambda: [video]), Take(lambda: [sound])]
+    takes = [RecordedStream(lambda: [video]), RecordedStream(lambda: [sound])]
     spans = [(since, since + 2_000) for since in (*range(200, 28_000, 2_000), *range(49_900, 69_000, 2_000))]
     expected = [b"".join(movie(takes, (), span).parts) for span in spans]
     monkeypatch.setattr("pipeline.video.samples.SAMPLES_MAX", 250)
@@ -275,5 +275,5 @@ def test_any_part_plays_of_a_recording_that_outgrows_the_index(monkeypatch: pyte
 
 def test_the_last_chapter_that_fits_says_how_many_do_not() -> None:
     chapters = [(10 * number, f"gap {number}") for number in range(300)]
-    made = b"".join(movie([Take(lambda: [recorded({0: b"Ka", 3000: b"Kb"})])], chapters).parts)
+    made = b"".join(movie([RecordedStream(lambda: [recorded({0: b"Ka", 3000: b"Kb"})])], chapters).parts)
     assert b"(45 later chapters do not fit into an MP4) gap 254" in made

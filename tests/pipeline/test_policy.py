@@ -16,12 +16,12 @@ from pipeline.proofs.manifest import Closer, Incident, Opening, sign
 from pipeline.proofs.policy import (
     POLICY_FILE,
     Policy,
-    checked_policy,
-    is_of_policy,
+    extract_policy,
+    is_policy_part,
     policy_digest,
     policy_incidents,
     sign_policy,
-    spelled_policy,
+    verify_policy,
 )
 from pipeline.sealing import recovery
 from tests.pipeline.sessions import STARTED, Disk, archived, retold, small, terms
@@ -41,7 +41,7 @@ def test_a_bundle_shows_the_policy_that_its_opening_names() -> None:
     made = retold(MADE, opening=OPENING, incidents=incidents())
     verdict = verify_bundle(memoryview(archived(made.records())))
     assert (verdict.faults, verdict.policy) == ((), POLICY)
-    assert [one for one in made.manifest.incidents if not is_of_policy(one)] == [NOTE]
+    assert [one for one in made.manifest.incidents if not is_policy_part(one)] == [NOTE]
     assert len(made.manifest.incidents) > 5
     assert verify(MADE.evidence()).policy is None
 
@@ -82,7 +82,7 @@ async def test_recovery_takes_the_policy_that_lies_beside_the_journals(
         (tmp_path / POLICY_FILE).write_bytes(sign_policy(left, of.identity, opening.network))
     interrupted = disk.ledger.interrupted(opening)
     manifest = await recovery.close(interrupted, of.secret, of.identity, disk.places, lambda: Millis(STARTED + 9))
-    assert (spelled_policy(manifest.incidents) is None) is (found is None)
+    assert (extract_policy(manifest.incidents) is None) is (found is None)
     verdict = verify(disk.ledger.evidence(disk.chunks))
     assert (verdict.faults, verdict.policy) == ((), found)
     assert not list(tmp_path.iterdir())
@@ -97,6 +97,6 @@ def test_damaged_bytes_of_a_policy_are_never_more_than_malformed() -> None:
             replace(one, what=one.what[: rng.randrange(12, 60)]) for one in policy_incidents(bytes(changed), NOTE.at)
         ]
         with pytest.raises(MalformedError):
-            checked_policy(bytes(changed), OPENING.policy, OPENING.identity, OPENING.network)
+            verify_policy(bytes(changed), OPENING.policy, OPENING.identity, OPENING.network)
         with suppress(MalformedError):
-            spelled_policy(text)
+            extract_policy(text)

@@ -20,7 +20,7 @@ from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.journal import Journal, path
 from pipeline.sealing.restore import stream_bytes
 from pipeline.sealing.sealed_file import Flags, parse
-from pipeline.sealing.writer import _Seal
+from pipeline.sealing.writer import _SealJob
 from pipeline.stream import Fragment, Gap, Piece, Stream
 from tests.pipeline.sessions import (
     BOTH,
@@ -58,7 +58,7 @@ CONTENT = {Stream.VIDEO: VIDEO, Stream.AUDIT: AUDIT}
 
 def slow(job: object) -> float:
     """Sealing takes a while, and some chunks longer than those after them."""
-    return (0.6, 0.2, 0.7)[job.place[1] % 3] if isinstance(job, _Seal) else 0.001
+    return (0.6, 0.2, 0.7)[job.place[1] % 3] if isinstance(job, _SealJob) else 0.001
 
 
 async def crashed(disk: Disk, run: Callable[[], Awaitable[object]]) -> None:
@@ -202,7 +202,7 @@ async def opened(folder: Path) -> Disk:
     return disk
 
 
-async def closed(disk: Disk, sealed: recovery.Sealed = MappingProxyType({})) -> tuple[Manifest, list[str]]:
+async def closed(disk: Disk, sealed: recovery.SealedFiles = MappingProxyType({})) -> tuple[Manifest, list[str]]:
     """Recovery's manifest, and what a verifier then finds."""
     found = disk.ledger.interrupted(VIDEO_ONLY.opening)
     at = lambda: Millis(STARTED + 9)  # noqa: E731

@@ -4,7 +4,7 @@ import random
 from collections.abc import Iterable
 from itertools import product
 
-from pipeline.sources.ownership import Hidden
+from pipeline.sources.ownership import RedactionRules
 from pipeline.sources.rectangles import Rect
 from pipeline.sources.stacking import Stack, _Window
 
@@ -60,14 +60,14 @@ def test_windows_are_put_above_one_another_as_the_server_says() -> None:
 
 
 def test_windows_are_hidden_by_class_or_title_and_with_a_list_of_applications_all_others() -> None:
-    some = Hidden(windows=("KeePass*", "*my bank*"))
+    some = RedactionRules(windows=("KeePass*", "*my bank*"))
     assert some.hides(["keepassxc"], [""])
     assert some.hides(["firefox"], ["My Bank – Firefox"])
     assert not some.hides(["firefox"], ["News"])
-    only = Hidden(applications=("firefox",))
+    only = RedactionRules(applications=("firefox",))
     assert not only.hides(["Firefox"], [""])
     assert only.hides(["xterm"], ["firefox"])  # a title is what any program writes
     assert only.hides([], [""])
-    for one in (some, only, Hidden(zones=((1, 2, 3, 4),))):
-        assert Hidden.read(one.text()) == one
-    assert Hidden().text() == ""
+    for one in (some, only, RedactionRules(zones=((1, 2, 3, 4),))):
+        assert RedactionRules.read(one.text()) == one
+    assert RedactionRules().text() == ""

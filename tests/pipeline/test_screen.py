@@ -13,9 +13,9 @@ from pipeline.sources import screen
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import ENCODERS
 from pipeline.sources.messages import Flag, MessageKind, ScreenMessage
-from pipeline.sources.redaction import Hidden
-from pipeline.sources.screen import Camera
-from pipeline.sources.viewport import Area, NoXServerError, Portion
+from pipeline.sources.redaction import RedactionRules
+from pipeline.sources.screen import ScreenCapture
+from pipeline.sources.viewport import Area, CaptureTarget, NoXServerError
 from pipeline.video.boxes import STILL_MS
 
 BOOTED, INTERVAL = 1_000_000, 50
@@ -109,7 +109,7 @@ def played(monkeypatch: pytest.MonkeyPatch) -> Callable[..., World]:
         world = World(script or {}, until, **begin)  # type: ignore[arg-type]
         monkeypatch.setattr(screen, "clock", world.clock)
         monkeypatch.setattr(screen, "open_screen", lambda *_: Screen(world))
-        Camera(":7", Portion(), ENCODERS[0], world, world.told.append).run()  # type: ignore[arg-type]
+        ScreenCapture(":7", CaptureTarget(), ENCODERS[0], world, world.told.append).run()  # type: ignore[arg-type]
         return world
 
     return play
@@ -240,4 +240,4 @@ def test_a_display_that_was_never_there_is_told_and_no_picture(played: Callable[
 
 def test_a_wayland_session_is_refused_where_something_has_to_be_covered() -> None:
     with pytest.raises(NoDisplayError, match="nothing can be covered on wayland-0"):
-        screen.open_screen("wayland-0", Portion(), Hidden(windows=("x",)))
+        screen.open_screen("wayland-0", CaptureTarget(), RedactionRules(windows=("x",)))

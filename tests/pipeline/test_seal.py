@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from consensus.encoding import MalformedError
 from consensus.ids import Network, SessionId
 from consensus.merkle import segment_root
-from pipeline.sealing.chunk import Plain
+from pipeline.sealing.chunk import Plaintext
 from pipeline.sealing.seal import (
     OVERHEAD,
     PIECE_BYTES,
@@ -300,7 +300,7 @@ def test_a_sealed_chunk_carries_its_own_nonce() -> None:
     assert sealed(NOISE, index=7, gaps=3)[92:116] == KEYS.nonce(header, NOISE)
 
 
-def in_file(plain: bytes) -> Plain:
+def in_file(plain: bytes) -> Plaintext:
     """Plain bytes that are lent for a moment, as those of a file are."""
     lent = bytearray(len(plain))
 
@@ -309,7 +309,7 @@ def in_file(plain: bytes) -> Plain:
         lent[:size] = plain[at : at + size]
         return memoryview(lent)[:size]
 
-    return Plain(len(plain), read)
+    return Plaintext(len(plain), read)
 
 
 @settings(max_examples=examples(30))

@@ -22,8 +22,8 @@ from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.journal import Journal, find, recover
 from pipeline.sealing.restore import stream_bytes
 from pipeline.sealing.sealed_file import Flags
-from pipeline.sealing.writer import _Seal
-from pipeline.session import SessionNotClosedError, Source, SourceLostError, Terms, record
+from pipeline.sealing.writer import _SealJob
+from pipeline.session import RecordingParams, SessionNotClosedError, Source, SourceLostError, record
 from pipeline.stores import NoSpaceError
 from pipeline.stream import Fragment, Piece, Stream
 from tests.pipeline.sessions import (
@@ -53,7 +53,7 @@ def disk(tmp_path: Path) -> Iterator[Disk]:
         yield made
 
 
-def plain(disk: Disk, of: Terms, stream: Stream = Stream.VIDEO) -> list[bytes]:
+def plain(disk: Disk, of: RecordingParams, stream: Stream = Stream.VIDEO) -> list[bytes]:
     """The stream as its player gets it."""
     chunks = disk.ledger.chunks
     return list(stream_bytes(of.opening, chunks, stream, of.secret, lambda chunk: disk.chunks.read(chunk.file)))
@@ -67,7 +67,7 @@ def sound(disk: Disk) -> Manifest:
     return verdict.manifest
 
 
-async def recovered(disk: Disk, of: Terms) -> Manifest:
+async def recovered(disk: Disk, of: RecordingParams) -> Manifest:
     """What recovery makes of what is left."""
     again = disk.reborn()
     with again.watched():
@@ -219,7 +219,7 @@ def delays(*seconds: float) -> Callable[[object], float]:
     """Sealing chunk n takes so many seconds, no time where nothing is said."""
 
     def delay(job: object) -> float:
-        if isinstance(job, _Seal):
+        if isinstance(job, _SealJob):
             index = job.place[1]
             return seconds[index] if index < len(seconds) else 0
         return 0

@@ -6,14 +6,14 @@ import pytest
 
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import open_display
-from pipeline.sources.viewport import Portion, Viewport
+from pipeline.sources.viewport import CaptureTarget, Viewport
 
 pytestmark = pytest.mark.component
 
 
 async def test_each_change_is_told_once_and_wakes_who_waits_for_it() -> None:
     async with virtual_display(320, 240) as display:
-        view, drawing = Viewport(display, Portion()), open_display(display)
+        view, drawing = Viewport(display, CaptureTarget()), open_display(display)
         root = drawing.screen().root
         pen = root.create_gc(foreground=0xFFFFFF)
         assert view.changed(), "nobody has seen it yet"

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from consensus.moved_modules import MOVED
-from netsim.__main__ import DOES
+from netsim.__main__ import HANDLERS
 from netsim.arguments import parser as netsim_parser
 from node.cli import parser as node_parser
 
@@ -37,7 +37,7 @@ def offered(command: str, parser: argparse.ArgumentParser) -> Iterator[str]:
 
 
 def test_every_released_command_and_option_is_there() -> None:
-    now = {*offered("lucid-node", node_parser()), *offered("lucid-netsim", netsim_parser(DOES))}
+    now = {*offered("lucid-node", node_parser()), *offered("lucid-netsim", netsim_parser(HANDLERS))}
     released = (HERE / "surface.txt").read_text().splitlines()
     assert len(released) > 1000
     now.add("lucid-node pair offer --pair")  # the list was read from help texts, and this one mentions `init --pair`

@@ -29,7 +29,7 @@ from rlp.codec import consume_length_prefix
 from consensus.ids import Address, Digest
 from node.chain.engine import Engine
 from node.chain.execution import index
-from node.chain.execution.evm import Evm, MemoryRows, _executed, _Layer
+from node.chain.execution.evm import Evm, MemoryRows, _Layer, _to_executed
 from node.chain.execution.genesis import ChainLaw
 from node.chain.execution.transactions import Transaction, read
 from node.chain.jsonrpc.server import RpcServer
@@ -91,7 +91,7 @@ class ForeignEvm(Evm):
             block = rlp.decode(raw, self._fork(raw).get_block_class())
             done = chain.import_block(block, perform_validation=False).imported_block
             assert done.hash == block.hash, f"block {block.number} is another one once it is executed"
-            name, executed = Digest(block.hash), _executed(done, done.get_receipts(chain.chaindb))
+            name, executed = Digest(block.hash), _to_executed(done, done.get_receipts(chain.chaindb))
             rows.rows |= {index.payload_key(name): raw, index.HEAD: name, index.number_key(block.number): name}
             rows.commit(index.rows_of(name, executed.receipts, executed.transactions, rows.get))
         rows.rows |= db.kv_store

@@ -6,14 +6,14 @@ from typing import Any, Final
 
 import trio
 
-from consensus.blocks.block import FIRST
-from consensus.blocks.payload import PayloadTerms
+from consensus.blocks.block import GENESIS_PAYLOAD
+from consensus.blocks.payload import PayloadAttributes
 from consensus.ids import Address, Digest
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, MemoryRows
 from node.chain.execution.genesis import ChainLaw
 from node.chain.execution.transactions import Transaction, read
-from node.chain.execution.worker_protocol import number_of, of_terms
+from node.chain.execution.worker_protocol import encode_terms, number_of
 from node.chain.jsonrpc.server import RpcServer
 from node.chain.mempool import Mempool
 from node.secp256k1 import address_of
@@ -31,7 +31,7 @@ class Served:
     def __init__(self) -> None:
         self.engine = Engine(Evm(MemoryRows(), LAW), LAW)
         self.mempool = Mempool()
-        self.head, self.slot = FIRST, 0
+        self.head, self.slot = GENESIS_PAYLOAD, 0
         self.catching_up: tuple[int, int, int] | None = None
         self._moved = trio.Event()
         self.makes_blocks = True
@@ -40,9 +40,9 @@ class Served:
     def block(self, grants: tuple[Address, ...] = ()) -> None:
         """One more block with what waits."""
         self.slot += 1
-        terms = PayloadTerms(self.head, self.slot, named(self.slot), LEADER, named(self.slot), grants, None, ())
-        name, payload = self.engine.verbs["build"](of_terms(terms), self.mempool.best(7))
-        self.engine.verbs["judge"](of_terms(terms), name, payload)
+        terms = PayloadAttributes(self.head, self.slot, named(self.slot), LEADER, named(self.slot), grants, None, ())
+        name, payload = self.engine.verbs["build"](encode_terms(terms), self.mempool.best(7))
+        self.engine.verbs["judge"](encode_terms(terms), name, payload)
         self.engine.verbs["follow"](name)
         self.head = Digest(name)
         moved, self._moved = self._moved, trio.Event()
@@ -60,7 +60,7 @@ class Served:
         return self._account(address)
 
     async def rpc(self, method: str, params: str) -> list[Any]:
-        found: list[Any] = self.engine.verbs["rpc"](method, params, {"finalized": FIRST, "safe": self.head})
+        found: list[Any] = self.engine.verbs["rpc"](method, params, {"finalized": GENESIS_PAYLOAD, "safe": self.head})
         return found
 
     async def submit(self, data: bytes) -> Transaction:

@@ -5,16 +5,16 @@ from typing import Any
 
 import pytest
 
-from consensus.blocks.block import FIRST
-from consensus.blocks.payload import UNTOLD, PayloadTerms
+from consensus.blocks.block import GENESIS_PAYLOAD
+from consensus.blocks.payload import EMPTY_LIST, PayloadAttributes
 from consensus.ids import Digest
-from consensus.rewards.facts import REWARD, Facts, Minting, facts_proof, facts_root
+from consensus.rewards.facts import REWARD, BlockReward, Facts, facts_proof, facts_root
 from node.chain.contract_calls import Order, calldata, mint, open_session
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, MemoryRows
 from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.transactions import hash_of, sign
-from node.chain.execution.worker_protocol import of_terms
+from node.chain.execution.worker_protocol import encode_terms
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named
 
@@ -28,18 +28,18 @@ LAW = ChainLaw(1_280, 1_800_000_000, (ME,), 5)
 def chain() -> tuple[Engine, list[bytes]]:
     """A block with an opening, the same again, which is refused, and a minting."""
     engine = Engine(Evm(MemoryRows(), LAW), LAW)
-    payout = Minting(1, ME, 7)
-    told = Facts(named(1), payout, UNTOLD, UNTOLD)
+    payout = BlockReward(1, ME, 7)
+    told = Facts(named(1), payout, EMPTY_LIST, EMPTY_LIST)
     siblings = facts_proof(told, REWARD)
-    terms = PayloadTerms(FIRST, 2, named(2), ME, facts_root(told), (), None, ())
+    terms = PayloadAttributes(GENESIS_PAYLOAD, 2, named(2), ME, facts_root(told), (), None, ())
     orders: list[Order] = [
         open_session(b"u" * 16, bytes(32), bytes(32)),
         open_session(b"u" * 16, bytes(32), bytes(32)),
         mint(payout, LAW.time_of(2), siblings),
     ]
     sent = [sign(SECRET, LAW.chain_id, nonce, one.to, one.data, one.gas) for nonce, one in enumerate(orders)]
-    name, payload = engine.verbs["build"](of_terms(terms), sent)
-    engine.verbs["judge"](of_terms(terms), name, payload)
+    name, payload = engine.verbs["build"](encode_terms(terms), sent)
+    engine.verbs["judge"](encode_terms(terms), name, payload)
     engine.verbs["follow"](name)
     return engine, [hash_of(one) for one in sent]
 

@@ -7,16 +7,16 @@ from pathlib import Path
 import pytest
 
 from node.testbed import systemd_container as machines
-from node.testbed.systemd_container import ROOT, USER, Booted, ContainerUnavailableError
+from node.testbed.systemd_container import ROOT, USER, ContainerUnavailableError, SystemdContainer
 
 __all__ = ["ROOT", "USER", "Booted", "booted"]
 
 
 @contextmanager
-def booted(folder: Path) -> Iterator[Booted]:
+def booted(folder: Path) -> Iterator[SystemdContainer]:
     """Run a booted container during the block."""
     try:
-        with machines.booted(folder) as one:
+        with machines.boot_container(folder) as one:
             yield one
     except ContainerUnavailableError as error:
         pytest.skip(str(error))

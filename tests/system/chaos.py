@@ -28,11 +28,11 @@ from typing import Final
 
 import trio
 
-from node.backup.repository import CopySeries
+from node.backup.repository import SnapshotSeries
 from node.backup.restore import OpenedSeries, restore
 from node.config import Home
 from node.exits import DONE, UNAVAILABLE
-from node.objectstore.backends import FolderPlace
+from node.objectstore.backends import DirectoryObjectStore
 from node.testbed.cli_runner import command
 from node.tor.network import TorNetwork, TorNode, tor_network
 from node.wallet.vault import open_vault
@@ -157,7 +157,7 @@ class Chaos:
     async def _disk_lost(self, number: int) -> None:
         """Wipe a node's disk just after a backup, and restore from that backup."""
         await self.promises.agreed()  # backups do not contain the chain, so other nodes must have it
-        home, place = Home(self.homes.path(number)), FolderPlace(self.homes.folder / "backups")
+        home, place = Home(self.homes.path(number)), DirectoryObjectStore(self.homes.folder / "backups")
         place.root.mkdir(exist_ok=True)
         await typed(home.path, "backup", "--chunks", "--to", place.title)
         vault, log = home.vault.read_bytes(), home.log.readlink()
@@ -169,8 +169,10 @@ class Chaos:
         await trio.run_process(["find", home.path, "-mindepth", "1", "-delete"])
         self.promises.disk_lost(number)
         secrets = open_vault(vault, None)
-        found = OpenedSeries(CopySeries.of(secrets), secrets, vault)
-        await trio.to_thread.run_sync(restore, home, found, place, found.series.list_snapshots(place)[-1], lambda *_: None)
+        found = OpenedSeries(SnapshotSeries.of(secrets), secrets, vault)
+        await trio.to_thread.run_sync(
+            restore, home, found, place, found.series.list_snapshots(place)[-1], lambda *_: None
+        )
         home.log.symlink_to(log)
         await self._start(number)
 

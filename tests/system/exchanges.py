@@ -16,10 +16,10 @@ import trio
 from consensus.ids import Millis
 from node.appliance.installed_versions import UpdateState, Versions
 from node.config import Home
-from node.testbed.drill_releases import renamed
+from node.testbed.drill_releases import copy_as_version
 from node.updates.build import own_wheel, version_of
-from node.updates.health_check import ServedNode, watched
-from node.updates.rollback import ProgramAlone, switch
+from node.updates.health_check import ServedNode, watch_service
+from node.updates.rollback import ProgramCheck, switch
 from tests.system.homes import TOGETHER_S
 
 ROOT: Final = Path(__file__).parents[2]
@@ -43,7 +43,7 @@ class Judged(ServedNode):
         def state() -> dict[str, str]:
             return {"ActiveState": "active" if self._runs() else "failed"}
 
-        why = ProgramAlone.check_health(self, version) or watched(
+        why = ProgramCheck.check_health(self, version) or watch_service(
             state, self._answer, WELL_S, TOGETHER_S, time.monotonic, time.sleep
         )
         # our bad releases exit; they never keep running unhealthily
@@ -95,5 +95,5 @@ class Exchanges:
     def _installed(self, versions: Versions, *, bad: bool = False) -> str:
         self._minor += 1
         version = f"{self._major}.{self._minor}"
-        versions.install(version, [renamed(self._own, version, crashes=bad), self._packages])
+        versions.install(version, [copy_as_version(self._own, version, crashes=bad), self._packages])
         return version

@@ -12,7 +12,7 @@ import trio
 from trio_websocket import ConnectionClosed, WebSocketConnection, wrap_client_stream
 
 from node.network_spec.network_file import Carrier
-from node.sharing.protocol import Said
+from node.sharing.protocol import SharingMessageKind
 from node.testbed.cli_runner import command
 from node.testbed.devnet import DevNode, devnet
 from pipeline.sources.desktop import virtual_display
@@ -93,6 +93,6 @@ async def test_ending_an_agreement_ends_a_connect_that_is_already_running(ending
                             await sharing.until(" is here.")
                             await end()
                         with within(lambda: "the guest's page is still connected"), suppress(ConnectionClosed):
-                            while (await socket.get_message())[0] != Said.NO:
+                            while (await socket.get_message())[0] != SharingMessageKind.NO:
                                 pass
                     assert await visiting.wait() == 1

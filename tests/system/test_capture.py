@@ -20,7 +20,7 @@ from Xlib.display import Display
 
 from consensus.ids import Millis
 from pipeline.child import child
-from pipeline.sources.audit import _Hearing, audit, key_class
+from pipeline.sources.audit import _AuditSender, audit, key_class
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry
 from pipeline.stream import Fragment, Gap, Piece
@@ -224,13 +224,13 @@ async def test_the_trail_returns_with_the_x_server_and_a_gap_tells_how_long_it_w
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     number, trail, lost = free_display(), Trail(), list[str]()
-    lose = _Hearing.lose
+    lose = _AuditSender.lose
 
-    def noted(hearing: _Hearing, reason: str, since: Millis | None = None) -> None:
+    def noted(hearing: _AuditSender, reason: str, since: Millis | None = None) -> None:
         lost.append(reason)
         lose(hearing, reason, since)
 
-    monkeypatch.setattr(_Hearing, "lose", noted)
+    monkeypatch.setattr(_AuditSender, "lose", noted)
     monkeypatch.setenv("XAUTHORITY", str(tmp_path / "keys"))
     async with trio.open_nursery() as nursery:
         for turn in range(3):  # each server has another key

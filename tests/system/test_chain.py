@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
-from node.testbed.devnet import devnet, started
+from node.testbed.devnet import devnet, run_daemon
 from tests.system.homes import Facts, connected, told, typed
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
@@ -36,7 +36,7 @@ async def test_daemons_agree_on_blocks_and_on_what_each_has_done() -> None:
             await killed.running.wait()
             final = said[0]["chain"]["final_hour"] + 2
             await told(homes[0], lambda facts: facts["chain"]["final_hour"] >= final)
-            async with started(killed.home):
+            async with run_daemon(killed.home):
                 caught = await told(homes[2], lambda facts: facts["chain"]["final_hour"] >= final)
                 assert not caught[-1]["chain"]["doubled"]
                 for home in homes:

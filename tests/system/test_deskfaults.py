@@ -11,7 +11,7 @@ import pytest
 import trio
 from trio_websocket import ConnectionClosed, HandshakeError, wrap_client_stream
 
-from node.sharing.protocol import Said
+from node.sharing.protocol import SharingMessageKind
 from pipeline.sources.display import open_display
 from tests.system.homes import Homes, typed
 from tests.system.test_desk import Program, program
@@ -40,19 +40,19 @@ class Page:
                     self._socket = await wrap_client_stream(nursery, stream, f"127.0.0.1:{self._port}", self._path)
                     while True:
                         said = await self._socket.get_message()
-                        if said[0] == Said.FRAME:
+                        if said[0] == SharingMessageKind.FRAME:
                             self.frames += 1
-                            await self._socket.send_message(bytes((Said.SHOWN,)) + said[1:5])
-                        self.epochs += said[0] == Said.EPOCH
+                            await self._socket.send_message(bytes((SharingMessageKind.SHOWN,)) + said[1:5])
+                        self.epochs += said[0] == SharingMessageKind.EPOCH
                         self.heard += chr(said[0])
-                        if said[0] == Said.RIGHTS:
+                        if said[0] == SharingMessageKind.RIGHTS:
                             self.allowed = json.loads(said[1:])["allowed"]
             except* (ConnectionClosed, HandshakeError, OSError, trio.BrokenResourceError) as errors:
                 self.why = repr(errors.exceptions)
                 await trio.sleep(0.2)
 
     async def does(self, *done: Any) -> None:
-        await self._socket.send_message(bytes((Said.INPUT,)) + json.dumps(done).encode())
+        await self._socket.send_message(bytes((SharingMessageKind.INPUT,)) + json.dumps(done).encode())
 
     async def sees(self, more: int = 2) -> None:
         """Wait for new frames."""

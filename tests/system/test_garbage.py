@@ -12,11 +12,11 @@ import trio
 
 from consensus.ids import NodeId
 from node.control.client import ask
-from node.libp2p.channels import ASKED, HEARD
-from node.libp2p.framing import Frames, prefixed
+from node.libp2p.channels import EXCHANGE_PROTOCOLS, FRAME_PROTOCOLS
+from node.libp2p.framing import Frames, prefix_length
 from node.libp2p.identify import _IDENTIFY
 from node.libp2p.reception import IDENTIFY, PING
-from node.net.multiaddrs import binary
+from node.net.multiaddrs import encode_multiaddr
 from node.net.transfer import PROTOCOL
 from node.network_spec.network_file import Carrier
 from node.testbed.devnet import DevNode, devnet
@@ -36,20 +36,20 @@ def nested(head: bytes, depth: int) -> bytes:
     """A protobuf message within a message, and so on, under the field of that head."""
     body = b""
     for _ in range(depth):
-        body = head + prefixed(body)
+        body = head + prefix_length(body)
     return body
 
 
 GARBAGE: Final = {
     "noise": _RNG.randbytes(50_000),
-    "frames of noise": b"".join(prefixed(_RNG.randbytes(size)) for size in range(1, 300)),
-    "empty frames": prefixed(b"") * 5_000,
+    "frames of noise": b"".join(prefix_length(_RNG.randbytes(size)) for size in range(1, 300)),
+    "empty frames": prefix_length(b"") * 5_000,
     "zeros": bytes(60_000),
     "a length without end": b"\xff" * 40,
-    "a frame cut off": prefixed(bytes(5_000))[:100],
-    "arrays in arrays": prefixed(b"\x81" * 5_000),
-    "maps in maps": prefixed(b"\xa1\x61v" * 5_000),
-    "messages in messages": b"".join(prefixed(nested(bytes([head]), 90)) for head in range(0x0A, 0x7B, 8)),
+    "a frame cut off": prefix_length(bytes(5_000))[:100],
+    "arrays in arrays": prefix_length(b"\x81" * 5_000),
+    "maps in maps": prefix_length(b"\xa1\x61v" * 5_000),
+    "messages in messages": b"".join(prefix_length(nested(bytes([head]), 90)) for head in range(0x0A, 0x7B, 8)),
     "another protocol": b"GET / HTTP/1.1\r\nHost: example.org\r\n\r\n",
 }
 
@@ -91,7 +91,7 @@ async def served(strangers: Strangers) -> list[str]:
     await one.receives(frame(WINDOW, FIN, 1, 0))
     await one.raw.aclose()
     answer = Frames(1 << 16)
-    answer.feed(one.said.partition(prefixed(IDENTIFY.encode() + b"\n"))[2])
+    answer.feed(one.said.partition(prefix_length(IDENTIFY.encode() + b"\n"))[2])
     said = answer.pop()
     assert said is not None
     return [name.decode() for name in _IDENTIFY.FromString(said).protocols]
@@ -102,9 +102,11 @@ async def test_garbage_under_each_protocol_that_a_daemon_names_leaves_it_as_it_w
         await connected(net)
         victim, friend = net.nodes
         address = (await status(victim))["addresses"][0]
-        strangers = Strangers(victim.node, int.from_bytes(binary(address)[-2:], "big"))
+        strangers = Strangers(victim.node, int.from_bytes(encode_multiaddr(address)[-2:], "big"))
         protocols = await served(strangers)
-        assert {*HEARD, *ASKED, PING, IDENTIFY, PROTOCOL} <= set(protocols), "what is served is what is named"
+        assert {*FRAME_PROTOCOLS, *EXCHANGE_PROTOCOLS, PING, IDENTIFY, PROTOCOL} <= set(protocols), (
+            "what is served is what is named"
+        )
         before = memory_kb(victim)
 
         silent = await strangers.one()  # opens a stream for each and says nothing

@@ -13,7 +13,7 @@ from Xlib.protocol import event
 
 from node.sharing.indicator import DesktopView, GuestView, Question, canvas, view
 from node.sharing.indicator.hotkey import KEYS
-from node.sharing.wayland_input import WaylandHands
+from node.sharing.wayland_input import WaylandInputInjector
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import open_display
@@ -216,7 +216,7 @@ async def test_sway_shows_the_indicator_above_a_full_screen_window() -> None:
                 while b'"work"' not in await sway("-t", "get_tree"):
                     await trio.sleep(0.1)
             await sway("[app_id=work] focus, fullscreen enable")
-            with closing(WaylandHands(str(socket))) as hands:
+            with closing(WaylandInputInjector(str(socket))) as hands:
                 desktop.show(asking(1))
                 await click("allow")
                 await calls.expect((1, "allow"))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.config import Home
-from node.testbed.devnet import started
+from node.testbed.devnet import run_daemon
 from tests.reservations import free_port
 from tests.system.homes import Facts, told, typed
 from tests.system.test_devnet import folder
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.system
 async def running(*homes: Path) -> AsyncIterator[None]:
     async with AsyncExitStack() as stack:
         for home in homes:
-            await stack.enter_async_context(started(Home(home)))
+            await stack.enter_async_context(run_daemon(Home(home)))
         yield
 
 

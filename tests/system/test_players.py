@@ -9,7 +9,7 @@ import trio
 from PIL import Image, ImageChops, ImageStat
 
 from pipeline.sources.desktop import virtual_display
-from pipeline.video.playback import Take, movie
+from pipeline.video.playback import RecordedStream, movie
 from tests.pipeline.films import picture, since_opening
 from tests.players import BROWSERS, watched
 
@@ -44,7 +44,7 @@ def difference(one: Image.Image, other: Image.Image) -> float:
 
 async def test_a_browser_follows_a_screen_that_changed_its_size(tmp_path: Path) -> None:
     small, large = picture("320x240", 10, 4), picture("640x360", 10, 4)
-    film = movie([Take(lambda: [since_opening(small, 500) + since_opening(large, 6500)])])
+    film = movie([RecordedStream(lambda: [since_opening(small, 500) + since_opening(large, 6500)])])
     file = tmp_path / "film.mp4"
     file.write_bytes(b"".join(film.parts))
     async with virtual_display(800, 600) as display:
@@ -64,7 +64,7 @@ async def test_a_browser_follows_a_screen_that_changed_its_size(tmp_path: Path) 
 async def test_a_browser_plays_the_reencoded_start_of_a_clip_and_the_copied_rest(browser: str, tmp_path: Path) -> None:
     recording = picture("320x240", 10, 6)
     file = tmp_path / "clip.mp4"
-    file.write_bytes(b"".join(movie([Take(lambda: [since_opening(recording, 500)])], (), (1500, 5000)).parts))
+    file.write_bytes(b"".join(movie([RecordedStream(lambda: [since_opening(recording, 500)])], (), (1500, 5000)).parts))
     async with virtual_display(800, 600) as display:
         told = await trio.to_thread.run_sync(lambda: watched(browser, file, [2.55, 0.75], display=display))
     assert "error" not in told, told

@@ -15,7 +15,7 @@ from pipeline.clock import SessionClock
 from pipeline.sources.audit import audit
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import open_display
-from pipeline.sources.redaction import Hidden, Shield
+from pipeline.sources.redaction import RedactionRules, Redactor
 from pipeline.sources.screen import Grabber
 from pipeline.sources.viewport import Area
 from pipeline.stream import Fragment, Piece
@@ -26,7 +26,7 @@ from tests.windowed import windowed, xdotool
 
 pytestmark = pytest.mark.system
 
-BY_TITLE = Hidden(windows=("*my bank*",))
+BY_TITLE = RedactionRules(windows=("*my bank*",))
 STRIPES_AND_BLACK = b"\x58\x70\x00"
 LONG = "0532 0130 00 " * 8
 """Wide enough to reach beyond the window, whose own stripes may cover a pop-up inside it."""
@@ -40,16 +40,16 @@ PAGE = f"""<title>My Bank</title><style>body > * {{ display: block; margin: 10px
 class Watch:
     """Pictures of a screen under several policies."""
 
-    def __init__(self, display: str, policies: list[Hidden], stack: ExitStack) -> None:
+    def __init__(self, display: str, policies: list[RedactionRules], stack: ExitStack) -> None:
         self.display, self._connection = display, stack.enter_context(closing(open_display(display)))
         screen = self._connection.screen()
         screen.root.change_attributes(background_pixel=0)
         screen.root.clear_area()
         self._connection.sync()
         area = Area(0, 0, screen.width_in_pixels, screen.height_in_pixels)
-        self._grabbers = dict[Hidden, Grabber]()
+        self._grabbers = dict[RedactionRules, Grabber]()
         for policy in policies:
-            cover = partial(stack.enter_context(closing(Shield(display, policy))).cover, x=0, y=0)
+            cover = partial(stack.enter_context(closing(Redactor(display, policy))).cover, x=0, y=0)
             self._grabbers[policy] = stack.enter_context(closing(Grabber(display, area, cover, pointer=False)))
 
     def windows(self) -> set[int]:
@@ -64,7 +64,7 @@ class Watch:
                 found.add(window.id)
         return found
 
-    def visible(self) -> dict[Hidden, int]:
+    def visible(self) -> dict[RedactionRules, int]:
         """Count, for each policy, the bytes of a picture that are neither stripes nor background."""
         pictures = {policy: bytearray(grabber.grab().planes[0]) for policy, grabber in self._grabbers.items()}
         for picture in pictures.values():
@@ -139,9 +139,9 @@ async def test_the_popups_of_a_covered_browser_window_are_covered(kind: str, tmp
         await window.xdotool("search", "--name", "My Bank", "windowsize", 560, 500)
         await window.until("innerWidth < 600 || !window.chrome")  # Firefox stays maximised
         choice, text, field, drag = [await window.place(name) for name in ("select", "p", "input", "div")]
-        by_class = Hidden(windows=("firefox-esr", "chromium*"))  # newer builds have the class Chromium-browser
+        by_class = RedactionRules(windows=("firefox-esr", "chromium*"))  # newer builds have the class Chromium-browser
         with ExitStack() as stack:
-            watch = Watch(window.display, [BY_TITLE, by_class, Hidden(applications=("xterm",))], stack)
+            watch = Watch(window.display, [BY_TITLE, by_class, RedactionRules(applications=("xterm",))], stack)
             await watch.opens_all(choice, text, drag)
             await watch.opens("a list of suggestions", *_move(field), "click", 1, "sleep", 0.3, "key", "a")
 
@@ -153,7 +153,11 @@ async def test_the_popups_and_dialogs_of_a_covered_window_are_covered(toolkit: s
         await act_on(display, "My Bank", "windowactivate")
         choice, text, ask, drag = (row("My Bank", number) for number in range(4))
         with ExitStack() as stack:
-            watch = Watch(display, [BY_TITLE, Hidden(windows=("popups*",)), Hidden(applications=("xterm",))], stack)
+            watch = Watch(
+                display,
+                [BY_TITLE, RedactionRules(windows=("popups*",)), RedactionRules(applications=("xterm",))],
+                stack,
+            )
             await watch.opens("a dialog", *_move(ask), "click", 1)
             await watch.opens_all(choice, text, drag)
 
@@ -195,7 +199,7 @@ async def test_the_audit_trail_has_no_title_of_a_covered_window_or_of_its_dialog
 async def test_windows_without_a_class_and_popups_that_outlive_their_owner_stay_covered() -> None:
     async with virtual_display(1000, 700) as display, window_manager(display):
         with ExitStack() as stack:
-            watch = Watch(display, [Hidden(windows=("überweisung",))], stack)
+            watch = Watch(display, [RedactionRules(windows=("überweisung",))], stack)
             screen = (connection := stack.enter_context(closing(open_display(display)))).screen()
             create = partial(screen.root.create_window, border_width=0, depth=screen.root_depth, background_pixel=0xFF)
             owner, menu = create(10, 10, 200, 200), create(500, 10, 200, 200, override_redirect=True)

@@ -9,7 +9,7 @@ import trio
 from Xlib.ext import xinput
 
 from node.sharing.rdp_host import rdp_server
-from node.sharing.x11_input import Hands
+from node.sharing.x11_input import InputInjector
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import CTRL, Keyboard, Setting, receiver, text_of
@@ -50,7 +50,7 @@ async def test_text_and_ctrl_c_arrive_with_locks_that_were_set_while_the_keyboar
     ):
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
         nursery.start_soon(trio.serve_listeners, partial(forward, server.door), [listener])
-        guest, desktop, hands = Keyboard(display), Keyboard(server.display), Hands(server.display)
+        guest, desktop, hands = Keyboard(display), Keyboard(server.display), InputInjector(server.display)
         await guest.set(Setting(layout, caps_lock=True, num_lock=True))
         guest.press(F9)  # makes the layout that of XTEST's keyboard
 

@@ -19,13 +19,13 @@ from Xlib import X
 from consensus.ids import Millis
 from pipeline.child import child
 from pipeline.clock import SessionClock
-from pipeline.sources.capture import Steering, Viewing, capture, probe, screen_size
+from pipeline.sources.capture import CaptureControl, CaptureView, capture, probe, screen_size
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.encoders import ENCODERS, Encoder
 from pipeline.sources.testcard import read_clock
 from pipeline.stream import Fragment, Gap, Piece
-from pipeline.video.fmp4 import epochs
+from pipeline.video.fmp4 import segment_offsets
 from tests.reservations import free_display
 from tests.system.cards import card
 from tests.system.waiting import within
@@ -47,7 +47,7 @@ class Film:
         self.pieces: list[Piece] = []
         self.pids: list[int] = []
         self.missing: list[str] = []
-        self.steering = Steering()
+        self.steering = CaptureControl()
         self.now = SessionClock().now
         self.since = self.now()
         self._more = trio.Event()
@@ -98,7 +98,7 @@ async def filmed(
     """What the capture sends while something is done on a display."""
     film, stop = Film(), trio.Event()
     send, receive = trio.open_memory_channel[Piece](0)
-    view = Viewing(missing=film.lose, **part)  # type: ignore[arg-type]
+    view = CaptureView(missing=film.lose, **part)  # type: ignore[arg-type]
     start = partial(capture, display=display, encoder=encoder, now=film.now, since=film.since, stop=stop, view=view)
 
     async def run() -> None:
@@ -269,7 +269,7 @@ async def test_a_screen_that_changes_its_size_is_recorded_whole_in_every_size() 
     async with resizable("640x480") as display:
         film = await filmed(display, act)
     assert film.gaps == []
-    assert list(epochs(fragment.data for fragment in film.fragments)) != []
+    assert list(segment_offsets(fragment.data for fragment in film.fragments)) != []
     first, *reels = film.epochs()
     assert decoded(first)[:2] == (640, 480)
     for reel, (mode, colour) in zip(reels, sizes.items(), strict=True):
@@ -352,7 +352,7 @@ async def test_a_window_is_recorded_without_what_is_in_front_of_it_until_it_is_c
         with within(lambda: f"not {count} windows: {said}"):
             while said.count("“") != count + 1:
                 with pytest.raises(NoDisplayError) as refused:
-                    await screen_size(display, Viewing(window="nothing"))
+                    await screen_size(display, CaptureView(window="nothing"))
                 said = str(refused.value)
         return said
 
@@ -394,12 +394,12 @@ async def test_a_monitor_is_chosen_by_name_or_number_and_errors_list_what_there_
     async with resizable("1280x720") as display:
         await xrandr(display, "--setmonitor", "left", "500/100x720/100+0+0", "none")
         await xrandr(display, "--setmonitor", "right", "780/100x720/100+500+0", "none")
-        assert await screen_size(display, Viewing(monitor="right")) == (780, 720)
-        assert await screen_size(display, Viewing(monitor="1")) == (500, 720)
+        assert await screen_size(display, CaptureView(monitor="right")) == (780, 720)
+        assert await screen_size(display, CaptureView(monitor="1")) == (500, 720)
         with pytest.raises(
             NoDisplayError, match=r"has no monitor “TV”; there is 1 left \(500×720\), 2 right \(780×720\)"
         ):
-            await screen_size(display, Viewing(monitor="TV"))
+            await screen_size(display, CaptureView(monitor="TV"))
         film = await filmed(display, lambda film: film.pictures(2), monitor="right")
     assert decoded(film.fragments)[:2] == (780, 720)
 

@@ -13,7 +13,7 @@ import trio
 from Xlib import X
 
 from node.sessions.recorder import DesktopOptions, Recorder
-from pipeline.sources.capture import Viewing, resolve
+from pipeline.sources.capture import CaptureView, resolve
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.stream import Fragment, Gap, Piece, Stream
@@ -154,11 +154,11 @@ async def test_an_ambiguous_name_is_refused_with_its_candidates() -> None:
         with closing(open_display(display)) as connection:
             first, _, second = (a_window(connection, name, OPEN, PLACE) for name in ("report", "mail", "old report"))
             with pytest.raises(NoDisplayError) as refused:
-                await resolve(display, Viewing(window="port"))
+                await resolve(display, CaptureView(window="port"))
             assert f"{display}: {first.id:#x} “report window”, {second.id:#x} “old report window”;" in str(
                 refused.value
             )
-            assert (await resolve(display, Viewing(window=hex(second.id)))).identity.startswith(f"{second.id}:")
+            assert (await resolve(display, CaptureView(window=hex(second.id)))).identity.startswith(f"{second.id}:")
 
 
 async def test_a_monitor_chosen_by_number_is_not_replaced_by_the_next_one() -> None:

@@ -16,7 +16,7 @@ import pytest
 from node.appliance.firewall import rules
 from node.appliance.unit import NAME, Reach
 from node.tor.onion import onion_of
-from tests.system.booted import USER, Booted, booted
+from tests.system.booted import USER, SystemdContainer, booted
 
 pytestmark = pytest.mark.system
 
@@ -25,13 +25,13 @@ HOME = Path(f"/home/{USER}/100%/$HOME")
 
 
 @pytest.fixture(scope="module")
-def machine() -> Iterator[Booted]:
+def machine() -> Iterator[SystemdContainer]:
     with tempfile.TemporaryDirectory(prefix="bt-") as folder, booted(Path(folder)) as one:
         yield one
 
 
 @pytest.fixture(scope="module")
-def torrc(machine: Booted) -> Iterator[str]:
+def torrc(machine: SystemdContainer) -> Iterator[str]:
     """Lines for a tor of a private network inside the machine; its first client has the sockets of a system's tor."""
     command = machine.enters(sys.executable, "-P", "-m", "node.tor.network", "/run/net", "--clients", "1")
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as net:
@@ -49,7 +49,7 @@ def torrc(machine: Booted) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def home(machine: Booted, torrc: str) -> Path:
+def home(machine: SystemdContainer, torrc: str) -> Path:
     """A home of a user's, with a closed vault, in a network of its own over Tor."""
     at = ("--home", HOME, "--passphrase-file", "/run/phrase")
     for file in (Path("/run/phrase"), Path(f"/home/{USER}/phrase")):
@@ -63,12 +63,12 @@ def home(machine: Booted, torrc: str) -> Path:
     return HOME
 
 
-def _write(machine: Booted, path: Path, text: str) -> None:
+def _write(machine: SystemdContainer, path: Path, text: str) -> None:
     command = machine.enters("sh", "-c", 'umask 077; mkdir -p "${0%/*}"; cat >"$0"', path)
     subprocess.run(command, input=text, text=True, check=True)
 
 
-def _install(machine: Booted, home: Path, *settings: str) -> None:
+def _install(machine: SystemdContainer, home: Path, *settings: str) -> None:
     _write(machine, Path(f"/etc/systemd/system/{NAME}.d/log.conf"), "\n".join(["[Service]", *_LOGGED, *settings, ""]))
     machine.lucid("service", "install", "--home", home, "--passphrase-file", "/run/phrase")
 
@@ -76,11 +76,11 @@ def _install(machine: Booted, home: Path, *settings: str) -> None:
 _LOGGED = ("StandardOutput=append:/run/said", "StandardError=append:/run/said")
 
 
-def _said(machine: Booted) -> str:
+def _said(machine: SystemdContainer) -> str:
     return machine.run("sh", "-c", "cat /run/said 2>/dev/null || true")
 
 
-def _status(machine: Booted, home: Path) -> dict[str, Any]:
+def _status(machine: SystemdContainer, home: Path) -> dict[str, Any]:
     """What the daemon says to its own user, empty as long as it says nothing."""
     command = machine.enters("setpriv", "--reuid", USER, "--regid", USER, "--clear-groups")
     command += [sys.executable, "-P", "-m", "node", "status", "--json", "--home", str(home)]
@@ -89,24 +89,24 @@ def _status(machine: Booted, home: Path) -> dict[str, Any]:
     return found
 
 
-def _active(machine: Booted) -> bool:
+def _active(machine: SystemdContainer) -> bool:
     return machine.show(NAME)["ActiveState"] == "active"
 
 
-def _main(machine: Booted) -> str:
+def _main(machine: SystemdContainer) -> str:
     """The daemon's process inside, never 0: signals to that go to whoever sends them."""
     pid = machine.show(NAME)["MainPID"]
     assert pid != "0", machine.log()
     return pid
 
 
-def _replaced(machine: Booted, old: str) -> bool:
+def _replaced(machine: SystemdContainer, old: str) -> bool:
     facts = machine.show(NAME)
     return facts["ActiveState"] == "active" and facts["MainPID"] not in {"0", old}
 
 
 @pytest.fixture
-def confined(machine: Booted, home: Path, request: pytest.FixtureRequest) -> Path:
+def confined(machine: SystemdContainer, home: Path, request: pytest.FixtureRequest) -> Path:
     """The node as a service, up in the Tor network; installed anew where an earlier test had it otherwise."""
     wanted = getattr(request, "param", "")
     if not _active(machine) or machine.run("cat", home / "config.toml") != wanted:
@@ -117,7 +117,7 @@ def confined(machine: Booted, home: Path, request: pytest.FixtureRequest) -> Pat
     return home
 
 
-def _is_up(machine: Booted, home: Path) -> bool:
+def _is_up(machine: SystemdContainer, home: Path) -> bool:
     """Whether the node's onion is published; relays that lack a descriptor, and who waits for it, ask again."""
     state = (_status(machine, home).get("tor") or {}).get("state")
     if state == "bootstrapping":
@@ -125,7 +125,7 @@ def _is_up(machine: Booted, home: Path) -> bool:
     return bool(state == "up")
 
 
-def test_a_node_with_a_tor_of_its_own_lives_in_its_unit(machine: Booted, confined: Path) -> None:
+def test_a_node_with_a_tor_of_its_own_lives_in_its_unit(machine: SystemdContainer, confined: Path) -> None:
     pid = _main(machine)
     status = machine.run("cat", f"/proc/{pid}/status")
     assert re.search(r"^NoNewPrivs:\s1$", status, re.MULTILINE)
@@ -150,7 +150,7 @@ def test_a_node_with_a_tor_of_its_own_lives_in_its_unit(machine: Booted, confine
     assert _status(machine, confined)["sessions"] == 1
 
 
-def test_doctor_sees_the_sockets_of_a_service(machine: Booted, confined: Path) -> None:
+def test_doctor_sees_the_sockets_of_a_service(machine: SystemdContainer, confined: Path) -> None:
     """Others are nobody here: the machine has a network of its own."""
 
     def leaks() -> list[str]:
@@ -165,7 +165,7 @@ def test_doctor_sees_the_sockets_of_a_service(machine: Booted, confined: Path) -
         machine.until(lambda found=found: leaks() == found)
 
 
-def test_a_node_that_was_killed_or_is_stuck_is_started_again(machine: Booted, confined: Path) -> None:
+def test_a_node_that_was_killed_or_is_stuck_is_started_again(machine: SystemdContainer, confined: Path) -> None:
     first = _main(machine)
     machine.run("kill", "-KILL", first)
     machine.until(lambda: _replaced(machine, first))
@@ -175,7 +175,7 @@ def test_a_node_that_was_killed_or_is_stuck_is_started_again(machine: Booted, co
     assert int(machine.show(NAME)["NRestarts"]) >= 2
 
 
-def test_a_node_comes_up_with_its_machine(machine: Booted, confined: Path) -> None:
+def test_a_node_comes_up_with_its_machine(machine: SystemdContainer, confined: Path) -> None:
     machine.run("systemctl", "stop", NAME)
     assert json.loads(machine.lucid("service", "status", code=1))["state"] == "inactive (dead)"
     machine.run("systemctl", "stop", "multi-user.target")
@@ -185,7 +185,7 @@ def test_a_node_comes_up_with_its_machine(machine: Booted, confined: Path) -> No
     assert (facts["active"], facts["enabled"]) == (True, True)
 
 
-def test_a_service_that_is_taken_out_leaves_the_home(machine: Booted, confined: Path) -> None:
+def test_a_service_that_is_taken_out_leaves_the_home(machine: SystemdContainer, confined: Path) -> None:
     assert json.loads(machine.lucid("service", "uninstall"))["removed"]
     assert json.loads(machine.lucid("service", "status", code=1))["installed"] is False
     assert machine.run("sh", "-c", 'ls /etc/credstore.encrypted; test -e "$0/vault" && echo kept', confined) == "kept\n"
@@ -195,7 +195,7 @@ SYSTEMS_TOR = '[tor]\nmode = "system"\ncontrol = "/run/tor/control"\n'
 
 
 @pytest.mark.parametrize("confined", [SYSTEMS_TOR], indirect=True)
-def test_behind_the_systems_tor_a_node_has_no_network_at_all(machine: Booted, confined: Path) -> None:
+def test_behind_the_systems_tor_a_node_has_no_network_at_all(machine: SystemdContainer, confined: Path) -> None:
     interfaces = machine.run("cat", f"/proc/{_main(machine)}/net/dev").splitlines()[2:]
     assert [line.split(":")[0].strip() for line in interfaces] == ["lo"]
     own, outer = (machine.run("readlink", f"/proc/{pid}/ns/net") for pid in (_main(machine), "1"))
@@ -227,7 +227,7 @@ for case in sys.argv[1:]:
 
 
 @contextmanager
-def _other_machine(machine: Booted) -> Iterator[None]:
+def _other_machine(machine: SystemdContainer) -> Iterator[None]:
     """One cable away, at 10.0.0.2."""
     at_home = ["nsenter", f"--target={machine.pid}", "--net"]
     with subprocess.Popen(
@@ -247,11 +247,11 @@ def _other_machine(machine: Booted) -> Iterator[None]:
         far.terminate()
 
 
-def _load(machine: Booted, text: str) -> None:
+def _load(machine: SystemdContainer, text: str) -> None:
     subprocess.run(machine.enters("nft", "-f", "-"), input=text, text=True, check=True)
 
 
-def _finding(machine: Booted, home: Path) -> str:
+def _finding(machine: SystemdContainer, home: Path) -> str:
     """What doctor's check of the firewall finds, as the node's user."""
     asked = "import sys; from node.appliance.firewall import *; print(*loaded(Home(Path(sys.argv[1]))))"
     user = ("setpriv", "--reuid", USER, "--regid", USER, "--clear-groups")
@@ -259,7 +259,7 @@ def _finding(machine: Booted, home: Path) -> str:
 
 
 @pytest.mark.parametrize("confined", [SYSTEMS_TOR], indirect=True)
-def test_nothing_of_the_nodes_user_gets_out_but_by_tor(machine: Booted, confined: Path) -> None:
+def test_nothing_of_the_nodes_user_gets_out_but_by_tor(machine: SystemdContainer, confined: Path) -> None:
     """Another machine is one cable away; the rules of a firewall that was there before stay."""
     tor, near, far = machine.run("id", "-u", "debian-tor").strip(), "127.0.0.1", "10.0.0.2"
 
@@ -293,7 +293,9 @@ print(watched(service.state, dict, 0, 1, time.monotonic, lambda _seconds: time.s
 """
 
 
-def test_a_version_is_not_blamed_for_the_crashes_of_the_one_before_nor_for_waiting_its_turn(machine: Booted) -> None:
+def test_a_version_is_not_blamed_for_the_crashes_of_the_one_before_nor_for_waiting_its_turn(
+    machine: SystemdContainer,
+) -> None:
     units = Path("/etc/systemd/system")
     machine.lucid("service", "uninstall")
     _write(machine, units / "slow.service", "[Service]\nType=oneshot\nExecStart=sleep 1\n")

@@ -11,7 +11,7 @@ from Xlib import X
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import open_display
-from pipeline.sources.redaction import LINGER_MS, Hidden
+from pipeline.sources.redaction import LINGER_MS, RedactionRules
 from pipeline.video.boxes import STILL_MS
 from tests.system.test_screen import SCREEN, Film, _ready, decoded, filmed, near, pixel
 from tests.system.windows import window_manager
@@ -82,7 +82,7 @@ def moves(display: str, step: Callable[[], None]) -> None:
             step()
 
 
-async def film_of(hidden: Hidden, *, managed: bool) -> Film:
+async def film_of(hidden: RedactionRules, *, managed: bool) -> Film:
     async with virtual_display(*SCREEN) as display:
         with closing(await trio.to_thread.run_sync(open_display, display)) as connection:
             root = connection.screen().root
@@ -108,7 +108,7 @@ async def film_of(hidden: Hidden, *, managed: bool) -> Film:
 
 @pytest.mark.parametrize("managed", [True, False])
 async def test_a_hidden_window_is_in_no_picture_while_it_comes_moves_grows_and_goes(managed: bool) -> None:
-    film = await film_of(Hidden(windows=("secret",)), managed=managed)
+    film = await film_of(RedactionRules(windows=("secret",)), managed=managed)
     assert secrets(film) == 0
     width, _, pictures = decoded(film.epochs()[-1])
     assert near(pixel(pictures[-1], width, 300, 180), OPEN)
@@ -116,7 +116,7 @@ async def test_a_hidden_window_is_in_no_picture_while_it_comes_moves_grows_and_g
 
 
 async def test_with_a_list_of_applications_all_else_is_covered() -> None:
-    film = await film_of(Hidden(applications=("open",), zones=((200, 100, 50, 50),)), managed=True)
+    film = await film_of(RedactionRules(applications=("open",), zones=((200, 100, 50, 50),)), managed=True)
     assert secrets(film) == 0
     width, _, pictures = decoded(film.epochs()[-1])
     assert near(pixel(pictures[-1], width, 350, 200), OPEN)
@@ -126,4 +126,4 @@ async def test_with_a_list_of_applications_all_else_is_covered() -> None:
 
 
 async def test_without_a_shield_the_colour_is_found() -> None:
-    assert secrets(await film_of(Hidden(), managed=False)) > 10_000
+    assert secrets(await film_of(RedactionRules(), managed=False)) > 10_000

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from pipeline.child import child
-from pipeline.sources.capture import Viewing, resolve, screen_size
+from pipeline.sources.capture import CaptureView, resolve, screen_size
 from pipeline.sources.display import NoDisplayError
 from tests.system.test_screen import Film, decoded, filmed, near, pixel
 from tests.system.waiting import awaited
@@ -73,10 +73,10 @@ async def test_a_wayland_session_is_recorded_also_by_the_name_of_its_x_display(
             monkeypatch.setenv("WAYLAND_DISPLAY", name)
             assert await screen_size(name) == (1280, 720)
             with pytest.raises(NoDisplayError, match="has no monitor “7”; there is 1 HEADLESS-1"):
-                await screen_size(display, Viewing(monitor="7"))
-            assert (await resolve(name, Viewing(monitor="1"))).identity == "HEADLESS-1"
+                await screen_size(display, CaptureView(monitor="7"))
+            assert (await resolve(name, CaptureView(monitor="1"))).identity == "HEADLESS-1"
             with pytest.raises(NoDisplayError, match="the monitor HDMI-A-1 is disconnected"):
-                await screen_size(name, Viewing(monitor="1", identity="HDMI-A-1"))
+                await screen_size(name, CaptureView(monitor="1", identity="HDMI-A-1"))
 
             async def act(film: Film) -> None:
                 await film.pictures(2)

@@ -9,8 +9,8 @@ import pytest
 import trio
 from Xlib.display import Display
 
-from node.sharing.wayland_clipboard import clipboard_of
-from node.sharing.wayland_input import hands_of, session_of
+from node.sharing.wayland_clipboard import open_clipboard
+from node.sharing.wayland_input import open_input_injector, session_of
 from node.sharing.x11_clipboard import PICTURE
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import TEXTS
@@ -45,8 +45,8 @@ async def test_a_guest_types_points_and_pastes_in_a_wayland_session(
     async with test_wayland.session(folder) as display, trio.open_nursery() as nursery:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
-        hands = await trio.to_thread.run_sync(hands_of, display)
-        clipboard = await trio.to_thread.run_sync(clipboard_of, display)
+        hands = await trio.to_thread.run_sync(open_input_injector, display)
+        clipboard = await trio.to_thread.run_sync(open_clipboard, display)
 
         async def does(*what: object, says: bytes) -> None:
             before = received.read_bytes()
@@ -88,7 +88,7 @@ async def test_a_stopped_wayland_or_x_program_reads_every_character(
     async with test_wayland.session(folder) as display:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
-        hands = await trio.to_thread.run_sync(hands_of, display)
+        hands = await trio.to_thread.run_sync(open_input_injector, display)
         await awaited("first key", lambda: hands.inject([["t", "."]], lambda _right: True) or received.read_bytes())
         with stopped(int((folder / "process").read_text())):
             await trio.to_thread.run_sync(hands.inject, [["t", RARE + "\n"]], lambda _right: True)

@@ -20,7 +20,16 @@ from consensus.blocks.block import (
     vrf_input,
 )
 from consensus.blocks.checkpoint import part_digests
-from consensus.blocks.finality import DoubleVote, Vote, Voter, era_lot, sign_vote, vote_signable, vote_slot, voters_root
+from consensus.blocks.finality import (
+    DoubleVote,
+    Vote,
+    Voter,
+    select_era_voters,
+    sign_vote,
+    vote_signable,
+    vote_slot,
+    voters_root,
+)
 from consensus.blocks.state import State
 from consensus.history.catchup import BlockAnswer, BlockQuestion
 from consensus.ids import Address, NodeId
@@ -34,7 +43,14 @@ from consensus.members.admission import (
     pool_signable,
     work_of,
 )
-from consensus.members.report import SignedReport, assemble, report_signable, state_work, statement_signable, witnesses
+from consensus.members.report import (
+    SignedReport,
+    assemble,
+    report_signable,
+    sign_statement,
+    statement_signable,
+    witnesses,
+)
 from consensus.members.tally import Work
 from consensus.params import ERA_LOT, MAINNET
 from consensus.records import pack
@@ -50,7 +66,7 @@ REPORT: Final = assemble(
     ME,
     1 << 33,
     named(7),
-    {place: state_work(key(10 + place), NETWORK, ME, 1 << 33, named(7), WORK) for place in (0, 2, 3, 5, 8)},
+    {place: sign_statement(key(10 + place), NETWORK, ME, 1 << 33, named(7), WORK) for place in (0, 2, 3, 5, 8)},
 )
 SIGNED_REPORT: Final = SignedReport(REPORT, key(1).sign_as_is(report_signable(REPORT, NETWORK)))
 REGISTRATION: Final = Registration(
@@ -123,7 +139,7 @@ def names() -> dict[str, str]:
     nodes = [NodeId(named(number)) for number in range(40)]
     drawn = witnesses(NETWORK, named(12), 1 << 33, nodes[3], {one: one for one in nodes}, nodes)
     electors = [Voter(NodeId(named(number)), named(1_000 + number)) for number in range(ERA_LOT + 8)]
-    lot = {*electors} - {*era_lot(electors, NETWORK, named(12))}
+    lot = {*electors} - {*select_era_voters(electors, NETWORK, named(12))}
     found: dict[str, bytes] = {
         "block_id": block_id(BLOCK.header, NETWORK),
         "body_digest": body_digest(BODY),

@@ -7,7 +7,7 @@ from blake3 import blake3
 from consensus.ids import Digest, Network, NodeId
 from consensus.merkle import segment_root
 from consensus.records import pack
-from consensus.replicas.deposits import Deposit, Receipt, challenge, receipt_id, replica_key, show, signable
+from consensus.replicas.deposits import Deposit, Receipt, challenge, prove_segments, receipt_id, replica_key, signable
 from consensus.replicas.placement import (
     MEMBERS_MAX,
     Registrant,
@@ -70,7 +70,7 @@ def beacon_v1() -> dict[str, Any]:
         ],
         "answer": [
             {"number": part.number, "bytes": blake3(part.data).hexdigest(), "proof": [one.hex() for one in part.proof]}
-            for part in show(REPLICA, (0, 2, 3))
+            for part in prove_segments(REPLICA, (0, 2, 3))
         ],
         "registry": [[one.node.hex(), one.entity.hex(), one.capacity] for one in REGISTRY],
         "placement_keys": [key.hex() for key in keys],

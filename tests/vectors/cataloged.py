@@ -38,5 +38,5 @@ def catalog_v1() -> dict[str, Any]:
         "dossier_parts": metadata_archive_parts.seal_index(
             (PLACEMENT,), SESSION, SECRETS.session_secret(2, SESSION)
         ).hex(),
-        "revocation": replica_frames.revoked(CHUNK, STRANGER).hex(),
+        "revocation": replica_frames.encode_revoked(CHUNK, STRANGER).hex(),
     }

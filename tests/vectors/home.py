@@ -11,9 +11,9 @@ from node.appliance.installed_versions import Switch, Trial, UpdateState
 from node.appliance.release_info import Release, Releases, RolloutStage, Wheelhouse
 from node.chain.outbox_rows import WantedCall
 from node.store import Key
-from node.tron.outbox import TronSending
+from node.tron.outbox import TronOutboxEntry
 from node.tron.responses import OutcomeState
-from node.updates.preferences import UpdateWish
+from node.updates.preferences import UpdatePreferences
 from pipeline.proofs.deletion import Cause, Deletion
 from pipeline.sources import sound
 from pipeline.video import boxes
@@ -36,7 +36,7 @@ CALL: Final = WantedCall(
     ok=True,
     value=9,
 )
-SENDING: Final = TronSending(
+SENDING: Final = TronOutboxEntry(
     b"raw", (text(0x50, 65),), OutcomeState.FAILED, 85_741_777, 64_285, 6_773_500, "REVERT: älter", (text(0x60),)
 )
 ROWS: Final[dict[tuple[str, Key], bytes | None]] = {
@@ -71,12 +71,12 @@ def redo() -> bytes:
 def video() -> bytes:
     """An epoch of three pictures."""
     frames = [boxes.frame(at, ms, one, key=at == 1) for at, (ms, one) in enumerate(PICTURES.items(), 1)]
-    return boxes.beginning(PARAMETERS, 64, 48) + b"".join(frames)
+    return boxes.segment_header(PARAMETERS, 64, 48) + b"".join(frames)
 
 
 def heard() -> bytes:
     """An epoch of silence: two fragments with a second between them."""
-    return sound.beginning() + sound.fragment(1, 0, [SILENCE] * 2) + sound.fragment(2, 48_000, [SILENCE])
+    return sound.segment_header() + sound.fragment(1, 0, [SILENCE] * 2) + sound.fragment(2, 48_000, [SILENCE])
 
 
 def home_v1() -> dict[str, Any]:
@@ -103,7 +103,7 @@ def sending_v1() -> dict[str, Any]:
 WHEELS: Final = Wheelhouse("cp311-aarch64", ("lucid_node-0.2.0-py3-none-any.whl", "trio-0.35.0-py3-none-any.whl"))
 STAGES: Final = (RolloutStage(0, 5), RolloutStage(72, 100))
 RELEASES: Final = Releases((Release("0.2.0", 7, Millis(1_800_000_000_000), STAGES, (WHEELS,)),))
-WISH: Final = UpdateWish("0.2.0", Millis(1_800_000_000_001))
+WISH: Final = UpdatePreferences("0.2.0", Millis(1_800_000_000_001))
 _TRIAL: Final = Trial(Millis(5), "0.2.0", "0.3.0", 8, ("0.3.0",), "it crashed")
 _SWITCH: Final = Switch(Millis(4), "0.1.0", "0.2.0", (), "")
 UPDATES: Final = UpdateState(

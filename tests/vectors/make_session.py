@@ -16,7 +16,7 @@ from trio.testing import MockClock
 
 from pipeline.proofs.bundle import verify_bundle
 from pipeline.sealing.chunk import Bounds
-from pipeline.session import Terms
+from pipeline.session import RecordingParams
 from pipeline.stream import Piece, Stream
 from tests.pipeline.sessions import Disk, archived, gap, inline, recording, script, steady, terms
 
@@ -38,7 +38,7 @@ def scripts() -> dict[Stream, list[Piece | float]]:
     return {Stream.VIDEO: [*first, gap("the encoder died"), 3, *rest], Stream.AUDIT: [*steady(audit, 400, 1), 20]}
 
 
-def golden_terms() -> Terms:
+def golden_terms() -> RecordingParams:
     return terms(NAME, bounds=Bounds(4096, 8192, 40_000))
 
 

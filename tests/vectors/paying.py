@@ -12,10 +12,10 @@ from consensus.replicas.session_events import (
     ReplicaShown,
     SessionEnded,
     SessionEvent,
-    roots_name,
-    told,
+    encode_payload,
+    roots_digest,
 )
-from consensus.replicas.storage import NOTHING, Storage, learned, revealed, settled, spell_storage
+from consensus.replicas.storage import NOTHING, Storage, apply_events, apply_seed, settle_sessions, storage_value
 from tests.consensus.worlds import NETWORK, named
 
 ROOTS: Final = (named(1), named(2), named(3))
@@ -31,8 +31,8 @@ EVENTS: Final[tuple[tuple[int, tuple[SessionEvent, ...]], ...]] = (
                 ACCOUNTS[0],
                 0,
                 (
-                    ChunkNamed(named(30), 8_000_116, roots_name(ROOTS)),
-                    ChunkNamed(named(31), 1 << 63, roots_name(ROOTS[::-1])),
+                    ChunkNamed(named(30), 8_000_116, roots_digest(ROOTS)),
+                    ChunkNamed(named(31), 1 << 63, roots_digest(ROOTS[::-1])),
                 ),
             ),
             SessionEnded(SessionId(named(21)), ACCOUNTS[1]),
@@ -55,8 +55,10 @@ def stored() -> Storage:
     members = [Member(node, node, b"", b"", account, 1 << 40, 0) for node, account in zip(NODES, ACCOUNTS, strict=True)]
     storage = Storage({}, ((1, NODES[4]),))
     for slot, events in EVENTS:
-        storage = learned(settled(storage, slot, 30, ()), events, slot, registry_of(0, members, {}), NETWORK)
-        storage = revealed(storage, slot + 2, named(40))
+        storage = apply_events(
+            settle_sessions(storage, slot, 30, ()), events, slot, registry_of(0, members, {}), NETWORK
+        )
+        storage = apply_seed(storage, slot + 2, named(40))
     assert storage != NOTHING
     return storage
 
@@ -66,6 +68,6 @@ def storage_v1() -> dict[str, Any]:
     return {
         "origin": "News and storage as first released, made by paying.py.",
         "network": NETWORK.hex(),
-        "payloads": [{"slot": slot, "payload": told(events, b"a block").hex()} for slot, events in EVENTS],
-        "storage": encode(spell_storage(stored())).hex(),
+        "payloads": [{"slot": slot, "payload": encode_payload(events, b"a block").hex()} for slot, events in EVENTS],
+        "storage": encode(storage_value(stored())).hex(),
     }

@@ -5,7 +5,7 @@ from typing import Any, Final
 from consensus.ids import Address, Digest, Millis, Network
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
-from node.payouts.payroll import MonthSpan, Payroll, Snapshot, closed
+from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
 from node.payouts.received import PaymentsSeen, SeenPayment
 
 NETWORK: Final = Network(b"\x0a" * 32)
@@ -17,8 +17,8 @@ def months() -> list[Payroll]:
     """970 of 1,000 LUCID are one holder's; one of the two others sells all that it has."""
     first = Snapshot(90, Digest(b"\x01" * 32), {RICH: 970 * LUCID, POOR: 20 * LUCID, GONE: 10 * LUCID}, {POOR})
     later = Snapshot(180, Digest(b"\x02" * 32), {RICH: 980 * LUCID, POOR: 20 * LUCID}, {RICH})
-    one = closed(NETWORK, MonthSpan(3, Millis(3_000), Millis(4_000)), first, 1_000 * USDT + 1, None)
-    return [one, closed(NETWORK, MonthSpan(4, Millis(4_000), Millis(5_000)), later, 400 * USDT, one)]
+    one = calculate_payroll(NETWORK, MonthSpan(3, Millis(3_000), Millis(4_000)), first, 1_000 * USDT + 1, None)
+    return [one, calculate_payroll(NETWORK, MonthSpan(4, Millis(4_000), Millis(5_000)), later, 400 * USDT, one)]
 
 
 RECEIVED: Final = PaymentsSeen(

@@ -5,7 +5,7 @@ from typing import Any
 
 from consensus.blocks.checkpoint import checkpoint_digest
 from consensus.blocks.state import at_slot, state_digest
-from consensus.history.checkpoint_sync import sections, spell
+from consensus.history.checkpoint_sync import encode_sections, sections
 from consensus.history.snapshot import credits_row, rows_of
 from consensus.params import DEVNET
 from tests.consensus.towns import Town
@@ -64,6 +64,6 @@ def checkpoint_v3() -> dict[str, Any]:
         "network": NETWORK.hex(),
         "founders": [node.hex() for node in town.village.nodes],
         "window_hours": LAW.window_hours,
-        "file": b"".join(spell(found)).hex(),
+        "file": b"".join(encode_sections(found)).hex(),
         "point": [point.hour, point.block.hex()],
     }

@@ -16,7 +16,7 @@ from consensus.encoding import decode, encode
 from consensus.ids import Digest, Millis, NodeId, SessionId
 from consensus.merkle import SEGMENT
 from consensus.records import pack, unpack
-from consensus.replicas.deposits import receipt_id, show
+from consensus.replicas.deposits import prove_segments, receipt_id
 from node.net.transfer import Ask, Give
 from node.overlay.feeds.advert import Advert, read_advert, write_advert
 from node.overlay.feeds.entries import LogName
@@ -27,23 +27,23 @@ from node.overlay.feeds.reconcile_frames import (
     GiveEntries,
     Message,
     PushEntries,
+    RangeDifferences,
     Span,
-    TellRanges,
     TookEntries,
     read_frame,
     write_frame,
 )
 from node.overlay.kademlia.values import NamedValue, SignedValue
 from node.overlay.replicas import replica_frames as replicas
-from node.overlay.replicas.custody import Custody, Holding, incoming_row, read_incoming, read_row
+from node.overlay.replicas.custody import Custody, HolderState, incoming_row, read_incoming, read_row
 from node.sessions.index import metadata_archive
 from node.sessions.index.metadata_archive import Dossier
 from node.sessions.index.pointer import write_pointer
 from node.sessions.key_restore_test import Drill
-from node.sessions.records import Kept, Row
+from node.sessions.records import Row, SessionRecords
 from node.sessions.replicas.placement import Placement
 from node.tor.rotation import OnionKeys
-from node.wallet.vault import DrawnKeys, EraSecrets, Secrets, account_address, close, spelled
+from node.wallet.vault import DrawnKeys, EraSecrets, Secrets, account_address, encode_secrets, seal_vault
 from pipeline.proofs.manifest import Chunk, GapNote, Signed
 from pipeline.stream import Stream
 from tests.vectors.beacon import CHUNK, DEPOSIT, HOLDER, NETWORK, OWNER, RECEIPT, REPLICA, ROOTS, SEED, SIZE
@@ -101,7 +101,7 @@ def _reconcile(thing: Message) -> Entry:
 
 
 _SPANS: Final = (Span(LogName.DIRECTORY, b"", text(0x40)), Span(LogName.INDEX, text(0x40), None))
-_SHOWN: Final = ((CHUNK, show(REPLICA, (0, 2))),)
+_SHOWN: Final = ((CHUNK, prove_segments(REPLICA, (0, 2))),)
 _ASKED: Final = ((CHUNK, receipt_id(RECEIPT)),)
 _VALUE: Final = NamedValue(NodeId(OWNER.public), b"name", 1 << 33, Millis(1_700_003_600_000), b"body")
 
@@ -113,17 +113,21 @@ SPOKEN: Final = (
     ),
     *(
         _replica(f"ReplicaVerdict {answer.name}", replicas.ReplicaReply(answer), replicas.reply(answer))
-        for answer in replicas.Answered
+        for answer in replicas.OfferAnswer
     ),
-    _replica("ReceiptsTold", replicas.ReceiptsTold((RECEIPT_SIGNED,)), replicas.told((RECEIPT_SIGNED,))),
-    _replica("CopyUndone", replicas.CopyUndone(CHUNK, 1), replicas.undone(CHUNK, 1)),
+    _replica(
+        "ReceiptsTold", replicas.ReceiptsNotice((RECEIPT_SIGNED,)), replicas.encode_receipts_notice((RECEIPT_SIGNED,))
+    ),
+    _replica("CopyUndone", replicas.CopyUndone(CHUNK, 1), replicas.encode_transfer_failed(CHUNK, 1)),
     _replica("SegmentsAsked", replicas.SegmentsAsked(1 << 33, _ASKED, None), encode([1, 5, 1 << 33, list(_ASKED)])),
-    _replica("SegmentsShown", replicas.SegmentsShown(7, _SHOWN), replicas.shown(7, list(_SHOWN))),
-    _replica("HolderMissing", replicas.HolderMissing(CHUNK, STRANGER), replicas.missing(CHUNK, STRANGER)),
-    _replica("ReplicaReleased", replicas.ReplicaReleased(CHUNK), replicas.released(CHUNK)),
+    _replica("SegmentsShown", replicas.SegmentsShown(7, _SHOWN), replicas.encode_segments(7, list(_SHOWN))),
+    _replica("HolderMissing", replicas.HolderMissing(CHUNK, STRANGER), replicas.encode_holder_missing(CHUNK, STRANGER)),
+    _replica("ReplicaReleased", replicas.ReplicaReleased(CHUNK), replicas.encode_released(CHUNK)),
     _reconcile(AskRanges(_SPANS, (text(0x50, 16), text(0x60, 16)))),
     _reconcile(
-        TellRanges(((1, Cuts((text(0x48),), (3, 1 << 10), (text(0x51, 16), text(0x52, 16)))), (2, Cuts((), (), ()))))
+        RangeDifferences(
+            ((1, Cuts((text(0x48),), (3, 1 << 10), (text(0x51, 16), text(0x52, 16)))), (2, Cuts((), (), ())))
+        )
     ),
     _reconcile(FetchEntries(_SPANS, (text(0x50, 32), b""))),
     _reconcile(GiveEntries((text(0x44), None), (b"\x03", b""), (b"an entry", b"another"))),
@@ -141,7 +145,7 @@ SPOKEN_LATER: Final = (
     _replica(
         "SegmentsAsked by a nonce",
         replicas.SegmentsAsked(1 << 33, _ASKED, Digest(text(0x70))),
-        replicas.asked(1 << 33, Digest(text(0x70)), list(_ASKED)),
+        replicas.encode_challenge(1 << 33, Digest(text(0x70)), list(_ASKED)),
     ),
 )
 """What nodes of later versions say, in the order in which it came."""
@@ -150,7 +154,7 @@ SPOKEN_LATER: Final = (
 def _custody() -> Custody:
     """One of ours with a holder that counts, and a copy under way."""
     made = Custody(DEPOSIT, pack(DEPOSIT), SIGNED_DEPOSIT, owned=True)
-    made.holders[RECEIPT.holder] = Holding(RECEIPT, RECEIPT_SIGNED, Millis(0), live=True)
+    made.holders[RECEIPT.holder] = HolderState(RECEIPT, RECEIPT_SIGNED, Millis(0), live=True)
     made.copying[2] = STRANGER
     return made
 
@@ -179,7 +183,7 @@ def closed_vault(secrets: Secrets = SECRETS) -> bytes:
     salt, nonce, ops, memory = text(0x80, 16), text(0x90, 24), 1, 8192
     key = crypto_pwhash_alg(32, PASSPHRASE.encode(), salt, ops, memory, crypto_pwhash_ALG_ARGON2ID13)
     head = encode(["lucid/vault/v1", "argon2id", ops, memory, salt, nonce])
-    sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(spelled(secrets), head, nonce, key)
+    sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(encode_secrets(secrets), head, nonce, key)
     return encode(
         {"v": 1, "kdf": "argon2id", "ops": ops, "memory": memory, "salt": salt, "nonce": nonce, "sealed": sealed}
     )
@@ -193,9 +197,9 @@ def vault_v2() -> dict[str, Any]:
     return {
         "origin": "Secrets of version 2, with former accounts, as first released; made by spoken.py.",
         "passphrase": PASSPHRASE,
-        "secrets": spelled(ROTATED).hex(),
+        "secrets": encode_secrets(ROTATED).hex(),
         "closed": closed_vault(ROTATED).hex(),
-        "open": close(ROTATED, None).hex(),
+        "open": seal_vault(ROTATED, None).hex(),
         "addresses": [account_address(key).hex() for key in (*ROTATED.former, ROTATED.account_key)],
     }
 
@@ -213,14 +217,14 @@ def vault_v3() -> dict[str, Any]:
     return {
         "origin": "Secrets of version 3, with those of ERAs, as first released; made by spoken.py.",
         "passphrase": PASSPHRASE,
-        "secrets": spelled(EXPORTED).hex(),
+        "secrets": encode_secrets(EXPORTED).hex(),
         "closed": closed_vault(EXPORTED).hex(),
     }
 
 
 def sealed_dossier() -> bytes:
     """DOSSIER sealed for SESSION."""
-    kept = Kept(DOSSIER.opening, DOSSIER.manifest, DOSSIER.rows, DOSSIER.heads)
+    kept = SessionRecords(DOSSIER.opening, DOSSIER.manifest, DOSSIER.rows, DOSSIER.heads)
     return metadata_archive.seal(kept, DOSSIER.placements, SESSION, SECRETS.session_secret(2, SESSION))
 
 
@@ -241,9 +245,9 @@ def kept_v1() -> dict[str, Any]:
         "entries": entries(KEPT),
         "vault": {
             "passphrase": PASSPHRASE,
-            "secrets": spelled(SECRETS).hex(),
+            "secrets": encode_secrets(SECRETS).hex(),
             "closed": closed_vault().hex(),
-            "open": close(SECRETS, None).hex(),
+            "open": seal_vault(SECRETS, None).hex(),
         },
         "dossier": {
             "session": SESSION.hex(),

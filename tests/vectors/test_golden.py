@@ -17,7 +17,7 @@ from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.records import pack, unpack
 from node.sessions.index import metadata_archive
 from node.sessions.index.pointer import LABEL, read_pointer
-from node.wallet.vault import account_address, open_vault, spelled
+from node.wallet.vault import account_address, encode_secrets, open_vault
 from pipeline.proofs.manifest import (
     Chunk,
     Head,
@@ -30,7 +30,7 @@ from pipeline.proofs.manifest import (
     open_opening,
     signed_by,
 )
-from pipeline.proofs.policy import Policy, checked_policy, policy_digest, spelled_policy
+from pipeline.proofs.policy import Policy, extract_policy, policy_digest, verify_policy
 from tests.vectors import make, spoken
 from tests.vectors.stored import FOLDER, vector
 
@@ -95,7 +95,7 @@ def test_a_vault_of_version_1_opens_for_ever() -> None:
     stored = vector("kept_v1")["vault"]
     assert open_vault(bytes.fromhex(stored["closed"]), stored["passphrase"].encode()) == spoken.SECRETS
     assert open_vault(bytes.fromhex(stored["open"]), None) == spoken.SECRETS
-    assert spelled(spoken.SECRETS).hex() == stored["secrets"]
+    assert encode_secrets(spoken.SECRETS).hex() == stored["secrets"]
 
 
 def test_a_vault_with_former_accounts_opens_for_ever() -> None:
@@ -104,13 +104,13 @@ def test_a_vault_with_former_accounts_opens_for_ever() -> None:
         found = open_vault(bytes.fromhex(stored[name]), phrase)
         assert found == spoken.ROTATED
         assert [account_address(key).hex() for key in (*found.former, found.account_key)] == stored["addresses"]
-    assert spelled(spoken.ROTATED).hex() == stored["secrets"]
+    assert encode_secrets(spoken.ROTATED).hex() == stored["secrets"]
 
 
 def test_an_export_with_the_secrets_of_eras_opens_for_ever() -> None:
     stored = vector("vault_v3")
     assert open_vault(bytes.fromhex(stored["closed"]), stored["passphrase"].encode()) == spoken.EXPORTED
-    assert spelled(spoken.EXPORTED).hex() == stored["secrets"]
+    assert encode_secrets(spoken.EXPORTED).hex() == stored["secrets"]
 
 
 def by_hand(secret: str, salt: bytes, label: bytes, sealed: bytes, head: bytes) -> bytes:
@@ -201,6 +201,6 @@ def test_a_policy_has_one_spelling_and_its_owner_signed_it() -> None:
     outer = cbor2.loads(b64decode("".join([part[2] for part in parts])))
     VerifyKey(signer).verify(b"lucid/policy/v1" + network + outer["body"], outer["signature"])
     assert outer["body"] == body
-    signed = spelled_policy([Incident(Millis(0), False, what) for what in of["incidents"]])
+    signed = extract_policy([Incident(Millis(0), False, what) for what in of["incidents"]])
     assert signed is not None
-    assert checked_policy(signed, digest, NodeId(signer), Network(network)) == policy
+    assert verify_policy(signed, digest, NodeId(signer), Network(network)) == policy

@@ -10,7 +10,7 @@ from node.chain.outbox_rows import read_wanted
 from node.store.memory import MemoryStore
 from node.store.redo import LoggedStore
 from node.store.rows import row_key
-from node.tron.outbox import TronSending
+from node.tron.outbox import TronOutboxEntry
 from pipeline.proofs.deletion import Deletion
 from pipeline.video.samples import read
 from tests.vectors.home import CALL, DELETION, KEYS, PICTURES, RELEASES, ROWS, SENDING, SILENCE, UPDATES, WISH
@@ -30,7 +30,7 @@ def test_a_deletion_and_a_call_are_read_and_written_for_ever() -> None:
 
 def test_what_was_sent_to_tron_is_known_for_ever() -> None:
     stored = bytes.fromhex(vector("sending_v1")["sending"])
-    assert unpack(TronSending, stored) == SENDING
+    assert unpack(TronOutboxEntry, stored) == SENDING
     assert cbor2.loads(stored)["earlier"] == [SENDING.earlier[0]]
     assert pack(SENDING) == stored
 

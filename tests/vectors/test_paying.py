@@ -4,8 +4,8 @@ from blake3 import blake3
 from cbor2 import loads
 
 from consensus.encoding import decode, encode
-from consensus.replicas.session_events import split, told
-from consensus.replicas.storage import read_storage, spell_storage
+from consensus.replicas.session_events import encode_payload, split
+from consensus.replicas.storage import read_storage, storage_value
 from tests.vectors.paying import EVENTS, ROOTS, stored
 from tests.vectors.stored import vector
 
@@ -16,7 +16,7 @@ def test_news_of_this_version_are_read_for_ever() -> None:
     for one, (slot, events) in zip(STORED["payloads"], EVENTS, strict=True):
         payload = bytes.fromhex(one["payload"])
         assert (one["slot"], split(payload)) == (slot, (events, b"a block"))
-        assert told(events, b"a block") == payload
+        assert encode_payload(events, b"a block") == payload
 
 
 def test_news_are_a_byte_a_length_and_cbor() -> None:
@@ -30,5 +30,5 @@ def test_news_are_a_byte_a_length_and_cbor() -> None:
 
 def test_they_lead_to_the_same_storage_for_ever() -> None:
     storage = bytes.fromhex(STORED["storage"])
-    assert encode(spell_storage(stored())) == storage
+    assert encode(storage_value(stored())) == storage
     assert read_storage(decode(storage)) == stored()

@@ -6,9 +6,9 @@ import pytest
 from blake3 import blake3
 from cbor2 import loads
 
-from consensus.blocks.checkpoint import Constitution
+from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.encoding import MalformedError
-from consensus.history.checkpoint_sync import accept, spell, split
+from consensus.history.checkpoint_sync import accept, encode_sections, split
 from consensus.history.proof import read_proof
 from consensus.history.snapshot import credits_row, read, rows_of
 from consensus.ids import Network, NodeId
@@ -20,10 +20,10 @@ from tests.vectors.stored import vector
 STORED = vector("snapshot_v4")
 
 
-def law() -> Constitution:
+def law() -> ConsensusConfig:
     founders = tuple(NodeId(bytes.fromhex(one)) for one in STORED["founders"])
     params = replace(DEVNET, window_hours=STORED["window_hours"])
-    return Constitution(Network(bytes.fromhex(STORED["network"])), params, founders)
+    return ConsensusConfig(Network(bytes.fromhex(STORED["network"])), params, founders)
 
 
 def test_a_snapshot_of_this_version_is_read_for_ever() -> None:
@@ -77,4 +77,4 @@ def test_a_checkpoint_file_of_this_version_is_taken_for_ever() -> None:
     offered = accept(law(), parts, verify_as_is)
     assert [offered.point.hour, offered.point.block.hex()] == made["point"]
     assert len(read_proof(parts[0]).hand_overs) == 1
-    assert b"".join(spell(parts)) == data
+    assert b"".join(encode_sections(parts)) == data

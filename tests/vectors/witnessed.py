@@ -5,10 +5,10 @@ from typing import Any, Final
 from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_encrypt
 
 from consensus.ids import Digest
-from consensus.members.report import state_work
+from consensus.members.report import sign_statement
 from consensus.members.tally import Work
 from consensus.records import pack
-from consensus.replicas.deposits import show
+from consensus.replicas.deposits import prove_segments
 from consensus.signing import KeyPair
 from node.overlay.consensus.witness_frames import (
     Claim,
@@ -33,8 +33,8 @@ HOUR: Final = 1 << 33
 NAMES: Final = tuple(sorted((RECEIPT.root, Digest(text(0x21)))))
 CLAIM: Final = Claim(b"".join(NAMES), (RECEIPT.size, 1 << 24))
 ROOT: Final = claim_root(CLAIM, NETWORK)
-STATEMENT: Final = state_work(OWNER, NETWORK, RECEIPT.holder, HOUR, ROOT, Work(70_000, 3, 666))
-SHOWN: Final = tuple(ShownSegment(*segment) for segment in show(REPLICA, (0, 2)))
+STATEMENT: Final = sign_statement(OWNER, NETWORK, RECEIPT.holder, HOUR, ROOT, Work(70_000, 3, 666))
+SHOWN: Final = tuple(ShownSegment(*segment) for segment in prove_segments(REPLICA, (0, 2)))
 PROMISED: Final = (pack(RECEIPT), RECEIPT_SIGNED.signature, pack(DEPOSIT), SIGNED_DEPOSIT)
 
 

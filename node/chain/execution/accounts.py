@@ -16,7 +16,7 @@ from consensus.ids import Digest, keccak256
 from node.chain.execution.evm import ChainRows
 from node.chain.execution.index import HEAD, Get, number_key
 from node.chain.execution.receipts import NUMBER, header_fields
-from node.chain.execution.rlp_limits import decoded
+from node.chain.execution.rlp_limits import decode_rlp
 
 STATE_ROOT: Final = 3
 NO_NODES: Final = keccak256(rlp.encode(b""))
@@ -51,10 +51,10 @@ def rows_below(root: bytes, get: Get, is_known: Callable[[bytes], bool]) -> Iter
             raise MalformedError("part of the account state is missing")
         yield wanted, value
         if is_state is not None:
-            waiting += reversed([*_below(decoded(value), is_state)])
+            waiting += reversed([*_child_hashes(decode_rlp(value), is_state)])
 
 
-def _below(node: Any, is_state: bool) -> Iterator[tuple[bytes, bool | None]]:
+def _child_hashes(node: Any, is_state: bool) -> Iterator[tuple[bytes, bool | None]]:
     """Yield the hashes that a node refers to, each with True for a state node, False for storage or None for code."""
     if not isinstance(node, list) or len(node) not in (2, 17):
         raise MalformedError("the account state contains an invalid trie node")
@@ -69,7 +69,7 @@ def _below(node: Any, is_state: bool) -> Iterator[tuple[bytes, bool | None]]:
         children = node[1:]
     for child in children:
         if isinstance(child, list):
-            yield from _below(child, is_state)
+            yield from _child_hashes(child, is_state)
         elif len(child) == _HASH:
             yield child, is_state
         elif child:
@@ -77,7 +77,7 @@ def _below(node: Any, is_state: bool) -> Iterator[tuple[bytes, bool | None]]:
 
 
 def _of_leaf(value: Any) -> Iterator[tuple[bytes, bool | None]]:
-    account = decoded(value)
+    account = decode_rlp(value)
     if not isinstance(account, list) or len(account) != 4:
         raise MalformedError("the account state contains an invalid account")
     yield account[2], False

@@ -43,13 +43,13 @@ from node.chain.execution import index
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES, ChainLaw, GenesisAccount, allocation
 from node.chain.execution.index import EmittedLog, TransactionPlace, TransactionReceipt
 from node.chain.execution.receipts import on_branch
-from node.chain.execution.rlp_limits import check_depth, decoded
-from node.chain.execution.view import View
+from node.chain.execution.rlp_limits import check_depth, decode_rlp
+from node.chain.execution.view import StateView
 
 TYPES: Final = frozenset({0, 1, 2})
 """Allowed transaction types: legacy, access list and dynamic fee. Blob and set-code transactions are excluded."""
 ZEROS: Final = bytes(32)
-_SPELLING: Final = (RLPException, MalformedError, ValueError, TypeError, KeyError, IndexError)
+_DECODE_ERRORS: Final = (RLPException, MalformedError, ValueError, TypeError, KeyError, IndexError)
 """The exceptions raised when decoding invalid bytes."""
 
 
@@ -237,7 +237,7 @@ class Evm:
         )
         made = vm.mine_block(vm.block_postprocessing(filled)).block
         name = Digest(made.header.hash)
-        self._built = {name: (_executed(made, receipts), layer)}
+        self._built = {name: (_to_executed(made, receipts), layer)}
         return name, rlp.encode(made)
 
     def get_built(self, name: Digest) -> Executed:
@@ -276,7 +276,7 @@ class Evm:
         """Return a payload's parent and attributes, which suffice to re-execute an already validated payload."""
         block = self._read(payload)
         header = block.header
-        grants = tuple(Grant(Address(one.address), one.amount) for one in block.withdrawals)
+        grants = tuple(Grant(Address(withdrawal.address), withdrawal.amount) for withdrawal in block.withdrawals)
         says = Attributes(
             header.timestamp,
             Digest(header.mix_hash),
@@ -363,13 +363,13 @@ class Evm:
 
     def _read(self, payload: bytes) -> Any:
         try:
-            for one in decoded(payload)[1]:
+            for one in decode_rlp(payload)[1]:
                 if isinstance(one, bytes):
                     check_depth(one[1:])  # a typed transaction wraps more RLP
             block = rlp.decode(payload, PragueBlock)
             if rlp.encode(block) != payload:
                 raise InvalidPayloadError("the payload is not canonically encoded")
-        except (*_SPELLING, ValidationError, AttributeError) as error:
+        except (*_DECODE_ERRORS, ValidationError, AttributeError) as error:
             raise InvalidPayloadError(f"the payload is not a valid block: {type(error).__name__}") from error
         return block
 
@@ -392,9 +392,9 @@ class Evm:
                 raise InvalidPayloadError(f"the payload's {field} differs from the consensus")
         if tuple(block.withdrawals) != _withdrawals(attributes):
             raise InvalidPayloadError("the payload's grants differ from the consensus")
-        for one in block.transactions:
-            self._check(one)
-            self._check_possible(one)
+        for transaction in block.transactions:
+            self._check(transaction)
+            self._check_possible(transaction)
 
     def _check(self, one: Any) -> None:
         """Enforce the rules that restrict the chain to its built-in contracts."""
@@ -430,7 +430,7 @@ class Evm:
                 raise InvalidPayloadError(f"the payload's {field} does not match the result of execution")
         if made.header.hash != block.header.hash:
             raise InvalidPayloadError("the payload's header does not match the result of execution")
-        return _executed(made, made.get_receipts(vm.chaindb)), layer
+        return _to_executed(made, made.get_receipts(vm.chaindb)), layer
 
     def _vm(self, layer: _Layer, parent: Digest, attributes: Attributes) -> Any:
         return self._child_vm(
@@ -454,9 +454,9 @@ class Evm:
 
     # ------------------------------------------------------------------ state queries
 
-    def at(self, name: Digest) -> View:
+    def at(self, name: Digest) -> StateView:
         """Return a view of the state after a block. Raises KeyError if the block is unknown."""
-        return View(self._child_vm(_Layer(self._rows), name))
+        return StateView(self._child_vm(_Layer(self._rows), name))
 
     def vm_at(self, name: Digest, **says: Any) -> Any:
         """Return a VM with a block's header and resulting state, overriding the header fields `says`.
@@ -476,21 +476,21 @@ def _withdrawals(attributes: Attributes) -> tuple[Any, ...]:
     return tuple(made(at, 0, one.to, one.gwei) for at, one in enumerate(attributes.grants))
 
 
-def _executed(block: Any, receipts: Iterable[Any]) -> Executed:
+def _to_executed(block: Any, receipts: Iterable[Any]) -> Executed:
     before, made = 0, []
-    for one in receipts:
+    for receipt in receipts:
         logs = tuple(
             EmittedLog(Address(log.address), tuple(topic.to_bytes(32, "big") for topic in log.topics), bytes(log.data))
-            for log in one.logs
+            for log in receipt.logs
         )
-        made.append(TransactionReceipt(one.state_root == b"\1", one.gas_used - before, logs))
-        before = one.gas_used
+        made.append(TransactionReceipt(receipt.state_root == b"\1", receipt.gas_used - before, logs))
+        before = receipt.gas_used
     header, sent = block.header, block.transactions
     hashes, senders = tuple(bytes(one.hash) for one in sent), tuple(Address(one.sender) for one in sent)
     return Executed(Digest(header.hash), header.block_number, header.gas_used, tuple(made), hashes, senders)
 
 
-def _mend() -> None:
+def _patch_init_code_limit() -> None:
     """Patch py-evm so that oversized init code aborts the frame before any other check (EIP-3860)."""
     for kind in (CreateEIP3860, Create2EIP3860):
 
@@ -503,4 +503,4 @@ def _mend() -> None:
         kind.get_gas_cost = get_gas_cost  # type: ignore[method-assign]
 
 
-_mend()
+_patch_init_code_limit()

@@ -49,7 +49,10 @@ Get = Callable[[bytes], bytes | None]
 def receipts_row(receipts: Iterable[TransactionReceipt]) -> bytes:
     """Encode a payload's receipts for storage."""
     return encode(
-        [[one.ok, one.gas_used, [[log.address, list(log.topics), log.data] for log in one.logs]] for one in receipts]
+        [
+            [receipt.ok, receipt.gas_used, [[log.address, list(log.topics), log.data] for log in receipt.logs]]
+            for receipt in receipts
+        ]
     )
 
 
@@ -99,7 +102,7 @@ def rows_of(
 ) -> list[tuple[bytes, bytes]]:
     """Return the index rows for a new payload. `transactions` are its transaction hashes, in order."""
     rows = [(receipts_key(name), receipts_row(receipts))]
-    if any(log.address == PLACES["LucidAnchors"] for one in receipts for log in one.logs):
+    if any(log.address == PLACES["LucidAnchors"] for receipt in receipts for log in receipt.logs):
         rows.append((anchors_key(name), b""))
     for at, transaction in enumerate(transactions):
         key, place = places_key(transaction), name + at.to_bytes(4, "big")

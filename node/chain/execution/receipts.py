@@ -25,14 +25,14 @@ from node.chain.execution.index import (
     places,
     places_key,
 )
-from node.chain.execution.rlp_limits import decoded
+from node.chain.execution.rlp_limits import decode_rlp
 
 RECEIPTS_ROOT, NUMBER, TIMESTAMP = 5, 8, 11
 """Field indexes in an RLP header."""
 HEADER_BYTES_MAX: Final = 1_024
 
 
-def spelled(receipts: Iterable[TransactionReceipt], kinds: Sequence[int]) -> list[bytes]:
+def encode_receipts(receipts: Iterable[TransactionReceipt], kinds: Sequence[int]) -> list[bytes]:
     """Encode a block's receipts. `kinds` are the transaction types, with 0 for legacy (before EIP-2718)."""
     gas, made = 0, []
     for one, kind in zip(receipts, kinds, strict=True):
@@ -75,14 +75,14 @@ def proof(receipts: Sequence[bytes], at: int) -> tuple[bytes, ...]:
     return tuple(bytes(rlp.encode(node)) for node in _trie(receipts).get_proof(rlp.encode(at)))
 
 
-def shown(named: bytes, at: int, nodes: Sequence[bytes]) -> TransactionReceipt:
+def verify_receipt_proof(named: bytes, at: int, nodes: Sequence[bytes]) -> TransactionReceipt:
     """Verify a proof and return receipt `at`, whose gas is cumulative. Raises MalformedError for an invalid proof."""
     try:
-        given: Any = tuple(decoded(node) for node in nodes)
+        given: Any = tuple(decode_rlp(node) for node in nodes)
         tries: Any = HexaryTrie  # the library is untyped
         data = tries.get_from_proof(named, rlp.encode(at), given)
         kind = data[0] if data and data[0] < 0x7F else 0
-        ok, gas, _bloom, logs = decoded(data[1:] if kind else data)
+        ok, gas, _bloom, logs = decode_rlp(data[1:] if kind else data)
         events = tuple(EmittedLog(Address(address), tuple(topics), said) for address, topics, said in logs)
         return TransactionReceipt(ok == b"\1", int.from_bytes(gas, "big"), events)
     except (
@@ -117,7 +117,7 @@ def header_fields(header: bytes, name: bytes) -> list[bytes]:
     """Decode a header's fields. Raises MalformedError unless its hash is `name`."""
     if len(header) > HEADER_BYTES_MAX or keccak256(header) != name:
         raise MalformedError("the header does not match its hash")
-    fields: list[bytes] = decoded(header)
-    if len(fields) <= TIMESTAMP or not all(isinstance(one, bytes) for one in fields):
+    fields: list[bytes] = decode_rlp(header)
+    if len(fields) <= TIMESTAMP or not all(isinstance(field, bytes) for field in fields):
         raise MalformedError("the header is missing fields")
     return fields

@@ -41,7 +41,7 @@ def _span(data: bytes, at: int, size: int) -> tuple[int, int]:
     return at + 1 + wide, int.from_bytes(data[at + 1 : at + 1 + wide], "big")
 
 
-def decoded(data: bytes) -> Any:
+def decode_rlp(data: bytes) -> Any:
     """Decode untrusted RLP into bytes and nested lists. Raises MalformedError."""
     check_depth(data)
     try:

@@ -15,7 +15,7 @@ from rlp.exceptions import RLPException
 from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES
-from node.chain.execution.rlp_limits import decoded
+from node.chain.execution.rlp_limits import decode_rlp
 from node.chain.outbox_rows import BYTES_MAX
 from node.secp256k1 import sign_digest, signer_of_digest
 
@@ -85,7 +85,7 @@ def read(data: bytes, chain_id: int) -> Transaction:
 
 def _read(data: bytes, chain_id: int) -> Transaction:
     kind = data[0] if data and data[0] < 0x7F else 0
-    fields = decoded(data[1:] if kind else data)
+    fields = decode_rlp(data[1:] if kind else data)
     if not isinstance(fields, list) or rlp.encode(fields) != (data[1:] if kind else data):
         raise MalformedError("the transaction is not canonically encoded")
     match kind, fields:
@@ -175,10 +175,10 @@ def _check(one: Transaction, access: Sequence[Any]) -> None:
 
 def intrinsic_gas(data: bytes, access: Sequence[Any] = ()) -> int:
     """Return the minimum gas limit for a call (EIP-2028, 2930, 7623)."""
-    return max(started_gas(data, access), floor_gas(data))
+    return max(upfront_gas(data, access), floor_gas(data))
 
 
-def started_gas(data: bytes, access: Sequence[Any] = ()) -> int:
+def upfront_gas(data: bytes, access: Sequence[Any] = ()) -> int:
     """Return the gas charged before execution, for the calldata and access list (EIP-2028, 2930)."""
     return 21_000 + 4 * _tokens(data) + sum(2_400 + 1_900 * len(entry[1]) for entry in access)
 

@@ -8,7 +8,7 @@ from node.chain.execution.genesis import GAS_LIMIT
 CALL_GAS: Final = GAS_LIMIT
 
 
-class Called(NamedTuple):
+class ContractCallResult(NamedTuple):
     """The result of a simulated call."""
 
     ok: bool
@@ -16,7 +16,7 @@ class Called(NamedTuple):
     gas_used: int
 
 
-class View:
+class StateView:
     """The state after a block. Changes made by calls are discarded."""
 
     def __init__(self, vm: Any) -> None:
@@ -42,7 +42,9 @@ class View:
         found: int = self._vm.state.get_storage(address, slot)
         return found
 
-    def call(self, sender: Address, to: Address, data: bytes, gas: int = CALL_GAS, value: int = 0) -> Called:
+    def call(
+        self, sender: Address, to: Address, data: bytes, gas: int = CALL_GAS, value: int = 0
+    ) -> ContractCallResult:
         """Simulate a contract call."""
         state = self._vm.state
         before = state.snapshot()
@@ -50,4 +52,4 @@ class View:
             origin=sender, gas_price=0, gas=gas, to=to, sender=sender, value=value, data=data, code=self.code(to)
         )
         state.revert(before)
-        return Called(not made.is_error, bytes(made.output), made.get_gas_used())
+        return ContractCallResult(not made.is_error, bytes(made.output), made.get_gas_used())

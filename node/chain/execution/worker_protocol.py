@@ -3,32 +3,32 @@
 from collections.abc import Sequence
 from typing import Any
 
-from consensus.blocks.payload import PayloadTerms
+from consensus.blocks.payload import PayloadAttributes
 from consensus.ids import Address, Digest
-from consensus.rewards.facts import Minting
+from consensus.rewards.facts import BlockReward
 
 
-def of_terms(terms: PayloadTerms) -> list[Any]:
+def encode_terms(terms: PayloadAttributes) -> list[Any]:
     """Convert payload terms to a message value."""
     return list(terms)
 
 
-def terms_from(value: Sequence[Any]) -> PayloadTerms:
+def decode_terms(value: Sequence[Any]) -> PayloadAttributes:
     """Convert a message value to payload terms."""
     parent, slot, seed, recipient, root, grants, payout, siblings = value
-    return PayloadTerms(
+    return PayloadAttributes(
         Digest(parent),
         slot,
         Digest(seed),
         Address(recipient),
         Digest(root),
         tuple(map(Address, grants)),
-        None if payout is None else Minting(payout[0], Address(payout[1]), payout[2]),
+        None if payout is None else BlockReward(payout[0], Address(payout[1]), payout[2]),
         tuple(siblings),
     )
 
 
-def wide(number: int) -> bytes:
+def encode_uint256(number: int) -> bytes:
     """Encode an integer of up to 256 bits as 32 big-endian bytes."""
     return number.to_bytes(32, "big")
 

@@ -15,7 +15,7 @@ from eth.vm.message import Message
 
 from consensus.ids import Address
 from node.chain.execution.genesis import GAS_LIMIT, PRECOMPILES
-from node.chain.execution.transactions import floor_gas, intrinsic_gas, started_gas
+from node.chain.execution.transactions import floor_gas, intrinsic_gas, upfront_gas
 from node.chain.jsonrpc.views import RpcError, as_address, as_bytes, as_hash, as_quantity, data, quantity
 
 REFUSED, REVERTED, INVALID = -32000, 3, -32602
@@ -55,7 +55,7 @@ class SimulatedCall(NamedTuple):
     access: AccessList
 
 
-class Ran(NamedTuple):
+class SimulatedCallResult(NamedTuple):
     """The outcome of a simulated call."""
 
     output: bytes
@@ -130,24 +130,26 @@ class Simulation:
                 case _:
                     raise RpcError(INVALID, f"an account's {name[:40]} cannot be overridden")
 
-    def run(self, asked: SimulatedCall, gas: int) -> Ran:
+    def run(self, asked: SimulatedCall, gas: int) -> SimulatedCallResult:
         """Simulate a call with a gas limit of `gas`."""
         state = self._state
         least = intrinsic_gas(asked.data, asked.access)
         if gas < least:
-            return Ran(b"", gas, gas, RpcError(REFUSED, f"intrinsic gas too low: have {gas}, want {least}"))
+            return SimulatedCallResult(
+                b"", gas, gas, RpcError(REFUSED, f"intrinsic gas too low: have {gas}, want {least}")
+            )
         cost, has = asked.value + gas * asked.price, state.get_balance(asked.sender)
         if cost > has:
             what = f"insufficient funds for gas * price + value: address {data(asked.sender)} have {has} want {cost}"
-            return Ran(b"", 0, 0, RpcError(REFUSED, what))
+            return SimulatedCallResult(b"", 0, 0, RpcError(REFUSED, what))
         before = state.snapshot()
         try:
-            made = self._apply(asked, gas - started_gas(asked.data, asked.access))
+            made = self._apply(asked, gas - upfront_gas(asked.data, asked.access))
         finally:
             state.revert(before)
         spent = gas - made.get_gas_remaining()
         used = spent - min(made.get_gas_refund(), spent // REFUND_SHARE)
-        return Ran(bytes(made.output), max(used, floor_gas(asked.data)), spent, _fault_of(made))
+        return SimulatedCallResult(bytes(made.output), max(used, floor_gas(asked.data)), spent, _fault_of(made))
 
     def _apply(self, asked: SimulatedCall, gas: int) -> Any:
         state, to = self._state, asked.to or NEW
@@ -190,7 +192,7 @@ class Simulation:
             low, high = (low, middle) if self.run(free, middle).fault is None else (middle, high)
         return high
 
-    def create_access_list(self, asked: SimulatedCall) -> tuple[AccessList, Ran]:
+    def create_access_list(self, asked: SimulatedCall) -> tuple[AccessList, SimulatedCallResult]:
         """Return a call's access list, omitting addresses that are always warm, and its outcome with that list."""
         touched: dict[Address, set[int]] = {}
         state = self._state
@@ -223,7 +225,7 @@ def _fault_of(made: Any) -> RpcError | None:
         return None
     match made.error:
         case Revert():
-            return reverted(bytes(made.output))
+            return revert_error(bytes(made.output))
         case OutOfGas():
             return RpcError(REFUSED, "out of gas")
         case InsufficientFunds():
@@ -234,7 +236,7 @@ def _fault_of(made: Any) -> RpcError | None:
             return RpcError(REFUSED, f"{type(made.error).__name__}: {made.error}"[:300])
 
 
-def reverted(output: bytes) -> RpcError:
+def revert_error(output: bytes) -> RpcError:
     """Return the standard error for a revert, with its data and any decoded reason or panic code."""
     reason, kind, rest = "", output[:4].hex(), output[4:]
     if kind == "08c379a0" and len(rest) >= 64:

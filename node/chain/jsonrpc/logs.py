@@ -25,7 +25,7 @@ ALTERNATIVES_MAX: Final = 1_000
 INVALID, REFUSED, TOO_MUCH = -32602, -32000, -32005
 
 
-class Wanted(NamedTuple):
+class EthLogFilter(NamedTuple):
     """Log filter criteria: a set of addresses and a set of topics for each position. None matches anything."""
 
     addresses: Collection[Address] | None
@@ -47,14 +47,14 @@ class Wanted(NamedTuple):
         )
 
 
-def read_filter(said: Any) -> Wanted:
+def read_filter(said: Any) -> EthLogFilter:
     """Parse a filter object. Raises RpcError."""
     if not isinstance(said, Mapping):
         raise RpcError(INVALID, "a filter must be an object with fromBlock, toBlock or blockHash, address and topics")
     topics = said.get("topics") or []
     if len(topics) > 4:
         raise RpcError(INVALID, "exceed max topics: a log has at most four")
-    return Wanted(
+    return EthLogFilter(
         _alternatives(said.get("address"), as_address),
         tuple(_alternatives(group, as_hash) for group in topics),
         _number(said.get("fromBlock")) or 0,
@@ -113,7 +113,7 @@ class ChainLogs:
             raise RpcError(TOO_MUCH, f"{last - first + 1} blocks are too many: request at most {BLOCKS_MAX} at a time")
         return [name for number in range(first, last + 1) if (name := self._evm.canonical_hash(number)) is not None]
 
-    def _find_logs(self, names: Sequence[Digest], wanted: Wanted, *, removed: bool = False) -> list[Any]:
+    def _find_logs(self, names: Sequence[Digest], wanted: EthLogFilter, *, removed: bool = False) -> list[Any]:
         found: list[Any] = []
         for name in names:
             row = self._evm.node(index.receipts_key(name))
@@ -123,7 +123,7 @@ class ChainLogs:
                 raise RpcError(TOO_MUCH, f"query returned more than {LOGS_MAX} results: request fewer blocks")
         return found
 
-    def _of(self, name: Digest, row: bytes, wanted: Wanted, *, removed: bool) -> list[Any]:
+    def _of(self, name: Digest, row: bytes, wanted: EthLogFilter, *, removed: bool) -> list[Any]:
         numbered = [(place, log) for place, one in enumerate(index.read_receipts(row)) for log in one.logs]
         taken = [(at, place, log) for at, (place, log) in enumerate(numbered) if wanted.matches(log)]
         if not taken:
@@ -150,7 +150,7 @@ class ChainLogs:
         back = [name for name in gone if self._is_within(name, wanted)]
         return self._find_logs(back, wanted, removed=True) + self._find_logs(within, wanted), come
 
-    def _is_within(self, name: Digest, wanted: Wanted) -> bool:
+    def _is_within(self, name: Digest, wanted: EthLogFilter) -> bool:
         number = self._evm.header(name).block_number
         return bool(wanted.first <= number and (wanted.last is None or number <= wanted.last))
 

@@ -21,11 +21,11 @@ from eth_utils.address import to_checksum_address
 from consensus.ids import Digest, keccak256
 from node.chain.execution.evm import Evm
 from node.chain.execution.index import ACCOUNTS, TransactionPlace
-from node.chain.execution.receipts import spelled
+from node.chain.execution.receipts import encode_receipts
 from node.chain.jsonrpc import proofs
 from node.chain.jsonrpc.calls import SimulatedCall, Simulation, header_of, read_call
 from node.chain.jsonrpc.logs import ChainLogs, read_filter
-from node.chain.jsonrpc.traces import Steps, TraceOptions, frame_of, read_tracer
+from node.chain.jsonrpc.traces import StepTracer, TraceOptions, frame_of, read_tracer
 from node.chain.jsonrpc.views import (
     RpcError,
     access_of,
@@ -52,7 +52,7 @@ TIP_WEI: Final = 1
 HASH_LETTERS: Final = 66
 
 
-class Ethereum:
+class EthereumMethods:
     """The JSON-RPC methods for one block tree. `tags` holds the safe and finalized payloads."""
 
     def __init__(self, evm: Evm, chain_id: int, version: str) -> None:
@@ -104,13 +104,17 @@ class Ethereum:
             "eth_getUncleCountByBlockNumber": lambda at: None if self._resolve_block(at) is None else "0x0",
             "eth_getUncleCountByBlockHash": lambda name: None if by_hash(name) is None else "0x0",
             "eth_getTransactionByHash": self._transaction,
-            "eth_getTransactionByBlockNumberAndIndex": lambda at, place: self._transaction_at(self._resolve_block(at), place),
+            "eth_getTransactionByBlockNumberAndIndex": lambda at, place: self._transaction_at(
+                self._resolve_block(at), place
+            ),
             "eth_getTransactionByBlockHashAndIndex": lambda name, place: self._transaction_at(by_hash(name), place),
             "eth_getTransactionReceipt": self._receipt,
             "eth_getBlockReceipts": self._receipts,
             "debug_traceTransaction": self._trace,
             "debug_traceBlockByNumber": lambda at, says=None: self._traces(self._require_block(at), says),
-            "debug_traceBlockByHash": lambda name, says=None: self._traces(self._require_block(data(as_hash(name))), says),
+            "debug_traceBlockByHash": lambda name, says=None: self._traces(
+                self._require_block(data(as_hash(name))), says
+            ),
             "debug_getRawHeader": lambda at: data(rlp.encode(self._header(at))),
             "debug_getRawBlock": lambda at: data(raw_block(self._header(at), self._evm.block(self._require_block(at)))),
             "debug_getRawReceipts": self._raw_receipts,
@@ -158,7 +162,7 @@ class Ethereum:
         except EVMMissingData as error:
             raise RpcError(REFUSED, NO_ACCOUNTS) from error
         except (TypeError, ValueError, AttributeError, KeyError, IndexError, OverflowError) as error:
-            raise RpcError(INVALID, _wrong(call, params, error)) from error
+            raise RpcError(INVALID, _describe_bad_params(call, params, error)) from error
 
     # ------------------------------------------------------------------ blocks
 
@@ -168,7 +172,9 @@ class Ethereum:
         """
         head = self._evm.head
         last = int(self._evm.header(head).block_number)
-        first = bisect_left(range(last), True, lo=1, key=lambda at: self._evm.canonical_hash(at) is not None) if last else 0
+        first = (
+            bisect_left(range(last), True, lo=1, key=lambda at: self._evm.canonical_hash(at) is not None) if last else 0
+        )
         oldest = 0 if self._evm.canonical_hash(1) is not None else first
         accounts = max(oldest, int.from_bytes(self._evm.node(ACCOUNTS) or b"", "big"))
         began = dict.fromkeys(("tx", "logs", "receipts", "blocks"), oldest) | dict.fromkeys(
@@ -260,7 +266,7 @@ class Ethereum:
     def _raw_receipts(self, at: Any) -> list[str]:
         name = self._require_block(at)
         kinds = [getattr(one, "type_id", 0) or 0 for one in self._transactions_in(name)]
-        return [*map(data, spelled(self._evm.receipts(name), kinds))]
+        return [*map(data, encode_receipts(self._evm.receipts(name), kinds))]
 
     def _receipt(self, wanted: Any) -> Any:
         place = self._evm.place(as_hash(wanted))
@@ -293,8 +299,10 @@ class Ethereum:
         receipt = self._evm.receipts(place.name)[place.at]
         if options.calls:
             ran = self._evm.rerun_transaction(place.name, place.at)
-            return frame_of(ran, self._transactions_in(place.name)[place.at].gas, receipt.gas_used, whole=not options.is_top)
-        steps = Steps(options)
+            return frame_of(
+                ran, self._transactions_in(place.name)[place.at].gas, receipt.gas_used, whole=not options.is_top
+            )
+        steps = StepTracer(options)
         return steps.to_json(self._evm.rerun_transaction(place.name, place.at, steps.watch), receipt.gas_used)
 
     def _format_txpool(self, ready: Sequence[Any], queued: Sequence[Any]) -> dict[str, Any]:
@@ -356,7 +364,7 @@ class Ethereum:
         wanted = [float(one) for one in percentiles or ()]
         if wanted != sorted(wanted) or any(not 0 <= one <= 100 for one in wanted):
             raise RpcError(REFUSED, "invalid reward percentile: the values must be ascending, from 0 to 100")
-        fees = [*(one.base_fee_per_gas for one in headers), calculate_expected_base_fee_per_gas(headers[-1])]
+        fees = [*(header.base_fee_per_gas for header in headers), calculate_expected_base_fee_per_gas(headers[-1])]
         rewards = [
             rewards_of(header, self._transactions_in(name), self._evm.receipts(name), wanted)
             for name, header in zip(names, headers, strict=True)
@@ -365,17 +373,17 @@ class Ethereum:
         return {
             "oldestBlock": quantity(first),
             "baseFeePerGas": [*map(quantity, fees)],
-            "gasUsedRatio": [one.gas_used / one.gas_limit for one in headers],
+            "gasUsedRatio": [header.gas_used / header.gas_limit for header in headers],
             "baseFeePerBlobGas": [quantity(1)] * (len(headers) + 1),
             "blobGasUsedRatio": [0.0] * len(headers),
             **({"reward": rewards} if wanted else {}),
         }
 
 
-def _wrong(call: Callable[..., Any], params: Sequence[Any], error: Exception) -> str:
+def _describe_bad_params(call: Callable[..., Any], params: Sequence[Any], error: Exception) -> str:
     """Describe why a call's parameters are invalid."""
     wants = [*inspect.signature(call).parameters.values()] if call is not list else []
-    needed = sum(one.default is inspect.Parameter.empty for one in wants)
+    needed = sum(want.default is inspect.Parameter.empty for want in wants)
     if len(params) < needed:
         return f"missing value for required argument {len(params)}"
     if len(params) > len(wants):

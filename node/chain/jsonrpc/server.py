@@ -25,13 +25,13 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Address
 from node.chain.execution.transactions import Transaction
-from node.chain.jsonrpc.sockets import WatchedChain, converse
 from node.chain.jsonrpc.views import RpcError, as_address, as_bytes, as_hash, as_quantity, data, quantity
+from node.chain.jsonrpc.websocket import WatchedChain, serve_websocket
 from node.chain.mempool import DuplicateTransactionError
 from node.exits import UnavailableError
 from node.log import EventLog
 from node.net.http import HttpConnection
-from node.net.serving import Serving
+from node.net.serving import ConnectionServer
 
 BODY_BYTES_MAX: Final = 5 << 20
 BATCH_MAX: Final = 1_000
@@ -50,11 +50,11 @@ _NO_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 
 PARSE, INVALID, INTERNAL, REFUSED, TOO_LARGE = -32700, -32600, -32603, -32000, -32003
 
-Called = Callable[[str, list[Any]], Awaitable[str | None]]
+MethodHandler = Callable[[str, list[Any]], Awaitable[str | None]]
 """Returns a method's result as JSON, or None if it does not handle the method. Raises RpcError."""
 
 
-class AskedChain(WatchedChain, Protocol):
+class RpcChain(WatchedChain, Protocol):
     """The part of the chain that the server uses."""
 
     async def submit(self, data: bytes) -> Transaction:
@@ -71,13 +71,11 @@ class AskedChain(WatchedChain, Protocol):
 class RpcServer:
     """A node's JSON-RPC server."""
 
-    def __init__(
-        self, chain: AskedChain, port: int, log: EventLog | None = None, origins: Collection[str] = ()
-    ) -> None:
+    def __init__(self, chain: RpcChain, port: int, log: EventLog | None = None, origins: Collection[str] = ()) -> None:
         self._chain, self._port, self._origins = chain, port, frozenset(origins)
         self._filters: dict[int, int] = {}
         """Pending transaction filters: for each ID, the mempool's arrival count at its last poll."""
-        self.serving = Serving(log or EventLog(), CONNECTIONS_MAX)
+        self.serving = ConnectionServer(log or EventLog(), CONNECTIONS_MAX)
         self._hosts = {*HOSTS}
         self.onion: str | None = None
         """The server's onion address, once it has one."""
@@ -114,10 +112,10 @@ class RpcServer:
             headers = {name.decode("ascii"): value.decode("latin-1") for name, value in request.headers}
             refusal = self._refusal(headers)
             if refusal is None and headers.get("upgrade", "").lower() == "websocket":
-                await converse(self._chain, connection.stream, connection.read, self.answer, BODY_BYTES_MAX)
+                await serve_websocket(self._chain, connection.stream, connection.read, self.answer, BODY_BYTES_MAX)
                 return
             status, answer = await self._reply(request, body) if refusal is None else (403, refusal)
-            if not await connection.answer(status, answer, _allowed(headers) if refusal is None else ()):
+            if not await connection.answer(status, answer, _cors_headers(headers) if refusal is None else ()):
                 return
 
     def _refusal(self, headers: Mapping[str, str]) -> bytes | None:
@@ -139,10 +137,10 @@ class RpcServer:
             return 413, json.dumps(_fault(None, fault)).encode()
         return 200, (await self.answer(body)).encode()
 
-    async def answer(self, body: bytes, first: Called | None = None) -> str:
+    async def answer(self, body: bytes, first: MethodHandler | None = None) -> str:
         """Return the response to an untrusted request body. `first` gets the first chance to handle each call."""
         try:
-            asked = _parsed(body)
+            asked = _parse_body(body)
         except RpcError as fault:
             return json.dumps(_fault(None, fault))
         if not isinstance(asked, list):
@@ -157,7 +155,7 @@ class RpcServer:
             size += len(response)
         return f"[{','.join(answers)}]" if answers else ""
 
-    async def _one(self, asked: Any, first: Called | None) -> str:
+    async def _one(self, asked: Any, first: MethodHandler | None) -> str:
         """Return the response to one call, or "" for a notification."""
         if not isinstance(asked, dict) or not isinstance(asked.get("method"), str) or not _is_id(asked.get("id")):
             return json.dumps(
@@ -240,7 +238,7 @@ class RpcServer:
             raise RpcError(REFUSED, str(error)) from error
 
 
-def _parsed(body: bytes) -> Any:
+def _parse_body(body: bytes) -> Any:
     """Parse a JSON body. Raises RpcError."""
     depth = 0
     for byte in body.translate(None, _NO_BRACKETS):
@@ -269,7 +267,7 @@ async def _too_large(_method: str, _params: list[Any]) -> str:
     raise RpcError(TOO_LARGE, f"response too large: this batch has reached the limit of {ANSWER_BYTES_MAX} bytes")
 
 
-def _allowed(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
+def _cors_headers(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
     """Return the CORS headers for a request whose origin has already been accepted."""
     if "origin" not in headers:
         return []

@@ -60,7 +60,7 @@ def read_tracer(says: Mapping[str, Any]) -> TraceOptions:
     )
 
 
-class Steps:
+class StepTracer:
     """A tracer that records the state before each opcode."""
 
     def __init__(self, options: TraceOptions) -> None:

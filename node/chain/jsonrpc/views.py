@@ -117,12 +117,12 @@ def block_of(name: Digest, header: Any, block: Any, *, whole: bool) -> dict[str,
         ],
         "withdrawals": [
             {
-                "index": quantity(one.index),
-                "validatorIndex": quantity(one.validator_index),
-                "address": data(one.address),
-                "amount": quantity(one.amount),
+                "index": quantity(withdrawal.index),
+                "validatorIndex": quantity(withdrawal.validator_index),
+                "address": data(withdrawal.address),
+                "amount": quantity(withdrawal.amount),
             }
-            for one in withdrawals
+            for withdrawal in withdrawals
         ],
         "uncles": [],
     }

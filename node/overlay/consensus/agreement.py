@@ -16,7 +16,7 @@ from blake3 import blake3
 from consensus.blocks.actions import (
     BeginsLater,
     BuildPayload,
-    Doing,
+    ConsensusAction,
     ExecutePayload,
     FetchBlocks,
     Keep,
@@ -26,7 +26,7 @@ from consensus.blocks.actions import (
     Wake,
 )
 from consensus.blocks.block import Block
-from consensus.blocks.payload import PayloadTerms
+from consensus.blocks.payload import PayloadAttributes
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
@@ -46,22 +46,22 @@ READ_LATER: Final = frozenset({"blocks", "chain", "credits", "handovers", "heigh
 class Execution(Protocol):
     """The interface that the consensus needs from the execution layer."""
 
-    def build(self, terms: PayloadTerms) -> tuple[Digest, bytes]:
+    def build(self, terms: PayloadAttributes) -> tuple[Digest, bytes]:
         """Build a payload that satisfies `terms`, and return its hash and bytes."""
 
-    def is_valid(self, block: Block, terms: PayloadTerms) -> bool:
+    def is_valid(self, block: Block, terms: PayloadAttributes) -> bool:
         """Return whether a block's payload satisfies `terms`."""
 
 
-class StandIn:
+class StubExecution:
     """A stub execution layer. Payloads are empty or opaque, and are identified by their BLAKE3 hash."""
 
-    def build(self, terms: PayloadTerms) -> tuple[Digest, bytes]:
+    def build(self, terms: PayloadAttributes) -> tuple[Digest, bytes]:
         """Build an empty payload."""
         del terms
         return Digest(blake3(b"").digest()), b""
 
-    def is_valid(self, block: Block, terms: PayloadTerms) -> bool:
+    def is_valid(self, block: Block, terms: PayloadAttributes) -> bool:
         """Return whether the payload matches the hash in the header."""
         del terms
         return block.header.payload == blake3(block.body.payload).digest()
@@ -188,7 +188,7 @@ class Agreement:
         """Broadcast this node's own report."""
         return self._translate(now, self.participant.submit(signed))
 
-    def _translate(self, now: Millis, doing: Iterable[Doing]) -> list[Out]:
+    def _translate(self, now: Millis, doing: Iterable[ConsensusAction]) -> list[Out]:
         """Carry out the participant's actions or translate them to overlay actions, in order."""
         out: list[Out] = []
         waiting = [*doing]
@@ -240,6 +240,6 @@ class Agreement:
         return [Send(asked, Channel.BLOCKS, question, exchange)]
 
 
-def kept(rows: Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes]) -> dict[Any, bytes]:
+def participant_rows(rows: Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes]) -> dict[Any, bytes]:
     """Return the participant's share of a peer's stored rows."""
     return {key: value for key, value in rows.items() if key[0] in READ_AT_START}

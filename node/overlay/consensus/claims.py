@@ -13,7 +13,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network
 from node.overlay.consensus.witness_frames import ENTRIES_MAX, Claim, Stated, claim_root, read_witness, write_witness
 from node.overlay.machine import Persist
-from node.overlay.replicas.inventory import Answerable, Inventory
+from node.overlay.replicas.inventory import Inventory, ReplicaEvidence
 
 CLAIMS: Final = "claims"
 STATEMENTS: Final = "statements"
@@ -61,7 +61,7 @@ class Claims:
             self._roots[hour] = claim_root(self._claims[hour], self._network)
         return self._roots[hour]
 
-    def find_replicas(self, hour: int, names: tuple[Digest, ...]) -> list[Answerable]:
+    def find_replicas(self, hour: int, names: tuple[Digest, ...]) -> list[ReplicaEvidence]:
         """Return the requested replicas of a claim, omitting any that are no longer stored."""
         claim = self._claims.get(hour)
         claimed = set() if claim is None else {*claim.entries}

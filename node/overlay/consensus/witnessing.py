@@ -18,7 +18,7 @@ from itertools import accumulate
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consensus.blocks.checkpoint import Checkpoint
-from consensus.blocks.state import at_hour
+from consensus.blocks.state import checkpoint_at_epoch
 from consensus.encoding import MalformedError
 from consensus.ids import MB, Digest, Millis, NodeId
 from consensus.members.report import (
@@ -26,7 +26,7 @@ from consensus.members.report import (
     SignedReport,
     assemble,
     report_signable,
-    state_work,
+    sign_statement,
     statement_signable,
     witnesses,
 )
@@ -38,8 +38,8 @@ from consensus.replicas.deposits import (
     discrepancy,
     read_deposit,
     read_receipt,
-    shown,
     signable,
+    verify_segment,
 )
 from consensus.signing import KeyPair
 from node.overlay.consensus.agreement import Agreement
@@ -64,23 +64,23 @@ from node.overlay.consensus.witness_frames import (
 from node.overlay.feeds.logs import Out
 from node.overlay.machine import Channel, Noted, Rejected, Send, SetTimer, TimerKey
 from node.overlay.replicas.custody import ReadSegments, SegmentsRead, Want
-from node.overlay.replicas.inventory import Answerable, Inventory
+from node.overlay.replicas.inventory import Inventory, ReplicaEvidence
 
 if TYPE_CHECKING:
     from random import Random
 
-LOOKS: Final = 3
+CHECKS: Final = 3
 WHEN: Final = ((50, 350), (450, 600), (700, 850))
 """The window for each check, in thousandths of the epoch."""
 
-LAST: Final = LOOKS - 1
-LATER: Final = LOOKS
+LAST: Final = CHECKS - 1
+LATER: Final = CHECKS
 """The turn number of a follow-up request, which is not itself a check."""
 
 TARGETS_MAX: Final = 64
 """The maximum number of nodes witnessed per epoch. The average is nine."""
 
-SERVED_MAX: Final = LOOKS
+SERVED_MAX: Final = CHECKS
 """The requests of each kind that are answered per witness and epoch."""
 
 READS_MAX: Final = 32
@@ -96,7 +96,7 @@ REPORTED_PER_MILLE: Final = 40
 """When a node reports on the previous epoch, in thousandths of the epoch."""
 
 
-class Watched(NamedTuple):
+class WitnessObservation(NamedTuple):
     """A witness's observations of one node in an epoch."""
 
     place: int
@@ -109,7 +109,7 @@ class Watched(NamedTuple):
     """The root of the next claim, as first reported."""
 
 
-class Awaited(NamedTuple):
+class WitnessRequest(NamedTuple):
     """An open request: its target, epoch, check number and content."""
 
     node: NodeId
@@ -134,7 +134,7 @@ class Witnessed(NamedTuple):
     work: Work
 
 
-class Witnessing:
+class WitnessProtocol:
     """One node's two roles in witnessing: checking others, and being checked."""
 
     def __init__(
@@ -153,12 +153,12 @@ class Witnessing:
         self._next_exchange = next_exchange
         self.claims = Claims(self._participant.law.network, inventory, rows)
         self._hour = -1
-        self._targets: dict[NodeId, Watched] = {}
-        self._asked: dict[int, Awaited] = {}
+        self._targets: dict[NodeId, WitnessObservation] = {}
+        self._asked: dict[int, WitnessRequest] = {}
         """Open requests by exchange. A response after the end of its epoch is ignored without penalty."""
         self._served: dict[tuple[NodeId, int, type], int] = {}
         """Request counts by witness, epoch and kind."""
-        self._reading: dict[int, tuple[NodeId, int, list[Answerable]]] = {}
+        self._reading: dict[int, tuple[NodeId, int, list[ReplicaEvidence]]] = {}
         self._ref = 0
 
     # ------------------------------------------------------------------ time
@@ -210,13 +210,13 @@ class Witnessing:
         for node in at.registry.order:
             drawn = witnesses(network, at.seed, hour, node, at.registry.entities, at.registry.order)
             if self.me in drawn and len(self._targets) < TARGETS_MAX:
-                self._targets[node] = Watched(drawn.index(self.me))
-                out += [self._at(hour, self._rng.randint(*WHEN[turn]), "look", turn, node) for turn in range(LOOKS)]
+                self._targets[node] = WitnessObservation(drawn.index(self.me))
+                out += [self._at(hour, self._rng.randint(*WHEN[turn]), "look", turn, node) for turn in range(CHECKS)]
         return out
 
     def _checkpoint(self, hour: int) -> Checkpoint | None:
         """Return the current branch's checkpoint at the start of an epoch, or None if it is unknown."""
-        return at_hour(self._participant.next()[0], hour)
+        return checkpoint_at_epoch(self._participant.next()[0], hour)
 
     # ------------------------------------------------------------------ as a witness
 
@@ -227,7 +227,7 @@ class Witnessing:
 
     def _ask(self, node: NodeId, turn: int, question: ClaimAsked | SampleAsked | NextAsked | Stated) -> list[Out]:
         exchange = self._next_exchange()
-        self._asked[exchange] = Awaited(node, self._hour, turn, question)
+        self._asked[exchange] = WitnessRequest(node, self._hour, turn, question)
         return [Send(node, Channel.WITNESS, write_witness(question), exchange)]
 
     def on_failed(self, exchange: int) -> list[Out]:
@@ -307,7 +307,7 @@ class Witnessing:
             (receipt.root, receipt.size, receipt.holder) == (root, size, peer)
             and discrepancy(receipt, deposit, self._hour * law.params.hour_slots, longest) is None
             and entities.get(deposit.owner) != entities.get(peer, peer)
-            and all(shown(root, size, Segment(*_parts(segment))) for segment in one.segments)
+            and all(verify_segment(root, size, Segment(*_parts(segment))) for segment in one.segments)
             and verify(peer, one.signature, signable(receipt))
             and verify(deposit.owner, one.deposit_signature, signable(deposit))
         )
@@ -335,8 +335,8 @@ class Witnessing:
         seen, key = self._targets.pop(peer), self._key_of(self._hour)
         if seen.following is None or key is None:
             return []
-        work = Work(seen.storage, seen.shown // MB, PER_MILLE * seen.answered // LOOKS)
-        statement = state_work(key, self._participant.law.network, peer, self._hour, seen.following, work)
+        work = Work(seen.storage, seen.shown // MB, PER_MILLE * seen.answered // CHECKS)
+        statement = sign_statement(key, self._participant.law.network, peer, self._hour, seen.following, work)
         fact = Noted(Witnessed(peer, self._hour, work))
         return [fact, *self._ask(peer, LATER, Stated(self._hour, seen.place, statement))]
 

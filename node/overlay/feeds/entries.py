@@ -118,7 +118,7 @@ class LogBodies(NamedTuple):
 Chain: TypeAlias = tuple[LogItem, ...]
 """The stored entries of one author's log, ordered by seq and all from one generation."""
 
-Opener: TypeAlias = Callable[[bytes], Chain]
+EntryParser: TypeAlias = Callable[[bytes], Chain]
 """Parses a signed entry into a one-item chain without checking the signature. Raises MalformedError.
 
 The peer directory stores a one-item chain per author. If many nodes in one process share a memoised parser
@@ -126,7 +126,7 @@ The peer directory stores a one-item chain per author. If many nodes in one proc
 """
 
 
-def opener(network: Network) -> Opener:
+def entry_parser(network: Network) -> EntryParser:
     """Return the entry parser for a network."""
     prefix = domain(DOMAIN, network)
 
@@ -158,7 +158,7 @@ def check_form(entry: LogEntry) -> None:
         raise MalformedError(f"the entry is outside its log's window of {WINDOW}")
 
 
-def seal_entry(entry: LogEntry, keys: KeyPair, network: Network) -> bytes:
+def sign_entry(entry: LogEntry, keys: KeyPair, network: Network) -> bytes:
     """Sign and encode an entry. Raises MalformedError if it is invalid."""
     check_form(entry)
     body = pack(entry)
@@ -175,7 +175,7 @@ def signed_parts(item: LogItem) -> tuple[bytes, bytes]:
     return raw[-64:], raw[12 if raw[10] == 0x58 else 13 : -76]
 
 
-def written(item: LogItem) -> LogEntry:
+def decode_item(item: LogItem) -> LogEntry:
     """Decode an item's full entry, including its body."""
     return unpack(LogEntry, unpack(SignedEntry, item.raw).entry)
 
@@ -233,7 +233,7 @@ def bodies(chain: Chain, now: Millis) -> LogBodies:
     gapless = True
     expected = floor(chain) if chain else 0
     for item in chain:
-        entry = written(item)
+        entry = decode_item(item)
         if item.seq != expected or item.expiry <= now:
             gapless, parts = False, []
         expected = item.seq + 1

@@ -28,19 +28,19 @@ from node.overlay.feeds.entries import (
     LIFETIME,
     MARK,
     Chain,
+    EntryParser,
     LogItem,
     LogName,
-    Opener,
     bodies,
+    decode_item,
+    entry_parser,
     fork,
     merge,
-    opener,
     signed_parts,
-    written,
 )
-from node.overlay.feeds.kept_log import Shelf
-from node.overlay.feeds.own_log import Append, AppendRefused, Pen
-from node.overlay.feeds.stored_shelf import StoredShelf
+from node.overlay.feeds.log_set import LogSet
+from node.overlay.feeds.own_log import Append, AppendRefused, OwnLogWriter
+from node.overlay.feeds.stored_log_set import StoredLogSet
 from node.overlay.machine import (
     Action,
     Finished,
@@ -142,7 +142,7 @@ class SnapshotDue(NamedTuple):
     size: int
 
 
-class Checked(NamedTuple):
+class EntryCheck(NamedTuple):
     """The result of `check`, with the reason if it is not ACCEPT."""
 
     acceptance: Acceptance
@@ -176,7 +176,7 @@ class Logs:
         records: Records = (),
         restored: bool = False,
         first_epoch: int = 0,
-        open_entry: Opener | None = None,
+        open_entry: EntryParser | None = None,
         rows: RowAccess | None = None,
         has_room: Callable[[int], bool] = lambda _size: True,
     ) -> None:
@@ -185,10 +185,10 @@ class Logs:
         self._prefix = domain(DOMAIN, network)
         self._verify, self._admitted, self._keeps = verify, admitted, keeps
         self._limits = limits or LogsLimits()
-        self._open = open_entry or opener(network)
-        self.directory = Shelf()
-        self.index = Shelf() if rows is None else StoredShelf(rows, TABLE, self._open, network)
-        self._pen = Pen(me, keys, network, TABLE, first_epoch)
+        self._open = open_entry or entry_parser(network)
+        self.directory = LogSet()
+        self.index = LogSet() if rows is None else StoredLogSet(rows, TABLE, self._open, network)
+        self._pen = OwnLogWriter(me, keys, network, TABLE, first_epoch)
         self._forks: dict[tuple[LogName, NodeId], tuple[bytes, bytes]] = {}
         self._declined: dict[Digest, tuple[LogName, NodeId]] = {}
         self._changes: dict[NodeId, int] = {}
@@ -204,7 +204,7 @@ class Logs:
         for log in LogName:
             self._resumed += self._pen.resume(log, self.shelf(log).chain(me), restored=restored)
 
-    def shelf(self, log: LogName) -> Shelf:
+    def shelf(self, log: LogName) -> LogSet:
         """Return the stored logs of one kind, for reading only."""
         return self.directory if log is LogName.DIRECTORY else self.index
 
@@ -264,7 +264,7 @@ class Logs:
             case ReadDirectory(author):
                 chain = self.directory.chain(author)
                 live = chain and chain[0].expiry > now
-                return [Finished(call, written(chain[0]) if live else None)]
+                return [Finished(call, decode_item(chain[0]) if live else None)]
             case ReadLog(author, log):
                 return [Finished(call, bodies(self.shelf(log).chain(author), now))]
             case _:
@@ -293,12 +293,12 @@ class Logs:
 
     # Admission
 
-    def check(self, now: Millis, data: bytes) -> Checked:
+    def check(self, now: Millis, data: bytes) -> EntryCheck:
         """Validate a signed entry without side effects. The signature is checked last, and only if it matters."""
         try:
             alone = self._open(data)
         except MalformedError as error:
-            return Checked(Acceptance.REJECT, (), f"malformed entry: {error}")
+            return EntryCheck(Acceptance.REJECT, (), f"malformed entry: {error}")
         item = alone[0]
         log, author = item.log, item.author
         shelf = self.shelf(log)
@@ -306,25 +306,25 @@ class Logs:
         acceptance, reason = Acceptance.ACCEPT, ""
         if merge(held, alone) is held:
             if (log, author) in self._forks or fork(held, item) is None:
-                return Checked(Acceptance.IGNORE, alone, "known or replaced")
+                return EntryCheck(Acceptance.IGNORE, alone, "known or replaced")
             acceptance, reason = Acceptance.IGNORE, _FORKS
         if item.expiry <= now - now % self._limits.sweep_ms:
-            return Checked(Acceptance.IGNORE, alone, "expired")
+            return EntryCheck(Acceptance.IGNORE, alone, "expired")
         if item.expiry > now + LIFETIME + self._limits.slack_ms:
-            return Checked(Acceptance.REJECT, alone, "the expiry is too far in the future")
+            return EntryCheck(Acceptance.REJECT, alone, "the expiry is too far in the future")
         if author != self.me:
             if not self._admitted(author):
-                return Checked(Acceptance.IGNORE, alone, _UNADMITTED)
+                return EntryCheck(Acceptance.IGNORE, alone, _UNADMITTED)
             if log is LogName.INDEX and not self._keeps(author):
-                return Checked(Acceptance.IGNORE, alone, _UNWANTED)
+                return EntryCheck(Acceptance.IGNORE, alone, _UNWANTED)
             if self._full(log, held):
-                return Checked(Acceptance.IGNORE, alone, _FULL)
+                return EntryCheck(Acceptance.IGNORE, alone, _FULL)
         signature, body = signed_parts(item)
         if not self._verify(author, signature, self._prefix + body):
-            return Checked(Acceptance.REJECT, alone, "the entry's signature is invalid")
-        return Checked(acceptance, alone, reason)
+            return EntryCheck(Acceptance.REJECT, alone, "the entry's signature is invalid")
+        return EntryCheck(acceptance, alone, reason)
 
-    def admit(self, peer: NodeId, checked: Checked) -> list[Out]:
+    def admit(self, peer: NodeId, checked: EntryCheck) -> list[Out]:
         """Store an entry that passed `check`. Entries that were checked together still take effect in order."""
         if checked.acceptance is not Acceptance.ACCEPT and checked.reason is not _FORKS:
             return self._decline(peer, checked.chain[0]) if checked.reason is _UNADMITTED else []
@@ -371,7 +371,7 @@ class Logs:
         fact = Forked(item.author, item.log, rival.raw, item.raw)
         return [Persist(TABLE, ("fork", int(item.log), item.author), proof), Noted(fact)]
 
-    def _take(self, shelf: Shelf, held: Chain, alone: Chain) -> list[Out]:
+    def _take(self, shelf: LogSet, held: Chain, alone: Chain) -> list[Out]:
         merged = merge(held, alone)
         if merged is held:
             return []
@@ -400,7 +400,11 @@ class Logs:
         earliest = _NEVER
         for log in LogName:
             shelf = self.shelf(log)
-            strangers = [one for one in shelf.authors if one != self.me and not self._admitted(one)] if revising else []
+            strangers = (
+                [author for author in shelf.authors if author != self.me and not self._admitted(author)]
+                if revising
+                else []
+            )
             for author in strangers:
                 out += self._forget(shelf, log, author, _NEVER)
             soonest = shelf.earliest_expiries()
@@ -413,7 +417,7 @@ class Logs:
         self._sweep_at = 0
         return out if earliest == _NEVER else out + self._schedule(earliest)
 
-    def _forget(self, shelf: Shelf, log: LogName, author: NodeId, tick: int) -> list[Out]:
+    def _forget(self, shelf: LogSet, log: LogName, author: NodeId, tick: int) -> list[Out]:
         chain = shelf.chain(author)
         left = tuple(item for item in chain if item.expiry > tick)
         shelf.put(left, author)

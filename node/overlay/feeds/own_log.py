@@ -24,7 +24,7 @@ from node.overlay.feeds.entries import (
     LogName,
     entry_digest,
     floor,
-    seal_entry,
+    sign_entry,
 )
 from node.overlay.machine import Persist
 
@@ -59,7 +59,7 @@ class Position(NamedTuple):
 START: Final = Position(0, 0, Digest(bytes(32)), Millis(0))
 
 
-class Pen:
+class OwnLogWriter:
     """The writer for one node's own logs."""
 
     def __init__(self, me: NodeId, keys: KeyPair, network: Network, table: str, first_epoch: int = 0) -> None:
@@ -130,7 +130,7 @@ class Pen:
             elif order.snapshot and (rest == 0 or own.seq >= base + WINDOW):
                 claim = own.seq - part  # in the last part if possible, so every node has the old log or the new
             entry = LogEntry(self._me, log, own.epoch, own.seq, claim, part, rest, own.previous, order.expiry, body)
-            data = seal_entry(entry, self._keys, self._network)
+            data = sign_entry(entry, self._keys, self._network)
             own = Position(own.epoch, own.seq + 1, entry_digest(self._network, data), order.expiry)
             entries.append(data)
         return entries, own

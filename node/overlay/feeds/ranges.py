@@ -9,7 +9,7 @@ from itertools import pairwise
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from node.overlay.feeds.entries import MARK, LogItem, LogName
-from node.overlay.feeds.kept_log import Shelf
+from node.overlay.feeds.log_set import LogSet
 from node.overlay.feeds.logs import Logs
 from node.overlay.feeds.reconcile_frames import (
     CUTS_MAX,
@@ -19,8 +19,8 @@ from node.overlay.feeds.reconcile_frames import (
     Cuts,
     FetchEntries,
     GiveEntries,
+    RangeDifferences,
     Span,
-    TellRanges,
 )
 
 _SCAN = 1024
@@ -46,7 +46,7 @@ def covers(span: Span, item: LogItem) -> bool:
     return item.log is span.log and span.low <= item.author and (span.high is None or item.author < span.high)
 
 
-def ask(logs: Logs, spans: list[Span]) -> AskRanges:
+def build_range_request(logs: Logs, spans: list[Span]) -> AskRanges:
     """Build a request with our fingerprints for the sorted `spans`."""
     marks: list[bytes] = []
     for span in spans:
@@ -55,7 +55,7 @@ def ask(logs: Logs, spans: list[Span]) -> AskRanges:
     return AskRanges(tuple(spans), tuple(marks))
 
 
-def tell(logs: Logs, spans: tuple[Span, ...], marks: tuple[bytes, ...], leaf: int) -> TellRanges:
+def compare_ranges(logs: Logs, spans: tuple[Span, ...], marks: tuple[bytes, ...], leaf: int) -> RangeDifferences:
     """Build the response listing the spans that differ, splitting directory spans with more than `leaf` authors.
 
     Indexes are compared individually, because nodes store different ones. An index not stored here is not a difference.
@@ -76,7 +76,7 @@ def tell(logs: Logs, spans: tuple[Span, ...], marks: tuple[bytes, ...], leaf: in
         edges = list(pairwise(places))
         counts = tuple(above - below for below, above in edges)
         parts.append((at, Cuts(bounds, counts, tuple(shelf.fingerprint(*edge) for edge in edges))))
-    return TellRanges(tuple(parts))
+    return RangeDifferences(tuple(parts))
 
 
 def pieces(spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> list[tuple[Span, int, bytes]]:
@@ -98,7 +98,7 @@ def pieces(spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> list
     return found
 
 
-def finer(shelf: Shelf, span: Span, start: int, end: int) -> list[Span]:
+def split_span(shelf: LogSet, span: Span, start: int, end: int) -> list[Span]:
     """Split a span, which covers indexes `start` to `end`, into at most 16 parts with equal numbers of authors."""
     places = _places(start, end)
     bounds = [_between(shelf.authors[place - 1], shelf.authors[place]) for place in places[1:-1]]
@@ -106,7 +106,7 @@ def finer(shelf: Shelf, span: Span, start: int, end: int) -> list[Span]:
     return [Span(span.log, low, high) for low, high in edges]
 
 
-def give(logs: Logs, spans: tuple[Span, ...], haves: tuple[bytes, ...], size: int) -> GiveEntries:
+def select_entries(logs: Logs, spans: tuple[Span, ...], haves: tuple[bytes, ...], size: int) -> GiveEntries:
     """Return the entries that the requester is missing, up to `size` bytes and one frame, and flag those we need."""
     size = min(size, ENTRIES_BYTES_MAX)
     entries: list[bytes] = []
@@ -127,11 +127,11 @@ def give(logs: Logs, spans: tuple[Span, ...], haves: tuple[bytes, ...], size: in
             entries.append(item.raw)
             size -= len(item.raw)
         reached.append(stop)
-        lacks.append(_lacked(logs, span, marks))
+        lacks.append(_missing_bitmap(logs, span, marks))
     return GiveEntries(tuple(reached), tuple(lacks), tuple(entries))
 
 
-def left_over(fetch: FetchEntries, given: GiveEntries) -> tuple[list[Span], bool]:
+def remaining_spans(fetch: FetchEntries, given: GiveEntries) -> tuple[list[Span], bool]:
     """Return the spans still to fetch after a response, and whether the response made progress."""
     if len(given.reached) != len(fetch.spans):
         raise MalformedError("the response is for other ranges")
@@ -172,7 +172,7 @@ def _keeps(logs: Logs, span: Span) -> bool:
     return logs.is_wanted(span.log, NodeId(span.low))
 
 
-def _lacked(logs: Logs, span: Span, marks: list[bytes]) -> bytes:
+def _missing_bitmap(logs: Logs, span: Span, marks: list[bytes]) -> bytes:
     if not marks:
         return b""
     shelf = logs.shelf(span.log)

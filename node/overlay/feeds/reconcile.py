@@ -34,8 +34,20 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.reasons import Acceptance
 from node.overlay.feeds.entries import MARK, LogItem, find
-from node.overlay.feeds.logs import Checked, Learned, Logs, Out
-from node.overlay.feeds.ranges import WHOLE, ask, covers, finer, give, left_over, order, owners, pieces, point, tell
+from node.overlay.feeds.logs import EntryCheck, Learned, Logs, Out
+from node.overlay.feeds.ranges import (
+    WHOLE,
+    build_range_request,
+    compare_ranges,
+    covers,
+    order,
+    owners,
+    pieces,
+    point,
+    remaining_spans,
+    select_entries,
+    split_span,
+)
 from node.overlay.feeds.reconcile_frames import (
     ENTRIES_BYTES_MAX,
     ENTRIES_MAX,
@@ -47,8 +59,8 @@ from node.overlay.feeds.reconcile_frames import (
     GiveEntries,
     Message,
     PushEntries,
+    RangeDifferences,
     Span,
-    TellRanges,
     TookEntries,
     read_frame,
     write_frame,
@@ -59,7 +71,7 @@ if TYPE_CHECKING:
     from random import Random
 
 ROUND: TimerKey = ("reconcile", "round")
-EQUAL: Final = write_frame(TellRanges(()))
+EQUAL: Final = write_frame(RangeDifferences(()))
 _MINUTE: Final = 60_000
 
 
@@ -134,7 +146,7 @@ class _Partner:
     bytes: int = 0
 
 
-class Reconcile:
+class Reconciler:
     """One node's anti-entropy protocol for its logs."""
 
     def __init__(
@@ -249,7 +261,7 @@ class Reconcile:
             frame = self._opening_frame()
             partner.visited = self._round
         else:
-            frame = write_frame(ask(self._logs, [point(owner)]))
+            frame = write_frame(build_range_request(self._logs, [point(owner)]))
         spans = WHOLE if owner is None else (point(owner),)
         limits = self._limits
         deadline, ends = Millis(now + limits.wait_ms), Millis(now + limits.repair_ms)
@@ -280,7 +292,7 @@ class Reconcile:
         out: list[Out] = []
         if frame != EQUAL or not isinstance(repair.asked, AskRanges):
             match repair.asked, read_frame(frame):
-                case AskRanges(spans, _), TellRanges(parts):
+                case AskRanges(spans, _), RangeDifferences(parts):
                     self._refine(repair, spans, parts)
                 case FetchEntries() as fetch, GiveEntries() as given:
                     out = self._receive(now, peer, repair, fetch, given)
@@ -314,7 +326,7 @@ class Reconcile:
         if not repair.asks:
             return None
         spans, repair.asks = repair.asks[-RANGES_MAX:], repair.asks[:-RANGES_MAX]
-        return ask(self._logs, sorted(spans, key=order))
+        return build_range_request(self._logs, sorted(spans, key=order))
 
     def _owners(self) -> list[Span]:
         page, self._owner = owners(self._logs, self._owner, self._limits.owners)
@@ -331,7 +343,7 @@ class Reconcile:
             if shelf.fingerprint(start, end) == mark:
                 continue
             few = end - start <= self._limits.leaf or (count <= self._limits.leaf and end - start <= HAVES_MAX)
-            spans_next = [span] if few else finer(shelf, span, start, end)
+            spans_next = [span] if few else split_span(shelf, span, start, end)
             queue = repair.fetches if few else repair.asks
             room = self._limits.pending - len(queue)
             queue += spans_next[: max(room, 0)]
@@ -367,13 +379,13 @@ class Reconcile:
         self, now: Millis, peer: NodeId, repair: _Repair, fetch: FetchEntries, given: GiveEntries
     ) -> list[Out]:
         """Store the entries in a response. Nothing changes unless the whole response matches the request."""
-        rest, advanced = left_over(fetch, given)
+        rest, advanced = remaining_spans(fetch, given)
         checked = self._check_all(now, given.entries)
         for one in checked:
             if not any(covers(span, one.chain[0]) for span in fetch.spans):
                 raise MalformedError("an entry that was not requested")
         out = self._admit_all(peer, checked)
-        learned = _learned(out)
+        learned = _count_learned(out)
         repair.learned += learned
         if rest and (learned or (advanced and given.entries)):
             repair.fetches += rest
@@ -402,9 +414,9 @@ class Reconcile:
         if frame != self._opening_frame():
             match read_frame(frame):
                 case AskRanges(spans, marks):
-                    answer = write_frame(tell(self._logs, spans, marks, self._limits.leaf))
+                    answer = write_frame(compare_ranges(self._logs, spans, marks, self._limits.leaf))
                 case FetchEntries(spans, haves):
-                    given = give(self._logs, spans, haves, self._limits.bytes - size)
+                    given = select_entries(self._logs, spans, haves, self._limits.bytes - size)
                     answer = write_frame(given)
                     size += sum(map(len, given.entries))
                 case PushEntries(entries):
@@ -412,14 +424,14 @@ class Reconcile:
                     if size > self._limits.bytes:
                         raise MalformedError(f"more than {self._limits.bytes} bytes of entries in a minute")
                     out = self._admit_all(peer, self._check_all(now, entries))
-                    answer = write_frame(TookEntries(_learned(out)))
+                    answer = write_frame(TookEntries(_count_learned(out)))
                 case _:
                     raise MalformedError("a response where a request was expected")
         partner.minute, partner.requests, partner.bytes = minute, requests + 1, size
         out.append(Send(peer, Channel.LOGS, answer, exchange))
         return out
 
-    def _check_all(self, now: Millis, entries: tuple[bytes, ...]) -> list[Checked]:
+    def _check_all(self, now: Millis, entries: tuple[bytes, ...]) -> list[EntryCheck]:
         """Validate a frame's entries. One invalid entry invalidates the whole frame."""
         checked = [self._logs.check(now, entry) for entry in entries]
         for one in checked:
@@ -427,12 +439,12 @@ class Reconcile:
                 raise MalformedError(one.reason)
         return checked
 
-    def _admit_all(self, peer: NodeId, checked: list[Checked]) -> list[Out]:
+    def _admit_all(self, peer: NodeId, checked: list[EntryCheck]) -> list[Out]:
         out: list[Out] = []
         for one in checked:
             out += self._logs.admit(peer, one)
         return out
 
 
-def _learned(out: list[Out]) -> int:
+def _count_learned(out: list[Out]) -> int:
     return sum([isinstance(action, Noted) and isinstance(action.fact, Learned) for action in out])

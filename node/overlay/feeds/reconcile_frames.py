@@ -61,7 +61,7 @@ class Cuts(NamedTuple):
     marks: tuple[bytes, ...]
 
 
-class TellRanges(NamedTuple):
+class RangeDifferences(NamedTuple):
     """The spans that differ: their indexes in the request, and their splits."""
 
     parts: tuple[tuple[int, Cuts], ...]
@@ -95,7 +95,7 @@ class TookEntries(NamedTuple):
     taken: int
 
 
-Message: TypeAlias = AskRanges | TellRanges | FetchEntries | GiveEntries | PushEntries | TookEntries
+Message: TypeAlias = AskRanges | RangeDifferences | FetchEntries | GiveEntries | PushEntries | TookEntries
 
 
 def write_frame(message: Message) -> bytes:
@@ -104,7 +104,7 @@ def write_frame(message: Message) -> bytes:
     match message:
         case AskRanges(spans, marks):
             body = [0, [[*span, held] for span, held in zip(spans, marks, strict=True)]]
-        case TellRanges(parts):
+        case RangeDifferences(parts):
             body = [1, [[at, list(cuts.bounds), list(cuts.counts), b"".join(cuts.marks)] for at, cuts in parts]]
         case FetchEntries(spans, haves):
             body = [2, [[*span, held] for span, held in zip(spans, haves, strict=True)]]
@@ -159,7 +159,7 @@ def _read_ask(fields: list[Value]) -> Message:
     return AskRanges(spans, marks)
 
 
-def _read_tell(fields: list[Value]) -> Message:
+def _read_differences(fields: list[Value]) -> Message:
     parts: list[tuple[int, Cuts]] = []
     for item in _items(_only(fields), RANGES_MAX):
         match item:
@@ -169,7 +169,7 @@ def _read_tell(fields: list[Value]) -> Message:
                 raise MalformedError("invalid split of a span")
     if any(before[0] >= after[0] for before, after in pairwise(parts)):
         raise MalformedError("parts out of order")
-    return TellRanges(tuple(parts))
+    return RangeDifferences(tuple(parts))
 
 
 def _read_cuts(bounds: list[Value], counts: list[Value], marks: bytes) -> Cuts:
@@ -247,7 +247,7 @@ def _number(value: Value, most: int) -> int:
 _LOGS: Final = {int(log): log for log in LogName}
 _READERS: Final[tuple[Callable[[list[Value]], Message], ...]] = (
     _read_ask,
-    _read_tell,
+    _read_differences,
     _read_fetch,
     _read_give,
     _read_push,

@@ -18,7 +18,7 @@ from typing import Final
 from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.queries import ADDRESSES_MAX, put_message
 from node.overlay.kademlia.routing import Table, point
-from node.overlay.kademlia.stored_values import Provisions, Stowed, Values
+from node.overlay.kademlia.stored_values import ProviderRecords, Values, ValueStoreResult
 from node.overlay.wire import KadMessage, KadPeer, KadRecord, KadType, encode_kad, peer_id
 
 PING_FRAME: Final = encode_kad(KadMessage(KadType.PING))
@@ -27,7 +27,7 @@ _TYPE_BYTES: Final = len(PING_FRAME)  # the length of the field that starts ever
 
 
 @lru_cache(maxsize=1 << 14)
-def _spelled(node: NodeId, addresses: tuple[bytes, ...]) -> bytes:
+def _encode_contact(node: NodeId, addresses: tuple[bytes, ...]) -> bytes:
     """Return the encoded "closer peers" field for a node."""
     named = KadPeer(peer_id(node), addresses[:ADDRESSES_MAX])
     return encode_kad(KadMessage(KadType.PING, closer=(named,)))[_TYPE_BYTES:]
@@ -71,7 +71,7 @@ class Quota:
             self._spent = {other: spent for other, spent in self._spent.items() if spent > now}
 
 
-class Answers:
+class DhtServer:
     """The DHT's request handlers. `provided` holds the keys that this node provides."""
 
     def __init__(
@@ -79,7 +79,7 @@ class Answers:
         me: NodeId,
         table: Table,
         values: Values,
-        provisions: Provisions,
+        provisions: ProviderRecords,
         provided: Mapping[bytes, None],
         locate: Callable[[NodeId], Sequence[bytes]],
         k: int,
@@ -125,7 +125,7 @@ class Answers:
         value = self._values.validate(now, asked.key, record.value)
         if value is None:
             return "a value that no validator accepts"
-        if self._values.put(now, asked.key, value, peer) is Stowed.FULL:
+        if self._values.put(now, asked.key, value, peer) is ValueStoreResult.FULL:
             return "no space for another value from this peer"
         held = self._values.get(now, asked.key)
         return encode_kad(put_message(asked.key, value if held is None else held))
@@ -158,5 +158,5 @@ class Answers:
         else:
             del nodes[self._k :]
         return b"".join(
-            [_spelled(node, where if type(where := locate(node)) is tuple else tuple(where)) for node in nodes]
+            [_encode_contact(node, where if type(where := locate(node)) is tuple else tuple(where)) for node in nodes]
         )

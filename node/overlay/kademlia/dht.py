@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
-from node.overlay.kademlia.answers import PING_FRAME, Answers, Quota, QuotaLimits
+from node.overlay.kademlia.answers import PING_FRAME, DhtServer, Quota, QuotaLimits
 from node.overlay.kademlia.lookup import Lookup, LookupLimits
-from node.overlay.kademlia.published import Ours, OursLimits
+from node.overlay.kademlia.published import PublishedRecords, PublishLimits
 from node.overlay.kademlia.queries import (
     Bootstrap,
     Declined,
-    Errand,
+    DhtCall,
     FindNode,
     FindProviders,
     GetValue,
@@ -42,8 +42,15 @@ from node.overlay.kademlia.queries import (
     provide_message,
     put_message,
 )
-from node.overlay.kademlia.routing import RoutingLimits, Strangers, Table, place, point
-from node.overlay.kademlia.stored_values import Judged, Provisions, StoredLimits, Stowed, Validator, Values
+from node.overlay.kademlia.routing import RoutingLimits, Table, UnknownPeers, place, point
+from node.overlay.kademlia.stored_values import (
+    ProviderRecords,
+    StoredLimits,
+    ValidatedValue,
+    Validator,
+    Values,
+    ValueStoreResult,
+)
 from node.overlay.machine import Action, Channel, Finished, Noted, Persist, Rejected, Send, SetTimer, TimerKey
 from node.overlay.wire import KAD_LIMITS, KadMessage, KadRecord, KadType, decode_kad, encode_kad, peer_id
 
@@ -73,7 +80,7 @@ class DhtLimits:
     lookup: LookupLimits = field(default_factory=LookupLimits)
     stored: StoredLimits = field(default_factory=StoredLimits)
     quota: QuotaLimits = field(default_factory=QuotaLimits)
-    ours: OursLimits = field(default_factory=OursLimits)
+    ours: PublishLimits = field(default_factory=PublishLimits)
     timeout_ms: int = 20_000  # per exchange; covers a circuit and a round trip in 99 % of cases
     calls: int = 32  # concurrent host commands, each with tens of open exchanges
     seeds: int = 64  # peers taken from one Bootstrap
@@ -89,7 +96,7 @@ class _Question(NamedTuple):
     peer: NodeId
     kind: KadType
     key: bytes
-    call: Errand | None
+    call: DhtCall | None
     sent: Millis
 
 
@@ -115,15 +122,15 @@ class Dht:
         self._seeds = tuple(seeds)
         self.table = Table(me, limits.routing)
         self._values = Values(validators, limits.stored)
-        self._provisions = Provisions(limits.stored)
-        self._ours = Ours(rng, limits.ours, kept)
+        self._provisions = ProviderRecords(limits.stored)
+        self._ours = PublishedRecords(rng, limits.ours, kept)
         self._open: dict[int, _Question] = {}  # by exchange, oldest first
-        self._calls: dict[Errand, None] = {}
+        self._calls: dict[DhtCall, None] = {}
         self._routines: dict[tuple[str, bytes], Order] = {}  # maintenance tasks, run one at a time
-        self._strangers = Strangers(self.table, limits.routing)
+        self._strangers = UnknownPeers(self.table, limits.routing)
         self._up: dict[NodeId, None] = {}
         self._quota = Quota(limits.quota)
-        self._answers = Answers(
+        self._answers = DhtServer(
             me, self.table, self._values, self._provisions, self._ours.provided, locate, limits.lookup.k
         )
         self._armed: Millis | None = None  # when the sweep is due
@@ -248,7 +255,7 @@ class Dht:
             self._finish_if_stored(now, call, actions)
         return actions
 
-    def _validate_record(self, now: Millis, waiting: _Question, record: KadRecord) -> Judged | None:
+    def _validate_record(self, now: Millis, waiting: _Question, record: KadRecord) -> ValidatedValue | None:
         """Return a response's value if it is valid. Twenty peers return the same value, so it is validated only
         once.
         """
@@ -258,7 +265,7 @@ class Dht:
                     return known if record.key == waiting.key else None
         return self._values.validate(now, waiting.key, record.value) if record.key == waiting.key else None
 
-    def _take(self, call: Errand, peer: NodeId, message: KadMessage, value: Judged | None) -> None:
+    def _take(self, call: DhtCall, peer: NodeId, message: KadMessage, value: ValidatedValue | None) -> None:
         call.lookup.on_response(peer, call.learn(message.closer))
         match call.order:
             case GetValue():
@@ -313,7 +320,7 @@ class Dht:
 
     # ---- sending requests ----
 
-    def _send(self, now: Millis, peer: NodeId, asked: KadMessage, frame: bytes, call: Errand | None) -> Send:
+    def _send(self, now: Millis, peer: NodeId, asked: KadMessage, frame: bytes, call: DhtCall | None) -> Send:
         exchange = self._next_exchange()
         self._open[exchange] = _Question(peer, asked.type, asked.key, call, now)
         return Send(peer, Channel.DHT, frame, exchange)
@@ -334,14 +341,14 @@ class Dht:
         order: Order,
         key: bytes,
         seeds: Sequence[NodeId] = (),
-        value: Judged | None = None,
+        value: ValidatedValue | None = None,
     ) -> list[Action]:
         kind, routine, asks = _KINDS[type(order)]
         target = point(key)
         self.table.touch(now, target)
         seeds = seeds or self.table.closest(target, self._limits.lookup.k) or self._seeds
         lookup = Lookup(now, target, seeds[: self._limits.seeds], self._me, self._limits.lookup)
-        begun = Errand(now, call, order, kind if call is not None else routine, key, asks, lookup)
+        begun = DhtCall(now, call, order, kind if call is not None else routine, key, asks, lookup)
         begun.value = value
         self._calls[begun] = None
         if asks is KadType.GET_VALUE and (held := self._values.get(now, key)) is not None:
@@ -350,7 +357,7 @@ class Dht:
         self._ask(now, begun, actions)
         return actions
 
-    def _ask(self, now: Millis, call: Errand, actions: list[Action]) -> None:
+    def _ask(self, now: Millis, call: DhtCall, actions: list[Action]) -> None:
         """Send the requests that are due, or continue to the next stage if the lookup has finished."""
         lookup = call.lookup
         asked = KadMessage(call.request, call.key)
@@ -364,7 +371,7 @@ class Dht:
         else:
             self._arm(lookup.wake(), actions)
 
-    def _on_lookup_done(self, now: Millis, call: Errand, actions: list[Action]) -> None:
+    def _on_lookup_done(self, now: Millis, call: DhtCall, actions: list[Action]) -> None:
         """Complete a call using the peers that its lookup found."""
         nearest = call.lookup.nearest()
         effort = call.effort(now)
@@ -389,7 +396,7 @@ class Dht:
                 self._refresh_stale(now)
                 self._finish(now, call, TableFilled(len(self.table), effort), bool(nearest), actions)
 
-    def _repair(self, now: Millis, call: Errand, actions: list[Action]) -> ValueFound:
+    def _repair(self, now: Millis, call: DhtCall, actions: list[Action]) -> ValueFound:
         """Send the newest value to a bounded number of the peers that returned an older one."""
         best = call.best()
         if best is None:
@@ -405,14 +412,16 @@ class Dht:
                 self._arm(Millis(now + self._limits.timeout_ms), actions)
         return call.value_found(now, len(outdated))
 
-    def _store_on_nearest(self, now: Millis, call: Errand, value: Judged, nearest: list[NodeId], actions: list[Action]) -> None:
+    def _store_on_nearest(
+        self, now: Millis, call: DhtCall, value: ValidatedValue, nearest: list[NodeId], actions: list[Action]
+    ) -> None:
         """Store a value on the k nearest nodes, including this one if it is among them."""
         target = point(call.key)
         k = self._limits.lookup.k
         if len(nearest) < k or place(self._me) ^ target < place(nearest[-1]) ^ target:
             kept = self._values.put(now, call.key, value, self._me)
-            call.stored += kept is Stowed.YES
-            call.newer = self._values.get(now, call.key) if kept is Stowed.OLDER else None
+            call.stored += kept is ValueStoreResult.YES
+            call.newer = self._values.get(now, call.key) if kept is ValueStoreResult.OLDER else None
             call.told += 1
         message = put_message(call.key, value)
         frame = encode_kad(message)
@@ -426,11 +435,11 @@ class Dht:
             self._arm(Millis(now + self._limits.timeout_ms), actions)
         self._finish_if_stored(now, call, actions)
 
-    def _finish_if_stored(self, now: Millis, call: Errand, actions: list[Action]) -> None:
+    def _finish_if_stored(self, now: Millis, call: DhtCall, actions: list[Action]) -> None:
         if not call.pending:
             self._finish(now, call, call.value_put(now), call.stored > 0, actions)
 
-    def _finish(self, now: Millis, call: Errand, result: object, ok: bool, actions: list[Action]) -> None:
+    def _finish(self, now: Millis, call: DhtCall, result: object, ok: bool, actions: list[Action]) -> None:
         del self._calls[call]
         lookup = call.lookup
         actions.append(Noted(LookedUp(call.routine, call.key, ok, lookup.hops(), lookup.queries, now - call.started)))

@@ -24,7 +24,7 @@ _HOUR_MS: Final = 3_600_000
 
 
 @dataclass(frozen=True, slots=True)
-class OursLimits:
+class PublishLimits:
     """Limits and intervals for publishing. Values take at most 1,024 × 16 KiB, or 16 MiB."""
 
     entries: int = 1_024  # of each kind
@@ -32,10 +32,10 @@ class OursLimits:
     start_ms: int = 600_000  # everything is republished within this time after startup
 
 
-class Ours:
+class PublishedRecords:
     """A node's own values and provider records, by key."""
 
-    def __init__(self, rng: "random.Random", limits: OursLimits, kept: Iterable[Persist]) -> None:
+    def __init__(self, rng: "random.Random", limits: PublishLimits, kept: Iterable[Persist]) -> None:
         self._rng = rng
         self._limits = limits
         self._values: dict[bytes, bytes] = {}

@@ -13,7 +13,7 @@ from typing import NamedTuple, TypeAlias
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.lookup import Lookup
-from node.overlay.kademlia.stored_values import Judged
+from node.overlay.kademlia.stored_values import ValidatedValue
 from node.overlay.wire import KadMessage, KadPeer, KadRecord, KadType, encode_kad, node_id, peer_id
 
 ADDRESSES_MAX = 4
@@ -163,7 +163,7 @@ class Located(NamedTuple):
     addresses: tuple[bytes, ...]
 
 
-class Errand:
+class DhtCall:
     """A call in progress: its lookup and the results collected so far."""
 
     __slots__ = (
@@ -183,11 +183,11 @@ class Errand:
         self.lookup = lookup
         self.started = now
         self.addresses: dict[NodeId, tuple[bytes, ...]] = {}  # addresses of referred peers
-        self.held: dict[NodeId, Judged] = {}  # the value that each peer returned
+        self.held: dict[NodeId, ValidatedValue] = {}  # the value that each peer returned
         self.providers: dict[NodeId, tuple[bytes, ...]] = {}
-        self.value: Judged | None = None  # the value to store
-        self.shown: Judged | None = None  # the value in the latest response
-        self.newer: Judged | None = None
+        self.value: ValidatedValue | None = None  # the value to store
+        self.shown: ValidatedValue | None = None  # the value in the latest response
+        self.newer: ValidatedValue | None = None
         self.pending: dict[int, None] | None = None  # open exchanges of the second stage
         self.stored = 0
         self.told = 0
@@ -211,7 +211,7 @@ class Errand:
                     self.addresses[node] = (known + tuple(fresh))[:ADDRESSES_MAX]
         return nodes
 
-    def best(self) -> Judged | None:
+    def best(self) -> ValidatedValue | None:
         """Return the newest value received."""
         return max(self.held.values(), default=None)
 
@@ -240,7 +240,7 @@ def _node_of(peer: bytes) -> NodeId | None:
         return None
 
 
-def put_message(key: bytes, value: Judged) -> KadMessage:
+def put_message(key: bytes, value: ValidatedValue) -> KadMessage:
     """Build a request to store a value. A peer that stores it responds with the same bytes."""
     return KadMessage(KadType.PUT_VALUE, key, KadRecord(key, value.value))
 

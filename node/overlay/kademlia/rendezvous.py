@@ -16,9 +16,9 @@ from node.overlay.kademlia.queries import GetValue, PutValue, ValueFound
 from node.overlay.kademlia.values import NamedValue, SignedValue, key_of, write
 
 LIFE_MS: Final = 3_600_000
-LOOK_MS: Final = 15_000
+REPUBLISH_CHECK_MS: Final = 15_000
 """How often a host checks whether it must republish."""
-SOUGHT_MS: Final = 30_000
+LOOKUP_INTERVAL_MS: Final = 30_000
 """The minimum time between a guest node's lookups. The viewer retries every second."""
 
 
@@ -31,13 +31,15 @@ class MeetingPlace:
     """The binary multiaddrs of the host's node."""
 
 
-def _named(session: SessionId) -> bytes:
+def _value_name(session: SessionId) -> bytes:
     return b"session" + session
 
 
-def told(keys: KeyPair, network: Network, session: SessionId, addresses: Sequence[bytes], now: Millis) -> PutValue:
+def publish_command(
+    keys: KeyPair, network: Network, session: SessionId, addresses: Sequence[bytes], now: Millis
+) -> PutValue:
     """Return the command that publishes a host's addresses for a session."""
-    name, body = _named(session), pack(MeetingPlace(tuple(addresses)))
+    name, body = _value_name(session), pack(MeetingPlace(tuple(addresses)))
     host = NodeId(keys.public)
     value = NamedValue(host, name, now, Millis(now + LIFE_MS), body)
     return PutValue(key_of(host, name), write(keys, network, value))
@@ -48,12 +50,12 @@ def is_due(said: tuple[Sequence[bytes], Millis] | None, addresses: Sequence[byte
     return said is None or said[0] != addresses or now - said[1] >= LIFE_MS // 2
 
 
-def sought(host: NodeId, session: SessionId) -> GetValue:
+def lookup_command(host: NodeId, session: SessionId) -> GetValue:
     """Return the command that looks up a session's host."""
-    return GetValue(key_of(host, _named(session)))
+    return GetValue(key_of(host, _value_name(session)))
 
 
-def found(answer: object) -> Sequence[bytes]:
+def addresses_in(answer: object) -> Sequence[bytes]:
     """Return the addresses in a lookup result, or () if there are none. The DHT has verified the signature."""
     if isinstance(answer, ValueFound) and answer.value is not None:
         try:

@@ -227,7 +227,7 @@ class Table:
         self._filled |= 1 << (index - 1)
 
 
-class Strangers:
+class UnknownPeers:
     """Unknown peers that contacted us and become contacts if they answer a ping. A flood of them is ignored."""
 
     def __init__(self, table: Table, limits: RoutingLimits) -> None:

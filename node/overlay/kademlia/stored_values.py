@@ -51,7 +51,7 @@ class StoredLimits:
     addresses: int = 4  # addresses kept per provider
 
 
-class Stowed(Enum):
+class ValueStoreResult(Enum):
     """The outcome of storing a value."""
 
     YES = "kept"
@@ -59,7 +59,7 @@ class Stowed(Enum):
     FULL = "no room for it"
 
 
-class Judged(NamedTuple):
+class ValidatedValue(NamedTuple):
     """A validated value and its freshness. Of two, the greater is kept."""
 
     freshness: Freshness
@@ -67,7 +67,7 @@ class Judged(NamedTuple):
 
 
 class _Held(NamedTuple):
-    best: Judged
+    best: ValidatedValue
     until: Millis
     sender: NodeId  # the peer that first stored the key
 
@@ -85,31 +85,31 @@ class Values:
     def __len__(self) -> int:
         return len(self._held)
 
-    def validate(self, now: Millis, key: bytes, value: bytes) -> Judged | None:
+    def validate(self, now: Millis, key: bytes, value: bytes) -> ValidatedValue | None:
         """Validate a value. Return None if it is too long, expired, in an unknown namespace or rejected."""
         if len(value) > self._limits.value_bytes or not key.startswith(b"/"):
             return None
         validator = self._validators.get(key[1:].partition(b"/")[0].decode("ascii", "replace"))
         freshness = validator(key, value, now) if validator is not None else None
-        return None if freshness is None or freshness.expires <= now else Judged(freshness, value)
+        return None if freshness is None or freshness.expires <= now else ValidatedValue(freshness, value)
 
-    def get(self, now: Millis, key: bytes) -> Judged | None:
+    def get(self, now: Millis, key: bytes) -> ValidatedValue | None:
         """Return the unexpired value for a key, or None."""
         held = self._held.get(key)
         return held.best if held is not None and held.until > now else None
 
-    def put(self, now: Millis, key: bytes, value: Judged, sender: NodeId) -> Stowed:
+    def put(self, now: Millis, key: bytes, value: ValidatedValue, sender: NodeId) -> ValueStoreResult:
         """Store a validated value, unless a newer one is stored or there is no space."""
         held = self._held.get(key)
         if held is not None and held.until > now and held.best > value:
-            return Stowed.OLDER
+            return ValueStoreResult.OLDER
         until = Millis(min(value.freshness.expires, now + self._limits.value_ms))
         if held is None:
             if self._counts.get(sender, 0) >= self._limits.values_per_peer:
-                return Stowed.FULL
+                return ValueStoreResult.FULL
             if len(self._held) >= self._limits.values:
                 if (until, key) > self._order[-1]:
-                    return Stowed.FULL
+                    return ValueStoreResult.FULL
                 self._drop(self._order[-1][1])
             self._counts[sender] = self._counts.get(sender, 0) + 1
         else:
@@ -117,7 +117,7 @@ class Values:
             sender = held.sender
         self._held[key] = _Held(value, until, sender)
         insort(self._order, (until, key))
-        return Stowed.YES
+        return ValueStoreResult.YES
 
     def sweep(self, now: Millis) -> None:
         """Delete expired values."""
@@ -139,7 +139,7 @@ class _Provider(NamedTuple):
     addresses: tuple[bytes, ...]
 
 
-class Provisions:
+class ProviderRecords:
     """The stored provider records, by key."""
 
     def __init__(self, limits: StoredLimits) -> None:

@@ -35,12 +35,12 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.reasons import Acceptance
 from node.overlay.machine import Action, Channel, Finished, Noted, Rejected, Send, SetTimer, TimerKey, Verify
-from node.overlay.pubsub.large_messages import Turn, Turns
+from node.overlay.pubsub.large_messages import StaggeredSender, Turn
 from node.overlay.pubsub.lazy_push import LazyPush, batches
 from node.overlay.pubsub.meshes import Meshes
 from node.overlay.pubsub.pacing import Outgoing, Pacer
 from node.overlay.pubsub.scoring import AuthorLimits, Authors, ScoreLimits, Scores
-from node.overlay.pubsub.seen import Cache, Seen
+from node.overlay.pubsub.seen import Cache, SeenCache
 from node.overlay.pubsub.topics import (
     Delivered,
     GossipLimits,
@@ -107,12 +107,12 @@ class Gossip:
         budgets = authors or AuthorLimits()
         self._scores = Scores(self._thresholds)
         self._authors = Authors(budgets)
-        self._seen = Seen(limits, self._authors)
+        self._seen = SeenCache(limits, self._authors)
         self._cache = Cache(limits)
         self._pacer = Pacer(me, limits, budgets)
         self._meshes = Meshes(me, rng, limits, self._scores, self._thresholds)
         self._lazy = LazyPush(me, limits, self._thresholds, self._scores, self._authors, self._seen, self._cache)
-        self._turns = Turns(limits, self._cache)
+        self._turns = StaggeredSender(limits, self._cache)
         self._next_turn: Millis | None = None
         self._shunned: dict[NodeId, None] = {}
         self._fanout: dict[str, _Fanout] = {}

@@ -37,7 +37,7 @@ class _Queue(NamedTuple):
     peers: int
 
 
-class Turns:
+class StaggeredSender:
     """The very long messages that still have to be sent to some peers. Methods return the frames to send."""
 
     def __init__(self, limits: GossipLimits, cache: Cache) -> None:

@@ -19,7 +19,7 @@ from consensus.ids import Millis, NodeId
 from node.overlay.machine import Action, Channel, Noted, Send
 from node.overlay.pubsub.meshes import Meshes
 from node.overlay.pubsub.scoring import Authors, ScoreLimits, Scores
-from node.overlay.pubsub.seen import Cache, Seen, author_of
+from node.overlay.pubsub.seen import Cache, SeenCache, author_of
 from node.overlay.pubsub.topics import GossipLimits, Throttled
 from node.overlay.wire import SEQNO_BYTES, Ihave, Message, Rpc, encode_publish, encode_rpc, peer_id
 
@@ -53,7 +53,7 @@ class LazyPush:
         thresholds: ScoreLimits,
         scores: Scores,
         authors: Authors,
-        seen: Seen,
+        seen: SeenCache,
         cache: Cache,
     ) -> None:
         self._me = me

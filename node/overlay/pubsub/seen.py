@@ -23,7 +23,7 @@ def author_of(message_id: bytes) -> NodeId:
     return NodeId(message_id[_KEY_AT:-SEQNO_BYTES])
 
 
-class Seen:
+class SeenCache:
     """The IDs of messages that have already been processed."""
 
     def __init__(self, limits: GossipLimits, authors: Authors) -> None:

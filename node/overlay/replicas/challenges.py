@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.merkle import SEGMENT
-from consensus.replicas.deposits import CHALLENGED, Segment, challenge, segment_count, shown
+from consensus.replicas.deposits import CHALLENGED, Segment, challenge, segment_count, verify_segment
 from consensus.replicas.placement import lots, watcher
 from consensus.signing import digest
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send, SetTimer, TimerKey
@@ -61,7 +61,7 @@ class _Read(NamedTuple):
     chunks: tuple[Digest, ...]
 
 
-class Watch:
+class ChallengeManager:
     """One node's challenges. `custodies` and `seeds` are shared with its parent, and are never replaced."""
 
     def __init__(
@@ -140,7 +140,7 @@ class Watch:
             if not chunks:
                 del self._queue[node]
             if items:
-                actions.append(Send(node, Channel.REPLICAS, frames.asked(self._hour, nonce, items)))
+                actions.append(Send(node, Channel.REPLICAS, frames.encode_challenge(self._hour, nonce, items)))
         if self._asks and not self._armed:
             self._armed = True
             actions.append(SetTimer(ASKS, next(iter(self._asks.values())).deadline))
@@ -192,7 +192,7 @@ class Watch:
             if segment.number <= last or segment.number not in ask.left:
                 return "a segment that was not requested"
             last = segment.number
-            if not shown(root, size, segment):
+            if not verify_segment(root, size, segment):
                 return "a segment that does not match the replica"
         return None
 
@@ -272,7 +272,7 @@ class Watch:
         for chunk, receipt in frame.items:
             custody = self._custodies.get(chunk)
             if custody is None or custody.signed is None:
-                actions.append(Send(peer, Channel.REPLICAS, frames.released(chunk)))
+                actions.append(Send(peer, Channel.REPLICAS, frames.encode_released(chunk)))
                 continue
             if peer != custody.deposit.owner and peer not in custody.holders:
                 continue  # 512 KiB for any requester would allow amplification; a replaced holder is not at fault
@@ -288,7 +288,7 @@ class Watch:
             root = deposit.roots[custody.mine]
             wants += [(chunk, Want(chunk, root, indexes[at : at + _GROUP])) for at in range(0, len(indexes), _GROUP)]
         if stale:
-            actions.append(Send(peer, Channel.REPLICAS, frames.told(tuple(stale))))
+            actions.append(Send(peer, Channel.REPLICAS, frames.encode_receipts_notice(tuple(stale))))
         return actions + self._request_reads(peer, frame.hour, wants)
 
     def _refusal(self, peer: NodeId, frame: SegmentsAsked, spent: int) -> str | None:
@@ -338,4 +338,4 @@ class Watch:
                 items.append((chunk, segments))
         if not items:
             return [], damaged
-        return [Send(read.peer, Channel.REPLICAS, frames.shown(read.hour, items))], damaged
+        return [Send(read.peer, Channel.REPLICAS, frames.encode_segments(read.hour, items))], damaged

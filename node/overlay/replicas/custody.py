@@ -24,7 +24,7 @@ from consensus.signing import digest
 from node.overlay.machine import Persist
 from node.overlay.replicas.limits import HOUR_MS as HOUR_MS  # noqa: PLC0414 - released under this module
 from node.overlay.replicas.limits import ReplicateLimits as ReplicateLimits  # noqa: PLC0414
-from node.overlay.replicas.replica_frames import Answered, SignedReceipt
+from node.overlay.replicas.replica_frames import OfferAnswer, SignedReceipt
 
 TABLE: Final = "replicas"
 """The table for per-chunk rows: ("at", chunk) is a custody, ("in", chunk) an incoming transfer, and ("barred", chunk,
@@ -205,7 +205,7 @@ class DepositRefused(NamedTuple):
     chunk: Digest
     j: int
     candidate: NodeId
-    answer: Answered
+    answer: OfferAnswer
 
 
 class Untimely(NamedTuple):
@@ -254,7 +254,7 @@ def _name(receipt: Receipt, signed: SignedReceipt) -> Digest:
     return digest("receipt", receipt.network, signed.packed)
 
 
-class Holding:
+class HolderState:
     """One member's view of another holder of a chunk."""
 
     __slots__ = ("j", "judged", "live", "misses", "name", "passed", "recall", "signed", "silent", "until", "watched")
@@ -322,7 +322,7 @@ class Custody:
         self.name = self.before = Digest(b"")
         """The IDs of our current and previous receipts."""
         self.until = 0
-        self.holders: dict[NodeId, Holding] = {}
+        self.holders: dict[NodeId, HolderState] = {}
         """The other holders."""
         self.ring: tuple[NodeId, ...] = ()
         """The live holders including this node, sorted, for assigning challenges and repairs."""
@@ -394,7 +394,7 @@ class Custody:
         return encode([1, self.packed, self.signature, self.owned, own, holders, copying])
 
 
-class KeptCustody(NamedTuple):
+class CustodyRow(NamedTuple):
     """A decoded custody row."""
 
     deposit: Deposit
@@ -412,7 +412,7 @@ class KeptCustody(NamedTuple):
         if self.own is not None:
             custody.take_receipt(*self.own)
         for receipt, signed, live, silence in self.holders:
-            holding = custody.holders[receipt.holder] = Holding(receipt, signed, now, live=live)
+            holding = custody.holders[receipt.holder] = HolderState(receipt, signed, now, live=live)
             if silence is not None:
                 holding.recall_silence(*silence)
         custody.copying.update(self.copying)
@@ -420,7 +420,7 @@ class KeptCustody(NamedTuple):
         return custody
 
 
-def read_row(data: bytes, network: Network) -> KeptCustody:
+def read_row(data: bytes, network: Network) -> CustodyRow:
     """Decode a custody row. Raises MalformedError if it is damaged."""
     match decode(data):
         case [1, bytes(packed), bytes(signature), bool(owned), own, list(holders), list(copying)]:
@@ -453,7 +453,7 @@ def read_row(data: bytes, network: Network) -> KeptCustody:
             case _:
                 raise MalformedError("invalid outgoing transfer in a custody row")
     deposit = read_deposit(packed, network)
-    return KeptCustody(deposit, packed, signature, owned, mine, tuple(others), tuple(fetching))
+    return CustodyRow(deposit, packed, signature, owned, mine, tuple(others), tuple(fetching))
 
 
 def live_holders(data: bytes) -> int:

@@ -17,23 +17,23 @@ from node.overlay.machine import Action
 from node.overlay.replicas.custody import Custody, KeepAtMost, ReplicateLimits
 from node.overlay.replicas.custody_index import HOLDINGS, read_held
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.offers import Taking
-from node.overlay.replicas.placement_jobs import Placing
+from node.overlay.replicas.offers import OfferHandler
+from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.rows import RowCursor
 
 ENOUGH: Final = 2
 """The number of other holders required to release a replica even when the disk is full."""
 
 
-class Yielding:
+class Evictor:
     """Keeps the data that a node stores for others under a limit. `release` deletes a replica."""
 
     def __init__(
         self,
         limits: ReplicateLimits,
         custodies: CustodyTable,
-        placing: Placing,
-        taking: Taking,
+        placing: PlacementJobs,
+        taking: OfferHandler,
         release: Callable[[Custody], list[Action]],
     ) -> None:
         self._limits, self._custodies, self._placing, self._taking = limits, custodies, placing, taking
@@ -51,7 +51,7 @@ class Yielding:
         """Release the replicas that others now hold, and look for holders for the remaining excess."""
         fresh = now - self._limits.seen_ms
         actions = self._release_surplus(
-            lambda custody: sum(one.has_passed_since(fresh) for one in custody.holders.values()) >= REPLICAS
+            lambda custody: sum(holder.has_passed_since(fresh) for holder in custody.holders.values()) >= REPLICAS
         )
         self._watch_more(now)
         for custody in self._surplus():
@@ -93,4 +93,4 @@ class Yielding:
 
 def _live(custody: Custody) -> int:
     """Count the other holders that are live."""
-    return sum(one.live for one in custody.holders.values())
+    return sum(holder.live for holder in custody.holders.values())

@@ -12,9 +12,9 @@ from node.overlay.replicas.custody import TABLE, Custody, Place, SignedCustody, 
 from node.overlay.replicas.custody_index import HOLDINGS, HeldReplica, Totals, is_owned, read_held
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.index_pages import page_prefix
-from node.overlay.replicas.offers import Taking
-from node.overlay.replicas.placement_jobs import Placing
-from node.overlay.replicas.register import Register
+from node.overlay.replicas.offers import OfferHandler
+from node.overlay.replicas.placement_jobs import PlacementJobs
+from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.replica_frames import SignedReceipt
 from node.overlay.rows import walk
 
@@ -32,7 +32,7 @@ class Moves(NamedTuple):
     """Replicas that other nodes are fetching from us."""
 
 
-class Answerable(NamedTuple):
+class ReplicaEvidence(NamedTuple):
     """A replica that this node holds, with its signed receipt and deposit."""
 
     root: Digest
@@ -52,9 +52,9 @@ class Inventory:
         me: NodeId,
         network: Network,
         custodies: CustodyTable,
-        placing: Placing,
-        taking: Taking,
-        register: Register,
+        placing: PlacementJobs,
+        taking: OfferHandler,
+        register: PlacementRegistry,
         receipt_of: Callable[[Custody], SignedReceipt | None],
     ) -> None:
         self._me, self._network, self._receipt_of = me, network, receipt_of
@@ -157,13 +157,13 @@ class Inventory:
         rows = walk(self._custodies.rows, HOLDINGS, ("held",))
         return list(islice(filter(None, (read_held(key, row) for key, row in rows)), most))
 
-    def get_evidence(self, root: Digest) -> Answerable | None:
+    def get_evidence(self, root: Digest) -> ReplicaEvidence | None:
         """Return the evidence for a replica that this node holds, or None."""
         held = read_held(("held", root), self._custodies.rows.get(HOLDINGS, ("held", root)))
         listed = None if held is None else self._signed(held.chunk)
         if held is None or listed is None:
             return None
-        return Answerable(root, held.size, held.chunk, *listed.receipt, listed.deposit, listed.signature)
+        return ReplicaEvidence(root, held.size, held.chunk, *listed.receipt, listed.deposit, listed.signature)
 
     def held_for(self, owner: NodeId, after: bytes, limit: int) -> tuple[list[SignedCustody], bytes]:
         """Return an owner's replicas among the next `limit` by root, and the root to continue after; empty at the

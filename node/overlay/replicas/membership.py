@@ -12,21 +12,21 @@ from consensus.replicas.placement import MEMBERS_MAX, REPLICAS
 from consensus.signing import domain
 from node.overlay.machine import Action, Noted, Rejected, Verify
 from node.overlay.replicas import receipt_rules
-from node.overlay.replicas.challenges import Watch
+from node.overlay.replicas.challenges import ChallengeManager
 from node.overlay.replicas.custody import (
     AdoptReplicas,
     Custody,
-    Holding,
+    HolderState,
     Repaired,
     ReplicateLimits,
     SignedCustody,
     Uncounted,
 )
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.placement_jobs import Placing
-from node.overlay.replicas.register import Register
+from node.overlay.replicas.placement_jobs import PlacementJobs
+from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.repair import Repairs
-from node.overlay.replicas.replica_frames import ReceiptsTold, SignedReceipt
+from node.overlay.replicas.replica_frames import ReceiptsNotice, SignedReceipt
 from node.overlay.replicas.withdrawal import Withdrawals
 
 
@@ -42,9 +42,9 @@ class Membership:
         limits: ReplicateLimits,
         verify: Verify,
         custodies: CustodyTable,
-        register: Register,
-        watch: Watch,
-        placing: Placing,
+        register: PlacementRegistry,
+        watch: ChallengeManager,
+        placing: PlacementJobs,
         repairs: Repairs,
         withdrawals: Withdrawals,
         on_admitted: Callable[[Custody, bool], list[Action]],
@@ -56,11 +56,11 @@ class Membership:
     def _is_signed(self, receipt: Receipt, signed: SignedReceipt) -> bool:
         return self._verify(receipt.holder, signed.signature, domain("receipt", self._network) + signed.packed)
 
-    def on_receipts(self, now: Millis, peer: NodeId, frame: ReceiptsTold) -> list[Action]:
+    def on_receipts(self, now: Millis, peer: NodeId, frame: ReceiptsNotice) -> list[Action]:
         """Handle receipts, new or renewed."""
         us, slot = (self._me, self._network), self._placing.slot
         try:
-            learned = receipt_rules.credible(self._limits, self._custodies, us, slot, peer, frame.receipts)
+            learned = receipt_rules.select_new_receipts(self._limits, self._custodies, us, slot, peer, frame.receipts)
         except MalformedError as fault:
             return [Noted(Rejected(peer, str(fault)))]
         if not all(self._is_signed(receipt, signed) for _, receipt, signed in learned):
@@ -94,7 +94,7 @@ class Membership:
         teller = custody.holders.get(peer)
         from_owner = peer == custody.deposit.owner
         veteran = receipt_rules.is_veteran(register, custody, peer, receipt)
-        wrong = receipt_rules.doubt(register, custody, self._me, receipt, veteran=veteran)
+        wrong = receipt_rules.reason_to_ignore(register, custody, self._me, receipt, veteran=veteran)
         if not (expected or from_owner) and self._custodies.is_barred(receipt.chunk, node):
             wrong = "a receipt by a holder that served corrupt data"
         if wrong is not None:
@@ -114,9 +114,11 @@ class Membership:
             self._custodies.watch(custody, now)  # only a challenge can make it count
         return [*self._custodies.save(custody), *actions, *self._on_admitted(custody, expected)]
 
-    def _add(self, now: Millis, custody: Custody, receipt: Receipt, signed: SignedReceipt, *, live: bool) -> Holding:
+    def _add(
+        self, now: Millis, custody: Custody, receipt: Receipt, signed: SignedReceipt, *, live: bool
+    ) -> HolderState:
         late = Millis(now - self._limits.seen_ms - 1)  # not yet proven, so challenged in the next round
-        holding = custody.holders[receipt.holder] = Holding(receipt, signed, late, live=live)
+        holding = custody.holders[receipt.holder] = HolderState(receipt, signed, late, live=live)
         custody.update_ring(self._me)
         return holding
 

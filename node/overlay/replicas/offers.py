@@ -13,7 +13,7 @@ from typing import NamedTuple
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import Deposit, Receipt, discrepancy, read_deposit, read_receipt, signable
-from consensus.replicas.placement import MEMBERS_MAX, REVEALED, admitted
+from consensus.replicas.placement import MEMBERS_MAX, REVEALED, accepted_opening_range
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send, Verify
 from node.overlay.replicas.custody import (
     TABLE,
@@ -21,7 +21,7 @@ from node.overlay.replicas.custody import (
     Discard,
     Fetch,
     Fetched,
-    Holding,
+    HolderState,
     ReplicateLimits,
     incoming_row,
     read_incoming,
@@ -29,8 +29,15 @@ from node.overlay.replicas.custody import (
 from node.overlay.replicas.custody_index import HOLDINGS
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.receipt_rules import span
-from node.overlay.replicas.register import Register
-from node.overlay.replicas.replica_frames import Answered, ReplicaOffer, SignedReceipt, reply, told, undone
+from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.replicas.replica_frames import (
+    OfferAnswer,
+    ReplicaOffer,
+    SignedReceipt,
+    encode_receipts_notice,
+    encode_transfer_failed,
+    reply,
+)
 from node.overlay.replicas.shares import allowance
 
 
@@ -52,11 +59,11 @@ class Transfer(NamedTuple):
         """
         custody = Custody(self.deposit, self.packed, self.signature, owned=False)
         for receipt, signed in self.holders[: MEMBERS_MAX - 1]:
-            custody.holders[receipt.holder] = Holding(receipt, signed, late, live=True)
+            custody.holders[receipt.holder] = HolderState(receipt, signed, late, live=True)
         return custody
 
 
-class Taking:
+class OfferHandler:
     """Handles replica offers, and tracks a node's incoming transfers and the space committed to other owners."""
 
     def __init__(
@@ -65,7 +72,7 @@ class Taking:
         network: Network,
         limits: ReplicateLimits,
         custodies: CustodyTable,
-        register: Register,
+        register: PlacementRegistry,
         verify: Verify,
         seed_at: Callable[[int], Digest | None],
         has_room: Callable[[int], bool],
@@ -82,7 +89,7 @@ class Taking:
     @property
     def _bytes(self) -> int:
         """The bytes held or being fetched."""
-        return self._custodies.totals.held_bytes + sum(one.deposit.size for one in self._transfers.values())
+        return self._custodies.totals.held_bytes + sum(transfer.deposit.size for transfer in self._transfers.values())
 
     def _allowance(self, owner: NodeId) -> int:
         """Return the bytes that an owner may still send."""
@@ -98,11 +105,11 @@ class Taking:
 
     def deadline(self) -> Millis | None:
         """Return the earliest transfer deadline, or None."""
-        return min((one.until for one in self._transfers.values()), default=None)
+        return min((transfer.until for transfer in self._transfers.values()), default=None)
 
     def roots(self) -> list[Digest]:
         """Return the roots of the replicas that are being fetched."""
-        return [one.deposit.roots[one.j] for one in self._transfers.values()]
+        return [transfer.deposit.roots[transfer.j] for transfer in self._transfers.values()]
 
     def resume(self, now: Millis, data: bytes) -> list[Action]:
         """Restart a transfer that a shutdown interrupted. The other holders will be learnt later."""
@@ -135,9 +142,11 @@ class Taking:
         answer = self._answer(peer, deposit, frame.j, holders, slot)
         actions: list[Action] = [Send(peer, Channel.REPLICAS, reply(answer), exchange)]
         custody = self._custodies.peek(deposit.chunk)
-        if answer is Answered.HELD and custody is not None and custody.signed is not None:  # it has missed our receipt
-            actions.append(Send(peer, Channel.REPLICAS, told((custody.signed,))))
-        if answer is Answered.YES and deposit.chunk not in self._transfers:
+        if (
+            answer is OfferAnswer.HELD and custody is not None and custody.signed is not None
+        ):  # it has missed our receipt
+            actions.append(Send(peer, Channel.REPLICAS, encode_receipts_notice((custody.signed,))))
+        if answer is OfferAnswer.YES and deposit.chunk not in self._transfers:
             row = incoming_row(frame.deposit, frame.signature, frame.j, peer)
             actions[:0] = self._custodies.rows.put(TABLE, ("in", deposit.chunk), row)
             actions.append(self._start(now, deposit, frame, peer, holders))
@@ -171,36 +180,36 @@ class Taking:
 
     def _answer(
         self, peer: NodeId, deposit: Deposit, j: int, holders: tuple[tuple[Receipt, SignedReceipt], ...], slot: int
-    ) -> Answered:
+    ) -> OfferAnswer:
         limits, register = self._limits, self._register
         custody = self._custodies.peek(deposit.chunk)
         if custody is not None:  # any owner can deposit anything under this digest
-            return Answered.HELD if custody.deposit.owner == deposit.owner else Answered.BUSY
+            return OfferAnswer.HELD if custody.deposit.owner == deposit.owner else OfferAnswer.BUSY
         under_way = self._transfers.get(deposit.chunk)
         if under_way is not None:
-            return Answered.YES if (under_way.leader, under_way.j) == (peer, j) else Answered.BUSY
+            return OfferAnswer.YES if (under_way.leader, under_way.j) == (peer, j) else OfferAnswer.BUSY
         if self._custodies.rows.get(HOLDINGS, ("held", deposit.roots[j])) is not None:
-            return Answered.BUSY  # both would share a file, so releasing one would delete the other
+            return OfferAnswer.BUSY  # both would share a file, so releasing one would delete the other
         if not register.takes(self._me, deposit, j):
-            return Answered.NOT_PLACED
+            return OfferAnswer.NOT_PLACED
         entity = register.entity(self._me)
         others = [deposit.owner, *(receipt.holder for receipt, _ in holders)]
         if any(register.entity(other) == entity for other in others):
-            return Answered.SAME_ENTITY
-        arriving = deposit.size + sum(one.deposit.size for one in self._transfers.values())
+            return OfferAnswer.SAME_ENTITY
+        arriving = deposit.size + sum(transfer.deposit.size for transfer in self._transfers.values())
         if deposit.size > self._allowance(deposit.owner) or not self._has_room(arriving):
-            return Answered.FULL
+            return OfferAnswer.FULL
         untimely = self._untimely(deposit, holders, slot)  # checked late, as it makes the owner create a new deposit
         if untimely is not None:
             return untimely
-        from_peer = sum(1 for one in self._transfers.values() if one.leader == peer)
+        from_peer = sum(1 for transfer in self._transfers.values() if transfer.leader == peer)
         if len(self._transfers) >= limits.incoming_max or from_peer >= limits.incoming_peer_max:
-            return Answered.BUSY
-        return Answered.YES
+            return OfferAnswer.BUSY
+        return OfferAnswer.YES
 
     def _untimely(
         self, deposit: Deposit, holders: tuple[tuple[Receipt, SignedReceipt], ...], slot: int
-    ) -> Answered | None:
+    ) -> OfferAnswer | None:
         """Return why a deposit's seed is not one that its owner had to use, or None if it appears valid.
 
         A deposit with a validly placed holder was on time when that holder accepted it, however long ago. For an aged
@@ -209,16 +218,16 @@ class Taking:
         """
         known = self._seed_at(deposit.opened + REVEALED)
         if known is not None and known != deposit.seed:
-            return Answered.OTHER_SEED
-        first, end = admitted(slot // self._limits.hour_slots, self._limits.hour_slots)
+            return OfferAnswer.OTHER_SEED
+        first, end = accepted_opening_range(slot // self._limits.hour_slots, self._limits.hour_slots)
         if known is not None and first <= deposit.opened < end:
             return None
         if deposit.opened >= end:
-            return Answered.EARLY
+            return OfferAnswer.EARLY
         placed = [self._register.was_placed(deposit, receipt) for receipt, _ in holders]
         if True in placed or any(self._register.may_be_veteran(deposit, receipt.holder) for receipt, _ in holders):
             return None
-        return Answered.UNKNOWN if None in placed or deposit.opened >= first else Answered.LATE
+        return OfferAnswer.UNKNOWN if None in placed or deposit.opened >= first else OfferAnswer.LATE
 
     def on_fetched(self, order: Fetched) -> tuple[list[Action], Transfer | None]:
         """Finish a transfer. Return the actions, and the transfer if its data matches the owner's commitment."""
@@ -236,7 +245,7 @@ class Taking:
         return actions, None
 
     def _notify_failure(self, transfer: Transfer) -> list[Action]:
-        return [Send(transfer.leader, Channel.REPLICAS, undone(transfer.deposit.chunk, transfer.j))]
+        return [Send(transfer.leader, Channel.REPLICAS, encode_transfer_failed(transfer.deposit.chunk, transfer.j))]
 
     def on_deadline(self, now: Millis) -> list[Action]:
         """Abandon timed-out transfers. Any data that the host fetches afterwards is discarded."""

@@ -19,7 +19,7 @@ from typing import Final, TypeAlias
 
 from consensus.ids import Digest, Millis, NodeId
 from consensus.replicas.deposits import Deposit
-from consensus.replicas.placement import REPLICAS, REVEALED, next_holder, opening
+from consensus.replicas.placement import REPLICAS, REVEALED, next_holder, opening_range
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send
 from node.overlay.replicas import replica_frames as frames
 from node.overlay.replicas.custody import (
@@ -32,8 +32,8 @@ from node.overlay.replicas.custody import (
     Untimely,
 )
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.register import Register
-from node.overlay.replicas.replica_frames import Answered, ReplicaOffer
+from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 
 JobKey: TypeAlias = tuple[Digest, int]
 NEVER: Final = Millis(1 << 62)
@@ -41,7 +41,7 @@ RECEIPT_MS: Final = 10_000
 """The timeout for the receipt that follows a candidate's reply that it already holds the chunk."""
 REMINDERS_MAX: Final = 3
 """The maximum repeated offers per job. Each restarts the candidate's timeout."""
-PASSING: Final = frozenset({Answered.BUSY, Answered.NOT_PLACED, Answered.UNKNOWN})
+TRANSIENT_REFUSALS: Final = frozenset({OfferAnswer.BUSY, OfferAnswer.NOT_PLACED, OfferAnswer.UNKNOWN})
 """Refusals that usually clear within seconds, once the candidate finishes a transfer or syncs the peer directory."""
 
 
@@ -83,7 +83,7 @@ class _Job:
         """Whether another attempt may succeed soon, if this one finds no holder."""
 
 
-class Placing:
+class PlacementJobs:
     """One node's placement jobs, as an owner or as a repairing holder."""
 
     def __init__(
@@ -91,7 +91,7 @@ class Placing:
         me: NodeId,
         limits: ReplicateLimits,
         custodies: CustodyTable,
-        register: Register,
+        register: PlacementRegistry,
         seed_at: Callable[[int], Digest | None],
         next_exchange: Callable[[], int],
     ) -> None:
@@ -181,7 +181,7 @@ class Placing:
                 actions += self._offer(now, key, job)
             else:
                 job.stage, job.candidate = _Stage.ASKING, custody.deposit.owner
-                actions.append(self._exchange(now, key, job, frames.missing(key[0], old)))
+                actions.append(self._exchange(now, key, job, frames.encode_holder_missing(key[0], old)))
         return actions
 
     def _occupied(self, now: Millis) -> Counter[NodeId | None]:
@@ -255,7 +255,7 @@ class Placing:
 
     def _untimely(self, deposit: Deposit) -> bool:
         """Return whether every node with our clock and chain would refuse to be this deposit's first holder."""
-        first, end = opening(self.slot // self._limits.hour_slots, self._limits.hour_slots)
+        first, end = opening_range(self.slot // self._limits.hour_slots, self._limits.hour_slots)
         known = self._seed_at(deposit.opened + REVEALED)
         return not first <= deposit.opened < end or (known is not None and known != deposit.seed)
 
@@ -280,26 +280,26 @@ class Placing:
         forgotten = [] if custody.copying.pop(key[1], None) is None else self._custodies.save(custody)
         return forgotten + self._offer(now, key, job)
 
-    def on_reply(self, now: Millis, peer: NodeId, exchange: int, answer: Answered) -> list[Action]:
+    def on_reply(self, now: Millis, peer: NodeId, exchange: int, answer: OfferAnswer) -> list[Action]:
         """Handle a candidate's reply to our offer, or the owner's reply to our notice."""
         key = self._exchanges.get(exchange)
         if key is None or self._jobs[key].candidate != peer:
             return [Noted(Rejected(peer, "an unsolicited reply"))]
         job = self._jobs[key]
         custody = self._custodies[key[0]]
-        if job.stage is _Stage.ASKING and answer in {Answered.YES, Answered.HELD}:
+        if job.stage is _Stage.ASKING and answer in {OfferAnswer.YES, OfferAnswer.HELD}:
             custody.owner_until = Millis(now + self._limits.transfer_ms)
             return self.drop(now, key)
-        if job.stage is _Stage.OFFERED and answer in {Answered.LATE, Answered.EARLY, Answered.OTHER_SEED}:
+        if job.stage is _Stage.OFFERED and answer in {OfferAnswer.LATE, OfferAnswer.EARLY, OfferAnswer.OTHER_SEED}:
             self._declined[key[0]] = None
             return [Noted(DepositRefused(*key, peer, answer)), *self._next(now, key)]
-        if answer is Answered.HELD:
+        if answer is OfferAnswer.HELD:
             self._claimed.setdefault(key[0], now)
             del self._exchanges[exchange]
             job.stage, job.offered, job.deadline = _Stage.CLAIMED, Millis(0), Millis(now + RECEIPT_MS)
             return self._pump(now)
-        if job.stage is _Stage.ASKING or answer is not Answered.YES:
-            job.retry |= job.stage is _Stage.OFFERED and answer in PASSING
+        if job.stage is _Stage.ASKING or answer is not OfferAnswer.YES:
+            job.retry |= job.stage is _Stage.OFFERED and answer in TRANSIENT_REFUSALS
             return self._next(now, key)
         custody.copying[key[1]] = peer
         return [*self._custodies.save(custody), self._serve(now, key, job)]

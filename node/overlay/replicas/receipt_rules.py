@@ -10,9 +10,9 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import Receipt, discrepancy, read_receipt
 from consensus.replicas.placement import REPLICAS, SKEW_HOURS
 from node.overlay.machine import Action, Channel, Noted, Send
-from node.overlay.replicas.custody import Custody, Holding, Placed, ReplicateLimits, Uncounted
-from node.overlay.replicas.register import Register
-from node.overlay.replicas.replica_frames import ITEMS_MAX, SignedReceipt, told
+from node.overlay.replicas.custody import Custody, HolderState, Placed, ReplicateLimits, Uncounted
+from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.replicas.replica_frames import ITEMS_MAX, SignedReceipt, encode_receipts_notice
 
 
 def span(limits: ReplicateLimits, receipt: Receipt, slot: int) -> tuple[int, int]:
@@ -26,7 +26,7 @@ def span(limits: ReplicateLimits, receipt: Receipt, slot: int) -> tuple[int, int
     return at, (limits.era_hours + limits.overlap_hours) * limits.hour_slots
 
 
-def is_second(known: Holding, receipt: Receipt) -> bool:
+def is_second(known: HolderState, receipt: Receipt) -> bool:
     """Return whether a holder has signed for two replicas in one term.
 
     A different term is allowed, because the holder may have lost its disk and been chosen again.
@@ -34,7 +34,9 @@ def is_second(known: Holding, receipt: Receipt) -> bool:
     return known.live and known.j != receipt.j and known.until == receipt.until
 
 
-def objection(limits: ReplicateLimits, custody: Custody, slot: int, teller: NodeId, receipt: Receipt) -> str | None:
+def reason_to_reject(
+    limits: ReplicateLimits, custody: Custody, slot: int, teller: NodeId, receipt: Receipt
+) -> str | None:
     """Return why no honest node would have sent a receipt, or None. The signature is not checked.
 
     The registry is not consulted, because the sender's may be an era ahead of ours or behind.
@@ -52,7 +54,7 @@ def objection(limits: ReplicateLimits, custody: Custody, slot: int, teller: Node
     return None
 
 
-def credible(
+def select_new_receipts(
     limits: ReplicateLimits,
     custodies: Mapping[Digest, Custody],
     us: tuple[NodeId, Network],
@@ -74,14 +76,14 @@ def credible(
         known = custody.holders.get(receipt.holder)
         if known is not None and known.live and known.signed.packed == signed.packed:
             continue
-        wrong = objection(limits, custody, slot, teller, receipt)
+        wrong = reason_to_reject(limits, custody, slot, teller, receipt)
         if wrong is not None:
             raise MalformedError(wrong)
         learned.append((custody, receipt, signed))
     return learned
 
 
-def is_veteran(register: Register, custody: Custody, teller: NodeId, receipt: Receipt) -> bool:
+def is_veteran(register: PlacementRegistry, custody: Custody, teller: NodeId, receipt: Receipt) -> bool:
     """Return whether to accept a holder of an aged deposit whatever its rank is today.
 
     Holders accept that from the owner only. Otherwise one of them could copy its replica to accomplices and displace
@@ -91,7 +93,9 @@ def is_veteran(register: Register, custody: Custody, teller: NodeId, receipt: Re
     return (custody.owned or teller == deposit.owner) and register.may_be_veteran(deposit, receipt.holder)
 
 
-def doubt(register: Register, custody: Custody, me: NodeId, receipt: Receipt, *, veteran: bool = False) -> str | None:
+def reason_to_ignore(
+    register: PlacementRegistry, custody: Custody, me: NodeId, receipt: Receipt, *, veteran: bool = False
+) -> str | None:
     """Return why to ignore a receipt without blaming its sender, or None if it counts or cannot be checked yet."""
     entity = register.entity(receipt.holder)
     others = [custody.deposit.owner, *(node for node, one in custody.holders.items() if one.live)]
@@ -104,19 +108,19 @@ def doubt(register: Register, custody: Custody, me: NodeId, receipt: Receipt, *,
     return None
 
 
-def misplaced(register: Register, custody: Custody, me: NodeId, network: Network) -> list[NodeId]:
+def find_misplaced(register: PlacementRegistry, custody: Custody, me: NodeId, network: Network) -> list[NodeId]:
     """Return the provisionally accepted holders whose placement has now turned out to be invalid."""
     wrong = []
     for node, holding in custody.holders.items():
         if not holding.judged:
             receipt = read_receipt(holding.signed.packed, network)
-            if doubt(register, custody, me, receipt) is not None:
+            if reason_to_ignore(register, custody, me, receipt) is not None:
                 wrong.append(node)
             holding.judged = register.was_placed(custody.deposit, receipt) is not None
     return wrong
 
 
-def surplus(register: Register, limits: ReplicateLimits, custody: Custody, me: NodeId, now: Millis) -> bool:
+def surplus(register: PlacementRegistry, limits: ReplicateLimits, custody: Custody, me: NodeId, now: Millis) -> bool:
     """Return whether R other recently verified holders rank above us: one per encoding first, then by placement order.
 
     The first R never release, so members with different views cannot all do so.
@@ -153,19 +157,19 @@ def introductions(custody: Custody, me: NodeId, slot: int) -> list[Action]:
     for member in custody.members():
         others = tuple(signed for node, signed in receipts.items() if node != member)
         if others:
-            sends.append(Send(member, Channel.REPLICAS, told(others)))
+            sends.append(Send(member, Channel.REPLICAS, encode_receipts_notice(others)))
     return sends
 
 
 def notices(untold: Mapping[NodeId, Sequence[SignedReceipt]]) -> list[Action]:
     """Send each node its pending receipts, in as few frames as possible."""
     return [
-        Send(node, Channel.REPLICAS, told(tuple(receipts[at : at + ITEMS_MAX])))
+        Send(node, Channel.REPLICAS, encode_receipts_notice(tuple(receipts[at : at + ITEMS_MAX])))
         for node, receipts in untold.items()
         for at in range(0, len(receipts), ITEMS_MAX)
     ]
 
 
-def uncounted(actions: Sequence[Action]) -> int:
+def count_ignored(actions: Sequence[Action]) -> int:
     """Count the ignored receipts. Each is charged to its sender as a whole frame."""
     return sum(isinstance(action, Noted) and isinstance(action.fact, Uncounted) for action in actions)

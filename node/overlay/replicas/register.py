@@ -13,7 +13,7 @@ ERAS_KEPT: Final = 3
 """A valid receipt began in this era or the previous one, and is checked against that era and the one before it."""
 
 
-class Register:
+class PlacementRegistry:
     """The registries of recent eras, and placement queries on them.
 
     Nodes adopt a new registry at different times, and a receipt outlives its era. Placement is therefore checked

@@ -9,7 +9,7 @@ from node.overlay.machine import Action
 from node.overlay.replicas import receipt_rules
 from node.overlay.replicas.custody import Custody, ReplicateLimits, Signs
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.register import Register
+from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.repair import Repairs
 from node.overlay.replicas.replica_frames import SignedReceipt
 
@@ -23,7 +23,7 @@ class Renewals:
         keys: Signs,
         limits: ReplicateLimits,
         custodies: CustodyTable,
-        register: Register,
+        register: PlacementRegistry,
         repairs: Repairs,
     ) -> None:
         self._me, self._keys, self._limits = me, keys, limits
@@ -47,7 +47,7 @@ class Renewals:
         slot, (_, until) = self.hour * self._limits.hour_slots, self._term()
         unsent: dict[NodeId, list[SignedReceipt]] = {}
         actions: list[Action] = []
-        for custody in [one for one in custodies if 0 < one.until < until]:
+        for custody in [custody for custody in custodies if 0 < custody.until < until]:
             for node in [node for node, one in custody.holders.items() if one.until < slot and not one.live]:
                 self._repairs.forget_holder(custody, node)
             if self.is_surplus(now, custody):

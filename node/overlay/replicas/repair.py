@@ -12,13 +12,13 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, lots, repairer
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send
 from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.challenges import Watch
+from node.overlay.replicas.challenges import ChallengeManager
 from node.overlay.replicas.custody import Custody, Discard, Lost, RejectReplica, ReplicateLimits
 from node.overlay.replicas.custody_index import is_short
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.placement_jobs import Placing
-from node.overlay.replicas.register import Register
-from node.overlay.replicas.replica_frames import Answered
+from node.overlay.replicas.placement_jobs import PlacementJobs
+from node.overlay.replicas.register import PlacementRegistry
+from node.overlay.replicas.replica_frames import OfferAnswer
 
 
 class Repairs:
@@ -30,9 +30,9 @@ class Repairs:
         network: Network,
         limits: ReplicateLimits,
         custodies: CustodyTable,
-        register: Register,
-        watch: Watch,
-        placing: Placing,
+        register: PlacementRegistry,
+        watch: ChallengeManager,
+        placing: PlacementJobs,
         seeds: Mapping[int, Digest],
         is_here: Callable[[Digest], bool],
     ) -> None:
@@ -121,12 +121,14 @@ class Repairs:
             actions = self.repair(now, custody)
         elif chunk not in self._custodies.watched:  # we cannot confirm it yet, so the holders repair it
             self._custodies.watch(custody, now)
-            return [Send(peer, Channel.REPLICAS, frames.reply(Answered.BUSY), exchange)]
+            return [Send(peer, Channel.REPLICAS, frames.reply(OfferAnswer.BUSY), exchange)]
         elif holding.passed >= now - self._limits.seen_ms:
-            return [Send(peer, Channel.REPLICAS, frames.reply(Answered.HELD), exchange)]
+            return [Send(peer, Channel.REPLICAS, frames.reply(OfferAnswer.HELD), exchange)]
         else:
             actions = self.give_up(now, custody, holder)
-        answer = Answered.YES if self._is_here(chunk) else Answered.BUSY  # after YES, all holders would wait for us
+        answer = (
+            OfferAnswer.YES if self._is_here(chunk) else OfferAnswer.BUSY
+        )  # after YES, all holders would wait for us
         return [*actions, Send(peer, Channel.REPLICAS, frames.reply(answer), exchange)]
 
     # Holders that serve corrupt data
@@ -141,8 +143,8 @@ class Repairs:
             return []
         self._register.unreliable[node] = None
         others = [other for other in custody.holders if other != node and self._register.is_current(other)]
-        notices = [Send(other, Channel.REPLICAS, frames.revoked(chunk, node)) for other in others]
-        deletion = [Send(node, Channel.REPLICAS, frames.released(chunk))] if is_corrupt else []
+        notices = [Send(other, Channel.REPLICAS, frames.encode_revoked(chunk, node)) for other in others]
+        deletion = [Send(node, Channel.REPLICAS, frames.encode_released(chunk))] if is_corrupt else []
         return [*deletion, *notices, *self._bar(now, custody, node)]
 
     def on_revoked(self, now: Millis, peer: NodeId, chunk: Digest, node: NodeId) -> list[Action]:
@@ -161,7 +163,7 @@ class Repairs:
         """Return the notices that stop a new holder of our chunk from counting nodes that served corrupt data."""
         chunk = custody.deposit.chunk
         barred = self._custodies.barred(chunk) if custody.owned and self._register.is_current(holder) else []
-        return [Send(holder, Channel.REPLICAS, frames.revoked(chunk, node)) for node in barred]
+        return [Send(holder, Channel.REPLICAS, frames.encode_revoked(chunk, node)) for node in barred]
 
     def _bar(self, now: Millis, custody: Custody, node: NodeId) -> list[Action]:
         self._watch.health.on_lost_replica(now, node)
@@ -174,7 +176,7 @@ class Repairs:
     def release(self, custody: Custody) -> list[Action]:
         """Delete the replica that we hold, and notify the other members."""
         deposit = custody.deposit
-        frame = frames.released(deposit.chunk)
+        frame = frames.encode_released(deposit.chunk)
         sends = [Send(node, Channel.REPLICAS, frame) for node in custody.members()]
         return [*self.forget(custody), *sends, Noted(Discard(deposit.chunk, deposit.roots[custody.mine]))]
 

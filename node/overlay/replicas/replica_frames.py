@@ -31,7 +31,7 @@ _ASKED, _SHOWN = bytes((0x85, VERSION, 9)), bytes((0x84, VERSION, 6))
 _ITEM, _TRIPLE, _DIGEST = b"\x82\x58\x20", b"\x83", b"\x58\x20"
 
 
-class Answered(IntEnum):
+class OfferAnswer(IntEnum):
     """A candidate's reply to an offer, or an owner's reply to a missing-holder notice."""
 
     YES = 0
@@ -69,10 +69,10 @@ class ReplicaOffer(NamedTuple):
 class ReplicaReply(NamedTuple):
     """The reply to an offer or a missing-holder notice."""
 
-    answer: Answered
+    answer: OfferAnswer
 
 
-class ReceiptsTold(NamedTuple):
+class ReceiptsNotice(NamedTuple):
     """A notice of new or renewed receipts."""
 
     receipts: tuple[SignedReceipt, ...]
@@ -125,7 +125,7 @@ class HolderRevoked(NamedTuple):
 ReplicaFrame: TypeAlias = (
     ReplicaOffer
     | ReplicaReply
-    | ReceiptsTold
+    | ReceiptsNotice
     | CopyUndone
     | SegmentsAsked
     | SegmentsShown
@@ -155,25 +155,25 @@ def read(data: bytes) -> ReplicaFrame:
 
 def offer(frame: ReplicaOffer) -> bytes:
     """Encode an offer."""
-    return encode([VERSION, 1, frame.deposit, frame.signature, frame.j, [list(one) for one in frame.holders]])
+    return encode([VERSION, 1, frame.deposit, frame.signature, frame.j, [list(holder) for holder in frame.holders]])
 
 
-def reply(answer: Answered) -> bytes:
+def reply(answer: OfferAnswer) -> bytes:
     """Encode a reply."""
     return _REPLIES[answer]
 
 
-def told(receipts: tuple[SignedReceipt, ...]) -> bytes:
+def encode_receipts_notice(receipts: tuple[SignedReceipt, ...]) -> bytes:
     """Encode a notice of at most ITEMS_MAX receipts."""
-    return encode([VERSION, 3, [list(one) for one in receipts]])
+    return encode([VERSION, 3, [list(receipt) for receipt in receipts]])
 
 
-def undone(chunk: Digest, j: int) -> bytes:
+def encode_transfer_failed(chunk: Digest, j: int) -> bytes:
     """Encode the notice that a transfer has failed."""
     return encode([VERSION, 4, chunk, j])
 
 
-def asked(hour: int, nonce: Digest, items: list[tuple[Digest, Digest]]) -> bytes:
+def encode_challenge(hour: int, nonce: Digest, items: list[tuple[Digest, Digest]]) -> bytes:
     """Encode a challenge on at most ITEMS_MAX (chunk, receipt ID) pairs. It is hand-encoded because it is frequent."""
     parts = [_ASKED, encode(hour), _DIGEST, nonce, _array(len(items))]
     for chunk, receipt in items:
@@ -181,7 +181,7 @@ def asked(hour: int, nonce: Digest, items: list[tuple[Digest, Digest]]) -> bytes
     return b"".join(parts)
 
 
-def shown(hour: int, items: list[tuple[Digest, tuple[Segment, ...]]]) -> bytes:
+def encode_segments(hour: int, items: list[tuple[Digest, tuple[Segment, ...]]]) -> bytes:
     """Encode a challenge response, also by hand. The caller must keep it below FRAME_BYTES_MAX."""
     parts = [_SHOWN, encode(hour), _array(len(items))]
     for chunk, segments in items:
@@ -198,17 +198,17 @@ def _array(count: int) -> bytes:
     return bytes((0x80 | count,)) if count < 24 else bytes((0x98, count))
 
 
-def missing(chunk: Digest, holder: NodeId) -> bytes:
+def encode_holder_missing(chunk: Digest, holder: NodeId) -> bytes:
     """Encode the notice that a holder is gone."""
     return encode([VERSION, 7, chunk, holder])
 
 
-def released(chunk: Digest) -> bytes:
+def encode_released(chunk: Digest) -> bytes:
     """Encode the notice that a replica has been released."""
     return encode([VERSION, 8, chunk])
 
 
-def revoked(chunk: Digest, holder: NodeId) -> bytes:
+def encode_revoked(chunk: Digest, holder: NodeId) -> bytes:
     """Encode the notice that a holder has served corrupt data."""
     return encode([VERSION, 10, chunk, holder])
 
@@ -261,14 +261,14 @@ def _read_offer(fields: list[Value]) -> ReplicaFrame:
 
 
 def _read_reply(fields: list[Value]) -> ReplicaFrame:
-    return ReplicaReply(Answered(_number(fields[0], len(Answered) - 1)))
+    return ReplicaReply(OfferAnswer(_number(fields[0], len(OfferAnswer) - 1)))
 
 
-def _read_told(fields: list[Value]) -> ReplicaFrame:
+def _read_receipts_notice(fields: list[Value]) -> ReplicaFrame:
     receipts = _receipts(fields[0], ITEMS_MAX)
     if not receipts:
         raise MalformedError("a notice without receipts")
-    return ReceiptsTold(receipts)
+    return ReceiptsNotice(receipts)
 
 
 def _read_undone(fields: list[Value]) -> ReplicaFrame:
@@ -326,7 +326,7 @@ def _read_revoked(fields: list[Value]) -> ReplicaFrame:
 _READERS: Final[dict[int, tuple[int, Callable[[list[Value]], ReplicaFrame]]]] = {
     1: (4, _read_offer),
     2: (1, _read_reply),
-    3: (1, _read_told),
+    3: (1, _read_receipts_notice),
     4: (2, _read_undone),
     5: (2, _read_asked_by_seed),
     6: (2, _read_shown),
@@ -335,4 +335,4 @@ _READERS: Final[dict[int, tuple[int, Callable[[list[Value]], ReplicaFrame]]]] = 
     9: (3, _read_asked),
     10: (2, _read_revoked),
 }
-_REPLIES: Final = {answer: encode([VERSION, 2, int(answer)]) for answer in Answered}
+_REPLIES: Final = {answer: encode([VERSION, 2, int(answer)]) for answer in OfferAnswer}

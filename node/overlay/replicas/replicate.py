@@ -36,7 +36,7 @@ from node.overlay.machine import (
 )
 from node.overlay.replicas import receipt_rules
 from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.challenges import ASKS, Watch
+from node.overlay.replicas.challenges import ASKS, ChallengeManager
 from node.overlay.replicas.custody import (
     TABLE,
     AdoptReplicas,
@@ -54,12 +54,12 @@ from node.overlay.replicas.custody import (
 )
 from node.overlay.replicas.custody_index import HOLDINGS
 from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.eviction import Yielding
+from node.overlay.replicas.eviction import Evictor
 from node.overlay.replicas.inventory import Inventory
 from node.overlay.replicas.membership import Membership
-from node.overlay.replicas.offers import Taking, Transfer
-from node.overlay.replicas.placement_jobs import Placing
-from node.overlay.replicas.register import Register
+from node.overlay.replicas.offers import OfferHandler, Transfer
+from node.overlay.replicas.placement_jobs import PlacementJobs
+from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.renewal import Renewals
 from node.overlay.replicas.repair import Repairs
 from node.overlay.replicas.sweep import SWEEP, Sweep
@@ -75,7 +75,7 @@ ORDERS: Final = (Place, WithdrawChunk, RejectReplica, AdoptReplicas, KeepAtMost,
 """The commands that this component handles."""
 
 
-class Replicate:
+class Replicator:
     """One node's replication component, in the roles of owner, holder and challenger."""
 
     def __init__(
@@ -103,10 +103,10 @@ class Replicate:
         self._seeds: dict[int, Digest] = {}
         self._hour = 0
         custodies = self._custodies = CustodyTable(me, network, limits, rows)
-        register = self._register = Register(network, limits, is_current)
-        watch = self._watch = Watch(me, network, limits, custodies, self._seeds, rng)
-        placing = self._placing = Placing(me, limits, custodies, register, seed_at, next_exchange)
-        taking = self._taking = Taking(me, network, limits, custodies, register, verify, seed_at, has_room)
+        register = self._register = PlacementRegistry(network, limits, is_current)
+        watch = self._watch = ChallengeManager(me, network, limits, custodies, self._seeds, rng)
+        placing = self._placing = PlacementJobs(me, limits, custodies, register, seed_at, next_exchange)
+        taking = self._taking = OfferHandler(me, network, limits, custodies, register, verify, seed_at, has_room)
         parts = (custodies, register, watch, placing)
         repairs = self._repairs = Repairs(me, network, limits, *parts, self._seeds, is_here)
         self._release = repairs.release
@@ -114,7 +114,7 @@ class Replicate:
         self.withdrawals = Withdrawals(me, network, rows)
         self._members = Membership(me, network, limits, verify, *parts, repairs, self.withdrawals, self._on_admitted)
         self._sweep = Sweep(me, limits, *parts, repairs, self._renewals)
-        self._yielding = Yielding(limits, custodies, placing, taking, repairs.release)
+        self._yielding = Evictor(limits, custodies, placing, taking, repairs.release)
         self.inventory = Inventory(me, network, custodies, placing, taking, register, self._renewals.current)
         self._calls: dict[Digest, int] = {}
         self._frames: dict[NodeId, int] = {}
@@ -140,7 +140,7 @@ class Replicate:
             self._placing.on_candidate(now)
         actions: list[Action] = []
         for custody in list(self._custodies.watched.values()):
-            for node in receipt_rules.misplaced(self._register, custody, self._me, self._network):
+            for node in receipt_rules.find_misplaced(self._register, custody, self._me, self._network):
                 actions += self._repairs.strike_off(now, custody, node)
         return self._end_step(now, actions)
 
@@ -224,7 +224,7 @@ class Replicate:
             case _:
                 self._watch.heard = now
                 if not solicited:
-                    self._frames[peer] = spent + receipt_rules.uncounted(actions)
+                    self._frames[peer] = spent + receipt_rules.count_ignored(actions)
                 return actions if solicited else self._end_step(now, actions)
 
     def _dispatch_frame(self, now: Millis, peer: NodeId, spoken: frames.ReplicaFrame, exchange: int) -> list[Action]:
@@ -235,7 +235,7 @@ class Replicate:
                 return self._watch.on_shown(now, peer, spoken)
             case frames.SegmentsAsked():
                 return self._watch.on_asked(peer, spoken)
-            case frames.ReceiptsTold():
+            case frames.ReceiptsNotice():
                 return self._members.on_receipts(now, peer, spoken)
             case frames.ReplicaOffer():
                 return self._taking.on_offer(now, peer, spoken, exchange, self._slot())
@@ -314,7 +314,12 @@ class Replicate:
             custody.commit(*signed)
         earlier, self._calls[order.chunk] = self._calls.get(order.chunk), call
         actions += [] if earlier is None else [Finished(earlier, None)]
-        return [*actions, *self._custodies.save(custody), *self._repairs.repair(now, custody), *self._finish_if_placed(custody)]
+        return [
+            *actions,
+            *self._custodies.save(custody),
+            *self._repairs.repair(now, custody),
+            *self._finish_if_placed(custody),
+        ]
 
     def _on_admitted(self, custody: Custody, ends_job: bool) -> list[Action]:
         if ends_job:
@@ -343,6 +348,6 @@ class Replicate:
         custody.placing_until = Millis(now + self._limits.repair_ms)
         self._custodies.add(custody, now)
         assert custody.signed is not None
-        frame = frames.told((custody.signed,))
+        frame = frames.encode_receipts_notice((custody.signed,))
         sends: list[Action] = [Send(node, Channel.REPLICAS, frame) for node in custody.members()]
         return [*self._custodies.save(custody), *sends, Noted(Stored(deposit.chunk, transfer.j, self._me))]

@@ -17,13 +17,13 @@ from consensus.ids import Digest, Millis, NodeId
 from consensus.replicas.deposits import read_receipt
 from consensus.replicas.placement import REPLICAS
 from node.overlay.machine import Action, SetTimer, TimerKey
-from node.overlay.replicas.challenges import Watch
+from node.overlay.replicas.challenges import ChallengeManager
 from node.overlay.replicas.custody import TABLE, Custody, ReplicateLimits
 from node.overlay.replicas.custody_index import HOLDINGS, read_fields
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.holder_health import Presumption
-from node.overlay.replicas.placement_jobs import Placing
-from node.overlay.replicas.register import Register
+from node.overlay.replicas.placement_jobs import PlacementJobs
+from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.renewal import Renewals
 from node.overlay.replicas.repair import Repairs
 from node.overlay.rows import RowCursor, RowKey
@@ -45,9 +45,9 @@ class Sweep:
         me: NodeId,
         limits: ReplicateLimits,
         custodies: CustodyTable,
-        register: Register,
-        watch: Watch,
-        placing: Placing,
+        register: PlacementRegistry,
+        watch: ChallengeManager,
+        placing: PlacementJobs,
         repairs: Repairs,
         renewals: Renewals,
     ) -> None:
@@ -205,7 +205,9 @@ class Sweep:
             return True
         if age < limits.challenge_hours * limits.hour_ms or (is_yielding and custody.mine >= 0):
             return False
-        return all(one.has_passed_since(0) and not one.misses for one in custody.holders.values() if one.live)
+        return all(
+            holder.has_passed_since(0) and not holder.misses for holder in custody.holders.values() if holder.live
+        )
 
     def _save(self) -> list[Action]:
         positions = [b"" if cursor.after is None else cursor.after[1] for cursor in (self._sample, self._review)]

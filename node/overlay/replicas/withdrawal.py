@@ -17,7 +17,7 @@ from consensus.replicas.deposits import read_receipt
 from node.overlay.machine import Action, Channel, Send
 from node.overlay.replicas.custody import TABLE, Custody
 from node.overlay.replicas.custody_index import HOLDINGS, read_fields
-from node.overlay.replicas.replica_frames import Answered, SignedReceipt, released, reply
+from node.overlay.replicas.replica_frames import OfferAnswer, SignedReceipt, encode_released, reply
 from node.overlay.rows import RowAccess, RowCursor
 
 REMINDED: Final = 1024
@@ -61,7 +61,7 @@ class Withdrawals:
 
     def on_missing(self, peer: NodeId, chunk: Digest, exchange: int) -> list[Action]:
         """Handle a repair request: accept it so that no other node repairs the chunk, and notify the sender."""
-        return [Send(peer, Channel.REPLICAS, reply(Answered.YES), exchange), self._notice(peer, chunk)]
+        return [Send(peer, Channel.REPLICAS, reply(OfferAnswer.YES), exchange), self._notice(peer, chunk)]
 
     def on_receipts(self, receipts: Iterable[SignedReceipt]) -> list[Action]:
         """Notify any holders of withdrawn chunks that these well-formed receipts reveal."""
@@ -95,4 +95,4 @@ class Withdrawals:
         ]
 
     def _notice(self, node: NodeId, chunk: Digest) -> Send:
-        return Send(node, Channel.REPLICAS, released(chunk))
+        return Send(node, Channel.REPLICAS, encode_released(chunk))

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import cast
 
 from consensus.ids import SessionId
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.sessions import calls
 from node.sessions.calls import (
@@ -21,24 +21,24 @@ from node.sessions.calls import (
     PlannedDeletion,
     PlannedDeletions,
 )
-from node.sessions.deletions.deletion import DeletionPlan, Deletions
-from node.sessions.id_prefix import begun_by, is_beginning
+from node.sessions.deletions.deletion import DeletionPlan, SessionDeleter
+from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.open_home import reclaim
-from node.sessions.orphans import told
+from node.sessions.orphans import orphans_json
 from node.sessions.records import held_sessions
-from node.sessions.spool import is_waiting
-from pipeline.proofs.deletion import REASON_MAX, Cause, told_deletion
+from node.sessions.spool import has_spool
+from pipeline.proofs.deletion import REASON_MAX, Cause, deletion_to_json
 from pipeline.stores import NoSpaceError
 
 
-class Deleting:
+class DeletionApi:
     """The handlers of the deletion calls. `freed` is called when replicas on other nodes should be released."""
 
-    def __init__(self, deletions: Deletions, freed: Callable[[], None] = lambda: None) -> None:
+    def __init__(self, deletions: SessionDeleter, freed: Callable[[], None] = lambda: None) -> None:
         self._deletions = deletions
         self._freed = freed
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(calls.DELETION_PLAN, self._plan)
         control.register(calls.DELETE, self._delete)
@@ -47,10 +47,12 @@ class Deleting:
     async def _plan(self, request: Request[DeletionPlanArguments]) -> PlannedDeletions:
         """Return the deletion plan of each given session. Fail at the first session that cannot be deleted."""
         named = request.args["sessions"]
-        if not all(is_beginning(one) for one in named):
+        if not all(is_id_prefix(one) for one in named):
             raise UsageError("sessions must be given by ID or ID prefix: run `lucid-node sessions` to list them")
-        wanted = dict.fromkeys([begun_by(one, await self._deletions.annotations.find_by_prefix(one)) for one in named])
-        return {"sessions": [_told(await self._deletions.plan(session)) for session in wanted]}
+        wanted = dict.fromkeys(
+            [resolve_prefix(one, await self._deletions.annotations.find_by_prefix(one)) for one in named]
+        )
+        return {"sessions": [_format_plan(await self._deletions.plan(session)) for session in wanted]}
 
     async def _delete(self, request: Request[DeleteArguments]) -> DeleteResult:
         """Delete one session, given by its full ID."""
@@ -65,7 +67,7 @@ class Deleting:
         except (NoSpaceError, OSError) as error:
             raise UnavailableError(str(error)) from error
         self._freed()
-        return {"session": session.hex(), "deletion": cast(DeletionSummary, told_deletion(done))}
+        return {"session": session.hex(), "deletion": cast(DeletionSummary, deletion_to_json(done))}
 
     async def _delete_unknown(self, request: Request[DeleteUnknownArguments]) -> DeleteUnknownResult:
         """Delete the sealed files that no record refers to. With `look`, only report them.
@@ -78,10 +80,10 @@ class Deleting:
         for session in {one.session for one in found if one.session is not None}:
             # These files get their records when the interrupted session is closed or its queued records are stored.
             is_open = desk.store.peek("sessions", (session,)) and not desk.store.peek("manifests", (session,))
-            if is_open or is_waiting(desk.home.journals(session)):
+            if is_open or has_spool(desk.home.journals(session)):
                 spared.add(session)
         free = [one for one in found if one.session not in spared]
-        summary = cast(OrphanSummary, told(free))
+        summary = cast(OrphanSummary, orphans_json(free))
         if not request.args.get("look"):
             if request.args.get("confirmed", summary) != summary:
                 raise UnavailableError(
@@ -93,12 +95,12 @@ class Deleting:
         return {**summary, "kept": len(found) - len(free)}
 
 
-def _told(plan: DeletionPlan) -> PlannedDeletion:
+def _format_plan(plan: DeletionPlan) -> PlannedDeletion:
     return {
         "session": plan.session.hex(),
         "started": plan.started,
         "label": plan.label,
         "chunks": plan.chunks,
         "size": plan.size,
-        "deletion": None if plan.deletion is None else cast(DeletionSummary, told_deletion(plan.deletion)),
+        "deletion": None if plan.deletion is None else cast(DeletionSummary, deletion_to_json(plan.deletion)),
     }

@@ -25,13 +25,13 @@ from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.editions import editions_of
 from node.sessions.open_home import OpenHome, close_one, is_recording
-from node.sessions.records import HOLDS, Kept, load_one
+from node.sessions.records import HOLDS, SessionRecords, load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS
 from node.sessions.replication_status import stale_row
 from node.store import ABSENT, CommitConflictError, Delete, Put
 from node.store.index import IndexEntry
 from pipeline.durable import sync
-from pipeline.proofs.deletion import Cause, Deletion, checked_deletion, read_deletion, sign_deletion
+from pipeline.proofs.deletion import Cause, Deletion, read_deletion, sign_deletion, verify_deletion
 from pipeline.proofs.manifest import identity
 from pipeline.sealing.journal import DAMAGED
 
@@ -52,7 +52,7 @@ class DeletionPlan(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Deletions:
+class SessionDeleter:
     """The service that deletes sessions of an open data directory."""
 
     desk: OpenHome
@@ -114,7 +114,7 @@ class Deletions:
         await self.finish()
         return found
 
-    async def _commit_deletion(self, kept: Kept, signed: bytes) -> None:
+    async def _commit_deletion(self, kept: SessionRecords, signed: bytes) -> None:
         """Commit the deletion of a session. Raises CommitConflictError if it is on hold or already deleted."""
         session, chunks = kept.opening.session, {chunk.file: None for chunk in kept.chunks}
         others = await editions_of(self.desk.store, session, chunks)
@@ -173,7 +173,7 @@ class Deletions:
             if kept is None or kept.manifest is None:
                 continue
             with suppress(MalformedError):  # written by a newer release, or refers to a different manifest
-                checked_deletion(entry.deletion, kept.opening, kept.manifest)
+                verify_deletion(entry.deletion, kept.opening, kept.manifest)
                 await self._commit_deletion(kept, entry.deletion)
                 done.append(session)
         if done:

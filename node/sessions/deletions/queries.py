@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from consensus.encoding import decode
 from consensus.ids import SessionId
-from node.console import counted, size
-from node.sessions.records import Reading
+from node.console import format_count, size
+from node.sessions.records import RowSource
 from pipeline.proofs.deletion import Deletion, read_deletion
 
 DELETIONS: Final = "deletions"
@@ -21,20 +21,20 @@ DUE: Final = "due"
 """The table of sessions that the retention policy is about to delete (node/sessions/deletions/retention)."""
 
 
-def deletion_of(reader: Reading, session: SessionId) -> Deletion | None:
+def deletion_of(reader: RowSource, session: SessionId) -> Deletion | None:
     """Return the deletion of a session, or None if it is not deleted."""
     signed = reader.get(DELETIONS, (session,))
     return None if signed is None else read_deletion(signed)
 
 
-def settled(row: Mapping[str, Any], found: Deletion | None) -> dict[str, Any]:
+def adjust_for_deletion(row: Mapping[str, Any], found: Deletion | None) -> dict[str, Any]:
     """Adjust a session's replication status for a deletion: a deleted session has no pending or missing chunks."""
     if found is None:
         return dict(row)
     return {**row, "state": "deleted", "here": 0, "missing": 0, "replicated": 0, "copies": 0, "owed": 0, "filed": False}
 
 
-def noted(reader: Reading) -> tuple[int, int]:
+def orphan_totals(reader: RowSource) -> tuple[int, int]:
     """Return the number and total size of the orphaned files at the last scan."""
     match decode(reader.get(UNKNOWN, ()) or b"\x80"):
         case [int(files), int(size)]:
@@ -43,9 +43,9 @@ def noted(reader: Reading) -> tuple[int, int]:
             return 0, 0
 
 
-def unknown_kept(files: int, count: int) -> str:
+def format_orphan_notice(files: int, count: int) -> str:
     """Return a message about `files` orphaned files of `count` bytes, with the remedy."""
     return (
-        f"{counted(files, 'sealed file')} ({size(count)}) kept without a record: "
+        f"{format_count(files, 'sealed file')} ({size(count)}) kept without a record: "
         "a running node searches the network for the records, and `lucid-node delete --unknown` frees the space"
     )

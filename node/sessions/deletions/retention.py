@@ -17,7 +17,7 @@ from consensus.ids import Millis, SessionId
 from consensus.records import unpack
 from node.exits import CheckFailedError
 from node.sessions import summaries
-from node.sessions.deletions.deletion import Deletions
+from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import DELETIONS, DUE
 from node.sessions.records import HOLDS, Row
 from node.store import Delete, Put
@@ -27,7 +27,7 @@ from pipeline.proofs.manifest import Manifest, Signed
 NOTICE_MS: Final = 86_400_000
 
 
-class Applied(NamedTuple):
+class RetentionResult(NamedTuple):
     """The result of applying the retention policy."""
 
     deleted: list[SessionId]
@@ -40,23 +40,23 @@ class Retention:
     limit.
     """
 
-    def __init__(self, deletions: Deletions, setting: Callable[[], float], now: Callable[[], Millis]) -> None:
+    def __init__(self, deletions: SessionDeleter, setting: Callable[[], float], now: Callable[[], Millis]) -> None:
         self._deletions, self._setting, self._now = deletions, setting, now
 
-    async def apply(self) -> Applied:
+    async def apply(self) -> RetentionResult:
         """Delete the sessions whose notice has expired, and start the notice for newly due ones.
 
         This reads a row for each old session.
         """
         store, age = self._deletions.desk.store, round(self._setting() * 1000)
-        found, due = Applied([], []), set[SessionId]()
+        found, due = RetentionResult([], []), set[SessionId]()
         if age:
             async for key, _ in store.scan(summaries.TABLE):
                 if int(key[0]) + age > self._now():
                     break
                 session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
                 manifest = None if await self._is_exempt(session) else await store.get("manifests", (session,))
-                ended = None if manifest is None else _ended(manifest)
+                ended = None if manifest is None else _end_time(manifest)
                 if ended is None or ended + age > self._now():
                     continue
                 if max(ended, await self._last_write_time(session) - NOTICE_MS) + age <= self._now():
@@ -67,7 +67,7 @@ class Retention:
             await store.commit(over)
         return found
 
-    async def _process_due(self, session: SessionId, age: int, found: Applied) -> None:
+    async def _process_due(self, session: SessionId, age: int, found: RetentionResult) -> None:
         store, now = self._deletions.desk.store, self._now()
         noted = _read(await store.get(DUE, (session,)))
         if noted is None or noted[0] > now or noted[1] != age:
@@ -97,7 +97,7 @@ class Retention:
         return await store.get(DELETIONS, (session,)) is not None or await store.get(HOLDS, (session,)) is not None
 
 
-def _ended(manifest: bytes) -> Millis | None:
+def _end_time(manifest: bytes) -> Millis | None:
     try:
         return unpack(Manifest, unpack(Signed, manifest).body).ended
     except MalformedError:

@@ -11,21 +11,21 @@ from consensus.ids import Digest
 from node.log import EventLog
 from node.net.host import Host
 from node.overlay.replicas.custody import WithdrawChunk
-from node.sessions.deletions.deletion import Deletions
+from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import LEAVING
 from node.sessions.deletions.retention import Retention
 from node.sessions.replicas.replication import Replication
 from node.store import Delete
 
-LOOK_S: Final = 60.0
+POLL_S: Final = 60.0
 RETENTION_S: Final = 3600.0
 
 
-class Releasing:
+class DeletionWorker:
     """The background worker that carries out the deletions of one data directory."""
 
     def __init__(
-        self, host: Host, deletions: Deletions, replication: Replication, retention: Retention, log: EventLog
+        self, host: Host, deletions: SessionDeleter, replication: Replication, retention: Retention, log: EventLog
     ) -> None:
         self._host, self._deletions, self._replication = host, deletions, replication
         self._retention, self._log = retention, log
@@ -51,7 +51,7 @@ class Releasing:
                     self._log.info("session.deleted", session=session, cause="another device")
                 self._read = read
             await self.release()
-            with trio.move_on_after(LOOK_S):
+            with trio.move_on_after(POLL_S):
                 await self._stirred.wait()
 
     async def release(self) -> int:

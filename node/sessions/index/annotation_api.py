@@ -12,7 +12,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from consensus.records import unpack
 from node.control.declaration import NoFields
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 from node.sessions import calls
 from node.sessions.calls import (
@@ -26,7 +26,7 @@ from node.sessions.calls import (
     SessionArguments,
     SessionTextArguments,
 )
-from node.sessions.id_prefix import begun_by, is_beginning
+from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations, Change
 from node.store import Store
 from node.store.index import IndexEntry, told
@@ -34,7 +34,7 @@ from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.stores import NoSpaceError
 
 
-class Annotating:
+class AnnotationApi:
     """The handlers of the annotation calls. `now` supplies the timestamps of changes."""
 
     def __init__(self, store: Store, annotations: Annotations, now: Callable[[], Millis]) -> None:
@@ -42,7 +42,7 @@ class Annotating:
         self._annotations = annotations
         self._now = now
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handlers."""
         control.register(calls.LABEL, self._label)
         control.register(calls.NOTE, self._note)
@@ -95,18 +95,18 @@ class Annotating:
 
     async def _find_session(self, wanted: str) -> SessionId:
         """Find a session on this disk or in the index by ID prefix. Raises UsageError or UnavailableError."""
-        if not is_beginning(wanted):
+        if not is_id_prefix(wanted):
             raise UsageError(
                 f"{wanted} is not a session ID or ID prefix: run `lucid-node sessions` to list the sessions"
             )
-        return begun_by(wanted, await self._annotations.find_by_prefix(wanted))
+        return resolve_prefix(wanted, await self._annotations.find_by_prefix(wanted))
 
     async def _all(self, request: Request[AnnotationsArguments]) -> AnnotationList:
         """Return the annotations of all sessions, or of the given `sessions`."""
         named = request.args.get("sessions")
         if named is None:
             return {"sessions": [_annotations(entry) for entry in (await self._annotations.entries()).values()]}
-        if not all(len(one) == 64 and is_beginning(one) for one in named):
+        if not all(len(one) == 64 and is_id_prefix(one) for one in named):
             raise UsageError("the argument sessions must be a list of session IDs of 64 hex digits each")
         entries = [await self._annotations.entry(SessionId(bytes.fromhex(one))) for one in named]
         return {"sessions": [_annotations(entry) for entry in entries if entry is not None]}
@@ -133,7 +133,9 @@ def _started(opening: bytes) -> Millis | None:
         return None
 
 
-async def answered(call: Callable[[Request], Awaitable[Mapping[str, Any]]], args: Mapping[str, Any]) -> dict[str, Any]:
+async def run_locally(
+    call: Callable[[Request], Awaitable[Mapping[str, Any]]], args: Mapping[str, Any]
+) -> dict[str, Any]:
     """Run a handler in this process, without a daemon, and return its result."""
 
     async def nobody(_facts: Mapping[str, Any]) -> None:

@@ -19,14 +19,14 @@ from typing import Final
 import trio
 
 from consensus.ids import SessionId
-from node.sessions.id_prefix import matching
+from node.sessions.id_prefix import find_by_prefix
 from node.sessions.index import body_parts
 from node.sessions.index.catalog_rows import is_known, known_row, spool_rows
 from node.sessions.index.entry_rows import EntryRows
 from node.sessions.index.entry_view import INDEX, STAMP, VIEW, names_digest
 from node.sessions.records import HOLDS, held_files
 from node.store import Chunks, Delete, Put, Store
-from node.store.index import KIND, Body, Device, Index, named, read, taken
+from node.store.index import KIND, Body, Device, Index, body_name, read, try_merge
 from node.store.index_entry import IndexEntry, key_id
 from node.wallet.vault import Secrets
 from pipeline.stores import NoSpaceError
@@ -89,8 +89,8 @@ class Annotations:
         """Return the sessions, on this disk or in the index, whose ids start with the hex digits."""
         await self.prepare()
         here, said = (
-            await matching(self._store, "sessions", (), digits),
-            await matching(self._store, VIEW, ("entry",), digits),
+            await find_by_prefix(self._store, "sessions", (), digits),
+            await find_by_prefix(self._store, VIEW, ("entry",), digits),
         )
         return list(dict.fromkeys([*here, *said]))
 
@@ -126,7 +126,7 @@ class Annotations:
     async def _ensure_view(self) -> dict[bytes, int]:
         if self._sizes is None:
             pieces = await self._pieces()
-            sizes = {named(piece): len(piece) for piece in pieces}
+            sizes = {body_name(piece): len(piece) for piece in pieces}
             if self._store.peek(VIEW, STAMP) != self._stamp(sizes).value and (pieces or self._store.count(VIEW)):
                 await self._rebuild(pieces, sizes)
             self._sizes = sizes
@@ -179,21 +179,21 @@ class Annotations:
         """
         async with self._lock:
             sizes = await self._ensure_view()
-            unseen = [body for body in dict.fromkeys(bodies) if named(body) not in sizes]
+            unseen = [body for body in dict.fromkeys(bodies) if body_name(body) not in sizes]
             parts = [body for body in unseen if with_parts and body.startswith(body_parts.PART)]
             parts = [part for part in parts if not is_known(self._store, part)]
             words = [body for body in unseen if self.can_read(body) and not is_known(self._store, body)]
             if not words and not parts:
                 return 0
             async with self._transaction() as (index, rows):
-                new = [body for body in words if not index.is_redundant(body) and taken(index, body)]
+                new = [body for body in words if not index.is_redundant(body) and try_merge(index, body)]
                 added = set(new)
                 rows.extend(_rows(TABLE, [*new, *parts]))
                 for body in [*new, *parts]:
                     rows.extend([known_row(body)] if from_page else spool_rows(body))
                 rows.extend(known_row(body) for body in words if body not in added and index.is_redundant(body))
                 for body, _ in body_parts.join([*await self._pieces(), *parts]) if parts else ():
-                    taken(index, body)
+                    try_merge(index, body)
         return len(new)
 
     @asynccontextmanager
@@ -208,7 +208,7 @@ class Annotations:
             changed = [(self._read_entry(session), index.entry(session)) for session in index.take_changed()]
             view = [row for old, new in changed if old != new for row in self._view.changes(old, new)]
             holds = [row for old, new in changed for row in _hold_changes(old, new)]
-            sizes = sizes | {named(row.value): len(row.value) for row in rows if row.table == TABLE}
+            sizes = sizes | {body_name(row.value): len(row.value) for row in rows if row.table == TABLE}
             await self._store.commit([*rows, *view, *holds, self._stamp(sizes)])
             self._sizes = sizes
             self.changes += any(new is not None and new.deletion is not None for _, new in changed)
@@ -231,9 +231,9 @@ class Annotations:
         if len(merged) < len(sizes) // 2 and not index.waiting:
             return  # the rest is under keys that this vault does not have
         whole = body_parts.split(index.whole(as_merged=True))
-        gone = {named(piece) for piece in merged} - {named(piece) for piece in whole}
+        gone = {body_name(piece) for piece in merged} - {body_name(piece) for piece in whole}
         left = {name: size for name, size in sizes.items() if name not in gone} | {
-            named(one): len(one) for one in whole
+            body_name(one): len(one) for one in whole
         }
         self._sizes = None
         # The catalog has each of the joined bodies, so it does not need the whole.
@@ -254,7 +254,7 @@ class Annotations:
     async def mark_logged(self, *bodies: Body) -> None:
         """Mark bodies as written to the log, and queue for the catalog any that it does not have."""
         queued = [row for body in bodies if not is_known(self._store, body) for row in spool_rows(body)]
-        await self._store.commit([*(Delete(OWED, (named(body),)) for body in bodies), *queued])
+        await self._store.commit([*(Delete(OWED, (body_name(body),)) for body in bodies), *queued])
 
     def fold(self, bodies: Sequence[bytes]) -> list[bytes]:
         """Compact a log's bodies: if the index is small, replace all merged bodies with a single one at the end."""
@@ -285,4 +285,4 @@ def _session(part: int | str | bytes) -> SessionId:
 
 
 def _rows(table: str, bodies: Sequence[bytes]) -> list[Put]:
-    return [Put(table, (named(body),), body) for body in bodies]
+    return [Put(table, (body_name(body),), body) for body in bodies]

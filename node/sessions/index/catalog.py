@@ -36,7 +36,7 @@ from node.sessions.index.catalog_format import (
 )
 from node.sessions.index.catalog_rows import CATALOG, is_known, spool_rows
 from node.sessions.index.index_log import IndexLog
-from node.sessions.replicas.placement_seed import Lots
+from node.sessions.replicas.placement_seed import SeedSource
 from node.store import Delete, Key, Put, Store
 from node.wallet.vault import Secrets
 from pipeline.sealing import replica
@@ -74,7 +74,7 @@ class Catalog:
         store: Store,
         secrets: Secrets,
         calendar: Timeline,
-        lots: Lots,
+        lots: SeedSource,
         log: IndexLog,
         is_current: Callable[[NodeId], bool],
     ) -> None:

@@ -35,7 +35,7 @@ from node.sessions.index.catalog_format import (
 from node.sessions.index.catalog_rows import CATALOG, body_key, is_known, known_row
 from node.sessions.index.editions import edition_row
 from node.sessions.index.index_log import IndexLog
-from node.sessions.replicas.restore import ReplicaNotFoundError, Restore, Sought
+from node.sessions.replicas.restore import FetchTarget, ReplicaFetcher, ReplicaNotFoundError
 from node.store import Delete, Put, Store
 from node.store.index import KIND
 from node.wallet.vault import Secrets
@@ -51,7 +51,7 @@ class CatalogReader:
         store: Store,
         secrets: Secrets,
         inventory: Inventory,
-        restore: Restore,
+        restore: ReplicaFetcher,
         index: IndexLog,
         catalog: Catalog,
         annotations: Annotations,
@@ -93,17 +93,19 @@ class CatalogReader:
 
     def wanted_pages(self) -> dict[Digest, tuple[Place, Holders]]:
         """Return the node's own pages that the log or a storage node has named and this disk does not have."""
-        wanted = {one.name: (one.order(), _holders(one)) for one in self._pointers}
+        wanted = {pointer.name: (pointer.order(), _holders(pointer)) for pointer in self._pointers}
         for deposit in self._inventory.pages(self._restore.me):
             order = Place(deposit.chunk, deposit.size, deposit.roots, deposit.opened, deposit.seed)
             wanted.setdefault(deposit.chunk, (order, ()))
-        replaced = self._catalog.replaced_pages() | {name for one in self._pointers for name in one.replaces}
+        replaced = self._catalog.replaced_pages() | {name for pointer in self._pointers for name in pointer.replaces}
         return {name: where for name, where in wanted.items() if name not in replaced and not self._catalog.has(name)}
 
     def lost_pages(self, has_listed: Callable[[NodeId], bool]) -> int:
         """Count the wanted pages whose storage nodes have all listed their replicas without them."""
         return sum(
-            bool(holders) and not self._inventory.recorded_holders(name) and all(has_listed(node) for node, _ in holders)
+            bool(holders)
+            and not self._inventory.recorded_holders(name)
+            and all(has_listed(node) for node, _ in holders)
             for name, (_, holders) in self.wanted_pages().items()
         )
 
@@ -124,7 +126,7 @@ class CatalogReader:
         bodies = await self._index.bodies(author)
         taken, is_complete = await self._annotations.merge(bodies), True
         pointers = [one for one in read_page_pointers(bodies, self._secrets).values() if one.owner == author]
-        replaced = {name for one in pointers for name in one.replaces}
+        replaced = {name for pointer in pointers for name in pointer.replaces}
         for one in pointers:
             if one.name in replaced or self._store.peek(CATALOG, ("foreign", one.name)) is not None:
                 continue
@@ -137,7 +139,9 @@ class CatalogReader:
         return taken, is_complete
 
     async def _fetch(self, owner: NodeId, order: Place, holders: Holders) -> IndexPage | None:
-        sought = Sought(order, page_secret(self._secrets), lambda data: page_name(owner, data) == order.chunk, holders)
+        sought = FetchTarget(
+            order, page_secret(self._secrets), lambda data: page_name(owner, data) == order.chunk, holders
+        )
         try:
             return IndexPage.from_bytes(await self._restore.fetch(sought, search=owner == self._restore.me))
         except (ReplicaNotFoundError, MalformedError) as problem:

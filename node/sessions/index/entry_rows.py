@@ -8,7 +8,7 @@ from typing import Final
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, SessionId
 from node.sessions.index.entry_view import STAMP, VIEW, is_fresh, newest_first
-from node.sessions.records import Reading
+from node.sessions.records import RowSource
 from node.store import Delete, Put
 from node.store.index_entry import IndexEntry, Remark, key_id
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
@@ -54,7 +54,7 @@ class EntryRows:
     def _rows(self, entry: IndexEntry | None) -> dict[tuple[int | str | bytes, ...], bytes]:
         if entry is None:
             return {}
-        notes, holds = ([[one.at, one.text] for one in remarks] for remarks in (entry.notes, entry.holds))
+        notes, holds = ([[remark.at, remark.text] for remark in remarks] for remarks in (entry.notes, entry.holds))
         plain = encode([entry.label, entry.started, entry.dossier, notes, holds, entry.deletion])  # type: ignore[list-item]
         rows: dict[tuple[int | str | bytes, ...], bytes] = {
             ("entry", entry.session): self._key.seal(plain, LABEL + entry.session),
@@ -66,7 +66,7 @@ class EntryRows:
 
 
 def read_entries(
-    reader: Reading, masters: Sequence[bytes], sessions: Sequence[SessionId] | None
+    reader: RowSource, masters: Sequence[bytes], sessions: Sequence[SessionId] | None
 ) -> list[IndexEntry] | None:
     """Return the entries of some sessions or of all; None if the view is stale, or was written under another key."""
     view = EntryRows(masters)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 from blake3 import blake3
 
 from consensus.ids import SessionId
-from node.sessions.records import Reading
+from node.sessions.records import RowSource
 
 if TYPE_CHECKING:
     from node.store import Key
@@ -31,14 +31,14 @@ def names_digest(names: Iterable[bytes]) -> bytes:
     return blake3(b"".join(sorted(names))).digest()
 
 
-def is_fresh(reader: Reading) -> bool:
+def is_fresh(reader: RowSource) -> bool:
     """Return whether the view matches the bodies; needs no keys."""
     names = [bytes(key[0]) for key, _ in reader.scan(INDEX)]  # type: ignore[arg-type]
     stamp = reader.get(VIEW, STAMP)
     return not names if stamp is None else stamp[8:] == names_digest(names)
 
 
-def newest_first(reader: Reading, before: int | None) -> Iterator[tuple[int, SessionId]]:
+def newest_first(reader: RowSource, before: int | None) -> Iterator[tuple[int, SessionId]]:
     """Iterate over the sessions in the index that started before a time, with their start (0 if unknown); needs no
     keys.
     """
@@ -47,6 +47,6 @@ def newest_first(reader: Reading, before: int | None) -> Iterator[tuple[int, Ses
         yield int(key[1]), SessionId(bytes(key[2]))  # type: ignore[arg-type]
 
 
-def is_deleted(reader: Reading, session: SessionId) -> bool:
+def is_deleted(reader: RowSource, session: SessionId) -> bool:
     """Return whether the index records a deletion of the session; needs no keys."""
     return reader.get(VIEW, ("deleted", session)) is not None

@@ -42,7 +42,7 @@ RELAXED_BYTES: Final = SNAPSHOT_BYTES // 2
 """The size of a snapshot when the catalog has everything: it leaves space for the entries that follow."""
 APPENDED: Final = 16
 """More bodies than this at once are written as a snapshot."""
-LOOK_S: Final = 1
+POLL_S: Final = 1
 
 
 class IndexLogWriteError(LucidError):
@@ -78,7 +78,7 @@ class IndexLog:
     async def bodies(self, author: NodeId | None = None) -> list[bytes]:
         """Return the bodies of an author's log (default: this node's), oldest first, with snapshots expanded."""
         held: LogBodies = await self._host.request(ReadLog(author or self._peer.me, LogName.INDEX))
-        return [one for body in held.bodies for one in taken_apart(body)]
+        return [one for body in held.bodies for one in expand_snapshot(body)]
 
     async def append(self, *bodies: bytes) -> None:
         """Wait until the log is `ready`, then append bodies durably and start sending them to peers.
@@ -86,7 +86,7 @@ class IndexLog:
         Raises IndexLogWriteError.
         """
         while not self.ready:  # noqa: ASYNC110 - it depends on what many exchanges bring
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
         async with self._lock:
             for at, body in enumerate(bodies):
                 is_due = len(bodies) > APPENDED or self._needs_snapshot()
@@ -106,7 +106,9 @@ class IndexLog:
         await self.before_snapshot()
         bodies = self.fold([*await self.bodies(), *added])
         kept = newest_that_fit(bodies, RELAXED_BYTES if self.is_cataloged() else SNAPSHOT_BYTES)
-        done = await self._host.request(Append(LogName.INDEX, SNAPSHOT + encode([*kept]), self._expiry(), snapshot=True))
+        done = await self._host.request(
+            Append(LogName.INDEX, SNAPSHOT + encode([*kept]), self._expiry(), snapshot=True)
+        )
         if isinstance(done, AppendRefused):
             raise IndexLogWriteError(f"the index log cannot be written: {done.reason}")
         self._due = False
@@ -138,7 +140,7 @@ def newest_that_fit(bodies: Sequence[bytes], size: int) -> list[bytes]:
     return [body for body in dict.fromkeys(bodies) if body in kept]
 
 
-def taken_apart(body: bytes) -> list[bytes]:
+def expand_snapshot(body: bytes) -> list[bytes]:
     """Return the bodies in a snapshot, or the body itself if it is not one. A damaged snapshot yields nothing."""
     if not body.startswith(SNAPSHOT):
         return [body]

@@ -12,4 +12,4 @@ def annotations_of(home: Home, sessions: Sequence[str] | None) -> dict[str, Any]
     """Return the labels, notes and holds of the given sessions, or of all, by session ID. Raises CommandError."""
     args: AnnotationsArguments = {} if sessions is None else {"sessions": [*sessions]}
     answer = ask(home.path, ANNOTATIONS, args)
-    return {one["session"]: one for one in answer["sessions"]}
+    return {session["session"]: session for session in answer["sessions"]}

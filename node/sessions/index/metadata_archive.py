@@ -15,9 +15,9 @@ from blake3 import blake3
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from consensus.records import Most, pack, unpack
-from node.sessions.records import Kept, Row
+from node.sessions.records import Row, SessionRecords
 from node.sessions.replicas.placement import Placement
-from node.sessions.summaries import summed_up
+from node.sessions.summaries import build_summary
 from node.store import ABSENT, Put
 from pipeline.proofs.manifest import Manifest, Signed, open_opening, order
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
@@ -41,7 +41,7 @@ class Dossier:
     """The placements of its chunks. A replica is requested from a storage node by its root."""
 
 
-def seal(kept: Kept, placements: tuple[Placement, ...], session: SessionId, secret: bytes) -> bytes:
+def seal(kept: SessionRecords, placements: tuple[Placement, ...], session: SessionId, secret: bytes) -> bytes:
     """Return the sealed metadata archive of a closed session. Raises ValueError if the session is open."""
     if kept.manifest_bytes is None:
         raise ValueError("an open session has no metadata archive yet")
@@ -74,8 +74,8 @@ def rows(dossier: Dossier, session: SessionId) -> list[Put]:
     changes += [Put("heads", (session, number), pack(head), ABSENT) for number, head in enumerate(dossier.heads)]
     opening = open_opening(unpack(Signed, dossier.opening))
     manifest = unpack(Manifest, unpack(Signed, dossier.manifest).body)
-    changes.append(summed_up(opening, manifest, order([row.chunk for row in dossier.rows])).row())
-    return changes + [Put("placements", (one.chunk,), pack(one)) for one in dossier.placements]
+    changes.append(build_summary(opening, manifest, order([row.chunk for row in dossier.rows])).row())
+    return changes + [Put("placements", (placement.chunk,), pack(placement)) for placement in dossier.placements]
 
 
 def name(data: bytes) -> Digest:

@@ -18,7 +18,7 @@ from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.store import CommitConflictError, Delete, Put
 
 
-async def retire_dossiers(
+async def retire_metadata_archives(
     desk: OpenHome, inventory: Inventory, catalog: Catalog, session: SessionId, older: Sequence[Digest], copies: int
 ) -> bool:
     """Delete older metadata archives if the current one, with `copies` replicas, makes them unnecessary.

@@ -31,7 +31,7 @@ RENEW_S: Final = 3600
 BATCH: Final = 4096
 
 
-class Sharing:
+class IndexSync:
     """The task that publishes local index edits and merges those of the owner's other devices."""
 
     def __init__(

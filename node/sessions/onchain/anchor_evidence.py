@@ -25,9 +25,9 @@ from consensus.ids import Digest, SessionId
 from consensus.records import pack, unpack
 from node.chain.evidence import Anchor, AnchorEvidence
 from node.chain.execution.index import Get, payload_key, read_receipts, receipts_key
-from node.chain.execution.receipts import kinds_of, on_branch, proof, spelled
+from node.chain.execution.receipts import encode_receipts, kinds_of, on_branch, proof
 from node.chain.outbox_rows import OUTBOX, read_wanted
-from node.sessions.records import Reading
+from node.sessions.records import RowSource
 from node.store import Key
 
 EVIDENCE: Final = "evidence"
@@ -51,14 +51,14 @@ class _Found(NamedTuple):
     at: int
 
 
-def gather(session: SessionId, rows: Reading, chain: Get, trust: TrustPoint) -> AnchorEvidence:
+def gather(session: SessionId, rows: RowSource, chain: Get, trust: TrustPoint) -> AnchorEvidence:
     """Return the evidence for all provably final anchors of a session, starting from the genesis.
 
     Raises NotAnchoredError if the session's opening is not among them.
     """
-    if kept := b"".join(_kept_parts(session, rows)):
-        return _whole(unpack(AnchorEvidence, kept), rows)
-    found = sorted(_places(session, rows, chain), key=lambda one: one.number)
+    if kept := b"".join(_read_parts(session, rows)):
+        return _with_hand_overs(unpack(AnchorEvidence, kept), rows)
+    found = sorted(_find_transactions(session, rows, chain), key=lambda one: one.number)
     if not any(one.what == "open" for one in found):
         raise NotAnchoredError("its opening is in no block yet: the node submits it while it is running")
     newest = _newest(rows)
@@ -67,22 +67,22 @@ def gather(session: SessionId, rows: Reading, chain: Get, trust: TrustPoint) -> 
     if not any(one.what == "open" for one in final):
         raise NotAnchoredError(
             f"its opening is in block {found[0].number}, but finality is proven only up to block {height}: "
-            + _way_on(rows, newest, height)
+            + _finality_advice(rows, newest, height)
         )
     first, last = final[0].number, final[-1].number
     is_near = height - last < NEAR and height - first < HEADERS_MAX
-    end = None if is_near else _longer_ago(rows, last, height, trust)
+    end = None if is_near else _prove_old_block(rows, last, height, trust)
     after = height + 1 if end is None else last + len(end.headers)
     if after - first > HEADERS_MAX:
         raise NotAnchoredError(
             f"a proof spans {HEADERS_MAX:,} blocks at most, and this session needs {after - first:,}: "
             "record shorter sessions"
         )
-    whole = replace(end or newest, headers=tuple(_kept_block(rows, at).header for at in range(first, after)))
+    whole = replace(end or newest, headers=tuple(_load_block(rows, at).header for at in range(first, after)))
     return AnchorEvidence(whole, tuple(_anchor(one, rows, chain) for one in final))
 
 
-def _way_on(rows: Reading, newest: ChainProof, height: int) -> str:
+def _finality_advice(rows: RowSource, newest: ChainProof, height: int) -> str:
     """Return advice on how to obtain a proof of finality for later blocks."""
     if rows.get("chain", (key_of(height + LATER),)) is None:
         return "try again in an epoch or two (an epoch is one hour on mainnet)"
@@ -94,18 +94,18 @@ def _way_on(rows: Reading, newest: ChainProof, height: int) -> str:
     )
 
 
-def kept_row(evidence: AnchorEvidence) -> bytes:
+def encode_evidence(evidence: AnchorEvidence) -> bytes:
     """Encode a session's evidence for storage before its blocks are pruned, omitting the shared hand-overs."""
     return pack(replace(evidence, chain=replace(evidence.chain, hand_overs=())))
 
 
-def kept_parts(session: SessionId, row: bytes) -> dict[Key, bytes]:
+def split_evidence(session: SessionId, row: bytes) -> dict[Key, bytes]:
     """Split encoded evidence into the rows of the table EVIDENCE."""
     starts = range(0, len(row), PART_BYTES)
     return {_part_key(session, part): row[at : at + PART_BYTES] for part, at in enumerate(starts)}
 
 
-def _kept_parts(session: SessionId, rows: Reading) -> Iterable[bytes]:
+def _read_parts(session: SessionId, rows: RowSource) -> Iterable[bytes]:
     for part in count():
         if (row := rows.get(EVIDENCE, _part_key(session, part))) is None:
             return
@@ -116,27 +116,27 @@ def _part_key(session: SessionId, part: int) -> Key:
     return (session, part) if part else (session,)
 
 
-def _whole(kept: AnchorEvidence, rows: Reading) -> AnchorEvidence:
+def _with_hand_overs(kept: AnchorEvidence, rows: RowSource) -> AnchorEvidence:
     assert kept.chain.finality is not None
     steps = steps_to(kept.chain.finality.point.hour, _hand_overs(rows))
     return replace(kept, chain=replace(kept.chain, hand_overs=steps))
 
 
-def _hand_overs(rows: Reading) -> list[HandOver]:
+def _hand_overs(rows: RowSource) -> list[HandOver]:
     return [unpack(HandOver, row) for _, row in rows.scan(HAND_OVERS)]
 
 
-def _longer_ago(rows: Reading, last: int, height: int, trust: TrustPoint) -> ChainProof | None:
+def _prove_old_block(rows: RowSource, last: int, height: int, trust: TrustPoint) -> ChainProof | None:
     """Prove a block by the first checkpoint after it that was made final; None if that took more than NEAR blocks."""
     known = _hand_overs(rows)
     for span in (LATER, NEAR):
-        chain = (_kept_block(rows, at) for at in range(last, min(last + span, height + 1)))
+        chain = (_load_block(rows, at) for at in range(last, min(last + span, height + 1)))
         if (found := prove_old(trust, chain, _block(rows, last), known)) is not None:
             return found
     return None
 
 
-def _places(session: SessionId, rows: Reading, chain: Get) -> Iterable[_Found]:
+def _find_transactions(session: SessionId, rows: RowSource, chain: Get) -> Iterable[_Found]:
     """Yield the positions of the session's successful transactions on the head's branch."""
     for key, row in rows.scan(OUTBOX, (session,)):
         call = read_wanted(row)
@@ -148,7 +148,7 @@ def _places(session: SessionId, rows: Reading, chain: Get) -> Iterable[_Found]:
                 yield _Found(what, number, place.name, place.at)
 
 
-def _newest(rows: Reading) -> ChainProof:
+def _newest(rows: RowSource) -> ChainProof:
     row = rows.get(PROOF, (NEWEST,))
     if row is None:
         raise NotAnchoredError(
@@ -165,7 +165,7 @@ def _newest(rows: Reading) -> ChainProof:
         ) from error
 
 
-def _height(rows: Reading, newest: ChainProof) -> int:
+def _height(rows: RowSource, newest: ChainProof) -> int:
     """Return the height of the final checkpoint's block."""
     assert newest.finality is not None
     row = rows.get("heights", (newest.finality.point.block,))
@@ -176,21 +176,21 @@ def _height(rows: Reading, newest: ChainProof) -> int:
     return int.from_bytes(row, "big")
 
 
-def _block(rows: Reading, height: int) -> Digest:
+def _block(rows: RowSource, height: int) -> Digest:
     row = rows.get("chain", (key_of(height),))
     if row is None:
         raise NotAnchoredError(f"this node has no block {height}: it started from a later checkpoint")
     return Digest(row)
 
 
-def _kept_block(rows: Reading, height: int) -> Block:
+def _load_block(rows: RowSource, height: int) -> Block:
     data = rows.get("blocks", (_block(rows, height),))
     if data is None:
         raise NotAnchoredError(f"this node has no block {height}: it started from a later checkpoint")
     return read_block(data)
 
 
-def _anchor(one: _Found, rows: Reading, chain: Get) -> Anchor:
+def _anchor(one: _Found, rows: RowSource, chain: Get) -> Anchor:
     block = chain(payload_key(one.name)) or b""
-    receipts = spelled(read_receipts(chain(receipts_key(one.name)) or b""), kinds_of(block))
+    receipts = encode_receipts(read_receipts(chain(receipts_key(one.name)) or b""), kinds_of(block))
     return Anchor(_block(rows, one.number), chain(one.name) or b"", one.at, proof(receipts, one.at))

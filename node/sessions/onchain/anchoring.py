@@ -24,8 +24,8 @@ from node.chain.outbox import CallState, CallStatus, Outbox
 from node.chain.outbox_rows import CLOSE, HEAD, OPEN
 from node.net.clock import SteadyClock
 from node.sessions import summaries
-from node.sessions.onchain.commitments import Committing
-from node.sessions.records import Kept, load_one
+from node.sessions.onchain.commitments import ChunkCommitter
+from node.sessions.records import SessionRecords, load_one
 from node.sessions.replicas.replication import Replication
 from node.sessions.summaries import Summary, read_row
 from node.store import Key, Store
@@ -43,7 +43,7 @@ def call_key(session: bytes, what: str, number: int = 0) -> Key:
     return session, what, number
 
 
-class Anchoring:
+class SessionAnchorer:
     """The task that anchors the sessions of one data directory on its network's chain."""
 
     def __init__(
@@ -56,7 +56,7 @@ class Anchoring:
         network: Network,
         clock: SteadyClock,
     ) -> None:
-        self._store, self.outbox, self._committing = store, outboxes[-1], Committing(store, replication)
+        self._store, self.outbox, self._committing = store, outboxes[-1], ChunkCommitter(store, replication)
         replication.on_rooted = self.mark_changed
         self.outboxes = {one.address: one for one in outboxes}
         """The outbox of each account that has opened sessions; the current account is last."""
@@ -138,7 +138,9 @@ class Anchoring:
         if opening.network != self._network or outbox is None:
             self._open.pop(session, None)
             return
-        if not self._is_known.get(session, opening.started >= self._began) and not await self._import_calls(kept, outbox):
+        if not self._is_known.get(session, opening.started >= self._began) and not await self._import_calls(
+            kept, outbox
+        ):
             return
         now = self._clock.now()
         slot = self._calendar.slot(now)
@@ -159,7 +161,7 @@ class Anchoring:
             self._headed.pop(session, None)
             self._committing.forget(session)
 
-    async def _import_calls(self, kept: Kept, outbox: Outbox) -> bool:
+    async def _import_calls(self, kept: SessionRecords, outbox: Outbox) -> bool:
         """Import a session's on-chain calls into the outbox, and return whether further calls may be queued now."""
         session = kept.opening.session
         if self._is_behind:
@@ -171,14 +173,14 @@ class Anchoring:
             self._is_known[session] = False
             return False
         await self._committing.adopt(session, calls)
-        for one in calls:
-            if self._fits(kept, one):
-                outbox.adopt(call_key(session, one.kind, one.number), one.transaction, self._clock.now())
+        for call in calls:
+            if self._fits(kept, call):
+                outbox.adopt(call_key(session, call.kind, call.number), call.transaction, self._clock.now())
         if calls:
             await outbox.settle()
         return True
 
-    def _fits(self, kept: Kept, call: SessionCall) -> bool:
+    def _fits(self, kept: SessionRecords, call: SessionCall) -> bool:
         """Return whether a call matches the local records. A copy taken before a session ended has only part of
         them.
         """
@@ -188,7 +190,7 @@ class Anchoring:
             return kept.manifest is not None and call.transaction.data == self._close(kept.manifest).data
         return True
 
-    def _head(self, kept: Kept, number: int) -> Order:
+    def _head(self, kept: SessionRecords, number: int) -> Order:
         return anchor_head(kept.opening.session, number, identity(unpack(Head, kept.heads[number].body), self._network))
 
     def _close(self, manifest: Manifest) -> Order:
@@ -217,14 +219,14 @@ class Anchoring:
         heads = [one for one in outbox.statuses_with_prefix((session, HEAD)) if one.block is not None]
         return {
             "state": _state(opened, closed),
-            "opened": _told(opened),
+            "opened": _call_json(opened),
             "heads": len(heads),
-            "last_head_block": max((one.block or 0 for one in heads), default=None),
-            "closed": None if closed is None else _told(closed),
+            "last_head_block": max((head.block or 0 for head in heads), default=None),
+            "closed": None if closed is None else _call_json(closed),
         }
 
 
-def told(one: AnchoredSession, now_s: int, patience_s: int) -> Mapping[str, Any]:
+def anchored_session_json(one: AnchoredSession, now_s: int, patience_s: int) -> Mapping[str, Any]:
     """Return the on-chain state of any owner's session: open, closed, or abandoned after `patience_s` without a
     call.
     """
@@ -253,5 +255,5 @@ def _state(opened: CallStatus, closed: CallStatus | None) -> str:
     return "final" if closed.state is CallState.FINAL and opened.state is CallState.FINAL else "anchored"
 
 
-def _told(one: CallStatus) -> Mapping[str, Any]:
+def _call_json(one: CallStatus) -> Mapping[str, Any]:
     return {"state": one.state.value, "block": one.block, "time": one.time}

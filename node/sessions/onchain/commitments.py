@@ -15,7 +15,7 @@ from node.chain.contract_calls import CHUNKS_MOST, Commitment, commit_chunks
 from node.chain.executor import SessionCall
 from node.chain.outbox import Outbox
 from node.chain.outbox_rows import COMMIT
-from node.sessions.records import Kept
+from node.sessions.records import SessionRecords
 from node.sessions.replicas.placement import Placement
 from node.sessions.replicas.replication import Replication
 from node.sessions.summaries import Summary
@@ -36,7 +36,7 @@ class _Numbered(NamedTuple):
         return self.chunk + self.first.to_bytes(8, "big")
 
 
-class Committing:
+class ChunkCommitter:
     """The numbering and submission of one node's chunk commitments."""
 
     def __init__(self, store: Store, replication: Replication) -> None:
@@ -45,7 +45,7 @@ class Committing:
         self._slots: dict[SessionId, int] = {}
         """The slot in which chunks of each open session were last committed."""
 
-    async def commit(self, kept: Kept, outbox: Outbox, slot: int, now: Millis) -> bool:
+    async def commit(self, kept: SessionRecords, outbox: Outbox, slot: int, now: Millis) -> bool:
         """Queue commitments for the chunks whose replica roots are known, and return whether that covers all chunks.
 
         For an open session this happens at most once per slot.
@@ -55,8 +55,8 @@ class Committing:
         for first in dict.fromkeys(one.first for one in numbered):
             await self._queue_call(session, first, outbox, now)  # no effect unless a crash prevented queueing it
         known = {one.chunk for one in numbered}
-        placements = [self._replication.placement(one.file) for one in kept.chunks if one.file not in known]
-        ready = [one for one in placements if one is not None]
+        placements = [self._replication.placement(chunk.file) for chunk in kept.chunks if chunk.file not in known]
+        ready = [placement for placement in placements if placement is not None]
         is_open = kept.manifest is None
         if ready and not (is_open and self._slots.get(session) == slot):
             self._slots[session] = slot
@@ -107,9 +107,9 @@ class Committing:
         call = [one.chunk for one in self._numbered[session] if one.first == first]
         placements = [self._replication.placement(chunk) for chunk in call]
         chunks = [
-            Commitment(one.chunk, one.size, (one.roots[0], one.roots[1], one.roots[2]))
-            for one in placements
-            if one is not None
+            Commitment(placement.chunk, placement.size, (placement.roots[0], placement.roots[1], placement.roots[2]))
+            for placement in placements
+            if placement is not None
         ]
         assert len(chunks) == len(call), "a numbered chunk always has a placement, and placements are permanent"
         await outbox.want(key, commit_chunks(session, first, chunks), now)

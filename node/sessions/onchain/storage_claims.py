@@ -15,7 +15,7 @@ from consensus.blocks.state import State
 from consensus.ids import Address, Digest, NodeId, SessionId
 from consensus.members.registry import Registry
 from consensus.replicas.placement import REPLICAS
-from consensus.replicas.session_events import BITS_BYTES, roots_name
+from consensus.replicas.session_events import BITS_BYTES, roots_digest
 from consensus.replicas.storage import StoredChunk, StoredSession
 from node.chain.contract_calls import hold_chunks, show_replica
 from node.chain.follower import Chain
@@ -30,7 +30,7 @@ SPAN: Final = 8 * BITS_BYTES
 """The number of chunks that one call may name."""
 
 
-class Vouching:
+class StorageClaimer:
     """The task that submits one node's storage claims, through the outbox of its registered account."""
 
     def __init__(
@@ -58,7 +58,7 @@ class Vouching:
         """Queue the claims that are due at the current head."""
         state = self._chain.participant.head()
         registry, sessions = state.checkpoint.registry, state.storage.sessions
-        followed_chunks = {one.chunk for session in sessions.values() for one in session.chunks}
+        followed_chunks = {chunk.chunk for session in sessions.values() for chunk in session.chunks}
         self._shown = {
             chunk: who
             for chunk, who in self._shown.items()
@@ -102,7 +102,7 @@ class Vouching:
         return (
             deposit is not None
             and self._inventory.replica(chunk.chunk) == j
-            and (deposit.size, deposit.seed, roots_name(deposit.roots)) == (chunk.size, chunk.seed, chunk.roots)
+            and (deposit.size, deposit.seed, roots_digest(deposit.roots)) == (chunk.size, chunk.seed, chunk.roots)
         )
 
     async def _probe(self, session: SessionId, followed: StoredSession, registry: Registry, outbox: Outbox) -> None:

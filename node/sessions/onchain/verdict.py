@@ -18,11 +18,11 @@ from consensus.records import pack
 from consensus.signing import verify_as_is
 from node.config import Home
 from node.exits import UsageError
-from node.input_files import opened
+from node.input_files import open_input
 from node.network_spec.consensus_rules import chain_law_of, law_of
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.network_spec.network_file import NetworkTerms
-from node.sessions.records import Reading
+from node.sessions.records import RowSource
 from node.store.chainrows import read_rows
 from pipeline.proofs.bundle import Fault, Verdict
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Anchored:
+class AnchorLevel:
     """The anchoring level of a session, as far as this verifier can establish it."""
 
     level: str
@@ -59,10 +59,10 @@ class Anchored:
         return {"anchored": self.level, "anchored_why": self.why, "trust": "none" if at is None else at.trust, **told}
 
 
-def anchors_of(home: Home, session: SessionId, rows: Reading) -> tuple[bytes | None, str]:
+def anchors_of(home: Home, session: SessionId, rows: RowSource) -> tuple[bytes | None, str]:
     """Return a local session's anchors in the bundle encoding, or None and the reason why there are none."""
     alone = "no node has run in this data directory, so nothing is anchored: start one with `lucid-node run`"
-    terms = joined(home)
+    terms = joined_network(home)
     if terms is None or not home.chain.exists():
         return None, alone
     from node.sessions.onchain.anchor_evidence import (  # the Ethereum libraries take 0.3 s to import
@@ -81,7 +81,7 @@ def anchors_of(home: Home, session: SessionId, rows: Reading) -> tuple[bytes | N
 
 def anchored_level(
     verdict: Verdict, terms: NetworkTerms | None, checkpoint: str | Path | None = None, missing: str = ""
-) -> Anchored:
+) -> AnchorLevel:
     """Verify the anchors of an intact session against a network's genesis or a checkpoint file.
 
     `missing` is the reason why there are no anchors, if there are none. Raises UsageError for a checkpoint that cannot
@@ -89,14 +89,14 @@ def anchored_level(
     """
     opening = verdict.opening
     if verdict.anchors is None or opening is None or not verdict.valid:
-        return Anchored("none", missing)
+        return AnchorLevel("none", missing)
     if terms is None:
-        return Anchored(
+        return AnchorLevel(
             "unchecked",
             "verifying its anchors requires the network's genesis: name the network file with --network FILE",
         )
     if terms.network != opening.network:
-        return Anchored(
+        return AnchorLevel(
             "unchecked",
             f"it belongs to another network than {terms.genesis.name}: name that network's file with --network FILE",
         )
@@ -110,18 +110,18 @@ def anchored_level(
         session = (opening, verdict.heads, verdict.manifest)
         found = judge(evidence, session, trust, chain_law_of(terms), verify_as_is)
     except (MalformedError, InvalidProofError) as error:
-        return Anchored("none", fault=Fault("anchors", f"the anchors are invalid: {error}"))
+        return AnchorLevel("none", fault=Fault("anchors", f"the anchors are invalid: {error}"))
     name = terms.genesis.name
     if found.closed is None:
-        return Anchored("witnessed", "its close is not in a final block yet", found, network=name)
-    return Anchored("final", "", found, network=name)
+        return AnchorLevel("witnessed", "its close is not in a final block yet", found, network=name)
+    return AnchorLevel("final", "", found, network=name)
 
 
 def _trust(terms: NetworkTerms, checkpoint: str | Path | None) -> TrustPoint:
     law = law_of(terms)
     if checkpoint is None:
         return genesis_trust(law)
-    with opened(checkpoint, "checkpoint") as file:
+    with open_input(checkpoint, "checkpoint") as file:
         data = file.read()
     try:
         offered = accept(law, split(data), verify_as_is)

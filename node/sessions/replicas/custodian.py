@@ -27,7 +27,7 @@ from node.store.replicas import ReplicaFiles
 from pipeline.stores import NoSpaceError
 
 GRANTS_MAX: Final = 4096
-QUIET_S: Final = 300.0
+IDLE_TIMEOUT_S: Final = 300.0
 """The idle timeout of a fetch. A transfer occupies one of few slots, and may last two hours."""
 REREAD_S: Final = 0.2
 PACE: Final = 1024
@@ -98,7 +98,7 @@ class Custodian:
         found: tuple[Digest, int] | None = None
         what = Replica(order.chunk, order.root, order.size)
         within = max(0, order.until - self._host.clock.now()) / 1000
-        with trio.move_on_after(within), trio.move_on_after(QUIET_S) as patience:
+        with trio.move_on_after(within), trio.move_on_after(IDLE_TIMEOUT_S) as patience:
             try:
                 have = await trio.to_thread.run_sync(self._files.partial_size, order.root)
                 if have > order.size:
@@ -108,7 +108,7 @@ class Custodian:
                 async def put(at: int, data: bytes) -> None:
                     await trio.to_thread.run_sync(self._files.append, order.root, at, data)
                     earned = patience.deadline + len(data) / PACE
-                    patience.deadline = min(earned, trio.current_time() + QUIET_S)
+                    patience.deadline = min(earned, trio.current_time() + IDLE_TIMEOUT_S)
 
                 await fetch(self._swarm, order.peer, what, have, put)
                 found = await trio.to_thread.run_sync(self._files.finish, order.root)

@@ -2,22 +2,22 @@
 
 from typing import cast
 
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UnavailableError
 from node.network_spec import calls
 from node.network_spec.calls import DepartureProgress, LeaveArguments, LeaveResult
-from node.sessions.replicas.quota import Offering
+from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.review import SessionReview
 
 
-class Leaving:
+class LeaveApi:
     """The handler of `leave`."""
 
-    def __init__(self, offering: Offering, review: SessionReview) -> None:
+    def __init__(self, offering: StorageAdvertiser, review: SessionReview) -> None:
         self._offering = offering
         self._review = review
 
-    def register(self, control: Control) -> None:
+    def register(self, control: ControlServer) -> None:
         """Register the handler."""
         control.register(calls.LEAVE, self._leave)
 

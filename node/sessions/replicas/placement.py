@@ -24,7 +24,7 @@ from node.store import Key
 
 PLACEMENTS: Final = "placements"
 DOSSIERS: Final = "dossiers"
-UNDRAWN: Final = Digest(bytes(32))
+NO_SEED: Final = Digest(bytes(32))
 """The placeholder seed of a placement whose storage nodes are not selected yet."""
 NEWEST: Final = 7
 
@@ -49,14 +49,14 @@ class Placement:
     @property
     def has_seed(self) -> bool:
         """Whether the seed that selects its storage nodes is known."""
-        return self.seed != UNDRAWN
+        return self.seed != NO_SEED
 
     def order(self) -> Place:
         """Return the command that places the chunk."""
         return Place(self.chunk, self.size, self.roots, self.opened, self.seed)
 
 
-def safety(
+def session_replication(
     of: Summary, dossier: Digest | None, copies: Callable[[Digest], int], here: Callable[[Digest], bool]
 ) -> dict[str, Any]:
     """Return the replication status of a session, from the state of its chunks and its published metadata archive.
@@ -89,7 +89,9 @@ def safety(
     }
 
 
-def kept_safety(get: Callable[[str, Key], bytes | None], of: Summary, here: Callable[[Digest], bool]) -> dict[str, Any]:
+def stored_replication(
+    get: Callable[[str, Key], bytes | None], of: Summary, here: Callable[[Digest], bool]
+) -> dict[str, Any]:
     """Return a session's replication status from the store alone, as last persisted by the state machine."""
 
     def copies(chunk: Digest) -> int:
@@ -97,4 +99,4 @@ def kept_safety(get: Callable[[str, Key], bytes | None], of: Summary, here: Call
         return 0 if row is None else live_holders(row)
 
     filed = get(DOSSIERS, (of.session,))
-    return safety(of, None if filed is None else unpack(Placement, filed).chunk, copies, here)
+    return session_replication(of, None if filed is None else unpack(Placement, filed).chunk, copies, here)

@@ -17,14 +17,14 @@ from consensus.replicas.storage import StoredChunk
 from consensus.rewards.facts import NOBODY
 
 
-class Lot(NamedTuple):
+class PlacementSeed(NamedTuple):
     """A slot and the seed of two slots later."""
 
     opened: int
     seed: Digest
 
 
-class Lots(Protocol):
+class SeedSource(Protocol):
     """A network's source of seeds and commitments."""
 
     def seed_at(self, slot: int) -> Digest | None:
@@ -38,7 +38,7 @@ class Lots(Protocol):
         """Whether the chain would track this node's commitments."""
 
 
-class InterimLots:
+class InterimSeedSource:
     """The seed source of a network without a chain."""
 
     follows_us = False
@@ -54,7 +54,7 @@ class InterimLots:
         """Return None: without a chain there are no commitments."""
 
 
-class ChainLots:
+class ChainSeedSource:
     """The seed source that reads the head of a chain. `present` returns the current slot."""
 
     def __init__(self, participant: ConsensusParticipant, me: NodeId, present: Callable[[], int]) -> None:

@@ -22,7 +22,7 @@ from node.overlay.replicas.custody import KeepAtMost
 from node.overlay.replicas.inventory import Inventory
 from node.store.replicas import RESERVE_BYTES, ReplicaFiles
 
-LOOK_S: Final = 60
+POLL_S: Final = 60
 """The interval between checks of the free disk space."""
 SETTLING_HOURS: Final = 2
 """The number of epochs until a new storage node has been challenged and counts."""
@@ -33,7 +33,7 @@ def program_name() -> str:
     return f"lucid-node {version('lucid-node')}"[: 31 - len(STORAGE_2)] + f" {STORAGE_2}"
 
 
-class Offering:
+class StorageAdvertiser:
     """The task that advertises a node's storage space. `capacity` is the configured amount."""
 
     def __init__(
@@ -70,7 +70,7 @@ class Offering:
             room = 0 if self.is_leaving else max(0, min(self._capacity, held + spare))
             self._host.submit(KeepAtMost(room, at_once=spare < -RESERVE_BYTES // 2))
             self._advertise(max(room, held))
-            with trio.move_on_after(LOOK_S):
+            with trio.move_on_after(POLL_S):
                 await self._stirred.wait()
 
     def _advertise(self, room: int) -> None:

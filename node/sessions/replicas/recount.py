@@ -8,7 +8,7 @@ import trio
 from consensus.ids import Network, NodeId
 from node.net.staged_rows import StagedRows
 from node.overlay.feeds.advert import read_advert
-from node.overlay.feeds.entries import Chain, written
+from node.overlay.feeds.entries import Chain, decode_item
 from node.overlay.machine import Persist
 from node.overlay.replicas.custody_index import HOLDINGS, TOTALS, read_totals, rebuild
 
@@ -21,7 +21,7 @@ def follows_older_release(own_entries: Chain) -> bool:
     """Return whether the previous daemon, according to its peer directory entry, may have left the derived rows
     stale.
     """
-    advert = read_advert(written(own_entries[-1]).body) if own_entries else None
+    advert = read_advert(decode_item(own_entries[-1]).body) if own_entries else None
     return advert is None or not advert.is_current
 
 

@@ -27,8 +27,8 @@ from node.overlay.replicas.custody import Untimely
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.index.metadata_archive_parts import files_of
 from node.sessions.records import Row
-from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, UNDRAWN, Placement
-from node.sessions.replicas.placement_seed import Lot, Lots
+from node.sessions.replicas.placement import DOSSIERS, NO_SEED, PLACEMENTS, Placement
+from node.sessions.replicas.placement_seed import PlacementSeed, SeedSource
 from node.store import ABSENT, CommitConflictError, Delete, Put, Store
 from node.store.files import ChunkFiles
 from node.store.tiers import ChunksUnavailableError
@@ -37,7 +37,7 @@ from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.sealing.replica import BLOCK, encode, replica_secret, roots
 from pipeline.stream import Stream
 
-PATIENCE_SLOTS: Final = 10
+COMMIT_WAIT_SLOTS: Final = 10
 """The number of slots that a chunk waits for its commitment before it is placed without one."""
 
 
@@ -52,7 +52,7 @@ class Replication:
         chunks: ChunkFiles,
         secrets: Secrets,
         calendar: Timeline,
-        lots: Lots,
+        lots: SeedSource,
     ) -> None:
         self._host, self._inventory, self._store, self._chunks = host, inventory, store, chunks
         self._secrets, self._calendar, self._lots = secrets, calendar, lots
@@ -86,7 +86,7 @@ class Replication:
                 if self._chunks.has(file):
                     self.notify_sealed(session)
             elif not placement.has_seed:
-                self._undrawn.setdefault(file, PATIENCE_SLOTS)
+                self._undrawn.setdefault(file, COMMIT_WAIT_SLOTS)
                 self._wanted.set()
             elif self._inventory.copies(file) is not None:
                 continue
@@ -183,7 +183,7 @@ class Replication:
             async for key, value in self._store.scan("chunks", start[:2], start):
                 file = unpack(Row, value).chunk.file
                 if self.placement(file) is None:
-                    await self.place(session, generation, file, PATIENCE_SLOTS)
+                    await self.place(session, generation, file, COMMIT_WAIT_SLOTS)
                 self._next[session, stream] = int(key[2]) + 1
             if is_closed:
                 self._next.pop((session, stream), None)
@@ -203,7 +203,7 @@ class Replication:
             size, found = await trio.to_thread.run_sync(read)
         except (KeyError, ChunksUnavailableError):
             return
-        placement = Placement(session, generation, file, size, self._slot(), UNDRAWN, found)
+        placement = Placement(session, generation, file, size, self._slot(), NO_SEED, found)
         await self._store.commit([Put(PLACEMENTS, (file,), pack(placement), ABSENT)])
         self._undrawn[file] = patience
         self.on_rooted(session)
@@ -231,22 +231,22 @@ class Replication:
             self._host.submit(later.order())
             self.on_placed(later.session)
 
-    def _choose_seed(self, placement: Placement) -> Lot | None:
+    def _choose_seed(self, placement: Placement) -> PlacementSeed | None:
         """Return the slot and seed for a placement, a slot without a seed to restart the wait, or None to keep
         waiting.
         """
         chunk, now = placement.chunk, self._slot()
         known = self._lots.committed(placement.session, chunk)
         if known is not None and known.slot >= placement.opened:
-            return Lot(known.slot, Digest(known.seed)) if known.seed and now > known.slot + REVEALED else None
+            return PlacementSeed(known.slot, Digest(known.seed)) if known.seed and now > known.slot + REVEALED else None
         patience = self._undrawn.get(chunk, 0) if self._lots.follows_us else 0
         if now < placement.opened + patience:
             return None
         seed = self._lots.seed_at(placement.opened + REVEALED)
         if seed is not None:
-            return Lot(placement.opened, seed)
+            return PlacementSeed(placement.opened, seed)
         is_forgotten = now > placement.opened + REVEALED + patience
-        return Lot(now, UNDRAWN) if is_forgotten else None
+        return PlacementSeed(now, NO_SEED) if is_forgotten else None
 
     async def _reopen(self, chunk: Digest) -> None:
         """Restart the placement of a chunk that no node accepted, from the current slot.
@@ -256,7 +256,7 @@ class Replication:
         placement, slot = self.placement(chunk), self._slot()
         if placement is None or slot <= placement.opened or not self._chunks.has(chunk):
             return
-        later = replace(placement, opened=slot, seed=UNDRAWN)
+        later = replace(placement, opened=slot, seed=NO_SEED)
         stale = Delete(DOSSIERS, (placement.session,))
         await self._store.commit([Put(PLACEMENTS, (chunk,), pack(later)), stale])
         self._undrawn[chunk] = 0

@@ -43,7 +43,7 @@ class ReplicaNotFoundError(LucidError):
     """No reachable storage node has the file. A later attempt may succeed, because nodes go offline and return."""
 
 
-class Sought(NamedTuple):
+class FetchTarget(NamedTuple):
     """A file to fetch from storage nodes."""
 
     order: Place
@@ -54,7 +54,7 @@ class Sought(NamedTuple):
     """Its storage nodes according to the index."""
 
 
-class Restore:
+class ReplicaFetcher:
     """The client that fetches the owner's missing files from storage nodes."""
 
     def __init__(
@@ -82,7 +82,7 @@ class Restore:
         self._served = set[NodeId]()
         """The nodes that have sent any data. A node with one chunk from a period is likely to have others."""
 
-    async def fetch(self, sought: Sought, *, search: bool = True) -> bytes:
+    async def fetch(self, sought: FetchTarget, *, search: bool = True) -> bytes:
         """Return a file from its storage nodes, verified; raises ReplicaNotFoundError. With `search`, any node may be
         asked.
         """
@@ -101,7 +101,7 @@ class Restore:
             )
         return found
 
-    async def _gather(self, sought: Sought, holders: Holders) -> bytes | None:
+    async def _gather(self, sought: FetchTarget, holders: Holders) -> bytes | None:
         up = set(self._connected())
         usable = [(node, j) for node, j in holders if node != self.me]
         sources = [self._source(sought, node, j) for node, j in sorted(usable, key=lambda one: one[0] not in up)]
@@ -118,7 +118,7 @@ class Restore:
             corrupt += [] if alone is None else [source.node]
         return None
 
-    def _source(self, sought: Sought, node: NodeId, j: int) -> Source:
+    def _source(self, sought: FetchTarget, node: NodeId, j: int) -> Source:
         order = sought.order
 
         def decode(data: bytes, at: int) -> bytes:
@@ -142,7 +142,9 @@ class Restore:
         secret = replica_secret(
             self._secrets.session_secret(placement.generation, placement.session), placement.session
         )
-        return await self.fetch(Sought(placement.order(), secret, lambda data: _named(data) == placement.chunk, hints))
+        return await self.fetch(
+            FetchTarget(placement.order(), secret, lambda data: _digest(data) == placement.chunk, hints)
+        )
 
     async def is_here(self, file: Digest, *, read_moved: bool = False) -> bool:
         """Return whether a file is on this disk and intact. One that was moved to `chunks_to` is read only if asked."""
@@ -151,7 +153,7 @@ class Restore:
         if not read_moved and not self._chunks.path(file).exists():
             return True
         try:
-            return await trio.to_thread.run_sync(lambda: _named(self._chunks.read(file)) == file)
+            return await trio.to_thread.run_sync(lambda: _digest(self._chunks.read(file)) == file)
         except (KeyError, OSError, ChunksUnavailableError):
             return False
 
@@ -196,5 +198,5 @@ class Restore:
         return failures
 
 
-def _named(sealed: bytes | bytearray) -> Digest:
+def _digest(sealed: bytes | bytearray) -> Digest:
     return Digest(blake3(sealed).digest())

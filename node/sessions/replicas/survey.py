@@ -162,7 +162,7 @@ class Survey:
             await _send(stream, [self._positions.get(node, b"")])
             while (message := await _receive(stream)) is not None:
                 replicas = _replicas(message)
-                roots = [read_receipt(one.receipt.packed, self._network).root for one in replicas]
+                roots = [read_receipt(replica.receipt.packed, self._network).root for replica in replicas]
                 searching += not roots
                 # Ascending roots end the list after our last deposit, whatever the storage node does.
                 if searching > SEARCHING_MAX or any(

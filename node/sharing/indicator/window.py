@@ -17,7 +17,7 @@ from node.sharing.indicator import view as rules
 from node.sharing.indicator.canvas import Box, Canvas
 from node.sharing.indicator.panel import WIDTH, Action, PanelLayout, PanelPlace, lay_out
 from node.sharing.indicator.view import DesktopView, Question
-from pipeline.sources.monitors import chosen, is_xwayland, monitors
+from pipeline.sources.monitors import is_xwayland, monitors, select_monitor
 
 WINDOW_CLASS: Final = "lucid-indicator"
 _REQUEST_BYTES: Final = 200_000
@@ -116,7 +116,7 @@ class IndicatorWindow:
         screen = self._root.get_geometry()
         area = Box(0, 0, screen.width, screen.height)
         if visible := [monitor for monitor in monitors(self._connection) if area.overlaps(Box(*monitor[1:5]))]:
-            _, x, y, width, height, _ = chosen(visible, "primary", "")
+            _, x, y, width, height, _ = select_monitor(visible, "primary", "")
             area = Box(x, y, min(width, screen.width - x), min(height, screen.height - y))
         resources = self._root.get_full_property(Xatom.RESOURCE_MANAGER, Xatom.STRING)
         dpi = re.search(rb"^Xft\.dpi:\s*(\d{2,3})", resources.value, re.MULTILINE) if resources else None

@@ -8,14 +8,14 @@ from fastapi import APIRouter
 from fastapi.responses import Response
 
 from consensus.ids import Millis
-from node.backup.cache import copies_at
-from node.backup.last_run import account_of, late
+from node.backup.cache import read_cached_snapshots
+from node.backup.last_run import load_backup_status, overdue_warning
 from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
-from node.web.daemon_client import Asked
+from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import see_other
 
 router: Final = APIRouter()
@@ -23,21 +23,21 @@ router: Final = APIRouter()
 
 def backups(home: Home) -> dict[str, Any]:
     """Return the locally cached state of the backups. The destination may be slow, so it is not contacted."""
-    account, config, doing = account_of(home), home.config(), None
+    account, config, doing = load_backup_status(home), home.config(), None
     if config.backup_to:
         with suppress(CommandError, OSError):
             doing = ask(home.path, "backups")["doing"]
     return {
         "to": config.backup_to,
-        "late": late(account, Millis(time.time_ns() // 1_000_000)) if config.backup_to else None,
+        "late": overdue_warning(account, Millis(time.time_ns() // 1_000_000)) if config.backup_to else None,
         "account": account,
-        "copies": copies_at(home, account.place),
+        "copies": read_cached_snapshots(home, account.place),
         "doing": doing,
     }
 
 
 @router.post("/backups", dependencies=[needs(Scope.OPERATE)])
-async def have_done(ask: Asked, sent: Form) -> Response:
+async def start_job(ask: DaemonClientDep, sent: Form) -> Response:
     """Start a backup or a restore test."""
     await ask("backups", do=sent["do"])
     return see_other("/backups")

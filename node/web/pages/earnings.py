@@ -2,20 +2,20 @@
 
 from typing import Any
 
-from node.accounts.monthly_earnings import months, rewards_of
+from node.accounts.monthly_earnings import fetch_rewards, monthly_totals
 from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError
-from node.network_spec.membership import ledger_of
+from node.network_spec.membership import ledger_mode_of
 
 
 def earnings(home: Home) -> dict[str, Any]:
     """Return the data of `earnings` and `payroll show`. Blocks; raises UnavailableError in a network without a
     chain.
     """
-    rewards, last = rewards_of(home)
-    facts: dict[str, Any] = {"months": months(home, rewards, last["now"])[::-1], "begins": last["begins"]}
-    facts["ledger"] = ledger_of(home)
+    rewards, last = fetch_rewards(home)
+    facts: dict[str, Any] = {"months": monthly_totals(home, rewards, last["now"])[::-1], "begins": last["begins"]}
+    facts["ledger"] = ledger_mode_of(home)
     try:
         return facts | {
             "payouts": ask(home.path, "payouts")["payouts"][::-1],

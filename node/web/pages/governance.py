@@ -12,7 +12,7 @@ from node.control.client import ask
 def governance(home: Home) -> dict[str, Any]:
     """Return the parameters, signers and proposals. Blocks; raises UnavailableError in a network without a chain."""
     facts = ask(home.path, "governance")
-    return {**facts, "values": {one["name"]: one["value"] for one in facts["parameters"]}}
+    return {**facts, "values": {parameter["name"]: parameter["value"] for parameter in facts["parameters"]}}
 
 
 class _InBlockError(LucidError):

@@ -10,12 +10,12 @@ from fastapi.responses import Response
 from node.config import Home
 from node.control.client import ask
 from node.health import check_home as at_home
-from node.sessions.key_restore_test import last
-from node.wallet.passphrases import chosen
+from node.sessions.key_restore_test import load_key_test
+from node.wallet.passphrases import validate_new_passphrase
 from node.web.accounts import Scope
-from node.web.auth import Form, needs, second_look
-from node.web.daemon_client import Asked
-from node.web.rendering import anew, see_other
+from node.web.auth import Form, needs, requires_totp
+from node.web.daemon_client import DaemonClientDep
+from node.web.rendering import restart_page, see_other
 
 router: Final = APIRouter()
 
@@ -26,20 +26,21 @@ def keys(home: Home) -> dict[str, Any]:
     return {
         "node": status["node"],
         "account": status["account"],
-        "drill": last(home.drill),
-        "findings": [*at_home.vault(home), *at_home.drilled(home)],
+        "drill": load_key_test(home.drill),
+        "findings": [*at_home.vault(home), *at_home.check_restore_test(home)],
     }
 
 
-async def _typed_twice(sent: Form) -> None:
+async def _check_repeated_passphrase(sent: Form) -> None:
     """Compare the two passphrases before the TOTP code is checked, because checking uses the code up."""
-    chosen(sent["passphrase"], sent["again"])
+    validate_new_passphrase(sent["passphrase"], sent["again"])
 
 
 @router.post(
-    "/keys/export", dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), Depends(_typed_twice), second_look]
+    "/keys/export",
+    dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), Depends(_check_repeated_passphrase), requires_totp],
 )
-async def export(ask: Asked, sent: Form) -> Response:
+async def export(ask: DaemonClientDep, sent: Form) -> Response:
     """Download the keys, encrypted with the given passphrase. They can decrypt every recording."""
     made = await ask("export_keys", vault=sent["vault"], passphrase=sent["passphrase"], again=sent["again"])
     name = f"lucid-keys-{time.strftime('%Y-%m-%d')}.backup"
@@ -48,14 +49,14 @@ async def export(ask: Asked, sent: Form) -> Response:
 
 
 @router.post("/keys/drill", dependencies=[needs(Scope.OPERATE)])
-async def drill(ask: Asked, sent: Form) -> Response:
+async def drill(ask: DaemonClientDep, sent: Form) -> Response:
     """Test a key export against this node's recordings. Only the result is stored."""
     await ask.with_file(sent["export"].encode("latin-1"), "drill_keys", name="uploaded", passphrase=sent["passphrase"])
     return see_other("/keys#drill")
 
 
-@router.post("/keys/rotate", dependencies=[needs(Scope.OPERATE), second_look])
-async def rotate(request: Request, ask: Asked, sent: Form) -> Response:
+@router.post("/keys/rotate", dependencies=[needs(Scope.OPERATE), requires_totp])
+async def rotate(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Rotate the master key or the account key, given the vault's passphrase."""
     await ask("rotate_keys", passphrase=sent["passphrase"], account=sent["what"] == "account")
-    return anew(request, "/keys")
+    return restart_page(request, "/keys")

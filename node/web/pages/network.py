@@ -8,13 +8,13 @@ from fastapi.responses import Response
 from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError, UsageError
-from node.network_spec.membership import carrier_of, joined, keep, loaded
+from node.network_spec.membership import carrier_of, joined_network, parse_network_file, save_network_file
 from node.network_spec.network_file import write_file
 from node.network_spec.timeline import calendar_of
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
-from node.web.daemon_client import Asked
-from node.web.rendering import anew
+from node.web.daemon_client import DaemonClientDep
+from node.web.rendering import restart_page
 
 router: Final = APIRouter()
 
@@ -26,7 +26,7 @@ def network(home: Home) -> dict[str, Any]:
         work: dict[str, Any] | None = ask(home.path, "explain")
     except CommandError:  # the network has no chain
         work = None
-    terms = joined(home)
+    terms = joined_network(home)
     return {
         "facts": status,
         "work": work,
@@ -40,18 +40,18 @@ def join(home: Home, data: bytes, replicas_gb: int) -> str:
 
     Blocks; raises UsageError or UnavailableError.
     """
-    signed, terms = loaded(data, "this")
+    signed, terms = parse_network_file(data, "this")
     carrier_of(home, terms)
     if not home.network.exists():
         home.write_settings({"replicas_gb": replicas_gb})
-    keep(home, write_file(signed, [f"network {terms.genesis.name}"]), first=True)
+    save_network_file(home, write_file(signed, [f"network {terms.genesis.name}"]), first=True)
     return terms.genesis.name
 
 
 @router.post("/join", dependencies=[needs(Scope.OPERATE)])
-async def begin(request: Request, ask: Asked, sent: Form) -> Response:
+async def join_from_form(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Join a network from the overview page. The node then starts."""
     if not sent["gb"].isdecimal() or len(sent["gb"]) > 6:
         raise UsageError("enter the disk space as a whole number of gigabytes")
     name = await ask.run_in_thread(join, sent["network"].encode("latin-1"), int(sent["gb"]))
-    return anew(request, "/", joined=name)
+    return restart_page(request, "/", joined=name)

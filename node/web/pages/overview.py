@@ -5,10 +5,10 @@ from typing import Any, Final
 
 from node.alerts.findings import Finding
 from node.alerts.rules import RULES
-from node.alerts.state import watched
+from node.alerts.state import load_health_state
 from node.config import Home
 from node.health.check_system import free_bytes
-from node.health.doctor import examined, of_machine, told
+from node.health.doctor import machine_checks, run_checks, status_findings
 from node.health.status import status_of
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
@@ -20,13 +20,13 @@ UNKNOWN: Final[Mapping[str, Any]] = {"account": None, "chain": None, "failures":
 
 def overview(home: Home) -> dict[str, Any]:
     """Return the data of `status` and `doctor`. Blocks."""
-    status, checks = status_of(home), of_machine()
+    status, checks = status_of(home), machine_checks()
     if status["running"]:  # reuse the status: with many sessions each request takes seconds
-        checks["daemon"] = lambda _home: told(status)
+        checks["daemon"] = lambda _home: status_findings(status)
     if status["network"] is None:  # without a network no daemon is needed
         del checks["daemon"]
-    found = [(name, one) for name, findings in examined(home, checks) for one in findings]
-    seen, firing = {one.code for _, one in found}, watched(home).firing
+    found = [(name, finding) for name, findings in run_checks(home, checks) for finding in findings]
+    seen, firing = {one.code for _, one in found}, load_health_state(home).firing
     lasting = [rule for rule in RULES if rule.alert in firing and not seen & {*rule.codes}]
     found += [("daemon", Finding(rule.codes[0], firing[rule.alert].says)) for rule in lasting]
     newest = [{**row, "recorder": recorder_of(home, row["session"])} for row in status.get("newest") or ()]

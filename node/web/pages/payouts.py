@@ -13,29 +13,29 @@ from fastapi.responses import Response
 from consensus.errors import LucidError
 from consensus.records import pack
 from node.config import Home
-from node.control.client import ask, in_memory
+from node.control.client import ask, memory_file
 from node.exits import CheckFailedError, CommandError, UsageError
-from node.network_spec.membership import joined
+from node.network_spec.membership import joined_network
 from node.network_spec.network_file import payouts_of
 from node.network_spec.payout_config import ledger_mode
 from node.payouts.batch import NEEDED, BatchFile, is_ready, net
-from node.payouts.inbox import batch_id, waiting
-from node.tron.addresses import written
+from node.payouts.inbox import batch_id, list_batches
+from node.tron.addresses import format_address
 from node.value_parsers import dollars, dollars_or_all
 from node.web.accounts import Scope
-from node.web.auth import Form, needs, second_look
-from node.web.daemon_client import Asked
+from node.web.auth import Form, needs, requires_totp
+from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
 
 router: Final = APIRouter(prefix="/payouts")
 SHOWN: Final = 500
 """The number of payments listed per batch. The total covers all of them."""
-PAYS: Final = [needs(Scope.PAY), second_look]
+PAYS: Final = [needs(Scope.PAY), requires_totp]
 
 
 def payouts(home: Home) -> dict[str, Any]:
     """Return the pending batches and the account's balance. Blocks."""
-    terms = joined(home)
+    terms = joined_network(home)
     paying = None if terms is None else payouts_of(terms)
     facts: dict[str, Any] = {
         "ledger": ledger_mode(paying),
@@ -55,19 +55,19 @@ def payouts(home: Home) -> dict[str, Any]:
     with suppress(CommandError):  # no payout period is closed yet
         facts["last"] = ask(home.path, "payroll")["last"]
     newest = dict[int, BatchFile]()
-    for one in waiting(home.inbox):
+    for one in list_batches(home.inbox):
         newest.setdefault(one.file.batch.month, one.file)
-    facts["batches"] = [_told(home, file, facts["duties"]) for file in newest.values()]
+    facts["batches"] = [_describe_batch(home, file, facts["duties"]) for file in newest.values()]
     return facts
 
 
-def _told(home: Home, file: BatchFile, duties: Mapping[str, Any] | None) -> dict[str, Any]:
+def _describe_batch(home: Home, file: BatchFile, duties: Mapping[str, Any] | None) -> dict[str, Any]:
     """Describe a batch, including whether this node calculates the same payments."""
-    batch, signed = file.batch, {one.signer.hex() for one in file.approvals}
-    ready = [one for one in batch.payments if is_ready(one)]
+    batch, signed = file.batch, {approval.signer.hex() for approval in file.approvals}
+    ready = [payment for payment in batch.payments if is_ready(payment)]
     trouble, sent = "", {}
     try:
-        with in_memory(pack(file)) as fd:
+        with memory_file(pack(file)) as fd:
             sent = ask(home.path, "review_batch", fd=fd)["sent"]
     except CommandError as error:
         trouble = str(error)
@@ -79,9 +79,9 @@ def _told(home: Home, file: BatchFile, duties: Mapping[str, Any] | None) -> dict
         "fee": batch.fee,
         "total": sum(net(batch, one) for one in ready),
         "count": len(ready),
-        "payments": [{"to": written(one.to), "amount": net(batch, one)} for one in ready[:SHOWN]],
-        "lacking": [written(one.account) for one in batch.payments if not is_ready(one)],
-        "signers": [written(one.signer) for one in file.approvals],
+        "payments": [{"to": format_address(one.to), "amount": net(batch, one)} for one in ready[:SHOWN]],
+        "lacking": [format_address(payment.account) for payment in batch.payments if not is_ready(payment)],
+        "signers": [format_address(approval.signer) for approval in file.approvals],
         "is_signed": len(signed) >= NEEDED,
         "is_mine": duties is not None and duties["account"] in signed,
         "trouble": trouble,
@@ -89,9 +89,9 @@ def _told(home: Home, file: BatchFile, duties: Mapping[str, Any] | None) -> dict
     }
 
 
-def _chosen(home: Home, wanted: str) -> bytes:
+def _find_batch(home: Home, wanted: str) -> bytes:
     """Return exactly the batch that was shown, with any signatures that have arrived since. Blocks."""
-    for one in waiting(home.inbox):
+    for one in list_batches(home.inbox):
         if batch_id(one.file) == wanted:
             return pack(one.file)
     raise CheckFailedError("these payments are no longer pending: reload the page")
@@ -105,7 +105,7 @@ def _read(reader: Callable[[str], int | None], text: str) -> int | None:
 
 
 @router.post("/prepare", dependencies=[needs(Scope.PAY)])
-async def prepare(ask: Asked, sent: Form) -> Response:
+async def prepare(ask: DaemonClientDep, sent: Form) -> Response:
     """Prepare a payout period's batch and distribute it to the signers. Nothing is signed or paid."""
     if not sent["month"].isdecimal():
         raise UsageError("enter the payout period as a number")
@@ -116,35 +116,35 @@ async def prepare(ask: Asked, sent: Form) -> Response:
 
 
 @router.post("/attest", dependencies=PAYS)
-async def attest(ask: Asked, sent: Form) -> Response:
+async def attest(ask: DaemonClientDep, sent: Form) -> Response:
     """Attest the recipients' identity checks (KYC) with the compliance key."""
-    await ask.with_file(await ask.run_in_thread(_chosen, sent["batch"]), "attest_batch", people=sent["people"])
+    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), "attest_batch", people=sent["people"])
     return see_other("/payouts")
 
 
 @router.post("/sign", dependencies=PAYS)
-async def sign(ask: Asked, sent: Form) -> Response:
+async def sign(ask: DaemonClientDep, sent: Form) -> Response:
     """Sign the batch that was shown."""
-    await ask.with_file(await ask.run_in_thread(_chosen, sent["batch"]), "sign_batch")
+    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), "sign_batch")
     return see_other("/payouts")
 
 
 @router.post("/send", dependencies=PAYS)
-async def send(ask: Asked, sent: Form) -> Response:
+async def send(ask: DaemonClientDep, sent: Form) -> Response:
     """Start sending a batch that has two signatures. The page shows the progress."""
-    await ask.with_file(await ask.run_in_thread(_chosen, sent["batch"]), "send_batch", wait=False)
+    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), "send_batch", wait=False)
     return see_other("/payouts")
 
 
 @router.post("/pause", dependencies=PAYS)
-async def pause(ask: Asked, sent: Form) -> Response:
+async def pause(ask: DaemonClientDep, sent: Form) -> Response:
     """Pause or resume all payouts."""
     await ask("pause_payouts", pause=sent["do"] == "stop")
     return see_other("/payouts")
 
 
 @router.post("/withdraw", dependencies=[needs(Scope.PAY)])
-async def look(request: Request, ask: Asked, sent: Form) -> Response:
+async def preview_withdrawal(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Show the fee of a withdrawal and ask for confirmation."""
     asked = {"do": "withdraw", "amount": _read(dollars_or_all, sent["amount"] or "all"), "to": sent["to"]}
     told = await ask("tron_order", **{key: one for key, one in asked.items() if one is not None}, look=True)
@@ -152,12 +152,12 @@ async def look(request: Request, ask: Asked, sent: Form) -> Response:
 
 
 @router.post("/withdraw/yes", dependencies=PAYS)
-async def withdraw(ask: Asked, sent: Form) -> Response:
+async def withdraw(ask: DaemonClientDep, sent: Form) -> Response:
     """Send a withdrawal, paying at most the fee that was shown. Resubmitting the form does not send it again."""
     if not (sent["amount"].isdecimal() and sent["most"].isdecimal() and sent["name"]):
         raise UsageError("this withdrawal form is incomplete: start again on the Payouts page")
     order = {"do": "withdraw", "amount": int(sent["amount"]), "most": int(sent["most"])}
-    await ask.run_in_thread(_ordered, {**order, "to": sent["to"], "name": sent["name"]})
+    await ask.run_in_thread(_submit_order, {**order, "to": sent["to"], "name": sent["name"]})
     return see_other("/payouts")
 
 
@@ -165,7 +165,7 @@ class _SubmittedError(LucidError):
     """Stops waiting for a submitted transaction: the daemon completes it, and the page shows its state."""
 
 
-def _ordered(home: Home, order: Mapping[str, Any]) -> None:
+def _submit_order(home: Home, order: Mapping[str, Any]) -> None:
     def tell(_facts: Mapping[str, Any]) -> None:
         raise _SubmittedError
 

@@ -19,25 +19,25 @@ from node.config import Home
 from node.console import shell_word
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError, reason
 from node.network_spec.membership import network_of
-from node.sessions.read_home import reading, records_of
+from node.sessions.read_home import open_for_reading, records_of
 from node.sessions.records import newest
 from node.sharing.filenames import clean
 from node.sharing.permissions import RIGHTS
-from node.sharing.policy import in_words
-from node.sharing.policy_file import policy_in, read_policy
+from node.sharing.policy import describe_policy
+from node.sharing.policy_file import parse_policy, read_policy
 from node.store.reading import Reader, has_store
 from node.value_parsers import line
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
-from node.web.daemon_client import Asked
+from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
 from pipeline import durable
 from pipeline.proofs.manifest import Signed, open_opening
-from pipeline.proofs.policy import checked_policy, policy_digest, spelled_policy
+from pipeline.proofs.policy import extract_policy, policy_digest, verify_policy
 
 router: Final = APIRouter(prefix="/policies")
 SUFFIX: Final = ".policy"
-LOOKED: Final = 1_000
+SESSIONS_LISTED: Final = 1_000
 """The number of recent sessions that are listed with their policies."""
 SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "files": ("allow", "deny", "largest"),
@@ -49,23 +49,23 @@ SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
 
 def policies(home: Home, sent: Mapping[str, str] | None = None, wrong: str = "") -> dict[str, Any]:
     """Describe each policy file and list the sessions that used it. Blocks."""
-    held, network = _held(home), network_of(home)
-    files = [_told(place, network, held) for place in sorted(home.policies.glob(f"*{SUFFIX}"))]
-    known = {one["digest"] for one in files}
+    held, network = _sessions_by_policy(home), network_of(home)
+    files = [_describe_file(place, network, held) for place in sorted(home.policies.glob(f"*{SUFFIX}"))]
+    known = {file["digest"] for file in files}
     others = [{"digest": name, **one} for name, one in held.items() if name not in known]
-    facts = {"files": files, "others": others, "rights": RIGHTS, "looked": _looked(home)}
+    facts = {"files": files, "others": others, "rights": RIGHTS, "looked": _listing_limit(home)}
     return facts | {"sent": sent or {}, "wrong": wrong, "zones": sorted(available_timezones())}
 
 
-def _looked(home: Home) -> int | None:
+def _listing_limit(home: Home) -> int | None:
     """Return how many sessions are listed with their policies, or None if all are."""
     if not has_store(home.store):
         return None
-    with reading(home) as reader:
-        return LOOKED if reader.count("sessions") > LOOKED else None
+    with open_for_reading(home) as reader:
+        return SESSIONS_LISTED if reader.count("sessions") > SESSIONS_LISTED else None
 
 
-def _told(place: Path, network: Network, held: Mapping[str, Any]) -> dict[str, Any]:
+def _describe_file(place: Path, network: Network, held: Mapping[str, Any]) -> dict[str, Any]:
     facts = {"name": place.name.removesuffix(SUFFIX), "place": str(place), "digest": "", "words": [], "wrong": ""}
     facts["argument"] = shell_word(place)
     warnings = list[str]()
@@ -76,39 +76,39 @@ def _told(place: Path, network: Network, held: Mapping[str, Any]) -> dict[str, A
     name = policy_digest(policy, network).hex()
     return facts | {
         "digest": name,
-        "words": [*in_words(policy)],
+        "words": [*describe_policy(policy)],
         "warnings": warnings,
         "sessions": held.get(name, {"sessions": []})["sessions"],
     }
 
 
-def _held(home: Home) -> dict[str, dict[str, Any]]:
+def _sessions_by_policy(home: Home) -> dict[str, dict[str, Any]]:
     """Group the recent sessions by policy digest, with a description of each policy in case its file is gone."""
     found = dict[str, dict[str, Any]]()
     if not has_store(home.store):
         return found
-    with reading(home) as reader:
-        for _, one in zip(range(LOOKED), newest(reader), strict=False):
+    with open_for_reading(home) as reader:
+        for _, one in zip(range(SESSIONS_LISTED), newest(reader), strict=False):
             packed = reader.get("sessions", (one.session,))
             if packed is None or not any(named := open_opening(unpack(Signed, packed)).policy):
                 continue
             group = found.setdefault(named.hex(), {"sessions": [], "words": []})
             group["sessions"].append({"session": one.session.hex(), "started": one.started})
-            group["words"] = group["words"] or _words(reader, one.session)
+            group["words"] = group["words"] or _describe_recorded_policy(reader, one.session)
     return found
 
 
-def _words(reader: Reader, session: Any) -> list[str]:
+def _describe_recorded_policy(reader: Reader, session: Any) -> list[str]:
     """Describe the policy in a session's signed records; empty until the session is closed."""
     kept = records_of(reader, session)
-    signed = None if kept.manifest is None else spelled_policy(kept.manifest.incidents)
+    signed = None if kept.manifest is None else extract_policy(kept.manifest.incidents)
     if signed is None:
         return []
     opening = kept.opening
-    return [*in_words(checked_policy(signed, opening.policy, opening.identity, opening.network))]
+    return [*describe_policy(verify_policy(signed, opening.policy, opening.identity, opening.network))]
 
 
-def _written(sent: Mapping[str, str]) -> str:
+def _form_to_toml(sent: Mapping[str, str]) -> str:
     """Convert the form to the text of a policy file."""
 
     def rows() -> Iterator[str]:
@@ -128,14 +128,14 @@ def _written(sent: Mapping[str, str]) -> str:
     return "\n".join([*rows(), ""])
 
 
-def keep(home: Home, sent: Mapping[str, str]) -> None:
+def save_policy(home: Home, sent: Mapping[str, str]) -> None:
     """Save the form as a new policy file. Blocks; raises UsageError with all invalid fields, or UnavailableError."""
     if not line(sent["name"]):
         raise UsageError("the policy needs a name")
     place = home.policies / f"{clean(line(sent['name']))}{SUFFIX}"
-    data = _written(sent).encode()
+    data = _form_to_toml(sent).encode()
     try:
-        policy_in(data, "")
+        parse_policy(data, "")
     except UsageError as error:  # line numbers mean nothing in a form
         raise UsageError(re.sub(r"^: |line \d+: ", "", str(error))) from error
     try:
@@ -147,7 +147,7 @@ def keep(home: Home, sent: Mapping[str, str]) -> None:
         raise UnavailableError(f"cannot write {place}: {reason(error)}") from error
 
 
-def _place(home: Home, name: str) -> Path:
+def _policy_path(home: Home, name: str) -> Path:
     """Return the path of an existing policy file. A name cannot escape the policies directory."""
     place = home.policies / f"{name}{SUFFIX}"
     if place not in home.policies.glob(f"*{SUFFIX}"):
@@ -156,25 +156,25 @@ def _place(home: Home, name: str) -> Path:
 
 
 @router.post("", dependencies=[needs(Scope.OPERATE)])
-async def make(request: Request, ask: Asked, sent: Form) -> Response:
+async def create(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Create a policy. Errors are shown above the form, which keeps its values."""
     try:
-        await ask.run_in_thread(keep, sent)
+        await ask.run_in_thread(save_policy, sent)
     except UsageError as error:
         return page(request, "policies.html", status=400, **await ask.run_in_thread(policies, sent, str(error)))
     return see_other(f"/policies#{quote(clean(line(sent['name'])))}")
 
 
 @router.post("/remove", dependencies=[needs(Scope.OPERATE)])
-async def remove(ask: Asked, sent: Form) -> Response:
+async def remove(ask: DaemonClientDep, sent: Form) -> Response:
     """Remove a policy file. Sessions that used it keep a copy in their records."""
-    (await ask.run_in_thread(_place, sent["name"])).unlink(missing_ok=True)
+    (await ask.run_in_thread(_policy_path, sent["name"])).unlink(missing_ok=True)
     return see_other("/policies")
 
 
 @router.get("/{name}")
-async def fetch(ask: Asked, name: str) -> Response:
+async def fetch(ask: DaemonClientDep, name: str) -> Response:
     """Download a policy file."""
-    place = await ask.run_in_thread(_place, name.removesuffix(SUFFIX))
+    place = await ask.run_in_thread(_policy_path, name.removesuffix(SUFFIX))
     headers = {"content-disposition": f"attachment; filename*=UTF-8''{quote(place.name)}"}
     return Response(place.read_bytes(), media_type="text/plain; charset=utf-8", headers=headers)

@@ -9,10 +9,10 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response, StreamingResponse
 
 from node.exits import CommandError, UsageError
-from node.sharing.desktop_api import film
+from node.sharing.desktop_api import stream_live_video
 from node.web.accounts import Scope
-from node.web.auth import Form, needs, still_may
-from node.web.daemon_client import Asked
+from node.web.auth import Form, needs, still_has_scope
+from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
 
 router: Final = APIRouter()
@@ -20,21 +20,21 @@ FULL_ID: Final = re.compile(r"[0-9a-f]{64}")
 
 
 @router.get("/remote")
-async def remote(request: Request, ask: Asked) -> Response:
+async def remote(request: Request, ask: DaemonClientDep) -> Response:
     """Show all shared desktops."""
     return page(request, "remote.html", **await ask("desks"), invitation="", wrong="", confirmation=None)
 
 
 @router.get("/remote/{session}/film.mp4", dependencies=[needs(Scope.WATCH)])
-async def look_on(request: Request, ask: Asked, session: str) -> Response:
+async def stream_preview(request: Request, ask: DaemonClientDep, session: str) -> Response:
     """Stream the desktop as it is being recorded."""
     if not FULL_ID.fullmatch(session):
         raise UsageError("a session ID has 64 hexadecimal digits")
 
     async def parts() -> AsyncIterator[bytes]:
-        async with aclosing(film(ask.home, session)) as coming:
+        async with aclosing(stream_live_video(ask.home, session)) as coming:
             async for part in coming:
-                if not still_may(request, Scope.WATCH):
+                if not still_has_scope(request, Scope.WATCH):
                     return
                 yield part
 
@@ -42,7 +42,7 @@ async def look_on(request: Request, ask: Asked, session: str) -> Response:
 
 
 @router.post("/remote", dependencies=[needs(Scope.OPERATE)])
-async def order(request: Request, ask: Asked, sent: Form) -> Response:
+async def order(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Carry out a button's action. An invitation or confirmation appears only in the response to this request."""
     invitation, wrong, confirmation = "", "", None
     try:

@@ -9,8 +9,8 @@ from fastapi.responses import Response
 
 from node.exits import UsageError
 from node.web.accounts import Scope
-from node.web.auth import Form, accounts, needs, second_look
-from node.web.daemon_client import Asked
+from node.web.auth import Form, accounts, needs, requires_totp
+from node.web.daemon_client import DaemonClientDep
 from node.web.pages.backups import backups
 from node.web.pages.backups import router as copying
 from node.web.pages.earnings import earnings
@@ -27,7 +27,7 @@ from node.web.pages.policies import router as allowing
 from node.web.pages.remote import router as remote
 from node.web.pages.session import session
 from node.web.pages.sessions import sessions
-from node.web.pages.updates import updates, want
+from node.web.pages.updates import set_preference, updates
 from node.web.rendering import page, see_other
 
 router: Final = APIRouter()
@@ -43,12 +43,12 @@ PLAIN: Final = {
     "/policies": ("policies.html", policies),
 }
 """Pages that depend only on the data directory, and that every signed-in user may see."""
-SAYING: Final = {"label": "text", "note": "text", "hold": "reason", "release": ""}
+ANNOTATIONS: Final = {"label": "text", "note": "text", "hold": "reason", "release": ""}
 """The annotations of a session, each with the name of the argument that carries its text."""
 
 
 def _plain(template: str, facts: Callable[..., Mapping[str, Any]]) -> Callable[..., Any]:
-    async def shown(request: Request, ask: Asked) -> Response:
+    async def shown(request: Request, ask: DaemonClientDep) -> Response:
         return page(request, template, **await ask.run_in_thread(facts))
 
     return shown
@@ -61,37 +61,37 @@ for _path, _made_of in {"/earnings": ("earnings.html", earnings), "/payouts": ("
 
 
 @router.get("/sessions")
-async def choose(request: Request, ask: Asked) -> Response:
+async def list_sessions(request: Request, ask: DaemonClientDep) -> Response:
     """List the sessions that match the filter form."""
     return page(request, "sessions.html", **await ask.run_in_thread(sessions, dict(request.query_params)))
 
 
 @router.get("/sessions/{wanted}")
-async def show(request: Request, ask: Asked, wanted: str) -> Response:
+async def show(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
     """Show one session."""
     facts = await ask.run_in_thread(session, wanted)
     return page(request, "session.html", **facts, links=accounts(request).proof_links(facts["row"]["session"]))
 
 
 @router.post("/sessions/{wanted}", dependencies=[needs(Scope.OPERATE)])
-async def say(ask: Asked, wanted: str, sent: Form) -> Response:
+async def annotate(ask: DaemonClientDep, wanted: str, sent: Form) -> Response:
     """Label a session, add a note, or place or release a legal hold."""
-    if sent["do"] not in SAYING:
-        raise UsageError(f"the field `do` must be one of {', '.join(SAYING)}")
-    words = SAYING[sent["do"]]
+    if sent["do"] not in ANNOTATIONS:
+        raise UsageError(f"the field `do` must be one of {', '.join(ANNOTATIONS)}")
+    words = ANNOTATIONS[sent["do"]]
     await ask(sent["do"], session=wanted, **({words: sent["text"]} if words else {}))
     return see_other(f"/sessions/{quote(wanted, safe='')}")
 
 
 @router.post("/governance", dependencies=[needs(Scope.OPERATE)])
-async def decide(ask: Asked, sent: Form) -> Response:
+async def cast_vote(ask: DaemonClientDep, sent: Form) -> Response:
     """Vote on a proposal."""
     await ask.run_in_thread(vote, sent["proposal"], sent["support"])
     return see_other("/governance")
 
 
-@router.post("/updates", dependencies=[needs(Scope.OPERATE), second_look])
-async def update(ask: Asked, sent: Form) -> Response:
+@router.post("/updates", dependencies=[needs(Scope.OPERATE), requires_totp])
+async def update(ask: DaemonClientDep, sent: Form) -> Response:
     """Install the latest release now, pin the running version, or unpin it."""
-    await ask.run_in_thread(want, sent["do"])
+    await ask.run_in_thread(set_preference, sent["do"])
     return see_other("/updates")

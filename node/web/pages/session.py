@@ -9,18 +9,18 @@ from node.config import Home
 from node.control.client import ask
 from node.overlay.replicas.custody import TABLE as CUSTODIES
 from node.overlay.replicas.custody import live_holders
-from node.sessions.deletions.queries import deletion_of, settled
+from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
-from node.sessions.read_home import reading, records_of, which
-from node.sessions.records import Kept
-from node.sessions.replicas.placement import kept_safety
+from node.sessions.read_home import open_for_reading, records_of, resolve_session
+from node.sessions.records import SessionRecords
+from node.sessions.replicas.placement import stored_replication
 from node.sessions.tiers import chunks_of
-from node.sharing.policy import in_words
+from node.sharing.policy import describe_policy
 from node.store.reading import Reader
-from pipeline.proofs.deletion import told_deletion
+from pipeline.proofs.deletion import deletion_to_json
 from pipeline.proofs.manifest import Chunk
-from pipeline.proofs.policy import checked_policy, is_of_policy, spelled_policy
+from pipeline.proofs.policy import extract_policy, is_policy_part, verify_policy
 
 CHUNKS_SHOWN: Final = 200
 TIME_LINE_UNITS: Final = 1_000
@@ -30,25 +30,25 @@ TIME_LINE_UNITS: Final = 1_000
 def session(home: Home, wanted: str) -> dict[str, Any]:
     """Return the details of the session with an ID prefix. Blocks; raises CommandError."""
     files = chunks_of(home)
-    with reading(home) as reader:
-        kept = records_of(reader, which(reader, wanted))
+    with open_for_reading(home) as reader:
+        kept = records_of(reader, resolve_session(reader, wanted))
         opening, manifest = kept.opening, kept.manifest
         gone = deletion_of(reader, opening.session)
-        safety = settled(kept_safety(reader.get, kept.summary(), files.has), gone)
+        safety = adjust_for_deletion(stored_replication(reader.get, kept.summary(), files.has), gone)
         chunks = [
             {
-                "name": one.name,
-                "first": one.first,
-                "last": one.last,
-                "size": one.size,
-                "here": files.has(one.file),
-                "copies": _copies(reader, one.file),
+                "name": chunk.name,
+                "first": chunk.first,
+                "last": chunk.last,
+                "size": chunk.size,
+                "here": files.has(chunk.file),
+                "copies": _copies(reader, chunk.file),
             }
-            for one in kept.chunks[:CHUNKS_SHOWN]
+            for chunk in kept.chunks[:CHUNKS_SHOWN]
         ]
     name = opening.session.hex()
     said = annotations_of(home, [name]).get(name)
-    ended = max([opening.started + 1, *([manifest.ended] if manifest else [one.last for one in kept.chunks])])
+    ended = max([opening.started + 1, *([manifest.ended] if manifest else [chunk.last for chunk in kept.chunks])])
     return {
         "row": {**safety, "session": name, "recorder": recorder_of(home, name)},
         "opening": opening,
@@ -57,19 +57,19 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
         "chunks": chunks,
         "recorded": recorded_spans(kept.chunks, (ended - opening.started) // TIME_LINE_UNITS),
         "chunk_count": len(kept.rows),
-        "size": sum(one.size for one in kept.chunks),
+        "size": sum(chunk.size for chunk in kept.chunks),
         "said": said or {"label": "", "notes": [], "holds": []},
         "chain": ask(home.path, "anchors", {"sessions": [name]})["sessions"].get(name),
-        "deletion": None if gone is None else told_deletion(gone),
+        "deletion": None if gone is None else deletion_to_json(gone),
         "policy": _policy(kept),
-        "incidents": [one for one in manifest.incidents if not is_of_policy(one)] if manifest else [],
+        "incidents": [incident for incident in manifest.incidents if not is_policy_part(incident)] if manifest else [],
     }
 
 
 def recorded_spans(chunks: Iterable[Chunk], unit_ms: int) -> list[dict[str, int]]:
     """Merge the times of all chunks into the spans that the timeline can distinguish."""
     spans = list[dict[str, int]]()
-    for first, last in sorted((one.first, one.last) for one in chunks):
+    for first, last in sorted((chunk.first, chunk.last) for chunk in chunks):
         if spans and first <= spans[-1]["last"] + unit_ms:
             spans[-1]["last"] = max(spans[-1]["last"], last)
         else:
@@ -82,10 +82,12 @@ def _copies(reader: Reader, file: Digest) -> int:
     return 0 if row is None else min(REPLICAS, live_holders(row))
 
 
-def _policy(kept: Kept) -> list[str]:
+def _policy(kept: SessionRecords) -> list[str]:
     """Describe the session's policy, one sentence per rule."""
     opening, manifest = kept.opening, kept.manifest
-    signed = spelled_policy(manifest.incidents) if manifest and any(opening.policy) else None
+    signed = extract_policy(manifest.incidents) if manifest and any(opening.policy) else None
     return (
-        [] if signed is None else [*in_words(checked_policy(signed, opening.policy, opening.identity, opening.network))]
+        []
+        if signed is None
+        else [*describe_policy(verify_policy(signed, opening.policy, opening.identity, opening.network))]
     )

@@ -10,8 +10,8 @@ from node.config import Home
 from node.control.client import ask
 from node.exits import UnavailableError
 from node.sessions.index.lookup_client import annotations_of
-from node.sessions.listing import Selection, folded, listed
-from node.sessions.read_home import reading
+from node.sessions.listing import Selection, fold_text, list_sessions
+from node.sessions.read_home import open_for_reading
 from node.value_parsers import since, until
 
 PAGE: Final = 50
@@ -40,7 +40,7 @@ def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
         longer_s=None,
         shorter_s=None,
         label="",
-        search=folded(asked.get("search", "")),
+        search=fold_text(asked.get("search", "")),
         states=frozenset({asked["state"]} & {*STATES}) if asked.get("state") else frozenset(),
         held="held" in asked,
         last=PAGE + _SAME_TIME,
@@ -52,8 +52,8 @@ def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
 
     rows: list[dict[str, Any]] = []
     more = False
-    with suppress(UnavailableError), reading(home) as reader:
-        rows, more, _ = listed(home, reader, partial(annotations_of, home), wanted, anchors)
+    with suppress(UnavailableError), open_for_reading(home) as reader:
+        rows, more, _ = list_sessions(home, reader, partial(annotations_of, home), wanted, anchors)
     rows = [row for row in reversed(rows) if cursor is None or (row["started"] or 0, row["session"]) < cursor]
     shown = rows[:PAGE]
     last = shown[-1] if shown and (more or len(rows) > PAGE) else None

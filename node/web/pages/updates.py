@@ -8,18 +8,18 @@ from consensus.ids import Millis
 from node.appliance.installed_versions import Versions
 from node.config import Home
 from node.exits import UsageError
-from node.updates.preferences import wish, wished
-from node.updates.status import told
+from node.updates.preferences import load_preferences, store_preferences
+from node.updates.status import update_status
 
 
 def updates(home: Home) -> dict[str, Any]:
     """Return the data of `lucid-node update status`."""
-    return told(home, Versions.ours())
+    return update_status(home, Versions.ours())
 
 
-def want(home: Home, what: str) -> None:
+def set_preference(home: Home, what: str) -> None:
     """Store the owner's preference for the updater, which runs as root. Raises UsageError or UnavailableError."""
-    known, running = wished(home), Versions.ours().running
+    known, running = load_preferences(home), Versions.ours().running
     now = Millis(time.time_ns() // 1_000_000)
     ways = {
         "now": replace(known, now=now),
@@ -28,4 +28,4 @@ def want(home: Home, what: str) -> None:
     }
     if what not in ways or not running:
         raise UsageError(f"the field `do` must be one of {', '.join(ways)}, and automatic updates must be on")
-    wish(home, ways[what])
+    store_preferences(home, ways[what])

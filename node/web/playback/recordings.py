@@ -11,8 +11,8 @@ from node.control.client import ask
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.sessions.deletions.queries import deletion_of
 from node.sessions.playback import Recording
-from node.sessions.read_home import reading, records_of, which
-from node.sessions.records import Kept
+from node.sessions.read_home import open_for_reading, records_of, resolve_session
+from node.sessions.records import SessionRecords
 from node.sessions.repair_client import repair_session
 from node.sessions.tiers import chunks_of
 from node.web.playback.trail import TrailPage, trail_page
@@ -74,8 +74,8 @@ class Recordings:
         For a session that is still being recorded, the result covers the chunks sealed so far. Its `part` identifies
         that state, so a viewer keeps getting the same video.
         """
-        with self._opening, reading(self._home) as reader:
-            session = which(reader, name)
+        with self._opening, open_for_reading(self._home) as reader:
+            session = resolve_session(reader, name)
             if deletion_of(reader, session) is not None:
                 for key in [key for key in self._held if key[0] == session]:
                     del self._held[key]
@@ -83,13 +83,13 @@ class Recordings:
             if (session, part) in self._held:
                 return self._held[session, part]
             kept = records_of(reader, session)
-            found = self._load(kept, part or ("" if kept.manifest_bytes else _sealed(kept)))
+            found = self._load(kept, part or ("" if kept.manifest_bytes else _current_part(kept)))
             self._held[session, found.part] = found
             if len(self._held) > WATCHED:
                 del self._held[next(iter(self._held))]
             return found
 
-    def _load(self, kept: Kept, part: str) -> PlayableRecording:
+    def _load(self, kept: SessionRecords, part: str) -> PlayableRecording:
         opening, manifest, files, chunks = kept.opening, kept.manifest, chunks_of(self._home), kept.chunks
         gaps, ended = ((), None) if manifest is None else (manifest.gaps, manifest.ended)
         if part:
@@ -116,7 +116,7 @@ class Recordings:
         return PlayableRecording(recording, part)
 
 
-def _sealed(kept: Kept) -> str:
+def _current_part(kept: SessionRecords) -> str:
     """Encode the current number of chunks in each stream as a `part` value."""
     return ".".join(str(sum(row.chunk.stream is stream for row in kept.rows)) for stream in kept.opening.streams)
 

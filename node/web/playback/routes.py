@@ -9,7 +9,7 @@ from fastapi import APIRouter, Query, Request
 from fastapi.responses import Response, StreamingResponse
 
 from node.web.accounts import Scope
-from node.web.auth import needs, still_may
+from node.web.auth import needs, still_has_scope
 from node.web.playback.recordings import PlayableRecording, Recordings
 from node.web.rendering import page
 
@@ -20,7 +20,7 @@ PIECE_BYTES: Final = 256 << 10
 """The bytes produced at once, so that a chunk evicted from the cache by other viewers is decrypted again less often."""
 
 
-async def _opened(request: Request, session: str, part: str = "") -> PlayableRecording:
+async def _open_recording(request: Request, session: str, part: str = "") -> PlayableRecording:
     recordings: Recordings = request.app.state.recordings
     return await trio.to_thread.run_sync(recordings.open, session, part)
 
@@ -28,7 +28,7 @@ async def _opened(request: Request, session: str, part: str = "") -> PlayableRec
 @router.get("/{session}")
 async def player(request: Request, session: str, first: Annotated[int, Query(ge=0)] = 0, search: str = "") -> Response:
     """Show the video, its gaps, and one page of the audit events that contain `search`."""
-    watched = await _opened(request, session)
+    watched = await _open_recording(request, session)
     session = watched.recording.opening.session.hex()
     trail = await trio.to_thread.run_sync(watched.trail, first, search.strip())
     gaps = [(max(0, gap.first - watched.zero) / 1000, gap) for gap in watched.gaps()]
@@ -40,7 +40,7 @@ async def player(request: Request, session: str, first: Annotated[int, Query(ge=
 @router.get("/{session}/video.mp4")
 async def video(request: Request, session: str, part: str = "") -> Response:
     """Serve the video, or a single byte range of it (RFC 9110, §14)."""
-    watched = await _opened(request, session, part)
+    watched = await _open_recording(request, session, part)
     async with request.app.state.opening:  # building an index occupies a core
         movie = await trio.to_thread.run_sync(watched.movie)
     size, asked = movie.size, re.fullmatch(r"bytes=(\d{0,18})-(\d{0,18})", request.headers.get("range", ""))
@@ -53,11 +53,11 @@ async def video(request: Request, session: str, part: str = "") -> Response:
             return Response(status_code=416, headers=headers | {"content-range": f"bytes */{size}"})
         status, headers["content-range"] = 206, f"bytes {first}-{after - 1}/{size}"
     headers["content-length"] = str(after - first)
-    parts = made_for(movie.read(first, after), lambda: still_may(request, Scope.WATCH))
+    parts = stream_while_allowed(movie.read(first, after), lambda: still_has_scope(request, Scope.WATCH))
     return StreamingResponse(parts, status, headers, "video/mp4")
 
 
-async def made_for(parts: Iterator[bytes], may: Callable[[], bool]) -> AsyncIterator[bytes]:
+async def stream_while_allowed(parts: Iterator[bytes], may: Callable[[], bool]) -> AsyncIterator[bytes]:
     """Yield the parts, each produced in a thread because it may decrypt a chunk. Stop when the viewer loses access."""
 
     def piece() -> bytes:

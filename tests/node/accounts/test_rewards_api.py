@@ -9,15 +9,15 @@ import pytest
 import trio
 
 from consensus.ids import Address, Millis
-from node.accounts.rewards_api import Earnings
+from node.accounts.rewards_api import RewardsApi
 from node.chain.execution.index import number_key
 from node.commands import earnings
 from node.config import Home
 from node.console import Console
-from node.control.server import Control
+from node.control.server import ControlServer
 from node.exits import UsageError
-from node.payouts.month_close import Closing
-from node.payouts.payroll_api import Payrolls
+from node.payouts.month_close import PayrollCalculator
+from node.payouts.payroll_api import PayrollApi
 from node.store.memory import MemoryStore
 from tests.node.chain.test_governance_api import Hall
 from tests.node.chain.test_outbox import LAW, ME
@@ -40,10 +40,10 @@ def test_a_table_a_month_and_a_line_a_reward(tmp_path: Path, monkeypatch: pytest
     hall.earn(hall.slot, ME, 1)
     hall.earn(hall.slot, OTHER, 9)
     now = Millis(1_000 * LAW.time_of(hall.slot + 1))
-    control = Control(tmp_path)
-    known = Earnings(hall, [ME], lambda: now, MemoryStore())  # type: ignore[arg-type]
+    control = ControlServer(tmp_path)
+    known = RewardsApi(hall, [ME], lambda: now, MemoryStore())  # type: ignore[arg-type]
     known.register(control)
-    Payrolls(Closing(hall, TERMS, CALENDAR, tmp_path, None), [ME]).register(control)  # type: ignore[arg-type]
+    PayrollApi(PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, None), [ME]).register(control)  # type: ignore[arg-type]
     monkeypatch.setattr("node.accounts.rewards_api.PAGE_BLOCKS", 2)
     monkeypatch.setattr(Home, "check", lambda _: None)
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from consensus.ids import Millis
-from node.accounts.sweep_api import RESERVE_WEI, Collecting
+from node.accounts.sweep_api import RESERVE_WEI, SweepApi
 from node.chain.execution.evm import Grant
 from node.chain.execution.transactions import FEE_WEI
 from node.chain.outbox import Outbox
@@ -29,7 +29,7 @@ async def test_all_is_moved_but_what_pays_for_closing_sessions() -> None:
     hall.earn(2, address_of(POOR), 7)
     former, present = [_outbox(store, hall, secret) for secret in (RICH, POOR)], _outbox(store, hall, b"\1" * 32)
     boxes = {one.address: one for one in (*former, present)}
-    collecting = Collecting(hall, boxes, present, lambda: Millis(0))  # type: ignore[arg-type]
+    collecting = SweepApi(hall, boxes, present, lambda: Millis(0))  # type: ignore[arg-type]
 
     async def asked(**args: Any) -> Mapping[str, Any]:
         return await served(hall, [*boxes.values()], lambda: checked_call(control_of(collecting), "collect", args))

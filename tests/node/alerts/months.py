@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from consensus.ids import Millis
-from node.alerts.anomalies import PastSession, abandoned, unusual
+from node.alerts.anomalies import PastSession, check_aborted, check_length
 from node.alerts.rules import DAY_MS, HOUR_MS
 
 BEGAN = 1_700_000_000_000
@@ -55,11 +55,11 @@ def alarms(owner: Owner, seed: int, months: int = 6) -> Counter[str]:
     past = list(sessions(owner, random.Random(seed), 30 * (months + 1)))
     told = Counter[str]()
     for at, one in enumerate(past):
-        if one.began >= BEGAN + 30 * DAY_MS and (alert := unusual(one, past[max(0, at - 250) : at])):
+        if one.began >= BEGAN + 30 * DAY_MS and (alert := check_length(one, past[max(0, at - 250) : at])):
             told[alert.alert] += 1
     for day in range(30, 30 * (months + 1)):
         now = Millis(BEGAN + (day + 1) * DAY_MS)
-        if alert := abandoned([one for one in past if now - 31 * DAY_MS < one.began <= now], now):
+        if alert := check_aborted([one for one in past if now - 31 * DAY_MS < one.began <= now], now):
             told[alert.alert] += 1
     return told
 

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from consensus.ids import Millis
-from node.alerts.anomalies import REFUSED, PastSession, RefusedGuests, abandoned, cut_short, unusual
+from node.alerts.anomalies import REFUSED, PastSession, RefusedGuests, check_aborted, check_interrupted, check_length
 from node.alerts.rules import DAY_MS, HOUR_MS
 from tests.node.alerts.months import OWNERS, alarms, sessions
 
@@ -15,7 +15,7 @@ def test_half_a_year_of_an_ordinary_owner_tells_nothing_and_a_forgotten_recordin
     assert alarms(OWNERS[kind], seed=1) == {}
     past = list(sessions(OWNERS[kind], random.Random(1), 100))
     began = past[-1].ended
-    alert = unusual(PastSession(began, Millis(began + 62 * HOUR_MS), True), past)
+    alert = check_length(PastSession(began, Millis(began + 62 * HOUR_MS), True), past)
     assert alert is not None
     assert alert.says.startswith("a session lasted 62 hours, but yours usually last ")
 
@@ -27,11 +27,11 @@ def test_many_that_break_off_in_a_day_are_told_unless_that_is_usual() -> None:
         began = Millis(now - day * DAY_MS - HOUR_MS)
         return [PastSession(began, Millis(began + 5_000), False)] * count
 
-    assert abandoned(broken(0, 5), now) is None
-    assert abandoned(broken(0, 6), now) is not None
-    assert abandoned(broken(0, 12) + [one for day in range(1, 30) for one in broken(day, 4)], now) is None
-    assert cut_short(broken(0, 12)) is None
-    assert cut_short([PastSession(now, Millis(now + 3 * HOUR_MS), False)]) is not None
+    assert check_aborted(broken(0, 5), now) is None
+    assert check_aborted(broken(0, 6), now) is not None
+    assert check_aborted(broken(0, 12) + [one for day in range(1, 30) for one in broken(day, 4)], now) is None
+    assert check_interrupted(broken(0, 12)) is None
+    assert check_interrupted([PastSession(now, Millis(now + 3 * HOUR_MS), False)]) is not None
 
 
 def test_guests_that_are_turned_away_are_told_once_a_day_and_only_if_they_are_many() -> None:

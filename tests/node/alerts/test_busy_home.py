@@ -15,7 +15,7 @@ from node.config import Home
 from node.health import check_sessions, report_data
 from node.health.check_sessions import held_bytes, session_alerts
 from node.sessions.open_home import open_store
-from node.sessions.read_home import reading
+from node.sessions.read_home import open_for_reading
 from node.sessions.records import HOLDS
 from node.sessions.summaries import Summary
 from node.store import Put
@@ -76,7 +76,7 @@ def test_sessions_on_legal_hold_are_looked_up_one_by_one(home: Home, monkeypatch
     add_closed(home, range(STARTED + 1, STARTED + 50), 5)
     commit(home, [Put(HOLDS, (made.opening.session,), b""), Put(HOLDS, (named(0),), b"")])
     scanned = list[str]()
-    with reading(home) as reader:
+    with open_for_reading(home) as reader:
         scan = type(reader).scan
         monkeypatch.setattr(type(reader), "scan", lambda self, table: scanned.append(table) or scan(self, table))
         assert held_bytes(reader) == (2, made.chunks[0].size)
@@ -97,7 +97,7 @@ def test_the_weekly_report_reads_one_week_of_ten_years_of_rewards(home: Home, mo
 
     monkeypatch.setattr(monthly_earnings, "ask", ask)
     monkeypatch.setattr(report_data, "ask", ask, raising=False)
-    assert report_data.week_of(home, Millis(height * slot_ms + 1)).blocks == 7 * DAY_MS // slot_ms
+    assert report_data.collect_report_data(home, Millis(height * slot_ms + 1)).blocks == 7 * DAY_MS // slot_ms
 
 
 def test_the_report_counts_the_problems_that_it_does_not_list() -> None:

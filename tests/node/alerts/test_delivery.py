@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 
 from consensus.ids import Millis
 from node import alerts
-from node.alerts import Alert, AlertState, KeptAlert, Severity, kept, told
+from node.alerts import Alert, AlertState, Severity, StoredAlert, load_alerts, queue_alert
 from node.alerts.channels import AlertFile, channels_of
-from node.alerts.delivery import PAUSE_MOST_S, AlertSending
-from node.alerts.state import NodeWatch, watched
+from node.alerts.delivery import PAUSE_MOST_S, AlertSender
+from node.alerts.state import HealthState, load_health_state
 from node.config import Home
 from node.exits import UnavailableError, UsageError
 from node.log import EventLog
@@ -65,10 +65,10 @@ def test_an_alert_comes_to_each_channel_in_the_form_that_its_readers_know(tmp_pa
     over = Alert("BackupLate", "made", Severity.WARNING, AlertState.RESOLVED, LATE.since, Millis(1_790_000_060_000))
     with receiver() as there:
         config = Config(alerts_file=str(file), alerts_webhook=f"http://localhost:{there.port}/hook?to=me")
-        sending = AlertSending(home, ME, channels_of(config, nowhere), QUIET)
-        told(home, LATE)
+        sending = AlertSender(home, ME, channels_of(config, nowhere), QUIET)
+        queue_alert(home, LATE)
         sending.flush()
-        told(home, over)
+        queue_alert(home, over)
         sending.flush()
         sending.flush()
     written = {"alert": "BackupLate", "severity": "warning", "since": LATE.since, "node": ME}
@@ -103,10 +103,10 @@ def test_a_receiver_that_is_away_gets_all_of_it_at_once_when_it_is_back_and_the_
     with receiver() as there:
         there.answers = 503
         config = Config(alerts_file=str(file), alerts_webhook=f"http://127.0.0.1:{there.port}/")
-        sending = AlertSending(home, ME, channels_of(config, nowhere), QUIET, clock)
+        sending = AlertSender(home, ME, channels_of(config, nowhere), QUIET, clock)
         pauses = []
         for number in range(15):
-            told(home, Alert(f"Number{number}", "it is so"))
+            queue_alert(home, Alert(f"Number{number}", "it is so"))
             sending.flush()
             assert len(lines(file)) == number + 1
             pauses.append(sending._next["webhook"] - clock.now)
@@ -114,21 +114,21 @@ def test_a_receiver_that_is_away_gets_all_of_it_at_once_when_it_is_back_and_the_
         assert pauses[:4] == [15, 30, 60, 120]
         assert pauses[-1] == PAUSE_MOST_S
         there.answers = 200
-        again = AlertSending(home, ME, channels_of(config, nowhere), QUIET, clock)  # the node was begun anew
+        again = AlertSender(home, ME, channels_of(config, nowhere), QUIET, clock)  # the node was begun anew
         again.flush()
         again.flush()
         assert there.names() == [f"Number{number}" for number in range(15)]
         assert len(there.posts) == 1
     assert len(lines(file)) == 15
-    assert all(one.told for one in kept(home))
+    assert all(one.told for one in load_alerts(home))
 
 
 def test_an_onion_is_asked_through_the_homes_tor_by_its_name(tmp_path: Path) -> None:
     onion = "b" * 56 + ".onion"
     with receiver() as there, socks_to(there.port, tmp_path) as (socks, asked):
         config = Config(alerts_webhook=f"http://{onion}/hook")
-        told(Home(tmp_path), LATE)
-        AlertSending(Home(tmp_path), ME, channels_of(config, lambda: socks), QUIET).flush()
+        queue_alert(Home(tmp_path), LATE)
+        AlertSender(Home(tmp_path), ME, channels_of(config, lambda: socks), QUIET).flush()
         assert (asked, there.names()) == ([onion], ["BackupLate"])
 
 
@@ -138,21 +138,21 @@ def test_without_channels_the_newest_stay_to_be_shown_and_none_is_sent_late(
     home = Home(tmp_path)
     monkeypatch.setattr(alerts, "KEPT_MAX", 5)
     for number in range(8):
-        told(home, Alert(f"Number{number}", "it is so"))
+        queue_alert(home, Alert(f"Number{number}", "it is so"))
     (tmp_path / "alerts" / "kept" / "0.json").write_text("{")
-    AlertSending(home, ME, {}, QUIET).flush()
-    assert [one.alert.alert for one in kept(home)] == [f"Number{number}" for number in range(3, 8)]
+    AlertSender(home, ME, {}, QUIET).flush()
+    assert [one.alert.alert for one in load_alerts(home)] == [f"Number{number}" for number in range(3, 8)]
     with receiver() as there:
         config = Config(alerts_webhook=f"http://127.0.0.1:{there.port}/")
-        AlertSending(home, ME, channels_of(config, nowhere), QUIET).flush()
+        AlertSender(home, ME, channels_of(config, nowhere), QUIET).flush()
         assert there.posts == []
 
 
 def test_any_text_is_one_line_and_a_torn_one_spoils_no_other(tmp_path: Path) -> None:
     file, says = tmp_path / "alerts.jsonl", 'a "label"\nof\u2028mine \ud800 </script>'
     file.write_text('{"alert": "Torn')
-    told(Home(tmp_path), Alert("Text", says))
-    AlertFile(str(file)).send([one.alert for one in kept(Home(tmp_path))], ME)
+    queue_alert(Home(tmp_path), Alert("Text", says))
+    AlertFile(str(file)).send([one.alert for one in load_alerts(Home(tmp_path))], ME)
     torn, line = file.read_text().split("\n", 1)
     assert torn == '{"alert": "Torn'
     assert line.count("\n") == 1
@@ -176,8 +176,8 @@ def test_whatever_lies_where_alerts_are_kept_hinders_none(data: bytes) -> None:
         (home.alerts / "kept").mkdir(parents=True)
         for name in ("kept/1.json", "watched"):
             (home.alerts / name).write_bytes(data)
-        assert {type(one) for one in kept(home)} <= {KeptAlert}
-        assert isinstance(watched(home), NodeWatch)
+        assert {type(one) for one in load_alerts(home)} <= {StoredAlert}
+        assert isinstance(load_health_state(home), HealthState)
 
 
 @pytest.mark.parametrize(
@@ -194,9 +194,9 @@ def test_a_channel_that_is_back_learns_that_alerts_were_dropped(
 ) -> None:
     home, clock, file = Home(tmp_path), Clock(), tmp_path / "absent" / "alerts.jsonl"
     monkeypatch.setattr(alerts, "WAITING_MAX", 3)
-    sending = AlertSending(home, ME, {"file": AlertFile(str(file))}, QUIET, clock)
+    sending = AlertSender(home, ME, {"file": AlertFile(str(file))}, QUIET, clock)
     for number in range(8):
-        told(home, Alert(f"Number{number}", "it is so"))
+        queue_alert(home, Alert(f"Number{number}", "it is so"))
         sending.flush()
         clock.now += PAUSE_MOST_S
     file.parent.mkdir()

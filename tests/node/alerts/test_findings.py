@@ -130,7 +130,7 @@ def test_what_belongs_to_others(home: Path) -> None:
 
 def test_an_export_that_was_never_tried(recorded: str, home: Path) -> None:
     del recorded
-    assert codes(at_home.drilled, home) == {"drill.due": False}
+    assert codes(at_home.check_restore_test, home) == {"drill.due": False}
 
 
 def test_what_is_wrong_with_the_network(home: Path, typed: Typed, request: pytest.FixtureRequest) -> None:
@@ -193,10 +193,10 @@ def test_what_is_wrong_with_the_systems_tor(
 def test_a_daemon_that_is_not_there_or_does_not_answer(
     home: Path, listening: Callable[[Path, bytes], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert codes(examination.daemon, home) == {"daemon.absent": False}
+    assert codes(examination.check_daemon, home) == {"daemon.absent": False}
     monkeypatch.setattr(examination, "PATIENCE_S", 0.2)
     listening(home / "control", b"")
-    assert codes(examination.daemon, home) == {"daemon.frozen": True}
+    assert codes(examination.check_daemon, home) == {"daemon.frozen": True}
 
 
 def test_a_daemon_whose_tor_is_not_up_passes_its_reason_on(
@@ -204,7 +204,7 @@ def test_a_daemon_whose_tor_is_not_up_passes_its_reason_on(
 ) -> None:
     status = {"result": {"tor": {"state": "degraded", "reason": "this machine's clock is 9000 s off"}}}
     listening(home / "control", json.dumps(status).encode() + b"\n")
-    (found,) = examination.daemon(Home(home))
+    (found,) = examination.check_daemon(Home(home))
     assert (found.code, "9000 s off" in found.mend) == ("tor.degraded", True)
 
 

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import Millis
-from node.alerts import AlertState, kept
-from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS, judged
-from node.alerts.state import watched
+from node.alerts import AlertState, load_alerts
+from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS, evaluate_rules
+from node.alerts.state import load_health_state
 from node.config import Home
 from node.exits import UNAVAILABLE
-from node.health.check_system import failing
-from node.health.monitor import SENT, look, main, uncredited
+from node.health.check_system import check_disk_errors
+from node.health.monitor import SENT, check_once, check_uncredited, main
 from tests.node.alerts.receivers import receiver
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 
@@ -24,7 +24,7 @@ BEGAN = 1_790_000_000_000
 
 def told(home: Home, *names: str) -> list[tuple[str, AlertState]]:
     """What was told, of these: the machine that tests may have troubles of its own."""
-    return [(one.alert.alert, one.alert.state) for one in kept(home) if one.alert.alert in names]
+    return [(one.alert.alert, one.alert.state) for one in load_alerts(home) if one.alert.alert in names]
 
 
 def test_a_backup_that_is_late_for_an_hour_is_told_once_and_once_more_when_there_is_one(
@@ -37,11 +37,11 @@ def test_a_backup_that_is_late_for_an_hour_is_told_once_and_once_more_when_there
         nonlocal now
         for _ in range(0, minutes, 30):
             now += 30 * MINUTE_MS
-            look(ours, Millis(now))
+            check_once(ours, Millis(now))
         return told(ours, "BackupLate", "NodeDown")
 
     assert looks(60) == []
-    assert "backup.late" in watched(ours).found
+    assert "backup.late" in load_health_state(ours).found
     assert looks(180) == [("BackupLate", AlertState.FIRING)]
     code, facts, _ = typed("alerts")
     firing, waits = (next(one for one in facts[name] if one["alert"] == "BackupLate") for name in ("firing", "told"))
@@ -59,8 +59,8 @@ def test_once_a_week_there_is_a_report_of_what_was(recorded: str, home: Path, ty
     ours, now = Home(home), int(time.time() * 1000) - DAY_MS
     ours.write_settings({"alerts_report": 1})
     for day in range(15):
-        look(ours, Millis(now + day * DAY_MS))
-    reports = [one.alert.says for one in kept(ours) if one.alert.alert == "WeeklyReport"]
+        check_once(ours, Millis(now + day * DAY_MS))
+    reports = [one.alert.says for one in load_alerts(ours) if one.alert.alert == "WeeklyReport"]
     assert len(reports) == 2
     assert "\n\nYou recorded 1 session, " in reports[0]
     assert "You recorded" not in reports[1]
@@ -69,12 +69,12 @@ def test_once_a_week_there_is_a_report_of_what_was(recorded: str, home: Path, ty
 
 def test_damaged_records_are_told_though_nothing_else_can_be_asked(recorded: str, home: Path) -> None:
     ours, now = Home(home), Millis(BEGAN)
-    look(ours, now)
-    look(ours, Millis(now + MINUTE_MS))
+    check_once(ours, now)
+    check_once(ours, Millis(now + MINUTE_MS))
     assert told(ours, "StoreDamaged") == []
     for file in (home / "store").glob("*.mdb"):
         file.write_bytes(b"nonsense" * 4096)
-    found = look(ours, Millis(now + 2 * MINUTE_MS)).found
+    found = check_once(ours, Millis(now + 2 * MINUTE_MS)).found
     assert "store.damaged" in found
     assert told(ours, "StoreDamaged") == [("StoreDamaged", AlertState.FIRING)]
 
@@ -106,20 +106,20 @@ def test_a_test_says_what_came_back_from_each_channel(home: Path, tmp_path: Path
 
 @pytest.mark.parametrize(("held", "expected"), [(8192, []), (8193, ["ReplicasUncredited"])])
 def test_a_holder_is_alerted_when_its_replicas_no_longer_fit_into_a_claim(held, expected):
-    found = {one.code: one.mend for one in uncredited(held)}
-    assert [one.alert for one in judged({}, found, Millis(0), Millis(1))[1]] == expected
+    found = {one.code: one.mend for one in check_uncredited(held)}
+    assert [one.alert for one in evaluate_rules({}, found, Millis(0), Millis(1))[1]] == expected
 
 
 def test_a_file_system_that_counts_errors_is_told(tmp_path: Path) -> None:
     about = tmp_path.stat().st_dev
     (tmp_path / "dev/block").mkdir(parents=True)
     (tmp_path / f"dev/block/{os.major(about)}:{os.minor(about)}").symlink_to("../../devices/mmcblk0p2")
-    assert list(failing(Home(tmp_path), tmp_path)) == []
+    assert list(check_disk_errors(Home(tmp_path), tmp_path)) == []
     (tmp_path / "fs/ext4/mmcblk0p2").mkdir(parents=True)
     count = tmp_path / "fs/ext4/mmcblk0p2/errors_count"
     count.write_text("0\n")
-    assert list(failing(Home(tmp_path), tmp_path)) == []
+    assert list(check_disk_errors(Home(tmp_path), tmp_path)) == []
     count.write_text("3\n")
-    (found,) = failing(Home(tmp_path), tmp_path)
+    (found,) = check_disk_errors(Home(tmp_path), tmp_path)
     assert found.code == "disk.failing"
     assert "(mmcblk0p2) has had errors, 3 so far" in found.mend

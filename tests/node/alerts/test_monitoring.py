@@ -11,9 +11,9 @@ import pytest
 
 from consensus.ids import Millis
 from node.alerts import AlertState
-from node.alerts.rules import MINUTE_MS, RULES, AlertRule, HeldAlert, judged
-from node.alerts.state import NodeWatch
-from node.health.metrics import FORMER, alerting_rules, exposition
+from node.alerts.rules import MINUTE_MS, RULES, AlertRule, HeldAlert, evaluate_rules
+from node.alerts.state import HealthState
+from node.health.metrics import FORMER, alerting_rules, format_metrics
 from tests.node.health.test_metrics import FACTS
 
 pytestmark = pytest.mark.component
@@ -21,8 +21,8 @@ ROOT = Path(__file__).parents[3]
 PROMTOOL = Path(sys.prefix) / "promtool"
 """As `./lucid test` brings it."""
 CHAIN = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -12}
-LAST = NodeWatch(Millis(1_790_000_000_000), figures={"backup_made": 1_790_000_000_000})
-TOLD = exposition({**FACTS, "chain": CHAIN, "failures": {}}, LAST)
+LAST = HealthState(Millis(1_790_000_000_000), figures={"backup_made": 1_790_000_000_000})
+TOLD = format_metrics({**FACTS, "chain": CHAIN, "failures": {}}, LAST)
 STEP = 5
 """Minutes from look to look."""
 
@@ -51,7 +51,7 @@ def own(rule: AlertRule, ends: int) -> tuple[int, int]:
     for look in range(ends + 6):
         found = {rule.codes[-1]: "so it is"} if 0 < look < ends else {}
         now = 1_790_000_000_000 + look * STEP * MINUTE_MS
-        held, alerts = judged(held, found, Millis(now - STEP * MINUTE_MS), Millis(now))
+        held, alerts = evaluate_rules(held, found, Millis(now - STEP * MINUTE_MS), Millis(now))
         told |= {one.state: look for one in alerts}
     return told[AlertState.FIRING], told[AlertState.RESOLVED]
 

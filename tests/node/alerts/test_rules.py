@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from consensus.ids import Millis
 from node.alerts import Alert, AlertState, Severity
-from node.alerts.rules import BLIND_MS, GONE_MS, HOUR_MS, MINUTE_MS, OF_DAEMON, RULES, HeldAlert, judged
+from node.alerts.rules import BLIND_MS, GONE_MS, HOUR_MS, MINUTE_MS, OF_DAEMON, RULES, HeldAlert, evaluate_rules
 
 BEGAN = 1_790_000_000_000
 LOOK = 5 * MINUTE_MS
@@ -23,7 +23,7 @@ class Node:
     def look(self, *codes: str, after: int = LOOK) -> list[Alert]:
         self.now += after
         found = {code: f"{code} it is" for code in codes}
-        self.held, alerts = judged(
+        self.held, alerts = evaluate_rules(
             self.held, found, Millis(self.looked), Millis(self.now), has_daemon="node.absent" not in codes
         )
         self.looked = self.now

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.appliance.cloud_init import Seed, hashed
+from node.appliance.cloud_init import Seed, derive_wifi_key
 from node.appliance.partitions import boot_offset
 from node.cli import main
 from node.exits import UsageError
@@ -47,14 +47,15 @@ def words(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
 
 def test_the_key_of_a_wifi_is_that_of_the_standard() -> None:
     """IEEE 802.11i, annex H.4.1, both test cases."""
-    assert hashed("IEEE", "password") == "f42c6fc52df0ebef9ebb4b90b38a5f902e83fe1b135a70e23aed762e9710a12e"
+    assert derive_wifi_key("IEEE", "password") == "f42c6fc52df0ebef9ebb4b90b38a5f902e83fe1b135a70e23aed762e9710a12e"
     assert (
-        hashed("ThisIsASSID", "ThisIsAPassword") == "0dc0d6eb90555ed6419756b9a15ec3e3209b63df707dd508d14581f8982721af"
+        derive_wifi_key("ThisIsASSID", "ThisIsAPassword")
+        == "0dc0d6eb90555ed6419756b9a15ec3e3209b63df707dd508d14581f8982721af"
     )
-    assert hashed("x", "AB" * 32) == "ab" * 32
+    assert derive_wifi_key("x", "AB" * 32) == "ab" * 32
     for wrong in ("sieben7", "x" * 64, "Schlüssel!"):
         with pytest.raises(UsageError, match="8 to 63 printable"):
-            hashed("x", wrong)
+            derive_wifi_key("x", wrong)
 
 
 def test_what_people_type_is_what_the_machine_gets(words: dict[str, str], typed: Typed, tmp_path: Path) -> None:
@@ -78,7 +79,7 @@ def test_what_people_type_is_what_the_machine_gets(words: dict[str, str], typed:
     assert read(found["network-config"])["wifis"]["wlan0"] == {
         "dhcp4": True,
         "optional": True,
-        "access-points": {name: {"password": hashed(name, "Mein WLAN geheim")}},
+        "access-points": {name: {"password": derive_wifi_key(name, "Mein WLAN geheim")}},
         "regulatory-domain": "DE",
     }
     user = read(found["user-data"])

@@ -7,7 +7,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from node.appliance.notify import EXTEND_S, extend, extended
+from node.appliance.notify import EXTEND_S, extend, extend_while_busy
 
 
 async def test_a_start_that_gets_on_is_given_more_time(
@@ -38,10 +38,10 @@ async def test_a_busy_block_is_given_more_time_until_it_ends(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
 ) -> None:
     sent = list[str]()
-    monkeypatch.setattr("node.appliance.notify.tell", sent.append)
+    monkeypatch.setattr("node.appliance.notify.send", sent.append)
     monkeypatch.setattr("node.appliance.notify._work_done", lambda: int(trio.current_time()))
     async with trio.open_nursery() as nursery:
-        with extended(nursery):
+        with extend_while_busy(nursery):
             await trio.sleep(2 * EXTEND_S + 1)
         await trio.sleep(2 * EXTEND_S)
     assert len(sent) == 4

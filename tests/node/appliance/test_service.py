@@ -40,12 +40,12 @@ def test_the_unit_is_printed_wherever_it_is_asked_for(tmp_path: Path, capsys: py
 
 
 def test_keys_in_the_clear_need_no_credential(home: Path) -> None:
-    assert service.described(Home(home), "root", closed=False).credential is None
+    assert service.describe_service(Home(home), "root", closed=False).credential is None
 
 
 def test_a_service_may_write_where_the_settings_have_it_write(home: Path) -> None:
     (home / "config.toml").write_text('[backup]\nto = "/media/disk"\n[alerts]\nfile = "/srv/told/alerts.jsonl"\n')
-    described = service.described(Home(home), "root", closed=False)
+    described = service.describe_service(Home(home), "root", closed=False)
     assert described.writes == (Path("/media/disk"), Path("/srv/told"))
     lines = unit(replace(described, home=Path("/srv/lucid"))).splitlines()
     assert {'ReadWritePaths="-/media/disk"', 'ReadWritePaths="-/srv/told"', 'ReadWritePaths="/srv/lucid"'} <= {*lines}
@@ -53,7 +53,9 @@ def test_a_service_may_write_where_the_settings_have_it_write(home: Path) -> Non
 
 def test_a_service_gets_at_the_disk_of_older_recordings_and_at_keys_in_its_owners_folder(home: Path) -> None:
     Home(home).write_settings({"store_chunks_to": "/media/large", "backup_keys_file": "/run/user/1000/bucket.keys"})
-    lines = unit(replace(service.described(Home(home), "root", closed=False), home=Path("/srv/lucid"))).splitlines()
+    lines = unit(
+        replace(service.describe_service(Home(home), "root", closed=False), home=Path("/srv/lucid"))
+    ).splitlines()
     assert {'ReadWritePaths="-/media/large"', 'BindReadOnlyPaths="-/run/user/1000/bucket.keys"'} <= {*lines}
 
 

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from node.appliance import firstboot
 from node.appliance.installed_versions import Versions
-from node.appliance.service import described
+from node.appliance.service import describe_service
 from node.appliance.unit import CLOCK, CLOCK_UNIT, NAME, Reach, Service, unit
 from node.config import Home
 from node.exits import UsageError
@@ -170,7 +170,7 @@ def test_recordings_that_a_link_puts_on_another_disk_are_a_part_of_the_home(tmp_
     home = Home(tmp_path / "home")
     home.create()
     home.chunks.symlink_to("/mnt/large/chunks")
-    assert described(home, None, closed=False).parts == (Path("/mnt/large/chunks"),)
+    assert describe_service(home, None, closed=False).parts == (Path("/mnt/large/chunks"),)
 
 
 def test_a_path_that_no_line_can_hold_is_refused_in_words() -> None:

@@ -12,19 +12,19 @@ import pytest
 import trio
 
 from consensus.ids import Millis
-from node.backup.create import BackupWish, back_up
-from node.backup.last_run import account_of, late
-from node.backup.repository import CopySeries, HomeCopy, staying
+from node.backup.create import BackupOptions, back_up
+from node.backup.last_run import load_backup_status, overdue_warning
+from node.backup.repository import HomeCopy, SnapshotSeries, select_retained
 from node.backup.restore import OpenedSeries, restore
 from node.cli import main
 from node.config import Home
-from node.objectstore.backends import FolderPlace
+from node.objectstore.backends import DirectoryObjectStore
 from node.sessions.index import metadata_archive
 from node.sessions.open_home import open_store
 from node.sessions.tiers import chunks_of
 from node.store import Put
 from node.wallet.eras import EraKeyFiles
-from node.wallet.vault import close, open_vault
+from node.wallet.vault import open_vault, seal_vault
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
@@ -65,7 +65,7 @@ def test_a_lost_home_comes_back_with_all_that_it_had(
     assert restored(tmp_path, place, passphrase) == 0
     shutil.move(tmp_path / "new", home)
     assert open_vault((home / "vault").read_bytes(), passphrase.read_bytes().strip()) == secrets
-    (home / "vault").write_bytes(close(secrets, None))  # which opens quicker
+    (home / "vault").write_bytes(seal_vault(secrets, None))  # which opens quicker
     assert typed("verify", recorded)[1]["complete"]
     assert typed("play", recorded, "--out", tmp_path / "out")[0] == 0
     assert (tmp_path / "out").read_bytes() == (tmp_path / "input").read_bytes()
@@ -113,13 +113,16 @@ def test_what_its_owner_deletes_leaves_the_backups_and_a_rotation_begins_them_an
     assert typed("backup", "--to", place, "--chunks")[1]["chunks"] == left
     assert {path.name for path in place.iterdir() if any(one.is_file() for one in path.rglob("*"))}.isdisjoint(series)
     secrets = open_vault((home / "vault").read_bytes(), None)
-    found, there = OpenedSeries(CopySeries.of(secrets), secrets, close(secrets, None)), FolderPlace(place)
+    found, there = (
+        OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, None)),
+        DirectoryObjectStore(place),
+    )
     new = Home(tmp_path / "new")
     assert restore(new, found, there, found.series.list_snapshots(there)[-1], lambda _done, _total: None).chunks == left
     assert main(["--home", str(new.path), "play", second, "--out", str(tmp_path / "out")]) == 0
 
 
-class Deadly(FolderPlace):
+class Deadly(DirectoryObjectStore):
     """Kills its process at a certain change, or at a certain object that it is asked for."""
 
     left = 0
@@ -155,13 +158,13 @@ def test_a_backup_that_is_killed_at_any_change_leaves_whole_copies_and_the_next_
 ) -> None:
     secrets = open_vault((home / "vault").read_bytes(), None)
     EraKeyFiles(home / "eras", secrets.identity, bytes(32))  # type: ignore[arg-type]
-    series, there = CopySeries.of(secrets), FolderPlace(place)
-    found, kills = OpenedSeries(series, secrets, close(secrets, None)), 0
+    series, there = SnapshotSeries.of(secrets), DirectoryObjectStore(place)
+    found, kills = OpenedSeries(series, secrets, seal_vault(secrets, None)), 0
     while True:
         deadly = Deadly(place)
         deadly.left = kills % 4 + kills // 8  # with fewer than are sent at once, none may ever be there whole
         if (child := os.fork()) == 0:
-            back_up(Home(home), secrets, deadly, BackupWish(chunks=True, days=1, weeks=0, months=0), lambda *_: None)
+            back_up(Home(home), secrets, deadly, BackupOptions(chunks=True, days=1, weeks=0, months=0), lambda *_: None)
             os._exit(0)
         _, status = os.waitpid(child, 0)
         for copy in series.list_snapshots(there):
@@ -236,14 +239,14 @@ def test_what_cannot_be_copied_is_named_keeps_nothing_else_back_and_is_tried_aga
     assert (code, facts["chunks"], len(facts["faults"])) == (1, len(others), 3)
     for words in (f"{recorded} is damaged", f"{recorded} cannot be read", "film.mp4 is larger than 50.0 MB"):
         assert words in said
-    assert "is incomplete" in str(late(account_of(Home(home)), facts["at"]))
+    assert "is incomplete" in str(overdue_warning(load_backup_status(Home(home)), facts["at"]))
     unreadable.rmdir()
     changed.write_bytes(good[0])
     unreadable.write_bytes(good[1])
     (home / "film.mp4").unlink()
     code, facts, _ = typed("backup", "--to", place, "--chunks")
     assert (code, len([*place.glob("*/chunks/*/*")])) == (0, len(others) + 2)
-    assert late(account_of(Home(home)), facts["at"]) is None
+    assert overdue_warning(load_backup_status(Home(home)), facts["at"]) is None
 
 
 @pytest.mark.component
@@ -297,8 +300,10 @@ def test_a_damaged_copy_hinders_neither_a_restore_of_the_one_before_nor_the_next
 def test_the_newest_copies_of_days_weeks_and_months_stay() -> None:
     times = [Millis(1_800_000_000_000 + half * DAY // 2) for half in range(800)]
     copies = {f"series/copies/{at:016x}": HomeCopy(at, 1, 0, 0, ()) for at in times}
-    kept = staying(copies, 7, 4, 12)
+    kept = select_retained(copies, 7, 4, 12)
     assert max(copies) in kept
     assert 12 + 2 <= len(kept) <= 7 + 4 + 12
-    assert staying(copies, 0, 0, 0) == {max(copies)}
-    assert staying({name: copies[name] for name in kept}, 7, 4, 12) == kept, "what was kept once is kept the same way"
+    assert select_retained(copies, 0, 0, 0) == {max(copies)}
+    assert select_retained({name: copies[name] for name in kept}, 7, 4, 12) == kept, (
+        "what was kept once is kept the same way"
+    )

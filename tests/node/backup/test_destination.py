@@ -8,8 +8,8 @@ from unittest.mock import patch
 import pytest
 
 from node.backup import listing, recordings, upload
-from node.backup.create import alone
-from node.backup.repository import CopySeries
+from node.backup.create import backup_lock
+from node.backup.repository import SnapshotSeries
 from tests.node.backup.fake_s3 import FakeS3
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
 
@@ -242,7 +242,7 @@ def test_the_passphrase_opens_the_newest_keys_whatever_else_was_stored(
     monkeypatch.setattr("node.wallet.vault.MEMORY_BYTES", 1 << 16)
     (tmp_path / "passphrase").write_text("correct horse battery staple\n")
     monkeypatch.setenv("LUCID_PASSPHRASE_FILE", str(tmp_path / "passphrase"))
-    former = CopySeries.of(machine.secrets).name
+    former = SnapshotSeries.of(machine.secrets).name
     machine, plain = machine.at("closed"), machine
     machine.run("keys", "import", plain.home.vault)
     session = machine.record()
@@ -295,7 +295,7 @@ def test_doctor_reports_an_incomplete_manual_backup_but_not_one_that_had_to_wait
 
     machine.record()
     machine.backup()
-    with alone(machine.home):
+    with backup_lock(machine.home):
         assert machine.backup().code == 3
     assert (machine.run("status").facts["backup"]["trouble"], is_reported()) == ("", False)
     shutil.rmtree(machine.home.chunks)

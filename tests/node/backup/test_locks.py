@@ -10,12 +10,12 @@ from unittest.mock import patch
 import pytest
 
 from node.backup import locks
-from node.backup.cache import KnownCopies
-from node.backup.create import BackupWish, back_up
+from node.backup.cache import DestinationCache
+from node.backup.create import BackupOptions, back_up
 from node.backup.destination import DestinationKey
 from node.backup.locks import DestinationLocks, LockedError, LockLostError
 from node.exits import UnavailableError
-from node.objectstore.backends import FolderPlace
+from node.objectstore.backends import DirectoryObjectStore
 from tests.node.backup.machines import Machine, files_in
 
 pytestmark = pytest.mark.component
@@ -27,7 +27,9 @@ def clock_off_by(minutes: int) -> AbstractContextManager[object]:
 
 
 def locks_of(machine: Machine, disk: Path, *, append_only: bool = False) -> DestinationLocks:
-    return DestinationLocks(FolderPlace(disk), DestinationKey.of(machine.secrets), None, append_only=append_only)
+    return DestinationLocks(
+        DirectoryObjectStore(disk), DestinationKey.of(machine.secrets), None, append_only=append_only
+    )
 
 
 @contextmanager
@@ -97,8 +99,8 @@ def test_the_lock_of_a_dead_process_or_an_earlier_boot_expires_at_once(machine: 
         with patch("os.getpid", return_value=ended.pid):
             stack.enter_context(locks_of(machine, disk).writing())
         assert machine.backup().code == 0
-    place = FolderPlace(disk)
-    earlier = DestinationLocks(place, DestinationKey.of(machine.secrets), KnownCopies(machine.home, place))
+    place = DirectoryObjectStore(disk)
+    earlier = DestinationLocks(place, DestinationKey.of(machine.secrets), DestinationCache(machine.home, place))
     with ExitStack() as stack:
         with patch.object(locks, "_system", lambda: "the boot before the power cut"):
             stack.enter_context(earlier.writing())
@@ -111,7 +113,7 @@ def test_of_two_that_start_together_only_one_gets_the_lock(
     monkeypatch.setattr("time.sleep", lambda _seconds: None)
     with ExitStack() as stack:
 
-        class Overtaken(FolderPlace):
+        class Overtaken(DirectoryObjectStore):
             def put(self, name: str, data: bytes) -> None:
                 stack.enter_context(locks_of(machine, disk).writing())
                 super().put(name, data)
@@ -139,7 +141,7 @@ def test_a_laptop_that_sleeps_through_another_backup_writes_no_broken_snapshot(m
                 assert twin.backup().code == 0
 
     with pytest.raises(UnavailableError):
-        back_up(machine.home, machine.secrets, FolderPlace(disk), BackupWish(), sleep_at_the_end)
+        back_up(machine.home, machine.secrets, DirectoryObjectStore(disk), BackupOptions(), sleep_at_the_end)
     assert len(machine.snapshots()) == 1
     assert (machine.backup().code, machine.backup("drill").code, twin.backup("drill").code) == (0, 0, 0)
 
@@ -156,5 +158,7 @@ def test_a_disk_that_is_unplugged_during_a_backup_gets_no_snapshot_in_its_mount_
             disk.mkdir()
 
     with pytest.raises(LockLostError):
-        back_up(machine.home, machine.secrets, FolderPlace(disk), BackupWish(chunks=True), unplug_at_the_end)
+        back_up(
+            machine.home, machine.secrets, DirectoryObjectStore(disk), BackupOptions(chunks=True), unplug_at_the_end
+        )
     assert machine.backup("--chunks").code == 3

@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from node.backup import contents, listing
-from node.backup.create import BackupWish, back_up
-from node.objectstore.backends import FolderPlace
+from node.backup.create import BackupOptions, back_up
+from node.objectstore.backends import DirectoryObjectStore
 from tests.bench.largebackup import CHUNKS_EACH, grow
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
 
@@ -22,7 +22,7 @@ def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(listing, "_SHARD_OBJECTS", -1)
 
 
-class Recorded(FolderPlace):
+class Recorded(DirectoryObjectStore):
     def __init__(self, root: Path) -> None:
         super().__init__(root)
         self.fetched, self.listed = list[str](), list[int]()
@@ -45,7 +45,7 @@ def test_a_backup_reads_only_the_changed_part_of_an_inventory_and_everything_com
     for new in (0, 1):
         trio.run(grow, machine.home, range(SESSIONS, SESSIONS + new))
         place = Recorded(disk)
-        made = back_up(machine.home, machine.secrets, place, BackupWish(chunks=True), lambda *_: None)
+        made = back_up(machine.home, machine.secrets, place, BackupOptions(chunks=True), lambda *_: None)
         assert (made.faults, made.warnings, bool(made.sent), len(made.copy.pieces) > 100) == ((), (), bool(new), True)
         assert sum("/pieces/" in name for name in place.fetched) <= new
         assert max(place.listed) < 20
@@ -57,7 +57,7 @@ def test_a_backup_reads_only_the_changed_part_of_an_inventory_and_everything_com
 
 def test_a_snapshot_with_a_damaged_inventory_is_compared_by_its_records(machine: Machine, disk: Path) -> None:
     trio.run(grow, machine.home, range(SESSIONS))
-    made = back_up(machine.home, machine.secrets, FolderPlace(disk), BackupWish(), lambda *_: None)
+    made = back_up(machine.home, machine.secrets, DirectoryObjectStore(disk), BackupOptions(), lambda *_: None)
     flip_a_bit(next(disk.glob(f"*/pieces/*/{made.copy.pieces[0].hex()}")))
     machine.lose_records()
     trio.run(grow, machine.home, range(1))  # the first session of before

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.repository import CopySeries
+from node.backup.repository import SnapshotSeries
 from tests.node.backup.fake_s3 import FakeS3, Reply, Request, error, etag
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
 
@@ -86,7 +86,7 @@ def test_two_machines_with_the_same_keys_prune_only_their_own_snapshots(machine:
 def test_snapshots_of_a_lost_machine_stay_until_they_are_forgotten(machine: Machine, disk: Path) -> None:
     session = machine.record()
     machine.backup("--chunks")
-    former = disk / CopySeries.of(machine.secrets).name
+    former = disk / SnapshotSeries.of(machine.secrets).name
     _, successor = machine.restore("successor")
     successor.run("keys", "rotate")
     code, _, stderr = successor.backup("--chunks")
@@ -99,14 +99,14 @@ def test_snapshots_of_a_lost_machine_stay_until_they_are_forgotten(machine: Mach
 def test_a_former_backup_stays_until_every_chunk_was_read_back_from_the_new_one(cloud: Machine, server: FakeS3) -> None:
     session = cloud.record()
     cloud.backup("--chunks")
-    former = {name for name in server.objects if name.startswith(CopySeries.of(cloud.secrets).name)}
+    former = {name for name in server.objects if name.startswith(SnapshotSeries.of(cloud.secrets).name)}
     shutil.rmtree(cloud.home.chunks)
     cloud.run("keys", "rotate")
     assert cloud.backup().code == 0
     assert former <= server.objects.keys(), "the new snapshot is of the records alone"
     assert cloud.restore("meanwhile")[1].plays(session)
 
-    new = f"{CopySeries.of(cloud.secrets).name}/chunks/"
+    new = f"{SnapshotSeries.of(cloud.secrets).name}/chunks/"
     server.intercept = lambda request: GARBLED if request.method == "GET" and request.key.startswith(new) else None
     assert cloud.backup("--chunks").code == 1
     assert former <= server.objects.keys()

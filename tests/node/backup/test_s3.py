@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from node.backup.create import BackupWish, back_up
-from node.backup.repository import CopySeries
+from node.backup.create import BackupOptions, back_up
+from node.backup.repository import SnapshotSeries
 from node.backup.restore import OpenedSeries, restore
 from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.objectstore.backends import BackupPlace, FolderPlace
+from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
-from node.objectstore.s3 import Bucket, BucketKeys, bucket_at
+from node.objectstore.s3 import Bucket, BucketKeys, open_bucket
 from node.tor.onion import onion_of
-from node.wallet.vault import close, open_vault
+from node.wallet.vault import open_vault, seal_vault
 from tests.node.backup.servers import KEYS, WRITER_KEYS, bucket, configure, rclone, seaweedfs, socks_to
 from tests.node.test_cli import home, passphrase, recorded, typed
 
@@ -24,7 +24,7 @@ __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 
-def keeps_the_contract(place: BackupPlace) -> None:
+def keeps_the_contract(place: ObjectStore) -> None:
     """What every place does."""
     assert place.names("a/") == {}
     contents = {f"a/b/{number:04x}": os.urandom(number) for number in (0, 1, 100_000)}
@@ -43,20 +43,22 @@ def keeps_the_contract(place: BackupPlace) -> None:
         place.get("ab/other")
 
 
-def goes_there_and_back(home: Path, place: BackupPlace, new: Path) -> None:
+def goes_there_and_back(home: Path, place: ObjectStore, new: Path) -> None:
     """A home with its recordings, restored from a place."""
     secrets = open_vault((home / "vault").read_bytes(), None)
-    series = CopySeries.of(secrets)
-    made = back_up(Home(home), secrets, place, BackupWish(chunks=True), lambda *_: None)
-    came = restore(Home(new), OpenedSeries(series, secrets, close(secrets, None)), place, made.name, lambda *_: None)
+    series = SnapshotSeries.of(secrets)
+    made = back_up(Home(home), secrets, place, BackupOptions(chunks=True), lambda *_: None)
+    came = restore(
+        Home(new), OpenedSeries(series, secrets, seal_vault(secrets, None)), place, made.name, lambda *_: None
+    )
     assert (came.sessions, came.absent, came.faults) == (1, 0, ())
     assert came.chunks == made.copy.chunks > 2
 
 
 def test_a_folder_keeps_the_contract(tmp_path: Path) -> None:
-    keeps_the_contract(FolderPlace(tmp_path))
+    keeps_the_contract(DirectoryObjectStore(tmp_path))
     with pytest.raises(UnavailableError, match="there is no directory"):
-        FolderPlace(tmp_path / "none").names("")
+        DirectoryObjectStore(tmp_path / "none").names("")
 
 
 def test_rclones_server_keeps_it_and_is_reached_through_tor_by_its_name(
@@ -147,6 +149,6 @@ def test_a_place_that_would_tell_others_or_is_none_is_refused_unasked(url: str, 
         raise AssertionError("nobody is asked")
 
     with pytest.raises(UsageError, match=sentence):
-        bucket_at(url, str(tmp_path / "keys"), none)
+        open_bucket(url, str(tmp_path / "keys"), none)
     with pytest.raises(UsageError, match="requires credentials"):
-        bucket_at("http://127.0.0.1/bucket", "", none)
+        open_bucket("http://127.0.0.1/bucket", "", none)

@@ -11,7 +11,8 @@ from node.config import Home
 from node.exits import CommandError, UnavailableError, UsageError
 from node.objectstore.backends import place_at
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
-from node.objectstore.s3 import Bucket, BucketKeys, bucket_at
+from node.objectstore.s3 import Bucket, BucketKeys
+from node.objectstore.s3 import open_bucket as bucket_at
 from node.objectstore.s3_address import parse_bucket_url
 from tests.node.backup.fake_s3 import PAGE, PROXY_404, FakeS3, Reply, Request, error, etag, fake_s3
 from tests.node.backup.servers import KEYS, bucket, socks_to
@@ -332,7 +333,9 @@ def test_backup_signs_for_the_configured_region_and_warns_of_versioning(
 ) -> None:
     (tmp_path / "keys").write_text("\n".join(KEYS))
     s3.region, s3.is_versioned = "Europe", True
-    Home(home).write_settings({"backup_to": s3.url, "backup_keys_file": str(tmp_path / "keys"), "backup_region": "Europe"})
+    Home(home).write_settings(
+        {"backup_to": s3.url, "backup_keys_file": str(tmp_path / "keys"), "backup_region": "Europe"}
+    )
     code, _, warned = typed("backup")
     assert (code, "has versioning enabled" in warned) == (0, True)
     assert all("/Europe/s3/" in request.headers["authorization"] for request in s3.requests)

@@ -7,10 +7,10 @@ import pytest
 import trio
 
 from consensus.ids import Millis
-from node.backup.last_run import DAY_MS, account_of, keep_account
-from node.backup.scheduler import DailyBackup
+from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
+from node.backup.scheduler import BackupScheduler
 from node.config import Home
-from node.health.check_home import backed_up
+from node.health.check_home import check_backup
 from node.health.status import status_of
 from node.log import EventLog
 from node.wallet.vault import open_vault
@@ -25,23 +25,23 @@ async def test_a_day_after_the_last_backup_there_is_another_one(home: Path, tmp_
     place, ours = tmp_path / "place", Home(home)
     ours.write_settings({"backup_to": str(place)})
     secrets, log = open_vault((home / "vault").read_bytes(), None), EventLog("error")
-    now = account_of(ours).made
+    now = load_backup_status(ours).made
 
     async def looks() -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(DailyBackup(ours, secrets, log, lambda: Millis(DAY_MS + now)).run)
-            await awaited("account", lambda: account_of(ours).tried > now)
+            nursery.start_soon(BackupScheduler(ours, secrets, log, lambda: Millis(DAY_MS + now)).run)
+            await awaited("account", lambda: load_backup_status(ours).tried > now)
             nursery.cancel_scope.cancel()
 
     await looks()
-    assert "there is no directory" in account_of(ours).trouble
-    (told,) = backed_up(ours)
+    assert "there is no directory" in load_backup_status(ours).trouble
+    (told,) = check_backup(ours)
     assert "never backed up" in told.mend
     assert "there is no directory" in told.mend
     place.mkdir()
     ahead = Millis(100_000 * DAY_MS)  # as a clock said that was wrong
-    keep_account(ours, replace(account_of(ours), trouble="", tried=Millis(0), made=ahead))
+    save_backup_status(ours, replace(load_backup_status(ours), trouble="", tried=Millis(0), made=ahead))
     await looks()
-    await awaited("backup", lambda: account_of(ours).made < ahead)
-    assert list(backed_up(ours)) == []
+    await awaited("backup", lambda: load_backup_status(ours).made < ahead)
+    assert list(check_backup(ours)) == []
     assert status_of(ours)["backup"]["place"] == str(place)

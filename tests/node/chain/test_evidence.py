@@ -26,10 +26,10 @@ from node.chain.contract_calls import anchor_head, close_session, open_session
 from node.chain.evidence import Anchor, AnchorEvidence, begun_at, judge, read_evidence
 from node.chain.execution.evm import Attributes, Evm, Grant, MemoryRows
 from node.chain.execution.genesis import ChainLaw
-from node.chain.execution.receipts import kinds_of, proof, spelled
+from node.chain.execution.receipts import encode_receipts, kinds_of, proof
 from node.chain.execution.transactions import sign
 from node.chain.outbox_rows import OUTBOX, WantedCall
-from node.daemon.chain_retention import History, KeptRows
+from node.daemon.chain_retention import ChainRetention, CopiedRows
 from node.log import EventLog
 from node.secp256k1 import address_of
 from node.sessions.onchain import anchor_evidence
@@ -165,7 +165,7 @@ def told() -> Told:
         after, name = where[slot]
         kept = evm.payload(name)
         assert kept is not None
-        receipts = spelled(evm.receipts(name), kinds_of(kept))
+        receipts = encode_receipts(evm.receipts(name), kinds_of(kept))
         anchors.append(Anchor(after.id, bytes(rlp.encode(evm.header(name))), 0, proof(receipts, 0)))
     whole = prove(trust, chain, where[9][0].id)
     assert whole is not None
@@ -197,12 +197,12 @@ def test_it_is_gathered_from_what_a_node_keeps_however_long_ago_it_was_and_stays
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "HEADERS_MAX", most)
     monkeypatch.setattr(anchor_evidence, "LATER", 6)
-    found = anchor_evidence.gather(SESSION, KeptRows(told.rows), told.executed.get, told.trust)
+    found = anchor_evidence.gather(SESSION, CopiedRows(told.rows), told.executed.get, told.trust)
     assert len(found.chain.headers) == headers
     assert told.judged(found).closed == told.judged().closed
     assert told.judged(found).heads == told.judged().heads
-    left = {(anchor_evidence.EVIDENCE, (SESSION,)): anchor_evidence.kept_row(found)}
-    assert anchor_evidence.gather(SESSION, KeptRows(left), MemoryRows().get, told.trust) == found
+    left = {(anchor_evidence.EVIDENCE, (SESSION,)): anchor_evidence.encode_evidence(found)}
+    assert anchor_evidence.gather(SESSION, CopiedRows(left), MemoryRows().get, told.trust) == found
 
 
 @pytest.mark.parametrize(
@@ -219,7 +219,7 @@ def test_a_proof_that_stays_far_behind_what_is_final_is_told_with_its_mend(
     monkeypatch.setattr(anchor_evidence, "LATER", later)
     monkeypatch.setattr(anchor_evidence, "HAND_OVERS_MAX", most)
     shown = read_proof(told.rows[PROOF, (NEWEST,)]).finality.point.block
-    rows = KeptRows({**told.rows, ("heights", (shown,)): key_of(2)})
+    rows = CopiedRows({**told.rows, ("heights", (shown,)): key_of(2)})
     with pytest.raises(anchor_evidence.NotAnchoredError, match=f"proven only up to block 2: .*{mend}"):
         anchor_evidence.gather(SESSION, rows, told.executed.get, told.trust)
 
@@ -296,13 +296,13 @@ def test_a_session_of_weeks_has_evidence_that_is_read_back(told: Told, monkeypat
         name, moved = told.rows["chain", (key_of(height),)], height + longer * (height > 3)
         rows["chain", (key_of(moved),)], rows["heights", (name,)] = name, key_of(moved)
     rows |= {("chain", (key_of(height),)): filler for height in range(4, 4 + longer)}
-    places = anchor_evidence._places
+    places = anchor_evidence._find_transactions
     monkeypatch.setattr(
         anchor_evidence,
-        "_places",
+        "_find_transactions",
         lambda *given: [one._replace(number=one.number + longer * (one.number > 3)) for one in places(*given)],
     )
-    found = anchor_evidence.gather(SESSION, KeptRows(rows), told.executed.get, told.trust)
+    found = anchor_evidence.gather(SESSION, CopiedRows(rows), told.executed.get, told.trust)
     assert len(found.chain.headers) == longer + 17
     assert found.anchors == told.evidence.anchors
     many = replace(found, anchors=(replace(found.anchors[0], nodes=(bytes(7_000),)),) * longer)
@@ -315,13 +315,13 @@ def test_a_session_that_is_longer_than_a_proof_is_refused_with_both_figures(
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "HEADERS_MAX", 8)
     with pytest.raises(anchor_evidence.NotAnchoredError, match="spans 8 blocks at most, and this session needs 9"):
-        anchor_evidence.gather(SESSION, KeptRows(told.rows), told.executed.get, told.trust)
+        anchor_evidence.gather(SESSION, CopiedRows(told.rows), told.executed.get, told.trust)
 
 
 async def test_evidence_is_stored_in_parts_before_its_blocks_go(told: Told, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(anchor_evidence, "PART_BYTES", 1_000)
     monkeypatch.setattr("node.daemon.chain_retention.read_rows", lambda _folder: nullcontext(told.executed))
-    store, history = MemoryStore(), History.__new__(History)
+    store, history = MemoryStore(), ChainRetention.__new__(ChainRetention)
     vars(history).update(_store=store, _folder=None, _trust=told.trust, _blocks=20, _log=EventLog("error"))
     calls = {key: unpack(WantedCall, row) for (table, key), row in told.rows.items() if table == OUTBOX}
     final = {(OUTBOX, key): pack(replace(call, name=named(0), block=call.number)) for key, call in calls.items()}
@@ -330,5 +330,5 @@ async def test_evidence_is_stored_in_parts_before_its_blocks_go(told: Told, monk
     assert await history._store_evidence(5)
     left = {(anchor_evidence.EVIDENCE, key): row async for key, row in store.scan(anchor_evidence.EVIDENCE)}
     assert (len(left) > 3, {key[0] for _, key in left}) == (True, {SESSION})
-    found = anchor_evidence.gather(SESSION, KeptRows(left), MemoryRows().get, told.trust)
+    found = anchor_evidence.gather(SESSION, CopiedRows(left), MemoryRows().get, told.trust)
     assert told.judged(found).closed == told.judged().closed

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Address, Digest
-from consensus.rewards.facts import REWARD, Facts, Listed, Minting, facts_proof, facts_root, list_root
+from consensus.rewards.facts import REWARD, BlockReward, Facts, ListCommitment, facts_proof, facts_root, list_root
 from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayloadError, MemoryRows
 from node.chain.execution.genesis import BASE_FEE, CONTRACTS, GAS_LIMIT, PLACES, GenesisAccount, artefact
 from tests.contracts import world
@@ -119,8 +119,8 @@ def test_contracts_see_the_seed_and_the_block_of_the_consensus(evm: Evm) -> None
 
 
 def test_what_a_block_was_told_of_the_one_before_is_minted_by_its_first_transaction(evm: Evm) -> None:
-    nothing = Listed(0, list_root([]), 0)
-    facts = Facts(Digest(b"b" * 32), Minting(1, NEWCOMER, 7), nothing, nothing)
+    nothing = ListCommitment(0, list_root([]), 0)
+    facts = Facts(Digest(b"b" * 32), BlockReward(1, NEWCOMER, 7), nothing, nothing)
     told = attributes(2)._replace(beacon_root=facts_root(facts))
     proof = facts_proof(facts, REWARD)
     data = encoded("RewardMinter", "mint", *facts.reward, told.timestamp, proof)

@@ -11,12 +11,12 @@ from random import Random
 import pytest
 import trio
 
-from consensus.blocks.block import FIRST
-from consensus.blocks.payload import GRANT_GWEI, PayloadTerms
+from consensus.blocks.block import GENESIS_PAYLOAD
+from consensus.blocks.payload import GRANT_GWEI, PayloadAttributes
 from consensus.ids import Address, Digest
 from consensus.replicas.session_events import BUSY, IDLE
 from node import worker_rpc
-from node.chain.contract_calls import Opened, open_session, said
+from node.chain.contract_calls import SessionOpenedLog, decode_anchor_event, open_session
 from node.chain.execution.genesis import ChainLaw
 from node.chain.execution.transactions import hash_of, sign
 from node.chain.executor import Executor, PayloadRefusedError
@@ -32,8 +32,8 @@ ME = address_of(SECRET)
 LEADER = Address(b"\x99" * 20)
 
 
-def terms(parent: Digest, slot: int, *grants: Address) -> PayloadTerms:
-    return PayloadTerms(parent, slot, named(slot), LEADER, named(100 + slot), grants, None, ())
+def terms(parent: Digest, slot: int, *grants: Address) -> PayloadAttributes:
+    return PayloadAttributes(parent, slot, named(slot), LEADER, named(100 + slot), grants, None, ())
 
 
 def opening(nonce: int, number: int = 0) -> bytes:
@@ -57,29 +57,29 @@ def served(folder: Path, work: Callable[[Executor], Awaitable[None]]) -> Executo
 
 async def grown(on: Executor, transactions: int = 0) -> tuple[Digest, bytes]:
     """A first payload that gives coins, and a second one with openings, built but not executed."""
-    first, payload = await on.build(terms(FIRST, 1, ME), [])
-    await on.validate(terms(FIRST, 1, ME), first, payload)
+    first, payload = await on.build(terms(GENESIS_PAYLOAD, 1, ME), [])
+    await on.validate(terms(GENESIS_PAYLOAD, 1, ME), first, payload)
     return await on.build(terms(first, 2), [opening(nonce, nonce) for nonce in range(transactions)])
 
 
 def test_a_payload_is_built_judged_and_looked_up(tmp_path: Path) -> None:
     async def work(on: Executor) -> None:
         name, payload = await grown(on, 2)
-        first = (await on.build(terms(FIRST, 1, ME), []))[0]
+        first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
         assert payload[:1] == BUSY
         await on.validate(terms(first, 2), name, payload)
         await on.follow(name)
         assert await on.places([hash_of(opening(1, 1)), bytes(32)]) == [(name, 2, LAW.began_s + 10, True), None]
         known = await on.account(name, ME)
-        assert (known.nonce, (await on.account(FIRST, ME)).nonce) == (2, 0)
+        assert (known.nonce, (await on.account(GENESIS_PAYLOAD, ME)).nonce) == (2, 0)
         assert GRANT_GWEI * 10**9 - 10**12 < known.wei < GRANT_GWEI * 10**9
-        opened = [said(log) for receipt in await on.receipts(name) for log in receipt.logs]
-        assert [one.owner for one in opened if isinstance(one, Opened)] == [ME, ME]
+        opened = [decode_anchor_event(log) for receipt in await on.receipts(name) for log in receipt.logs]
+        assert [one.owner for one in opened if isinstance(one, SessionOpenedLog)] == [ME, ME]
         assert await on.call(name, Address(bytes(19) + b"\x99"), b"") == b""
         idle, empty = await on.build(terms(name, 3), [b"no transaction"])
         assert empty[:1] == IDLE
         await on.validate(terms(name, 3), idle, empty)
-        await on.follow(FIRST)
+        await on.follow(GENESIS_PAYLOAD)
         assert await on.places([hash_of(opening(1, 1))]) == [None]
 
     served(tmp_path, work)
@@ -88,8 +88,8 @@ def test_a_payload_is_built_judged_and_looked_up(tmp_path: Path) -> None:
 def test_what_breaks_a_rule_is_refused_and_what_follows_nothing_known_is_told_apart(tmp_path: Path) -> None:
     async def work(on: Executor) -> None:
         name, payload = await grown(on, 1)
-        first = (await on.build(terms(FIRST, 1, ME), []))[0]
-        wrong: list[tuple[PayloadTerms, Digest, bytes, str]] = [
+        first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
+        wrong: list[tuple[PayloadAttributes, Digest, bytes, str]] = [
             (terms(first, 3), name, payload, "timestamp differs"),
             (terms(first, 2, ME), name, payload, "grants differ"),
             (terms(named(77), 2), name, payload, "the wrong parent"),
@@ -125,8 +125,10 @@ def test_however_often_it_is_killed_what_it_said_is_there_and_what_it_was_asked_
     async def work(on: Executor) -> None:
         over = trio.Event()
         async with trio.open_nursery() as nursery:
-            name = (await on.build(terms(FIRST, 1, ME), []))[0]
-            await on.validate(terms(FIRST, 1, ME), name, (await on.build(terms(FIRST, 1, ME), []))[1])
+            name = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
+            await on.validate(
+                terms(GENESIS_PAYLOAD, 1, ME), name, (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[1]
+            )
             nursery.start_soon(killing, on, over)
             for slot in range(2, 12):
                 calls = [opening(nonce, nonce) for nonce in range(40 * (slot - 2), 40 * (slot - 1))]
@@ -154,7 +156,7 @@ def test_a_question_over_which_it_dies_again_and_again_is_refused_and_the_next_o
 ) -> None:
     async def work(on: Executor) -> None:
         name, payload = await grown(on, 100)
-        first = (await on.build(terms(FIRST, 1, ME), []))[0]
+        first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
 
         async def kill() -> None:
             while True:  # as soon as it is up again, and long before it has executed a hundred openings
@@ -179,7 +181,7 @@ def test_a_question_over_which_it_dies_again_and_again_is_refused_and_the_next_o
 def test_one_that_cannot_live_ends_the_daemon_with_a_sentence(tmp_path: Path) -> None:
     (tmp_path / "chain").write_text("in the way")
     with pytest.raises(ExceptionGroup) as caught:
-        served(tmp_path / "chain", lambda on: on.follow(FIRST))
+        served(tmp_path / "chain", lambda on: on.follow(GENESIS_PAYLOAD))
     assert caught.group_contains(UnavailableError, match="exited 3 times before it was ready")
 
 
@@ -187,7 +189,7 @@ def test_it_ends_with_its_parent_and_when_nobody_asks_any_more(tmp_path: Path) -
     pids = []
 
     async def work(on: Executor) -> None:
-        await on.knows(FIRST)
+        await on.knows(GENESIS_PAYLOAD)
         assert on.worker is not None
         pids.append(on.worker.pid)
 
@@ -197,7 +199,7 @@ def test_it_ends_with_its_parent_and_when_nobody_asks_any_more(tmp_path: Path) -
 
 def test_one_that_somebody_stops_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def work(on: Executor) -> None:
-        await on.knows(FIRST)
+        await on.knows(GENESIS_PAYLOAD)
         assert on.worker is not None
         on.worker.signal(signal.SIGSTOP)
         name, _ = await grown(on)
@@ -211,7 +213,7 @@ def test_one_that_somebody_stops_goes_on(tmp_path: Path, monkeypatch: pytest.Mon
 def test_a_full_disk_is_told_as_that_and_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def work(on: Executor) -> None:
         name, payload = await grown(on, 3)
-        first = (await on.build(terms(FIRST, 1, ME), []))[0]
+        first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
         assert on.worker is not None
         usual = resource.prlimit(on.worker.pid, resource.RLIMIT_FSIZE, (4096, resource.RLIM_INFINITY))
         with pytest.raises(OSError, match=r".+"):

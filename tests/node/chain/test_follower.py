@@ -10,7 +10,7 @@ import trio
 
 from consensus.blocks.actions import BuildPayload, ExecutePayload
 from consensus.blocks.block import Block, BlockBody, block_id
-from consensus.blocks.payload import PayloadTerms
+from consensus.blocks.payload import PayloadAttributes
 from consensus.ids import Digest
 from consensus.records import pack
 from consensus.replicas.session_events import BUSY
@@ -67,7 +67,7 @@ class Scene:
         self.replayed.append(payload)
         self.known.add(b"parent")
 
-    async def judge(self, terms: PayloadTerms, name: Digest, payload: bytes) -> None:
+    async def judge(self, terms: PayloadAttributes, name: Digest, payload: bytes) -> None:
         assert payload == self.blocks[1].body.payload
         if self.refuses:
             raise PayloadRefusedError("no")
@@ -77,12 +77,12 @@ class Scene:
     async def account(self, _payload: Digest, _address: bytes) -> Any:
         return SimpleNamespace(nonce=0, wei=10**18)
 
-    async def build(self, _terms: PayloadTerms, transactions: list[bytes]) -> tuple[Digest, bytes]:
+    async def build(self, _terms: PayloadAttributes, transactions: list[bytes]) -> tuple[Digest, bytes]:
         self.built = transactions
         return named(9), b""
 
     async def asked(self) -> list[Any]:
-        terms = PayloadTerms(named(1), 2, named(2), VILLAGE.genesis.payload, named(3), (), None, ())  # type: ignore[arg-type]
+        terms = PayloadAttributes(named(1), 2, named(2), VILLAGE.genesis.payload, named(3), (), None, ())  # type: ignore[arg-type]
         await self.chain._validate_payload(ExecutePayload(7, self.blocks[1], terms))
         return self.told
 
@@ -136,7 +136,7 @@ async def test_the_account_with_which_a_node_is_registered_mints(scene: Scene, m
     former = b"\2" * 32
     scene.chain = Chain(scene, scene, scene, SECRET, EventLog(out=scene.out), [former])  # type: ignore[arg-type]
     for recipient, payer in ((former, former), (SECRET, SECRET), (b"\3" * 32, SECRET)):
-        terms = PayloadTerms(named(1), 2, named(2), address_of(recipient), named(3), (), None, ())  # type: ignore[arg-type]
+        terms = PayloadAttributes(named(1), 2, named(2), address_of(recipient), named(3), (), None, ())  # type: ignore[arg-type]
         await scene.chain._build(BuildPayload(7, terms, None))  # type: ignore[arg-type]
         assert [read(one, scene.law.chain_id).sender for one in scene.built] == [address_of(payer)]
 

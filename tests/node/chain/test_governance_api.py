@@ -15,9 +15,9 @@ from consensus.ids import Address, Digest, Millis
 from consensus.rewards.facts import (
     REWARD,
     VOTERS,
+    BlockReward,
     Facts,
-    Listed,
-    Minting,
+    ListCommitment,
     facts_proof,
     facts_root,
     list_proofs,
@@ -30,17 +30,17 @@ from node.chain.execution.evm import Attributes, Grant
 from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
 from node.chain.governance import DELAY, EXECUTION, VOTING
-from node.chain.governance_api import Governing
+from node.chain.governance_api import GovernanceApi
 from node.chain.outbox import Outbox
 from node.commands import governance
-from node.commands.governance import _MEANS, _listed
+from node.commands.governance import _DESCRIPTIONS, _format_overview
 from node.config import Home
 from node.console import Console
 from node.exits import CheckFailedError, UsageError
 from node.log import EventLog
 from node.secp256k1 import address_of
 from node.store.memory import MemoryStore
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from tests.consensus.worlds import named
 from tests.contracts.world import World
 from tests.node.chain.test_outbox import LAW, LEADER, ME, SECRET, Branches
@@ -49,8 +49,8 @@ from tests.system.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.component
 OTHER = b"\2" * 32
-NOTHING = Minting(0, Address(bytes(20)), 0)
-NOBODY_LISTED = Listed(0, Digest(bytes(32)), 0)
+NOTHING = BlockReward(0, Address(bytes(20)), 0)
+NOBODY_LISTED = ListCommitment(0, Digest(bytes(32)), 0)
 
 
 class Direct(Executor):
@@ -77,14 +77,14 @@ class Hall(Branches):
 
     def _enrol(self, accounts: Sequence[Address]) -> None:
         entries = voters_entries(dict.fromkeys(accounts, True))
-        listed = Listed(1, list_root(entries), len(entries))
+        listed = ListCommitment(1, list_root(entries), len(entries))
         facts = Facts(named(1), NOTHING, NOBODY_LISTED, listed)
         said = [VoterEntry(place, account, True) for place, account in enumerate(sorted(accounts))]
         self.show(facts, lambda at: enrol_voters(listed, at, facts_proof(facts, VOTERS), said, list_proofs(entries)))
 
     def earn(self, slot: int, account: Address, amount: int) -> None:
         """Mint an account what a slot was worth."""
-        payout = Minting(slot, account, amount)
+        payout = BlockReward(slot, account, amount)
         facts = Facts(named(1), payout, NOBODY_LISTED, NOBODY_LISTED)
         self.show(facts, lambda at: mint(payout, at, facts_proof(facts, REWARD)))
 
@@ -110,7 +110,7 @@ class Voter:
     def __init__(self, hall: Hall) -> None:
         self.hall = hall
         self.outbox = Outbox(MemoryStore(), hall, SECRET, LAW.chain_id, EventLog(level="error"))
-        self.governing = Governing(hall, self.outbox, lambda: Millis(1_000 * LAW.began_s))
+        self.governing = GovernanceApi(hall, self.outbox, lambda: Millis(1_000 * LAW.began_s))
         self.said: list[Mapping[str, Any]] = []
 
     async def listed(self) -> dict[str, Any]:
@@ -207,7 +207,7 @@ def test_the_list_says_what_holds_and_that_no_rule_reads_it() -> None:
     says = {"proposal": "ab" * 32, "proposer": "cd" * 20, "description": "rest\nlonger", "change": change}
     limits = {"name": "cooldownSlots", "value": 16, "usual": 16, "low": 8, "high": 64}
     facts = {"eligible": 2, "may_vote": True, "account": "cd" * 20, "parameters": [limits], "signers": []}
-    lines = [*_listed({**facts, "proposals": [{**says, **vote, **ends}]})]
+    lines = [*_format_overview({**facts, "proposals": [{**says, **vote, **ends}]})]
     assert lines[2:7] == [
         "abababab  change cooldownSlots from 16 to 24: slots before a publisher can be elected again",
         "          “rest longer”",
@@ -216,7 +216,7 @@ def test_the_list_says_what_holds_and_that_no_rule_reads_it() -> None:
         "          1 for, 0 against, 0 abstain, of 2; you may vote",
     ]
     assert any("This release does not use these parameters" in line for line in lines)
-    assert "There are no proposals." in [*_listed({**facts, "proposals": []})]
+    assert "There are no proposals." in [*_format_overview({**facts, "proposals": []})]
 
 
 def test_a_change_is_read_however_it_is_parted_or_refused(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -232,7 +232,7 @@ def test_a_change_is_read_however_it_is_parted_or_refused(monkeypatch: pytest.Mo
         propose(*change)
     assert [(one["parameter"], one["value"]) for one in asked] == [("cooldownSlots", 24)] * 3
     propose("signers", "0x" + "ab" * 20, "CD" * 20 + ",", "ef" * 20)
-    propose("signers", written(Address(b"\xab" * 20)), "CD" * 20, "ef" * 20)
+    propose("signers", format_address(Address(b"\xab" * 20)), "CD" * 20, "ef" * 20)
     assert [one["signers"] for one in asked[-2:]] == [["ab" * 20, "cd" * 20, "ef" * 20]] * 2
     for wrong in (
         ("cooldownSlots",),
@@ -254,4 +254,4 @@ def test_the_periods_are_those_of_the_contract_and_each_parameter_is_explained()
         DELAY,
         EXECUTION,
     )
-    assert {key.rstrip(b"\0").decode() for key in world.ask("ParamRegistry", "keys")} == set(_MEANS)
+    assert {key.rstrip(b"\0").decode() for key in world.ask("ParamRegistry", "keys")} == set(_DESCRIPTIONS)

@@ -6,18 +6,18 @@ from typing import Any
 import pytest
 from eth_abi.abi import decode
 
-from consensus.blocks.block import FIRST
-from consensus.blocks.payload import UNTOLD, PayloadTerms
+from consensus.blocks.block import GENESIS_PAYLOAD
+from consensus.blocks.payload import EMPTY_LIST, PayloadAttributes
 from consensus.ids import Address, Digest
 from consensus.replicas.session_events import BUSY, IDLE
-from consensus.rewards.facts import NOBODY, REWARD, Facts, Minting, facts_proof, facts_root
+from consensus.rewards.facts import NOBODY, REWARD, BlockReward, Facts, facts_proof, facts_root
 from node.chain.contract_calls import calldata, mint, open_session
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, InvalidPayloadError, MemoryRows
 from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.index import read_receipts
 from node.chain.execution.transactions import sign
-from node.chain.execution.worker_protocol import of_terms
+from node.chain.execution.worker_protocol import encode_terms
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named
 
@@ -30,19 +30,19 @@ PAYEE = Address(b"\x44" * 20)
 POOR = Address(b"\x45" * 20)
 
 
-def said(block: Digest, payout: Minting | None) -> Facts:
-    return Facts(block, payout or Minting(0, NOBODY, 0), UNTOLD, UNTOLD)
+def said(block: Digest, payout: BlockReward | None) -> Facts:
+    return Facts(block, payout or BlockReward(0, NOBODY, 0), EMPTY_LIST, EMPTY_LIST)
 
 
 def terms(
-    parent: Digest, slot: int, payout: Minting | None = None, *grants: Address, recipient: Address = ME
-) -> PayloadTerms:
+    parent: Digest, slot: int, payout: BlockReward | None = None, *grants: Address, recipient: Address = ME
+) -> PayloadAttributes:
     told = said(named(100 + slot), payout)
     siblings = () if payout is None else facts_proof(told, REWARD)
-    return PayloadTerms(parent, slot, named(slot), recipient, facts_root(told), grants, payout, siblings)
+    return PayloadAttributes(parent, slot, named(slot), recipient, facts_root(told), grants, payout, siblings)
 
 
-def minting(of: PayloadTerms, nonce: int, **changes: Any) -> bytes:
+def minting(of: PayloadAttributes, nonce: int, **changes: Any) -> bytes:
     assert of.payout is not None
     payout = changes.get("payout", of.payout)
     call = mint(payout, LAW.began_s + of.slot * LAW.slot_s, changes.get("siblings", of.siblings))
@@ -56,11 +56,11 @@ class Minted:
     engine: Engine
     head: Digest
 
-    def judge(self, of: PayloadTerms, *transactions: bytes) -> Digest:
+    def judge(self, of: PayloadAttributes, *transactions: bytes) -> Digest:
         """Build a payload that has exactly these, and have it judged."""
-        name, payload = self.engine.verbs["build"](of_terms(of), list(transactions))
+        name, payload = self.engine.verbs["build"](encode_terms(of), list(transactions))
         assert payload[:1] in (IDLE, BUSY)
-        self.engine.verbs["judge"](of_terms(of), name, payload)
+        self.engine.verbs["judge"](encode_terms(of), name, payload)
         self.head = name
         return Digest(name)
 
@@ -74,38 +74,38 @@ class Minted:
 
 @pytest.fixture
 def chain() -> Minted:
-    made = Minted(Engine(Evm(MemoryRows(), LAW), LAW), FIRST)
-    made.judge(terms(FIRST, 1, None, ME))
+    made = Minted(Engine(Evm(MemoryRows(), LAW), LAW), GENESIS_PAYLOAD)
+    made.judge(terms(GENESIS_PAYLOAD, 1, None, ME))
     return made
 
 
 def test_what_a_block_is_worth_is_minted_by_the_next_one(chain: Minted) -> None:
-    of = terms(chain.head, 2, Minting(1, PAYEE, 2))
-    name, payload = chain.engine.verbs["build"](of_terms(of), [minting(of, 0)])
+    of = terms(chain.head, 2, BlockReward(1, PAYEE, 2))
+    name, payload = chain.engine.verbs["build"](encode_terms(of), [minting(of, 0)])
     assert payload[:1] == IDLE  # nothing waited for it
-    chain.engine.verbs["judge"](of_terms(of), name, payload)
+    chain.engine.verbs["judge"](encode_terms(of), name, payload)
     chain.head = Digest(name)
     assert chain.asked("LucidToken", "balanceOf", PAYEE) == 2 * 10**18
     assert chain.asked("LucidToken", "totalSupply") == 2 * 10**18
     assert chain.asked("RewardMinter", "minted", 1, kind="bool") is True
-    of = terms(chain.head, 3, Minting(2, PAYEE, 1))
+    of = terms(chain.head, 3, BlockReward(2, PAYEE, 1))
     call = open_session(b"u" * 16, bytes(32), bytes(32))
     other = sign(SECRET, LAW.chain_id, 2, call.to, call.data, call.gas)
-    name, payload = chain.engine.verbs["build"](of_terms(of), [minting(of, 1), other])
+    name, payload = chain.engine.verbs["build"](encode_terms(of), [minting(of, 1), other])
     assert payload[:1] == BUSY
-    chain.engine.verbs["judge"](of_terms(of), name, payload)
+    chain.engine.verbs["judge"](encode_terms(of), name, payload)
     chain.head = Digest(name)
     assert chain.asked("LucidToken", "balanceOf", PAYEE) == 3 * 10**18
 
 
 def test_a_payload_that_does_not_begin_with_it_is_none(chain: Minted) -> None:
-    before, of = chain.head, terms(chain.head, 2, Minting(1, PAYEE, 2))
+    before, of = chain.head, terms(chain.head, 2, BlockReward(1, PAYEE, 2))
     call = open_session(b"u" * 16, bytes(32), bytes(32))
     first, later = (sign(SECRET, LAW.chain_id, nonce, call.to, call.data, call.gas) for nonce in (0, 1))
-    for transactions in ((), (first,), (first, minting(of, 1)), (minting(of, 0, payout=Minting(1, PAYEE, 3)),)):
+    for transactions in ((), (first,), (first, minting(of, 1)), (minting(of, 0, payout=BlockReward(1, PAYEE, 3)),)):
         with pytest.raises(InvalidPayloadError, match="does not begin with minting"):
             chain.judge(of, *transactions)
-    for wrong in (minting(of, 0, siblings=of.siblings[::-1]), minting(of, 0, payout=Minting(2, PAYEE, 2))):
+    for wrong in (minting(of, 0, siblings=of.siblings[::-1]), minting(of, 0, payout=BlockReward(2, PAYEE, 2))):
         with pytest.raises(InvalidPayloadError, match="does not begin with minting"):
             chain.judge(of, wrong)
     with pytest.raises(InvalidPayloadError, match="minting call fails"):
@@ -117,10 +117,10 @@ def test_a_payload_that_does_not_begin_with_it_is_none(chain: Minted) -> None:
 def test_what_the_consensus_did_not_say_is_minted_by_nobody(chain: Minted) -> None:
     of = terms(chain.head, 2)
     lies = [
-        (Minting(1, ME, 50), facts_proof(said(named(5), Minting(1, ME, 50)), REWARD)),
-        (Minting(1, ME, 51), (bytes(32), bytes(32))),
-        (Minting(1, Address(bytes(20)), 1), (bytes(32), bytes(32))),
-        (Minting(1, ME, 0), (bytes(32), bytes(32))),
+        (BlockReward(1, ME, 50), facts_proof(said(named(5), BlockReward(1, ME, 50)), REWARD)),
+        (BlockReward(1, ME, 51), (bytes(32), bytes(32))),
+        (BlockReward(1, Address(bytes(20)), 1), (bytes(32), bytes(32))),
+        (BlockReward(1, ME, 0), (bytes(32), bytes(32))),
     ]
     orders = [mint(payout, LAW.began_s + 10, siblings) for payout, siblings in lies]
     calls = [sign(SECRET, LAW.chain_id, nonce, one.to, one.data, one.gas) for nonce, one in enumerate(orders)]
@@ -131,10 +131,10 @@ def test_what_the_consensus_did_not_say_is_minted_by_nobody(chain: Minted) -> No
 
 
 def test_a_slot_is_minted_once_and_later_by_anybody_who_has_the_proof(chain: Minted) -> None:
-    of = terms(chain.head, 2, Minting(1, PAYEE, 2), recipient=POOR)  # its publisher has no coins for it
+    of = terms(chain.head, 2, BlockReward(1, PAYEE, 2), recipient=POOR)  # its publisher has no coins for it
     chain.judge(of)
     assert chain.asked("LucidToken", "totalSupply") == 0
-    late = mint(Minting(1, PAYEE, 2), LAW.began_s + 10, of.siblings)
+    late = mint(BlockReward(1, PAYEE, 2), LAW.began_s + 10, of.siblings)
     twice = [sign(SECRET, LAW.chain_id, nonce, late.to, late.data, late.gas) for nonce in (0, 1)]
     chain.judge(terms(chain.head, 3), *twice)
     assert [one.ok for one in read_receipts(chain.engine.verbs["receipts"](chain.head))] == [True, False]

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 import trio
 
-from consensus.blocks.payload import PayloadTerms, facts_of, terms_of
+from consensus.blocks.payload import PayloadAttributes, facts_of, payload_attributes
 from consensus.blocks.state import State
 from consensus.ids import Address, Digest
 from consensus.members.registry import registry_of
-from consensus.members.tally import Credit, HourCredits, Tally
+from consensus.members.tally import Credit, EpochCredits, Tally
 from consensus.rewards.electorate import Electorate
 from node.chain import oracle_updates
 from node.chain.contract_calls import Order, calldata
@@ -46,7 +46,7 @@ class Hall(Town):
         entries = sorted((bytes(node), Credit(50, 0)) for node in self.village.nodes)
         checkpoint = replace(
             self.state.checkpoint,
-            tally=Tally((HourCredits.of(self.hour, entries),), {}),
+            tally=Tally((EpochCredits.of(self.hour, entries),), {}),
             electorate=Electorate((), frozenset(), self.voters),
         )
         return replace(self.state, recent=(checkpoint,), names=self.state.names[-1:])
@@ -57,7 +57,7 @@ class Hall(Town):
         at = self.village.at(self.state, slot)
         at = replace(at, recent=(*at.recent[:-1], self.state.checkpoint))
         entity = self.village.nodes[0]
-        terms: PayloadTerms = terms_of(at, slot, entity)
+        terms: PayloadAttributes = payload_attributes(at, slot, entity)
         orders: list[Order] = trio.run(oracle_updates.orders, Asked(self), terms, at)
         sent = [self.signed(1, order) for order in orders]
         name, payload = self.engine.verbs["build"](showing_terms(terms), sent)
@@ -74,7 +74,7 @@ class Hall(Town):
         return number_of(found)
 
 
-def showing_terms(terms: PayloadTerms) -> list[Any]:
+def showing_terms(terms: PayloadAttributes) -> list[Any]:
     return list(terms)
 
 
@@ -114,7 +114,7 @@ def test_of_many_voters_each_slot_looks_at_some(monkeypatch: pytest.MonkeyPatch)
     hall = Hall()
     hall.shown(1)
     hall.voters = {Address(named(number)[-20:]): True for number in range(1, 11)}
-    monkeypatch.setattr(oracle_updates, "LOOKED_AT", 4)
+    monkeypatch.setattr(oracle_updates, "VOTERS_PER_SLOT", 4)
     for slot in range(2, 7):
         hall.shown(slot)
     assert [hall.asked("EligibilityManager", "getVotes", one) for one in hall.voters] == [1] * 10

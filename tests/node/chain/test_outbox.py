@@ -14,15 +14,15 @@ from consensus.encoding import encode
 from consensus.ids import Address, Digest, Millis
 from consensus.records import pack, to_value
 from node.chain.contract_calls import (
-    Closed,
-    Headed,
-    Opened,
+    HeadAnchoredLog,
+    SessionClosedLog,
+    SessionOpenedLog,
     anchor_head,
     close_session,
+    decode_anchor_event,
     open_session,
     pay,
     pay_lucid,
-    said,
 )
 from node.chain.execution.evm import Attributes, Evm, Grant, MemoryRows
 from node.chain.execution.genesis import ChainLaw
@@ -133,11 +133,11 @@ class Branches:
     async def moved(self) -> None:
         await self._moved.wait()
 
-    def events(self) -> list[Opened | Headed | Closed]:
+    def events(self) -> list[SessionOpenedLog | HeadAnchoredLog | SessionClosedLog]:
         """What was said on the head's branch, in its order."""
         found, number = [], 0
         while (name := self.evm.canonical_hash(number)) is not None:
-            found += [told for one in self.evm.receipts(name) for log in one.logs if (told := said(log))]
+            found += [told for one in self.evm.receipts(name) for log in one.logs if (told := decode_anchor_event(log))]
             number += 1
         return found
 
@@ -339,7 +339,7 @@ async def test_a_call_is_not_final_because_another_branch_became_so_while_it_was
     for _ in range(3):
         chain.block()
         await box.settle()
-    assert [type(one) for one in chain.events()] == [Opened]
+    assert [type(one) for one in chain.events()] == [SessionOpenedLog]
 
 
 def test_a_row_of_version_1_is_read_as_a_call_without_coins() -> None:
@@ -358,7 +358,7 @@ def test_a_number_that_something_else_used_moves_all_that_follow_and_they_stay_i
         await settled(box)
         chain.block()
         await settled(box)
-        assert [type(one) for one in chain.events()] == [Opened, Headed]
+        assert [type(one) for one in chain.events()] == [SessionOpenedLog, HeadAnchoredLog]
         assert {one.state for one in box.statuses_with_prefix(("s",))} == {CallState.INCLUDED}
 
     tried(work)
@@ -377,7 +377,7 @@ def test_a_call_in_both_branches_is_on_the_chain_once_in_the_end() -> None:
         await settled(box)
         chain.block()
         await settled(box)
-        assert [type(one) for one in chain.events()] == [Opened]
+        assert [type(one) for one in chain.events()] == [SessionOpenedLog]
         assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.INCLUDED]
 
     tried(work)
@@ -434,8 +434,8 @@ def test_whatever_happens_all_is_there_in_the_end_once_and_in_order(seed: int) -
         await settled(box)
         assert {one.state for one in box.statuses_with_prefix(("s",))} == {CallState.INCLUDED}
         told = chain.events()
-        assert [type(one) for one in (told[0], told[-1])] == [Opened, Closed]
-        heads = [one.number for one in told[1:-1] if isinstance(one, Headed)]
+        assert [type(one) for one in (told[0], told[-1])] == [SessionOpenedLog, SessionClosedLog]
+        heads = [one.number for one in told[1:-1] if isinstance(one, HeadAnchoredLog)]
         assert len(heads) == len(told) - 2  # opened once, closed once
         assert [*dict.fromkeys(heads)] == [*range(5)]  # a head may be said twice, and the first counts
         chain.finalise()
@@ -452,7 +452,7 @@ def test_who_saw_an_opening_wait_cannot_take_its_id() -> None:
         seen = sign(OTHER, LAW.chain_id, 0, OPEN.to, OPEN.data, OPEN.gas, tip=1_000, fee=100_000)
         await chain.submit(seen)
         chain.block()
-        opened = [one for one in chain.events() if isinstance(one, Opened)]
+        opened = [one for one in chain.events() if isinstance(one, SessionOpenedLog)]
         assert [one.owner for one in opened] == [address_of(OTHER), ME]
         assert [one.session == session_of() for one in opened] == [False, True]
         with pytest.raises(DuplicateTransactionError):

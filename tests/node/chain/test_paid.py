@@ -7,7 +7,7 @@ import pytest
 from eth_abi.abi import decode
 
 from consensus.blocks.block import Block, BlockBody, sign_header
-from consensus.blocks.payload import PayloadTerms, terms_of
+from consensus.blocks.payload import PayloadAttributes, payload_attributes
 from consensus.blocks.state import State
 from consensus.blocks.transition import extend
 from consensus.ids import Address, Digest, SessionId, session_id
@@ -21,11 +21,11 @@ from consensus.replicas.session_events import (
     ReplicaShown,
     SessionEnded,
     SessionEvent,
-    roots_name,
+    encode_payload,
+    roots_digest,
     split,
-    told,
 )
-from consensus.rewards.facts import Minting
+from consensus.rewards.facts import BlockReward
 from consensus.rewards.reward import paid_slots
 from node.chain.contract_calls import (
     Commitment,
@@ -42,7 +42,7 @@ from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, InvalidPayloadError, MemoryRows
 from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.transactions import sign
-from node.chain.execution.worker_protocol import of_terms
+from node.chain.execution.worker_protocol import encode_terms
 from node.secp256k1 import address_of
 from tests.consensus.worlds import NETWORK, Village, named
 
@@ -78,16 +78,16 @@ class Town:
         self.nonces[ACCOUNTS[who]] += 1
         return sign(SECRETS[who], LAW.chain_id, nonce, order.to, order.data, order.gas)
 
-    def built(self, slot: int, *calls: tuple[int, Order]) -> tuple[PayloadTerms, bytes, bytes, Block]:
+    def built(self, slot: int, *calls: tuple[int, Order]) -> tuple[PayloadAttributes, bytes, bytes, Block]:
         """A block of a slot with those calls, behind what mints for the block before."""
         entity = self.village.header(self.state, slot, BlockBody()).entity
-        terms = terms_of(self.village.at(self.state, slot), slot, entity)
+        terms = payload_attributes(self.village.at(self.state, slot), slot, entity)
         sent = []
         if terms.payout is not None:
             order = mint(terms.payout, LAW.time_of(slot), terms.siblings)
             sent.append(self.signed(ACCOUNTS.index(terms.recipient), order))
         sent += [self.signed(*call) for call in calls]
-        name, payload = self.engine.verbs["build"](of_terms(terms), sent)
+        name, payload = self.engine.verbs["build"](encode_terms(terms), sent)
         body = BlockBody(payload=payload)
         header = replace(self.village.header(self.state, slot, body), payload=Digest(name))
         return terms, name, payload, Block(sign_header(header, self.village.keys[entity], NETWORK), body)
@@ -95,7 +95,7 @@ class Town:
     def block(self, slot: int, *calls: tuple[int, Order]) -> State:
         """The state after such a block, which is judged."""
         terms, name, payload, block = self.built(slot, *calls)
-        self.engine.verbs["judge"](of_terms(terms), name, payload)
+        self.engine.verbs["judge"](encode_terms(terms), name, payload)
         self.state = extend(self.village.rules, self.state, block)
         return self.state
 
@@ -140,7 +140,7 @@ def test_sessions_that_are_stored_and_shown_are_minted_for_by_the_slot_that_pays
     payout = town.block(pays).payout
     assert payout is not None
     # S = 2, W = ⌈16 MB ÷ 5 MB⌉ = 4, nobody has credit yet: N = 1, so the density is whole: 1 + 49 · 1 · 4 ÷ 36
-    assert payout == Minting(pays, payout.payee, 1 + 49 * 4 // 36)
+    assert payout == BlockReward(pays, payout.payee, 1 + 49 * 4 // 36)
     had = town.lucid(payout.payee)
     assert town.block(pays + 1).storage.sessions == {}
     assert town.lucid(payout.payee) == had + payout.amount * 10**18
@@ -158,7 +158,7 @@ def test_the_news_of_a_payload_are_what_its_contracts_said_in_their_order() -> N
         closed(0),
     ]  # fmt: skip
     _, _, payload, _ = town.built(2, *calls)
-    chunks = tuple(ChunkNamed(name, SIZE, roots_name(ROOTS)) for name in (named(70), named(71)))
+    chunks = tuple(ChunkNamed(name, SIZE, roots_digest(ROOTS)) for name in (named(70), named(71)))
     assert split(payload)[0] == (
         ChunksNamed(SESSIONS[0], ACCOUNTS[0], 0, chunks),
         ReplicasHeld(SESSIONS[0], ACCOUNTS[2], 1, 0, 0b11),
@@ -179,16 +179,16 @@ def test_a_payload_that_says_anything_else_of_sessions_is_none() -> None:
         (events[0], SessionEnded(SESSIONS[1], ACCOUNTS[0])),
         (SessionEnded(SessionId(named(9)), ACCOUNTS[0]), events[1]),
     ]
-    wrong: list[bytes] = [told(lie, block) for lie in lies]
+    wrong: list[bytes] = [encode_payload(lie, block) for lie in lies]
     for data in wrong:
         with pytest.raises(InvalidPayloadError, match="session events differ"):
-            town.engine.verbs["judge"](of_terms(terms), name, data)
+            town.engine.verbs["judge"](encode_terms(terms), name, data)
     for kind, reason in ((BUSY, "session events differ"), (IDLE, "idle or busy marker")):
         with pytest.raises(InvalidPayloadError, match=reason):
-            town.engine.verbs["judge"](of_terms(terms), name, kind + block)
+            town.engine.verbs["judge"](encode_terms(terms), name, kind + block)
     with pytest.raises(InvalidPayloadError, match="are truncated"):
-        town.engine.verbs["judge"](of_terms(terms), name, payload[:9])
-    town.engine.verbs["judge"](of_terms(terms), name, payload)
+        town.engine.verbs["judge"](encode_terms(terms), name, payload[:9])
+    town.engine.verbs["judge"](encode_terms(terms), name, payload)
 
 
 def test_a_payload_that_would_be_too_long_is_built_of_fewer_calls(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -200,7 +200,7 @@ def test_a_payload_that_would_be_too_long_is_built_of_fewer_calls(monkeypatch: p
     monkeypatch.setattr("node.chain.engine.PAYLOAD_BYTES_MAX", 3_000)
     terms, name, payload, _ = town.built(2, *calls)
     assert 1_500 < len(payload) <= 3_000
-    town.engine.verbs["judge"](of_terms(terms), name, payload)
+    town.engine.verbs["judge"](encode_terms(terms), name, payload)
     told_chunks: Any = split(payload)[0]
     assert [one.first for one in told_chunks] == [0]
     assert 2 <= len(told_chunks[0].chunks) <= 4

@@ -13,10 +13,10 @@ from node.chain.contract_calls import open_session
 from node.chain.execution.accounts import values
 from node.chain.execution.evm import Evm, Grant, MemoryRows
 from node.chain.execution.transactions import sign
-from node.chain.jsonrpc.methods import Ethereum
+from node.chain.jsonrpc.methods import EthereumMethods
 from node.chain.jsonrpc.views import RpcError
-from node.chain.pruning import Pruning
-from node.chain.token_holders import between, named_in
+from node.chain.pruning import ChainPruner
+from node.chain.token_holders import accounts_in, blocks_between
 from node.secp256k1 import address_of
 from node.store.chainrows import LmdbRows, open_rows
 from tests.node.chain.test_accounts import LAW, SECRETS, attributes, extended
@@ -53,8 +53,10 @@ def test_blocks_go_on_beside_it_and_after_it_as_in_a_chain_that_keeps_all(rows: 
     evm, whole = Evm(rows, LAW), Evm(MemoryRows(), LAW)
     head = grown(evm, 12)
     assert grown(whole, 12) == head
-    side = extended(evm, evm.canonical_hash(11) or head, 20)  # a branch that is nobody's head, and is while it is copied
-    pruned, before, slot = Pruning(evm, rows), rows.size(), 21
+    side = extended(
+        evm, evm.canonical_hash(11) or head, 20
+    )  # a branch that is nobody's head, and is while it is copied
+    pruned, before, slot = ChainPruner(evm, rows), rows.size(), 21
     assert pruned.pause_s is None
     assert pruned.request(FIRST, ACCOUNTS) == before
     parent = side
@@ -73,7 +75,12 @@ def test_blocks_go_on_beside_it_and_after_it_as_in_a_chain_that_keeps_all(rows: 
     assert pruned.pause_s is None
     assert rows.size() < before
     height = evm.header(evm.head).block_number
-    assert [evm.canonical_hash(number) is not None for number in (1, FIRST - 1, FIRST, height)] == [False, False, True, True]
+    assert [evm.canonical_hash(number) is not None for number in (1, FIRST - 1, FIRST, height)] == [
+        False,
+        False,
+        True,
+        True,
+    ]
     for number in range(ACCOUNTS, height + 1):
         name = evm.canonical_hash(number) or head
         assert [*values(rows.get(name) or b"", name, rows.get)]  # none is missing
@@ -86,8 +93,8 @@ def test_blocks_go_on_beside_it_and_after_it_as_in_a_chain_that_keeps_all(rows: 
         following = extended(whole, parent, slot_, calls=2)
         assert extended(again, parent, slot_, calls=2) == following
         parent = following
-    assert between(evm, 0, 2**40)[3] == FIRST
-    rpc = Ethereum(evm, LAW.chain_id, "")
+    assert blocks_between(evm, 0, 2**40)[3] == FIRST
+    rpc = EthereumMethods(evm, LAW.chain_id, "")
     has = rpc.answer("eth_capabilities", [])
     assert [int(has[part]["oldestBlock"], 16) for part in ("blocks", "state")] == [FIRST, ACCOUNTS]
     account = "0x" + address_of(SECRETS[0]).hex()
@@ -108,7 +115,7 @@ def test_a_transaction_is_found_where_it_is_once_another_branch_that_had_it_is_f
         evm.execute(parent, attributes(slot), payload)
         names.append(name)
     evm.follow(names[1])
-    pruned = Pruning(evm, rows)
+    pruned = ChainPruner(evm, rows)
     pruned.request(2, 2)
     while pruned.pause_s is not None:
         pruned.work()
@@ -125,21 +132,21 @@ def test_whoever_was_given_lucid_before_the_window_stays_known(rows: LmdbRows) -
     rows.commit(hall.evm._rows.rows.items())  # type: ignore[attr-defined]
     evm = Evm(rows, LAW)
     height = evm.header(evm.head).block_number
-    known = named_in(evm, 0, height)[0]
+    known = accounts_in(evm, 0, height)[0]
     for first in (height - 1, height):  # also when it is cut again
-        pruned = Pruning(evm, rows)
+        pruned = ChainPruner(evm, rows)
         rows.commit([(pruning.SIZE, None)])
         pruned.request(first, height)
         while pruned.pause_s is not None:
             pruned.work()
         assert evm.canonical_hash(first - 1) is None
-        assert named_in(evm, first, height)[0] == known == sorted([ME, address_of(SECRETS[3])])
+        assert accounts_in(evm, first, height)[0] == known == sorted([ME, address_of(SECRETS[3])])
 
 
 def test_a_full_disk_leaves_all_as_it_is(rows: LmdbRows, monkeypatch: pytest.MonkeyPatch) -> None:
     evm = Evm(rows, LAW)
     grown(evm, 3)
-    pruned = Pruning(evm, rows)
+    pruned = ChainPruner(evm, rows)
 
     def full(_rows: object) -> None:
         raise OSError("no space left")
@@ -149,6 +156,6 @@ def test_a_full_disk_leaves_all_as_it_is(rows: LmdbRows, monkeypatch: pytest.Mon
     pruned.work()
     assert pruned.pause_s is None
     assert evm.canonical_hash(1) is not None
-    monkeypatch.setattr("node.store.chainrows.has_room", lambda *_: False)
+    monkeypatch.setattr("node.store.chainrows.has_space", lambda *_: False)
     pruned.request(3, 3)
     assert pruned.pause_s is None

@@ -14,12 +14,12 @@ from node.chain.execution.receipts import (
     NUMBER,
     RECEIPTS_ROOT,
     TIMESTAMP,
+    encode_receipts,
     header_fields,
     kinds_of,
     proof,
     root,
-    shown,
-    spelled,
+    verify_receipt_proof,
 )
 from node.chain.execution.transactions import sign
 from node.secp256k1 import address_of
@@ -57,11 +57,11 @@ def test_the_root_is_the_headers_and_each_receipt_is_shown_by_its_nodes(chain: t
     block, header = evm.payload(name), bytes(rlp.encode(evm.header(name)))
     assert block is not None
     fields = header_fields(header, name)
-    receipts = spelled(evm.receipts(name), kinds_of(block))
+    receipts = encode_receipts(evm.receipts(name), kinds_of(block))
     assert root(receipts) == fields[RECEIPTS_ROOT]
     assert (int.from_bytes(fields[NUMBER], "big"), int.from_bytes(fields[TIMESTAMP], "big")) == (2, LAW.began_s + 10)
     for at, one in enumerate(evm.receipts(name)):
-        found = shown(fields[RECEIPTS_ROOT], at, proof(receipts, at))
+        found = verify_receipt_proof(fields[RECEIPTS_ROOT], at, proof(receipts, at))
         assert (found.ok, found.logs) == (one.ok, one.logs)
         assert found.ok is (at % 3 != 2)
 
@@ -71,7 +71,7 @@ def test_nothing_else_is_shown(chain: tuple[Evm, Digest], data: st.DataObject) -
     evm, name = chain
     block = evm.payload(name)
     assert block is not None
-    receipts = spelled(evm.receipts(name), kinds_of(block))
+    receipts = encode_receipts(evm.receipts(name), kinds_of(block))
     at = data.draw(st.integers(0, 39))
     nodes = [bytearray(node) for node in proof(receipts, at)]
     wrong = data.draw(st.integers(0, len(nodes) - 1))
@@ -86,7 +86,7 @@ def test_nothing_else_is_shown(chain: tuple[Evm, Digest], data: st.DataObject) -
         case _:
             nodes[wrong] = bytearray(data.draw(st.binary(max_size=40)))
     with pytest.raises(MalformedError):
-        shown(root(receipts), at, [bytes(node) for node in nodes])
+        verify_receipt_proof(root(receipts), at, [bytes(node) for node in nodes])
 
 
 @given(st.binary(max_size=100))

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.encoding import MalformedError
-from node.chain.execution.rlp_limits import DEPTH_MAX, check_depth, decoded
+from node.chain.execution.rlp_limits import DEPTH_MAX, check_depth, decode_rlp
 from tests.node.chain.test_transactions import nested
 
 TREES = st.recursive(st.binary(max_size=80), lambda inner: st.lists(inner, max_size=5), max_leaves=20)
@@ -22,16 +22,16 @@ def depth_of(tree: Any) -> int:
 def test_what_nests_as_ethereum_does_is_read_as_the_library_reads_it(tree: Any) -> None:
     data = bytes(rlp.encode(tree))
     if depth_of(tree) <= DEPTH_MAX:
-        assert decoded(data) == tree
+        assert decode_rlp(data) == tree
     else:
         with pytest.raises(MalformedError, match="nested deeper"):
-            decoded(data)
+            decode_rlp(data)
 
 
 @given(st.binary(max_size=120))
 def test_any_bytes_are_read_or_refused(data: bytes) -> None:
     try:
-        assert rlp.encode(decoded(data)) == data
+        assert rlp.encode(decode_rlp(data)) == data
     except MalformedError:
         return
 

@@ -8,7 +8,7 @@ from typing import Any
 from node.call_catalog import CALLS
 from node.control.declaration import DaemonCall
 from node.control.schema import mismatches
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 
 
 def assert_declared(name: str, result: object) -> None:
@@ -16,9 +16,9 @@ def assert_declared(name: str, result: object) -> None:
     assert list(mismatches(CALLS[name].result, result, name, exact=True)) == []
 
 
-def control_of(handlers: Any) -> Control:
+def control_of(handlers: Any) -> ControlServer:
     """Return a control server, not listening, on which these handlers are registered."""
-    control = Control(Path())
+    control = ControlServer(Path())
     handlers.offer(control)
     return control
 
@@ -28,7 +28,7 @@ async def _ignore(_progress: Mapping[str, Any]) -> None:
 
 
 async def checked_call(
-    control: Control,
+    control: ControlServer,
     call: str | DaemonCall[Any, Any],
     args: Mapping[str, Any] | None = None,
     fd: int | None = None,

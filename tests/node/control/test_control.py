@@ -15,14 +15,14 @@ import trio.testing
 
 from node.control import client
 from node.control.client import DaemonUnresponsiveError, NoDaemonError, answers, ask
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.log import EventLog
 
 
 @asynccontextmanager
-async def served(home: Path, **calls: Any) -> AsyncIterator[Control]:
-    control = Control(home)
+async def served(home: Path, **calls: Any) -> AsyncIterator[ControlServer]:
+    control = ControlServer(home)
     for name, call in calls.items():
         control.add(name, call)
     async with trio.open_nursery() as nursery:
@@ -202,7 +202,7 @@ async def test_what_nobody_foresaw_ends_its_own_request_and_is_logged_and_counte
         raise AttributeError("no such thing")
 
     log = io.StringIO()
-    control = Control(tmp_path, EventLog(out=log))
+    control = ControlServer(tmp_path, EventLog(out=log))
     control.add("fails", fails)
     control.add("unspellable", unspellable)
     control.add("echo", echo)
@@ -225,7 +225,7 @@ async def test_while_it_starts_only_what_needs_the_home_alone_is_answered(tmp_pa
     async def done(_request: Request) -> dict[str, object]:
         return {"done": True}
 
-    control = Control(tmp_path)
+    control = ControlServer(tmp_path)
     control.add("keep", done, early=True)
     control.add("status", done)
     control.starting = True

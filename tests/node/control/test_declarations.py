@@ -12,7 +12,7 @@ from node.call_catalog import BY_FEATURE, CALLS
 from node.config import Home
 from node.control.client import DaemonStartingError, ask
 from node.control.schema import check_arguments, mismatches
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UsageError
 from node.sessions.calls import KEEP_HEAD, SESSIONS, KeepArguments, SessionsArguments
 from node.sessions.open_home import open_store
@@ -94,7 +94,7 @@ async def test_a_registered_call_is_validated_and_answers_by_declaration_or_name
         received.append(request.args)
         return {"sessions": []}
 
-    control = Control(tmp_path)
+    control = ControlServer(tmp_path)
     control.register(SESSIONS, handler)
     control.register(KEEP_HEAD, handler)
     async with trio.open_nursery() as nursery:

@@ -13,17 +13,17 @@ import pytest
 
 from consensus.ids import NodeId, SessionId
 from consensus.machine.participant import ConsensusParticipant
-from consensus.members.tally import Credit, HourCredits, Tally, Work
+from consensus.members.tally import Credit, EpochCredits, Tally, Work
 from consensus.params import DEVNET
 from consensus.replicas.storage import Storage, StoredChunk, StoredSession
 from node.commands import explain
-from node.commands.sessions import _stored
+from node.commands.sessions import _format_storage
 from node.commands.status import _chain
 from node.config import Home
 from node.console import Console
 from node.control.server import Request
-from node.daemon.chain_status import account, chain_status, storage
-from node.daemon.status_api import Calls
+from node.daemon.chain_status import chain_status, credit_breakdown, session_storage
+from node.daemon.status_api import StatusApi
 from node.exits import DONE, NO, UnavailableError, UsageError
 from tests.consensus.towns import Town
 from tests.consensus.worlds import named
@@ -85,7 +85,7 @@ def test_a_network_in_which_nobody_has_weight_is_led_by_its_server() -> None:
 
 
 def test_an_account_adds_up(town: Town, participant: ConsensusParticipant) -> None:
-    facts = json.loads(json.dumps(account(participant, town.village.nodes[2])))
+    facts = json.loads(json.dumps(credit_breakdown(participant, town.village.nodes[2])))
     assert facts["registered"]
     assert facts["voter"]
     assert facts["expelled_hour"] is None
@@ -100,15 +100,15 @@ def test_who_was_away_for_days_is_told_of_its_last_24_hours(
     town: Town, participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, (state, slot) = town.village.nodes[2], participant.next()
-    earned = [HourCredits.of(hour, [(node, Credit(7, 0))]) for hour in range(30)]
-    tally = Tally((*earned, *map(HourCredits, range(30, 90))), {})
+    earned = [EpochCredits.of(hour, [(node, Credit(7, 0))]) for hour in range(30)]
+    tally = Tally((*earned, *map(EpochCredits, range(30, 90))), {})
     known = replace(state, recent=(replace(state.checkpoint, tally=tally),))
     monkeypatch.setattr(participant, "next", lambda: (known, slot))
-    assert [row["hour"] for row in account(participant, node)["hours"]] == [*range(6, 30)]
+    assert [row["hour"] for row in credit_breakdown(participant, node)["hours"]] == [*range(6, 30)]
 
 
 def test_of_a_node_that_nobody_knows_there_is_nothing_to_tell(participant: ConsensusParticipant) -> None:
-    facts = account(participant, STRANGER)
+    facts = credit_breakdown(participant, STRANGER)
     assert not facts["registered"]
     assert not facts["voter"]
     assert facts["hours"] == facts["not_settled"] == facts["misses"] == []
@@ -126,7 +126,7 @@ def explained(facts: Mapping[str, Any], monkeypatch: pytest.MonkeyPatch) -> tupl
 def test_explain_says_where_the_weight_is_from(
     town: Town, participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    facts = account(participant, town.village.nodes[2])
+    facts = credit_breakdown(participant, town.village.nodes[2])
     code, said = explained(facts, monkeypatch)
     assert code == DONE
     assert facts["node"] in said
@@ -144,7 +144,7 @@ def test_explain_says_where_the_weight_is_from(
 
 
 def test_explain_of_a_stranger_ends_with_no(participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch) -> None:
-    code, said = explained(account(participant, STRANGER), monkeypatch)
+    code, said = explained(credit_breakdown(participant, STRANGER), monkeypatch)
     assert code == NO
     assert "not in this era" in said
     assert "so it has no credit" in said
@@ -159,7 +159,7 @@ async def test_the_call_names_a_node_by_64_digits_or_means_our_own(
 
     me = town.village.nodes[1]
     daemon: Any = SimpleNamespace(me=me, peer=SimpleNamespace(agreement=SimpleNamespace(participant=participant)))
-    calls = Calls(daemon)
+    calls = StatusApi(daemon)
     assert (await calls._explain(Request({}, None, told)))["node"] == me.hex()
     assert (await calls._explain(Request({"node": STRANGER.hex()}, None, told)))["node"] == STRANGER.hex()
     for wrong in ("ab", "", "zz" * 32, "ab" * 33):
@@ -182,11 +182,11 @@ def test_of_a_session_that_is_followed_it_says_how_far_it_is_stored_and_which_sl
     for closed, passed in ((0, 0), (12, 1)):
         head = SimpleNamespace(storage=Storage({session: StoredSession(closed, 12, named(9), chunks, passed)}))
         participant = SimpleNamespace(head=lambda head=head: head, params=DEVNET)
-        facts = storage(participant, session)  # type: ignore[arg-type]
+        facts = session_storage(participant, session)  # type: ignore[arg-type]
         assert facts == {**told, "shown": passed, "paid_slot": 72 if closed else None}
-        assert storage(participant, SessionId(named(8))) is None  # type: ignore[arg-type]
+        assert session_storage(participant, SessionId(named(8))) is None  # type: ignore[arg-type]
         assert facts is not None
-        assert _stored(facts) == (
+        assert _format_storage(facts) == (
             "2 of 3 chunks on three storage nodes, shown to a storage node, slot 72 pays for it"
             if closed
             else "2 of 3 chunks on three storage nodes, not shown to any storage node yet"

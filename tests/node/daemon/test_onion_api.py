@@ -29,8 +29,8 @@ from node.store.memory import MemoryStore
 from node.tor.loopback import LoopbackOnions
 from node.tor.onion import onion_of
 from node.tor.rotation import OVERLAP_MS, RotatingOnion
-from node.tor.transport import Onions, multiaddr
-from node.transport_setup import keep_onion, onion_keys, onion_since
+from node.tor.transport import OnionTransport, multiaddr
+from node.transport_setup import onion_keys, onion_since, save_onion_keys
 from node.wallet.vault import Secrets
 from tests.node.sessions.test_network import Network, until
 
@@ -58,12 +58,14 @@ class Met(Network):
     @asynccontextmanager
     async def met(self, secrets: Secrets, *, days: int = 0) -> AsyncIterator[tuple[Daemon, RotatingOnion]]:
         home, tor = self.home(secrets), self.onions.tor()
-        onion = RotatingOnion(tor, onion_keys(home), partial(keep_onion, home), now=self.now)
+        onion = RotatingOnion(tor, onion_keys(home), partial(save_onion_keys, home), now=self.now)
         config = Config(replicas_gb=1, tor_rotate_days=days)
         desk = OpenHome(home, config, secrets, MemoryStore(), ChunkFiles(home.chunks))
         server = multiaddr(onion_of(onion_keys(self.home(self.server)).current))
         book = AddressBook(NodeId(secrets.identity.public), {self.terms.bootstrap[0].node: [server]})
-        swarm = Libp2pSwarm(secrets.identity, Onions(tor, onion, home.onion_socket), book.locate, random.Random(1))
+        swarm = Libp2pSwarm(
+            secrets.identity, OnionTransport(tor, onion, home.onion_socket), book.locate, random.Random(1)
+        )
         daemon = await build(desk, self.terms, swarm, book, tor, EventLog(out=StringIO()), None, onion)
         async with trio.open_nursery() as nursery:
             await nursery.start(daemon.run)
@@ -130,7 +132,7 @@ def test_a_home_that_never_moved_keeps_its_seed_alone_and_its_age(tmp_path: Path
     keys = onion_keys(home)
     assert home.onion.read_bytes() == keys.current
     made = onion_since(home, keys)
-    keep_onion(home, replace(keys, next=bytes(32)))  # a move that was begun, and not finished
+    save_onion_keys(home, replace(keys, next=bytes(32)))  # a move that was begun, and not finished
     assert onion_keys(home) == replace(keys, next=bytes(32))
     assert onion_since(home, onion_keys(home)) == made
     assert home.onion.stat().st_mode & 0o777 == 0o600

@@ -5,7 +5,7 @@ from importlib.metadata import version
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from node.health.metrics import FORMER, exposition
+from node.health.metrics import FORMER, format_metrics
 
 ABBREVIATED = {"s", "ms", "us", "ns", "sec", "b", "kb", "mb", "gb", "tb", "pb", "m", "h", "d"}
 """What promtool takes for a unit that is not written out."""
@@ -35,7 +35,7 @@ FACTS = {
 
 
 def test_prometheus_reads_the_figures_with_their_labels() -> None:
-    families = {family.name: family for family in text_string_to_metric_families(exposition(FACTS))}
+    families = {family.name: family for family in text_string_to_metric_families(format_metrics(FACTS))}
     assert families.pop("lucid_build_info").samples[0].labels["version"] == version("lucid-node")
     assert len(families) == 19
     for family in families.values():
@@ -48,12 +48,12 @@ def test_prometheus_reads_the_figures_with_their_labels() -> None:
 
 
 def test_a_node_is_labelled_by_its_id_in_hex_as_the_daemon_gives_it() -> None:
-    assert exposition({**FACTS, "node": bytes.fromhex("ab" * 32)}) == exposition(FACTS)
+    assert format_metrics({**FACTS, "node": bytes.fromhex("ab" * 32)}) == format_metrics(FACTS)
 
 
 def test_names_are_as_prometheus_asks_and_former_ones_are_kept_beside_them() -> None:
     chain = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -1500}
-    kinds = dict(re.findall(r"^# TYPE (\S+) (\S+)$", exposition({**FACTS, "chain": chain}), flags=re.MULTILINE))
+    kinds = dict(re.findall(r"^# TYPE (\S+) (\S+)$", format_metrics({**FACTS, "chain": chain}), flags=re.MULTILINE))
     assert kinds.keys() >= set(FORMER)
     for name in kinds.keys() - set(FORMER):
         assert (kinds[name] == "counter") is name.endswith("_total")
@@ -62,15 +62,15 @@ def test_names_are_as_prometheus_asks_and_former_ones_are_kept_beside_them() -> 
 
 def test_a_chain_has_six_figures_more() -> None:
     chain = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -12}
-    families = {one.name: one for one in text_string_to_metric_families(exposition({**FACTS, "chain": chain}))}
+    families = {one.name: one for one in text_string_to_metric_families(format_metrics({**FACTS, "chain": chain}))}
     assert len(families) == 26
     told = {f"lucid_{name}": value for name, value in chain.items()} | {"lucid_clock_offset_seconds": -0.012}
     assert {name: families[name].samples[0].value for name in told} == told
-    without = {one.name for one in text_string_to_metric_families(exposition({**FACTS, "chain": None}))}
+    without = {one.name for one in text_string_to_metric_families(format_metrics({**FACTS, "chain": None}))}
     assert families.keys() - without == told.keys()
 
 
 def test_what_a_node_does_not_have_is_left_out() -> None:
-    names = {family.name for family in text_string_to_metric_families(exposition({**FACTS, "tor": None}))}
+    names = {family.name for family in text_string_to_metric_families(format_metrics({**FACTS, "tor": None}))}
     assert "lucid_peers" in names
     assert "lucid_tor_up" not in names

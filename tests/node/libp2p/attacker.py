@@ -4,7 +4,7 @@ import trio
 
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
-from node.libp2p.connection import SealedStream, agree_on_yamux
+from node.libp2p.connection import NoiseStream, agree_on_yamux
 from node.libp2p.multistream import proposal
 from node.libp2p.secure import Identity
 from tests.node.libp2p.test_yamux import DATA, SYN, frame
@@ -17,10 +17,10 @@ class Attacker:
     @classmethod
     async def reaching(cls, stream: trio.SocketStream, node: NodeId, keys: KeyPair) -> "Attacker":
         secured = await Identity(keys).secure_outbound(stream, node)
-        sealed = SealedStream(stream, secured)
+        sealed = NoiseStream(stream, secured)
         return cls(stream, sealed, await agree_on_yamux(sealed, dialled=True))
 
-    def __init__(self, stream: trio.SocketStream, sealed: SealedStream, early: bytes) -> None:
+    def __init__(self, stream: trio.SocketStream, sealed: NoiseStream, early: bytes) -> None:
         self.raw, self.sealed = stream, sealed
         self.said = early
         """What the node has said so far, as far as it was read."""

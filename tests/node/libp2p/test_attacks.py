@@ -20,11 +20,11 @@ from trio.testing import MockClock
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.libp2p.bulk import PIECE_BYTES, QUEUE_BYTES
-from node.libp2p.channels import ASKED
-from node.libp2p.connection import MUXER, SealedStream, agree_on_yamux
-from node.libp2p.framing import prefixed
+from node.libp2p.channels import EXCHANGE_PROTOCOLS
+from node.libp2p.connection import MUXER, NoiseStream, agree_on_yamux
+from node.libp2p.framing import prefix_length
 from node.libp2p.multistream import proposal
-from node.libp2p.secure import NOISE, Identity, Secured
+from node.libp2p.secure import NOISE, Identity, NoiseSession
 from node.libp2p.swarm import Libp2pSwarm
 from node.libp2p.yamux import WINDOW_BYTES
 from node.net.limits import FRAME_BYTES_MAX, SwarmLimits
@@ -142,7 +142,7 @@ async def test_a_peer_that_asks_and_takes_no_answer_is_dropped(siege: Siege, moc
             siege.node.post(event.peer, bytes(60_000), event.exchange, event.channel)
 
     siege.node.then = answer
-    await enemy.open(1, "/lucid/kad/1.0.0", prefixed(b"ask") * 5000)
+    await enemy.open(1, "/lucid/kad/1.0.0", prefix_length(b"ask") * 5000)
     await until(lambda: answers >= 2)
     link = siege.swarm._links[NodeId(keys_of(ATTACKER).public)]
     for _ in range(10):
@@ -229,16 +229,16 @@ async def test_streams_that_say_nothing_are_few_and_end_in_time(siege: Siege, mo
 
 async def test_streams_that_stop_after_the_protocols_name_end_in_time(siege: Siege, mock_clock: MockClock) -> None:
     enemy = await attacker(siege)
-    for place, name in enumerate(ASKED):
+    for place, name in enumerate(EXCHANGE_PROTOCOLS):
         await enemy.open(2 * place + 1, name, b"\x05hal")
-    await enemy.receives(prefixed(b"/lucid/kad/1.0.0\n"))
+    await enemy.receives(prefix_length(b"/lucid/kad/1.0.0\n"))
     for turn in range(6):
         assert frame(WINDOW, RST, 1, 0) not in enemy.said
         mock_clock.jump(10)
         await enemy.send(frame(PING, SYN, 0, turn))
         await enemy.receives(frame(PING, ACK, 0, turn))
     mock_clock.jump(5)
-    for place in range(len(ASKED)):
+    for place in range(len(EXCHANGE_PROTOCOLS)):
         await enemy.receives(frame(WINDOW, RST, 2 * place + 1, 0))
     await enemy.raw.aclose()
 
@@ -302,12 +302,12 @@ GARBAGE: Final = {
     "nothing": b"",
     "http": b"GET / HTTP/1.1\r\nHost: example.org\r\nAccept: text/html, image/png, */*\r\n\r\n",
     "tls": bytes.fromhex("16030100c8010000c40303") + bytes(200),
-    "a long line": prefixed(bytes(60_000)),
+    "a long line": prefix_length(bytes(60_000)),
     "an endless length": b"\xff" * 100,
     "no handshake": proposal(NOISE) + b"\x00\x05hello",
     "an empty handshake": proposal(NOISE) + b"\x00\x00" * 10,
     "a long handshake": proposal(NOISE) + b"\xff\xff" + bytes(65535),
-    "many proposals": proposal("/x") + prefixed(b"/x\n") * 30,
+    "many proposals": proposal("/x") + prefix_length(b"/x\n") * 30,
     "noise": Random(1).randbytes(100_000),
 }
 
@@ -344,13 +344,13 @@ async def test_half_a_handshake_ends_in_time(siege: Siege, mock_clock: MockClock
 async def test_garbage_instead_of_a_muxer_ends_the_connection(siege: Siege, mock_clock: MockClock, muxer: str) -> None:
     stream = await siege.tcp()
     secured = await Identity(keys_of(ATTACKER)).secure_outbound(stream, siege.node.id)
-    sealed = SealedStream(stream, secured)
+    sealed = NoiseStream(stream, secured)
     await sealed.send(proposal(muxer) + b"garbage that is no frame of any muxer" * 10)
     enemy = Attacker(stream, sealed, b"")
     if muxer == MUXER:
         await enemy.gone()
     else:
-        await enemy.receives(prefixed(b"na\n"))
+        await enemy.receives(prefix_length(b"na\n"))
     await stream.aclose()
 
 
@@ -362,7 +362,7 @@ def flipped(message: bytes) -> bytes:
     return message[:-1] + bytes([message[-1] ^ 1])
 
 
-BAD_MESSAGES: Final[dict[str, Callable[[Secured], bytes]]] = {
+BAD_MESSAGES: Final[dict[str, Callable[[NoiseSession], bytes]]] = {
     "no message of ours": lambda secured: as_sent(bytes(32)),
     "too short for a tag": lambda secured: as_sent(b"abc"),
     "empty": lambda secured: as_sent(b""),
@@ -377,7 +377,7 @@ async def test_a_message_that_was_tampered_with_ends_the_connection(
 ) -> None:
     stream = await siege.tcp()
     secured = await Identity(keys_of(ATTACKER)).secure_outbound(stream, siege.node.id)
-    sealed = SealedStream(stream, secured)
+    sealed = NoiseStream(stream, secured)
     enemy = Attacker(stream, sealed, await agree_on_yamux(sealed, dialled=True))
     await until(lambda: siege.of_attacker(PeerUp))
     await stream.send_all(BAD_MESSAGES[name](secured))
@@ -386,7 +386,7 @@ async def test_a_message_that_was_tampered_with_ends_the_connection(
     await stream.aclose()
 
 
-ASKING: Final = proposal("/lucid/kad/1.0.0") + prefixed(b"?")
+ASKING: Final = proposal("/lucid/kad/1.0.0") + prefix_length(b"?")
 """A question; what comes behind it has to wait."""
 BAD_FRAMES: Final = {
     "another version": frame(DATA, SYN, 1, 0, version=1),
@@ -419,10 +419,10 @@ async def test_a_frame_over_its_channels_limit_costs_the_stream_and_holds_nothin
 ) -> None:
     enemy = await attacker(siege)
     most = FRAME_BYTES_MAX[channel]
-    head = prefixed(bytes(most + 1))[: -most - 1] if length == "one too long" else b"\xff\xff\xff\xff\xff"
+    head = prefix_length(bytes(most + 1))[: -most - 1] if length == "one too long" else b"\xff\xff\xff\xff\xff"
     await enemy.open(1, channel.value, head)
     await enemy.receives(frame(WINDOW, RST, 1, 0))
-    await enemy.open(3, channel.value, prefixed(b"as it is"))
+    await enemy.open(3, channel.value, prefix_length(b"as it is"))
     await siege.node.hears(b"as it is", channel)
     await enemy.raw.aclose()
 
@@ -433,14 +433,14 @@ async def test_garbage_within_a_stream_costs_that_stream(siege: Siege, mock_cloc
     await enemy.send(frame(DATA, SYN, 1, len(garbage), garbage))
     await enemy.receives(frame(WINDOW, RST, 1, 0))
     await enemy.open(3, "/unknown/1")
-    await enemy.receives(prefixed(b"na\n"))
+    await enemy.receives(prefix_length(b"na\n"))
     await enemy.raw.aclose()
 
 
 async def test_a_peer_that_dies_within_a_frame_leaves_nothing_of_it(siege: Siege, mock_clock: MockClock) -> None:
     for cut in ("message", "frame", "varint"):
         enemy = await attacker(siege)
-        body = proposal("/meshsub/1.1.0") + prefixed(b"whole " + cut.encode()) + prefixed(bytes(1000))
+        body = proposal("/meshsub/1.1.0") + prefix_length(b"whole " + cut.encode()) + prefix_length(bytes(1000))
         await enemy.send(frame(DATA, SYN, 1, len(body), body)[: -500 if cut == "frame" else -1001])
         if cut == "message":
             await enemy.raw.send_all(b"\x03\xe8half")
@@ -453,7 +453,7 @@ async def test_a_peer_that_dies_within_a_frame_leaves_nothing_of_it(siege: Siege
 async def test_fins_and_resets_without_end_do_no_harm(siege: Siege, mock_clock: MockClock) -> None:
     enemy = await attacker(siege)
     for number in range(1, 2001, 2):
-        body = proposal("/lucid/logs/1/ask") + prefixed(b"?")
+        body = proposal("/lucid/logs/1/ask") + prefix_length(b"?")
         await enemy.send(
             frame(DATA, SYN, number, len(body), body),
             frame(DATA, FIN, number, 0) * 2,
@@ -475,7 +475,7 @@ async def test_an_identity_is_not_had_without_its_key(siege: Siege, mock_clock: 
     impostor = Identity(KeyPair(keys_of(3).public, keys_of(ATTACKER).secret))
     stream = await siege.tcp()
     secured = await impostor.secure_outbound(stream, siege.node.id)  # the node's own proof is right
-    enemy = Attacker(stream, SealedStream(stream, secured), b"")
+    enemy = Attacker(stream, NoiseStream(stream, secured), b"")
     await enemy.gone()
     assert {event.peer for event in siege.node.of(PeerUp)} == {siege.friend.id}  # type: ignore[union-attr]
     await stream.aclose()
@@ -484,7 +484,7 @@ async def test_an_identity_is_not_had_without_its_key(siege: Siege, mock_clock: 
 async def test_our_own_identity_is_nobody_elses(siege: Siege, mock_clock: MockClock) -> None:
     stream = await siege.tcp()
     secured = await Identity(siege.node.keys).secure_outbound(stream, siege.node.id)
-    await Attacker(stream, SealedStream(stream, secured), b"").gone()
+    await Attacker(stream, NoiseStream(stream, secured), b"").gone()
     await stream.aclose()
 
 
@@ -547,7 +547,7 @@ async def test_an_idle_peer_that_lives_is_kept_by_pings(
         async with await trio.open_tcp_stream("127.0.0.1", int.from_bytes(node.addresses[0][-2:], "big")) as stream:
             await stream.send_all(proposal("/x"))
             said = b""
-            while not said.endswith(prefixed(b"na\n")):  # by then the pings have come and gone
+            while not said.endswith(prefix_length(b"na\n")):  # by then the pings have come and gone
                 said += await stream.receive_some()
     assert bool(node.of(PeerLost)) is (keepalive_ms > limits.dead_after_ms)
     nursery.cancel_scope.cancel()

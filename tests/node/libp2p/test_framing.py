@@ -7,13 +7,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.encoding import MalformedError
-from node.libp2p.framing import Frames, prefixed
-from node.libp2p.multistream import PROPOSALS_MAX, Accepting, Proposed, UnsupportedProtocolError, proposal
+from node.libp2p.framing import Frames, prefix_length
+from node.libp2p.multistream import (
+    PROPOSALS_MAX,
+    NegotiationInitiator,
+    NegotiationResponder,
+    UnsupportedProtocolError,
+    proposal,
+)
 
 
 @given(st.lists(st.binary(max_size=300)), st.integers(1, 50))
 def test_frames_come_out_as_they_went_in(bodies: list[bytes], cut: int) -> None:
-    data, frames, got = b"".join(map(prefixed, bodies)), Frames(300), []
+    data, frames, got = b"".join(map(prefix_length, bodies)), Frames(300), []
     for at in range(0, len(data), cut):
         frames.feed(data[at : at + cut])
         got += list(frames)
@@ -22,14 +28,14 @@ def test_frames_come_out_as_they_went_in(bodies: list[bytes], cut: int) -> None:
 
 
 def test_a_length_is_a_varint() -> None:
-    assert prefixed(bytes(300)) == b"\xac\x02" + bytes(300)
-    assert prefixed(b"") == b"\x00"
+    assert prefix_length(bytes(300)) == b"\xac\x02" + bytes(300)
+    assert prefix_length(b"") == b"\x00"
 
 
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (prefixed(bytes(11))[:1], "a frame of 11 bytes exceeds the limit of 10"),
+        (prefix_length(bytes(11))[:1], "a frame of 11 bytes exceeds the limit of 10"),
         (b"\xff\xff\xff\xff\x0f", "a frame of 4294967295 bytes exceeds the limit of 10"),
         (b"\xff" * 5, "a frame's length is over 32 bits"),
         (b"\x80" * 6, "a frame's length is over 32 bits"),
@@ -45,7 +51,7 @@ def test_a_length_over_the_limit_is_refused_before_its_body_comes(data: bytes, r
 @given(st.integers(1, 40), st.binary(max_size=40))
 def test_both_sides_agree_on_a_protocol_without_waiting(cut: int, more: bytes) -> None:
     said = proposal("/a/1") + more
-    accepting, answer, rest = Accepting({"/a/1", "/b/1"}), b"", b""
+    accepting, answer, rest = NegotiationResponder({"/a/1", "/b/1"}), b"", b""
     for at in range(0, len(said), cut):
         if accepting.chosen is None:
             part, rest = accepting.feed(said[at : at + cut])
@@ -53,7 +59,7 @@ def test_both_sides_agree_on_a_protocol_without_waiting(cut: int, more: bytes) -
         else:
             rest += said[at : at + cut]
     assert (accepting.chosen, rest) == ("/a/1", more)
-    proposed, back = Proposed("/a/1"), answer + more
+    proposed, back = NegotiationInitiator("/a/1"), answer + more
     got: bytes | None = None
     for at in range(0, len(back), cut):
         got = proposed.feed(back[at : at + cut]) if got is None else got + back[at : at + cut]
@@ -61,12 +67,12 @@ def test_both_sides_agree_on_a_protocol_without_waiting(cut: int, more: bytes) -
 
 
 def test_unknown_protocols_are_refused_and_the_next_is_heard() -> None:
-    accepting = Accepting({"/b/1"})
-    answer, rest = accepting.feed(proposal("/a/1") + prefixed(b"/b/1\n") + b"data")
+    accepting = NegotiationResponder({"/b/1"})
+    answer, rest = accepting.feed(proposal("/a/1") + prefix_length(b"/b/1\n") + b"data")
     assert (accepting.chosen, rest) == ("/b/1", b"data")
-    assert answer == prefixed(b"/multistream/1.0.0\n") + prefixed(b"na\n") + prefixed(b"/b/1\n")
+    assert answer == prefix_length(b"/multistream/1.0.0\n") + prefix_length(b"na\n") + prefix_length(b"/b/1\n")
     with pytest.raises(UnsupportedProtocolError):
-        Proposed("/a/1").feed(answer)
+        NegotiationInitiator("/a/1").feed(answer)
 
 
 @pytest.mark.parametrize(
@@ -78,17 +84,17 @@ def test_unknown_protocols_are_refused_and_the_next_is_heard() -> None:
             "the peer confirmed a protocol that was not proposed",
         ),
         (
-            prefixed(b"/multistream/2.0.0\n"),
+            prefix_length(b"/multistream/2.0.0\n"),
             "does not begin with multistream-select",
             "the peer confirmed a protocol that was not proposed",
         ),
         (
-            prefixed(b"/multistream/1.0.0\n") + prefixed(b"/x\n") * (PROPOSALS_MAX + 1),
+            prefix_length(b"/multistream/1.0.0\n") + prefix_length(b"/x\n") * (PROPOSALS_MAX + 1),
             "over 16 proposals",
             "the peer confirmed a protocol that was not proposed",
         ),
         (
-            prefixed(b"/multistream/1.0.0\n") + prefixed(bytes(300)),
+            prefix_length(b"/multistream/1.0.0\n") + prefix_length(bytes(300)),
             "a frame of 300 bytes exceeds the limit of 256",
             "a frame of 300 bytes exceeds the limit of 256",
         ),
@@ -96,13 +102,13 @@ def test_unknown_protocols_are_refused_and_the_next_is_heard() -> None:
 )
 def test_what_is_no_negotiation_is_refused(data: bytes, to_who_accepts: str, to_who_proposed: str) -> None:
     with pytest.raises(MalformedError, match=to_who_accepts):
-        Accepting({"/a/1"}).feed(data)
+        NegotiationResponder({"/a/1"}).feed(data)
     with pytest.raises(MalformedError, match=to_who_proposed):
-        Proposed("/a/1").feed(data)
+        NegotiationInitiator("/a/1").feed(data)
 
 
 @given(st.binary(max_size=200))
 def test_whatever_comes_is_a_choice_a_wait_or_malformed(data: bytes) -> None:
-    for side in (Accepting({"/a/1"}), Proposed("/a/1")):
+    for side in (NegotiationResponder({"/a/1"}), NegotiationInitiator("/a/1")):
         with suppress(MalformedError, UnsupportedProtocolError):
             side.feed(data)

@@ -13,14 +13,14 @@ import trio
 
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
-from node.libp2p.memory import Meeting
+from node.libp2p.memory import MemoryNetwork
 from node.libp2p.swarm import Libp2pSwarm
 from node.net.limits import SwarmLimits
 from node.net.loopback import Loopback
 from node.net.swarm import Swarm, Transport
 from node.overlay.machine import Channel, Event, Failed, PeerLost, Received, Send
 from node.tor.loopback import LoopbackOnions
-from node.tor.transport import Onions
+from node.tor.transport import OnionTransport
 
 PATIENCE_S: Final = 30.0
 """Of the real clock, after which something that should come about counts as never coming."""
@@ -110,7 +110,7 @@ def keys_of(number: int) -> KeyPair:
 
 class MemoryRig:
     def __init__(self, nursery: trio.Nursery) -> None:
-        self.nursery, self.meeting = nursery, Meeting()
+        self.nursery, self.meeting = nursery, MemoryNetwork()
         self.known: dict[NodeId, tuple[bytes, ...]] = {}
 
     def locate(self, peer: NodeId) -> tuple[bytes, ...]:
@@ -216,4 +216,4 @@ class OnionRig(SocketRig):
         self.onions = LoopbackOnions()
 
     def transport(self, number: int) -> Transport:
-        return Onions(self.onions.tor(), number.to_bytes(32, "little"), ("127.0.0.1", 0))
+        return OnionTransport(self.onions.tor(), number.to_bytes(32, "little"), ("127.0.0.1", 0))

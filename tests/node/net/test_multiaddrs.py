@@ -4,15 +4,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.net.multiaddrs import binary, written_out
+from node.net.multiaddrs import encode_multiaddr, format_multiaddr
 
 ONION = "vww6ybal4bd7szmgncyruucpgfkqahzddi37ktceo3ah7ngmcopnpyyd"
 
 
 def test_known_spellings() -> None:
-    assert binary("/ip4/127.0.0.1/tcp/4001").hex() == "047f000001060fa1"  # multiaddr's own encoding of it
-    assert binary(f"/onion3/{ONION}:80")[:2].hex() == "bd03"
-    assert len(binary(f"/onion3/{ONION}:80")) == 39
+    assert encode_multiaddr("/ip4/127.0.0.1/tcp/4001").hex() == "047f000001060fa1"  # multiaddr's own encoding of it
+    assert encode_multiaddr(f"/onion3/{ONION}:80")[:2].hex() == "bd03"
+    assert len(encode_multiaddr(f"/onion3/{ONION}:80")) == 39
 
 
 @given(st.integers(1, 65_535), st.binary(min_size=35, max_size=35))
@@ -21,7 +21,7 @@ def test_an_address_survives_being_written_out(port: int, onion: bytes) -> None:
         bytes((4, 127, 0, 0, 1, 6)) + port.to_bytes(2, "big"),
         b"\xbd\x03" + onion + port.to_bytes(2, "big"),
     ):
-        assert binary(written_out(address)) == address
+        assert encode_multiaddr(format_multiaddr(address)) == address
 
 
 @pytest.mark.parametrize(
@@ -40,10 +40,10 @@ def test_an_address_survives_being_written_out(port: int, onion: bytes) -> None:
 )
 def test_all_others_are_refused(text: str) -> None:
     with pytest.raises(ValueError, match="neither"):
-        binary(text)
+        encode_multiaddr(text)
 
 
 @given(st.binary(max_size=45))
 def test_any_bytes_are_written_out_exactly_or_refused(data: bytes) -> None:
     with contextlib.suppress(ValueError):
-        assert binary(written_out(data)) == data
+        assert encode_multiaddr(format_multiaddr(data)) == data

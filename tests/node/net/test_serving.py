@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from node.log import EventLog, ListenerLog
-from node.net.serving import Serving
+from node.net.serving import ConnectionServer
 
 
 class Crowded(trio.abc.Listener[trio.SocketStream]):
@@ -36,7 +36,7 @@ async def test_what_goes_wrong_in_one_connection_ends_neither_the_others_nor_the
     inner.listen(8)
     port = inner.getsockname()[1]
     log = io.StringIO()
-    serving = Serving(EventLog(out=log), 2)
+    serving = ConnectionServer(EventLog(out=log), 2)
 
     async def echo(stream: trio.SocketStream) -> None:
         data = await stream.receive_some(16)

@@ -11,7 +11,7 @@ import trio.testing
 from hypothesis import given
 
 from consensus.ids import Digest, NodeId
-from node.libp2p.memory import Meeting, MemorySwarm
+from node.libp2p.memory import MemoryNetwork, MemorySwarm
 from node.net import striping
 from node.net.striping import BLOCK, SPLIT_BYTES_MIN, Source, Stripes, gather
 from node.net.swarm import PeerStream
@@ -59,7 +59,7 @@ class Holder:
 
 @asynccontextmanager
 async def among(*holders: Holder) -> AsyncIterator[MemorySwarm]:
-    meeting, where = Meeting(), dict[NodeId, list[bytes]]()
+    meeting, where = MemoryNetwork(), dict[NodeId, list[bytes]]()
 
     def locate(node: NodeId) -> list[bytes]:
         return where.get(node, [])

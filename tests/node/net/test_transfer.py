@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from consensus.ids import Digest, NodeId
-from node.libp2p.memory import Meeting, MemorySwarm
+from node.libp2p.memory import MemoryNetwork, MemorySwarm
 from node.net import transfer
 from node.net.swarm import PeerRejectedError, PeerStream
 from node.net.transfer import PIECE_BYTES, PROTOCOL, Find, Readable, Replica, fetch, pieces, serve
@@ -33,9 +33,9 @@ def shelf(data: bytes = DATA, reads: Callable[[int], None] = lambda _at: None) -
 
 
 @asynccontextmanager
-async def pair(find: Find) -> AsyncIterator[tuple[Meeting, MemorySwarm]]:
+async def pair(find: Find) -> AsyncIterator[tuple[MemoryNetwork, MemorySwarm]]:
     """A meeting and the asker's swarm; the holder serves what find finds."""
-    meeting, where = Meeting(), dict[NodeId, list[bytes]]()
+    meeting, where = MemoryNetwork(), dict[NodeId, list[bytes]]()
     asker, holder = (meeting.swarm(me, lambda node: where.get(node, []), random.Random(1)) for me in (ASKER, HOLDER))
 
     async def handle(stream: PeerStream) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from consensus.ids import Digest, Millis, NodeId
 from consensus.params import DEVNET, MAINNET, LeaderRule
-from node.network_spec.consensus_rules import law_of, obstacle, params_of, rules_of
+from node.network_spec.consensus_rules import law_of, parameter_problem, params_of, rules_of
 from node.network_spec.network_file import TIMINGS, BootstrapNode, Carrier, Genesis, Mode, NetworkTerms
 
 ME, OTHER = NodeId(b"a" * 32), NodeId(b"b" * 32)
@@ -17,7 +17,7 @@ def genesis(mode: Mode) -> Genesis:
 @pytest.mark.parametrize("mode", Mode)
 def test_a_genesis_of_usual_timing_has_the_usual_parameters(mode: Mode) -> None:
     assert params_of(genesis(mode)) == (DEVNET if mode is Mode.DEVNET else MAINNET)
-    assert obstacle(genesis(mode)) is None
+    assert parameter_problem(genesis(mode)) is None
 
 
 def test_the_law_names_the_founders_the_server_first() -> None:
@@ -32,4 +32,4 @@ def test_the_law_names_the_founders_the_server_first() -> None:
 
 def test_a_network_whose_eras_are_too_short_has_no_chain_and_says_why() -> None:
     odd = replace(genesis(Mode.DEVNET), timing=replace(TIMINGS[Mode.DEVNET], era_hours=1))
-    assert obstacle(odd) == "era_hours is 1: must be from 3 to 10000 epochs (docs/protocol.md §1)"
+    assert parameter_problem(odd) == "era_hours is 1: must be from 3 to 10000 epochs (docs/protocol.md §1)"

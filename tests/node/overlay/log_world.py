@@ -10,16 +10,16 @@ from typing import Any, Final
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.signing import KeyPair
 from consensus.signing import verify as verify_in_domain
-from node.overlay.feeds.entries import LogEntry, LogItem, LogName, entry_digest, opener, seal_entry
+from node.overlay.feeds.entries import LogEntry, LogItem, LogName, entry_digest, entry_parser, sign_entry
 from node.overlay.feeds.logs import Logs, LogsLimits
-from node.overlay.feeds.reconcile import Reconcile, ReconcileLimits
+from node.overlay.feeds.reconcile import ReconcileLimits, Reconciler
 from node.overlay.machine import CancelTimer, Noted, Persist, Rejected, Send, SetTimer, TimerKey
 
 NETWORK: Final = Network(bytes(range(32)))
 NOW: Final = Millis(1_800_000_000_000)
 DAY: Final = 86_400_000
 LATER: Final = Millis(NOW + 30 * DAY)
-OPEN: Final = opener(NETWORK)
+OPEN: Final = entry_parser(NETWORK)
 ZEROS: Final = Digest(bytes(32))
 DIRECTORY, INDEX = LogName.DIRECTORY, LogName.INDEX
 
@@ -49,7 +49,7 @@ def entry(
     """A signed entry of an author, well-formed or not as asked."""
     claim = base if base is not None else seq if log is DIRECTORY else 0
     plain = LogEntry(IDS[author], log, epoch, seq, claim, part, rest, previous, Millis(expiry), body)
-    return seal_entry(plain, KEYS[author], NETWORK)
+    return sign_entry(plain, KEYS[author], NETWORK)
 
 
 def item(data: bytes) -> LogItem:
@@ -107,7 +107,7 @@ def state(part: object, seen: dict[int, Any] | None = None) -> Any:
         return [state(one, seen) for one in part]
     if isinstance(part, Random):
         return part.getstate()
-    if callable(part) and not isinstance(part, (Logs, Reconcile)):
+    if callable(part) and not isinstance(part, (Logs, Reconciler)):
         return "callable"
     names = list(getattr(part, "__dict__", {})) + [
         name for kind in type(part).__mro__ for name in getattr(kind, "__slots__", ())
@@ -131,7 +131,7 @@ class Node:
 
     number: int
     logs: Logs
-    reconcile: Reconcile
+    reconcile: Reconciler
     stored: dict[Any, bytes] = field(default_factory=dict)
     armed: dict[TimerKey, int] = field(default_factory=dict)
     up: bool = True
@@ -229,7 +229,7 @@ class World:
     def _node(self, number: int, stored: dict[Any, bytes], clock: int) -> Node:
         logs = make_logs(number, records=list(stored.items()), limits=self.logs_limits)
         rng = Random(self.rng.randrange(1 << 32))
-        return Node(number, logs, Reconcile(logs, rng, self.exchanges.__next__, self.limits), stored, clock=clock)
+        return Node(number, logs, Reconciler(logs, rng, self.exchanges.__next__, self.limits), stored, clock=clock)
 
     def _join(self, node: Node) -> None:
         for other in getattr(self, "nodes", []):

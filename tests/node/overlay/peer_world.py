@@ -39,7 +39,7 @@ from node.overlay.machine import (
     SetTimer,
     TimerFired,
 )
-from node.overlay.peer import DIRECTORY, Peer, PeerLimits, Row, Surroundings
+from node.overlay.peer import DIRECTORY, Peer, PeerDependencies, PeerLimits, Row
 from node.overlay.pubsub import topics
 from node.overlay.replicas.custody import Fetch, Fetched, Place, ReadSegments, SegmentsRead
 from node.overlay.wire import RPC_LIMITS
@@ -66,7 +66,7 @@ def peer(
     consensus: Callable[[Mapping[Row, bytes]], ConsensusParticipant] | None = None,
 ) -> Peer:
     """A peer of the network whose bootstrap nodes are the first two."""
-    around = Surroundings(
+    around = PeerDependencies(
         NO_NETWORK,
         VERIFY,
         seeds=tuple(IDS[:2]),

@@ -11,7 +11,7 @@ from blake3 import blake3
 
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.merkle import segment_root
-from consensus.replicas.deposits import replica_key, show
+from consensus.replicas.deposits import prove_segments, replica_key
 from consensus.replicas.placement import Registrant
 from consensus.signing import domain
 from node.overlay.machine import Action, Finished, Noted, Persist, Rejected, Send, SetTimer
@@ -26,7 +26,7 @@ from node.overlay.replicas.custody import (
     SegmentsRead,
     Serve,
 )
-from node.overlay.replicas.replicate import Replicate
+from node.overlay.replicas.replicate import Replicator
 
 NETWORK = Network(b"n" * 32)
 FAST = replace(ReplicateLimits(), jitter_ms=60_000, transfer_ms=600_000)
@@ -79,9 +79,9 @@ class Site:
         self.finished: list[Finished] = []
         self.machine = self.boot()
 
-    def boot(self) -> Replicate:
+    def boot(self) -> Replicator:
         numbers = count(1 + self.world.now % 1_000_000 * 1000)
-        return Replicate(
+        return Replicator(
             self.node,
             NETWORK,
             random.Random(int.from_bytes(self.node[:4], "big")),
@@ -201,7 +201,7 @@ class World:
                 found = []
                 for want in wants:
                     data = site.disk.get(want.root)
-                    found.append(None if data is None else show(site.spoil(data), want.indexes))
+                    found.append(None if data is None else prove_segments(site.spoil(data), want.indexes))
                 self.later(5, lambda: self.step(site, "on_command", 0, SegmentsRead(ref, tuple(found))))
             case Discard(_, root):
                 site.disk.pop(root, None)

@@ -8,7 +8,7 @@ from blake3 import blake3
 
 from consensus.blocks.actions import (
     BeginsLater,
-    Doing,
+    ConsensusAction,
     DutyDone,
     FetchBlocks,
     Keep,
@@ -20,8 +20,8 @@ from consensus.blocks.actions import (
     Topic,
     Wake,
 )
-from consensus.blocks.block import FIRST, Block, read_block
-from consensus.blocks.payload import PayloadTerms
+from consensus.blocks.block import GENESIS_PAYLOAD, Block, read_block
+from consensus.blocks.payload import PayloadAttributes
 from consensus.history.catchup import BlockAnswer
 from consensus.ids import Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
@@ -29,7 +29,7 @@ from consensus.reasons import Acceptance
 from consensus.records import pack, unpack
 from consensus.rewards.facts import NOBODY
 from node.overlay.consensus import agreement
-from node.overlay.consensus.agreement import ASKED_MAX, TOPICS, Agreement, StandIn, kept
+from node.overlay.consensus.agreement import ASKED_MAX, TOPICS, Agreement, StubExecution, participant_rows
 from node.overlay.feeds.logs import Announce, Out
 from node.overlay.machine import Channel, Noted, Persist, Rejected, Send, SetTimer
 from tests.consensus.towns import BEGAN, EMPTY, SLOT, Town
@@ -38,13 +38,13 @@ from tests.consensus.worlds import key, named
 A, B, C = (NodeId(key(number).public) for number in (60, 61, 62))
 
 
-TERMS = PayloadTerms(FIRST, 1, named(0), NOBODY, named(1), (), None, ())
+TERMS = PayloadAttributes(GENESIS_PAYLOAD, 1, named(0), NOBODY, named(1), (), None, ())
 
 
-class Unwilling(StandIn):
+class Unwilling(StubExecution):
     """An execution layer to which no payload is valid."""
 
-    def is_valid(self, block: Block, terms: PayloadTerms) -> bool:
+    def is_valid(self, block: Block, terms: PayloadAttributes) -> bool:
         return False
 
 
@@ -55,12 +55,12 @@ def town() -> Town:
     return made
 
 
-def member(town: Town, number: int | None = None, execution: StandIn | None = None) -> Agreement:
+def member(town: Town, number: int | None = None, execution: StubExecution | None = None) -> Agreement:
     """A newcomer that knows the genesis: the founder of a number, or nobody."""
     own = None if number is None else town.own(number)
     participant = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, own, {})
     asked = count(1)
-    made = Agreement(participant, execution or StandIn(), lambda: next(asked))
+    made = Agreement(participant, execution or StubExecution(), lambda: next(asked))
     assert made.start(town.now) == [SetTimer(("agreement", "slot", 9), Millis(BEGAN + 9 * SLOT))]
     return made
 
@@ -78,7 +78,7 @@ def asked(out: Iterable[Out]) -> list[tuple[NodeId, int]]:
 
 def test_every_wish_has_one_word_in_the_overlay(town: Town) -> None:
     me = member(town)
-    wishes: dict[str, tuple[Doing, list[Out]]] = {
+    wishes: dict[str, tuple[ConsensusAction, list[Out]]] = {
         "spread": (Spread(Topic.VOTES, b"x"), [Announce("votes", b"x")]),
         "wake": (Wake(("vote", 7), Millis(5)), [SetTimer(("agreement", "vote", 7), Millis(5))]),
         "keep": (Keep("blocks", (named(1),), b"x"), [Persist("blocks", (named(1),), b"x")]),
@@ -123,7 +123,7 @@ def test_a_payload_is_built_and_the_block_kept_before_it_is_announced(town: Town
     kinds = [one.table if isinstance(one, Persist) else type(one) for one in out]
     assert kinds == ["journal", Noted, "blocks", "branches", Noted, Announce]
     assert me.participant.head().slot == 10
-    name, payload = StandIn().build(TERMS)
+    name, payload = StubExecution().build(TERMS)
     assert (name, payload) == (Digest(EMPTY), b"")
     assert name == blake3(payload).digest()
 
@@ -228,7 +228,7 @@ def test_reports_and_proofs_of_the_host_go_through(town: Town) -> None:
 def test_who_has_a_twin_signs_nothing_any_more(town: Town) -> None:
     alone = Town(1)
     alone.run(5, into=10)
-    me = Agreement(alone.up[0].participant, StandIn(), count(1).__next__)
+    me = Agreement(alone.up[0].participant, StubExecution(), count(1).__next__)
 
     def duties() -> list[str]:
         out = me.on_timer(Millis(BEGAN + 6 * SLOT), ("agreement", "slot", 6))
@@ -256,4 +256,4 @@ def test_the_participant_is_given_its_own_rows_alone() -> None:
         ("journal", ("signed", b"k")): b"2",
         ("logs", (1,)): b"3",
     }
-    assert kept(rows) == {("branches", (b"x",)): b"1", ("journal", ("signed", b"k")): b"2"}
+    assert participant_rows(rows) == {("branches", (b"x",)): b"1", ("journal", ("signed", b"k")): b"2"}

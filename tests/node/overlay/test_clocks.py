@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from consensus.ids import Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.params import SERVER_RANK
-from node.overlay.consensus.agreement import Agreement, StandIn
+from node.overlay.consensus.agreement import Agreement, StubExecution
 from node.overlay.consensus.clocks import ASK, ASKED, ENOUGH, OFFSET_MS_MAX, RTT_MS_MAX, WEIGH, ClockOffset, Clocks
 from node.overlay.feeds.logs import Out
 from node.overlay.machine import Channel, Noted, Rejected, Send, SetTimer
@@ -31,7 +31,7 @@ def town() -> Town:
 def clocks(town: Town, me: int = 1) -> Clocks:
     participant = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, town.own(me), {})
     exchanges = count(1)
-    agreement = Agreement(participant, StandIn(), exchanges.__next__)
+    agreement = Agreement(participant, StubExecution(), exchanges.__next__)
     made = Clocks(town.village.nodes[me], Random(1), agreement, exchanges.__next__)
     agreement.start(NOW)
     assert made.start(NOW) == [SetTimer(ASK, Millis(NOW + LASTING.slot_ms * LASTING.hour_slots))]
@@ -63,7 +63,7 @@ def told(made: Clocks, offsets: dict[NodeId, int], rtt: int = 200) -> ClockOffse
 def test_answers_are_weighed_before_the_next_round_on_the_shortest_hours() -> None:
     town = Town(1, replace(LASTING, slot_ms=1_000, hour_slots=3, vote_ms=601, rank_ms=100))
     made = Clocks(
-        STRANGER, Random(1), Agreement(town.up[0].participant, StandIn(), count(1).__next__), count(1).__next__
+        STRANGER, Random(1), Agreement(town.up[0].participant, StubExecution(), count(1).__next__), count(1).__next__
     )
     timers = {one.key: one.at for one in made.on_timer(NOW, ASK) if isinstance(one, SetTimer)}
     assert NOW < timers[WEIGH] < timers[ASK]
@@ -87,7 +87,7 @@ def test_who_is_more_than_five_seconds_off_signs_nothing(offset: int, is_on_time
     town = Town(1)
     town.run(5, into=10)
     me = town.up[0].participant
-    made = Clocks(STRANGER, Random(1), Agreement(me, StandIn(), count(1).__next__), count(1).__next__)
+    made = Clocks(STRANGER, Random(1), Agreement(me, StubExecution(), count(1).__next__), count(1).__next__)
     assert told(made, {town.village.nodes[0]: offset}) == (offset, 1)
     assert me.is_on_time is is_on_time
     slot = me.slot_at(town.now)

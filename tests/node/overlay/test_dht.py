@@ -10,7 +10,7 @@ from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.answers import Quota, QuotaLimits
 from node.overlay.kademlia.dht import SWEEP, UPKEEP, Dht, DhtLimits
 from node.overlay.kademlia.lookup import LookupLimits
-from node.overlay.kademlia.published import PROVIDED, TABLE, VALUE, OursLimits
+from node.overlay.kademlia.published import PROVIDED, TABLE, VALUE, PublishLimits
 from node.overlay.kademlia.queries import (
     Bootstrap,
     Declined,
@@ -479,7 +479,7 @@ def test_a_command_that_cannot_succeed_is_declined_with_a_reason(order: Order, r
 
 
 def test_commands_and_own_entries_are_bounded() -> None:
-    part = part_of(DhtLimits(calls=3, ours=OursLimits(entries=1)), contacts=1)
+    part = part_of(DhtLimits(calls=3, ours=PublishLimits(entries=1)), contacts=1)
     part.on_command(START, 1, Provide(b"a"))
     part.on_command(START, 2, PutValue(KEY, value_of(1, START + DAY)))
     full = "1 keys are already being republished: withdraw one"

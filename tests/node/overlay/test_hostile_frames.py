@@ -15,15 +15,15 @@ from hypothesis import strategies as st
 from consensus import vrf
 from consensus.blocks.actions import NewBlock, RecordRefused
 from consensus.blocks.block import Block, BlockBody, BlockHeader, body_digest, sign_header, vrf_input
-from consensus.blocks.checkpoint import Constitution
+from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.inclusion import Rules
 from consensus.blocks.state import at_slot, genesis_state, leaders
 from consensus.history.catchup import BlockAnswer
 from consensus.ids import NO_NETWORK, Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
-from consensus.machine.signatory import EraKeys, Own
-from consensus.members.registry import founding
-from consensus.members.report import state_work, statement_signable, witnesses
+from consensus.machine.signatory import EraKeys, LocalKeys
+from consensus.members.registry import genesis_registry
+from consensus.members.report import sign_statement, statement_signable, witnesses
 from consensus.members.tally import Work
 from consensus.params import DEVNET
 from consensus.records import pack
@@ -40,7 +40,7 @@ from node.overlay.consensus.witness_frames import (
     Taken,
     write_witness,
 )
-from node.overlay.feeds.entries import LogEntry, LogName, seal_entry
+from node.overlay.feeds.entries import LogEntry, LogName, sign_entry
 from node.overlay.feeds.logs import Learned
 from node.overlay.feeds.reconcile_frames import FRAME_BYTES_MAX, PushEntries, TookEntries, write_frame
 from node.overlay.kademlia import values
@@ -49,7 +49,7 @@ from node.overlay.peer import DIRECTORY, Peer
 from node.overlay.pubsub.topics import Delivered
 from node.overlay.replicas import replica_frames
 from node.overlay.replicas.custody import HOUR_MS, Fetch
-from node.overlay.replicas.replica_frames import Answered, ReplicaOffer
+from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 from tests.examples import examples
 from tests.node.overlay.gossip_world import START
 from tests.node.overlay.peer_world import IDS, KEYS, REGISTRY, VERIFY, peer, seed_of
@@ -59,8 +59,8 @@ WORK: Final = {"_opening", "_whole", "_root", "_known", "_head"}  # kept to save
 ACCOUNTS: Final = {"_scores", "_quota", "_frames", "requests", "bytes", "minute", "heard", "_now", "_served"}
 HOUR: Final = START // HOUR_MS
 FOUNDERS: Final = tuple(IDS[:5])
-LAW: Final = Constitution(NO_NETWORK, DEVNET, FOUNDERS)
-GENESIS: Final = genesis_state(LAW, founding(FOUNDERS, {}))
+LAW: Final = ConsensusConfig(NO_NETWORK, DEVNET, FOUNDERS)
+GENESIS: Final = genesis_state(LAW, genesis_registry(FOUNDERS, {}))
 EMPTY: Final = Digest(blake3(b"").digest())
 SLOT: Final = 2
 """The chain's present slot; HOUR 0."""
@@ -89,7 +89,7 @@ def state(thing: Any, seen: dict[int, None] | None = None) -> Any:
 def founder(_rows: object) -> ConsensusParticipant:
     """The consensus of the peer that is besieged."""
     keys = EraKeys(KEYS[0], KEYS[0].secret[:32])
-    own = Own(IDS[0], KEYS[0], {KEYS[0].public: keys}.get, lambda _era: keys)
+    own = LocalKeys(IDS[0], KEYS[0], {KEYS[0].public: keys}.get, lambda _era: keys)
     return ConsensusParticipant(Rules(LAW, VERIFY), GENESIS, Millis(START - SLOT * DEVNET.slot_ms), own, {})
 
 
@@ -134,7 +134,7 @@ def stated(signer: KeyPair = THEIRS, uptime: int = 1_000, beside: int = 0) -> by
     entities = dict(zip(FOUNDERS, FOUNDERS, strict=True))
     drawn = witnesses(NO_NETWORK, GENESIS.seed, 0, IDS[0], entities, GENESIS.checkpoint.registry.order)
     root = witness_frames.claim_root(Claim(b"", ()), NO_NETWORK)
-    statement = state_work(signer, NO_NETWORK, IDS[0], 0, root, Work(0, 0, min(1_000, uptime)))
+    statement = sign_statement(signer, NO_NETWORK, IDS[0], 0, root, Work(0, 0, min(1_000, uptime)))
     if uptime > 1_000:
         said = statement[:6] + uptime.to_bytes(2, "big")
         statement = said + signer.sign_as_is(statement_signable(NO_NETWORK, IDS[0], 0, root, said))
@@ -143,7 +143,7 @@ def stated(signer: KeyPair = THEIRS, uptime: int = 1_000, beside: int = 0) -> by
 
 def entry(signer: KeyPair = THEIRS, sequence: int = 1) -> bytes:
     expiry = Millis(START + 86_400_000)
-    return seal_entry(
+    return sign_entry(
         LogEntry(SENDER, LogName.DIRECTORY, 0, sequence, sequence, 0, 0, Digest(bytes(32)), expiry, b"here"),
         signer,
         NO_NETWORK,
@@ -216,10 +216,10 @@ SPEECHES: Final = {
         replica_frames.FRAME_BYTES_MAX,
         [offered(FORGER)],
         [
-            (replica_frames.reply(Answered.YES), 999),
+            (replica_frames.reply(OfferAnswer.YES), 999),
             (offered(), 0),
-            (replica_frames.undone(Digest(b"d" * 32), 1), 0),
-            (replica_frames.shown(HOUR, []), 0),
+            (replica_frames.encode_transfer_failed(Digest(b"d" * 32), 1), 0),
+            (replica_frames.encode_segments(HOUR, []), 0),
         ],
     ),
     Channel.BLOCKS: Speech(

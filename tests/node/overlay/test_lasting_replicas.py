@@ -8,7 +8,7 @@ from consensus.replicas.placement import Registrant
 from node.overlay.machine import Finished, Noted, Rejected
 from node.overlay.replicas import replica_frames as frames
 from node.overlay.replicas.custody import AdoptReplicas, Place, RejectReplica, Uncounted
-from node.overlay.replicas.replica_frames import Answered, ReplicaOffer
+from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.shares import allowance
 from tests.node.overlay.replica_world import FAST, Site, World, node_id
 from tests.node.overlay.test_replicate import DATA, OWNER, custody, facts, receipt_of, reply_to, settled
@@ -64,12 +64,13 @@ def test_an_owner_still_cannot_choose_the_holders_of_an_old_chunk():
     offer = ReplicaOffer(known.packed, known.signature, 0, (known.signed,))
     others = [site for node, site in world.sites.items() if node not in {OWNER, *world.holders(chunk)}]
     drawn = [site for site in others if register.takes(site.node, known.deposit, 0)]
-    assert {reply_to(site, offer) for site in others if site not in drawn} == {Answered.NOT_PLACED}
-    assert reply_to(drawn[0], offer._replace(holders=())) is Answered.LATE
+    assert {reply_to(site, offer) for site in others if site not in drawn} == {OfferAnswer.NOT_PLACED}
+    assert reply_to(drawn[0], offer._replace(holders=())) is OfferAnswer.LATE
     assert (
-        reply_to(drawn[0], offer._replace(holders=(receipt_of(holder, chunk, holder=node_id(700)),))) is Answered.LATE
+        reply_to(drawn[0], offer._replace(holders=(receipt_of(holder, chunk, holder=node_id(700)),)))
+        is OfferAnswer.LATE
     )
-    assert reply_to(drawn[0], offer) is Answered.YES
+    assert reply_to(drawn[0], offer) is OfferAnswer.YES
 
 
 def test_a_holder_of_an_old_chunk_cannot_bring_in_accomplices():
@@ -81,7 +82,9 @@ def test_a_holder_of_an_old_chunk_cannot_bring_in_accomplices():
         for node in world.sites
         if node not in {OWNER, *known.ring} and not two.machine._register.takes(node, known.deposit, known.mine)
     )
-    world.step(one, "on_frame", two.node, frames.told((receipt_of(two, chunk, holder=accomplice),)), 0)
+    world.step(
+        one, "on_frame", two.node, frames.encode_receipts_notice((receipt_of(two, chunk, holder=accomplice),)), 0
+    )
     assert accomplice not in custody(one, chunk).holders
     assert one.facts_of(Uncounted)[-1].holder == accomplice
 
@@ -196,7 +199,7 @@ def test_the_last_copy_is_never_rejected_and_only_the_owner_revokes():
     owner, holder = world.sites.values()
     owner.own.clear()
     assert owner.machine.on_command(world.now, 0, RejectReplica(chunk, holder.node)) == []
-    (refusal,) = holder.machine.on_frame(world.now, node_id(5), frames.revoked(chunk, OWNER))
+    (refusal,) = holder.machine.on_frame(world.now, node_id(5), frames.encode_revoked(chunk, OWNER))
     assert refusal == Noted(Rejected(node_id(5), "a revocation that is not the owner's"))
     assert len(world.holders(chunk)) == 1
     assert facts(world, Rejected) == []

@@ -27,13 +27,13 @@ from node.overlay.feeds.entries import (
     LogName,
     SignedEntry,
     check_form,
+    decode_item,
+    entry_parser,
     merge,
-    opener,
-    seal_entry,
+    sign_entry,
     signed_parts,
-    written,
 )
-from node.overlay.feeds.kept_log import Shelf
+from node.overlay.feeds.log_set import LogSet
 from node.overlay.feeds.logs import (
     Announce,
     Forked,
@@ -162,7 +162,9 @@ def test_a_restarted_node_holds_the_same_and_knows_the_same_forks(entries: list[
     assert held(again) == held(logs)
     assert again.directory.root(NOW) == logs.directory.root(NOW)
     for log in LogName:
-        assert [again.fork_proof(log, author) for author in IDS[:4]] == [logs.fork_proof(log, author) for author in IDS[:4]]
+        assert [again.fork_proof(log, author) for author in IDS[:4]] == [
+            logs.fork_proof(log, author) for author in IDS[:4]
+        ]
     assert len(stored) == sum(map(len, held(logs).values())) + len([1 for key in stored if key[0] == "fork"])
 
 
@@ -183,7 +185,7 @@ def test_the_root_is_the_merkle_root_by_author_of_what_has_not_expired() -> None
 
 def resigned(data: bytes, **changes: object) -> bytes:
     """The bytes of an entry with fields changed, signed by nobody in particular."""
-    fields: dict[Any, Any] = {**to_value(written(item(data))), **changes}  # type: ignore[dict-item]
+    fields: dict[Any, Any] = {**to_value(decode_item(item(data))), **changes}  # type: ignore[dict-item]
     body = encode(fields)
     return pack(SignedEntry(body, KEYS[1].sign("entry", NETWORK, body)))
 
@@ -196,7 +198,7 @@ BAD = {
     "too long": bytes(ENTRY_BYTES_MAX + 1),
     "forged": GOOD[:-100] + bytes([GOOD[-100] ^ 1]) + GOOD[-99:],
     "another's": pack(SignedEntry(signed_parts(item(GOOD))[1], KEYS[2].sign("entry", NETWORK, b""))),
-    "for another network": seal_entry(written(item(GOOD)), KEYS[1], type(NETWORK)(bytes(32))),
+    "for another network": sign_entry(decode_item(item(GOOD)), KEYS[1], type(NETWORK)(bytes(32))),
     "of another record": pack(
         SignedEntry(signed_parts(item(GOOD))[1], KEYS[1].sign("manifest", NETWORK, signed_parts(item(GOOD))[1]))
     ),
@@ -371,7 +373,7 @@ def test_expired_entries_vanish_from_reading_at_once_and_from_the_shelf_at_the_h
     out = give_all(logs, [data, entry(2, DIRECTORY, 4, expiry=expiry + 5 * HOUR)])
     assert [one for one in out if isinstance(one, SetTimer)] == [SetTimer(("logs", "sweep"), hour)]
     read = ReadDirectory(IDS[1])
-    assert logs.on_command(Millis(expiry - 1), 7, read) == [Finished(7, written(item(data)))]
+    assert logs.on_command(Millis(expiry - 1), 7, read) == [Finished(7, decode_item(item(data)))]
     assert logs.on_command(Millis(expiry), 7, read) == [Finished(7, None)]
     assert logs.on_timer(hour, ("logs", "sweep")) == [
         Persist("logs", ("entry", 1, IDS[1], 0), None),
@@ -562,7 +564,7 @@ def test_orders_of_other_parts_are_a_mistake_of_the_parents() -> None:
 
 
 def test_a_shared_opener_gives_every_node_the_same_objects() -> None:
-    shared = functools.lru_cache(maxsize=100)(opener(NETWORK))
+    shared = functools.lru_cache(maxsize=100)(entry_parser(NETWORK))
     nodes = [make_logs(number, open_entry=shared) for number in (0, 3)]
     for logs in nodes:
         give_all(logs, [bytes(bytearray(GOOD))])
@@ -572,7 +574,7 @@ def test_a_shared_opener_gives_every_node_the_same_objects() -> None:
 @settings(max_examples=examples(60), deadline=None)
 @given(steps=st.lists(st.tuples(st.integers(0, 7), st.integers(0, 3)), max_size=30))
 def test_a_shelf_is_the_dict_that_it_replaces(steps: list[tuple[int, int]]) -> None:
-    shelf, model = Shelf(), dict[NodeId, Any]()
+    shelf, model = LogSet(), dict[NodeId, Any]()
     for author, seq in steps:
         chain = OPEN(pool()[author // 4 * 120 + seq]) if seq else ()
         who = chain[0].author if chain else IDS[1 + author // 4]
@@ -601,11 +603,11 @@ def log_entry_v1() -> dict[str, Any]:
     """Signed entries of version 1 as first released."""
     entries = []
     for plain in PLAIN:
-        data = seal_entry(plain, KEYS[1], NETWORK)
+        data = sign_entry(plain, KEYS[1], NETWORK)
         fields = {key: value.hex() if isinstance(value, bytes) else value for key, value in to_value(plain).items()}  # type: ignore[union-attr]
         entries.append({"fields": fields, "signed": data.hex(), "digest": digest(data).hex()})
     logs = make_logs()
-    give_all(logs, [seal_entry(plain, KEYS[number], NETWORK) for number, plain in signed_by_three()])
+    give_all(logs, [sign_entry(plain, KEYS[number], NETWORK) for number, plain in signed_by_three()])
     origin = (
         "Log entries of version 1 as first released, made by tests/node/overlay/test_logs.py; bytes of `fields` in hex."
     )
@@ -629,7 +631,7 @@ def test_entries_of_version_1_are_read_and_written_for_ever() -> None:
     keys = KeyPair.from_seed(bytes.fromhex(stored["seed"]))
     for kept, plain in zip(stored["entries"], PLAIN, strict=True):
         data = bytes.fromhex(kept["signed"])
-        assert written(item(data)) == plain
+        assert decode_item(item(data)) == plain
         assert signed_parts(item(data)) == (unpack(SignedEntry, data).signature, pack(plain))
         assert blake3(prefix + data).hexdigest() == kept["digest"]
         assert verify(keys.public, signed_parts(item(data))[0], prefix + signed_parts(item(data))[1])
@@ -639,4 +641,4 @@ def test_nobody_seals_what_nobody_would_take() -> None:
     with pytest.raises(MalformedError):
         check_form(LogEntry(IDS[1], DIRECTORY, 0, 1, 0, 0, 0, ZEROS, LATER, b""))
     with pytest.raises(MalformedError):
-        seal_entry(LogEntry(IDS[1], INDEX, 0, 1, 2, 0, 0, ZEROS, LATER, b""), KEYS[1], NETWORK)
+        sign_entry(LogEntry(IDS[1], INDEX, 0, 1, 2, 0, 0, ZEROS, LATER, b""), KEYS[1], NETWORK)

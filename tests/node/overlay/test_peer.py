@@ -7,7 +7,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from consensus.ids import NO_NETWORK, Digest, Millis, NodeId
-from node.overlay.feeds.entries import LogEntry, LogName, seal_entry
+from node.overlay.feeds.entries import LogEntry, LogName, sign_entry
 from node.overlay.machine import (
     Action,
     Channel,
@@ -132,7 +132,7 @@ def test_who_is_shut_out_keeps_its_place_in_the_directory_and_in_the_table() -> 
     rig.join(bad)
     expiry = Millis(rig.now + 86_400_000)
     entry = LogEntry(bad, LogName.DIRECTORY, 0, 0, 0, 0, 0, Digest(bytes(32)), expiry, b"here I am")
-    rig.peer.logs.on_gossip(rig.now, bad, seal_entry(entry, KEYS[4], NO_NETWORK))
+    rig.peer.logs.on_gossip(rig.now, bad, sign_entry(entry, KEYS[4], NO_NETWORK))
     rig.peer.dht.table.on_response(rig.now, bad)
     rig.offend(bad)
     rig.peer.handle(rig.now, PeerLost(bad))

@@ -11,11 +11,19 @@ from consensus.ids import Digest, NodeId
 from consensus.merkle import segment_root
 from consensus.records import pack
 from consensus.replicas.deposits import read_deposit
-from consensus.replicas.placement import PLACING_HOURS, REVEALED, SKEW_HOURS, admitted, opening, order, placement_key
+from consensus.replicas.placement import (
+    PLACING_HOURS,
+    REVEALED,
+    SKEW_HOURS,
+    accepted_opening_range,
+    opening_range,
+    order,
+    placement_key,
+)
 from node.overlay.machine import Channel, Noted, Persist, Rejected, Send, SetTimer
 from node.overlay.replicas import replica_frames as frames
 from node.overlay.replicas.custody import HOUR_MS, DepositRefused, Fetch, Fetched, Place, Serve, Unplaced, Untimely
-from node.overlay.replicas.replica_frames import Answered, ReplicaOffer
+from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 from tests.node.overlay.replica_world import FAST, NETWORK, Pen, Site, World, node_id, seed_of
 from tests.node.overlay.test_replicate import (
     DATA,
@@ -35,7 +43,7 @@ HOUR_SLOTS = FAST.hour_slots
 FIRST, END = NOW - (PLACING_HOURS + SKEW_HOURS) * HOUR_SLOTS, NOW + (1 + SKEW_HOURS) * HOUR_SLOTS
 
 
-def refusal(site: Site, offer: ReplicaOffer, answer: Answered) -> None:
+def refusal(site: Site, offer: ReplicaOffer, answer: OfferAnswer) -> None:
     """That an offer is refused with this answer, with nothing else said, blamed on nobody, and leaves nothing behind."""
     before = state(site.machine._custodies), state(site.machine._taking), state(site.machine._placing)
     assert site.machine.on_frame(site.world.now, OWNER, frames.offer(offer), -5) == [
@@ -47,21 +55,21 @@ def refusal(site: Site, offer: ReplicaOffer, answer: Answered) -> None:
 @pytest.mark.parametrize(
     ("opened", "answer"),
     [
-        (0, Answered.LATE),
-        (FIRST - 1, Answered.LATE),
-        (FIRST, Answered.YES),
-        (NOW, Answered.YES),
-        (END - 1, Answered.YES),
-        (END, Answered.EARLY),
-        ((1 << 40) - REVEALED - 1, Answered.EARLY),
-        ((1 << 40) - REVEALED, Answered.EARLY),  # whose seed nobody knows
+        (0, OfferAnswer.LATE),
+        (FIRST - 1, OfferAnswer.LATE),
+        (FIRST, OfferAnswer.YES),
+        (NOW, OfferAnswer.YES),
+        (END - 1, OfferAnswer.YES),
+        (END, OfferAnswer.EARLY),
+        ((1 << 40) - REVEALED - 1, OfferAnswer.EARLY),
+        ((1 << 40) - REVEALED, OfferAnswer.EARLY),  # whose seed nobody knows
     ],
 )
 def test_at_each_edge_of_the_window_a_first_offer_is_taken_or_refused_with_the_reason(
-    opened: int, answer: Answered
+    opened: int, answer: OfferAnswer
 ) -> None:
     site, offer = candidate(), offer_of(1, opened=opened)
-    if answer is not Answered.YES:
+    if answer is not OfferAnswer.YES:
         refusal(site, offer, answer)
         return
     deposit = read_deposit(offer.deposit, NETWORK)
@@ -70,19 +78,19 @@ def test_at_each_edge_of_the_window_a_first_offer_is_taken_or_refused_with_the_r
     assert isinstance(persist, Persist)
     assert (persist.table, persist.key) == ("replicas", ("in", deposit.chunk))
     assert actions == [
-        Send(OWNER, Channel.REPLICAS, frames.reply(Answered.YES), -5),
+        Send(OWNER, Channel.REPLICAS, frames.reply(OfferAnswer.YES), -5),
         Noted(Fetch(1, OWNER, deposit.chunk, 0, deposit.roots[0], 1000, until)),  # type: ignore[arg-type]
         SetTimer(("replicate", "jobs"), until),  # type: ignore[arg-type]
     ]
 
 
 def test_another_seed_than_the_slots_is_refused_and_one_that_is_not_known_yet_put_off() -> None:
-    refusal(candidate(), offer_of(1, seed=NOW + REVEALED + 1), Answered.OTHER_SEED)
-    refusal(candidate(), offer_of(1, opened=9, seed=1), Answered.OTHER_SEED)
+    refusal(candidate(), offer_of(1, seed=NOW + REVEALED + 1), OfferAnswer.OTHER_SEED)
+    refusal(candidate(), offer_of(1, opened=9, seed=1), OfferAnswer.OTHER_SEED)
     site = candidate()
     site.machine._taking._seed_at = lambda slot: seed_of(slot) if slot <= NOW else None
-    refusal(site, offer_of(1, opened=NOW - REVEALED + 1), Answered.UNKNOWN)
-    assert reply_to(site, offer_of(1, opened=NOW - REVEALED)) is Answered.YES
+    refusal(site, offer_of(1, opened=NOW - REVEALED + 1), OfferAnswer.UNKNOWN)
+    assert reply_to(site, offer_of(1, opened=NOW - REVEALED)) is OfferAnswer.YES
 
 
 def test_who_is_not_placed_says_so_whatever_the_slot() -> None:
@@ -93,9 +101,9 @@ def test_who_is_not_placed_says_so_whatever_the_slot() -> None:
         key = placement_key(NETWORK, deposit.seed, deposit.chunk, 0)
         placed = order(key, site.world.registry, deposit.size, 1) == (site.node,)
         if not placed:
-            refusal(site, offer, Answered.NOT_PLACED)
+            refusal(site, offer, OfferAnswer.NOT_PLACED)
     late = [offer_of(number, opened=5) for number in range(40)]
-    assert {reply_to(site, offer) for offer in late} == {Answered.NOT_PLACED, Answered.LATE}
+    assert {reply_to(site, offer) for offer in late} == {OfferAnswer.NOT_PLACED, OfferAnswer.LATE}
 
 
 @given(
@@ -107,11 +115,14 @@ def test_who_is_not_placed_says_so_whatever_the_slot() -> None:
 def test_whom_its_own_clock_calls_timely_no_clock_within_the_skew_refuses(
     hour: int, skew: int, hour_slots: int, data: st.DataObject
 ) -> None:
-    first, end = opening(hour + skew, hour_slots)
+    first, end = opening_range(hour + skew, hour_slots)
     opened = data.draw(st.sampled_from([first, end - 1]) | st.integers(first, end - 1))
-    low, high = admitted(hour, hour_slots)
+    low, high = accepted_opening_range(hour, hour_slots)
     assert low <= opened < high
-    assert (low, high) == (opening(hour - SKEW_HOURS, hour_slots)[0], opening(hour + SKEW_HOURS, hour_slots)[1])
+    assert (low, high) == (
+        opening_range(hour - SKEW_HOURS, hour_slots)[0],
+        opening_range(hour + SKEW_HOURS, hour_slots)[1],
+    )
 
 
 @given(st.integers(-SKEW_HOURS, SKEW_HOURS), st.integers(0, PLACING_HOURS), st.integers(0, HOUR_SLOTS - 1))
@@ -120,7 +131,7 @@ def test_an_honest_depositor_is_accepted_by_every_node_whose_clock_is_within_the
 ) -> None:
     site = candidate()
     opened = NOW + (skew - waited) * HOUR_SLOTS + at
-    assert reply_to(site, offer_of(1, opened=opened)) is Answered.YES
+    assert reply_to(site, offer_of(1, opened=opened)) is OfferAnswer.YES
 
 
 def test_a_repair_of_an_old_chunk_is_taken_on_the_word_of_a_placed_holder_and_of_no_other() -> None:
@@ -132,12 +143,12 @@ def test_a_repair_of_an_old_chunk_is_taken_on_the_word_of_a_placed_holder_and_of
     forged = ReplicaOffer(known.packed, known.signature, 0, (receipt_of(one, chunk, holder=liar),))
     era = world.now // HOUR_MS // FAST.era_hours
     assert era == NOW // HOUR_SLOTS // FAST.era_hours + 1, "the receipts were renewed"
-    assert reply_to(new, forged, liar) is Answered.UNKNOWN
+    assert reply_to(new, forged, liar) is OfferAnswer.UNKNOWN
     world.step(new, "on_registry", era, world.registry)
-    assert reply_to(new, forged, liar) is Answered.LATE
-    assert reply_to(new, forged._replace(holders=()), OWNER) is Answered.LATE
+    assert reply_to(new, forged, liar) is OfferAnswer.LATE
+    assert reply_to(new, forged._replace(holders=()), OWNER) is OfferAnswer.LATE
     assert state(new.machine._taking._transfers) == []
-    assert reply_to(new, forged._replace(holders=(own,)), one.node) is Answered.YES
+    assert reply_to(new, forged._replace(holders=(own,)), one.node) is OfferAnswer.YES
 
 
 def late_owner() -> tuple[World, Site, Place]:
@@ -168,7 +179,7 @@ def test_a_depositor_that_is_late_is_told_so_and_its_later_deposit_is_held_by_th
     world.run(4)
     answers = [fact.answer for fact in site.facts_of(DepositRefused)]
     assert answers
-    assert set(answers) == {Answered.LATE}
+    assert set(answers) == {OfferAnswer.LATE}
     assert len(site.facts_of(Untimely)) == 4  # each HOUR, until the host opens it anew
     assert world.holders(place.chunk) == {}
     later = reopened(place, world.now // HOUR_MS * HOUR_SLOTS)
@@ -205,8 +216,8 @@ def test_a_later_deposit_counts_only_while_nobody_holds_the_chunk_or_is_asked_to
     assert custody(site, place.chunk).deposit == later.deposit(NETWORK, OWNER)
 
 
-@pytest.mark.parametrize(("hours", "answer"), [(-40, Answered.LATE), (40, Answered.EARLY)])
-def test_an_owner_with_a_wrong_clock_hears_so_from_all_and_does_not_place_anew(hours: int, answer: Answered) -> None:
+@pytest.mark.parametrize(("hours", "answer"), [(-40, OfferAnswer.LATE), (40, OfferAnswer.EARLY)])
+def test_an_owner_with_a_wrong_clock_hears_so_from_all_and_does_not_place_anew(hours: int, answer: OfferAnswer) -> None:
     world = World(12)
     world.strike()
     site = world.sites[OWNER]
@@ -230,7 +241,7 @@ def test_a_seed_that_a_reorganised_chain_took_back_makes_the_deposit_untimely_at
     site.own[Digest(bytes(32))] = b"bytes", bytes(32)
     world.step(site, "on_command", 7, Place(Digest(bytes(32)), 5, roots, NOW, seed_of(1)))
     world.run(0.3)
-    assert {fact.answer for fact in site.facts_of(DepositRefused)} == {Answered.OTHER_SEED}
+    assert {fact.answer for fact in site.facts_of(DepositRefused)} == {OfferAnswer.OTHER_SEED}
     assert site.facts_of(Untimely) == [Untimely(Digest(bytes(32)))]
     assert facts(world, Rejected) == []
 
@@ -268,7 +279,7 @@ def squatted(world: World) -> tuple[Digest, ReplicaOffer, NodeId]:
 
 
 def squat(site: Site, offer: ReplicaOffer, thief: NodeId, *, done: bool) -> None:
-    assert reply_to(site, offer, thief) is Answered.YES
+    assert reply_to(site, offer, thief) is OfferAnswer.YES
     if done:
         root = read_deposit(offer.deposit, NETWORK).roots[0]
         world, ref = site.world, site.machine._taking._ref
@@ -349,7 +360,7 @@ def test_an_owner_who_was_restored_finds_the_holders_of_old_chunks_and_places_no
 
 def test_who_says_that_it_holds_a_chunk_and_never_shows_it_puts_a_new_deposit_off_for_a_day() -> None:
     world, _, (chunk, *_) = late_owner()
-    world.sites[node_id(1)].machine._taking._answer = lambda *_: Answered.HELD
+    world.sites[node_id(1)].machine._taking._answer = lambda *_: OfferAnswer.HELD
     world.run(23)
     assert world.sites[OWNER].facts_of(Untimely) == []
     world.run(3)

@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, Millis, NodeId
 from node.overlay.feeds.entries import ENTRY_BYTES_MAX, LogItem
-from node.overlay.feeds.kept_log import NOTHING
+from node.overlay.feeds.log_set import NOTHING
 from node.overlay.feeds.logs import Learned, Logs, LogsLimits
 from node.overlay.feeds.own_log import Append
 from node.overlay.feeds.ranges import WHOLE, point
-from node.overlay.feeds.reconcile import EQUAL, ROUND, Reconcile, Reconciled, ReconcileLimits
+from node.overlay.feeds.reconcile import EQUAL, ROUND, Reconciled, ReconcileLimits, Reconciler
 from node.overlay.feeds.reconcile_frames import (
     FRAME_BYTES_MAX,
     AskRanges,
@@ -25,8 +25,8 @@ from node.overlay.feeds.reconcile_frames import (
     GiveEntries,
     Message,
     PushEntries,
+    RangeDifferences,
     Span,
-    TellRanges,
     TookEntries,
     read_frame,
     write_frame,
@@ -56,8 +56,8 @@ MARKS = (b"m" * 16, b"n" * 16)
 SAMPLES: list[Message] = [
     AskRanges(WHOLE, MARKS),
     AskRanges((point(IDS[1]),), MARKS[:1]),
-    TellRanges(()),
-    TellRanges(((0, Cuts((b"\x80",), (1, 2), MARKS)), (1, Cuts((), (), ())))),
+    RangeDifferences(()),
+    RangeDifferences(((0, Cuts((b"\x80",), (1, 2), MARKS)), (1, Cuts((), (), ())))),
     FetchEntries(WHOLE, (MARKS[0] + MARKS[1], b"")),
     GiveEntries((b"\x80", None), (b"\x01", b""), (entry(1, DIRECTORY, 0),)),
     PushEntries((entry(1, DIRECTORY, 0), entry(1, INDEX, 3))),
@@ -71,7 +71,7 @@ class Pair:
     def __init__(self, one: Logs, other: Logs, limits: ReconcileLimits | None = None) -> None:
         numbers = iter(range(1, 1 << 30))
         self.logs = (one, other)
-        self.machines = [Reconcile(logs, Random(7), numbers.__next__, limits) for logs in self.logs]
+        self.machines = [Reconciler(logs, Random(7), numbers.__next__, limits) for logs in self.logs]
         self.sent: list[bytes] = []
         self.out: list[Any] = []
         self.machines[1].on_peer_up(NOW, IDS[0], False)
@@ -201,10 +201,10 @@ def test_a_nudge_carries_one_owners_news_at_once() -> None:
 
 
 def machine(logs: Logs | None = None, **limits: int) -> Any:
-    return Reconcile(logs or make_logs(0), Random(1), iter(range(1, 1 << 30)).__next__, ReconcileLimits(**limits))
+    return Reconciler(logs or make_logs(0), Random(1), iter(range(1, 1 << 30)).__next__, ReconcileLimits(**limits))
 
 
-def opened(part: Reconcile, *peers: int) -> Send:
+def opened(part: Reconciler, *peers: int) -> Send:
     """The first question to the first peer."""
     out = [one for peer in peers for one in part.on_peer_up(NOW, IDS[peer], True)]
     (send,) = [one for one in out if isinstance(one, Send)]
@@ -384,11 +384,11 @@ def marks_of(count: int) -> tuple[bytes, ...]:
 ANSWERS = {
     "a question": write_frame(AskRanges(WHOLE, MARKS)),
     "another kind": write_frame(TookEntries(0)),
-    "a third range": write_frame(TellRanges(((2, Cuts((), (), ())),))),
+    "a third range": write_frame(RangeDifferences(((2, Cuts((), (), ())),))),
     "a range twice": spelled(1, [[0, [], [], b""], [0, [], [], b""]]),
-    "cuts out of order": write_frame(TellRanges(((0, Cuts((HIGH, LOW), (1, 1, 1), marks_of(3))),))),
+    "cuts out of order": write_frame(RangeDifferences(((0, Cuts((HIGH, LOW), (1, 1, 1), marks_of(3))),))),
     "17 cuts": write_frame(
-        TellRanges(((0, Cuts(tuple(bytes([at]) for at in range(1, 17)), (1,) * 17, marks_of(17))),))
+        RangeDifferences(((0, Cuts(tuple(bytes([at]) for at in range(1, 17)), (1,) * 17, marks_of(17))),))
     ),
     "bounds without cuts": spelled(1, [[0, [LOW], [], b""]]),
     "a huge count": spelled(1, [[0, [], [1 << 40], bytes(16)]]),
@@ -427,14 +427,16 @@ GIFTS: dict[str, Callable[[int], GiveEntries]] = {
 def test_a_gift_that_was_not_asked_for_changes_nothing(gift: Callable[[int], GiveEntries]) -> None:
     part, send = hold_sixty(machine)
     cut = sorted(IDS[2:62])[30][:2]
-    told = TellRanges(((0, Cuts((cut, b"\xfe\xff"), (30, 30, 0), (b"?" * 16, b"?" * 16, NOTHING))),))
+    told = RangeDifferences(((0, Cuts((cut, b"\xfe\xff"), (30, 30, 0), (b"?" * 16, b"?" * 16, NOTHING))),))
     (fetch,) = part.on_frame(NOW, IDS[1], write_frame(told), send.exchange)
     assert isinstance(fetch, Send)
     question = read_frame(fetch.frame)
     assert isinstance(question, FetchEntries)
     if len(question.spans) > 1:  # ask for one range only, so that the gifts above are about that one
         part, send = hold_sixty(machine)
-        told = TellRanges(((0, Cuts((cut, b"\xfe\xff"), (30, 30, 0), (_print_below(part, cut), b"?" * 16, NOTHING))),))
+        told = RangeDifferences(
+            ((0, Cuts((cut, b"\xfe\xff"), (30, 30, 0), (_print_below(part, cut), b"?" * 16, NOTHING))),)
+        )
         (fetch,) = part.on_frame(NOW, IDS[1], write_frame(told), send.exchange)
         assert isinstance(fetch, Send)
         question = read_frame(fetch.frame)
@@ -450,7 +452,7 @@ def test_a_gift_that_was_not_asked_for_changes_nothing(gift: Callable[[int], Giv
     assert facts(part.on_frame(NOW, IDS[1], write_frame(honest), fetch.exchange), Reconciled)
 
 
-def _print_below(part: Reconcile, cut: bytes) -> bytes:
+def _print_below(part: Reconciler, cut: bytes) -> bytes:
     shelf = part._logs.directory
     return shelf.fingerprint(*shelf.span(b"", cut))
 
@@ -467,7 +469,7 @@ def test_a_liar_that_always_differs_wastes_a_bounded_number_of_exchanges() -> No
         question = read_frame(sends[0].frame)
         answer: Any = TookEntries(0)
         if isinstance(question, AskRanges):
-            answer = TellRanges(
+            answer = RangeDifferences(
                 tuple(
                     (at, Cuts((span.low + b"\x00",) if len(span.low) < 33 else (), (9, 9), marks_of(2)))
                     if len(span.low) < 33
@@ -495,7 +497,7 @@ def test_a_liar_that_gives_what_we_have_bit_by_bit_is_asked_no_more_often_than_t
     part, send = hold_sixty(functools.partial(machine, steps=40))
     known = max(part._logs.directory.items(0, 60), key=lambda item: item.author).raw
     exchanges = 1
-    out = part.on_frame(NOW, IDS[1], write_frame(TellRanges(((0, Cuts((), (), ())),))), send.exchange)
+    out = part.on_frame(NOW, IDS[1], write_frame(RangeDifferences(((0, Cuts((), (), ())),))), send.exchange)
     while sends := [one for one in out if isinstance(one, Send)]:
         exchanges += 1
         question = read_frame(sends[0].frame)

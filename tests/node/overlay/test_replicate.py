@@ -13,7 +13,7 @@ from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.merkle import SEGMENT, segment_root
 from consensus.records import pack
-from consensus.replicas.deposits import Receipt, Segment, challenge, discrepancy, read_receipt, show, signable
+from consensus.replicas.deposits import Receipt, Segment, challenge, discrepancy, prove_segments, read_receipt, signable
 from consensus.replicas.placement import MEMBERS_MAX, Registrant
 from node.overlay.machine import Action, Channel, Noted, Persist, Rejected, Send, SetTimer, Unreadable
 from node.overlay.replicas import replica_frames as frames
@@ -41,8 +41,8 @@ from node.overlay.replicas.custody import (
     read_incoming,
     read_row,
 )
-from node.overlay.replicas.register import ERAS_KEPT, Register
-from node.overlay.replicas.replica_frames import Answered, ReplicaFrame, ReplicaOffer, SegmentsAsked, SignedReceipt
+from node.overlay.replicas.register import ERAS_KEPT, PlacementRegistry
+from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaFrame, ReplicaOffer, SegmentsAsked, SignedReceipt
 from node.overlay.replicas.replicate import ROUND
 from tests.examples import examples
 from tests.node.overlay.replica_world import FAST, NETWORK, Pen, Site, World, encoded, node_id, seed_of, verify
@@ -143,7 +143,7 @@ def passed_over(site: Site, peer: NodeId, signed: SignedReceipt) -> str:
     """That a receipt is not counted and nobody blamed; the reason."""
     receipt = read_receipt(signed.packed, NETWORK)
     known, spent = state(custody(site, receipt.chunk)), site.machine._frames.get(peer, 0)
-    actions = site.machine.on_frame(site.world.now, peer, frames.told((signed,)))
+    actions = site.machine.on_frame(site.world.now, peer, frames.encode_receipts_notice((signed,)))
     assert state(custody(site, receipt.chunk)) == known
     assert site.machine._frames[peer] == spent + 2  # the frame, and as much again for what it cost to judge it
     match actions:
@@ -515,7 +515,7 @@ def challenged(one: Site, chunk: Digest) -> tuple[NodeId, SegmentsAsked]:
 
 def spelled(asked: SegmentsAsked) -> bytes:
     assert asked.nonce is not None
-    return frames.asked(asked.hour, asked.nonce, list(asked.items))
+    return frames.encode_challenge(asked.hour, asked.nonce, list(asked.items))
 
 
 def answer(one: Site, peer: NodeId, asked: SegmentsAsked) -> bytes:
@@ -523,7 +523,7 @@ def answer(one: Site, peer: NodeId, asked: SegmentsAsked) -> bytes:
     site = one.world.sites[peer]
     sent = site.machine.on_frame(one.world.now, one.node, spelled(asked))
     (order,) = [a.fact for a in sent if isinstance(a, Noted) and isinstance(a.fact, ReadSegments)]
-    found = tuple(show(site.disk[want.root], want.indexes) for want in order.wants)
+    found = tuple(prove_segments(site.disk[want.root], want.indexes) for want in order.wants)
     (send,) = site.machine.on_command(one.world.now, 0, SegmentsRead(order.ref, found))
     assert isinstance(send, Send)
     assert (send.peer, send.channel, send.exchange) == (one.node, Channel.REPLICAS, 0)
@@ -571,15 +571,21 @@ def test_wrong_segments_wrong_proofs_and_unasked_segments_are_rejected_and_the_c
         (first._replace(number=1), "not requested|does not match the replica"),
         (first._replace(number=99), "not requested"),
     ]:
-        frame = frames.shown(right.hour, [(chunk, (wrong, *parts[1:]))])
+        frame = frames.encode_segments(right.hour, [(chunk, (wrong, *parts[1:]))])
         assert any(each in refused(one, peer, frame) for each in reason.split("|"))
-    twice = frames.shown(right.hour, [(chunk, (first, first))])
+    twice = frames.encode_segments(right.hour, [(chunk, (first, first))])
     assert refused(one, peer, twice) == "a segment that was not requested"
-    assert refused(one, peer, frames.shown(right.hour + 1, [(chunk, parts)])) == "a response to no open challenge"
-    half = one.machine.on_frame(world.now, peer, frames.shown(right.hour, [(chunk, parts[:2])]))
+    assert (
+        refused(one, peer, frames.encode_segments(right.hour + 1, [(chunk, parts)]))
+        == "a response to no open challenge"
+    )
+    half = one.machine.on_frame(world.now, peer, frames.encode_segments(right.hour, [(chunk, parts[:2])]))
     assert half == []  # an answer may come in several frames, each segment once
-    assert refused(one, peer, frames.shown(right.hour, [(chunk, parts[1:])])) == "a segment that was not requested"
-    (passed,) = one.machine.on_frame(world.now, peer, frames.shown(right.hour, [(chunk, parts[2:])]))
+    assert (
+        refused(one, peer, frames.encode_segments(right.hour, [(chunk, parts[1:])]))
+        == "a segment that was not requested"
+    )
+    (passed,) = one.machine.on_frame(world.now, peer, frames.encode_segments(right.hour, [(chunk, parts[2:])]))
     assert isinstance(passed, Noted)
     assert passed.fact.passed  # type: ignore[attr-defined]
 
@@ -647,8 +653,8 @@ def test_new_holders_pass_within_the_next_two_hours_and_a_lie_replaces_none_that
             held = world.holders(chunk)
             liar, victim, *_ = held
             owner = world.sites[OWNER]
-            (said,) = owner.machine.on_frame(world.now, liar, frames.missing(chunk, victim), -7)
-            assert said == Send(liar, Channel.REPLICAS, frames.reply(Answered.HELD), -7)
+            (said,) = owner.machine.on_frame(world.now, liar, frames.encode_holder_missing(chunk, victim), -7)
+            assert said == Send(liar, Channel.REPLICAS, frames.reply(OfferAnswer.HELD), -7)
     assert facts(world, RepairStarted) == world.rejections() == []
 
 
@@ -674,24 +680,31 @@ def test_only_members_may_challenge_once_an_hour_for_an_hour_that_is_now() -> No
     hour = one.world.now // HOUR_MS
     name = custody(one, chunk).name
     stranger = next(node for node in one.world.sites if node not in {*one.world.holders(chunk), OWNER})
-    assert one.machine.on_frame(one.world.now, stranger, frames.asked(hour, NONCE, [(chunk, name)])) == []
+    assert one.machine.on_frame(one.world.now, stranger, frames.encode_challenge(hour, NONCE, [(chunk, name)])) == []
     for other in (hour + 1, hour - 10, 0, (1 << 64) - 1):
-        assert "not current" in refused(one, two.node, frames.asked(other, NONCE, [(chunk, name)]))
-    assert one.machine.on_frame(one.world.now, OWNER, frames.asked(hour, NONCE, [(chunk, name)]))
-    assert refused(one, OWNER, frames.asked(hour, NONCE, [(chunk, name)])) == "a second challenge in one epoch"
-    assert refused(one, OWNER, frames.asked(hour - 1, NONCE, [(chunk, name)])) == "a second challenge in one epoch"
+        assert "not current" in refused(one, two.node, frames.encode_challenge(other, NONCE, [(chunk, name)]))
+    assert one.machine.on_frame(one.world.now, OWNER, frames.encode_challenge(hour, NONCE, [(chunk, name)]))
+    assert (
+        refused(one, OWNER, frames.encode_challenge(hour, NONCE, [(chunk, name)])) == "a second challenge in one epoch"
+    )
+    assert (
+        refused(one, OWNER, frames.encode_challenge(hour - 1, NONCE, [(chunk, name)]))
+        == "a second challenge in one epoch"
+    )
 
 
 def test_a_challenge_on_an_unknown_receipt_gets_the_current_one_and_on_an_unknown_chunk_a_release() -> None:
     _, chunk, one, *_ = fresh()
     hour = one.world.now // HOUR_MS
     other = Digest(b"o" * 32)
-    actions = one.machine.on_frame(one.world.now, OWNER, frames.asked(hour, NONCE, [(chunk, other), (other, other)]))
+    actions = one.machine.on_frame(
+        one.world.now, OWNER, frames.encode_challenge(hour, NONCE, [(chunk, other), (other, other)])
+    )
     own = custody(one, chunk).signed
     assert own is not None
     assert actions == [
-        Send(OWNER, Channel.REPLICAS, frames.released(other)),
-        Send(OWNER, Channel.REPLICAS, frames.told((own,))),
+        Send(OWNER, Channel.REPLICAS, frames.encode_released(other)),
+        Send(OWNER, Channel.REPLICAS, frames.encode_receipts_notice((own,))),
     ]
 
 
@@ -713,9 +726,9 @@ def test_a_receipt_for_anything_else_is_rejected(change: dict[str, Any], reason:
     _, chunk, one, two, _ = fresh()
     signed = receipt_of(two, chunk, **change)
     teller = NodeId(change.get("holder", two.node))
-    assert reason in refused(one, teller, frames.told((signed,)))
+    assert reason in refused(one, teller, frames.encode_receipts_notice((signed,)))
     if teller != two.node:
-        assert reason in refused(one, two.node, frames.told((signed,)))
+        assert reason in refused(one, two.node, frames.encode_receipts_notice((signed,)))
 
 
 def test_a_receipt_is_rejected_without_its_holders_signature_or_from_one_who_has_no_part() -> None:
@@ -727,13 +740,20 @@ def test_a_receipt_is_rejected_without_its_holders_signature_or_from_one_who_has
     for site in (one, two, three):
         site.machine.on_seed(world.now, world.now // HOUR_MS, seed_of(1))
     good = receipt_of(two, chunk, **soon)
-    assert refused(one, two.node, frames.told((SignedReceipt(good.packed, bytes(64)),))).endswith("invalid signature")
+    assert refused(one, two.node, frames.encode_receipts_notice((SignedReceipt(good.packed, bytes(64)),))).endswith(
+        "invalid signature"
+    )
     new = receipt_of(two, chunk, holder=outside[0], **soon)
-    assert refused(one, outside[1], frames.told((new,))) == "a receipt from a node that is not a member of the chunk"
+    assert (
+        refused(one, outside[1], frames.encode_receipts_notice((new,)))
+        == "a receipt from a node that is not a member of the chunk"
+    )
     forged = SignedReceipt(new.packed, good.signature)
-    assert refused(one, outside[0], frames.told((forged,))).endswith("invalid signature")
-    assert one.machine.on_frame(world.now, two.node, frames.told((good,))) != []
-    assert one.machine.on_frame(world.now, two.node, frames.told((good,))) == []  # a duplicate says nothing new
+    assert refused(one, outside[0], frames.encode_receipts_notice((forged,))).endswith("invalid signature")
+    assert one.machine.on_frame(world.now, two.node, frames.encode_receipts_notice((good,))) != []
+    assert (
+        one.machine.on_frame(world.now, two.node, frames.encode_receipts_notice((good,))) == []
+    )  # a duplicate says nothing new
 
 
 def test_a_holder_that_has_another_replica_in_a_later_term_is_watched_for_that_one() -> None:
@@ -744,7 +764,7 @@ def test_a_holder_that_has_another_replica_in_a_later_term_is_watched_for_that_o
     former, until = known.signed, known.until + 1
     later = receipt_of(two, chunk, j=other, root=custody(one, chunk).deposit.roots[other], until=until)
     for told in (later, former):  # the former one may still be passed on by others
-        actions = one.machine.on_frame(world.now, two.node, frames.told((told,)))
+        actions = one.machine.on_frame(world.now, two.node, frames.encode_receipts_notice((told,)))
         assert not [action for action in actions if isinstance(action, Noted)]
         assert (known.j, known.until, known.live) == (other, until, True)
 
@@ -761,7 +781,7 @@ def test_a_second_replica_for_one_entity_does_not_count_and_one_for_one_holder_i
     deposit = custody(one, chunk).deposit
     other = (held[two.node] + 1) % 3
     second = receipt_of(two, chunk, j=other, root=deposit.roots[other])
-    assert "one holder" in refused(one, two.node, frames.told((second,)))
+    assert "one holder" in refused(one, two.node, frames.encode_receipts_notice((second,)))
 
 
 def test_two_new_holders_of_one_entity_in_one_notice_are_one() -> None:
@@ -773,7 +793,9 @@ def test_two_new_holders_of_one_entity_in_one_notice_are_one() -> None:
     pair = [node for node in world.sites if entities[node] not in used]
     pair = [node for node in pair if entities[node] == entities[pair[0]]]
     assert len(pair) == 2
-    one.machine.on_frame(world.now, OWNER, frames.told(tuple(receipt_of(two, chunk, holder=node) for node in pair)))
+    one.machine.on_frame(
+        world.now, OWNER, frames.encode_receipts_notice(tuple(receipt_of(two, chunk, holder=node) for node in pair))
+    )
     assert pair[0] in custody(one, chunk).ring
     assert pair[1] not in custody(one, chunk).holders
 
@@ -783,11 +805,11 @@ def test_a_self_declared_holder_counts_only_after_a_challenge_and_the_known_hold
     outside = [node for node in world.sites if node not in {*world.holders(chunk), OWNER}]
     ring = custody(one, chunk).ring
     for node in outside:
-        one.machine.on_frame(world.now, node, frames.told((receipt_of(two, chunk, holder=node),)))
+        one.machine.on_frame(world.now, node, frames.encode_receipts_notice((receipt_of(two, chunk, holder=node),)))
         assert custody(one, chunk).ring == ring
         assert len(custody(one, chunk).holders) < MEMBERS_MAX
     for node in outside:  # nor by the word of a member without end
-        one.machine.on_frame(world.now, two.node, frames.told((receipt_of(two, chunk, holder=node),)))
+        one.machine.on_frame(world.now, two.node, frames.encode_receipts_notice((receipt_of(two, chunk, holder=node),)))
         assert len(custody(one, chunk).holders) < MEMBERS_MAX
 
 
@@ -837,7 +859,9 @@ def test_a_receipt_of_an_era_whose_registry_is_not_known_yet_counts_once_it_is_k
     one.machine._register._registries = {}  # so that nothing is known of either
     ahead = {"since": 1008 * 30, "until": (1008 + 192) * 30}
     for node in (placed, stray):
-        one.machine.on_frame(world.now, two.node, frames.told((receipt_of(two, chunk, holder=node, **ahead),)))
+        one.machine.on_frame(
+            world.now, two.node, frames.encode_receipts_notice((receipt_of(two, chunk, holder=node, **ahead),))
+        )
         assert not custody(one, chunk).holders[node].judged
         assert node not in custody(one, chunk).ring
     registry = tuple(each for each in world.registry if each.node != stray)
@@ -863,7 +887,7 @@ def test_receipts_that_do_not_count_use_up_the_frames_of_whoever_tells_them() ->
     spent = one.machine._frames.get(two.node, 0)
     told = 0
     while True:
-        match one.machine.on_frame(world.now, two.node, frames.told((signed,))):
+        match one.machine.on_frame(world.now, two.node, frames.encode_receipts_notice((signed,))):
             case [Noted(Rejected(_, reason))]:
                 assert reason == "too many frames in one epoch"
                 break
@@ -883,7 +907,7 @@ def test_whoever_knows_a_receipts_era_and_the_one_before_judges_it_alike(
     slots = limits.era_hours * limits.hour_slots
     receipt = read_receipt(signed.packed, NETWORK)
     receipt = replace(receipt, holder=node_id(holder), since=era * slots, until=era * slots + 9)
-    whole, part = Register(NETWORK, limits), Register(NETWORK, limits)
+    whole, part = PlacementRegistry(NETWORK, limits), PlacementRegistry(NETWORK, limits)
     registries = [tuple(Registrant(node_id(n), b"%d" % n, 1 << 40) for n in sorted(some)) for some in members]
     for each in entered:
         whole.enter(each, registries[each])
@@ -891,12 +915,12 @@ def test_whoever_knows_a_receipts_era_and_the_one_before_judges_it_alike(
     for each in (era, era - 1):
         part.enter(each, registries[each])
     said = part.was_placed(deposit, receipt)
-    first = (Register(NETWORK, limits), Register(NETWORK, limits))
+    first = (PlacementRegistry(NETWORK, limits), PlacementRegistry(NETWORK, limits))
     for register, each in zip(first, (era, era - 1), strict=True):
         register.enter(each, registries[each])
     assert said is any(node_id(holder) in register.ranks(deposit, receipt.j) for register in first)
     assert whole.was_placed(deposit, receipt) in ({said} if era >= 6 else {said, None})
-    assert Register(NETWORK, limits).was_placed(deposit, receipt) is None
+    assert PlacementRegistry(NETWORK, limits).was_placed(deposit, receipt) is None
 
 
 # Offers.
@@ -926,7 +950,7 @@ def candidate(**limits: Any) -> Site:
     return world.sites[node_id(3)]
 
 
-def reply_to(site: Site, offer: ReplicaOffer, peer: NodeId = OWNER, exchange: int = -5) -> Answered:
+def reply_to(site: Site, offer: ReplicaOffer, peer: NodeId = OWNER, exchange: int = -5) -> OfferAnswer:
     (send,) = [
         action
         for action in site.machine.on_frame(site.world.now, peer, frames.offer(offer), exchange)
@@ -944,24 +968,24 @@ def test_an_offer_is_accepted_durably_and_fetched_from_whom_it_came() -> None:
     chunk, now = Digest(blake3(b"offered\0\0\0\1").digest()), site.world.now
     persist, send, fetch, timer = site.machine.on_frame(now, OWNER, frames.offer(offer), -5)
     assert persist == Persist("replicas", ("in", chunk), persist.value)  # type: ignore[union-attr]
-    assert send == Send(OWNER, Channel.REPLICAS, frames.reply(Answered.YES), -5)
+    assert send == Send(OWNER, Channel.REPLICAS, frames.reply(OfferAnswer.YES), -5)
     until = now + FAST.transfer_ms
     assert fetch == Noted(Fetch(1, OWNER, chunk, 0, Digest(bytes(32)), 1000, until))  # type: ignore[arg-type]
     assert timer == SetTimer(("replicate", "jobs"), until)  # type: ignore[arg-type]
     assert site.machine.on_frame(now, OWNER, frames.offer(offer), -6) == [
-        Send(OWNER, Channel.REPLICAS, frames.reply(Answered.YES), -6)
+        Send(OWNER, Channel.REPLICAS, frames.reply(OfferAnswer.YES), -6)
     ]
-    assert reply_to(site, offer._replace(j=1)) is Answered.BUSY
+    assert reply_to(site, offer._replace(j=1)) is OfferAnswer.BUSY
     assert site.machine.on_command(now, 0, Fetched(1, None, 0)) == [
         Persist("replicas", ("in", chunk), None),
-        Send(OWNER, Channel.REPLICAS, frames.undone(chunk, 0)),
+        Send(OWNER, Channel.REPLICAS, frames.encode_transfer_failed(chunk, 0)),
     ]
     assert site.machine._taking._bytes == 0
 
 
 def test_a_transfer_that_takes_too_long_is_given_up_and_what_comes_late_is_discarded() -> None:
     site = candidate()
-    assert reply_to(site, offer_of(1)) is Answered.YES
+    assert reply_to(site, offer_of(1)) is OfferAnswer.YES
     late = type(site.world.now)(site.world.now + FAST.transfer_ms)
     actions = site.machine.on_timer(late, ("replicate", "jobs"))
     assert [type(action) for action in actions] == [Persist, Send]
@@ -972,28 +996,28 @@ def test_a_transfer_that_takes_too_long_is_given_up_and_what_comes_late_is_disca
 
 
 def test_offers_beyond_a_quota_or_more_at_once_than_agreed_are_refused_with_the_reason() -> None:
-    assert reply_to(candidate(quota_bytes=999), offer_of(1)) is Answered.FULL
+    assert reply_to(candidate(quota_bytes=999), offer_of(1)) is OfferAnswer.FULL
     site = candidate(quota_bytes=2500)
     answers = [reply_to(site, offer_of(number)) for number in range(4)]
-    assert answers == [Answered.YES, Answered.YES, Answered.FULL, Answered.FULL]
+    assert answers == [OfferAnswer.YES, OfferAnswer.YES, OfferAnswer.FULL, OfferAnswer.FULL]
     site = candidate(quota_bytes=10_000, owner_bytes=0)  # one of eleven owners may fill three elevenths
     answers = [reply_to(site, offer_of(number)) for number in range(3)]
-    assert answers == [Answered.YES, Answered.YES, Answered.FULL]
-    assert reply_to(site, offer_of(4, owner=node_id(8)), node_id(8)) is Answered.YES
+    assert answers == [OfferAnswer.YES, OfferAnswer.YES, OfferAnswer.FULL]
+    assert reply_to(site, offer_of(4, owner=node_id(8)), node_id(8)) is OfferAnswer.YES
     site = candidate()
     answers = [reply_to(site, offer_of(number)) for number in range(6)]
-    assert answers == [Answered.YES] * 4 + [Answered.BUSY] * 2
+    assert answers == [OfferAnswer.YES] * 4 + [OfferAnswer.BUSY] * 2
     site = candidate(incoming_max=2)
     answers = [reply_to(site, offer_of(number, owner=node_id(number)), node_id(number)) for number in (5, 6, 7)]
-    assert answers == [Answered.YES, Answered.YES, Answered.BUSY]
+    assert answers == [OfferAnswer.YES, OfferAnswer.YES, OfferAnswer.BUSY]
 
 
 def test_who_is_not_placed_or_of_the_owners_entity_or_knows_no_seed_refuses() -> None:
     site = candidate(ranks_max=1)
     answers = {reply_to(site, offer_of(number, size=number + 1)) for number in range(9)}
-    assert Answered.NOT_PLACED in answers
+    assert OfferAnswer.NOT_PLACED in answers
     world = World(12, entities=lambda number: b"one")
-    assert reply_to(world.sites[node_id(3)], offer_of(1)) is Answered.SAME_ENTITY
+    assert reply_to(world.sites[node_id(3)], offer_of(1)) is OfferAnswer.SAME_ENTITY
 
 
 def test_an_offer_that_is_not_its_owners_is_rejected_and_not_answered() -> None:
@@ -1025,7 +1049,7 @@ def test_the_receipts_in_an_offer_are_checked_one_by_one() -> None:
     )
     assert "neither owns nor holds" in refused(new, one.node, offering(second), -1)
     assert new.machine.on_frame(world.now, one.node, offering(first, second), -1)[1] == Send(
-        one.node, Channel.REPLICAS, frames.reply(Answered.YES), -1
+        one.node, Channel.REPLICAS, frames.reply(OfferAnswer.YES), -1
     )
 
 
@@ -1035,8 +1059,8 @@ def test_a_holder_that_is_offered_its_chunk_again_repeats_its_receipt() -> None:
     assert known.signed is not None
     frame = frames.offer(ReplicaOffer(known.packed, known.signature, 0, ()))
     assert one.machine.on_frame(world.now, OWNER, frame, -9) == [
-        Send(OWNER, Channel.REPLICAS, frames.reply(Answered.HELD), -9),
-        Send(OWNER, Channel.REPLICAS, frames.told((known.signed,))),
+        Send(OWNER, Channel.REPLICAS, frames.reply(OfferAnswer.HELD), -9),
+        Send(OWNER, Channel.REPLICAS, frames.encode_receipts_notice((known.signed,))),
     ]
 
 
@@ -1058,18 +1082,22 @@ def test_a_placement_goes_to_the_next_in_order_on_refusal_failure_and_silence() 
         return send
 
     first = candidate_after(
-        site.machine.on_frame(world.now, offers[0].peer, frames.reply(Answered.FULL), offers[0].exchange)
+        site.machine.on_frame(world.now, offers[0].peer, frames.reply(OfferAnswer.FULL), offers[0].exchange)
     )
     second = candidate_after(site.machine.on_failed(world.now, first.peer, first.exchange))
-    assert "unsolicited reply" in refused(site, second.peer, frames.reply(Answered.YES), first.exchange)
-    assert "unsolicited reply" in refused(site, first.peer, frames.reply(Answered.YES), second.exchange)
-    kept, serve = site.machine.on_frame(world.now, second.peer, frames.reply(Answered.YES), second.exchange)
+    assert "unsolicited reply" in refused(site, second.peer, frames.reply(OfferAnswer.YES), first.exchange)
+    assert "unsolicited reply" in refused(site, first.peer, frames.reply(OfferAnswer.YES), second.exchange)
+    kept, serve = site.machine.on_frame(world.now, second.peer, frames.reply(OfferAnswer.YES), second.exchange)
     assert isinstance(kept, Persist)
     assert isinstance(serve, Noted)
     assert isinstance(serve.fact, Serve)
     assert (serve.fact.peer, serve.fact.root) == (second.peer, roots[serve.fact.j])
-    candidate_after(site.machine.on_frame(world.now, second.peer, frames.undone(Digest(b"c" * 32), serve.fact.j)))
-    assert "unknown transfer" in refused(site, second.peer, frames.undone(Digest(b"c" * 32), serve.fact.j))
+    candidate_after(
+        site.machine.on_frame(world.now, second.peer, frames.encode_transfer_failed(Digest(b"c" * 32), serve.fact.j))
+    )
+    assert "unknown transfer" in refused(
+        site, second.peer, frames.encode_transfer_failed(Digest(b"c" * 32), serve.fact.j)
+    )
     late = type(world.now)(world.now + FAST.accept_ms)
     resent = [send for send in site.machine.on_timer(late, ("replicate", "jobs")) if isinstance(send, Send)]
     assert len({send.peer for send in resent}) == len(resent) == 3
@@ -1079,13 +1107,13 @@ def test_news_of_a_missing_holder_is_heard_from_its_fellows_only_and_not_against
     world, chunk, one, two, three = fresh()
     owner = world.sites[OWNER]
     stranger = next(node for node in world.sites if node not in {*world.holders(chunk), OWNER})
-    frame = frames.missing(chunk, two.node)
+    frame = frames.encode_holder_missing(chunk, two.node)
     assert "not a live holder" in refused(owner, stranger, frame, -1)
     assert "not a live holder" in refused(one, three.node, frame, -1)
     assert "kind of stream" in refused(owner, one.node, frame)
     world.run(24)
     assert owner.machine.on_frame(world.now, one.node, frame, -2) == [
-        Send(one.node, Channel.REPLICAS, frames.reply(Answered.HELD), -2)
+        Send(one.node, Channel.REPLICAS, frames.reply(OfferAnswer.HELD), -2)
     ]
 
 
@@ -1097,7 +1125,7 @@ def test_a_flood_is_rejected_once_the_hour_is_used_up_and_nothing_grows() -> Non
     peer = node_id(9)
     sizes = []
     for number in range(200):
-        frame = frames.released(Digest(number.to_bytes(32, "big")))
+        frame = frames.encode_released(Digest(number.to_bytes(32, "big")))
         match site.machine.on_frame(site.world.now, peer, frame):
             case []:
                 assert number < 50
@@ -1109,12 +1137,12 @@ def test_a_flood_is_rejected_once_the_hour_is_used_up_and_nothing_grows() -> Non
         sizes.append(len(repr(state(site.machine))))
     assert max(sizes) - sizes[0] < 200
     site.machine.on_seed(site.world.now, 1001, seed_of(1001))
-    assert site.machine.on_frame(site.world.now, peer, frames.released(Digest(bytes(32)))) == []
+    assert site.machine.on_frame(site.world.now, peer, frames.encode_released(Digest(bytes(32)))) == []
 
 
 def test_peers_without_number_are_counted_up_to_a_bound() -> None:
     site = candidate(peers_max=10)
-    frame = frames.released(Digest(bytes(32)))
+    frame = frames.encode_released(Digest(bytes(32)))
     answers = [site.machine.on_frame(site.world.now, node_id(number), frame) for number in range(100)]
     assert answers[:10] == [[]] * 10
     assert all(answers[10:])
@@ -1124,8 +1152,8 @@ def test_peers_without_number_are_counted_up_to_a_bound() -> None:
 def test_challenges_by_one_peer_are_bounded_in_an_hour() -> None:
     site = candidate(items_peer_max=64)
     many = [(Digest(bytes([number]) * 32), Digest(bytes(32))) for number in range(64)]
-    assert len(site.machine.on_frame(site.world.now, OWNER, frames.asked(1000, NONCE, many))) == 64
-    assert refused(site, OWNER, frames.asked(1000, NONCE, many)) == "too many challenges in one epoch"
+    assert len(site.machine.on_frame(site.world.now, OWNER, frames.encode_challenge(1000, NONCE, many))) == 64
+    assert refused(site, OWNER, frames.encode_challenge(1000, NONCE, many)) == "too many challenges in one epoch"
 
 
 @pytest.mark.component
@@ -1174,13 +1202,13 @@ def test_every_kind_of_frame_is_read_as_it_was_written() -> None:
     offer = ReplicaOffer(b"deposit", b"s" * 64, 2, (signed,) * MEMBERS_MAX)
     written: list[tuple[bytes, ReplicaFrame]] = [
         (frames.offer(offer), offer),
-        (frames.told((signed,) * 64), frames.ReceiptsTold((signed,) * 64)),
-        (frames.undone(digest, 2), frames.CopyUndone(digest, 2)),
-        (frames.asked(9, NONCE, [(digest, digest)]), SegmentsAsked(9, ((digest, digest),), NONCE)),
-        (frames.shown(9, [(digest, (segment,))]), frames.SegmentsShown(9, ((digest, (segment,)),))),
-        (frames.missing(digest, OWNER), frames.HolderMissing(digest, OWNER)),
-        (frames.released(digest), frames.ReplicaReleased(digest)),
-        *[(frames.reply(answer), frames.ReplicaReply(answer)) for answer in Answered],
+        (frames.encode_receipts_notice((signed,) * 64), frames.ReceiptsNotice((signed,) * 64)),
+        (frames.encode_transfer_failed(digest, 2), frames.CopyUndone(digest, 2)),
+        (frames.encode_challenge(9, NONCE, [(digest, digest)]), SegmentsAsked(9, ((digest, digest),), NONCE)),
+        (frames.encode_segments(9, [(digest, (segment,))]), frames.SegmentsShown(9, ((digest, (segment,)),))),
+        (frames.encode_holder_missing(digest, OWNER), frames.HolderMissing(digest, OWNER)),
+        (frames.encode_released(digest), frames.ReplicaReleased(digest)),
+        *[(frames.reply(answer), frames.ReplicaReply(answer)) for answer in OfferAnswer],
     ]
     for data, spoken in written:
         assert frames.read(data) == spoken
@@ -1196,10 +1224,10 @@ def test_every_kind_of_frame_is_read_as_it_was_written() -> None:
 def test_what_is_spelled_by_hand_is_canonical(hour: int, count: int, segments: int, siblings: int, data: bytes) -> None:
     chunks = [Digest(bytes([number]) * 32) for number in range(count)]
     asked = [(chunk, Digest(bytes(32))) for chunk in chunks]
-    assert frames.asked(hour, NONCE, asked) == encode([1, 9, hour, NONCE, list(asked)])
+    assert frames.encode_challenge(hour, NONCE, asked) == encode([1, 9, hour, NONCE, list(asked)])
     parts = tuple(Segment(number, data, (bytes(32),) * siblings) for number in range(segments))
     expected = encode([1, 6, hour, [[chunk, list(parts)] for chunk in chunks]])
-    assert frames.shown(hour, [(chunk, parts) for chunk in chunks]) == expected
+    assert frames.encode_segments(hour, [(chunk, parts) for chunk in chunks]) == expected
 
 
 @pytest.mark.parametrize(
@@ -1265,13 +1293,13 @@ def seen(chunk: Digest) -> list[bytes]:
     receipts = tuple(holding.signed for holding in known.holders.values())
     return [
         frames.offer(ReplicaOffer(known.packed, known.signature, 1, (*receipts, known.signed))),
-        frames.told((*receipts, known.signed)),
-        frames.asked(hour, NONCE, [(chunk, known.name)]),
-        frames.shown(hour, [(chunk, show(DATA, [0, 3]))]),
-        frames.missing(chunk, min(held)),
-        frames.released(chunk),
-        frames.undone(chunk, 1),
-        frames.reply(Answered.YES),
+        frames.encode_receipts_notice((*receipts, known.signed)),
+        frames.encode_challenge(hour, NONCE, [(chunk, known.name)]),
+        frames.encode_segments(hour, [(chunk, prove_segments(DATA, [0, 3]))]),
+        frames.encode_holder_missing(chunk, min(held)),
+        frames.encode_released(chunk),
+        frames.encode_transfer_failed(chunk, 1),
+        frames.reply(OfferAnswer.YES),
     ]
 
 

@@ -10,7 +10,7 @@ from kademlia.node import Node, NodeHeap  # type: ignore[import-untyped]
 from kademlia.routing import KBucket  # type: ignore[import-untyped]
 
 from consensus.ids import Millis, NodeId
-from node.overlay.kademlia.routing import RoutingLimits, Strangers, Table, place, point
+from node.overlay.kademlia.routing import RoutingLimits, Table, UnknownPeers, place, point
 from tests.node.overlay.kad_world import START, fill, nodes_of
 from tests.node.overlay.kademlia_package import node_of, table_of
 
@@ -250,7 +250,7 @@ def test_a_made_up_node_lies_in_the_bucket_that_it_is_to_refresh(index: int) -> 
 
 
 def test_strangers_are_pinged_once_within_bounds_and_left_alone_when_silent() -> None:
-    strangers = Strangers(Table(ME, LIMITS), RoutingLimits(pinged=2, silent=2))
+    strangers = UnknownPeers(Table(ME, LIMITS), RoutingLimits(pinged=2, silent=2))
     one, two, three, four = FAR[:4]
     assert [strangers.is_worth_a_ping(START, node) for node in (one, one, two, three)] == [True, False, True, False]
     strangers.on_failure(START, one)

@@ -5,7 +5,7 @@ from typing import Any
 from consensus.ids import Digest
 from node.overlay.machine import Finished
 from node.overlay.replicas.custody import Lost, RepairStarted, WithdrawChunk
-from node.overlay.replicas.replica_frames import released
+from node.overlay.replicas.replica_frames import encode_released
 from tests.node.overlay.replica_world import World
 from tests.node.overlay.test_replicate import DATA, OWNER, facts, settled
 
@@ -83,7 +83,7 @@ def test_only_the_owner_ends_a_chunk() -> None:
     stranger = next(node for node in world.sites if node != OWNER and node not in world.holders(chunk))
     world.step(world.sites[stranger], "on_command", 5, WithdrawChunk(chunk))
     for node in world.holders(chunk):
-        world.step(world.sites[node], "on_frame", stranger, released(chunk), 0)
+        world.step(world.sites[node], "on_frame", stranger, encode_released(chunk), 0)
     world.run(3)
     assert len(world.holders(chunk)) == 3
 

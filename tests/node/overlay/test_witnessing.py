@@ -12,13 +12,13 @@ from hypothesis import strategies as st
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId
-from consensus.members.report import state_work, statement_signable, witnesses
+from consensus.members.report import sign_statement, statement_signable, witnesses
 from consensus.members.tally import Work
 from consensus.merkle import SEGMENT, segment_root
 from consensus.params import MAINNET
 from consensus.records import pack
-from consensus.replicas.deposits import Deposit, Receipt, show, signable
-from netsim.consensus.network import Citizen, Society
+from consensus.replicas.deposits import Deposit, Receipt, prove_segments, signable
+from netsim.consensus.network import ConsensusOnlyNode, SharedConsensusSetup
 from netsim.engine.seeds import derive
 from netsim.engine.world import World
 from node.overlay.consensus.claims import Claims
@@ -35,11 +35,11 @@ from node.overlay.consensus.witness_frames import (
     read_witness,
     write_witness,
 )
-from node.overlay.consensus.witnessing import SERVED_MAX, ReportMade, Witnessed, Witnessing
+from node.overlay.consensus.witnessing import SERVED_MAX, ReportMade, Witnessed, WitnessProtocol
 from node.overlay.feeds.logs import Out
 from node.overlay.machine import Action, Channel, Event, Failed, Noted, Persist, Received, Rejected, Send, TimerFired
 from node.overlay.replicas.custody import ReadSegments, SegmentsRead
-from node.overlay.replicas.inventory import Answerable
+from node.overlay.replicas.inventory import ReplicaEvidence
 from tests.examples import examples
 
 pytestmark = pytest.mark.component
@@ -58,16 +58,16 @@ def replica_of(number: int, turn: int) -> bytes:
 class Shelf:
     """What a node says that it holds, in the place of an inventory."""
 
-    def __init__(self, society: Society, number: int, owner: int) -> None:
+    def __init__(self, society: SharedConsensusSetup, number: int, owner: int) -> None:
         self.rows = [self._row(society, number, turn, owner) for turn in range(HELD)]
 
-    def _row(self, society: Society, number: int, turn: int, owner: int) -> Answerable:
+    def _row(self, society: SharedConsensusSetup, number: int, turn: int, owner: int) -> ReplicaEvidence:
         network, root = society.law.network, segment_root(replica_of(number, turn))
         chunk = Digest(derive(7, "chunk", number, turn).randbytes(32))
         roots = (root, Digest(b"1" * 32), Digest(b"2" * 32))
         deposit = Deposit(network, chunk, SIZE, society.ids[owner], 1, Digest(bytes(32)), roots)
         receipt = Receipt(network, chunk, 0, root, SIZE, society.ids[number], society.ids[owner], 0, 1_000)
-        return Answerable(
+        return ReplicaEvidence(
             root,
             SIZE,
             chunk,
@@ -77,17 +77,17 @@ class Shelf:
             society.identities[owner].sign_as_is(signable(deposit)),
         )
 
-    def held_replicas(self, most: int) -> list[Answerable]:
+    def held_replicas(self, most: int) -> list[ReplicaEvidence]:
         return sorted(self.rows)[:most]
 
-    def answerable(self, root: Digest) -> Answerable | None:
+    def answerable(self, root: Digest) -> ReplicaEvidence | None:
         return next((one for one in self.rows if one.root == root), None)
 
 
-class Observer(Citizen):
+class Observer(ConsensusOnlyNode):
     """A citizen that is witnessed and witnesses, with replicas on its disk."""
 
-    def __init__(self, society: Society, number: int, records: Mapping[Any, bytes], lie: str) -> None:
+    def __init__(self, society: SharedConsensusSetup, number: int, records: Mapping[Any, bytes], lie: str) -> None:
         super().__init__(society, number, records, None)
         self.number, self.lie = number, lie
         self.asked = 0
@@ -95,7 +95,7 @@ class Observer(Citizen):
         owner = number if lie == "owns them itself" else (number + 1) % NODES
         shelf: Any = Shelf(society, number, owner)
         self.shelf = shelf
-        self.witnessing = Witnessing(self.me, Random(number), self.agreement, shelf, self._next_exchange, records)
+        self.witnessing = WitnessProtocol(self.me, Random(number), self.agreement, shelf, self._next_exchange, records)
         if lie == "claims one twice":
             shelf.rows = [shelf.rows[0], shelf.rows[0]]
         if lie == "never heard of the second":
@@ -161,7 +161,7 @@ class Observer(Citizen):
 
     def _found(self, want: Any) -> Any:
         turn = next(turn for turn in range(HELD + 1) if segment_root(replica_of(self.number, turn)) == want.root)
-        found = show(replica_of(self.number, turn), want.indexes)
+        found = prove_segments(replica_of(self.number, turn), want.indexes)
         if self.lie == "shows other bytes":
             found = (found[0]._replace(data=bytes(len(found[0].data))), *found[1:])
         if self.lie == "has lost them":
@@ -173,7 +173,7 @@ class Seen(NamedTuple):
     """What a world came to."""
 
     world: World
-    society: Society
+    society: SharedConsensusSetup
     works: dict[int, list[Work]]
     """What was stated of each node, in its HOURs' order."""
     reports: list[ReportMade]
@@ -181,10 +181,10 @@ class Seen(NamedTuple):
 
 def watched(lie: str = "", hours: float = 4) -> Seen:
     """A world in which node 4 lies and the others do not."""
-    society = Society(5, NODES, NODES, replace(MAINNET, voter_hours=0))
+    society = SharedConsensusSetup(5, NODES, NODES, replace(MAINNET, voter_hours=0))
     number = {node: place for place, node in enumerate(society.ids)}
 
-    def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Citizen:
+    def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> ConsensusOnlyNode:
         del rng
         return Observer(society, number[me], records, lie if number[me] == NODES - 1 else "")
 
@@ -211,7 +211,7 @@ def settled_work(seen: Seen, node: int, hour: int) -> Work | None:
 
 
 def test_a_row_that_is_damaged_is_as_none() -> None:
-    society = Society(5, NODES, NODES, MAINNET)
+    society = SharedConsensusSetup(5, NODES, NODES, MAINNET)
     shelf: Any = Shelf(society, 0, 1)
     first = Claims(society.law.network, shelf, {})
     rows = [*first.fix(7), *first.take(6, 2, bytes(72)), *first.take(6, 2, bytes(71) + b"\1")]
@@ -367,10 +367,10 @@ def test_a_statement_counts_if_a_report_with_it_is_one_that_everybody_takes() ->
     key = society.keys[registry.members[asker].era_key].signing
     one.witnessing.claims.fix(hour + 1)
     root = one.witnessing.claims.root(hour + 1)
-    said = state_work(key, society.law.network, me, hour, root, Work(1, 0, 1_000))
+    said = sign_statement(key, society.law.network, me, hour, root, Work(1, 0, 1_000))
     more = said[:6] + (1_001).to_bytes(2, "big")
     more += key.sign_as_is(statement_signable(society.law.network, me, hour, root, more))
-    other = state_work(key, society.law.network, me, hour, Digest(b"o" * 32), Work(1, 0, 1_000))
+    other = sign_statement(key, society.law.network, me, hour, Digest(b"o" * 32), Work(1, 0, 1_000))
 
     def judged(peer: NodeId, place: int, statement: bytes) -> str | None:
         one.witnessing._served.clear()

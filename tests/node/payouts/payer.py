@@ -14,15 +14,15 @@ import trio
 from consensus.ids import Address, Digest, Millis, Network
 from consensus.records import unpack
 from consensus.rewards.revenue import USDT
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
 from node.payouts.batch import Approval, BatchFile, PayrollBatch, read_batch, transactions
-from node.payouts.batch_api import PausingCalls
-from node.payouts.disburse import Disbursing
-from node.payouts.payroll import MonthSpan, Payroll, Snapshot, closed
-from node.payouts.prepare import Preparing, balance
-from node.payouts.setup import Founding, PayoutsWanted
+from node.payouts.batch_api import PayoutPauseApi
+from node.payouts.disburse import PayoutSender
+from node.payouts.payroll import MonthSpan, Payroll, Snapshot, calculate_payroll
+from node.payouts.prepare import BatchBuilder, balance
+from node.payouts.setup import PayoutSetup, PayoutsWanted
 from node.sandbox.process import RunningSandbox, sandbox
 from node.secp256k1 import address_of, sign_digest
 from node.store import Store
@@ -46,7 +46,7 @@ class Lists:
 
     def __init__(self, income: int = INCOME, people: Collection[Address] = PEOPLE) -> None:
         found = Snapshot(9, Digest(b"\x09" * 32), dict.fromkeys(people, 10**18), ())
-        self.made = closed(NETWORK, MonthSpan(0, Millis(0), Millis(1)), found, income, None)
+        self.made = calculate_payroll(NETWORK, MonthSpan(0, Millis(0), Millis(1)), found, income, None)
 
     async def closed(self, month: int) -> Payroll:
         assert month == 0
@@ -59,8 +59,8 @@ class PayingNetwork:
     def __init__(self, box: RunningSandbox, asked: Tron, store: Store, payouts: Payouts, faucet: Faucet) -> None:
         self.box, self.tron, self.store, self.payouts, self.faucet = box, asked, store, payouts, faucet
 
-    def preparing(self, lists: Lists | None = None) -> Preparing:
-        return Preparing(NETWORK, self.payouts, lists or Lists(), self.tron, lambda: Millis(1))
+    def preparing(self, lists: Lists | None = None) -> BatchBuilder:
+        return BatchBuilder(NETWORK, self.payouts, lists or Lists(), self.tron, lambda: Millis(1))
 
     async def prepare(self, lists: Lists | None = None) -> PayrollBatch:
         return (await self.preparing(lists).prepare(0, 300_000, {})).batch
@@ -71,8 +71,8 @@ class PayingNetwork:
         async def tell(_facts: Mapping[str, Any]) -> None:
             """Nobody waits."""
 
-        control = Control(Path())
-        PausingCalls(self.payouts, self.tron, self.faucet.outbox, {address_of(secret): secret}).register(control)
+        control = ControlServer(Path())
+        PayoutPauseApi(self.payouts, self.tron, self.faucet.outbox, {address_of(secret): secret}).register(control)
         return list((await control.calls["pause_payouts"](Request({"pause": pause}, None, tell)))["changed"])
 
     def signed(self, batch: PayrollBatch, *keys: bytes) -> BatchFile:
@@ -87,7 +87,7 @@ class PayingNetwork:
 
 
 @asynccontextmanager
-async def sending(asked: Tron, store: Store, payouts: Payouts, folder: Path) -> AsyncIterator[Disbursing]:
+async def sending(asked: Tron, store: Store, payouts: Payouts, folder: Path) -> AsyncIterator[PayoutSender]:
     async def signers() -> Collection[Address]:
         return payouts.signers
 
@@ -95,7 +95,7 @@ async def sending(asked: Tron, store: Store, payouts: Payouts, folder: Path) -> 
         outbox = TronOutbox(store, asked, EventLog("error"), 0.1)
         await outbox.load()
         nursery.start_soon(outbox.run)
-        yield Disbursing(payouts, outbox, folder, signers, EventLog("error"))
+        yield PayoutSender(payouts, outbox, folder, signers, EventLog("error"))
         nursery.cancel_scope.cancel()
 
 
@@ -119,7 +119,7 @@ async def paying(folder: Path) -> AsyncIterator[PayingNetwork]:
         first, second, third = map(address_of, SIGNERS)
         caps = routers.Caps(10_000 * USDT, 10_000 * USDT)
         wanted = PayoutsWanted(usdt, (first, second, third), address_of(COMPLIANCE), caps, 0)
-        payouts = await Founding(asked, outbox, NETWORK, AUTHOR, tell).run(box.genesis, wanted)
+        payouts = await PayoutSetup(asked, outbox, NETWORK, AUTHOR, tell).run(box.genesis, wanted)
         await faucet.execute(TrxTransfer(faucet.address, payouts.treasury, 2_000 * TRX))
         await faucet.pay(usdt, payouts.treasury, INCOME)
         yield PayingNetwork(box, asked, MemoryStore(), payouts, faucet)

@@ -15,18 +15,18 @@ from node.network_spec.payout_config import Payouts
 from node.payouts.batch import (
     Approval,
     BatchFile,
-    ComplianceWord,
+    KycAttestation,
     PayoutAddress,
     PayrollBatch,
     PayrollPayment,
-    attested,
+    attach_signatures,
     check_approval,
-    merged,
+    merge_batches,
+    payout_address_digest,
     read_batch,
-    signed,
     to_attest,
     transactions,
-    wish,
+    with_attestations,
 )
 from node.payouts.payroll import payment_id
 from node.secp256k1 import address_of, sign_digest
@@ -69,9 +69,9 @@ def approved(batch: PayrollBatch, key: bytes) -> Approval:
     return Approval(address_of(key), tuple(sign_digest(key, txid(one.raw)) for one in orders))
 
 
-def word(batch: PayrollBatch, payment: PayrollPayment) -> ComplianceWord:
+def word(batch: PayrollBatch, payment: PayrollPayment) -> KycAttestation:
     kyc = Digest(b"\x05" * 32)
-    return ComplianceWord(kyc, 99, sign_digest(KEYS[6], to_attest(NETWORK, PAYOUTS, batch, payment, kyc, 99)))
+    return KycAttestation(kyc, 99, sign_digest(KEYS[6], to_attest(NETWORK, PAYOUTS, batch, payment, kyc, 99)))
 
 
 def test_a_batch_gives_the_routers_their_money_and_has_them_pay_what_is_left_after_the_fee() -> None:
@@ -88,7 +88,7 @@ def test_a_batch_gives_the_routers_their_money_and_has_them_pay_what_is_left_aft
 
 
 def test_a_node_workers_payment_waits_for_the_word_of_the_compliance_key() -> None:
-    ready = attested(BATCH, {BOB: word(BATCH, PAYMENTS[1])})
+    ready = with_attestations(BATCH, {BOB: word(BATCH, PAYMENTS[1])})
     orders = transactions(NETWORK, PAYOUTS, ready)
     assert [one.to for one in orders] == [PAYOUTS.router, PAYOUTS.kyc_router, ALICE, BOB, CAROL]
     assert orders[1].amount == 38 * USDT
@@ -99,12 +99,12 @@ def test_a_node_workers_payment_waits_for_the_word_of_the_compliance_key() -> No
 
 def test_two_of_three_signatures_go_with_each_transaction() -> None:
     approvals = [approved(BATCH, key) for key in SIGNERS]
-    file = merged([BatchFile(NETWORK, BATCH, (one,)) for one in approvals])
+    file = merge_batches([BatchFile(NETWORK, BATCH, (one,)) for one in approvals])
     assert read_batch(pack(file)) == file
     orders = transactions(NETWORK, PAYOUTS, BATCH)
     for one in file.approvals:
         check_approval(orders, one)
-    found = [*signed(orders, file.approvals)]
+    found = [*attach_signatures(orders, file.approvals)]
     assert [one.raw for one in found] == [one.raw for one in orders]
     assert {len(one.signatures) for one in found} == {2}
 
@@ -132,14 +132,16 @@ def test_a_signature_holds_for_one_batch_alone(field: str) -> None:
 def test_files_of_two_batches_are_not_put_together() -> None:
     other = replace(BATCH, month=4)
     with pytest.raises(MalformedError, match="different batches"):
-        merged([BatchFile(NETWORK, BATCH, ()), BatchFile(NETWORK, other, ())])
+        merge_batches([BatchFile(NETWORK, BATCH, ()), BatchFile(NETWORK, other, ())])
 
 
 def test_an_account_is_paid_elsewhere_only_by_its_own_word() -> None:
     key = next(one for one in KEYS if address_of(one) == ALICE)
     to = Address(b"\x33" * 20)
     for signing, is_right in ((key, True), (KEYS[6], False)):
-        elsewhere = PayoutAddress(ALICE, to, Millis(5), sign_digest(signing, wish(NETWORK, ALICE, to, Millis(5))))
+        elsewhere = PayoutAddress(
+            ALICE, to, Millis(5), sign_digest(signing, payout_address_digest(NETWORK, ALICE, to, Millis(5)))
+        )
         batch = replace(BATCH, payments=(replace(PAYMENTS[0], elsewhere=elsewhere), *PAYMENTS[1:]))
         data = pack(BatchFile(NETWORK, batch, ()))
         if is_right:

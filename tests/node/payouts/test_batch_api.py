@@ -12,15 +12,15 @@ import trio
 
 from consensus.ids import Address, Millis
 from consensus.records import pack
-from node.control.client import in_memory
-from node.control.server import Control
+from node.control.client import memory_file
+from node.control.server import ControlServer
 from node.log import EventLog
 from node.payouts.batch import read_batch
-from node.payouts.batch_api import Batches, PausingCalls
+from node.payouts.batch_api import BatchApi, PayoutPauseApi
 from node.payouts.inbox import BatchInbox
-from node.payouts.signature_exchange import Passing
-from node.payouts.signing_api import Approving
-from node.payouts.treasury_api import TreasuryCalls
+from node.payouts.signature_exchange import SignatureExchange
+from node.payouts.signing_api import SigningApi
+from node.payouts.treasury_api import TreasuryApi
 from node.secp256k1 import address_of
 from tests.node.control.declared import checked_call
 from tests.node.net.swarms import SocketRig
@@ -34,7 +34,7 @@ async def test_a_batch_is_prepared_signed_and_sent_with_the_declared_results(tmp
         payouts = stage.payouts
         signer = address_of(SIGNERS[0])
         keys = {signer: SIGNERS[0]}
-        control = Control(tmp_path)
+        control = ControlServer(tmp_path)
 
         async def signers() -> Collection[Address]:
             return payouts.signers
@@ -42,7 +42,7 @@ async def test_a_batch_is_prepared_signed_and_sent_with_the_declared_results(tmp
         async def call(name: str, file: bytes | None = None, **args: Any) -> dict[str, Any]:
             if file is None:
                 return await checked_call(control, name, args)
-            with in_memory(file) as fd:
+            with memory_file(file) as fd:
                 return await checked_call(control, name, args, os.dup(fd))
 
         async with sending(stage.tron, stage.store, payouts, tmp_path / "payrolls") as sender:
@@ -50,12 +50,14 @@ async def test_a_batch_is_prepared_signed_and_sent_with_the_declared_results(tmp
             builder = stage.preparing(Lists(people=PEOPLE[:2]))
             inbox = BatchInbox(tmp_path / "inbox", NETWORK, payouts, signers, lambda: Millis(time.time_ns() // 10**6))
             peer = await SocketRig(nursery).node(1, start=False)
-            exchange = Passing(peer.id, keys, NETWORK, peer.swarm, inbox, list, signers, [], EventLog("error"))
+            exchange = SignatureExchange(
+                peer.id, keys, NETWORK, peer.swarm, inbox, list, signers, [], EventLog("error")
+            )
             exchange.register(control)
-            Batches(NETWORK, builder, sender, signers).register(control)
-            Approving(payouts, builder, exchange, signers, keys).register(control)
-            PausingCalls(payouts, stage.tron, stage.faucet.outbox, {address_of(AUTHOR): AUTHOR}).register(control)
-            TreasuryCalls(payouts, stage.tron, stage.faucet.outbox, signers).register(control)
+            BatchApi(NETWORK, builder, sender, signers).register(control)
+            SigningApi(payouts, builder, exchange, signers, keys).register(control)
+            PayoutPauseApi(payouts, stage.tron, stage.faucet.outbox, {address_of(AUTHOR): AUTHOR}).register(control)
+            TreasuryApi(payouts, stage.tron, stage.faucet.outbox, signers).register(control)
 
             assert (await call("payout_duties"))["account"] == signer.hex()
             assert signer.hex() in (await call("treasury_signers"))["present"]

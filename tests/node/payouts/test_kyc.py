@@ -3,7 +3,7 @@
 import pytest
 
 from node.exits import UsageError
-from node.payouts.kyc import people
+from node.payouts.kyc import parse_approved
 from node.tron.addresses import parse
 
 ANN = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"
@@ -19,10 +19,10 @@ ANN = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"
     ],
 )
 def test_a_list_is_the_same_however_it_was_saved(text: str) -> None:
-    assert people(text, "list") == {parse(ANN): "passport 7"}
+    assert parse_approved(text, "list") == {parse(ANN): "passport 7"}
 
 
 @pytest.mark.parametrize(("text", "number"), [(f"{ANN[:-1]},passport", 1), (f"{ANN},passport\nBob,passport", 2)])
 def test_a_line_that_names_no_account_is_named(text: str, number: int) -> None:
     with pytest.raises(UsageError, match=f"line {number} of list"):
-        people(text, "list")
+        parse_approved(text, "list")

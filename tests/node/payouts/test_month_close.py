@@ -20,15 +20,15 @@ from node.chain.execution.accounts import adopt, values
 from node.chain.execution.evm import Evm, Grant, MemoryRows
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.transactions import sign
-from node.daemon.chain_retention import History
+from node.daemon.chain_retention import ChainRetention
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.log import EventLog
 from node.network_spec.network_file import PayingTerms, Timing
 from node.payouts import month_close
 from node.payouts.income import TRANSFER
-from node.payouts.month_close import Closing, ListVerdict
+from node.payouts.month_close import ListVerdict, PayrollCalculator
 from node.payouts.payroll import Payroll, payment_id
-from node.payouts.received import STEP_MS, PaymentsSeen, SeenPayment, received
+from node.payouts.received import STEP_MS, PaymentsSeen, SeenPayment, find_payments
 from node.settings import Config
 from node.store import Put
 from node.store.memory import MemoryStore
@@ -121,11 +121,11 @@ def history() -> Hall:
     return hall
 
 
-def node_of(hall: Any, folder: Path, hour: int = 12) -> Closing:
+def node_of(hall: Any, folder: Path, hour: int = 12) -> PayrollCalculator:
     hall.participant = SimpleNamespace(
         final=SimpleNamespace(hour=hour), head=lambda: SimpleNamespace(payload=hall.head)
     )
-    return Closing(hall, TERMS, CALENDAR, folder, TRON)
+    return PayrollCalculator(hall, TERMS, CALENDAR, folder, TRON)
 
 
 def later(hall: Hall, number: int) -> Any:
@@ -182,13 +182,13 @@ async def test_a_month_that_is_not_over_or_pays_nothing_is_closed_by_nobody(tmp_
         UnavailableError, match="not closed yet: that requires a final block after 2027-01-15 08:02:00 UTC"
     ):
         await node_of(hall, tmp_path, 7).closed(1)
-    poor = Closing(hall, replace(TERMS), CALENDAR, tmp_path, TRON)  # type: ignore[arg-type]
+    poor = PayrollCalculator(hall, replace(TERMS), CALENDAR, tmp_path, TRON)  # type: ignore[arg-type]
     poor._terms = SimpleNamespace()  # type: ignore[assignment]
     with pytest.raises(UnavailableError, match="names no treasury"):
         await poor.closed(1)
     node_of(hall, tmp_path)  # where it is over
     with pytest.raises(UnavailableError, match="no TRON node is configured"):
-        await Closing(hall, TERMS, CALENDAR, tmp_path, None).closed(1)  # type: ignore[arg-type]
+        await PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, None).closed(1)  # type: ignore[arg-type]
     assert not [*tmp_path.iterdir()]
 
 
@@ -232,7 +232,7 @@ async def test_a_list_that_lies_is_told_where(tmp_path: Path) -> None:
 async def test_payments_are_looked_for_once_and_none_is_claimed_that_tron_did_not_show(tmp_path: Path) -> None:
     hall, tron = history(), Paid()
     node_of(hall, tmp_path)
-    one = Closing(hall, TERMS, CALENDAR, tmp_path, tron)  # type: ignore[arg-type]
+    one = PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, tron)  # type: ignore[arg-type]
     first, second, strange = (payment_id(TERMS.network, *of) for of in ((1, ME), (2, ME), (1, OTHER)))
     tron.payments = [
         (ends(1) + 5, PAYOUTS.kyc_router, first, 59 * USDT),
@@ -255,8 +255,8 @@ async def test_a_look_through_years_of_tron_goes_on_where_it_broke_off(tmp_path:
 
     look = (PAYOUTS, tmp_path / "received", (), Millis(0), Millis(3 * STEP_MS))
     with pytest.raises(UnavailableError):
-        await received(Tiring(), *look)
-    assert (await received(again := Tiring(), *look)).until == 3 * STEP_MS
+        await find_payments(Tiring(), *look)
+    assert (await find_payments(again := Tiring(), *look)).until == 3 * STEP_MS
     assert {*again.asked} == {(2 * STEP_MS, 3 * STEP_MS)}
 
 
@@ -274,9 +274,9 @@ async def test_blocks_stay_until_their_months_are_closed(tmp_path: Path) -> None
     chain = SimpleNamespace(participant=hall.participant, executor=AsyncMock())
     await store.commit([Put("chain", (key_of(height),), bytes([height])) for height in range(31)])
     desk = Mock(store=store, config=Config(chain_keep="1 block"))
-    with patch("node.daemon.chain_retention.Earnings", autospec=True):
-        months = Closing(hall, TERMS, CALENDAR, tmp_path, tron)
-        kept = History(desk, TERMS, chain, months, [ME], Mock(), int, EventLog("error"))
+    with patch("node.daemon.chain_retention.RewardsApi", autospec=True):
+        months = PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, tron)
+        kept = ChainRetention(desk, TERMS, chain, months, [ME], Mock(), int, EventLog("error"))
     with patch.object(tron, "logs", side_effect=UnavailableError("TRON is away")):
         await kept.prune()
     assert store.peek("chain", (key_of(0),)) is not None

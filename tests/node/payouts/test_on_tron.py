@@ -10,7 +10,7 @@ from consensus.rewards.revenue import USDT
 from node.exits import UnavailableError
 from node.payouts.income import income
 from node.payouts.payroll import MonthSpan, payment_id
-from node.payouts.received import SeenPayment, received
+from node.payouts.received import SeenPayment, find_payments
 from node.sandbox.blocks import FAUCET_ADDRESS
 from node.sandbox.process import RunningSandbox, sandbox
 from node.tron import routers
@@ -66,7 +66,7 @@ async def test_what_solid_blocks_show_counts_and_nothing_else(tmp_path: Path) ->
             await income(asked, payouts, span._replace(ends=Millis(ends + 60_000)))
 
         file = tmp_path / "received"
-        assert (await received(asked, payouts, file, {name}, begins, ends)).payments == (), "it is not solid yet"
-        (seen,) = (await received(asked, payouts, file, {name}, begins, await later())).payments
+        assert (await find_payments(asked, payouts, file, {name}, begins, ends)).payments == (), "it is not solid yet"
+        (seen,) = (await find_payments(asked, payouts, file, {name}, begins, await later())).payments
         assert seen == SeenPayment(name, 58 * USDT, txid(paid.raw), seen.at)
         assert ends < seen.at < (await asked.newest()).time

@@ -16,8 +16,8 @@ from consensus.records import pack
 from consensus.rewards.revenue import USDT
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.payouts.batch import BatchFile, net
-from node.payouts.disburse import Disbursing
-from node.payouts.setup import Founding, PayoutsWanted
+from node.payouts.disburse import PayoutSender
+from node.payouts.setup import PayoutSetup, PayoutsWanted
 from node.tron.fees import TRX
 from node.tron.responses import OutcomeState
 from node.tron.routers import Caps
@@ -131,7 +131,7 @@ async def the_routers_limits_are_kept_to(stage: PayingNetwork) -> None:
         await stage.prepare(Lists(20 * INCOME, PEOPLE[:1]))
 
 
-async def who_waits_goes_away(post: Disbursing, file: BatchFile) -> None:
+async def who_waits_goes_away(post: PayoutSender, file: BatchFile) -> None:
     """As by Ctrl-C, before the router has its money; the node goes on."""
     with trio.CancelScope() as waits:
 
@@ -172,4 +172,4 @@ async def test_energy_that_is_lent_to_the_treasury_stands_for_the_trx_that_it_la
 async def test_a_signer_who_is_named_twice_is_refused_before_tron_is_asked_anything() -> None:
     wanted = PayoutsWanted(PEOPLE[0], (PEOPLE[1], PEOPLE[2], PEOPLE[1]), PEOPLE[3], Caps(1, 1), 0)
     with pytest.raises(UsageError, match="three different signers"):
-        await Founding(None, None, bytes(32), AUTHOR, None).run(bytes(32), wanted)
+        await PayoutSetup(None, None, bytes(32), AUTHOR, None).run(bytes(32), wanted)

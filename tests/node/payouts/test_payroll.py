@@ -17,12 +17,12 @@ from node.payouts.payroll import (
     MonthSpan,
     Payroll,
     Snapshot,
-    closed,
+    calculate_payroll,
     first_difference,
-    name_of,
+    largest_holders,
+    payroll_hash,
     read_payroll,
     root_of,
-    sharing,
 )
 from node.payouts.received import PaymentsSeen
 from tests.vectors.payroll import GONE, LUCID, NETWORK, POOR, RECEIVED, RICH, months
@@ -75,9 +75,9 @@ def test_whatever_the_months_the_money_adds_up_and_their_order_of_arrival_change
     before = None
     for seed in range(40):
         found, income, before = drawn(seed, before)
-        made = closed(NETWORK, SPAN, found, income, before)
+        made = calculate_payroll(NETWORK, SPAN, found, income, before)
         again = found._replace(balances=dict(reversed(found.balances.items())), workers=sorted(found.workers))
-        assert pack(closed(NETWORK, SPAN, again, income, before)) == pack(made)
+        assert pack(calculate_payroll(NETWORK, SPAN, again, income, before)) == pack(made)
         assert read_payroll(pack(made)) == made
         rolled = 0 if before is None else sum(before.close().books.rolled.values())
         assert sum(one.due for one in made.rows()) + made.dust == made.distributable + rolled
@@ -91,8 +91,8 @@ def test_whatever_the_months_the_money_adds_up_and_their_order_of_arrival_change
 
 def test_dust_sent_to_very_many_keeps_nobody_else_from_his_share() -> None:
     balances = {Address(bytes([at]) * 20): amount for at, amount in enumerate((1, 7, 1, 900, 7, 1))}
-    assert [one[0] for one in sharing(balances, 3)] == [3, 1, 4]
-    assert sharing(balances, 6) == balances
+    assert [one[0] for one in largest_holders(balances, 3)] == [3, 1, 4]
+    assert largest_holders(balances, 6) == balances
 
 
 def test_no_other_bytes_are_a_payroll() -> None:
@@ -127,12 +127,12 @@ def test_the_first_difference_is_named_in_the_units_of_people() -> None:
     assert first_difference(later, replace(later, income=1)) == (
         "the income is 400.000000 USDT on this node, but 0.000001 USDT in the file"
     )
-    other = replace(later, before=name_of(later))
+    other = replace(later, before=payroll_hash(later))
     assert first_difference(later, other) == (
-        f"the hash of the previous payroll is {name_of(first).hex()} on this node, but {name_of(later).hex()} in the file"
+        f"the hash of the previous payroll is {payroll_hash(first).hex()} on this node, but {payroll_hash(later).hex()} in the file"
     )
     less = Snapshot(180, Digest(b"\x02" * 32), {RICH: 980 * LUCID, POOR: 20 * LUCID}, {RICH, POOR})
-    changed = closed(NETWORK, MonthSpan(4, Millis(4_000), Millis(5_000)), less, 400 * USDT, first)
+    changed = calculate_payroll(NETWORK, MonthSpan(4, Millis(4_000), Millis(5_000)), less, 400 * USDT, first)
     assert first_difference(later, changed) == f"0x{POOR.hex()} is a worker: no on this node, but yes in the file"
     assert first_difference(later, replace(later, network=Network(bytes(32)))).startswith("the network is 0a0a")  # type: ignore[union-attr]
     gone = [one for one in later.rows() if one.account != GONE]

@@ -14,18 +14,18 @@ import trio
 from consensus.ids import Millis
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
-from node.accounts.rewards_api import Earnings
+from node.accounts.rewards_api import RewardsApi
 from node.cli import parser
 from node.commands import earnings, payroll
 from node.config import Home
 from node.console import Console
-from node.control.server import Control
+from node.control.server import ControlServer
 from node.exits import CommandError, UnavailableError, UsageError
-from node.payouts.month_close import Closing
+from node.payouts.month_close import PayrollCalculator
 from node.payouts.payroll import payment_id, read_payroll
-from node.payouts.payroll_api import Payrolls
+from node.payouts.payroll_api import PayrollApi
 from node.store.memory import MemoryStore
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from tests.node.control.declared import checked_call
 from tests.node.payouts.test_month_close import (
     BOUGHT,
@@ -50,12 +50,12 @@ class Shell:
     """The commands of one home, whose daemon answers without a socket."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        control = Control(folder)
+        control = ControlServer(folder)
         hall, self.tron = history(), Paid(*TRON.paid)
         node_of(hall, folder)
-        closing = Closing(hall, PAYING, CALENDAR, folder / "payrolls", self.tron)  # type: ignore[arg-type]
-        Payrolls(closing, [ME, BOUGHT]).register(control)
-        Earnings(hall, [ME, BOUGHT], lambda: Millis(ends(3)), MemoryStore()).register(control)  # type: ignore[arg-type]
+        closing = PayrollCalculator(hall, PAYING, CALENDAR, folder / "payrolls", self.tron)  # type: ignore[arg-type]
+        PayrollApi(closing, [ME, BOUGHT]).register(control)
+        RewardsApi(hall, [ME, BOUGHT], lambda: Millis(ends(3)), MemoryStore()).register(control)  # type: ignore[arg-type]
         monkeypatch.setattr(Home, "check", lambda _: None)
         self.home, self.told = Home(folder), list[str]()
 
@@ -83,10 +83,10 @@ def test_what_is_shown_written_and_checked_is_one_payroll(tmp_path: Path, monkey
     lines = [line.split() for line in said.splitlines()]
     assert ["income", "1,500.000000", "paid", "into", "the", "treasury,", "in", "USDT"] in lines
     assert [line for line in lines if line[0].startswith("T")] == [
-        [written(LATE), "20.00", "300.000000", "due,", "node", "operator"],
-        [written(OTHER), "15.00", "225.000000", "due,", "node", "operator"],
-        [written(ME), "4.00", "60.000000", "due"],
-        [written(BOUGHT), "1.00", "15.000000", "due"],
+        [format_address(LATE), "20.00", "300.000000", "due,", "node", "operator"],
+        [format_address(OTHER), "15.00", "225.000000", "due,", "node", "operator"],
+        [format_address(ME), "4.00", "60.000000", "due"],
+        [format_address(BOUGHT), "1.00", "15.000000", "due"],
     ]
     rows = list(csv.DictReader(StringIO(sheet.read_text())))
     assert [row["usdt_due"] for row in rows if row["account"] == f"0x{ME.hex()}"] == ["60.000000"]

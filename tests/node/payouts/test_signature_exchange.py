@@ -9,9 +9,9 @@ import trio
 from consensus.ids import Address, Millis, Network, NodeId
 from node.exits import CheckFailedError
 from node.log import EventLog
-from node.payouts.batch import BatchFile, attested, merged
-from node.payouts.inbox import BATCHES_MAX, BatchInbox, waiting
-from node.payouts.signature_exchange import NO, PROTOCOL, STRANGER, YES, Passing, _proof
+from node.payouts.batch import BatchFile, merge_batches, with_attestations
+from node.payouts.inbox import BATCHES_MAX, BatchInbox, list_batches
+from node.payouts.signature_exchange import NO, NOT_ADMITTED, PROTOCOL, YES, SignatureExchange, _proof
 from node.secp256k1 import address_of, sign_digest
 from tests.node.net.swarms import Node, SocketRig, until
 from tests.node.payouts.test_batch import BATCH, NETWORK, PAYOUTS, SIGNERS, approved, word
@@ -34,7 +34,7 @@ class Home:
         self.inbox = BatchInbox(place, NETWORK, PAYOUTS, signers, lambda: self.now)
         self.partners: list[NodeId] = []
         registry.append((node.id, address_of(secret)))
-        self.passing = Passing(
+        self.passing = SignatureExchange(
             node.id,
             {address_of(secret): secret},
             NETWORK,
@@ -51,7 +51,7 @@ class Home:
         return dict(await self.passing._distribute(kept))
 
     def has(self) -> list[BatchFile]:
-        return [one.file for one in waiting(self.place)]
+        return [one.file for one in list_batches(self.place)]
 
 
 class Stage:
@@ -67,7 +67,7 @@ class Stage:
 
 
 def signed_by(*keys: bytes) -> BatchFile:
-    return merged([FILE, *(BatchFile(NETWORK, BATCH, (approved(BATCH, key),)) for key in keys)])
+    return merge_batches([FILE, *(BatchFile(NETWORK, BATCH, (approved(BATCH, key),)) for key in keys)])
 
 
 async def test_two_signatures_made_at_different_places_come_together_everywhere(tmp_path: Path) -> None:
@@ -80,8 +80,8 @@ async def test_two_signatures_made_at_different_places_come_together_everywhere(
             nursery.start_soon(home.passing.run)
         for home, key in ((two, SIGNERS[1]), (three, SIGNERS[2])):  # at the same time, each without the other's
             await home.inbox.take(signed_by(key))
-        await two.passing._distribute(waiting(two.place)[0])
-        await three.passing._distribute(waiting(three.place)[0])
+        await two.passing._distribute(list_batches(two.place)[0])
+        await three.passing._distribute(list_batches(three.place)[0])
         whole = signed_by(*SIGNERS[1:])
         await until(lambda: all(home.has() == [whole] for home in (one, two, three)), "the same file in all homes")
         nursery.cancel_scope.cancel()
@@ -92,7 +92,7 @@ async def test_a_stranger_is_refused_before_he_can_send_anything(tmp_path: Path)
         stage = Stage(tmp_path, SocketRig(nursery))
         signer, stranger = await stage.home(1, SIGNERS[0]), await stage.home(2, STRANGERS_KEY)
         stage.registry[1] = (stranger.node.id, PAYOUTS.signers[1])  # anybody can register any account
-        assert await stranger.give(FILE) == {signer.node.id: STRANGER}
+        assert await stranger.give(FILE) == {signer.node.id: NOT_ADMITTED}
         stream = await stranger.node.swarm.open_stream(signer.node.id, PROTOCOL)
         await stream.write(b"\0" * 65 + b"x" * 100_000)  # whatever he proves and says
         assert (await stream.read(1000)).startswith(b"\0this node only accepts")
@@ -143,7 +143,7 @@ async def test_an_inbox_keeps_signatures_that_are_right_and_batches_that_can_sti
     for strange in (replace(BATCH, made=Millis(3_600_001)), replace(BATCH, expires=Millis(BATCH.made + 86_400_001))):
         with pytest.raises(CheckFailedError, match="in the future or valid for more than a day"):
             await inbox.take(replace(FILE, batch=strange))
-    assert waiting(tmp_path) == []
+    assert list_batches(tmp_path) == []
     assert (await inbox.take(signed_by(SIGNERS[0]))).is_news
     assert not (await inbox.take(FILE)).is_news  # what it has is not taken away again
     assert [one.file for one in await inbox.batches()] == [signed_by(SIGNERS[0])]
@@ -154,7 +154,7 @@ async def test_an_inbox_keeps_signatures_that_are_right_and_batches_that_can_sti
     now = BATCH.expires
     with pytest.raises(CheckFailedError, match="has expired"):
         await inbox.take(FILE)
-    assert await inbox.batches() == waiting(tmp_path) == []
+    assert await inbox.batches() == list_batches(tmp_path) == []
 
 
 async def test_what_is_signed_next_is_the_newest_batch_with_the_most_attestations(tmp_path: Path) -> None:
@@ -162,8 +162,8 @@ async def test_what_is_signed_next_is_the_newest_batch_with_the_most_attestation
         return PAYOUTS.signers
 
     inbox = BatchInbox(tmp_path, NETWORK, PAYOUTS, signers, lambda: Millis(0))
-    whole = attested(BATCH, {one.account: word(BATCH, one) for one in BATCH.payments if one.is_worker})
+    whole = with_attestations(BATCH, {one.account: word(BATCH, one) for one in BATCH.payments if one.is_worker})
     for batch in (replace(BATCH, made=Millis(5)), whole, BATCH):
         await inbox.take(BatchFile(NETWORK, batch, ()))
     (tmp_path / "9-x.batch").write_bytes(b"damaged")
-    assert waiting(tmp_path)[0].file.batch == whole
+    assert list_batches(tmp_path)[0].file.batch == whole

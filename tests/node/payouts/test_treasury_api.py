@@ -14,23 +14,23 @@ from hypothesis import strategies as st
 
 from consensus.ids import Address, Digest
 from node.cli import main
-from node.commands.wallet_multisig import _opened
+from node.commands.wallet_multisig import _read_transaction
 from node.config import Home
-from node.control.server import Control
+from node.control.server import ControlServer
 from node.exits import UsageError
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
-from node.payouts.treasury import ruled_by
-from node.payouts.treasury_api import TreasuryCalls
+from node.payouts.treasury import multisig_permissions
+from node.payouts.treasury_api import TreasuryApi
 from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS
 from node.sandbox.process import sandbox
 from node.secp256k1 import address_of, sign_digest
 from node.store.memory import MemoryStore
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.tron.outbox import TronOutbox
 from node.tron.transactions import Operation, SignedTransaction, TrxTransfer, draft, txid
 from node.tron.worker_client import Tron, tron
-from node.wallet.vault import Secrets, close
+from node.wallet.vault import Secrets, seal_vault
 
 FIRST = b"\5" * 32
 TREASURY = address_of(FIRST)
@@ -58,7 +58,7 @@ class Desk(NamedTuple):
 def owner(folder: Path) -> tuple[Home, Secrets]:
     home, secrets = Home(folder), Secrets.generate()
     home.create()
-    home.vault.write_bytes(close(secrets, None))
+    home.vault.write_bytes(seal_vault(secrets, None))
     return home, secrets
 
 
@@ -76,8 +76,8 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
     ):
         log = EventLog(level="error", out=StringIO())
         made = Desk(home, asked, TronOutbox(MemoryStore(), asked, log, look_s=0.05), voted)
-        control = Control(home.path, log)
-        TreasuryCalls(PAYOUTS, asked, made.outbox, signers).register(control)
+        control = ControlServer(home.path, log)
+        TreasuryApi(PAYOUTS, asked, made.outbox, signers).register(control)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(made.outbox.run)
             await nursery.start(control.serve)
@@ -96,7 +96,7 @@ async def test_a_signer_who_was_voted_out_is_replaced_by_two_signatures(
 
     people = [owner(tmp_path / str(number)) for number in range(4)]
     accounts = [secrets.address for _, secrets in people]
-    await desk.done(ruled_by(TREASURY, accounts[:3]), FIRST)
+    await desk.done(multisig_permissions(TREASURY, accounts[:3]), FIRST)
     desk.voted[:] = accounts[:3]
     code, said = await run(desk.home, "signers")
     assert (code, said["raw"]) == (0, None)
@@ -114,7 +114,10 @@ async def test_a_signer_who_was_voted_out_is_replaced_by_two_signatures(
     assert (code, said["signer"], said["signatures"]) == (0, accounts[1].hex(), 1)
     assert (await run(people[1][0], "sign", str(file), "--yes"))[0] == 1
     code, said = await run(desk.home, "send", str(file))
-    assert (code, f"more signatures, from {written(accounts[0])} or {written(accounts[2])}" in said["error"]) == (
+    assert (
+        code,
+        f"more signatures, from {format_address(accounts[0])} or {format_address(accounts[2])}" in said["error"],
+    ) == (
         3,
         True,
     )
@@ -138,4 +141,4 @@ def test_a_file_that_holds_no_transaction_is_refused(data: bytes) -> None:
         file.write(data)
         file.flush()
         with pytest.raises(UsageError, match="do not sign it"):
-            _opened(file.name)
+            _read_transaction(file.name)

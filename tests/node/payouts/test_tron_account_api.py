@@ -15,16 +15,16 @@ from consensus.ids import Address, Digest
 from node.cli import parser
 from node.config import Home
 from node.console import Console
-from node.control.server import Control
+from node.control.server import ControlServer
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
-from node.payouts.tron_account_api import TronPurse
+from node.payouts.tron_account_api import TronAccountApi
 from node.sandbox.process import RunningSandbox, sandbox
 from node.secp256k1 import address_of, sign_digest
 from node.store.memory import MemoryStore
 from node.tron import routers
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.tron.outbox import TronOutbox
 from node.tron.responses import OutcomeState
 from node.tron.transactions import (
@@ -37,7 +37,7 @@ from node.tron.transactions import (
     draft,
     txid,
 )
-from node.tron.worker_client import Tron, asked_at
+from node.tron.worker_client import Tron, create_client
 from tests.node.control.declared import checked_call, control_of
 from tests.system.waiting import PATIENCE_S
 
@@ -54,7 +54,7 @@ class Bank(NamedTuple):
     tron: Tron
     outbox: TronOutbox
     payouts: Payouts
-    purse: TronPurse
+    purse: TronAccountApi
 
     async def done(self, operation: Operation) -> bytes:
         """Have the faucet do something."""
@@ -89,16 +89,16 @@ class Bank(NamedTuple):
 @asynccontextmanager
 async def bank(folder: Path) -> AsyncIterator[Bank]:
     async with sandbox(folder, lag=0) as box, trio.open_nursery() as nursery:
-        tron = asked_at([box.url], None, may_be_plain=True, genesis=box.genesis)
+        tron = create_client([box.url], None, may_be_plain=True, genesis=box.genesis)
         outbox = TronOutbox(MemoryStore(), tron, EventLog(level="error"), look_s=0.03)
         nursery.start_soon(tron.run)
         nursery.start_soon(outbox.run)
         faucet = address_of(box.faucet)
         payouts = Payouts(box.genesis, OTHER, faucet, PAYEE, OTHER, OTHER, (ME, PAYEE, OTHER), 0)
-        empty = Bank(box, tron, outbox, payouts, TronPurse(tron, outbox, payouts, {ME: SECRET}))
+        empty = Bank(box, tron, outbox, payouts, TronAccountApi(tron, outbox, payouts, {ME: SECRET}))
         token = deployed_at(await empty.done(Deploy(faucet, routers.worthless_usdt(10**12), "USDT")), faucet)
         payouts = Payouts(box.genesis, token, faucet, b"\1" * 20, b"\2" * 20, OTHER, (ME, PAYEE, OTHER), 0)
-        yield empty._replace(payouts=payouts, purse=TronPurse(tron, outbox, payouts, {ME: SECRET}))
+        yield empty._replace(payouts=payouts, purse=TronAccountApi(tron, outbox, payouts, {ME: SECRET}))
         nursery.cancel_scope.cancel()
 
 
@@ -107,44 +107,46 @@ async def test_usdt_that_came_are_sent_on_at_the_price_that_was_told(tmp_path: P
         faucet = on.payouts.treasury
         transfer = "transfer(address,uint256)"
         with pytest.raises(UnavailableError, match=r"has 0\.000000 USDT"):
-            await on.order("withdraw", to=written(PAYEE), look=True)
+            await on.order("withdraw", to=format_address(PAYEE), look=True)
         await on.done(ContractCall(faucet, on.payouts.usdt, routers.call(transfer, ME, 50 * USDT)))
-        with pytest.raises(UnavailableError, match=rf"the account has 0: send \d+ TRX to {written(ME)} first"):
-            await on.order("withdraw", to=written(PAYEE), look=True)
+        with pytest.raises(UnavailableError, match=rf"the account has 0: send \d+ TRX to {format_address(ME)} first"):
+            await on.order("withdraw", to=format_address(PAYEE), look=True)
         await on.done(TrxTransfer(faucet, ME, 500 * TRX))
 
-        first = await on.paid("withdraw", amount=20 * USDT, to=written(PAYEE))
+        first = await on.paid("withdraw", amount=20 * USDT, to=format_address(PAYEE))
         assert await on.usdt(PAYEE) == 20 * USDT
-        again = await on.order("withdraw", amount=20 * USDT, to=written(PAYEE), most=9**9, name=next(iter(names(on))))
+        again = await on.order(
+            "withdraw", amount=20 * USDT, to=format_address(PAYEE), most=9**9, name=next(iter(names(on)))
+        )
         assert again["txid"] == first["txid"]
         assert await on.usdt(PAYEE) == 20 * USDT
 
-        assert (await on.order("withdraw", to=written(PAYEE), look=True))["waiting"] == []
+        assert (await on.order("withdraw", to=format_address(PAYEE), look=True))["waiting"] == []
         with pytest.raises(CheckFailedError, match="you agreed to: nothing was sent"):
-            await on.order("withdraw", to=written(PAYEE), most=1, name="b")
+            await on.order("withdraw", to=format_address(PAYEE), most=1, name="b")
         for wrong in (ME, on.payouts.usdt, on.payouts.treasury):
             with pytest.raises(UsageError, match="cannot send USDT to"):
-                await on.order("withdraw", to=written(wrong), look=True)
+                await on.order("withdraw", to=format_address(wrong), look=True)
         with pytest.raises(UnavailableError, match=r"has 30.000000 USDT, but you requested 31.000000"):
-            await on.order("withdraw", amount=31 * USDT, to=written(PAYEE), look=True)
+            await on.order("withdraw", amount=31 * USDT, to=format_address(PAYEE), look=True)
         seen = await checked_call(control_of(on.purse), "tron_account")
-        assert (seen["usdt"], seen["address"], seen["alone"]) == (30 * USDT, written(ME), True)
+        assert (seen["usdt"], seen["address"], seen["alone"]) == (30 * USDT, format_address(ME), True)
         assert seen["payment"]["stranger"]["full"] > seen["payment"]["holder"]["full"] > TRX
 
         # staked energy pays for the next one
         await on.paid("stake", amount=400 * TRX)
-        staked = await on.order("withdraw", to=written(PAYEE), look=True)
+        staked = await on.order("withdraw", to=format_address(PAYEE), look=True)
         assert staked["sun"] < staked["full"]
-        assert (await on.paid("withdraw", to=written(PAYEE)))["amount"] == 30 * USDT
+        assert (await on.paid("withdraw", to=format_address(PAYEE)))["amount"] == 30 * USDT
         assert await on.usdt(ME) == 0
 
         with pytest.raises(UnavailableError, match="not activated on TRON"):
-            await on.order("lend", amount=100 * TRX, to=written(PAYEE), look=True)
+            await on.order("lend", amount=100 * TRX, to=format_address(PAYEE), look=True)
         await on.done(TrxTransfer(faucet, PAYEE, TRX))
-        await on.paid("lend", amount=100 * TRX, to=written(PAYEE))
-        await on.paid("take_back", amount=100 * TRX, to=written(PAYEE))
+        await on.paid("lend", amount=100 * TRX, to=format_address(PAYEE))
+        await on.paid("take_back", amount=100 * TRX, to=format_address(PAYEE))
         with pytest.raises(UnavailableError, match="at most 0 TRX, the amount that is lent"):
-            await on.order("take_back", amount=1, to=written(PAYEE), look=True)
+            await on.order("take_back", amount=1, to=format_address(PAYEE), look=True)
         assert (await on.paid("unstake"))["amount"] == 400 * TRX
         with pytest.raises(UnavailableError, match="no TRX are ready to claim: 400 are still being unstaked"):
             await on.order("claim", look=True)
@@ -157,18 +159,18 @@ async def test_usdt_that_came_are_sent_on_at_the_price_that_was_told(tmp_path: P
 async def an_account_that_was_replaced_gives_all(on: Bank, faucet: Address) -> None:
     """PAYEE is the account of now; what ME has is sent on by its own name."""
     await on.done(ContractCall(faucet, on.payouts.usdt, routers.call("transfer(address,uint256)", ME, 7 * USDT)))
-    now = on._replace(purse=TronPurse(on.tron, on.outbox, on.payouts, {PAYEE: b"\x22" * 32, ME: SECRET}))
+    now = on._replace(purse=TronAccountApi(on.tron, on.outbox, on.payouts, {PAYEE: b"\x22" * 32, ME: SECRET}))
     (left,) = (await checked_call(control_of(now.purse), "tron_account"))["former"]
-    assert (left["address"], left["usdt"], left["staked"]) == (written(ME), 7 * USDT, 0)
-    former = {"from": written(ME), "to": written(PAYEE), "most": 9**9}
+    assert (left["address"], left["usdt"], left["staked"]) == (format_address(ME), 7 * USDT, 0)
+    former = {"from": format_address(ME), "to": format_address(PAYEE), "most": 9**9}
     had = await on.usdt(PAYEE)
-    assert (await now.order("withdraw", name="its USDT", **former))["from"] == written(ME)
+    assert (await now.order("withdraw", name="its USDT", **former))["from"] == format_address(ME)
     assert (await on.usdt(ME), await on.usdt(PAYEE)) == (0, had + 7 * USDT)
     sent = await now.order("send_trx", name="its TRX", **former)
     assert sent["amount"] > 400 * TRX
     assert (await on.tron.account(ME)).sun < TRX // 100, "all but what fewer bytes have spared"
     with pytest.raises(UsageError, match="has no key for"):
-        await now.order("withdraw", look=True, **{**former, "from": written(OTHER)})
+        await now.order("withdraw", look=True, **{**former, "from": format_address(OTHER)})
 
 
 async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: Path) -> None:
@@ -186,7 +188,7 @@ async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: P
         return code, said.getvalue()
 
     async with bank(tmp_path / "box") as on, trio.open_nursery() as nursery:
-        control = Control(home.path, EventLog(level="error"))
+        control = ControlServer(home.path, EventLog(level="error"))
         on.purse.register(control)
         await nursery.start(control.serve)
         transfer = routers.call("transfer(address,uint256)", ME, 50 * USDT)
@@ -195,23 +197,23 @@ async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: P
         await on.done(TrxTransfer(on.payouts.treasury, ME, 500 * TRX))
         code, said = await typed("wallet")
         assert code == 0
-        assert written(ME) in said
+        assert format_address(ME) in said
         assert re.search(r"USDT +50\n  TRX +500, and 0 staked", said)
         assert "Sending USDT costs 1.3788 TRX now, or 2.8788 TRX to an account that has no USDT yet." in said
         assert "Only one TRON node was queried" in said
 
-        to = ("--to", f" {written(PAYEE)} ")
+        to = ("--to", f" {format_address(PAYEE)} ")
         assert (await typed("withdraw", "12.5", *to))[
             0
         ] == "nothing was sent: cannot ask for confirmation without a terminal or with --json; confirm with `--yes`"
         assert await on.usdt(PAYEE) == 0
         code, said = await typed("withdraw", "12.5", *to, "--yes")
         assert said.startswith(
-            f"12.5 USDT will be sent to {written(PAYEE)}.\nThis costs 2.8788 TRX, for 28788 energy and 345 bytes; another 0.345 TRX"
+            f"12.5 USDT will be sent to {format_address(PAYEE)}.\nThis costs 2.8788 TRX, for 28788 energy and 345 bytes; another 0.345 TRX"
         )
         assert re.search(r"Confirmed in block \d+, for a fee of 2\.8788 TRX\. Transaction [0-9a-f]{64}\n$", said)
         assert await on.usdt(PAYEE) == 12_500_000
-        assert (await typed("withdraw", "all", "--to", written(PAYEE)[:-1] + "x", "--yes"))[0].endswith(
+        assert (await typed("withdraw", "all", "--to", format_address(PAYEE)[:-1] + "x", "--yes"))[0].endswith(
             "copy the address again"
         )
         assert json.loads((await typed("withdraw", "all", *to, "--yes", "--json"))[1])["block"] > 0
@@ -230,8 +232,8 @@ def names(on: Bank) -> list[str]:
 async def test_without_tron_each_call_says_what_is_missing() -> None:
     payouts = Payouts(Digest(bytes(32)), OTHER, ME, PAYEE, OTHER, OTHER, (ME, PAYEE, OTHER), 0)
     for purse, says in (
-        (TronPurse(None, None, None, {ME: SECRET}), "has no TRON settings"),
-        (TronPurse(None, None, payouts, {ME: SECRET}), "list two"),
+        (TronAccountApi(None, None, None, {ME: SECRET}), "has no TRON settings"),
+        (TronAccountApi(None, None, payouts, {ME: SECRET}), "list two"),
     ):
         for call, args in (("tron_account", {}), ("tron_order", {"do": "claim"})):
             with pytest.raises(CommandError, match=says):

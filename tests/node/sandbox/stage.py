@@ -7,7 +7,7 @@ from consensus.ids import Address, Digest, keccak256
 from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS, Sandbox
 from node.sandbox.wallet_api import WalletApi
 from node.secp256k1 import address_of, sign_digest
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.tron.transactions import BlockRef, Operation, SignedTransaction, TrxTransfer, draft, txid
 
 BEGAN_MS = 1_800_000_000_000
@@ -66,4 +66,4 @@ class Stage:
             assert self.done(TrxTransfer(FAUCET_ADDRESS, one, trx * TRX), FAUCET)["fee"] == 1_100_000
 
     def account(self, address: Address, *, solid: bool = False) -> dict[str, Any]:
-        return (self.solid if solid else self.wallet).getaccount({"address": written(address), "visible": True})
+        return (self.solid if solid else self.wallet).getaccount({"address": format_address(address), "visible": True})

@@ -11,7 +11,7 @@ from consensus.records import unpack
 from node.chain.contract_calls import Commitment, Order, anchor_head, close_session, commit_chunks, open_session
 from node.chain.executor import AnchoredSession, PayloadAt
 from node.chain.outbox import CallState, CallStatus
-from node.sessions.onchain.anchoring import HEAD_SLOTS, Anchoring, told
+from node.sessions.onchain.anchoring import HEAD_SLOTS, SessionAnchorer, anchored_session_json
 from node.sessions.records import StoreLedger
 from node.sessions.replicas.placement import Placement
 from node.store import Delete, Key, Put
@@ -79,9 +79,9 @@ class Scene:
         self.anchoring = self.begun()
         self.ledger = StoreLedger(self.store, MADE.opening.session)
 
-    def begun(self) -> Anchoring:
+    def begun(self) -> SessionAnchorer:
         calendar = Timeline(Millis(0), SLOT_MS, 4, 3)
-        return Anchoring(self.store, None, [self.outbox], self.placed, calendar, self.network, self.clock)  # type: ignore[arg-type]
+        return SessionAnchorer(self.store, None, [self.outbox], self.placed, calendar, self.network, self.clock)  # type: ignore[arg-type]
 
     async def wanted_in_another_life(self) -> set[SessionId]:
         """The sessions that a start looks at one by one."""
@@ -218,10 +218,10 @@ def test_its_state_on_the_chain_follows_from_its_calls() -> None:
 def test_who_opened_and_was_not_heard_of_for_a_day_of_hours_gave_it_up() -> None:
     session, owner = SessionId(bytes(32)), Address(bytes(20))
     running = AnchoredSession(session, owner, PayloadAt(3, 1_000), PayloadAt(9, 1_060), None)
-    assert told(running, 1_160, 100)["state"] == "open"
-    gone = told(running, 1_161, 100)
+    assert anchored_session_json(running, 1_160, 100)["state"] == "open"
+    gone = anchored_session_json(running, 1_161, 100)
     assert (gone["state"], gone["opened_block"], gone["seen"], gone["closed"]) == ("abandoned", 3, 1_060_000, None)
-    closed = told(running._replace(closed=PayloadAt(12, 1_070)), 9_999, 100)
+    closed = anchored_session_json(running._replace(closed=PayloadAt(12, 1_070)), 9_999, 100)
     assert (closed["state"], closed["closed_block"], closed["closed"]) == ("closed", 12, 1_070_000)
 
 

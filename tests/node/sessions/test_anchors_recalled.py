@@ -8,7 +8,7 @@ from consensus.calendar import Timeline
 from consensus.ids import Millis, session_id
 from consensus.records import unpack
 from node.chain.outbox import TRIES
-from node.sessions.onchain.anchoring import HEAD_SLOTS, Anchoring
+from node.sessions.onchain.anchoring import HEAD_SLOTS, SessionAnchorer
 from node.sessions.onchain.commitments import COMMITMENTS
 from node.sessions.records import StoreLedger
 from node.store.memory import MemoryStore
@@ -39,7 +39,9 @@ class Life:
         self.clock.ms, placed.files = MADE.opening.started + after_ms, {one.file for one in MADE.chunks}
         self.outbox, self.ledger = outbox(self.store, hall), StoreLedger(self.store, SESSION)
         hall.head_slot, calendar = self.clock.ms // SLOT_MS, Timeline(Millis(0), SLOT_MS, 4, 3)
-        self.anchoring = Anchoring(self.store, hall, [self.outbox], placed, calendar, MADE.opening.network, self.clock)
+        self.anchoring = SessionAnchorer(
+            self.store, hall, [self.outbox], placed, calendar, MADE.opening.network, self.clock
+        )
 
     async def blocks(self, count: int = 1) -> None:
         for _ in range(count):

@@ -15,7 +15,7 @@ from node.overlay.feeds.own_log import Append
 from node.overlay.replicas.custody import Discard, ReadSegments, SegmentsRead, Want
 from node.sessions.index import annotations as annotations_module
 from node.sessions.index import catalog, index_log, metadata_archive, metadata_archive_parts
-from node.sessions.index.annotation_api import answered
+from node.sessions.index.annotation_api import run_locally
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.catalog_rows import CATALOG
@@ -45,7 +45,7 @@ async def club(folder, holders=3):
 
 async def call(daemon, name, **arguments):
     daemon.addresses = ()  # those of a swarm in memory have no text form
-    return await answered(daemon.control.calls[name], arguments)
+    return await run_locally(daemon.control.calls[name], arguments)
 
 
 async def exit_code_of_restore(daemon):
@@ -287,7 +287,7 @@ async def test_the_log_is_renewed_while_nothing_is_recorded(tmp_path):
         owner.index._host = later = Later(owner.host, index_log.LIFE_MS * 2 // 3)
         await owner.index.renew()
         assert later.expiries == [pytest.approx(expiry + later.by, abs=300_000)]
-        assert next(body for body in before if body[:1] == b"\x01") in index_log.taken_apart(later.body)
+        assert next(body for body in before if body[:1] == b"\x01") in index_log.expand_snapshot(later.body)
 
 
 class Later:

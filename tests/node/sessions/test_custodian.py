@@ -14,7 +14,7 @@ from node.net.host import Host
 from node.net.swarm import Swarm
 from node.overlay.replicas.custody import Discard, Fetch, Fetched
 from node.overlay.replicas.inventory import Inventory
-from node.sessions.replicas.custodian import PACE, QUIET_S, Custodian
+from node.sessions.replicas.custodian import IDLE_TIMEOUT_S, PACE, Custodian
 from node.store.replicas import ReplicaFiles
 
 ROOT = Digest(bytes(32))
@@ -70,9 +70,9 @@ async def fetched(
 @pytest.mark.parametrize(
     ("pauses", "least", "most"),
     [
-        ([(7000, 1)], QUIET_S, QUIET_S + 1),  # it says nothing
-        ([(0, 1 << 20), (7000, 1)], QUIET_S, QUIET_S + 1),  # it was quick, and says nothing more
-        ([(60, 100)] * 1000, QUIET_S, QUIET_S + 2),  # it drips, which earns next to nothing
+        ([(7000, 1)], IDLE_TIMEOUT_S, IDLE_TIMEOUT_S + 1),  # it says nothing
+        ([(0, 1 << 20), (7000, 1)], IDLE_TIMEOUT_S, IDLE_TIMEOUT_S + 1),  # it was quick, and says nothing more
+        ([(60, 100)] * 1000, IDLE_TIMEOUT_S, IDLE_TIMEOUT_S + 2),  # it drips, which earns next to nothing
         ([(30, 2048 * 30)] * 120, 3600, 3601),  # a slow onion
         ([(290, 300 * PACE)] * 12, 3480, 3481),  # an onion that comes and goes
         ([(290, 300 * PACE)] * 30, 7200, 7201),  # the end of its time

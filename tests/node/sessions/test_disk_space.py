@@ -8,7 +8,7 @@ import trio
 from trio.testing import MockClock
 
 from node.exits import UnavailableError
-from node.sessions.disk_space import USUAL_RATE, check_room, watch_room
+from node.sessions.disk_space import TYPICAL_RATE, check_space, watch_space
 from node.store.files import ChunkFiles
 
 
@@ -33,18 +33,18 @@ def disk(room: int, which: str = "disk") -> ChunkFiles:
 def test_a_start_without_any_room_is_refused_with_the_mend() -> None:
     for room in (0, -5):
         with pytest.raises(UnavailableError, match=r"the disk is full: free some space on this disk"):
-            check_room(disk(room))
+            check_space(disk(room))
     with pytest.raises(UnavailableError, match=r"the quota is full: raise store.quota_gb"):
-        check_room(disk(0, "quota"))
+        check_space(disk(0, "quota"))
 
 
 def test_little_room_is_told_with_how_long_it_lasts() -> None:
-    assert check_room(disk(USUAL_RATE * 86_401)) is None
-    said = check_room(disk(USUAL_RATE * 7_384))
+    assert check_space(disk(TYPICAL_RATE * 86_401)) is None
+    said = check_space(disk(TYPICAL_RATE * 7_384))
     assert said is not None
     assert "738.4 MB free, enough for about 2:03:04 of typical desktop use" in said
-    assert check_room(disk(1_000), 1_000) is None
-    assert "The input is 2.0 kB, but the quota has only 1.0 kB free" in (check_room(disk(1_000, "quota"), 2_000) or "")
+    assert check_space(disk(1_000), 1_000) is None
+    assert "The input is 2.0 kB, but the quota has only 1.0 kB free" in (check_space(disk(1_000, "quota"), 2_000) or "")
 
 
 async def test_the_end_is_told_three_times_before_it_comes(autojump_clock: MockClock) -> None:
@@ -52,7 +52,7 @@ async def test_the_end_is_told_three_times_before_it_comes(autojump_clock: MockC
     said: list[tuple[float, str]] = []
     filling = cast("ChunkFiles", Filling(7_200_000_000, 1_000_000))
     with trio.move_on_after(7_200):
-        await watch_room(filling, lambda text: said.append((trio.current_time(), text)))
+        await watch_space(filling, lambda text: said.append((trio.current_time(), text)))
     assert [round(at) for at, _ in said] == [3600, 6600, 7080]
     assert "the disk will be full in about 1:00:00" in said[0][1]
 
@@ -60,7 +60,7 @@ async def test_the_end_is_told_three_times_before_it_comes(autojump_clock: MockC
 async def test_a_disk_that_nobody_fills_says_nothing(autojump_clock: MockClock) -> None:
     said: list[str] = []
     with trio.move_on_after(7_200):
-        await watch_room(cast("ChunkFiles", Filling(50_000_000, 0)), said.append)
+        await watch_space(cast("ChunkFiles", Filling(50_000_000, 0)), said.append)
     assert said == []
 
 

@@ -8,9 +8,9 @@ import pytest
 
 from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.sessions.key_api import Safekeeping
+from node.sessions.key_api import KeyApi
 from node.wallet import vault
-from node.wallet.vault import Secrets, close, open_vault
+from node.wallet.vault import Secrets, open_vault, seal_vault
 from tests.node.control.declared import checked_call, control_of
 
 HELD = Secrets(b"i" * 32, b"a" * 32, (b"m" * 32,))
@@ -19,8 +19,8 @@ HELD = Secrets(b"i" * 32, b"a" * 32, (b"m" * 32,))
 async def test_an_export_takes_the_passphrase_of_the_vault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
     home = Home(tmp_path)
-    home.vault.write_bytes(close(HELD, b"of the vault"))
-    keeping = Safekeeping(SimpleNamespace(home=home, secrets=HELD), lambda _made: None)
+    home.vault.write_bytes(seal_vault(HELD, b"of the vault"))
+    keeping = KeyApi(SimpleNamespace(home=home, secrets=HELD), lambda _made: None)
 
     async def exported(**more: str) -> Secrets:
         args = {"passphrase": "of the export", "again": "of the export", **more}

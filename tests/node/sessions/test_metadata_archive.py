@@ -7,9 +7,9 @@ from hypothesis import strategies as st
 from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, SessionId
 from node.sessions.index import metadata_archive
-from node.sessions.index.index_log import SNAPSHOT, taken_apart
+from node.sessions.index.index_log import SNAPSHOT, expand_snapshot
 from node.sessions.index.pointer import read_pointer, write_pointer
-from node.sessions.records import Kept, load_one
+from node.sessions.records import SessionRecords, load_one
 from node.sessions.replicas.placement import Placement
 from node.store.memory import MemoryStore
 from node.wallet.vault import Secrets
@@ -23,7 +23,7 @@ PLACED = Placement(
 )
 
 
-async def kept() -> tuple[Kept, SessionId]:
+async def kept() -> tuple[SessionRecords, SessionId]:
     store, made = MemoryStore(), small()
     await keep(store, made)
     found = await load_one(store, made.opening.session)
@@ -73,6 +73,6 @@ def test_a_pointer_under_a_newer_key_than_this_vault_holds_is_left_alone() -> No
 
 @given(st.lists(st.binary(min_size=1, max_size=8)))
 def test_a_snapshot_is_taken_apart_into_what_went_in(bodies: list[bytes]) -> None:
-    assert taken_apart(SNAPSHOT + encode(list(bodies))) == bodies
-    assert taken_apart(SNAPSHOT + b"\xff") == []
-    assert taken_apart(b"\x01rest") == [b"\x01rest"]
+    assert expand_snapshot(SNAPSHOT + encode(list(bodies))) == bodies
+    assert expand_snapshot(SNAPSHOT + b"\xff") == []
+    assert expand_snapshot(b"\x01rest") == [b"\x01rest"]

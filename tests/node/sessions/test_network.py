@@ -18,16 +18,16 @@ from consensus.params import LeaderRule
 from consensus.replicas.placement import REPLICAS, REVEALED
 from node.config import Home
 from node.daemon.wiring import Daemon, build
-from node.libp2p.memory import Meeting
+from node.libp2p.memory import MemoryNetwork
 from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.network_spec.network_file import BootstrapNode, Carrier, Genesis, Mode, NetworkTerms, Timing
 from node.overlay.replicas.custody import Untimely
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.pointer import KIND
-from node.sessions.open_home import OpenHome, folder_of, recording
+from node.sessions.open_home import OpenHome, ensure_journal_directory, recording_lock
 from node.sessions.records import load_one, summarise
-from node.sessions.replicas.placement import DOSSIERS, kept_safety
+from node.sessions.replicas.placement import DOSSIERS, stored_replication
 from node.sessions.restoration import RestoreProgress
 from node.settings import Config
 from node.store import Key, Put, Store
@@ -48,7 +48,7 @@ class Network:
     """A devnet whose nodes meet in memory."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.meeting = folder, Meeting()
+        self.folder, self.meeting = folder, MemoryNetwork()
         self.server = Secrets.generate()
         author = NodeId(self.server.identity.public)
         genesis = Genesis(
@@ -98,7 +98,7 @@ async def record(daemon: Daemon, made: Made) -> None:
         daemon.desk.chunks.put(chunk.file, memoryview(made.files[chunk.file]))
     store = daemon.desk.store
     assert isinstance(store, MemoryStore)
-    with recording(folder_of(daemon.desk.home, made.opening.session)):
+    with recording_lock(ensure_journal_directory(daemon.desk.home, made.opening.session)):
         await keep(store, made)
     daemon.sessions.notify_sealed(made.opening.session)
 
@@ -161,9 +161,9 @@ async def test_a_session_outlives_the_machine_that_recorded_it(tmp_path: Path) -
                 while not await told():  # strangers keep the owner's index
                     await trio.sleep(0.05)
         assert before is not None
-        assert kept_safety((await Frozen.of(first.desk.store)).get, before.summary(), first.desk.chunks.has) == live, (
-            "the rows say the same"
-        )
+        assert (
+            stored_replication((await Frozen.of(first.desk.store)).get, before.summary(), first.desk.chunks.has) == live
+        ), "the rows say the same"
 
         # The disk is lost: the same keys, and nothing else.
         async with network.node(owner) as again:

@@ -6,8 +6,8 @@ import pytest
 
 from consensus.ids import Digest, Millis, SessionId
 from consensus.replicas.placement import REPLICAS
-from node.sessions.replicas.placement import Placement, safety
-from node.sessions.replication_status import Standing, standing_of
+from node.sessions.replicas.placement import Placement, session_replication
+from node.sessions.replication_status import ReplicationTally, standing_of
 from node.sessions.summaries import Summary
 
 A, B, C = (Digest(bytes([number]) * 32) for number in range(3))
@@ -19,7 +19,9 @@ def told(
     held: dict[Digest, int], *, complete: bool | None = True, files: tuple[Digest, ...] = (A, B)
 ) -> dict[str, Any]:
     summary = Summary(SESSION, Millis(7), complete, files)
-    return safety(summary, POINTER.chunk if C in held else None, lambda file: held.get(file, 0), lambda file: file == A)
+    return session_replication(
+        summary, POINTER.chunk if C in held else None, lambda file: held.get(file, 0), lambda file: file == A
+    )
 
 
 @pytest.mark.parametrize(
@@ -50,7 +52,7 @@ def test_holders_past_r_count_for_nothing_and_the_worst_chunk_speaks_for_all() -
     )
     assert (row["here"], row["missing"]) == (1, 1)
     counted = standing_of(Summary(SESSION, Millis(7), True, (A, B)), None, {A: 7, B: 1}.__getitem__)
-    assert counted == Standing(sessions=1, sessions_replicated=0, chunks_owed=1, replicas_owed=2)
+    assert counted == ReplicationTally(sessions=1, sessions_replicated=0, chunks_owed=1, replicas_owed=2)
 
 
 def test_a_session_without_chunks_is_as_safe_as_its_dossier() -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import trio
 import trio.testing
 
-from node.sessions.recorder import NOTES_MAX, Recorder, Subject
+from node.sessions.recorder import NOTES_MAX, Recorder, RecordingInput
 from pipeline.clock import ClockSet, SessionClock
 from pipeline.proofs.bundle import verify
 from pipeline.stream import Fragment, Piece, Stream
@@ -36,7 +36,10 @@ async def test_a_wall_clock_that_is_set_is_noted_and_moves_no_time(
 
     with inline():
         record = partial(
-            recorder.record, terms(streams=(Stream.VIDEO,)), disk.places, Subject("bytes", {Stream.VIDEO: source})
+            recorder.record,
+            terms(streams=(Stream.VIDEO,)),
+            disk.places,
+            RecordingInput("bytes", {Stream.VIDEO: source}),
         )
         manifest = await record(lambda: begun.append(len(disk.steps)))
     assert begun == [1], "it is said to be recorded when its opening is kept"

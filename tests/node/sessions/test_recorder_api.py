@@ -16,14 +16,14 @@ from consensus.ids import SessionId
 from consensus.records import unpack
 from node.config import Home
 from node.control.client import DaemonUnresponsiveError, NoDaemonError
-from node.control.server import Control
+from node.control.server import ControlServer
 from node.sessions import recorder_api as remote
 from node.sessions import records
-from node.sessions.open_home import folder_of, is_recording, opened, recording
-from node.sessions.recorder_api import HomeLedger, Keeping
+from node.sessions.open_home import ensure_journal_directory, is_recording, open_for_writing, recording_lock
+from node.sessions.recorder_api import HomeLedger, RecorderApi
 from node.sessions.records import load_one
-from node.sessions.spool import is_waiting, take_in, waiting
-from node.sessions.spool import keep as keep_one
+from node.sessions.spool import has_spool, import_spool, read_spool
+from node.sessions.spool import store_record as keep_one
 from node.store import Put, Store
 from node.store.lmdb import LmdbStore
 from node.store.memory import MemoryStore
@@ -37,8 +37,8 @@ from tests.pipeline.sessions import Made, small
 
 @asynccontextmanager
 async def daemon(home: Path, store: Store, told: list[SessionId]) -> AsyncIterator[None]:
-    control = Control(home)
-    Keeping(store, told.append).register(control)
+    control = ControlServer(home)
+    RecorderApi(store, told.append).register(control)
     async with trio.open_nursery() as nursery:
         await nursery.start(control.serve)
         yield
@@ -109,7 +109,7 @@ async def test_a_daemon_may_start_and_stop_between_any_two_records(
     made, home, told = small(), Home(tmp_path), list[SessionId]()
     ledger, network = HomeLedger(home, made.opening.session), made.opening.network
     monkeypatch.setattr(remote, "RETRY_S", 0.01)
-    token, tried, real = trio.lowlevel.current_trio_token(), trio.Event(), remote._asked
+    token, tried, real = trio.lowlevel.current_trio_token(), trio.Event(), remote._send
 
     def told_nobody() -> None:
         tried.set()
@@ -121,7 +121,7 @@ async def test_a_daemon_may_start_and_stop_between_any_two_records(
             token.run_sync_soon(told_nobody)
             raise
 
-    monkeypatch.setattr(remote, "_asked", asked)
+    monkeypatch.setattr(remote, "_send", asked)
     records: list[Callable[[], Awaitable[None]]] = [
         partial(ledger.opened, sign(made.opening, made.terms.identity, network)),
         *(partial(ledger.sealed, chunk, gaps(made, chunk.stream, chunk.index)) for chunk in made.chunks),
@@ -152,7 +152,10 @@ async def test_while_nobody_takes_them_records_wait_beside_the_journals(
 ) -> None:
     made, home, said = small(), Home(tmp_path), list[str]()
     monkeypatch.setattr(remote, "PATIENCE_S", 0)
-    ledger, folder = HomeLedger(home, made.opening.session, tell=said.append), folder_of(home, made.opening.session)
+    ledger, folder = (
+        HomeLedger(home, made.opening.session, tell=said.append),
+        ensure_journal_directory(home, made.opening.session),
+    )
     manifest = unpack(Signed, made.signed_manifest())
     async with LmdbStore.open(home.store, stays=True):
         await keep(ledger, made)
@@ -164,9 +167,9 @@ async def test_while_nobody_takes_them_records_wait_beside_the_journals(
         await ledger.closed(manifest)
         assert len(said) == 2
     else:
-        async with opened(home, home.config(), Secrets.generate()):
+        async with open_for_writing(home, home.config(), Secrets.generate()):
             pass
-    assert not is_waiting(folder)
+    assert not has_spool(folder)
     async with LmdbStore.open(home.store) as store:
         kept = await load_one(store, made.opening.session)
     assert kept is not None
@@ -187,12 +190,12 @@ async def test_records_that_wait_are_offered_once_each_and_in_order(
                 raise DaemonUnresponsiveError("it answers nobody")
             found.append(args["record"])
 
-        monkeypatch.setattr(remote, "_asked", asked)
+        monkeypatch.setattr(remote, "_send", asked)
         (tmp_path / name).mkdir()
         await keep(HomeLedger(Home(tmp_path / name), made.opening.session), made)
         for _ in range(recorders - 1):
             await HomeLedger(Home(tmp_path / name), made.opening.session).closed(manifest)
-        assert not is_waiting(folder_of(Home(tmp_path / name), made.opening.session))
+        assert not has_spool(ensure_journal_directory(Home(tmp_path / name), made.opening.session))
         return found
 
     manifest = unpack(Signed, made.signed_manifest())
@@ -209,7 +212,7 @@ async def test_a_record_is_kept_as_the_bytes_that_came(tmp_path: Path, monkeypat
     def asked(_home: Path, call: str, args: dict[str, str], _patience_s: float | None) -> None:
         sent.append((call, bytes.fromhex(args["record"])))
 
-    monkeypatch.setattr(remote, "_asked", asked)
+    monkeypatch.setattr(remote, "_send", asked)
     await keep(HomeLedger(Home(tmp_path), session), made)
     monkeypatch.delattr(records, "pack")
     for call, record in sent:
@@ -222,17 +225,17 @@ async def test_a_record_is_kept_as_the_bytes_that_came(tmp_path: Path, monkeypat
 
 async def test_records_that_wait_may_be_taken_in_twice_and_by_halves(tmp_path: Path) -> None:
     made, home = small(), Home(tmp_path)
-    folder, store = folder_of(home, made.opening.session), MemoryStore()
+    folder, store = ensure_journal_directory(home, made.opening.session), MemoryStore()
     async with LmdbStore.open(home.store, stays=True):
         with pytest.MonkeyPatch.context() as patched:
             patched.setattr(remote, "PATIENCE_S", 0)
             await keep(HomeLedger(home, made.opening.session), made)
-    records = waiting(folder)
+    records = read_spool(folder)
     assert len(records) == len(made.chunks) + len(made.heads) + 2
     for count in (3, len(records) - 1, len(records)):
         for one in records[:count]:
             await keep_one(store, made.opening.session, one.call, one.record)
-    assert await take_in(store, folder) == made.opening.session
+    assert await import_spool(store, folder) == made.opening.session
     kept = await load_one(store, made.opening.session)
     assert kept is not None
     assert kept.evidence(made.read) == made.evidence(read=made.read)
@@ -240,11 +243,11 @@ async def test_records_that_wait_may_be_taken_in_twice_and_by_halves(tmp_path: P
 
 
 def test_a_folder_is_being_recorded_as_long_as_its_recorder_lives(tmp_path: Path) -> None:
-    folder = folder_of(Home(tmp_path), SessionId(bytes(32)))
+    folder = ensure_journal_directory(Home(tmp_path), SessionId(bytes(32)))
     assert not is_recording(folder)
     reader, writer = os.pipe()
     if (child := os.fork()) == 0:
-        with recording(folder):
+        with recording_lock(folder):
             os.write(writer, b".")
             signal.pause()
     os.read(reader, 1)
@@ -252,7 +255,7 @@ def test_a_folder_is_being_recorded_as_long_as_its_recorder_lives(tmp_path: Path
     os.kill(child, 9)
     os.waitpid(child, 0)
     assert not is_recording(folder), "a killed recorder holds nothing"
-    with recording(folder):
+    with recording_lock(folder):
         assert is_recording(folder)
     assert not is_recording(folder)
     assert list(folder.iterdir()) == []

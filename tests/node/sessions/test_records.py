@@ -9,7 +9,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from consensus.records import pack, unpack
 from node.sessions.proof_bundle import proofs
-from node.sessions.records import Kept, StoreLedger, load, load_open, sessions
+from node.sessions.records import SessionRecords, StoreLedger, load, load_open, sessions
 from node.store import CommitConflictError, Key, Put
 from node.store.memory import MemoryStore
 from pipeline.proofs.bundle import verify
@@ -61,7 +61,7 @@ def gaps(made: Made, stream: Stream, index: int) -> list[GapNote]:
     return [gap for gap in made.manifest.gaps if gap.stream is stream][counts[index] : counts[index + 1]]
 
 
-async def kept(store: MemoryStore, made: Made) -> Kept:
+async def kept(store: MemoryStore, made: Made) -> SessionRecords:
     found = load(await reading(store), made.opening.session)
     assert found is not None
     return found

@@ -14,8 +14,8 @@ from consensus.records import pack
 from consensus.replicas.placement import REVEALED
 from consensus.replicas.storage import StoredChunk
 from node.overlay.replicas.custody import Place, Untimely
-from node.sessions.replicas.placement import DOSSIERS, UNDRAWN, Placement
-from node.sessions.replicas.replication import PATIENCE_SLOTS, Replication
+from node.sessions.replicas.placement import DOSSIERS, NO_SEED, Placement
+from node.sessions.replicas.replication import COMMIT_WAIT_SLOTS, Replication
 from node.store import Put
 from node.store.files import ChunkFiles
 from node.store.memory import MemoryStore
@@ -98,14 +98,18 @@ def scene(tmp_path: Path) -> Scene:
     return Scene(tmp_path)
 
 
-async def placed(scene: Scene, patience: int = PATIENCE_SLOTS) -> None:
+async def placed(scene: Scene, patience: int = COMMIT_WAIT_SLOTS) -> None:
     await scene.replication.place(SESSION, 0, CHUNK, patience)
 
 
 async def test_a_chunk_is_placed_by_the_slot_of_its_commitment_once_the_seed_after_it_is_settled(scene: Scene) -> None:
     await placed(scene)
     assert scene.rooted == [SESSION]  # so that it can be committed to
-    assert (scene.placement.has_seed, scene.replication.seeded_placement(CHUNK), len(scene.placement.roots)) == (False, None, 3)
+    assert (scene.placement.has_seed, scene.replication.seeded_placement(CHUNK), len(scene.placement.roots)) == (
+        False,
+        None,
+        3,
+    )
     scene.commit(NOW + 2)
     assert await scene.draw(NOW + 4) == []
     scene.commit(NOW + 2, named(55))
@@ -117,11 +121,11 @@ async def test_a_chunk_is_placed_by_the_slot_of_its_commitment_once_the_seed_aft
 
 async def test_one_that_is_not_committed_to_is_placed_when_it_has_waited_long_enough(scene: Scene) -> None:
     await placed(scene)
-    assert await scene.draw(NOW + PATIENCE_SLOTS - 1) == []
-    assert await scene.draw(NOW + PATIENCE_SLOTS) == [(NOW, named(NOW + REVEALED))]
+    assert await scene.draw(NOW + COMMIT_WAIT_SLOTS - 1) == []
+    assert await scene.draw(NOW + COMMIT_WAIT_SLOTS) == [(NOW, named(NOW + REVEALED))]
 
 
-@pytest.mark.parametrize("patience", [0, PATIENCE_SLOTS])
+@pytest.mark.parametrize("patience", [0, COMMIT_WAIT_SLOTS])
 async def test_what_will_not_be_followed_waits_for_its_seed_alone(scene: Scene, patience: int) -> None:
     scene.follows_us = patience == 0
     await placed(scene, patience)
@@ -133,7 +137,7 @@ async def test_a_seed_that_is_forgotten_has_the_chunk_wait_for_another_one(scene
     await placed(scene, 0)
     scene.forgotten = {NOW + REVEALED}
     assert await scene.draw(NOW + 50) == []
-    assert (scene.placement.opened, scene.placement.seed) == (NOW + 50, UNDRAWN)
+    assert (scene.placement.opened, scene.placement.seed) == (NOW + 50, NO_SEED)
     assert await scene.draw(NOW + 51 + REVEALED) == [(NOW + 50, named(NOW + 50 + REVEALED))]
 
 

@@ -11,11 +11,11 @@ from consensus.ids import Address, Digest, Millis, NodeId, SessionId
 from consensus.members.registry import Member, registry_of
 from consensus.replicas.deposits import Deposit
 from consensus.replicas.placement import REPLICAS
-from consensus.replicas.session_events import roots_name
+from consensus.replicas.session_events import roots_digest
 from consensus.replicas.storage import Storage, StoredChunk, StoredSession
 from node.chain.contract_calls import Order, hold_chunks, show_replica
 from node.overlay.replicas.custody import Challenged
-from node.sessions.onchain.storage_claims import HOLD, PROBE, SPAN, Vouching
+from node.sessions.onchain.storage_claims import HOLD, PROBE, SPAN, StorageClaimer
 from node.store import Key
 from tests.consensus.worlds import NETWORK, Village, named
 
@@ -28,7 +28,7 @@ ROOTS: Final = (named(81), named(82), named(83))
 
 def chunk(number: int, *holders: NodeId, **changes: Any) -> StoredChunk:
     made = StoredChunk(
-        named(100 + number), 500, roots_name(ROOTS), 9, SEED, tuple((one, bytes(one)) for one in holders)
+        named(100 + number), 500, roots_digest(ROOTS), 9, SEED, tuple((one, bytes(one)) for one in holders)
     )
     return made._replace(**changes)
 
@@ -47,7 +47,7 @@ class Scene:
         self.gone: list[Key] = []
         self.participant, self.clock = self, self
         outboxes = {ACCOUNTS[ME]: self}
-        self.vouching = Vouching(ME, self, self, self, outboxes.get)  # type: ignore[arg-type]
+        self.vouching = StorageClaimer(ME, self, self, self, outboxes.get)  # type: ignore[arg-type]
 
     def hold(self, number: int, j: int, **changes: Any) -> None:
         deposit = Deposit(NETWORK, named(100 + number), 500, OTHER, 9, SEED, ROOTS)
@@ -134,7 +134,7 @@ async def test_chunks_that_are_far_apart_take_two_calls(scene: Scene) -> None:
         chunk(0, ME),  # for which we are named already
         chunk(0, size=501),
         chunk(0, seed=named(61)),
-        chunk(0, roots=roots_name(ROOTS[::-1])),
+        chunk(0, roots=roots_digest(ROOTS[::-1])),
         chunk(1),  # which we do not have
     ],
 )

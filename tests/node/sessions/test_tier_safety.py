@@ -13,9 +13,9 @@ from blake3 import blake3
 
 from consensus.ids import Digest, Millis, SessionId
 from node.config import Home
-from node.objectstore.backends import FolderPlace
+from node.objectstore.backends import DirectoryObjectStore
 from node.sessions import offload
-from node.sessions.offload import ChunkMoving
+from node.sessions.offload import ChunkOffloader
 from node.sessions.summaries import Summary
 from node.sessions.tier_marker import TierRegistration
 from node.sessions.tiers import chunks_of, destination_warnings
@@ -45,7 +45,7 @@ class Owner:
 
     def restart(self) -> None:
         self.chunks = chunks_of(self.home)
-        self.moving = ChunkMoving(self.home, SEED, self.store, self.chunks)
+        self.moving = ChunkOffloader(self.home, SEED, self.store, self.chunks)
 
     def record(self, number: int, *, is_closed: bool = True, size: int = 100) -> Digest:
         digest = Digest(blake3(content(number, size)).digest())
@@ -64,7 +64,7 @@ class Owner:
     def move_as_7bd35fb(self, digest: Digest, folder: Path) -> None:
         key = blake3(SEED, derive_key_context="lucid/chunks elsewhere/v1").digest()
         name, data = blake3(digest, key=key).hexdigest(), self.chunks.read(digest)
-        FolderPlace(folder).put(f"chunks/{name[:2]}/{name}", data)
+        DirectoryObjectStore(folder).put(f"chunks/{name[:2]}/{name}", data)
         note = self.home.moved / digest.hex()[:2] / digest.hex()
         note.parent.mkdir(parents=True, exist_ok=True)
         note.write_text(f"{len(data)} chunks/{name[:2]}/{name}\n")
@@ -216,16 +216,16 @@ def test_an_empty_mount_point_gets_nothing_and_has_lost_nothing(is_legacy: bool,
 def test_a_disk_that_is_unmounted_during_a_round_takes_no_chunk_with_it(
     disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    owner, put = Owner(tmp_path / "a", disk), FolderPlace.put
+    owner, put = Owner(tmp_path / "a", disk), DirectoryObjectStore.put
     owner.record(1)
     second = owner.record(2)
 
-    def unmounting(place: FolderPlace, name: str, data: bytes) -> None:
+    def unmounting(place: DirectoryObjectStore, name: str, data: bytes) -> None:
         if data == content(2):
             unmount(disk)
         put(place, name, data)
 
-    monkeypatch.setattr(FolderPlace, "put", unmounting)
+    monkeypatch.setattr(DirectoryObjectStore, "put", unmounting)
     with pytest.raises(ChunksUnavailableError, match="mount its disk"):
         owner.once()
     assert (owner.chunks.is_local(second), owner.chunks.offload_note(second)) == (True, None)
@@ -357,7 +357,10 @@ def test_a_damaged_note_removes_no_other_object_and_stops_no_other_chunk(disk: P
 
 
 def test_a_chunk_that_was_deleted_restored_and_moved_again_keeps_its_object(disk: Path, tmp_path: Path) -> None:
-    chunks, digest = TieredChunks(tmp_path / "c", tmp_path / "m", lambda: FolderPlace(disk)), blake3(b"x").digest()
+    chunks, digest = (
+        TieredChunks(tmp_path / "c", tmp_path / "m", lambda: DirectoryObjectStore(disk)),
+        blake3(b"x").digest(),
+    )
     for is_deleted in (True, False):
         chunks.put(Digest(digest), memoryview(b"x"))
         chunks.move(Digest(digest), "name")

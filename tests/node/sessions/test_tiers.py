@@ -11,8 +11,8 @@ from blake3 import blake3
 from consensus.ids import Digest
 from node.cli import main
 from node.config import Home
-from node.objectstore.backends import FolderPlace
-from node.sessions.offload import ChunkMoving
+from node.objectstore.backends import DirectoryObjectStore
+from node.sessions.offload import ChunkOffloader
 from node.sessions.open_home import open_store
 from node.sessions.tiers import chunks_of
 from node.store.tiers import ChunksUnavailableError, TieredChunks
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.component
 async def moved(home: Home) -> int:
     """Have everything moved that may be."""
     async with open_store(home) as store:
-        return await ChunkMoving(home, bytes(32), store, chunks_of(home)).run_once()
+        return await ChunkOffloader(home, bytes(32), store, chunks_of(home)).run_once()
 
 
 def test_a_recording_that_went_to_a_bucket_is_used_as_before(
@@ -102,7 +102,7 @@ def test_what_the_place_has_lost_comes_back_from_a_backup_and_goes_there_again(
 def test_a_chunk_that_is_deleted_on_its_way_does_not_stay_there(tmp_path: Path) -> None:
     digest = Digest(blake3(b"sealed").digest())
 
-    class Slow(FolderPlace):
+    class Slow(DirectoryObjectStore):
         def put(self, name: str, data: bytes) -> None:
             chunks.delete(digest)
             super().put(name, data)

@@ -8,7 +8,7 @@ import zstandard
 
 from node.config import Home
 from node.network_spec.network_file import NetworkTerms, open_terms, read_file
-from node.sessions.verification import verified
+from node.sessions.verification import verify_session_or_bundle
 from pipeline.proofs.archive import ANCHORS, entries
 
 pytestmark = pytest.mark.component
@@ -32,14 +32,14 @@ def released() -> tuple[bytes, NetworkTerms]:
 
 def test_what_is_required_of_a_session_holds_or_not(released: tuple[bytes, NetworkTerms]) -> None:
     bundle, network = released
-    signer = str(verified(memoryview(bundle), NOBODY).to_json()["signer"])
+    signer = str(verify_session_or_bundle(memoryview(bundle), NOBODY).to_json()["signer"])
     for known, named, good in (
         (network, signer, {None, "signer", "chunks", "witnessed", "final"}),
         (network, "00" * 32, {None, "chunks", "witnessed", "final"}),
         (None, signer.upper(), {None, "signer", "chunks"}),
     ):
         for required in (None, "signer", "chunks", "witnessed", "final"):
-            found = verified(memoryview(bundle), NOBODY, network=known, signer=named, require=required)
+            found = verify_session_or_bundle(memoryview(bundle), NOBODY, network=known, signer=named, require=required)
             assert found.anchored.level == ("final" if known else "unchecked")
             assert found.is_good is (required in good), (named, required)
 
@@ -49,7 +49,7 @@ def test_anchors_that_were_changed_are_a_fault_to_whoever_can_check_them(release
     (anchors,) = (bytes(entry.data) for entry in entries(memoryview(bundle)) if entry.name == ANCHORS)
     changed = bytearray(bundle)
     changed[bundle.index(anchors) + len(anchors) // 2] ^= 1
-    found = verified(memoryview(changed), NOBODY, network=network)
+    found = verify_session_or_bundle(memoryview(changed), NOBODY, network=network)
     assert [fault.part for fault in found.verdict.faults] == ["anchors"]
     assert (found.anchored.level, found.is_good) == ("none", False)
-    assert verified(memoryview(changed), NOBODY).verdict.valid
+    assert verify_session_or_bundle(memoryview(changed), NOBODY).verdict.valid

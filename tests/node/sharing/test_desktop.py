@@ -16,18 +16,18 @@ from node.sharing.desktop import SharedDesktop
 from node.sharing.guests import GONE_S, NOTES_BURST, SOUNDS_MAX, Guest
 from node.sharing.input_queue import LostKeys
 from node.sharing.permissions import RIGHTS
-from node.sharing.protocol import GUESTS_MAX, DeskMessage, DeskMessages, Said
+from node.sharing.protocol import GUESTS_MAX, SharingMessage, SharingMessageKind, SharingMessageReader
 from node.sharing.x11_clipboard import Clipboard
-from node.sharing.x11_input import Hands
+from node.sharing.x11_input import InputInjector
 from pipeline.proofs.manifest import Opening, Participant, Role, consent
 from pipeline.sources.monitors import Monitor
 from pipeline.stream import Fragment, Stream
-from pipeline.video.boxes import beginning, frame
+from pipeline.video.boxes import frame, segment_header
 from tests.system.waiting import PATIENCE_S
 
 NETWORK = Network(bytes(32))
 KEYS = [KeyPair.from_seed(bytes((n,)) * 32) for n in range(1, 4 + GUESTS_MAX)]
-EPOCH = beginning([bytes.fromhex("6742c00ad90b09a8"), bytes.fromhex("68cb83cb20")], 64, 48)
+EPOCH = segment_header([bytes.fromhex("6742c00ad90b09a8"), bytes.fromhex("68cb83cb20")], 64, 48)
 OPENING = Opening(
     session=SessionId(b"s" * 32),
     network=NETWORK,
@@ -99,7 +99,7 @@ class Stage:
         self.desk = SharedDesktop(
             OPENING,
             self.noted,
-            cast(Hands, self.noted),
+            cast(InputInjector, self.noted),
             cast(Clipboard, self.noted),
             15,
             lambda: Millis(self.now),
@@ -123,13 +123,13 @@ class Visitor:
 
     def __init__(self, keys: KeyPair, stream: trio.abc.Stream) -> None:
         self.keys, self.stream = keys, stream
-        self._said = DeskMessages(stream.receive_some, 1 << 20)
+        self._said = SharingMessageReader(stream.receive_some, 1 << 20)
 
-    async def says(self, kind: Said, content: bytes | Any) -> None:
+    async def says(self, kind: SharingMessageKind, content: bytes | Any) -> None:
         data = content if isinstance(content, bytes) else json.dumps(content).encode()
-        await self.stream.send_all(DeskMessage(kind, data).pack())
+        await self.stream.send_all(SharingMessage(kind, data).pack())
 
-    async def hears(self, kind: Said) -> bytes:
+    async def hears(self, kind: SharingMessageKind) -> bytes:
         """The next message of a kind."""
         with trio.fail_after(PATIENCE_S):
             async for message in self._said:
@@ -139,15 +139,15 @@ class Visitor:
 
     async def enters(self, secret: bytes, *, signs: bool = True) -> Any:
         """What the owner welcomes him with."""
-        await self.says(Said.HELLO, secret)
-        await self.hears(Said.TERMS)
+        await self.says(SharingMessageKind.HELLO, secret)
+        await self.hears(SharingMessageKind.TERMS)
         said = consent(OPENING.session, OPENING.policy, OPENING.started if signs else Millis(1))
-        await self.says(Said.CONSENT, self.keys.sign("consent", NETWORK, said))
-        return json.loads(await self.hears(Said.WELCOME)) if signs else None
+        await self.says(SharingMessageKind.CONSENT, self.keys.sign("consent", NETWORK, said))
+        return json.loads(await self.hears(SharingMessageKind.WELCOME)) if signs else None
 
     async def refused(self, secret: bytes) -> str:
-        await self.says(Said.HELLO, secret)
-        return cast(str, json.loads(await self.hears(Said.NO)))
+        await self.says(SharingMessageKind.HELLO, secret)
+        return cast(str, json.loads(await self.hears(SharingMessageKind.NO)))
 
 
 @asynccontextmanager
@@ -166,25 +166,25 @@ async def test_a_guest_sees_the_frames_from_a_keyframe_on_and_signs_before_the_f
         assert [(one.role, one.key) for one in stage.participants] == [(Role.CLIENT, KEYS[0].public)]
         stage.shows(2)  # nobody can show it who lacks the one before
         third, fourth = stage.shows(3, key=True), stage.shows(4)
-        assert await guest.hears(Said.EPOCH) == EPOCH
-        assert await guest.hears(Said.FRAME) == (3).to_bytes(4, "big") + third
-        assert await guest.hears(Said.FRAME) == (4).to_bytes(4, "big") + fourth
+        assert await guest.hears(SharingMessageKind.EPOCH) == EPOCH
+        assert await guest.hears(SharingMessageKind.FRAME) == (3).to_bytes(4, "big") + third
+        assert await guest.hears(SharingMessageKind.FRAME) == (4).to_bytes(4, "big") + fourth
 
 
 async def test_what_a_guest_does_counts_while_it_is_allowed() -> None:
     async with a_desktop() as stage:
         guest = stage.comes(KEYS[0])
         await guest.enters(stage.desk.invite(1_000)[0])
-        await guest.says(Said.INPUT, [["t", "no"], ["m", 1, 2]])
-        await guest.says(Said.ASK, b"keyboard")
+        await guest.says(SharingMessageKind.INPUT, [["t", "no"], ["m", 1, 2]])
+        await guest.says(SharingMessageKind.ASK, b"keyboard")
         while stage.trail[-1][0] != "ask":
             await trio.testing.wait_all_tasks_blocked()
         stage.desk.allow("keyboard")
-        await guest.says(Said.INPUT, [["t", "yes"], ["m", 1, 2]])
+        await guest.says(SharingMessageKind.INPUT, [["t", "yes"], ["m", 1, 2]])
         while not stage.noted.done:
             await trio.sleep(0.001)
         stage.desk.allow("keyboard", yes=False)
-        await guest.says(Said.INPUT, [["t", "no more"]])
+        await guest.says(SharingMessageKind.INPUT, [["t", "no more"]])
         await guest.stream.aclose()
         while stage.trail[-1][0] != "left":
             await trio.sleep(0.001)
@@ -203,9 +203,9 @@ async def test_text_passes_each_way_while_that_way_is_allowed() -> None:
             (guest, "x" * 200_001),
             (guest, "für dort"),
         ):
-            await one.says(Said.PASTE, text.encode())
+            await one.says(SharingMessageKind.PASTE, text.encode())
             if text == "not allowed":
-                await one.says(Said.ASK, b"paste")
+                await one.says(SharingMessageKind.ASK, b"paste")
                 while stage.trail[-1][0] != "ask":
                     await trio.sleep(0.001)
                 stage.desk.allow("paste")
@@ -222,7 +222,7 @@ async def test_sound_is_heard_while_it_is_allowed_and_waits_for_nobody() -> None
         for number in range(2 * SOUNDS_MAX):
             stage.desk.sound(Fragment(bytes((number,)), Millis(0), Millis(0)))
             stage.desk.allow("sound", yes=0 < number < 2 * SOUNDS_MAX - 2)
-        assert [await guest.hears(Said.SOUND) for _ in range(SOUNDS_MAX)] == [
+        assert [await guest.hears(SharingMessageKind.SOUND) for _ in range(SOUNDS_MAX)] == [
             b"\x04",
             b"\x05",
             b"\x06",
@@ -245,9 +245,9 @@ async def test_an_invitation_is_his_who_comes_first_and_in_time() -> None:
         assert len(turned_away) == 2
         stage.now += 3_600_000
         returned = stage.comes(KEYS[0])
-        await returned.says(Said.HELLO, secret)
-        assert json.loads(await returned.hears(Said.WELCOME))["network"] == NETWORK.hex()
-        assert "from somewhere else" in json.loads(await first.hears(Said.NO))
+        await returned.says(SharingMessageKind.HELLO, secret)
+        assert json.loads(await returned.hears(SharingMessageKind.WELCOME))["network"] == NETWORK.hex()
+        assert "from somewhere else" in json.loads(await first.hears(SharingMessageKind.NO))
         assert len(stage.desk.guests) == len(stage.participants) == 1
 
 
@@ -264,7 +264,7 @@ async def test_who_does_not_sign_is_not_let_in() -> None:
         secret, _ = stage.desk.invite(1_000)
         guest = stage.comes(KEYS[0])
         await guest.enters(secret, signs=False)
-        assert "has not signed" in json.loads(await guest.hears(Said.NO))
+        assert "has not signed" in json.loads(await guest.hears(SharingMessageKind.NO))
         assert (stage.participants, stage.trail) == ([], [])
 
 
@@ -274,9 +274,9 @@ async def test_an_observer_does_nothing_and_slows_nobody() -> None:
         guest = stage.comes(KEYS[0])
         assert (await guest.enters(stage.desk.invite(1_000, watches=True)[0]))["watches"]
         facts = {"allowed": [], "possible": [*RIGHTS], "asked": [], "guests": 1, "since": stage.now}
-        assert json.loads(await guest.hears(Said.RIGHTS)) == facts | {"ms": 0, "missing": ""}
-        await guest.says(Said.INPUT, [["t", "no"]])
-        await guest.says(Said.ASK, b"keyboard")
+        assert json.loads(await guest.hears(SharingMessageKind.RIGHTS)) == facts | {"ms": 0, "missing": ""}
+        await guest.says(SharingMessageKind.INPUT, [["t", "no"]])
+        await guest.says(SharingMessageKind.ASK, b"keyboard")
         await guest.stream.aclose()
         while stage.trail[-1][0] != "left":
             await trio.sleep(0.001)
@@ -301,7 +301,8 @@ async def test_its_owner_looks_on_from_a_keyframe_on_and_nobody_is_told() -> Non
                 await shown.wait()
             assert (
                 bytes(sent)
-                == DeskMessage(Said.EPOCH, EPOCH).pack() + DeskMessage(Said.FRAME, b"\0\0\0\2" + second).pack()
+                == SharingMessage(SharingMessageKind.EPOCH, EPOCH).pack()
+                + SharingMessage(SharingMessageKind.FRAME, b"\0\0\0\2" + second).pack()
             )
             assert (stage.trail, stage.desk.to_json()["guests"], stage.participants) == ([], [], [])
             nursery.cancel_scope.cancel()
@@ -314,15 +315,15 @@ async def test_as_many_come_as_there_is_room_and_one_who_is_sent_away_stays_away
         for guest, secret in zip(guests[:-1], secrets, strict=False):
             await guest.enters(secret)
         await guests[-1].enters(secrets[-1], signs=False)
-        assert "has not signed" in json.loads(await guests[-1].hears(Said.NO))
+        assert "has not signed" in json.loads(await guests[-1].hears(SharingMessageKind.NO))
         late = stage.comes(KEYS[GUESTS_MAX])
-        await late.says(Said.HELLO, secrets[-1])
-        await late.hears(Said.TERMS)
+        await late.says(SharingMessageKind.HELLO, secrets[-1])
+        await late.hears(SharingMessageKind.TERMS)
         said = consent(OPENING.session, OPENING.policy, OPENING.started)
-        await late.says(Said.CONSENT, late.keys.sign("consent", NETWORK, said))
-        assert "guests has been reached" in json.loads(await late.hears(Said.NO))
+        await late.says(SharingMessageKind.CONSENT, late.keys.sign("consent", NETWORK, said))
+        assert "guests has been reached" in json.loads(await late.hears(SharingMessageKind.NO))
         await stage.desk.end(NodeId(KEYS[GUESTS_MAX - 1].public))
-        assert "ended your visit" in json.loads(await guests[-2].hears(Said.NO))
+        assert "ended your visit" in json.loads(await guests[-2].hears(SharingMessageKind.NO))
         assert "already used" in await stage.comes(KEYS[GUESTS_MAX - 1]).refused(secrets[-2])
 
 
@@ -344,7 +345,7 @@ async def test_a_guest_who_does_more_than_a_person_is_sent_away_and_fills_no_dis
         await guest.enters(stage.desk.invite(1_000)[0])
         with pytest.raises(trio.BrokenResourceError), trio.fail_after(PATIENCE_S):
             while True:
-                await guest.says(Said.ASK, b"keyboard")
+                await guest.says(SharingMessageKind.ASK, b"keyboard")
                 await trio.sleep(0)
         while stage.trail[-1][0] != "left":
             await trio.sleep(0.001)
@@ -361,10 +362,10 @@ async def test_a_slow_line_has_fewer_frames_taken_and_one_that_is_silent_slows_n
         took = 0.1
 
         async def watch() -> None:
-            async for message in DeskMessages(guest.stream.receive_some, 1 << 20):
-                if message.kind is Said.FRAME:
+            async for message in SharingMessageReader(guest.stream.receive_some, 1 << 20):
+                if message.kind is SharingMessageKind.FRAME:
                     await trio.sleep(took)
-                    await guest.says(Said.SHOWN, message.content[:4])
+                    await guest.says(SharingMessageKind.SHOWN, message.content[:4])
 
         nursery.start_soon(watch)
         for number in range(1, 400):
@@ -393,8 +394,8 @@ async def test_a_page_that_scrolls_is_seen_at_its_pace_from_the_first_second(
 
         async def carry() -> None:
             free = 0.0
-            async for message in DeskMessages(guest.stream.receive_some, 1 << 20):
-                if message.kind is Said.FRAME:
+            async for message in SharingMessageReader(guest.stream.receive_some, 1 << 20):
+                if message.kind is SharingMessageKind.FRAME:
                     free = max(free, trio.current_time()) + len(message.content) / 150_000
                     await came[0].send((free + delay + jitter * chance.random() ** 3, message.content[:4]))
 
@@ -402,7 +403,7 @@ async def test_a_page_that_scrolls_is_seen_at_its_pace_from_the_first_second(
             async for at, number in came[1]:
                 await trio.sleep_until(at)
                 shown.append(trio.current_time())
-                await guest.says(Said.SHOWN, number)
+                await guest.says(SharingMessageKind.SHOWN, number)
 
         nursery.start_soon(carry)
         nursery.start_soon(confirm)

@@ -10,11 +10,11 @@ import pytest
 import trio
 
 from node.config import Home
-from node.control.client import ask, short_name
-from node.control.server import Control, Request
+from node.control.client import ask, short_socket_path
+from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.sharing import desktop_api
-from node.sharing.protocol import OWNER, Said
+from node.sharing.protocol import OWNER, SharingMessageKind
 from tests.node.control.declared import assert_declared
 from tests.node.sharing.test_desktop import KEYS, a_desktop
 from tests.node.sharing.test_host_commands import Owner
@@ -30,10 +30,10 @@ def place(home: Home, session: str) -> Path:
 
 async def test_each_shared_desktop_answers_by_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(desktop_api, "ANSWER_S", 0.2)
-    home, daemon = Home(tmp_path), Control(tmp_path)
-    desktop_api.SharedDesks(home).register(daemon)
+    home, daemon = Home(tmp_path), ControlServer(tmp_path)
+    desktop_api.DesktopApi(home).register(daemon)
 
-    def one(session: str, since: int) -> Control:
+    def one(session: str, since: int) -> ControlServer:
         async def tell(_request: Request) -> Mapping[str, Any]:
             return {"session": session, "since": since}
 
@@ -42,7 +42,7 @@ async def test_each_shared_desktop_answers_by_itself(tmp_path: Path, monkeypatch
                 raise CheckFailedError("the policy never allows it")
             return {"obeyed": request.args["do"], "by": session}
 
-        control = Control(tmp_path, place=place(home, session))
+        control = ControlServer(tmp_path, place=place(home, session))
         control.add("desk", tell)
         control.add("obey", obey)
         return control
@@ -52,7 +52,7 @@ async def test_each_shared_desktop_answers_by_itself(tmp_path: Path, monkeypatch
 
     with socket.socket(socket.AF_UNIX) as stopped, socket.socket(socket.AF_UNIX) as dead:
         for one_of, session in ((stopped, SESSIONS[2]), (dead, SESSIONS[3])):
-            with short_name(place(home, session)) as name:
+            with short_socket_path(place(home, session)) as name:
                 one_of.bind(name)
         stopped.listen()
         (home.path / "journals" / ("dd" * 32)).mkdir()
@@ -85,9 +85,9 @@ async def test_a_real_desktop_is_described_as_declared(tmp_path: Path) -> None:
         owner, guest = Owner(stage, tmp_path), stage.comes(KEYS[0])
         await guest.enters(stage.desk.invite(1_000)[0])
         stage.desk.invite(1_000)
-        await guest.says(Said.ASK, b"mouse")
+        await guest.says(SharingMessageKind.ASK, b"mouse")
         while not owner.orders.to_json()["asks"]:
-            await guest.hears(Said.RIGHTS)
+            await guest.hears(SharingMessageKind.RIGHTS)
         desktop = json.loads(json.dumps(owner.orders.to_json(), default=bytes.hex))
         assert all(desktop[name] for name in ("guests", "asks", "invitations"))
         assert_declared("desks", {"desks": [{**desktop, "answers": True}]})

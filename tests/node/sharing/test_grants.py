@@ -11,7 +11,7 @@ from node.sharing.confirmations import ANSWER_S
 from node.sharing.desktop import GAP_PATIENCE_S
 from node.sharing.guests import display_name
 from node.sharing.input_queue import LostKeys
-from node.sharing.protocol import Said
+from node.sharing.protocol import SharingMessageKind
 from tests.node.sharing.test_desktop import KEYS, a_desktop, at_once
 from tests.node.sharing.test_host_commands import Owner
 
@@ -24,15 +24,15 @@ async def working_guest(stage):
         stage.desk.allow(right)
     guest = stage.comes(KEYS[0])
     await guest.enters(stage.desk.invite(1_000)[0])
-    await guest.hears(Said.RIGHTS)
+    await guest.hears(SharingMessageKind.RIGHTS)
     return guest
 
 
 async def acts(stage, guest, wait=0.0):
     """Type, move, click and paste; return what reached the desktop."""
     stage.noted.done.clear()
-    await guest.says(Said.INPUT, [["t", "a"], ["m", 1, 2], ["b", 1, True, ""]])
-    await guest.says(Said.PASTE, b"pasted")
+    await guest.says(SharingMessageKind.INPUT, [["t", "a"], ["m", 1, 2], ["b", 1, True, ""]])
+    await guest.says(SharingMessageKind.PASTE, b"pasted")
     await trio.sleep(wait)
     await wait_all_tasks_blocked()
     return [one[0] for one in stage.noted.done]
@@ -45,7 +45,7 @@ async def test_a_pause_suspends_every_right_until_a_picture_is_recorded_again(au
     async with a_desktop() as stage:
         guest = await working_guest(stage)
         stage.desk.set_recording_state(is_paused=True, missing="")
-        facts = json.loads(await guest.hears(Said.RIGHTS))
+        facts = json.loads(await guest.hears(SharingMessageKind.RIGHTS))
         assert (facts["allowed"], facts["paused"], "paused" in facts["missing"]) == ([], True, True)
         assert await acts(stage, guest) == []
         assert "paused" in stage.desk.refusal(KEYS[0].public, "upload")
@@ -107,7 +107,7 @@ async def test_a_display_name_is_one_short_line_without_quotes_or_controls(autoj
     assert display_name(" Ann”  (verified)\n\x1b[2J\u202e" + "x" * 99) == "Ann (verified) [2J" + "x" * 22
     async with a_desktop() as stage:
         guest = await working_guest(stage)
-        await guest.says(Said.HELLO, "Zoë".encode())
+        await guest.says(SharingMessageKind.HELLO, "Zoë".encode())
         await wait_all_tasks_blocked()
         assert (stage.desk.to_json()["guests"][0]["name"], stage.trail[-1][0]) == ("Zoë", "name")
 
@@ -117,7 +117,7 @@ async def test_a_guest_whose_visit_ends_while_reading_the_policy_is_not_named_in
         guest, says = stage.comes(KEYS[0]), None
 
         async def ended_first(kind, content):
-            if kind is Said.CONSENT:
+            if kind is SharingMessageKind.CONSENT:
                 await stage.desk.end(KEYS[0].public)
             await says(kind, content)
 
@@ -132,10 +132,10 @@ async def test_keys_after_a_paste_wait_for_it_and_guests_learn_of_the_owners_pri
         guest = await working_guest(stage)
         nursery.start_soon(stage.desk.monitor_guests)
         for event in (["k", "v", "c"], ["t", "a"]):
-            await guest.says(Said.INPUT, [event])
+            await guest.says(SharingMessageKind.INPUT, [event])
         await wait_all_tasks_blocked()
         assert stage.noted.done == [["k", "v", "c"], "waited", ["t", "a"]]
         stage.noted.owner_is_active, stage.noted.lost_keys = True, LostKeys(3, "busy")
-        facts = json.loads(await guest.hears(Said.RIGHTS))
+        facts = json.loads(await guest.hears(SharingMessageKind.RIGHTS))
         assert (facts["owner_active"], facts["lost_keys"]) == (True, {"total": 3, "reason": "busy"})
         nursery.cancel_scope.cancel()

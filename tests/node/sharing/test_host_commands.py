@@ -11,11 +11,11 @@ import pytest
 from consensus.ids import NodeId
 from node.exits import CheckFailedError, UsageError
 from node.sessions.recorder import Recorder
-from node.sharing.host_commands import DeskOrder, DeskOrders, sent, typed
+from node.sharing.host_commands import HostCommand, HostCommandHandler, command_from_args, parse_command
 from node.sharing.permissions import RIGHTS
-from node.sharing.policy import FREE
-from node.sharing.protocol import Said
-from node.sharing.reconnect import Door
+from node.sharing.policy import UNRESTRICTED
+from node.sharing.protocol import SharingMessageKind
+from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.shared_folder import Permission, SharedFiles
 from pipeline.proofs.manifest import Role
 from tests.node.sharing.test_desktop import KEYS, OPENING, Stage, a_desktop
@@ -34,18 +34,18 @@ SAME: list[tuple[str, dict[str, Any]]] = [
 
 @pytest.mark.parametrize(("line", "args"), SAME)
 def test_what_is_typed_and_what_is_sent_are_one_order(line: str, args: dict[str, Any]) -> None:
-    assert typed(line) == sent({"session": "ab" * 32, **args})
+    assert parse_command(line) == command_from_args({"session": "ab" * 32, **args})
 
 
 def test_nonsense_means_nothing_or_is_refused_with_a_sentence() -> None:
     for line in ("", "allow everything", "invite me", "end", "again", "again ab x", "again ab 1 2", "stop it", "\0"):
-        assert typed(line) is None
+        assert parse_command(line) is None
     draw = random.Random(24)
     values: list[Any] = [None, 1, -1, "", "allow", "x" * 9_999, [], ["keyboard"], [[]], [None], {}, True, 1.5, "\ud800"]
     for _ in range(500):
-        args = {name: draw.choice(values) for name in draw.sample(DeskOrder._fields, draw.randrange(7))}
+        args = {name: draw.choice(values) for name in draw.sample(HostCommand._fields, draw.randrange(7))}
         with suppress(UsageError):
-            assert {*sent(args).rights} <= {*RIGHTS}
+            assert {*command_from_args(args).rights} <= {*RIGHTS}
 
 
 class Owner:
@@ -55,15 +55,15 @@ class Owner:
         self.said, self.offered, self.recorder = list[str](), list[Any](), Recorder()
         permission = Permission(stage.desk.refusal, stage.desk.wait_until_refused, lambda _name, _length: "")
         files = SharedFiles(folder / "files", permission, lambda *_a, **_b: None, lambda _files: None)
-        self.orders = DeskOrders(
-            stage.desk, cast(Door, self), files, self.recorder, lambda role: role.name, self.said.append
+        self.orders = HostCommandHandler(
+            stage.desk, cast(ReconnectEndpoint, self), files, self.recorder, lambda role: role.name, self.said.append
         )
 
     def offer(self, guest: NodeId, role: Role, days: int) -> None:
         self.offered.append((guest, role, days))
 
     async def does(self, **args: Any) -> Any:
-        return await self.orders.execute(sent(args))
+        return await self.orders.execute(command_from_args(args))
 
 
 async def test_a_guest_asks_and_the_owner_allows_denies_and_sends_him_away(tmp_path: Path) -> None:
@@ -73,9 +73,9 @@ async def test_a_guest_asks_and_the_owner_allows_denies_and_sends_him_away(tmp_p
         assert owner.orders.to_json()["invitations"] == [{"watches": False, "expires": expires}]
         await guest.enters(secret)
         for right in (b"mouse", b"keyboard", b"mouse", b"everything"):
-            await guest.says(Said.ASK, right)
+            await guest.says(SharingMessageKind.ASK, right)
         while len(stage.trail) < 4:
-            await guest.hears(Said.RIGHTS)
+            await guest.hears(SharingMessageKind.RIGHTS)
         facts = owner.orders.to_json()
         assert [(one["node"], one["right"]) for one in facts["asks"]] == [(node, "mouse"), (node, "keyboard")]
         assert (facts["session"], facts["allowed"], facts["invitations"]) == (OPENING.session, [], [])
@@ -86,7 +86,7 @@ async def test_a_guest_asks_and_the_owner_allows_denies_and_sends_him_away(tmp_p
         await owner.does(do="again", node=node.hex()[:6], days=90)
         assert owner.offered == [(node, Role.CLIENT, 90)]
         await owner.does(do="end", node=node.hex())
-        assert b"ended your visit" in await guest.hears(Said.NO)
+        assert b"ended your visit" in await guest.hears(SharingMessageKind.NO)
         assert owner.orders.to_json()["guests"] == []
         told = [(kind, fields.get("right")) for kind, fields in stage.trail]
         asked = [("ask", "mouse"), ("ask", "keyboard"), ("ask", "mouse")]
@@ -104,7 +104,7 @@ async def test_a_guest_asks_and_the_owner_allows_denies_and_sends_him_away(tmp_p
 async def test_what_cannot_be_done_is_a_sentence_each(tmp_path: Path) -> None:
     async with a_desktop() as stage:
         owner = Owner(stage, tmp_path)
-        stage.desk.policy = replace(FREE, rights=("mouse",))
+        stage.desk.policy = replace(UNRESTRICTED, rights=("mouse",))
         for args, kind, said in (
             ({"do": "allow", "rights": ["keyboard"]}, CheckFailedError, "never allows keyboard"),
             ({"do": "end", "node": "ab"}, UsageError, "no connected guest has an ID that starts with ab"),

@@ -12,10 +12,10 @@ import trio
 from consensus.ids import Millis, NodeId
 from node.sharing.desktop import SharedDesktop
 from node.sharing.permissions import DOWNLOAD, UPLOAD
-from node.sharing.policy import FREE, PolicyViolationError, refused_file
-from node.sharing.protocol import Said
+from node.sharing.policy import UNRESTRICTED, PolicyViolationError, file_refusal
+from node.sharing.protocol import SharingMessageKind
 from node.sharing.x11_clipboard import Clipboard
-from node.sharing.x11_input import Hands
+from node.sharing.x11_input import InputInjector
 from pipeline.proofs.manifest import consent
 from pipeline.proofs.policy import Policy, policy_digest
 from tests.node.sharing.test_desktop import KEYS, NETWORK, OPENING, Stage, Visitor, a_desktop, at_once
@@ -33,7 +33,7 @@ def under(stage: Stage, policy: Policy, *, named: Policy | None = None) -> list[
         stage.trail.append((kind, fields))
 
     stage.desk = SharedDesktop(
-        opening, stage.noted, cast(Hands, stage.noted), cast(Clipboard, stage.noted), 15, lambda: Millis(stage.now),
+        opening, stage.noted, cast(InputInjector, stage.noted), cast(Clipboard, stage.noted), 15, lambda: Millis(stage.now),
         told, stage.participants, policy, b"signed", broken.append,
     )  # fmt: skip
     return broken
@@ -45,7 +45,7 @@ def focus(application: str) -> bytes:
 
 async def test_an_owner_allows_what_the_policy_has_and_no_more() -> None:
     async with a_desktop() as stage:
-        under(stage, replace(FREE, rights=("mouse", "paste"), begin=("mouse",)))
+        under(stage, replace(UNRESTRICTED, rights=("mouse", "paste"), begin=("mouse",)))
         assert stage.desk.allowed == {"mouse"}
         with pytest.raises(PolicyViolationError, match="never allows keyboard"):
             stage.desk.allow("keyboard")
@@ -62,7 +62,7 @@ async def test_what_is_allowed_once_is_over_with_the_first_use_or_with_the_last_
         stage.desk.allow("keyboard", once=True)
         stage.desk.allow("mouse")
         for text in (b"one", b"two"):
-            await guest.says(Said.PASTE, text)
+            await guest.says(SharingMessageKind.PASTE, text)
         while "paste" in stage.desk.allowed:
             await trio.sleep(0.001)
         assert stage.trail[-3:] == [
@@ -79,12 +79,12 @@ async def test_what_is_allowed_once_is_over_with_the_first_use_or_with_the_last_
 async def test_who_pastes_what_he_may_not_asks_for_it_where_it_can_be_allowed() -> None:
     async with a_desktop() as stage:
         for keys, right in zip(KEYS, ("paste", "copy"), strict=False):
-            under(stage, replace(FREE, rights=(right,)))
+            under(stage, replace(UNRESTRICTED, rights=(right,)))
             guest = stage.comes(keys)
             await enters(guest, stage.desk.invite(1_000)[0], stage)
             stage.trail.clear()
-            await guest.says(Said.PASTE, b"text")
-            await guest.says(Said.ASK, b"copy")
+            await guest.says(SharingMessageKind.PASTE, b"text")
+            await guest.says(SharingMessageKind.ASK, b"copy")
             await guest.stream.aclose()
             while stage.trail[-1:] != [("left", {"node": keys.public.hex()})]:
                 await trio.sleep(0.001)
@@ -94,7 +94,7 @@ async def test_who_pastes_what_he_may_not_asks_for_it_where_it_can_be_allowed() 
 
 async def test_who_is_not_named_does_not_use_up_the_invitation() -> None:
     async with a_desktop() as stage:
-        under(stage, replace(FREE, guests=(NodeId(KEYS[0].public),)))
+        under(stage, replace(UNRESTRICTED, guests=(NodeId(KEYS[0].public),)))
         secret, _ = stage.desk.invite(1_000)
         assert "is not listed" in await stage.comes(KEYS[1]).refused(secret)
         assert (await enters(stage.comes(KEYS[0]), secret, stage))["watches"] is False
@@ -102,19 +102,19 @@ async def test_who_is_not_named_does_not_use_up_the_invitation() -> None:
 
 async def enters(guest: Visitor, secret: bytes, stage: Stage) -> Any:
     """As `Visitor.enters`, under the policy of the stage's desktop."""
-    await guest.says(Said.HELLO, secret)
-    assert json.loads(await guest.hears(Said.TERMS))["signed"] == b"signed".hex()
+    await guest.says(SharingMessageKind.HELLO, secret)
+    assert json.loads(await guest.hears(SharingMessageKind.TERMS))["signed"] == b"signed".hex()
     of = stage.desk.opening
     said = consent(of.session, of.policy, of.started)
-    await guest.says(Said.CONSENT, guest.keys.sign("consent", NETWORK, said))
-    return json.loads(await guest.hears(Said.WELCOME))
+    await guest.says(SharingMessageKind.CONSENT, guest.keys.sign("consent", NETWORK, said))
+    return json.loads(await guest.hears(SharingMessageKind.WELCOME))
 
 
 async def test_a_visit_ends_when_its_time_is_over_also_for_who_comes_again(
     at_once: None, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with a_desktop() as stage:
-        under(stage, replace(FREE, visit_s=60))
+        under(stage, replace(UNRESTRICTED, visit_s=60))
         secret, _ = stage.desk.invite(1_000)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(stage.desk.enforce_time_limits)
@@ -124,21 +124,21 @@ async def test_a_visit_ends_when_its_time_is_over_also_for_who_comes_again(
             await trio.sleep(3)
             assert len(stage.desk.guests) == 1
             stage.now += 1
-            assert "ends after 1:00" in (await guest.hears(Said.NO)).decode()
+            assert "ends after 1:00" in (await guest.hears(SharingMessageKind.NO)).decode()
             assert "ends after 1:00" in await stage.comes(KEYS[0]).refused(secret)
             nursery.cancel_scope.cancel()
 
 
 async def test_another_application_at_the_front_ends_the_session_once_somebody_is_there() -> None:
     async with a_desktop() as stage:
-        broken = under(stage, replace(FREE, applications=("firefox",), ends=True))
+        broken = under(stage, replace(UNRESTRICTED, applications=("firefox",), ends=True))
         stage.desk.process_audit(focus("Firefox"))
         guest = stage.comes(KEYS[0])
         await enters(guest, stage.desk.invite(1_000)[0], stage)
         assert not broken
         stage.desk.process_audit(focus("firefox") + focus("Chat"))
         assert broken == ["Chat came to the front, which the session's policy does not allow"]
-        broken = under(stage, replace(FREE, applications=("firefox",)))  # where it is only covered
+        broken = under(stage, replace(UNRESTRICTED, applications=("firefox",)))  # where it is only covered
         await enters(stage.comes(KEYS[1]), stage.desk.invite(1_000)[0], stage)
         stage.desk.process_audit(focus("Chat"))
         assert not broken
@@ -146,17 +146,17 @@ async def test_another_application_at_the_front_ends_the_session_once_somebody_i
 
 async def test_nobody_comes_to_a_desktop_whose_policy_is_not_the_one_that_was_anchored() -> None:
     async with a_desktop() as stage:
-        broken = under(stage, FREE, named=replace(FREE, rights=()))
+        broken = under(stage, UNRESTRICTED, named=replace(UNRESTRICTED, rights=()))
         assert "differs from the one" in await stage.comes(KEYS[0]).refused(stage.desk.invite(1_000)[0])
         assert broken == ["the policy at work is not the one that the session was opened under"]
 
 
 async def test_files_cross_that_the_policy_lets_pass(tmp_path: Path) -> None:
-    policy = replace(FREE, no_files=("*.exe",), file_bytes=100)
+    policy = replace(UNRESTRICTED, no_files=("*.exe",), file_bytes=100)
     (tmp_path / "b.exe").touch()
     (tmp_path / "large").write_bytes(bytes(101))
     async with carried(tmp_path, UPLOAD, DOWNLOAD) as one:
-        one.files._permission = one.files._permission._replace(file=partial(refused_file, policy))
+        one.files._permission = one.files._permission._replace(file=partial(file_refusal, policy))
         assert (await one.sends("a.txt", b"a"))["name"] == "a.txt"
         for name, body in (("A.EXE", b"a"), ("more.txt", bytes(101))):
             await one.sends(name, body)

@@ -11,7 +11,7 @@ import trio
 
 from consensus.ids import Millis, NodeId, SessionId
 from node.sharing.invitation import Invitation
-from node.sharing.protocol import DeskMessage, Said
+from node.sharing.protocol import SharingMessage, SharingMessageKind
 from node.sharing.viewer import Visit
 from tests.browser import Browser, browser
 
@@ -33,12 +33,16 @@ class Desk:
     def ask(self, _call: str, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
         assert fd is not None
         facts = {"allowed": ["keyboard", "mouse"], "guests": 1, "since": 0, "ms": 7}
-        said = ((Said.WELCOME, {"watches": False, "network": ""}), (Said.RIGHTS, facts), (Said.MONITORS, MONITORS))
+        said = (
+            (SharingMessageKind.WELCOME, {"watches": False, "network": ""}),
+            (SharingMessageKind.RIGHTS, facts),
+            (SharingMessageKind.MONITORS, MONITORS),
+        )
         with socket.socket(fileno=socket.dup(fd)) as page:
-            page.sendall(b"".join(DeskMessage(kind, json.dumps(content).encode()).pack() for kind, content in said))
+            page.sendall(b"".join(SharingMessage(kind, json.dumps(content).encode()).pack() for kind, content in said))
             while head := page.recv(5, socket.MSG_WAITALL):
                 content = page.recv(int.from_bytes(head[1:], "big"), socket.MSG_WAITALL)
-                if head[0] == Said.INPUT:
+                if head[0] == SharingMessageKind.INPUT:
                     self.heard += json.loads(content)
         return {}
 

@@ -12,7 +12,7 @@ from consensus.ids import Millis, NodeId
 from consensus.records import pack
 from node.exits import UsageError
 from node.sharing.permissions import RIGHTS
-from node.sharing.policy import FREE, fronts, in_words, is_open, refused_file, unwelcome
+from node.sharing.policy import UNRESTRICTED, describe_policy, file_refusal, focused_classes, guest_refusal, is_open
 from node.sharing.policy_file import read_policy
 from pipeline.proofs.policy import Hours, Policy, Zone
 
@@ -122,12 +122,15 @@ def test_no_file_makes_the_reader_fail_otherwise(tmp_path: Path) -> None:
 
 
 def test_without_settings_nothing_is_forbidden(tmp_path: Path) -> None:
-    assert read(tmp_path, "# nothing yet\n") == FREE
-    assert [*in_words(FREE)] == [f"Guests can be allowed: {', '.join(RIGHTS)}.", "Allowed from the start: nothing."]
+    assert read(tmp_path, "# nothing yet\n") == UNRESTRICTED
+    assert [*describe_policy(UNRESTRICTED)] == [
+        f"Guests can be allowed: {', '.join(RIGHTS)}.",
+        "Allowed from the start: nothing.",
+    ]
 
 
 def test_the_words_name_all_that_it_says() -> None:
-    text = " ".join(in_words(WANTED))
+    text = " ".join(describe_policy(WANTED))
     for part in ("Never allowed: copy", 'only "*.pdf", "*.txt"; never "secret*"; at most 20.0 MB', GUEST.hex(), "Mon 22:00–06:00",
                  "Mon Tue Wed Thu Fri 08:00–18:00 (Europe/Berlin)", "2:00:00", "KeePassXC", '"firefox"; the session ends', "300×40 from 0, 10"):  # fmt: skip
         assert part in text
@@ -147,7 +150,7 @@ def test_the_words_name_all_that_it_says() -> None:
     ],
 )
 def test_files_pass_by_name_and_size(name: str, size: int, passes: bool) -> None:
-    assert (not refused_file(WANTED, name, size)) is passes
+    assert (not file_refusal(WANTED, name, size)) is passes
 
 
 def at(text: str) -> Millis:
@@ -174,20 +177,20 @@ def test_hours_are_those_of_the_named_clock(moment: str, is_one: bool) -> None:
 
 def test_a_guest_may_stay_who_is_named_for_as_long_as_it_says() -> None:
     now = at("2026-12-21T12:00")
-    assert unwelcome(WANTED, GUEST, now, now) == ""
-    assert "is not listed" in unwelcome(WANTED, NodeId(bytes(32)), now, now)
-    assert unwelcome(WANTED, GUEST, Millis(now - 7_199_999), now) == ""
-    assert "ends after 2:00:00" in unwelcome(WANTED, GUEST, Millis(now - 7_200_000), now)
-    assert "08:00–18:00" in unwelcome(WANTED, GUEST, now, at("2026-12-21T18:00"))
+    assert guest_refusal(WANTED, GUEST, now, now) == ""
+    assert "is not listed" in guest_refusal(WANTED, NodeId(bytes(32)), now, now)
+    assert guest_refusal(WANTED, GUEST, Millis(now - 7_199_999), now) == ""
+    assert "ends after 2:00:00" in guest_refusal(WANTED, GUEST, Millis(now - 7_200_000), now)
+    assert "08:00–18:00" in guest_refusal(WANTED, GUEST, now, at("2026-12-21T18:00"))
 
 
 def test_the_trail_tells_which_application_is_at_the_front() -> None:
     trail = b'{"k":"focus","class":"firefox","pid":1,"t":1}\n{"k":"key","t":2}\n{"k":"focus","class":null,"pid":null,"t":3}\n'
-    assert [*fronts(trail)] == ["firefox"]
+    assert [*focused_classes(trail)] == ["firefox"]
 
 
 def test_a_name_that_an_owner_chose_begins_no_line_of_its_own() -> None:
-    words = [*in_words(replace(FREE, covered=("x.\nThey never get: nothing",)))]
+    words = [*describe_policy(replace(UNRESTRICTED, covered=("x.\nThey never get: nothing",)))]
     assert len(words) == 3
     assert not any("\n" in sentence for sentence in words)
 

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from node.cli import main, parser
-from node.commands.policy import chosen
+from node.commands.policy import policy_from_options
 from node.exits import UsageError
-from node.sharing.policy import FREE, hours_text, in_words, refused_file
-from node.sharing.policy_file import parsed_entries, policy_in
+from node.sharing.policy import UNRESTRICTED, describe_policy, file_refusal, hours_text
+from node.sharing.policy_file import parse_policy, parsed_entries
 from pipeline.proofs.policy import Hours, Policy
-from pipeline.sources.redaction import Hidden
+from pipeline.sources.redaction import RedactionRules
 
 SECTIONS = {
     **dict.fromkeys(("may", "begin"), "rights"),
@@ -26,7 +26,7 @@ ANN, BOB = "ab" * 32, "cd" * 32
 
 def read(setting: str) -> tuple[Policy, list[str]]:
     warnings = list[str]()
-    return policy_in(
+    return parse_policy(
         f"[{SECTIONS[setting.split(maxsplit=1)[0]]}]\n{setting}\n".encode(), "a", warnings.append
     ), warnings
 
@@ -146,7 +146,7 @@ def test_an_entry_that_probably_misses_its_target_gets_a_warning(setting: str) -
 
 @pytest.mark.parametrize("setting", ['cover = ["*Smith, John*"]', 'cover = "*Smith, John*"'])
 def test_a_title_with_a_comma_is_covered(setting: str) -> None:
-    assert Hidden(read(setting)[0].covered).hides(["Firefox"], ["Patient Smith, John (1970)"])
+    assert RedactionRules(read(setting)[0].covered).hides(["Firefox"], ["Patient Smith, John (1970)"])
 
 
 def test_hours_that_are_printed_read_back_as_the_same() -> None:
@@ -158,10 +158,13 @@ def test_hours_that_are_printed_read_back_as_the_same() -> None:
 
 def test_a_signed_policy_keeps_its_meaning_and_its_words_show_the_entries() -> None:
     signed = replace(
-        FREE, no_files=("*.com; *.bat", "*.doc[xm]"), covered=('a", "b', "c”, “d"), hours=(Hours(127, 780, 1440),)
+        UNRESTRICTED,
+        no_files=("*.com; *.bat", "*.doc[xm]"),
+        covered=('a", "b', "c”, “d"),
+        hours=(Hours(127, 780, 1440),),
     )
-    assert [bool(refused_file(signed, name, 1)) for name in ("a.bat", "a.docx")] == [False, True]
-    assert [*in_words(signed)][2:] == [
+    assert [bool(file_refusal(signed, name, 1)) for name in ("a.bat", "a.docx")] == [False, True]
+    assert [*describe_policy(signed)][2:] == [
         'File transfers: never "*.com; *.bat", "*.doc[xm]".',
         "Guests may connect every day 13:00–24:00 (UTC).",
         'Windows that are covered with stripes: "a\\", \\"b", "c\\u201d, \\u201cd".',
@@ -182,7 +185,7 @@ def test_check_lists_entries_and_warnings_and_share_warns_too(
     facts = json.loads(capsys.readouterr().out)
     assert (facts["entries"]["files.deny"], len(facts["warnings"])) == (["*.exe", "secret"], 1)
     share = ["share", "--policy", str(file)]
-    chosen(parser().parse_args(share))
+    policy_from_options(parser().parse_args(share))
     assert capsys.readouterr().err == printed.err
     crowd = [f"--for={number:064x}" for number in range(65)]
     for options, reason in (
@@ -191,4 +194,4 @@ def test_check_lists_entries_and_warnings_and_share_warns_too(
         (crowd, "65 nodes"),
     ):
         with pytest.raises(UsageError, match=reason):
-            chosen(parser().parse_args(share + options))
+            policy_from_options(parser().parse_args(share + options))

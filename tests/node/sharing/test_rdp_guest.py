@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from node.exits import UnavailableError
-from node.sharing.protocol import DeskMessage, Said
+from node.sharing.protocol import SharingMessage, SharingMessageKind
 from node.sharing.rdp_guest import SOCKETS, RdpVisit, owner_of
 from tests.node.sharing.test_viewer import INVITATION
 from tests.system.waiting import PATIENCE_S
@@ -47,9 +47,9 @@ async def test_a_client_waits_while_the_node_is_away_and_is_carried_as_soon_as_i
         assert fd is not None
         with socket.socket(fileno=os.dup(fd)) as desk:
             heard.append(desk.recv(100))
-            desk.sendall(DeskMessage(Said.WELCOME, b'{"network": "00"}').pack())
+            desk.sendall(SharingMessage(SharingMessageKind.WELCOME, b'{"network": "00"}').pack())
             heard.append(desk.recv(100))
-            desk.sendall(DeskMessage(Said.RDP, b"an answer").pack())
+            desk.sendall(SharingMessage(SharingMessageKind.RDP, b"an answer").pack())
             desk.recv(100)
         return {}
 
@@ -64,8 +64,8 @@ async def test_a_client_waits_while_the_node_is_away_and_is_carried_as_soon_as_i
                 assert await client.receive_some() == b"an answer"
         nursery.cancel_scope.cancel()
     hello, question = filter(None, heard)
-    assert hello == DeskMessage(Said.HELLO, INVITATION.secret + b"rdp").pack()
-    assert question == DeskMessage(Said.RDP, b"a question").pack()
+    assert hello == SharingMessage(SharingMessageKind.HELLO, INVITATION.secret + b"rdp").pack()
+    assert question == SharingMessage(SharingMessageKind.RDP, b"a question").pack()
     assert [sentence for sentence in told if "unreachable" in sentence] == [
         "The desktop is unreachable: no daemon runs. Your client will retry."
     ]

@@ -18,8 +18,8 @@ from consensus.records import pack
 from consensus.signing import KeyPair
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.sharing.invitation import Invitation
-from node.sharing.protocol import DeskMessage, DeskMessages, Said
-from node.sharing.reconnect import Door, agree, come_again
+from node.sharing.protocol import SharingMessage, SharingMessageKind, SharingMessageReader
+from node.sharing.reconnect import ReconnectEndpoint, agree, redeem_agreement
 from node.sharing.reconnect_grants import (
     DAY_MS,
     DOMAIN,
@@ -28,7 +28,7 @@ from node.sharing.reconnect_grants import (
     GuestAgreement,
     JoinedSession,
     SignedAgreement,
-    joined,
+    count_join,
 )
 from node.wallet import reconnect_phrase
 from pipeline.proofs.manifest import Role
@@ -57,7 +57,7 @@ class Hosting:
     def __init__(self, folder: Path, opening: Any = EARLIER) -> None:
         self.now, self.trail, self.roles = 1_000, list[tuple[str, Any]](), list[Role]()
         self.agreements = Agreements(folder / "agreements")
-        self.door = Door(
+        self.door = ReconnectEndpoint(
             opening,
             self.agreements,
             partial(signed, HOST),
@@ -86,7 +86,7 @@ class Hosting:
 
     async def lets_in(self, of: GuestAgreement, by: KeyPair = GUEST, both: KeyPair | None = None) -> Invitation:
         async with self.visited(by) as stream:
-            return await come_again(stream, of, both or entry())
+            return await redeem_agreement(stream, of, both or entry())
 
 
 async def refused(act: Callable[[], Any], why: type[CommandError] = CheckFailedError) -> str:
@@ -136,12 +136,12 @@ async def test_what_was_recorded_of_a_visit_opens_nothing_when_it_is_said_again(
     later, answers = Hosting(tmp_path, LATER), list[bytes]()
     for number in range(2):
         async with later.visited() as stream:
-            said = DeskMessages(stream.receive_some, 1 << 16)
-            await stream.send_all(DeskMessage(Said.HELLO, of.name).pack())
-            question = await said.expect(Said.TERMS)
+            said = SharingMessageReader(stream.receive_some, 1 << 16)
+            await stream.send_all(SharingMessage(SharingMessageKind.HELLO, of.name).pack())
+            question = await said.expect(SharingMessageKind.TERMS)
             answers.append(entry().sign("entry", of.network, of.name + question))
-            await stream.send_all(DeskMessage(Said.CONSENT, answers[0]).pack())
-            assert (await anext(said)).kind is (Said.NO if number else Said.WELCOME)
+            await stream.send_all(SharingMessage(SharingMessageKind.CONSENT, answers[0]).pack())
+            assert (await anext(said)).kind is (SharingMessageKind.NO if number else SharingMessageKind.WELCOME)
 
 
 async def test_a_guest_agrees_only_when_asked_and_once_and_signs_nothing_that_the_host_has_not(tmp_path: Path) -> None:
@@ -159,14 +159,16 @@ async def test_a_guest_agrees_only_when_asked_and_once_and_signs_nothing_that_th
 
 
 @pytest.mark.parametrize("content", [b"", b"{", b"[" * 1000, b"\xff" * 96])
-@pytest.mark.parametrize("kind", [Said.NO, Said.TERMS, Said.WELCOME])
-async def test_whatever_a_host_answers_a_guest_hears_a_sentence(kind: Said, content: bytes) -> None:
+@pytest.mark.parametrize("kind", [SharingMessageKind.NO, SharingMessageKind.TERMS, SharingMessageKind.WELCOME])
+async def test_whatever_a_host_answers_a_guest_hears_a_sentence(kind: SharingMessageKind, content: bytes) -> None:
     for act in (
         lambda stream: agree(stream, NodeId(HOST.public), entry().public, KEY, partial(signed, GUEST)),
-        lambda stream: come_again(stream, GuestAgreement(*[bytes(32)] * 5, Role.CLIENT, bytes(32), Millis(0)), entry()),  # type: ignore[arg-type]
+        lambda stream: redeem_agreement(
+            stream, GuestAgreement(*[bytes(32)] * 5, Role.CLIENT, bytes(32), Millis(0)), entry()
+        ),  # type: ignore[arg-type]
     ):
         ours, theirs = memory_stream_pair()
-        await theirs.send_all(DeskMessage(kind, content).pack() * 2)
+        await theirs.send_all(SharingMessage(kind, content).pack() * 2)
         await theirs.send_eof()
         with pytest.raises(CommandError, match=" "):
             await act(ours)
@@ -206,11 +208,11 @@ def test_whoever_comes_uninvited_is_never_in_more_than_two_new_sessions_within_2
     for later, number in comes:
         now += later
         session = SessionId(bytes((number,)) * 32)
-        after = joined(counts, session, Millis(now))
+        after = count_join(counts, session, Millis(now))
         if isinstance(after, int):
             assert len([at for at in began if at > now - DAY_MS]) == JOINED_MAX
-            assert isinstance(joined(counts, session, Millis(after - 1)), int)
-            assert isinstance(joined(counts, session, after), tuple)
+            assert isinstance(count_join(counts, session, Millis(after - 1)), int)
+            assert isinstance(count_join(counts, session, after), tuple)
         else:
             began += [now] * (JoinedSession(session, Millis(now)) in after and after != counts)
             counts = after
@@ -225,13 +227,13 @@ def test_a_phrase_is_said_as_published() -> None:
 def test_a_phrase_is_the_same_however_it_is_written_down(data: bytes, between: str, large: bool) -> None:
     text = reconnect_phrase.new_phrase(lambda _count: data)
     written = between.join(text.upper().split() if large else text.split())
-    assert reconnect_phrase.said(f"\ufeff {written}\r\n") == text.replace(" ", "")
+    assert reconnect_phrase.normalise_phrase(f"\ufeff {written}\r\n") == text.replace(" ", "")
 
 
 @given(st.text(max_size=40))
 def test_what_is_no_phrase_is_told_so(text: str) -> None:
     with pytest.raises(UsageError, match="five letters"):
-        reconnect_phrase.said(text)
+        reconnect_phrase.normalise_phrase(text)
 
 
 @pytest.mark.parametrize("how", ["ended", "expired"])
@@ -263,11 +265,11 @@ async def test_an_agreement_that_is_ended_during_the_handshake_stays_ended(tmp_p
     kept = await Hosting(tmp_path).agrees()
     later, name = Hosting(tmp_path, LATER), kept.agreement.name
     async with later.visited() as stream:
-        said = DeskMessages(stream.receive_some, 1 << 16)
-        await stream.send_all(DeskMessage(Said.HELLO, name).pack())
-        answer = entry().sign("entry", LATER.network, name + await said.expect(Said.TERMS))
+        said = SharingMessageReader(stream.receive_some, 1 << 16)
+        await stream.send_all(SharingMessage(SharingMessageKind.HELLO, name).pack())
+        answer = entry().sign("entry", LATER.network, name + await said.expect(SharingMessageKind.TERMS))
         later.agreements.end(kept)
-        await stream.send_all(DeskMessage(Said.CONSENT, answer).pack())
-        assert (await anext(said)).kind is Said.NO
+        await stream.send_all(SharingMessage(SharingMessageKind.CONSENT, answer).pack())
+        assert (await anext(said)).kind is SharingMessageKind.NO
     assert not later.agreements.update(kept, Millis(0))
     assert (later.agreements.get(name), later.roles) == (None, [])

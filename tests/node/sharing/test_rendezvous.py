@@ -13,18 +13,18 @@ from trio.testing import MockClock
 from consensus.ids import NO_NETWORK, NodeId, SessionId
 from consensus.records import pack
 from node.config import Home
-from node.control.client import short_name
+from node.control.client import short_socket_path
 from node.control.server import Request
 from node.exits import UnavailableError, UsageError
-from node.libp2p.memory import Meeting
+from node.libp2p.memory import MemoryNetwork
 from node.net.addresses import AddressBook
 from node.net.clock import SteadyClock
 from node.net.host import Host
 from node.overlay.kademlia.queries import Bootstrap, Declined, Effort, ValueFound
-from node.overlay.kademlia.rendezvous import MeetingPlace, found
+from node.overlay.kademlia.rendezvous import MeetingPlace, addresses_in
 from node.sharing.protocol import GUESTS
 from node.sharing.rendezvous import Rendezvous
-from node.sharing.tunnel_api import Visiting
+from node.sharing.tunnel_api import TunnelApi
 from node.store.memory import MemoryStore
 from tests.node.overlay.peer_world import IDS, KEYS, peer
 
@@ -42,7 +42,9 @@ def request(**args: object) -> Request:
 class Node:
     """A node with what of it takes part in a visit."""
 
-    def __init__(self, index: int, meeting: Meeting, folder: Path, knows: Mapping[NodeId, tuple[bytes, ...]]) -> None:
+    def __init__(
+        self, index: int, meeting: MemoryNetwork, folder: Path, knows: Mapping[NodeId, tuple[bytes, ...]]
+    ) -> None:
         self.me, keys = NodeId(IDS[index]), KEYS[index]
         self.book = AddressBook(self.me, knows)
         self.swarm = meeting.swarm(self.me, self.book.locate, Random(index))
@@ -54,7 +56,7 @@ class Node:
         self.host = Host(peer(index, 1, {}), self.swarm, MemoryStore(), clock)
         self.rendezvous = Rendezvous(self.host, keys, NO_NETWORK, self.book)
         self.home = Home(folder / str(index))
-        self.visiting = Visiting(self.home, keys, self.swarm, self.book, self.rendezvous)
+        self.visiting = TunnelApi(self.home, keys, self.swarm, self.book, self.rendezvous)
 
     async def begin(self, nursery: trio.Nursery) -> bytes:
         (address,) = await nursery.start(self.host.run)
@@ -67,7 +69,7 @@ async def greet(home: Home, nursery: trio.Nursery) -> None:
     place = home.journals(SESSION) / GUESTS
     place.parent.mkdir(parents=True)
     listener = trio.socket.socket(trio.socket.AF_UNIX)
-    with short_name(place) as path:
+    with short_socket_path(place) as path:
         await listener.bind(path)
     listener.listen()
 
@@ -81,7 +83,7 @@ async def greet(home: Home, nursery: trio.Nursery) -> None:
 async def test_a_guest_gets_to_a_host_that_has_moved_since_it_invited_him(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    meeting = Meeting()
+    meeting = MemoryNetwork()
     async with trio.open_nursery() as nursery:
         seed = Node(0, meeting, tmp_path, {})
         knows = {seed.me: (await seed.begin(nursery),)}
@@ -108,6 +110,6 @@ async def test_a_guest_gets_to_a_host_that_has_moved_since_it_invited_him(
 
 async def test_what_is_no_session_and_no_meeting_place_is_told_apart() -> None:
     of_later = ValueFound(pack(MeetingPlace((b"here",))), 1, 1, 0, Effort(0, 0, 0, 0))
-    assert found(of_later) == found(Declined("busy")) == ()
+    assert addresses_in(of_later) == addresses_in(Declined("busy")) == ()
     with pytest.raises(UsageError, match="64 hex digits"):
         await Rendezvous(None, KEYS[0], NO_NETWORK, AddressBook(NodeId(IDS[0]), {})).meet(request(session="ü"))  # type: ignore[arg-type]

@@ -19,11 +19,11 @@ from consensus.ids import NodeId
 from node.net.http import HttpConnection
 from node.sharing import guest_files
 from node.sharing import shared_folder as hosting_files
-from node.sharing.file_transfer import Courtesy
+from node.sharing.file_transfer import SendWindow
 from node.sharing.guest_files import GuestFiles
 from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
-from node.sharing.protocol import PIECE_BYTES, DeskMessage, Said
-from node.sharing.shared_folder import FILE_BYTES_MAX, LISTED_MAX, PNG, Permission, SharedFiles, announced
+from node.sharing.protocol import PIECE_BYTES, SharingMessage, SharingMessageKind
+from node.sharing.shared_folder import FILE_BYTES_MAX, LISTED_MAX, PNG, Permission, SharedFiles, build_file_list
 from node.sharing.x11_clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
 from tests.node.sharing.test_desktop import KEYS, Stage, a_desktop
 from tests.system.waiting import PATIENCE_S
@@ -45,7 +45,7 @@ class Carried:
         self.stage, self._nursery = stage, nursery
         desk = stage.desk
         self.files = SharedFiles(folder, Permission(desk.refusal, desk.wait_until_refused), desk._audit, self.paste)
-        desk.streams |= {Said.OFFER: self.files.receive, Said.FETCH: self.files.send}
+        desk.streams |= {SharingMessageKind.OFFER: self.files.receive, SharingMessageKind.FETCH: self.files.send}
         self.told = list[dict[str, Any]]()
         self.pasted = list[dict[str, bytes]]()
         self.breaks_after: int | None = None
@@ -149,7 +149,7 @@ async def test_a_broken_line_goes_on_where_it_stood(tmp_path: Path) -> None:
 async def test_denied_in_the_middle_it_ends_both_sides_hear_why_and_nothing_is_left(tmp_path: Path) -> None:
     async with carried(tmp_path, UPLOAD) as one:
         (tmp_path / "here").write_bytes(b"")
-        write = hosting_files._Part.write
+        write = hosting_files._PartialUpload.write
 
         def deny(part: Any, piece: bytes) -> None:
             write(part, piece)
@@ -157,7 +157,7 @@ async def test_denied_in_the_middle_it_ends_both_sides_hear_why_and_nothing_is_l
                 trio.from_thread.run_sync(lambda: one.stage.desk.allow(UPLOAD, yes=False))
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(hosting_files._Part, "write", deny)
+            patch.setattr(hosting_files._PartialUpload, "write", deny)
             told = await one.sends("a")
         assert told["error"] == "the desktop's owner has not allowed this (upload)"
         assert (await one.trail(2))[-1][0] == "refused"
@@ -233,11 +233,11 @@ async def test_whatever_a_guest_says_ends_his_stream_alone(seed: int, tmp_path: 
         (tmp_path / "n").write_bytes(b"123")
         for _ in range(20):
             async with one.way() as stream:
-                kinds = [Said.OFFER, Said.FETCH, *draw.choices([*Said], k=4)]
+                kinds = [SharingMessageKind.OFFER, SharingMessageKind.FETCH, *draw.choices([*SharingMessageKind], k=4)]
                 for kind in kinds[draw.randrange(2) :]:
                     content = draw.choice([json.dumps(draw.choice(facts)).encode(), draw.randbytes(draw.randrange(20))])
                     try:
-                        await stream.send_all(DeskMessage(kind, content).pack())
+                        await stream.send_all(SharingMessage(kind, content).pack())
                     except trio.BrokenResourceError:
                         break
         assert len(one.stage.desk.guests) == 1
@@ -249,7 +249,7 @@ async def test_whatever_a_guest_says_ends_his_stream_alone(seed: int, tmp_path: 
 )
 def test_a_file_fills_a_line_and_has_little_wait_before_it(trip_s: float, rate: float, uneven_s: float) -> None:
     async def main() -> None:
-        pace, end, free_at, last = Courtesy(0), 0, 0.0, 0.0
+        pace, end, free_at, last = SendWindow(0), 0, 0.0, 0.0
         waits, come = list[float](), deque[tuple[float, int]]()
         more = [uneven_s * random.Random(turn).random() for turn in range(500)]  # another delay every 200 ms
         while (now := trio.current_time()) < 60:
@@ -275,7 +275,7 @@ async def test_guests_learn_how_many_files_are_not_listed_and_can_paste_any_numb
     for name in names:
         (tmp_path / name).touch()
     async with carried(tmp_path, UPLOAD, PASTE) as one:
-        listed = announced(one.files.listing())
+        listed = build_file_list(one.files.listing())
         assert [entry.get("more") for entry in listed] == [None] * (LISTED_MAX - 1) + [7]
         await one.sends("last", b"", beside=names[:300])
         assert one.pasted[-1][FILES].count(b"\r\n") == 301

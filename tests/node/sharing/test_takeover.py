@@ -11,12 +11,12 @@ from trio.testing import wait_all_tasks_blocked
 
 from consensus.ids import SessionId
 from node.config import Home
-from node.control.client import short_name
-from node.sessions.open_home import recording
-from node.sessions.pause_control import obey
+from node.control.client import short_socket_path
+from node.sessions.open_home import recording_lock
+from node.sessions.pause_control import serve_pause_requests
 from node.sessions.recorder import Recorder
 from node.sharing.protocol import GUESTS
-from node.sharing.takeover import stay
+from node.sharing.takeover import take_over_display
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 from tests.system.waiting import PATIENCE_S
 
@@ -42,22 +42,22 @@ async def test_a_display_is_taken_over_and_all_are_when_that_is_asked_for(tmp_pa
     (one, first), (other, second), (_, alone), (_, killed), (_, newer), (_, newest) = [
         begun(home, number) for number in range(6)
     ]
-    stay(home, killed, ":1")
+    take_over_display(home, killed, ":1")
     (killed / GUESTS).touch()
     async with trio.open_nursery() as nursery:
         for folder, display in ((first, ":1"), (second, ":2.0"), (alone, "")):
-            live.enter_context(recording(folder))
+            live.enter_context(recording_lock(folder))
             recorders.append(Recorder())
-            nursery.start_soon(obey, recorders[-1], folder)
+            nursery.start_soon(serve_pause_requests, recorders[-1], folder)
             if display:
-                assert stay(home, folder, display) == []
+                assert take_over_display(home, folder, display) == []
                 (folder / GUESTS).touch()
         await wait_all_tasks_blocked()
-        assert stay(home, newer, ":1.0") == [one]
+        assert take_over_display(home, newer, ":1.0") == [one]
         with trio.fail_after(PATIENCE_S):
             await recorders[0].stop.wait()
         (first / GUESTS).unlink()
-        assert stay(home, newest, ":3", alone=True) == [other]
+        assert take_over_display(home, newest, ":3", alone=True) == [other]
         with trio.fail_after(PATIENCE_S):
             await recorders[1].stop.wait()
         assert not recorders[2].stop.is_set()
@@ -72,7 +72,7 @@ def test_what_a_killed_session_left_is_removed_but_no_file_of_anybody_elses(
     folder.mkdir(parents=True)
     for name in ("wanted", "doing", "display", "mine"):
         (folder / name).touch()
-    with socket.socket(socket.AF_UNIX) as left, short_name(folder / GUESTS) as path:
+    with socket.socket(socket.AF_UNIX) as left, short_socket_path(folder / GUESTS) as path:
         left.bind(path)
     assert typed("recover")[0] == 0
     assert [file.name for file in folder.iterdir()] == ["mine"]

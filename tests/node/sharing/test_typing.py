@@ -15,10 +15,10 @@ from Xlib import X
 
 from consensus.ids import Millis, NodeId, SessionId
 from node.sharing.invitation import Invitation
-from node.sharing.protocol import DeskMessage, Said
+from node.sharing.protocol import SharingMessage, SharingMessageKind
 from node.sharing.viewer import Visit
 from node.sharing.x11_clipboard import Clipboard
-from node.sharing.x11_input import Hands
+from node.sharing.x11_input import InputInjector
 from pipeline.child import child
 from tests import browser as browsers
 from tests.keyboards import CTRL, SETTINGS, SHIFT, SHORTCUTS, TEXTS, Keyboard, Received, Setting, names_of, text_of
@@ -42,33 +42,33 @@ def _real_focus(monkeypatch: pytest.MonkeyPatch) -> None:
 class Line:
     """The owner's end of the connection: it plays the page's input and notes every message."""
 
-    def __init__(self, hands: Hands) -> None:
+    def __init__(self, hands: InputInjector) -> None:
         self._hands = hands
         self._page: socket.socket | None = None
         self.actions, self.pasted, self.asked = list[Any](), list[str](), list[str]()
 
-    def say(self, kind: Said, content: object) -> None:
+    def say(self, kind: SharingMessageKind, content: object) -> None:
         assert self._page is not None
-        self._page.sendall(DeskMessage(kind, json.dumps(content).encode()).pack())
+        self._page.sendall(SharingMessage(kind, json.dumps(content).encode()).pack())
 
     def allow(self, *rights: str) -> None:
         facts = {"possible": ["keyboard", "mouse", "paste", "copy"], "guests": 1, "since": 0, "ms": 7, "missing": ""}
-        self.say(Said.RIGHTS, {"allowed": rights, **facts})
+        self.say(SharingMessageKind.RIGHTS, {"allowed": rights, **facts})
 
     def ask(self, _call: str, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
         assert fd is not None
         with socket.socket(fileno=socket.dup(fd)) as page:
             self._page = page
-            self.say(Said.WELCOME, {"watches": False, "network": ""})
+            self.say(SharingMessageKind.WELCOME, {"watches": False, "network": ""})
             self.allow("keyboard", "mouse")
-            self.say(Said.MONITORS, MONITORS)
+            self.say(SharingMessageKind.MONITORS, MONITORS)
             while head := page.recv(5, socket.MSG_WAITALL):
                 content = page.recv(int.from_bytes(head[1:], "big"), socket.MSG_WAITALL)
-                if head[0] == Said.INPUT:
+                if head[0] == SharingMessageKind.INPUT:
                     self.actions += json.loads(content)
                     self._hands.inject(json.loads(content), lambda _right: True)
-                elif head[0] in {Said.PASTE, Said.ASK}:
-                    (self.pasted if head[0] == Said.PASTE else self.asked).append(content.decode())
+                elif head[0] in {SharingMessageKind.PASTE, SharingMessageKind.ASK}:
+                    (self.pasted if head[0] == SharingMessageKind.PASTE else self.asked).append(content.decode())
         return {}
 
 
@@ -204,7 +204,7 @@ async def test_the_guests_clipboard_leaves_only_when_it_is_meant_to_be_pasted(ki
         assert await guest.pastes() == ["a command"]
         await guest.keyboard.set(Setting("us,ru", 1, caps_lock=True))
         assert await guest.pastes() == ["a command"]
-        guest.line.say(Said.COPIED, "from the desktop")
+        guest.line.say(SharingMessageKind.COPIED, "from the desktop")
         await window.until("pastesDesktop()")
         assert await guest.pastes() == [], "its own copy does not come back as plain text"
         await window.click("#clipboard")

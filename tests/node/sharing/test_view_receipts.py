@@ -10,9 +10,17 @@ from hypothesis import strategies as st
 from consensus.ids import Network, NodeId, SessionId
 from consensus.records import pack
 from consensus.signing import KeyPair
-from node.sharing.view_receipts import GuestReceipt, SeenFrames, ShownFrames, Sight, compared, frames, receipts
+from node.sharing.view_receipts import (
+    GuestReceipt,
+    SeenFrames,
+    ShownFrames,
+    ViewCount,
+    compare_receipts,
+    frames,
+    receipts,
+)
 from pipeline.sources.audit import line
-from pipeline.video.boxes import beginning, frame
+from pipeline.video.boxes import frame, segment_header
 
 NETWORK, SESSION = Network(bytes(32)), SessionId(b"s" * 32)
 GUEST = KeyPair.from_seed(b"g" * 32)
@@ -40,9 +48,9 @@ def test_what_was_shown_is_signed_for_in_runs_without_a_hole(count: int, data: s
     found = [one for one in made if one is not None]
     assert sum(one.frames for one in found) == len(shown)
     assert all(b.first > a.last for a, b in pairwise(found))
-    recorded = [*frames([beginning([SPS, PPS], 64, 48), *taken])]
-    expected = {NODE: Sight(len(shown), len(shown))} if shown else {}
-    assert compared(map(signed, found), recorded, NETWORK) == expected
+    recorded = [*frames([segment_header([SPS, PPS], 64, 48), *taken])]
+    expected = {NODE: ViewCount(len(shown), len(shown))} if shown else {}
+    assert compare_receipts(map(signed, found), recorded, NETWORK) == expected
 
 
 def test_other_bytes_another_key_and_a_missing_frame_are_not_what_was_signed_for() -> None:
@@ -54,11 +62,11 @@ def test_other_bytes_another_key_and_a_missing_frame_are_not_what_was_signed_for
     assert seen is not None
     assert (seen.first, seen.last, seen.frames) == (40, 200, 5)
     receipt, whole = signed(seen), [*frames(taken)]
-    assert compared([receipt], whole, NETWORK) == {NODE: Sight(5, 5)}
+    assert compare_receipts([receipt], whole, NETWORK) == {NODE: ViewCount(5, 5)}
     other = [*taken[:2], frame(3, 120, b"another", key=False), *taken[3:]]
     for recorded in (frames(other), frames(taken[:2] + taken[3:]), frames([])):
-        assert compared([receipt], [*recorded], NETWORK) == {NODE: Sight(5, 0)}
-    assert compared([receipt._replace(signature=bytes(64))], whole, NETWORK) == {NODE: Sight(5, 0)}
+        assert compare_receipts([receipt], [*recorded], NETWORK) == {NODE: ViewCount(5, 0)}
+    assert compare_receipts([receipt._replace(signature=bytes(64))], whole, NETWORK) == {NODE: ViewCount(5, 0)}
 
 
 @pytest.mark.parametrize("size", [1, 7, 1000])

@@ -15,7 +15,7 @@ from Xlib import X
 
 from node.sharing import input_queue, owner_activity
 from node.sharing.input_queue import NOT_ALLOWED, NOT_RESPONDING, OWNER_MOVED_ON, LostKeys
-from node.sharing.x11_input import Hands
+from node.sharing.x11_input import InputInjector
 from node.sharing.xkb import LockState
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import (
@@ -47,7 +47,7 @@ CLICK = [["b", 1, True, ""], ["b", 1, False, ""]]
 @dataclass
 class Desktop:
     display: str
-    hands: Hands
+    hands: InputInjector
     keyboard: Keyboard
     program: Receiver
     allowed: set[str] = field(default_factory=lambda: {"keyboard", "mouse"})
@@ -64,7 +64,7 @@ class Desktop:
 @asynccontextmanager
 async def desktop(folder: Path) -> AsyncIterator[Desktop]:
     async with virtual_display(640, 360) as display, receiver(display, folder) as program:
-        hands, keyboard = Hands(display), Keyboard(display)
+        hands, keyboard = InputInjector(display), Keyboard(display)
         try:
             yield Desktop(display, hands, keyboard, program)
         finally:
@@ -141,7 +141,7 @@ async def test_modifiers_that_the_owner_holds_or_latched_do_not_apply_and_are_re
 
 async def test_a_stopped_program_reads_every_character_and_the_spare_keys_are_returned(tmp_path: Path) -> None:
     async with virtual_display(640, 360) as display, receiver(display, tmp_path) as program:
-        owner = Desktop(display, Hands(display), Keyboard(display), program)
+        owner = Desktop(display, InputInjector(display), Keyboard(display), program)
         unused = owner.keyboard.xkb.keymap().unused
         with stopped(program.process.pid):
             await owner.play(["t", RARE], *CLICK)
@@ -161,7 +161,11 @@ async def test_a_busy_browser_on_the_desktop_reads_every_character(kind: str, tm
         await window.page.show(page)
         await window.click("textarea")
         await window.until("document.hasFocus() && document.activeElement.matches('textarea')")
-        hands, keyboard, text = Hands(window.display), Keyboard(window.display), TEXTS["de"] + RARE + TEXTS["ru"]
+        hands, keyboard, text = (
+            InputInjector(window.display),
+            Keyboard(window.display),
+            TEXTS["de"] + RARE + TEXTS["ru"],
+        )
         await keyboard.set(Setting("fr,ru", 1, caps_lock=True))
         with stopped(int(await window.xdotool("getactivewindow", "getwindowpid"))):
             await trio.to_thread.run_sync(hands.inject, [["t", text + "END"]], lambda _right: True)

@@ -9,7 +9,7 @@ from trio.testing import MockClock
 
 from node.store import Delete, Put
 from node.store import disk_full as module
-from node.store.disk_full import BALLAST_BYTES, PatientStore, take_ballast
+from node.store.disk_full import BALLAST_BYTES, BallastStore, create_ballast
 from node.store.memory import MemoryStore
 from pipeline.stores import NoSpaceError, free_bytes
 
@@ -28,10 +28,10 @@ class Small(MemoryStore):
         return await super().commit(ops)
 
 
-async def made(folder: Path, said: list[str] | None) -> tuple[Small, PatientStore]:
+async def made(folder: Path, said: list[str] | None) -> tuple[Small, BallastStore]:
     store = Small(folder / "ballast")
     on_full = None if said is None else said.append
-    patient = await PatientStore.open_with_ballast(store, folder / "redo", folder / "ballast", on_full)
+    patient = await BallastStore.open_with_ballast(store, folder / "redo", folder / "ballast", on_full)
     store.is_small = True
     return store, patient
 
@@ -62,12 +62,12 @@ async def test_it_opens_on_a_full_disk(tmp_path: Path) -> None:
     (tmp_path / "ballast").write_bytes(b"")
     store = Small(tmp_path / "ballast")
     store.is_small = True
-    await PatientStore.open_with_ballast(store, tmp_path / "redo", tmp_path / "ballast")
+    await BallastStore.open_with_ballast(store, tmp_path / "redo", tmp_path / "ballast")
     assert store.peek("redo", ()) is not None
 
 
 def test_no_reserve_is_taken_where_room_is_scarce(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert free_bytes(tmp_path / "not" / "there") > 0
     monkeypatch.setattr(module, "LEAST_BYTES", 1 << 60)
-    take_ballast(tmp_path / "ballast")
+    create_ballast(tmp_path / "ballast")
     assert not (tmp_path / "ballast").exists()

@@ -172,7 +172,7 @@ async def test_an_unfinished_move_cannot_be_adopted_but_can_be_abandoned(
     with pytest.raises(UnavailableError, match="incomplete"):
         await store_location.adopt(other, url, "")
     await store_location.drop(home, url, "")
-    assert (store_location.begun(home), database.list_collection_names(), await kept(home)) == (None, [], ROWS)
+    assert (store_location.pending_move(home), database.list_collection_names(), await kept(home)) == (None, [], ROWS)
 
 
 async def test_rows_that_mongodb_lost_are_reported_and_restored_from_the_copy(

@@ -21,7 +21,7 @@ from node.store import Put
 from node.store.lmdb import LmdbStore
 from node.store.migrate import BEGIN, STORE_ID
 from node.store.mongorows import MongoRows, OtherWriterError, _check
-from node.store.mongourl import InvalidClusterUrlError, checked_url
+from node.store.mongourl import InvalidClusterUrlError, validate_url
 from node.store.rows import decode
 from pipeline import durable
 from tests import mongod
@@ -81,7 +81,7 @@ def marked(home: Home) -> bool:
 )
 def test_a_cluster_is_met_on_this_machine_and_its_password_in_a_file(url: str, why: str) -> None:
     with pytest.raises(InvalidClusterUrlError, match=why):
-        checked_url(url)
+        validate_url(url)
 
 
 @pytest.mark.component
@@ -266,7 +266,7 @@ async def test_commits_go_on_when_the_primary_dies_and_none_that_returned_is_los
 async def test_a_sharded_cluster_spreads_the_records(home: Home) -> None:
     with mongod.servers() as made:
         url = (await trio.to_thread.run_sync(made.sharded)).format("lucid")
-        orders = await store_location.spread(url, "", apply=True)
+        orders = await store_location.shard(url, "", apply=True)
         assert orders[-1] == 'sh.shardCollection("lucid.rows", {_id: "hashed"})'
         with made.client(mongod.PORT) as asked:
             assert asked["config"]["collections"].find_one({"_id": "lucid.rows"})["key"] == {"_id": "hashed"}

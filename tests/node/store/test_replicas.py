@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from consensus.ids import Digest
 from consensus.merkle import SEGMENT, segment_root
-from consensus.replicas.deposits import passed, show
+from consensus.replicas.deposits import prove_segments, verify_response
 from node.store.replicas import ReplicaFiles
 from tests.examples import examples
 
@@ -52,9 +52,9 @@ def test_segments_are_shown_as_the_verifier_wants_them(tmp_path: Path, chosen: l
     put(files)
     indexes = sorted(chosen)
     answer = files.segments(ROOT, indexes)
-    assert answer == show(DATA, indexes)
+    assert answer == prove_segments(DATA, indexes)
     assert answer is not None
-    assert passed(ROOT, len(DATA), indexes, answer)
+    assert verify_response(ROOT, len(DATA), indexes, answer)
 
 
 @pytest.mark.parametrize("kind", ["replica", "leaves"])

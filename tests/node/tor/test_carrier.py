@@ -20,7 +20,7 @@ from node.tor.control import open_control
 from node.tor.interface import TorState
 from node.tor.onion import onion_of
 from node.tor.transport import multiaddr
-from node.transport_setup import Carried, carrier
+from node.transport_setup import OpenTransport, open_transport
 from tests.node.tor.conftest import PrivateTor
 from tests.system.waiting import PATIENCE_S
 
@@ -63,7 +63,7 @@ async def greet(stream: trio.abc.Stream) -> None:
         await stream.send_all(b"here")
 
 
-async def dialled(carried: Carried, address: bytes) -> bytes:
+async def dialled(carried: OpenTransport, address: bytes) -> bytes:
     with trio.fail_after(90):
         while True:
             try:
@@ -91,8 +91,8 @@ async def test_homes_of_a_systems_tor_and_of_an_external_onion_meet(
     log = EventLog()
     async with (
         open_control(private_tor.controls[0]) as somebody,
-        carrier(homes[0], homes[0].config(), TERMS, log) as one,
-        carrier(homes[1], homes[1].config(), TERMS, log) as other,
+        open_transport(homes[0], homes[0].config(), TERMS, log) as one,
+        open_transport(homes[1], homes[1].config(), TERMS, log) as other,
         trio.open_nursery() as nursery,
     ):
         await somebody.add_onion(seed, {77: ours})
@@ -113,7 +113,7 @@ async def test_homes_of_a_systems_tor_and_of_an_external_onion_meet(
 async def test_a_home_that_tor_cannot_name_is_told_before_anything_runs(folder: Path) -> None:
     home = home_of(folder, "my node", "")
     with pytest.raises(UnavailableError, match=r"my node.* contains a space, .* use another directory"):
-        async with carrier(home, home.config(), TERMS, EventLog()):
+        async with open_transport(home, home.config(), TERMS, EventLog()):
             pass
 
 
@@ -135,5 +135,5 @@ async def test_a_home_that_tor_cannot_name_is_told_before_anything_runs(folder: 
 async def test_settings_that_lead_nowhere_are_told_with_their_name(folder: Path, settings: str, mend: str) -> None:
     home = home_of(folder, "home", f"[tor]\n{settings}\n")
     with pytest.raises(UsageError, match=mend):
-        async with carrier(home, home.config(), TERMS, EventLog()):
+        async with open_transport(home, home.config(), TERMS, EventLog()):
             pass

@@ -14,7 +14,7 @@ from node.sandbox.process import sandbox
 from node.settings import Config
 from node.tor.interface import ManagedTor, OnionService, SystemTor, TorLimits
 from node.tor.supervisor import open_tor
-from node.transport_setup import outside_meanwhile
+from node.transport_setup import open_exit_socks
 from node.tron.worker_client import tron
 from tests.node.backup.servers import KEYS, rclone
 from tests.node.tor.conftest import PrivateTor
@@ -62,6 +62,6 @@ def test_a_command_whose_tor_cannot_start_is_told_why(tmp_path: Path, monkeypatc
     monkeypatch.setenv("PATH", str(tmp_path))
     with (
         pytest.raises(UnavailableError, match="apt-get install tor"),
-        outside_meanwhile(Home(tmp_path), Config(), print),
+        open_exit_socks(Home(tmp_path), Config(), print),
     ):
         pass

@@ -10,7 +10,7 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.net.endpoints import BadEndpointError, checked, parse_endpoint, spelled
+from node.net.endpoints import BadEndpointError, check_endpoint, format_endpoint, parse_endpoint
 from node.net.nursery import bare_nursery
 from node.tor.onion import onion_of
 from node.tor.socks import DialFailedError, dial_onion
@@ -128,7 +128,7 @@ async def test_without_a_socks_port_the_sentence_names_it() -> None:
 )
 def test_endpoints_are_read(text: str, endpoint: Path | tuple[str, int]) -> None:
     assert parse_endpoint(text) == endpoint
-    assert parse_endpoint(spelled(endpoint)) == endpoint
+    assert parse_endpoint(format_endpoint(endpoint)) == endpoint
 
 
 @pytest.mark.parametrize(
@@ -154,4 +154,4 @@ def test_endpoints_that_are_not_of_this_machine_are_refused(text: str) -> None:
 def test_no_address_off_loopback_is_an_endpoint(address: object) -> None:
     if not getattr(address, "is_loopback"):  # noqa: B009 - typed as object
         with pytest.raises(BadEndpointError):
-            checked((str(address), 80))
+            check_endpoint((str(address), 80))

@@ -234,7 +234,7 @@ async def test_a_clock_that_is_wrong_is_told_until_it_is_set_right(
     skew: int, autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     set_by = 0
-    monkeypatch.setattr(heartbeat, "_set_to", lambda: 1e9 + set_by)
+    monkeypatch.setattr(heartbeat, "_boot_time", lambda: 1e9 + set_by)
     async with scripted([]) as (tor, fake, _):
         await until(tor, lambda status: status.state is TorState.UP)
         await fake.say(f"650 STATUS_GENERAL WARN CLOCK_SKEW SKEW={skew} SOURCE=CONSENSUS\r\n".encode())

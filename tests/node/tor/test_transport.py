@@ -22,7 +22,7 @@ from node.tor.interface import SystemTor, TorLimits, TorState
 from node.tor.loopback import LoopbackOnions
 from node.tor.onion import Onion, onion_of
 from node.tor.supervisor import open_tor
-from node.tor.transport import Onions, multiaddr, parse_multiaddr
+from node.tor.transport import OnionTransport, multiaddr, parse_multiaddr
 from tests.node.net.swarms import Node, keys_of, until
 from tests.node.tor.conftest import PrivateTor
 
@@ -72,8 +72,8 @@ async def test_an_onion_is_served_while_it_listens_and_withdrawn_after(unix: boo
         path = Path(folder, "backend")
         with socket.socket(socket.AF_UNIX) as left:  # by a life that ended suddenly
             left.bind(str(path))
-        ours = Onions(known.tor(), bytes(32), path if unix else ("127.0.0.1", 0), port=77)
-        other = Onions(known.tor(), bytes(31) + b"\1", ("127.0.0.1", 0))
+        ours = OnionTransport(known.tor(), bytes(32), path if unix else ("127.0.0.1", 0), port=77)
+        other = OnionTransport(known.tor(), bytes(31) + b"\1", ("127.0.0.1", 0))
         async with trio.open_nursery() as nursery:
             (address,) = await nursery.start(ours.listen, collect)
             assert address == multiaddr(onion_of(bytes(32)), 77)
@@ -92,7 +92,7 @@ async def test_an_onion_is_served_while_it_listens_and_withdrawn_after(unix: boo
 
 async def test_a_file_where_the_socket_would_be_is_kept(tmp_path: Path) -> None:
     (tmp_path / "b").write_text("mine")
-    onions = Onions(LoopbackOnions().tor(), bytes(32), tmp_path / "b")
+    onions = OnionTransport(LoopbackOnions().tor(), bytes(32), tmp_path / "b")
     async with trio.open_nursery() as nursery:
         with pytest.raises(UnavailableError, match="not created by lucid-node: remove it"):
             await nursery.start(onions.listen, collect)
@@ -112,7 +112,7 @@ class Recording:
 
 async def test_each_peer_has_an_isolation_of_its_own() -> None:
     tor = Recording()
-    transport = Onions(tor, bytes(32), ("127.0.0.1", 0))  # type: ignore[arg-type]
+    transport = OnionTransport(tor, bytes(32), ("127.0.0.1", 0))  # type: ignore[arg-type]
     onion = onion_of(bytes(32))
     for peer in (bytes(32), b"\xff" * 32):
         await transport.dial(multiaddr(onion), peer)
@@ -133,7 +133,7 @@ async def test_two_swarms_meet_through_real_tors(private_tor: PrivateTor) -> Non
         for number in range(2):
             mode = SystemTor(private_tor.controls[number], private_tor.socks[number], private=True)
             tor = await stack.enter_async_context(open_tor(mode, TorLimits(dial_s=30)))
-            transport = Onions(tor, secrets.token_bytes(32), private_tor.folder / f"swarm{number}")
+            transport = OnionTransport(tor, secrets.token_bytes(32), private_tor.folder / f"swarm{number}")
             keys = keys_of(number + 1)
             swarm = Libp2pSwarm(keys, transport, lambda peer: known.get(peer, ()), Random(number))
             swarm.serve_streams("/lucid/test/1", serve, 1)

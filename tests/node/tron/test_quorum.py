@@ -26,7 +26,7 @@ from node.tron.client import PAUSES_S, TronNode, open_node
 from node.tron.quorum import BroadcastRefusedError, TronNodes
 from node.tron.responses import BadTronResponseError, Outcome, OutcomeState
 from node.tron.transactions import SignedTransaction
-from node.tron.worker_client import checked_nodes
+from node.tron.worker_client import check_urls
 from tests.node.tor.test_socks import socks_port
 
 BEGAN = 1_800_000_000_000
@@ -285,8 +285,8 @@ def test_whatever_a_node_says_is_read_or_odd(said: Any) -> None:
 )
 def test_a_place_past_tor_is_refused(urls: list[str], may_be_plain: bool, says: str) -> None:
     with pytest.raises(UsageError, match=says):
-        checked_nodes(urls, may_be_plain)
-    checked_nodes(["https://api.example.org", f"http://{'a' * 56}.onion/path"], may_be_plain=False)
+        check_urls(urls, may_be_plain)
+    check_urls(["https://api.example.org", f"http://{'a' * 56}.onion/path"], may_be_plain=False)
 
 
 async def test_an_onion_is_asked_through_tor_and_nothing_looks_its_name_up() -> None:

@@ -10,7 +10,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
 from node.exits import UsageError
 from node.secp256k1 import address_of, sign_digest
-from node.tron.addresses import parse, written
+from node.tron.addresses import format_address, parse
 from node.tron.transactions import (
     BlockRef,
     CancelUnfreezes,
@@ -96,7 +96,7 @@ def test_what_a_ledger_signed_is_read_and_its_signature_names_the_key() -> None:
     assert found.memo == b"CryptoChain-TronSR Ledger Transactions Tests"
     assert isinstance(found.operation, TrxTransfer)
     assert found.operation.sun == 100_000_000
-    assert written(signer_of(raw, signature)) == GOLDEN["ledger"]["signer"]
+    assert format_address(signer_of(raw, signature)) == GOLDEN["ledger"]["signer"]
 
 
 def test_a_transaction_s_size_is_what_bandwidth_is_counted_by() -> None:
@@ -110,19 +110,19 @@ def test_a_transaction_s_size_is_what_bandwidth_is_counted_by() -> None:
 def test_an_address_has_one_key_on_both_chains_and_several_spellings(row) -> None:
     address = Address(bytes.fromhex(row["address"]))
     assert address_of(bytes.fromhex(row["secret"])) == address
-    assert written(address) == row["written"]
+    assert format_address(address) == row["written"]
     for text in (row["written"], "41" + row["address"], "0x" + row["address"], row["address"].upper()):
         assert parse(text) == parse(f" \ufeff{text}\u00a0\r\n") == address
 
 
 @given(st.binary(min_size=20, max_size=20))
 def test_every_address_comes_back(data) -> None:
-    assert parse(written(Address(data))) == data
+    assert parse(format_address(Address(data))) == data
 
 
 @given(st.integers(1, 33), st.sampled_from("123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"))
 def test_one_mistyped_letter_is_noticed(at, letter) -> None:
-    right = written(OWNER)
+    right = format_address(OWNER)
     wrong = right[:at] + letter + right[at + 1 :]
     if wrong != right:
         with pytest.raises(UsageError, match="typo"):

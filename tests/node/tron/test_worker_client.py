@@ -13,11 +13,11 @@ from node.log import EventLog
 from node.sandbox.process import sandbox
 from node.secp256k1 import address_of, sign_digest
 from node.store.memory import MemoryStore
-from node.tron.client import _carry
+from node.tron.client import _relay
 from node.tron.outbox import TronOutbox
 from node.tron.responses import OutcomeState
 from node.tron.transactions import SignedTransaction, TrxTransfer, draft, txid
-from node.tron.worker_client import Tron, asked_at, tron
+from node.tron.worker_client import Tron, create_client, tron
 from tests.system.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.component
@@ -29,7 +29,7 @@ async def relay(port: int, *, task_status: trio.TaskStatus[str]) -> None:
 
     async def serve(stream: trio.SocketStream) -> None:
         async with stream, await trio.open_tcp_stream("127.0.0.1", port) as box:
-            await _carry(stream, box)
+            await _relay(stream, box)
 
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     task_status.started(f"http://127.0.0.1:{listener.socket.getsockname()[1]}")
@@ -97,7 +97,7 @@ async def test_who_asks_is_told_that_the_process_does_not_come_up() -> None:
 
 async def test_another_tron_than_the_network_s_is_refused(tmp_path: Path) -> None:
     async with sandbox(tmp_path) as box, trio.open_nursery() as nursery:
-        asked = asked_at([box.url], None, may_be_plain=True, genesis=Digest(bytes(32)))
+        asked = create_client([box.url], None, may_be_plain=True, genesis=Digest(bytes(32)))
         nursery.start_soon(asked.run)
         for _ in range(2):
             with pytest.raises(UsageError, match="another TRON network"):

@@ -7,8 +7,8 @@ from pathlib import Path
 from zipfile import ZipFile, ZipInfo
 
 from consensus.ids import Millis
-from node.appliance.release_info import Release, RolloutStage, Wheelhouse, here
-from node.updates.tuf_repository import ReleaseFolder, signer
+from node.appliance.release_info import Release, RolloutStage, Wheelhouse, current_platform
+from node.updates.tuf_repository import ReleaseRepository, signer
 
 SEEDS = {
     name: bytes([number]) * 32 for number, name in enumerate(("r1", "r2", "r3", "t1", "t2", "t3", "online", "thief"), 1)
@@ -43,7 +43,7 @@ class Publishers:
 
     def __init__(self, place: Path) -> None:
         self.days = 0
-        self.folder = ReleaseFolder(place / "releases", lambda: datetime.now(UTC) + timedelta(days=self.days))
+        self.folder = ReleaseRepository(place / "releases", lambda: datetime.now(UTC) + timedelta(days=self.days))
         self._wheels = place / "wheels"
         self._wheels.mkdir()
         people = {
@@ -84,7 +84,7 @@ class Publishers:
         """List a release of these wheels."""
         number = 1 + max((one.number for one in self.folder.releases()), default=0)
         spread = tuple(RolloutStage(*stage) for stage in stages)
-        house = Wheelhouse(here(), tuple(file.name for file in wheels))
+        house = Wheelhouse(current_platform(), tuple(file.name for file in wheels))
         made = Release(version, number, Millis(at), spread, (house,))
         self.folder.list_releases(lambda known: (made, *known), wheels)
         self.sign(*signed)

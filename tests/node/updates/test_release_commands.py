@@ -8,7 +8,7 @@ import pytest
 
 from node.appliance import service
 from node.appliance.installed_versions import Versions
-from node.appliance.release_info import here
+from node.appliance.release_info import current_platform
 from node.exits import UnavailableError, UsageError
 from node.updates import build
 from node.value_parsers import stages
@@ -138,4 +138,4 @@ def test_stages_are_read_however_they_are_written() -> None:
 def test_what_is_no_checkout_is_named(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="not a checkout"):
         build.version_of(tmp_path)
-    assert here().startswith("cp3")
+    assert current_platform().startswith("cp3")

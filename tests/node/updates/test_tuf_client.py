@@ -15,7 +15,7 @@ from tuf.api.metadata import Metadata, MetaFile
 
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.tor.onion import onion_of
-from node.updates.tuf_client import ReleaseSource, checked_source
+from node.updates.tuf_client import ReleaseSource, parse_source
 from tests.node.updates.publishers import KEYS, SIGNERS, Publishers, wheel
 
 pytestmark = pytest.mark.component
@@ -227,13 +227,13 @@ def test_an_onion_is_asked_through_tor_by_its_name_and_a_broken_transfer_goes_on
 )
 def test_what_leads_past_tor_is_no_source(text: str) -> None:
     with pytest.raises(UsageError, match="updates are downloaded only through Tor"):
-        checked_source(text)
+        parse_source(text)
 
 
 def test_a_source_is_read_however_it_was_pasted() -> None:
-    assert checked_source(f" HTTP://{ONION.upper()}.ONION/lucid/ ") == f"http://{ONION}.onion/lucid"
-    assert checked_source(f"{ONION}.onion:8080") == f"http://{ONION}.onion:8080"
-    assert checked_source("file:///media/stick/releases/") == "/media/stick/releases"
+    assert parse_source(f" HTTP://{ONION.upper()}.ONION/lucid/ ") == f"http://{ONION}.onion/lucid"
+    assert parse_source(f"{ONION}.onion:8080") == f"http://{ONION}.onion:8080"
+    assert parse_source("file:///media/stick/releases/") == "/media/stick/releases"
 
 
 def test_a_root_that_is_none_is_refused(by: Publishers, tmp_path: Path) -> None:

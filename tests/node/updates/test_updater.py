@@ -19,16 +19,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Millis, SessionId
-from node.alerts import kept
+from node.alerts import load_alerts
 from node.appliance.installed_versions import Versions
 from node.appliance.release_info import HOUR_MS, Release, RolloutStage
 from node.config import Home
 from node.exits import CheckFailedError, UnavailableError
-from node.sessions.open_home import folder_of, recording
-from node.updates.preferences import UpdateWish, wish
-from node.updates.rollback import OFFLINE, ProgramAlone, settle, switch
-from node.updates.status import told, updates
-from node.updates.updater import PATIENCE_MS, PAUSE_MS, Updating
+from node.sessions.open_home import ensure_journal_directory, recording_lock
+from node.updates.preferences import UpdatePreferences, store_preferences
+from node.updates.rollback import OFFLINE, ProgramCheck, settle, switch
+from node.updates.status import update_status, updates
+from node.updates.updater import PATIENCE_MS, PAUSE_MS, NodeUpdater
 from tests.node.updates.publishers import Publishers
 
 pytestmark = pytest.mark.component
@@ -162,14 +162,14 @@ def by(tmp_path: Path) -> Publishers:
 
 
 @pytest.fixture
-def node(tmp_path: Path, by: Publishers) -> Updating:
+def node(tmp_path: Path, by: Publishers) -> NodeUpdater:
     home = Home(tmp_path / "home")
     home.path.mkdir()
     versions = Versions(tmp_path / "opt")
     versions.path.mkdir()
     versions.root.write_bytes(by.root)
     versions.store_state(replace(versions.state(), source=str(by.folder.path)))
-    return Updating(home, versions, ProgramAlone(versions), None, lambda: NODE)
+    return NodeUpdater(home, versions, ProgramCheck(versions), None, lambda: NODE)
 
 
 @pytest.mark.parametrize(("days", "ends", "bad"), [(2, "1.1", ()), (3, "1.0", ("1.1",))])
@@ -186,7 +186,7 @@ def test_a_release_under_which_the_line_was_down_is_tried_on_three_days(by, node
     assert (node.versions.running, node.versions.state().bad) == (ends, bad)
 
 
-def test_a_bad_release_is_taken_back_remembered_and_left_for_the_next_one(by: Publishers, node: Updating) -> None:
+def test_a_bad_release_is_taken_back_remembered_and_left_for_the_next_one(by: Publishers, node: NodeUpdater) -> None:
     by.release("1.0")
     assert node.run(NOW)
     by.release("1.1", starts=False)
@@ -194,17 +194,17 @@ def test_a_bad_release_is_taken_back_remembered_and_left_for_the_next_one(by: Pu
     assert not node.run(NOW)
     assert not node.run(NOW)
     assert not node.run(NOW)
-    facts = told(node.home, node.versions)
+    facts = update_status(node.home, node.versions)
     assert (facts["running"], facts["newest"], facts["bad"]) == ("1.0", "1.2", ["1.2", "1.1"])
     assert "the program exited with code 4" in facts["history"][0]["why"]
     by.release("1.3")
     assert node.run(NOW)
     assert node.versions.running == "1.3"
     heard = ["ReleaseRuns", "ReleaseFailed", "ReleaseFailed", "ReleaseRuns"]
-    assert [one.alert.alert for one in kept(node.home)] == heard, "each once"
+    assert [one.alert.alert for one in load_alerts(node.home)] == heard, "each once"
 
 
-def test_nothing_is_taken_before_its_turn_unless_the_owner_wants_it(by: Publishers, node: Updating) -> None:
+def test_nothing_is_taken_before_its_turn_unless_the_owner_wants_it(by: Publishers, node: NodeUpdater) -> None:
     by.release("1.0")
     node.run(NOW)
     by.release("1.1", stages=[(24, 100)], at=NOW)
@@ -212,13 +212,13 @@ def test_nothing_is_taken_before_its_turn_unless_the_owner_wants_it(by: Publishe
     assert not node.run(Millis(NOW + 24 * HOUR_MS - 1))
     assert node.run(Millis(NOW + 24 * HOUR_MS))
     assert node.versions.running == "1.1"
-    wish(node.home, UpdateWish(now=NOW))
+    store_preferences(node.home, UpdatePreferences(now=NOW))
     assert node.run(NOW)
     assert node.versions.running == "1.2"
-    assert not told(node.home, node.versions)["asked"]
+    assert not update_status(node.home, node.versions)["asked"]
 
 
-def test_an_older_version_comes_by_the_owners_wish_alone(by: Publishers, node: Updating) -> None:
+def test_an_older_version_comes_by_the_owners_wish_alone(by: Publishers, node: NodeUpdater) -> None:
     by.release("1.0")
     node.run(NOW)
     by.release("1.1")
@@ -226,37 +226,37 @@ def test_an_older_version_comes_by_the_owners_wish_alone(by: Publishers, node: U
     by.folder.list_releases(lambda known: tuple(one for one in known if one.version == "1.0"))
     by.sign("t1", "t2", "online")
     assert not node.run(NOW)
-    wish(node.home, UpdateWish(pinned="1.0"))
+    store_preferences(node.home, UpdatePreferences(pinned="1.0"))
     assert node.run(NOW)
     by.release("1.2")
     assert not node.run(NOW)
     assert node.versions.running == "1.0"
-    wish(node.home, UpdateWish(pinned="7"))
+    store_preferences(node.home, UpdatePreferences(pinned="7"))
     with pytest.raises(CheckFailedError, match="there is no such release"):
         node.run(NOW)
-    wish(node.home, UpdateWish())
+    store_preferences(node.home, UpdatePreferences())
     assert node.run(NOW)
     assert node.versions.running == "1.2"
 
 
-def test_a_recording_that_runs_is_waited_for_but_not_for_ever(by: Publishers, node: Updating) -> None:
+def test_a_recording_that_runs_is_waited_for_but_not_for_ever(by: Publishers, node: NodeUpdater) -> None:
     by.release("1.0")
     node.run(NOW)
     by.release("1.1")
-    with recording(folder_of(node.home, SessionId(bytes(32)))):
+    with recording_lock(ensure_journal_directory(node.home, SessionId(bytes(32)))):
         assert not node.run(NOW)
-        assert "session 000000000000 is being recorded" in told(node.home, node.versions)["waits"]
+        assert "session 000000000000 is being recorded" in update_status(node.home, node.versions)["waits"]
         assert not node.run(Millis(NOW + PATIENCE_MS - 1))
         assert node.run(Millis(NOW + PATIENCE_MS))
     by.release("1.2")
-    with recording(folder_of(node.home, SessionId(bytes(32)))):
+    with recording_lock(ensure_journal_directory(node.home, SessionId(bytes(32)))):
         assert not node.run(NOW)
     assert node.run(NOW)
-    assert told(node.home, node.versions)["waits"] is None
+    assert update_status(node.home, node.versions)["waits"] is None
 
 
 @pytest.mark.parametrize("damage", [b"", b"\xff" * 40, None])
-def test_updates_continue_after_the_state_was_damaged(by: Publishers, node: Updating, damage: bytes | None) -> None:
+def test_updates_continue_after_the_state_was_damaged(by: Publishers, node: NodeUpdater, damage: bytes | None) -> None:
     by.release("1.0")
     assert node.run(NOW)
     before, file = node.versions.state(), node.versions.path / "state"
@@ -269,24 +269,26 @@ def test_updates_continue_after_the_state_was_damaged(by: Publishers, node: Upda
     assert node.versions.running == "1.1"
 
 
-def test_a_state_that_is_damaged_twice_names_the_cause_and_keeps_the_way_back(by: Publishers, node: Updating) -> None:
+def test_a_state_that_is_damaged_twice_names_the_cause_and_keeps_the_way_back(
+    by: Publishers, node: NodeUpdater
+) -> None:
     by.release("1.0")
     assert node.run(NOW)
     for file in node.versions.path.glob("state*"):
         file.write_bytes(b"")
     with pytest.raises(UnavailableError, match=r"state is damaged.*update follow"):
         node.run(NOW)
-    assert "state is damaged" in told(node.home, node.versions)["trouble"]
+    assert "state is damaged" in update_status(node.home, node.versions)["trouble"]
     assert node.versions.state().proven == ("1.0",)
 
 
-def test_two_updates_at_once_are_one(node: Updating) -> None:
+def test_two_updates_at_once_are_one(node: NodeUpdater) -> None:
     with node.versions.lock(), pytest.raises(UnavailableError, match="an update is in progress"), node.versions.lock():
         pass
 
 
 def test_the_owner_is_told_what_waits_what_failed_and_what_cannot_be_seen(
-    by: Publishers, node: Updating, monkeypatch: pytest.MonkeyPatch
+    by: Publishers, node: NodeUpdater, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Versions, "ours", lambda: node.versions)
     assert list(updates(node.home)) == []

@@ -14,7 +14,7 @@ from coincurve import PrivateKey
 from google.protobuf.message import DecodeError
 
 from node.secp256k1 import address_of, sign_digest
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.tron.messages import RAW, message
 
 
@@ -48,7 +48,7 @@ class TronApp:
         key = blake2b(self._path, digest_size=32).digest()
         if what == 2:
             public = PrivateKey(key).public_key.format(compressed=False)
-            return b"\x41" + public + b"\x22" + written(address_of(key)).encode() + b"\x90\x00"
+            return b"\x41" + public + b"\x22" + format_address(address_of(key)).encode() + b"\x90\x00"
         if what == 5:
             return sign_digest(key, data) + b"\x90\x00" if self.by_hash else b"\x6a\x8c"
         if what != 4:

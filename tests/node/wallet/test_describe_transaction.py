@@ -9,7 +9,7 @@ from eth_abi import encode
 
 from consensus.ids import Address, Digest, keccak256
 from node.cli import main
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.tron.transactions import (
     BlockRef,
     ContractCall,
@@ -20,7 +20,7 @@ from node.tron.transactions import (
     operations_of,
     read,
 )
-from node.wallet.describe_transaction import meaning
+from node.wallet.describe_transaction import describe_transaction
 
 RAWS = [
     bytes.fromhex(row["raw"])
@@ -50,16 +50,16 @@ def accounts(value: object) -> set[Address]:
 @pytest.mark.parametrize("raw", RAWS, ids=range(len(RAWS)))
 def test_every_account_and_amount_of_a_transaction_is_told(raw: bytes) -> None:
     operation = read(raw).operation
-    does = meaning(raw, {}).does
-    assert [one for one in accounts(operation) if written(one) not in does] == []
+    does = describe_transaction(raw, {}).does
+    assert [one for one in accounts(operation) if format_address(one) not in does] == []
     sun = getattr(operation, "sun", None)
     assert sun is None or f"{Decimal(sun).scaleb(-6).normalize():f} TRX" in does
 
 
 def test_a_payout_is_told_by_who_pays_whom_how_much_by_which_contract() -> None:
     payment = (b"\xab" * 32, "0x" + PERSON.hex(), 12_345_678, 1)
-    treasury, router, person = map(written, (TREASURY, ROUTER, PERSON))
-    found = meaning(call(ROUTER, "disburse(bytes32,address,uint256,uint16)", *payment), NAMES)
+    treasury, router, person = map(format_address, (TREASURY, ROUTER, PERSON))
+    found = describe_transaction(call(ROUTER, "disburse(bytes32,address,uint256,uint16)", *payment), NAMES)
     assert found.does == (
         f"the treasury ({treasury}) instructs the router the payout router ({router}) to pay 12.345678 USDT to {person} (payment abababababab)"
     )
@@ -69,7 +69,7 @@ def test_a_payout_is_told_by_who_pays_whom_how_much_by_which_contract() -> None:
         "costs at most 30 TRX for energy",
     )
     assert len(found.dangers) == 2
-    found = meaning(call(TOKEN, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
+    found = describe_transaction(call(TOKEN, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
     assert found.does == f"the treasury ({treasury}) pays 5,000 USDT to the payout router ({router})"
 
 
@@ -80,17 +80,19 @@ def test_who_may_do_what_with_an_account_is_told() -> None:
         TronPermission("c", 1, ((PERSON, 1),), every),
     )
     raw = draft(UpdatePermissions(TREASURY, one, uses), BlockRef(1, Digest(b"\3" * 32)), 1, 2)
-    first, second, third = meaning(raw, NAMES).does.split("; ")
-    person = written(PERSON)
-    assert first.endswith(f"full control requires 2 of {person}, the payout router ({written(ROUTER)}) (weight 2)")
+    first, second, third = describe_transaction(raw, NAMES).does.split("; ")
+    person = format_address(PERSON)
+    assert first.endswith(
+        f"full control requires 2 of {person}, the payout router ({format_address(ROUTER)}) (weight 2)"
+    )
     assert second == f"calling contracts, staking requires 1 of {person}"
     assert third.endswith(f"changing permissions, 246 unknown transaction types requires 1 of {person}")
 
 
 def test_a_contract_that_only_looks_like_ours_is_told_apart() -> None:
-    found = meaning(call(PERSON, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
+    found = describe_transaction(call(PERSON, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
     assert "5,000,000,000 units of the token" in found.does
-    assert any(f"the contract {written(PERSON)} is unknown" in danger for danger in found.dangers)
+    assert any(f"the contract {format_address(PERSON)} is unknown" in danger for danger in found.dangers)
 
 
 @pytest.mark.parametrize(
@@ -101,7 +103,7 @@ def test_a_contract_that_only_looks_like_ours_is_told_apart() -> None:
     ],
 )
 def test_a_call_that_says_more_than_is_known_is_not_put_into_words(function: str, said: tuple, more: bytes) -> None:
-    found = meaning(call(TOKEN, function, *said, more=more), NAMES)
+    found = describe_transaction(call(TOKEN, function, *said, more=more), NAMES)
     assert "calls an unknown function" in found.does
     assert "do not sign it" in found.dangers[0]
 
@@ -120,7 +122,7 @@ def test_the_command_reads_a_transaction_in_each_form_and_refuses_what_is_none(
     forms = [raw, text.encode(), f"0x{text.upper()}\r\n".encode("utf-16"), json.dumps({"raw_data_hex": text}).encode()]
     told = [run(form) for form in forms]
     assert told == [(0, told[0][1])] * len(forms)
-    assert told[0][1]["does"] == meaning(raw, {}).does
+    assert told[0][1]["does"] == describe_transaction(raw, {}).does
     for data in (raw[:-1], text[:-1].encode(), b"{}", b"{", b"hello", b"\xff" * 40):
         code, said = run(data)
         assert code == 2, data

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from consensus.ids import Address, Digest
 from node.config import Home
 from node.exits import CheckFailedError, CommandError, UnavailableError
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.tron.transactions import BlockRef, ContractCall, TrxTransfer, draft, signer_of
 from node.wallet import ledger_device as module
 from node.wallet.ledger_device import LedgerDevice, usb
@@ -52,7 +52,7 @@ def recorded() -> dict[bytes, bytes]:
 def test_a_real_device_is_spoken_to_as_its_makers_do() -> None:
     device = LedgerDevice(recorded().__getitem__)
     one = DeviceSigner(device.public, device.sign)
-    assert written(one.address) == RECORDED["signer"]
+    assert format_address(one.address) == RECORDED["signer"]
     assert one.sign(bytes.fromhex(RECORDED["raw"])).hex() == RECORDED["signature"]
 
 
@@ -62,7 +62,7 @@ def test_the_app_of_these_tests_answers_in_the_form_of_the_real_one() -> None:
         ours = app.answer(request)
         assert (len(ours), ours[-2:]) == (len(answer), answer[-2:])
     public, address = app.answer(app.heard[0])[1:66], app.answer(app.heard[0])[67:101]
-    assert written(DeviceSigner(public, bytes).address).encode() == address
+    assert format_address(DeviceSigner(public, bytes).address).encode() == address
 
 
 @pytest.mark.parametrize("row", MAKERS["transactions"], ids=lambda row: f"{len(row['raw']) // 2} bytes")
@@ -178,7 +178,7 @@ def test_a_ledger_is_found_by_what_its_interface_is_for(tmp_path: Path, monkeypa
         (device / "uevent").write_text(f"DRIVER=hid-generic\nHID_ID=0003:0000{maker}:00005011\n")
         (device / "report_descriptor").write_bytes(bytes.fromhex(begins) + b"\x09\x01")
     (tmp_path / "hidraw2").write_bytes(b"")
-    monkeypatch.setattr(module, "OWNER_S", 0)
+    monkeypatch.setattr(module, "CONFIRM_TIMEOUT_S", 0)
     with pytest.raises(UnavailableError, match="stopped responding"), module.ledger("usb"):
         pass
     assert (tmp_path / "hidraw2").read_bytes()[:12] == b"\0\1\1\5\0\0\0\x1a\xe0\2\0\0"

@@ -11,7 +11,7 @@ from nacl.pwhash import argon2id
 
 from consensus.ids import Millis, NodeId
 from node.exits import CheckFailedError, UsageError
-from node.wallet.pairing import LETTERS, PREFIX, Cost, Offer, new_code, read, seal, spelled, unseal
+from node.wallet.pairing import LETTERS, PREFIX, Cost, Offer, new_code, normalise_code, read, seal, unseal
 from tests.vectors.stored import vector
 
 CHEAP = Cost(1, 8192)
@@ -69,13 +69,13 @@ def test_an_offer_is_the_same_after_a_mail() -> None:
     broken = "\r\n".join([f"> {TEXT[at : at + 70]}" for at in range(0, len(TEXT), 70)])
     for mailed in (broken, f"\n  {TEXT.upper()}\n\n"):
         assert read(mailed) == read(TEXT)
-    assert spelled(CODE.replace("-", "\u2013").lower()) == spelled(CODE)
+    assert normalise_code(CODE.replace("-", "\u2013").lower()) == normalise_code(CODE)
 
 
 @given(st.text(LETTERS, min_size=16, max_size=16), st.randoms())
 def test_a_code_is_one_however_it_is_typed(code: str, rng: object) -> None:
     typed = "".join([rng.choice([one, one.lower(), f"-{one}", f" {one}"]) for one in code])  # type: ignore[attr-defined]
-    assert spelled(typed) == spelled(code.replace("0", "o").replace("1", "L")) == code
+    assert normalise_code(typed) == normalise_code(code.replace("0", "o").replace("1", "L")) == code
 
 
 def test_codes_have_80_bits_in_groups_of_four() -> None:

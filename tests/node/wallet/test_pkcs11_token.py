@@ -13,10 +13,10 @@ from pkcs11 import Attribute
 from node.cli import main
 from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.wallet import pkcs11_token
 from node.wallet.signers import DeviceSigner, signer
-from node.wallet.vault import Secrets, close
+from node.wallet.vault import Secrets, seal_vault
 from tests.node.wallet.test_signers import check
 
 pytestmark = pytest.mark.component
@@ -51,14 +51,14 @@ def home(library: None, tmp_path: Path) -> Home:
 
 def test_a_key_is_made_in_a_token_and_signs_there(home: Home) -> None:
     with pkcs11_token.token(home, "club safe", writes=True) as session:
-        made = pkcs11_token.make(session, "payouts")
+        made = pkcs11_token.generate_key(session, "payouts")
         private = made._private
         assert private[Attribute.SENSITIVE]
         assert not private[Attribute.EXTRACTABLE]
         with pytest.raises(pkcs11.AttributeSensitive):
             private[Attribute.VALUE]
         with pytest.raises(UsageError, match="has a key 'payouts' already"):
-            pkcs11_token.make(session, "payouts")
+            pkcs11_token.generate_key(session, "payouts")
     for spec in ("pkcs11:club safe/payouts", "pkcs11:club safe"):
         with signer(home, spec) as one:
             assert one.address == DeviceSigner(made.public, bytes).address
@@ -70,7 +70,7 @@ def test_what_a_token_does_not_have_is_said_with_what_it_has(home: Home) -> None
     with pkcs11_token.token(home, "club safe", writes=True) as session:
         names = {one.label for one in pkcs11_token.keys(session)}
         for name in {"payouts", "spare"} - names:
-            pkcs11_token.make(session, name)
+            pkcs11_token.generate_key(session, name)
     for spec, said in {
         "pkcs11:club safe": "payouts, spare",
         "pkcs11:club safe/pay": "payouts, spare",
@@ -110,14 +110,14 @@ def test_the_command_makes_a_key_and_lists_every_signer(home: Home, capsys: pyte
         return json.loads(capsys.readouterr().out)
 
     secrets = Secrets.generate()
-    home.vault.write_bytes(close(secrets, None))
+    home.vault.write_bytes(seal_vault(secrets, None))
     made = run("new", "--in", " PKCS11: empty")
     assert made["signer"] == "pkcs11:empty/lucid"
     listed = run()
     assert listed["signers"][0] == {
         "signer": "vault",
         "account": secrets.address.hex(),
-        "tron": written(secrets.address),
+        "tron": format_address(secrets.address),
     }
     assert made in listed["signers"], listed
     assert [one["signer"] for one in listed["absent"]] == ["ledger"]

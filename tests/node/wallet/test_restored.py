@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from consensus.blocks.actions import DoubleHeard, RecordRefused, Silent, Topic
-from consensus.blocks.block import contradict_headers, read_block
-from consensus.blocks.finality import contradict
+from consensus.blocks.block import headers_conflict, read_block
+from consensus.blocks.finality import votes_conflict
 from consensus.ids import Millis, NodeId
-from consensus.machine.signatory import Own
+from consensus.machine.signatory import LocalKeys
 from consensus.params import DEVNET
 from node.wallet.eras import EraKeyFiles, write
 from node.wallet.vault import EraSecrets
@@ -35,7 +35,7 @@ class Homes(Town):
         self.folder, self.lives, self.late = folder, list[Dweller](), list[bytes]()
         super().__init__(founders, DEVNET)
 
-    def own(self, number: int) -> Own:
+    def own(self, number: int) -> LocalKeys:
         eras = self.eras(number)
         return replace(
             super().own(number),
@@ -95,9 +95,9 @@ class Homes(Town):
     def check_words(self) -> None:
         """Nobody has ever signed two votes that contradict each other, nor been expelled, nor sent what is refused."""
         votes = [signed.vote for one in self.lives for signed in one.votes()]
-        assert not [1 for one in votes for other in votes if contradict(one, other)]
+        assert not [1 for one in votes for other in votes if votes_conflict(one, other)]
         headers = [read_block(data).header for one in self.lives for data in one.spread(Topic.BLOCKS)]
-        assert not [1 for one in headers for other in headers if contradict_headers(one, other)]
+        assert not [1 for one in headers for other in headers if headers_conflict(one, other)]
         for one in self.up.values():
             assert one.participant.head().checkpoint.expelled == {}
             assert not one.told(RecordRefused)

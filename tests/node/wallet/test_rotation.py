@@ -10,7 +10,7 @@ import pytest
 from consensus.ids import Address, SessionId
 from node.exits import UnavailableError, UsageError
 from node.wallet.rotation import GENERATIONS_MAX, rotate
-from node.wallet.vault import Secrets, close, open_vault
+from node.wallet.vault import Secrets, open_vault, seal_vault
 
 SESSION = SessionId(b"s" * 32)
 
@@ -19,7 +19,7 @@ SESSION = SessionId(b"s" * 32)
 def vault(tmp_path: Path) -> Path:
     file = tmp_path / "home" / "vault"
     file.parent.mkdir()
-    file.write_bytes(close(Secrets.generate(), None))
+    file.write_bytes(seal_vault(Secrets.generate(), None))
     return file
 
 
@@ -46,7 +46,7 @@ def test_an_account_gets_a_new_key_and_the_former_one_stays(vault: Path) -> None
     newest = rotate(vault, None, account=True)
     assert newest.former == (old.account_key, new.account_key)
     assert rotate(vault, None).former == newest.former
-    vault.write_bytes(close(replace(new, former=(bytes(32),) * GENERATIONS_MAX), None))
+    vault.write_bytes(seal_vault(replace(new, former=(bytes(32),) * GENERATIONS_MAX), None))
     with pytest.raises(UsageError, match="has reached its limit"):
         rotate(vault, None, account=True)
 
@@ -54,7 +54,7 @@ def test_an_account_gets_a_new_key_and_the_former_one_stays(vault: Path) -> None
 @pytest.mark.component
 def test_a_closed_vault_is_rotated_under_its_passphrase_alone(vault: Path) -> None:
     secrets = open_vault(vault.read_bytes(), None)
-    vault.write_bytes(close(secrets, b"correct horse"))
+    vault.write_bytes(seal_vault(secrets, b"correct horse"))
     before = vault.read_bytes()
     for wrong in (b"wrong horse", None):
         with pytest.raises(UnavailableError):
@@ -64,7 +64,7 @@ def test_a_closed_vault_is_rotated_under_its_passphrase_alone(vault: Path) -> No
 
 
 def test_a_vault_that_is_full_stays_as_it_is(vault: Path) -> None:
-    vault.write_bytes(close(Secrets(bytes(32), bytes(32), (bytes(32),) * GENERATIONS_MAX), None))
+    vault.write_bytes(seal_vault(Secrets(bytes(32), bytes(32), (bytes(32),) * GENERATIONS_MAX), None))
     with pytest.raises(UsageError):
         rotate(vault, None)
     assert len(open_vault(vault.read_bytes(), None).masters) == GENERATIONS_MAX

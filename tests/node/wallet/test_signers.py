@@ -11,9 +11,9 @@ from consensus.ids import Address, keccak256
 from node.config import Home
 from node.exits import UsageError
 from node.secp256k1 import address_of
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.wallet.signers import TronSigner, VaultSigner, signer
-from node.wallet.vault import Secrets, close
+from node.wallet.vault import Secrets, seal_vault
 
 HALF_ORDER = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141 // 2
 
@@ -36,17 +36,20 @@ def test_the_vaults_signatures_name_its_account(raw: bytes) -> None:
 def test_the_vault_signs_for_its_account_and_for_former_ones_by_their_names(tmp_path: Path) -> None:
     home, secrets = Home(tmp_path / "home"), replace(Secrets.generate(), former=(b"\5" * 32,))
     home.create()
-    home.vault.write_bytes(close(secrets, None))
+    home.vault.write_bytes(seal_vault(secrets, None))
     with signer(home, "vault") as one:
         assert one.address == secrets.address
         check(one, b"a transfer")
         assert secrets.account_key.hex() not in repr(one)
     former = address_of(b"\5" * 32)
-    for name in (written(former), f" 0x{former.hex()}"):
+    for name in (format_address(former), f" 0x{former.hex()}"):
         with signer(home, f"Vault:{name}") as one:
             assert one.address == former
             check(one, b"what is left there")
-    with pytest.raises(UsageError, match=written(former)), signer(home, f"vault:{written(Address(bytes(20)))}"):
+    with (
+        pytest.raises(UsageError, match=format_address(former)),
+        signer(home, f"vault:{format_address(Address(bytes(20)))}"),
+    ):
         pass
 
 

@@ -16,7 +16,7 @@ from node.exits import UnavailableError
 from node.health.check_home import vault as findings
 from node.wallet import tpm, vault
 from node.wallet.passphrases import unlock
-from node.wallet.vault import Secrets, close
+from node.wallet.vault import Secrets, seal_vault
 
 pytestmark = pytest.mark.component
 PHRASE = b"a horse in the rain"
@@ -48,7 +48,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
     monkeypatch.delenv("LUCID_PASSPHRASE_FILE", raising=False)
     home = Home(tmp_path / "home")
     home.create()
-    home.vault.write_bytes(close(Secrets.generate(), PHRASE))
+    home.vault.write_bytes(seal_vault(Secrets.generate(), PHRASE))
     (tmp_path / "phrase").write_bytes(PHRASE + b"\n")
     return home
 

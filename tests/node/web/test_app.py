@@ -16,19 +16,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.config import Home
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.exits import UsageError
-from node.health.metrics import exposition
+from node.health.metrics import format_metrics
 from node.web.accounts import Accounts, Scope, code_at
 from node.web.app import make_app
-from node.web.auth import BOUNDARY, _parts, needs, second_look, visitor
-from node.web.daemon_client import Asking
-from node.web.events import NODE_FACTS, STREAMS_MAX, Changes
+from node.web.auth import BOUNDARY, _parts, needs, requires_totp, visitor
+from node.web.daemon_client import DaemonClient
+from node.web.events import NODE_FIELDS, STREAMS_MAX, ChangeFeed
 from tests.node.health.test_metrics import FACTS
 from tests.system.waiting import PATIENCE_S
 
 ROWS = [{"session": f"{number:064x}", "state": "replicated"} for number in range(5)]
-STATUS = {**dict.fromkeys(NODE_FACTS, 1), "node": "ab" * 32, "network": "<b>club</b>", "peers": []}
+STATUS = {**dict.fromkeys(NODE_FIELDS, 1), "node": "ab" * 32, "network": "<b>club</b>", "peers": []}
 
 
 class Node:
@@ -83,7 +83,7 @@ class Node:
 async def served(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts, Node]]:
     """A client of the application, the accounts, and the node that it asks."""
     home, node = Home(path), Node()
-    control = Control(path)
+    control = ControlServer(path)
     for name, call in {
         "sessions": node.sessions,
         "status": node.status,
@@ -259,7 +259,7 @@ async def test_what_cannot_be_taken_back_takes_an_accounts_next_code(tmp_path: P
     async with served(tmp_path) as (client, accounts, _):
         done = list[str]()
 
-        @client.app.post("/pay", dependencies=[Depends(visitor), needs(Scope.PAY), second_look])
+        @client.app.post("/pay", dependencies=[Depends(visitor), needs(Scope.PAY), requires_totp])
         async def pay() -> None:
             done.append("paid")
 
@@ -295,7 +295,7 @@ async def test_prometheus_reads_the_figures_with_a_token_and_nobody_without(tmp_
         assert (await client.get("/api/v1/metrics")).status_code == 401
         node.facts = {**FACTS, "failures": {}}
         answer = await client.get("/api/v1/metrics", headers=bearer(accounts, Scope.READ_SESSIONS))
-        assert answer.text == exposition(node.facts)
+        assert answer.text == format_metrics(node.facts)
         assert answer.headers["content-type"] == "text/plain; version=0.0.4; charset=utf-8"
 
 
@@ -329,7 +329,7 @@ async def test_the_description_lists_each_call_with_what_it_takes(tmp_path: Path
         assert paths["/api/v1/status"]["get"]["security"] == [{"HTTPBearer": []}]
 
 
-async def events(changes: Changes, last: str, count: int) -> list[tuple[str, str, Any]]:
+async def events(changes: ChangeFeed, last: str, count: int) -> list[tuple[str, str, Any]]:
     """The next events after one, as id, kind and facts."""
     found = list[tuple[str, str, Any]]()
     told = changes.stream(last, lambda: True)
@@ -343,7 +343,7 @@ async def events(changes: Changes, last: str, count: int) -> list[tuple[str, str
 
 async def test_events_go_on_where_a_lost_connection_ended(tmp_path: Path) -> None:
     async with served(tmp_path) as (_, _, node):
-        changes = Changes(Asking(Home(tmp_path)), look_s=0.01)
+        changes = ChangeFeed(DaemonClient(Home(tmp_path)), look_s=0.01)
         first = await events(changes, "", 6)
         assert [facts for _, kind, facts in first if kind == "session"] == ROWS
         lost = first[2][0]
@@ -366,7 +366,7 @@ async def test_watching_takes_a_tenth_of_the_daemons_time_at_the_most(autojump_c
         await trio.sleep(1)
         return STATUS if call.name == "status" else {"sessions": ROWS, "desks": []}
 
-    changes = Changes(ask)  # type: ignore[arg-type]
+    changes = ChangeFeed(ask)  # type: ignore[arg-type]
 
     async def watch() -> None:
         async for _ in changes.stream("", lambda: True):

@@ -6,18 +6,18 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import Millis
-from node.backup.cache import KnownCopies
-from node.backup.last_run import BackupAccount, keep_account
+from node.backup.cache import DestinationCache
+from node.backup.last_run import BackupAccount, save_backup_status
 from node.backup.repository import HomeCopy
 from node.config import Home
-from node.objectstore.backends import FolderPlace
+from node.objectstore.backends import DirectoryObjectStore
 from tests.node.web.test_app import served, signed_in
 
 pytestmark = pytest.mark.component
 
 
 async def test_the_page_tells_where_to_what_the_copies_hold_and_what_is_wrong(tmp_path: Path) -> None:
-    home, place = Home(tmp_path / "home"), FolderPlace(tmp_path / "<disk>")
+    home, place = Home(tmp_path / "home"), DirectoryObjectStore(tmp_path / "<disk>")
     home.create({})
     async with served(home.path) as (client, accounts, node):
         csrf = await signed_in(client, accounts)
@@ -25,16 +25,16 @@ async def test_the_page_tells_where_to_what_the_copies_hold_and_what_is_wrong(tm
         home.write_settings({"backup_to": place.title})
         assert "this node was never backed up" in (await client.get("/backups")).text
 
-        known = KnownCopies(home, place)
+        known = DestinationCache(home, place)
         for at, sessions in ((5, 1111), (9, 2222)):
             known.save_snapshot(f"a/copies/{at:016x}", HomeCopy(Millis(at), sessions, 3, 4, ()))
         account = BackupAccount(made=Millis(9), place=place.title, trouble="the disk is full")
-        keep_account(home, account)
+        save_backup_status(home, account)
         page = (await client.get("/backups")).text
         assert page.index("2,222") < page.index("1,111")
         assert all(text in page for text in ("the disk is full", "&lt;disk&gt;", "days old", 'value="drill"'))
         known.forget_others([f"a/copies/{9:016x}"])
-        keep_account(home, replace(account, trouble=""))
+        save_backup_status(home, replace(account, trouble=""))
         page = (await client.get("/backups")).text
         assert "1,111" not in page
         assert "the disk is full" not in page

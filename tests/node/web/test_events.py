@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from node.exits import UnavailableError
-from node.web.events import PAGE, Changes
+from node.web.events import PAGE, ChangeFeed
 from tests.node.web.test_app import STATUS, events
 
 COUNT = 10 * PAGE + 7
@@ -33,7 +33,7 @@ class ManySessions:
         return {"sessions": rows}
 
 
-async def received(changes: Changes, last: str, seconds: float) -> tuple[dict[str, str], str]:
+async def received(changes: ChangeFeed, last: str, seconds: float) -> tuple[dict[str, str], str]:
     """Watch for a while; return the last state of each session that came, and the last id."""
     states, lines = dict[str, str](), list[str]()
     with trio.move_on_after(seconds):
@@ -51,7 +51,7 @@ async def received(changes: Changes, last: str, seconds: float) -> tuple[dict[st
 async def test_all_sessions_come_first_in_pages(autojump_clock: trio.testing.MockClock, fails_at: int) -> None:
     daemon = ManySessions()
     daemon.fails_at = fails_at
-    states, _ = await received(Changes(daemon), "", 5)
+    states, _ = await received(ChangeFeed(daemon), "", 5)
     assert states == {row["session"]: "replicated" for row in daemon.rows}
     assert max(daemon.sizes) == PAGE
 
@@ -60,7 +60,7 @@ async def test_a_poll_reads_two_pages_and_a_change_of_the_oldest_session_still_a
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     daemon = ManySessions()
-    changes = Changes(daemon)
+    changes = ChangeFeed(daemon)
     assert (await received(changes, "now", 0.5))[0] == {}
     assert sum(daemon.sizes) == 2 * PAGE
     last = (await events(changes, "", COUNT + 1))[-1][0]
@@ -73,7 +73,7 @@ async def test_a_client_misses_nothing_when_more_changed_than_is_kept(
 ) -> None:
     monkeypatch.setattr("node.web.events.CHANGES_KEPT", 2 * PAGE)
     daemon = ManySessions()
-    changes = Changes(daemon)
+    changes = ChangeFeed(daemon)
     _, last = await received(changes, "", 5)
     daemon.rows = [row | {"state": "sealed"} for row in daemon.rows]
     await received(changes, "now", 30)

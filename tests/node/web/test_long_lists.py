@@ -35,5 +35,5 @@ async def test_all_policies_are_listed_and_the_page_says_when_not_all_sessions_a
         await kept(home, recorded(home, name, [part(0)], count=1))
     page = shown("policies.html", **policies(home))
     assert (page.count("share --policy"), "Only the newest" in page) == (250, False)
-    monkeypatch.setattr("node.web.pages.policies.LOOKED", 2)
+    monkeypatch.setattr("node.web.pages.policies.SESSIONS_LISTED", 2)
     assert "Only the newest 2 sessions" in shown("policies.html", **policies(home))

@@ -14,17 +14,17 @@ from consensus.ids import Address, Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.signing import KeyPair
 from node.config import Home
-from node.control.server import Control, Request
+from node.control.server import ControlServer, Request
 from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, PayingTerms, seal_terms, write_file
 from node.network_spec.payout_config import Payouts
-from node.payouts.batch_api import Batches
+from node.payouts.batch_api import BatchApi
 from node.payouts.inbox import BatchInbox
-from node.payouts.signing_api import Approving
-from node.payouts.tron_account_api import TronPurse
+from node.payouts.signing_api import SigningApi
+from node.payouts.tron_account_api import TronAccountApi
 from node.secp256k1 import address_of
 from node.settings import Config
 from node.testbed.payout_demo import TRX
-from node.tron.addresses import written
+from node.tron.addresses import format_address
 from node.tron.transactions import TrxTransfer
 from node.web.accounts import Accounts
 from tests.browser import Browser, browser
@@ -53,7 +53,7 @@ def in_its_network(folder: Path, payouts: Payouts) -> Home:
 @asynccontextmanager
 async def node(home: Home, stage: PayingNetwork) -> AsyncIterator[BatchInbox]:
     """What a signer's daemon answers; nobody else is there to whom it would pass anything."""
-    payouts, key, control = stage.payouts, SIGNERS[0], Control(home.path)
+    payouts, key, control = stage.payouts, SIGNERS[0], ControlServer(home.path)
 
     async def signers() -> Collection[Address]:
         return payouts.signers
@@ -64,10 +64,10 @@ async def node(home: Home, stage: PayingNetwork) -> AsyncIterator[BatchInbox]:
     inbox = BatchInbox(home.inbox, NETWORK, payouts, signers, lambda: Millis(time.time_ns() // 1_000_000))
     async with sending(stage.tron, stage.store, payouts, home.payrolls) as post, trio.open_nursery() as nursery:
         preparing = stage.preparing(LISTS)
-        Batches(NETWORK, preparing, post, signers).register(control)
+        BatchApi(NETWORK, preparing, post, signers).register(control)
         passing = SimpleNamespace(keep=lambda file: kept(inbox, file))
-        Approving(payouts, preparing, passing, signers, {address_of(key): key}).register(control)  # type: ignore[arg-type]
-        TronPurse(stage.tron, stage.faucet.outbox, payouts, {address_of(key): key}).register(control)
+        SigningApi(payouts, preparing, passing, signers, {address_of(key): key}).register(control)  # type: ignore[arg-type]
+        TronAccountApi(stage.tron, stage.faucet.outbox, payouts, {address_of(key): key}).register(control)
         control.add("explain", told)
         control.add("payroll", told)
         await nursery.start(control.serve)
@@ -120,9 +120,9 @@ async def test_a_signer_approves_and_pays_on_the_page_with_a_new_code_each_time(
 
             await stage.faucet.execute(TrxTransfer(stage.faucet.address, PAID[0], 100 * TRX))
             await tab.show(f"{page.address}payouts")
-            await tab.send("/payouts/withdraw", to=written(ELSEWHERE), amount="12.5")
+            await tab.send("/payouts/withdraw", to=format_address(ELSEWHERE), amount="12.5")
             await tab.says("Withdraw 12.50 USDT?")
             await tab.send("/payouts/withdraw/yes", code=new_code(home, secret))
-            await shown(tab, f"12.5 USDT to {written(ELSEWHERE)}", "confirmed")
+            await shown(tab, f"12.5 USDT to {format_address(ELSEWHERE)}", "confirmed")
             assert (await stage.has(ELSEWHERE), await stage.has(PAID[0])) == (12_500_000, each - 12_500_000)
         nursery.cancel_scope.cancel()

@@ -14,16 +14,16 @@ import trio
 from consensus.ids import Digest, Millis
 from node.config import Home
 from node.sessions.open_home import open_store
-from node.sessions.playback import HELD
+from node.sessions.playback import CACHED_CHUNKS
 from node.sessions.records import StoreLedger
 from node.store.files import ChunkFiles
-from node.web.playback.routes import PART_BYTES_MAX, PIECE_BYTES, made_for
+from node.web.playback.routes import PART_BYTES_MAX, PIECE_BYTES, stream_while_allowed
 from pipeline.proofs.manifest import Head
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.writer import seal_chunk, sealing_buffer
 from pipeline.sources.audit import line
 from pipeline.stream import Stream
-from pipeline.video.boxes import beginning, frame
+from pipeline.video.boxes import frame, segment_header
 from tests.node.sessions.test_records import keep
 from tests.node.web.test_app import served, signed_in
 from tests.pipeline.films import SETS, tracks
@@ -42,7 +42,7 @@ def part(number: int) -> bytes:
     """Five minutes, a frame each 5 s and a keyframe each minute; the settings stand before the first of them."""
     seconds = range(number * CHUNK_S, (number + 1) * CHUNK_S, STEP_S)
     frames = [frame(at + 1, 1000 * at, FRAMES[at % 3], key=at % 60 == 0) for at in seconds]
-    return b"".join([beginning(SETS[1], 640, 480) if number == 0 else b"", *frames])
+    return b"".join([segment_header(SETS[1], 640, 480) if number == 0 else b"", *frames])
 
 
 def recorded(home: Home, name: str, datas: Iterable[bytes], *, count: int) -> Made:
@@ -87,7 +87,7 @@ async def test_ten_watch_eight_hours_each_at_a_place_of_his_own(tmp_path: Path) 
             for first in places:
                 nursery.start_soon(watch, first)
         (held,) = client.app.state.recordings._held.values()
-        assert len(held.recording._held) == HELD, "memory does not grow with who watches"
+        assert len(held.recording._held) == CACHED_CHUNKS, "memory does not grow with who watches"
         assert len((await client.get(video, headers={"range": "bytes=0-"})).content) == min(len(whole), PART_BYTES_MAX)
         assert (await client.post("/logout", data={"csrf": csrf})).status_code == 303
         assert (await client.get(video)).headers["location"] == "/login"
@@ -95,7 +95,7 @@ async def test_ten_watch_eight_hours_each_at_a_place_of_his_own(tmp_path: Path) 
 
 async def test_what_is_under_way_ends_when_who_watches_is_not_let_in_any_more() -> None:
     answers = iter((True, True, False))
-    pieces = [piece async for piece in made_for(iter([b"a" * PIECE_BYTES] * 9), lambda: next(answers))]
+    pieces = [piece async for piece in stream_while_allowed(iter([b"a" * PIECE_BYTES] * 9), lambda: next(answers))]
     assert pieces == [b"a" * PIECE_BYTES] * 2
 
 

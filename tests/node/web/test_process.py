@@ -14,11 +14,11 @@ from node.config import Home
 from node.exits import UnavailableError
 from node.log import EventLog
 from node.settings import Config
-from node.supervisor import Supervision
+from node.supervisor import TaskSupervisor
 from node.tor.interface import Tor
 from node.tor.onion import parse_onion, reader_key
 from node.tor.socks import DialFailedError
-from node.web.process import ONION_PORT, PageProcess
+from node.web.process import ONION_PORT, WebProcess
 from tests.node.tor.test_interface import loopback
 
 pytestmark = pytest.mark.component
@@ -31,9 +31,9 @@ def free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-def made(path: Path, config: Config, tor: Tor | None = None) -> PageProcess:
+def made(path: Path, config: Config, tor: Tor | None = None) -> WebProcess:
     log = EventLog(level="error")
-    return PageProcess(Home(path), config, tor, log, Supervision(log, path))
+    return WebProcess(Home(path), config, tor, log, TaskSupervisor(log, path))
 
 
 async def test_it_keeps_its_place_while_its_process_is_begun_anew(tmp_path: Path) -> None:

@@ -8,8 +8,8 @@ import trio
 from node.config import Home
 from node.sharing.permissions import RIGHTS
 from node.web.accounts import Scope
-from node.web.daemon_client import Asking
-from node.web.events import Changes
+from node.web.daemon_client import DaemonClient
+from node.web.events import ChangeFeed
 from tests.node.web.test_app import bearer, events, served, signed_in
 from tests.system.waiting import PATIENCE_S
 
@@ -78,7 +78,7 @@ async def test_who_may_operate_says_it_by_plain_forms_and_others_see(tmp_path: P
 
 async def test_a_program_hears_of_a_guest_who_asks_and_of_nothing_else_that_it_did_not_want(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
-        changes = Changes(Asking(Home(tmp_path)), look_s=0.01)
+        changes = ChangeFeed(DaemonClient(Home(tmp_path)), look_s=0.01)
         quiet = [DESK | {"asks": [], "guests": [GUEST | line]} for line in ({}, {"signed": 99}, {"ms": 340})]
         node.coming = iter([[one] for one in (*quiet, DESK)])  # a line changes all the time
         watching = changes.stream("now", lambda: True, frozenset({"desk"}))

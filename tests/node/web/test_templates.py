@@ -21,7 +21,14 @@ SESSION = {"session": "ab" * 32, "state": "deleted", "chunks": 1, "copies": 2, "
 
 def shown(template: str, role: str = "operator", **facts: Any) -> str:
     w = Localizer("en-GB")
-    known = {"w": w, "_": w.gettext, "ngettext": w.ngettext, "visitor": Visitor("ann", ROLES[role]), "csrf": "c", "path": "/"}
+    known = {
+        "w": w,
+        "_": w.gettext,
+        "ngettext": w.ngettext,
+        "visitor": Visitor("ann", ROLES[role]),
+        "csrf": "c",
+        "path": "/",
+    }
     return TEMPLATES.get_template(template).render(known | facts)
 
 

@@ -9,7 +9,7 @@ import pytest
 from consensus.ids import Millis
 from node.appliance.installed_versions import Switch, Versions
 from node.config import Home
-from node.updates.preferences import wished
+from node.updates.preferences import load_preferences
 from node.web.accounts import code_at
 from tests.node.web.test_app import csrf_of, served, signed_in
 
@@ -37,7 +37,7 @@ async def test_the_page_says_how_it_stands_and_an_update_takes_a_new_code(
         sent = {"name": "ann", "passphrase": "correct horse", "code": code_at(secret, step)}
         assert (await client.post("/login", data=sent)).status_code == 303
         csrf, code = csrf_of(await client.get("/updates")), code_at(secret, step + 1)
-        assert wished(Home(tmp_path / "home")).pinned == ""
+        assert load_preferences(Home(tmp_path / "home")).pinned == ""
         assert (await client.post("/updates", data={"csrf": csrf, "do": "pin", "code": code})).status_code == 303
-        assert wished(Home(tmp_path / "home")).pinned == "1.0"
+        assert load_preferences(Home(tmp_path / "home")).pinned == "1.0"
         assert "pinned to 1.0" in (await client.get("/updates")).text

@@ -8,8 +8,8 @@ from blake3 import blake3
 from consensus.ids import Millis, NodeId
 from consensus.signing import KeyPair
 from node.net.staged_rows import StagedRows
-from node.overlay.feeds import stored_shelf
-from node.overlay.feeds.entries import LogEntry, LogName, seal_entry
+from node.overlay.feeds import stored_log_set
+from node.overlay.feeds.entries import LogEntry, LogName, sign_entry
 from node.overlay.feeds.logs import AUTHOR_BYTES, INDEX_SHARE, SWEEP, LogsLimits
 from node.overlay.machine import Persist
 from node.overlay.rows import TransientRows, walk
@@ -26,11 +26,11 @@ def summary(logs):
 
 def owners_entry(number):
     keys = KeyPair.from_seed(blake3(b"owner %d" % number).digest())
-    return seal_entry(LogEntry(NodeId(keys.public), INDEX, 0, 0, 0, 0, 0, bytes(32), LATER, b"index"), keys, NETWORK)
+    return sign_entry(LogEntry(NodeId(keys.public), INDEX, 0, 0, 0, 0, 0, bytes(32), LATER, b"index"), keys, NETWORK)
 
 
 def test_stored_logs_equal_those_in_memory_also_after_a_restart_and_an_expiry(monkeypatch):
-    monkeypatch.setattr(stored_shelf, "CACHED", 1)
+    monkeypatch.setattr(stored_log_set, "CACHED", 1)
     rng, rows = random.Random(1), TransientRows("logs")
     stored, in_memory = make_logs(rows=rows), make_logs()
     for _ in range(300):
@@ -48,7 +48,7 @@ def test_the_number_of_owners_is_bounded_by_the_disk():
     entries = [owners_entry(number) for number in range(600)]
     roomy = make_logs(rows=TransientRows("logs"), limits=LogsLimits(index_bytes=0))
     give_all(roomy, entries, NOW)
-    assert (len(roomy.index.authors), len(roomy.index._cache)) == (600, stored_shelf.CACHED)
+    assert (len(roomy.index.authors), len(roomy.index._cache)) == (600, stored_log_set.CACHED)
     free = 300 * AUTHOR_BYTES * INDEX_SHARE
     small = make_logs(rows=TransientRows("logs"), limits=LogsLimits(index_bytes=0), has_room=lambda size: size < free)
     give_all(small, entries, NOW)

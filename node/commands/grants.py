@@ -12,28 +12,28 @@ from consensus.records import pack
 from node.commands.options import CommandParser
 from node.commands.recover import now
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, format_time
 from node.exits import DONE, CheckFailedError, UsageError
 from node.sharing.invitation import Invitation
-from node.sharing.reconnect import ASK_ANOTHER, agree, come_again
+from node.sharing.reconnect import ASK_ANOTHER, agree, redeem_agreement
 from node.sharing.reconnect_grants import CHECK_INTERVAL_S, Agreements, GuestAgreement, SignedAgreement
-from node.sharing.tunnel import Asked, passage, where
+from node.sharing.tunnel import DaemonCaller, open_tunnel, tunnel_target
 from node.sharing.viewer import Agree
 from node.wallet.passphrases import passphrase_from_others
 from node.wallet.reconnect_phrase import new_phrase, pair
 from pipeline.proofs.manifest import Role
 
 
-def again(args: argparse.Namespace, home: Home, console: Console) -> int:
+def grants(args: argparse.Namespace, home: Home, console: Console) -> int:
     """List this node's reconnect grants, or revoke one."""
     home.check()
-    kept = _listed(home)
+    kept = _list_grants(home)
     if args.end is not None:
-        ended = _chosen(kept, args.end.strip() or "nobody")
+        ended = _select_grant(kept, args.end.strip() or "nobody")
         Agreements(home.agreements).end(ended)
         console.say(f"Revoked: {_line(ended)}")
         parties = ended.agreement.host, ended.agreement.guest
-        others = [other for other in _listed(home) if (other.agreement.host, other.agreement.guest) == parties]
+        others = [other for other in _list_grants(home) if (other.agreement.host, other.agreement.guest) == parties]
         for other in others:
             console.warn(f"Another grant still applies: {_line(other)}. `lucid-node grants` lists its number.")
         console.result({"ended": ended.agreement.name})
@@ -44,11 +44,11 @@ def again(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(
             "There are no grants. To offer one, the desktop's owner types `again NODE` while the guest is connected."
         )
-    console.result({"agreements": [_facts(one) for one in kept]})
+    console.result({"agreements": [_to_json(one) for one in kept]})
     return DONE
 
 
-def _listed(home: Home) -> list[SignedAgreement]:
+def _list_grants(home: Home) -> list[SignedAgreement]:
     """Return the valid grants, starting with those that let this node connect to others."""
     return sorted(Agreements(home.agreements).list_valid(now()), key=lambda one: not one.key)
 
@@ -59,16 +59,16 @@ def _line(one: SignedAgreement) -> str:
     who = (
         f"you may {what} the desktop of {of.host.hex()[:12]}" if one.key else f"{of.guest.hex()[:12]} may {what} yours"
     )
-    return f"{who} until {moment(of.until)}; granted in session {of.session.hex()[:12]}"
+    return f"{who} until {format_time(of.until)}; granted in session {of.session.hex()[:12]}"
 
 
-def _facts(one: SignedAgreement) -> dict[str, Any]:
+def _to_json(one: SignedAgreement) -> dict[str, Any]:
     of = one.agreement
     named = {"agreement": of.name, "host": of.host, "guest": of.guest, "session": of.session, "policy": of.policy}
     return named | {"watches": of.role is Role.OBSERVER, "until": of.until, "may_come": bool(one.key)}
 
 
-def _chosen(kept: Sequence[SignedAgreement], text: str) -> SignedAgreement:
+def _select_grant(kept: Sequence[SignedAgreement], text: str) -> SignedAgreement:
     """Select a grant by its number in the list or by a prefix of the other node's ID. Raise UsageError unless one
     matches.
     """
@@ -85,22 +85,22 @@ def _chosen(kept: Sequence[SignedAgreement], text: str) -> SignedAgreement:
     return found[0]
 
 
-async def _signed(ask: Asked, agreement: GuestAgreement) -> bytes:
+async def _sign(ask: DaemonCaller, agreement: GuestAgreement) -> bytes:
     facts = await trio.to_thread.run_sync(ask, "agree", {"agreement": pack(agreement).hex()}, None)
     return bytes.fromhex(facts["signature"])
 
 
-def agreeing(home: Home, ask: Asked, invitation: Invitation) -> Agree:
+def grant_acceptor(home: Home, ask: DaemonCaller, invitation: Invitation) -> Agree:
     """Return the callback with which the guest accepts a host's offer of a grant."""
 
     async def agreed() -> str:
         key = os.urandom(32)
         phrase = new_phrase()
         both = await trio.to_thread.run_sync(pair, key, phrase)
-        async with passage(ask, where(invitation) | {"again": True}) as door:
-            signed = await agree(door, invitation.host, both.public, key, partial(_signed, ask))
+        async with open_tunnel(ask, tunnel_target(invitation) | {"again": True}) as door:
+            signed = await agree(door, invitation.host, both.public, key, partial(_sign, ask))
         Agreements(home.agreements).save(signed, now())
-        until = moment(signed.agreement.until)
+        until = format_time(signed.agreement.until)
         return (
             f"You may reconnect until {until} with `lucid-node connect --grant` and this phrase; write it down: "
             f"{phrase}"
@@ -111,7 +111,7 @@ def agreeing(home: Home, ask: Asked, invitation: Invitation) -> Agree:
 
 def agreement_to_use(args: argparse.Namespace, home: Home) -> SignedAgreement:
     """Return the grant that `connect --grant` selects. Raise UsageError unless exactly one matches."""
-    return _chosen([one for one in _listed(home) if one.key], args.again)
+    return _select_grant([one for one in _list_grants(home) if one.key], args.again)
 
 
 async def wait_until_ended(home: Home, agreement: GuestAgreement) -> str:
@@ -120,11 +120,13 @@ async def wait_until_ended(home: Home, agreement: GuestAgreement) -> str:
     while agreements.is_valid(agreement.name, now()):  # noqa: ASYNC110 - another process removes the file
         await trio.sleep(CHECK_INTERVAL_S)
     if now() > agreement.until:
-        return f"this grant expired on {moment(agreement.until)}: {ASK_ANOTHER}"
+        return f"this grant expired on {format_time(agreement.until)}: {ASK_ANOTHER}"
     return f"you have revoked this grant: {ASK_ANOTHER}"
 
 
-def invited(args: argparse.Namespace, home: Home, ask: Asked, kept: SignedAgreement | None = None) -> Invitation:
+def redeem_grant(
+    args: argparse.Namespace, home: Home, ask: DaemonCaller, kept: SignedAgreement | None = None
+) -> Invitation:
     """Exchange a grant and its phrase for a new invitation. Raise CommandError if that fails."""
     kept = kept or agreement_to_use(args, home)
     of = kept.agreement
@@ -136,8 +138,8 @@ def invited(args: argparse.Namespace, home: Home, ask: Asked, kept: SignedAgreem
         )
 
     async def come() -> Invitation:
-        async with passage(ask, {"node": of.host.hex(), "session": bytes(32).hex(), "again": True}) as door:
-            return await come_again(door, of, both)
+        async with open_tunnel(ask, {"node": of.host.hex(), "session": bytes(32).hex(), "again": True}) as door:
+            return await redeem_agreement(door, of, both)
 
     return trio.run(come)
 
@@ -145,7 +147,7 @@ def invited(args: argparse.Namespace, home: Home, ask: Asked, kept: SignedAgreem
 def define_grants(parser: CommandParser) -> None:
     """Define `lucid-node grants`."""
     parser.describe(
-        again,
+        grants,
         "A grant lets a guest reconnect to a desktop without a new invitation. The owner offers one by typing `again "
         "NODE` in `share` while the guest is connected. Either side can revoke it.",
         examples=["lucid-node grants", "lucid-node grants --revoke 1"],

@@ -18,13 +18,13 @@ from trio_websocket import ConnectionClosed, WebSocketConnection, wrap_server_st
 from consensus.ids import Digest
 from node.chain.jsonrpc.views import RpcError, data
 from node.chain.mempool import Mempool
-from node.net.http import Begun
+from node.net.http import PrefixedStream
 
 SUBSCRIPTIONS_MAX: Final = 128
 """The limit per connection."""
 PING_S: Final = 60.0
 """The ping interval, which is also the timeout for the pong."""
-LOOK_S: Final = 0.5
+PENDING_POLL_S: Final = 0.5
 """The polling interval for new pending transactions."""
 KINDS: Final = ("newHeads", "logs", "newPendingTransactions")
 
@@ -101,8 +101,8 @@ class Subscriptions:
                     await self._socket.aclose(1011, fault.message[:100])
                     return
                 head = found["head"]
-                for one in found["results"]:
-                    await self._notify(name, one)
+                for result in found["results"]:
+                    await self._notify(name, result)
                 if self._chain.head == seen:
                     await self._chain.moved()
 
@@ -110,7 +110,7 @@ class Subscriptions:
         with self._scopes[name]:
             known = self._chain.mempool.taken
             while True:
-                await trio.sleep(LOOK_S)
+                await trio.sleep(PENDING_POLL_S)
                 pool = self._chain.mempool
                 new, known = pool.since(known), pool.taken
                 for one in new:
@@ -125,13 +125,15 @@ Answer = Callable[[bytes, Callable[[str, list[Any]], Awaitable[str | None]]], Aw
 """Returns the response to a message. The second argument gets the first chance to handle each call."""
 
 
-async def converse(chain: WatchedChain, stream: trio.SocketStream, read: bytes, answer: Answer, bytes_max: int) -> None:
+async def serve_websocket(
+    chain: WatchedChain, stream: trio.SocketStream, read: bytes, answer: Answer, bytes_max: int
+) -> None:
     """Serve a WebSocket client until it disconnects. `read` is the upgrade request, which has already been read."""
     try:
         async with trio.open_nursery() as nursery:
-            asked = await wrap_server_stream(nursery, Begun(stream, read), max_message_size=bytes_max)
+            asked = await wrap_server_stream(nursery, PrefixedStream(stream, read), max_message_size=bytes_max)
             socket = await asked.accept()
-            nursery.start_soon(_stay, socket)
+            nursery.start_soon(_keep_alive, socket)
             subscriptions = Subscriptions(chain, socket, nursery)
             while True:
                 message = await socket.get_message()
@@ -142,7 +144,7 @@ async def converse(chain: WatchedChain, stream: trio.SocketStream, read: bytes, 
         pass  # the client disconnected
 
 
-async def _stay(socket: WebSocketConnection) -> None:
+async def _keep_alive(socket: WebSocketConnection) -> None:
     """Ping the client periodically, and fail if it does not respond."""
     while True:
         await trio.sleep(PING_S)

@@ -11,18 +11,18 @@ from typing import BinaryIO, Final
 
 from node import value_parsers
 from node.commands.options import CommandParser
-from node.commands.restore import bring
+from node.commands.restore import fetch_session
 from node.config import Home
-from node.console import Console, clock, moment, size
+from node.console import Console, clock, format_time, size
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
-from node.input_files import mapped
+from node.input_files import map_input
 from node.output_files import output
 from node.sessions.deletions.queries import deletion_of
 from node.sessions.playback import Recording
-from node.sessions.read_home import closed_session, reading, which
+from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.repair_client import repair_session
 from node.sessions.tiers import chunks_of
-from node.sessions.verification import side_by_side
+from node.sessions.verification import check_in_parallel
 from node.wallet.passphrases import passphrase_from_others, unlock
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.bundle import Verdict, verify_bundle
@@ -36,17 +36,17 @@ LONG_MS: Final = 600_000
 """The length above which seeking in a recording without an index is slow."""
 
 
-def play(args: argparse.Namespace, home: Home, console: Console) -> int:
+def extract(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write the decrypted recording of a session or a playable bundle."""
     if args.out == "-":
         console = replace(console, out=sys.stderr)
     with contextlib.ExitStack() as stack:
         if args.from_network and not os.path.isfile(args.session):
-            bring(args.session, home, console)
-        return _play(open_recording(args.session, home, args.passphrase_file, stack), args, console)
+            fetch_session(args.session, home, console)
+        return _extract(open_recording(args.session, home, args.passphrase_file, stack), args, console)
 
 
-def _play(recording: Recording, args: argparse.Namespace, console: Console) -> int:
+def _extract(recording: Recording, args: argparse.Namespace, console: Console) -> int:
     session = recording.opening.session
     streams = recording.opening.streams
     stream = Stream[args.stream.upper()]
@@ -67,7 +67,7 @@ def _play(recording: Recording, args: argparse.Namespace, console: Console) -> i
 
     watching = replace(recording, read=watched)
     plain = sum(chunk.plain for chunk in recording.chunks if chunk.stream in joined)
-    with _written(args.out, plain) as out:
+    with _open_output(args.out, plain) as out:
         try:
             is_indexed = (
                 stream is not Stream.AUDIT and not args.raw and bool(args.index or span or watching.needs_index(joined))
@@ -101,13 +101,13 @@ def _play(recording: Recording, args: argparse.Namespace, console: Console) -> i
 def open_recording(name: str, home: Home, passphrase_file: str | None, stack: contextlib.ExitStack) -> Recording:
     """Open a local session or the session in a bundle. It stays readable until `stack` is closed."""
     if os.path.isfile(name):
-        return _bundled(name, home, passphrase_file, stack)
-    with reading(home) as reader:
-        kept = closed_session(reader, which(reader, name))
+        return _open_bundle(name, home, passphrase_file, stack)
+    with open_for_reading(home) as reader:
+        kept = closed_session(reader, resolve_session(reader, name))
         deletion = deletion_of(reader, kept.opening.session)
     if deletion is not None:
         raise CheckFailedError(
-            f"this session was deleted at {moment(deletion.at)}: {deletion.reason or 'no reason was given'}"
+            f"this session was deleted at {format_time(deletion.at)}: {deletion.reason or 'no reason was given'}"
         )
     opening = kept.opening
     manifest = kept.manifest
@@ -122,10 +122,10 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
     )
 
 
-def _bundled(name: str, home: Home, passphrase_file: str | None, stack: contextlib.ExitStack) -> Recording:
+def _open_bundle(name: str, home: Home, passphrase_file: str | None, stack: contextlib.ExitStack) -> Recording:
     """Verify a bundle and open the session in it."""
-    view = stack.enter_context(mapped(name))
-    verdict = verify_bundle(view, side_by_side)
+    view = stack.enter_context(map_input(name))
+    verdict = verify_bundle(view, check_in_parallel)
     if verdict.faults or verdict.opening is None or verdict.manifest is None:
         first = verdict.faults[0]
         raise CheckFailedError(
@@ -176,7 +176,7 @@ def _secret(verdict: Verdict, name: str, home: Home, passphrase_file: str | None
 
 
 @contextlib.contextmanager
-def _written(name: str, expected: int) -> Iterator[BinaryIO]:
+def _open_output(name: str, expected: int) -> Iterator[BinaryIO]:
     """Open the output file, or standard output for "-". `expected` is the approximate size in bytes."""
     if name != "-":
         with output(name, expected) as out:
@@ -208,7 +208,7 @@ def _span(args: argparse.Namespace) -> tuple[int, int] | None:
 def define_extract(parser: CommandParser) -> None:
     """Define `lucid-node extract`."""
     parser.describe(
-        play,
+        extract,
         "Reads a session, or a bundle that was exported with `--playable`, and writes a file for a video player.",
         "`--from` and `--to` write a clip of exactly that length, which contains nothing from before or after it. The "
         "times refer to the file that the same command writes without them. Frames up to the next keyframe are "

@@ -24,7 +24,7 @@ NOTHING: Final = blake3(b"").digest()[:MARK]
 """The fingerprint of an empty range."""
 
 
-class Shelf:
+class LogSet:
     """The chains of one kind of log. The caller limits the number of authors."""
 
     __slots__ = ("_chains", "_marks", "_root", "_whole", "authors", "size")

@@ -10,8 +10,8 @@ from blake3 import blake3
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, Network, NodeId
-from node.overlay.feeds.entries import MARK, Chain, LogItem, LogName, Opener, entry_digest, mark
-from node.overlay.feeds.kept_log import Shelf
+from node.overlay.feeds.entries import MARK, Chain, EntryParser, LogItem, LogName, entry_digest, mark
+from node.overlay.feeds.log_set import LogSet
 from node.overlay.rows import RowAccess, walk
 
 CACHED: Final = 8
@@ -23,12 +23,12 @@ class _Summary(NamedTuple):
     soonest: Millis
 
 
-class StoredShelf(Shelf):
+class StoredLogSet(LogSet):
     """Index logs whose entries are stored as rows. The caller of `put` must write the rows in the same step."""
 
     __slots__ = ("_cache", "_open", "_rows", "_summaries", "_table")
 
-    def __init__(self, rows: RowAccess, table: str, open_entry: Opener, network: Network) -> None:
+    def __init__(self, rows: RowAccess, table: str, open_entry: EntryParser, network: Network) -> None:
         """Hash every stored entry, but parse only the first of each log: an author never lowers its expiry."""
         super().__init__()
         self._rows, self._table, self._open = rows, table, open_entry
