@@ -223,7 +223,7 @@ def check(proof: ChainProof, trust: TrustPoint, verify: Verify) -> ChainVerdict:
     one, at most 2 × 512 per era.
     """
     if (proof.trust_hour, proof.trust_block) != trust.point:
-        raise InvalidProofError("the proof begins at another point than the one that is trusted")
+        raise InvalidProofError("the proof does not start at the trust point")
     if proof.finality is None and proof.hand_overs:
         raise InvalidProofError("the hand-overs lead to no final checkpoint")
     final = trust.point if proof.finality is None else proof.finality.point
@@ -251,7 +251,7 @@ def read_voters(data: bytes) -> tuple[Voter, ...]:
     pairs = [data[at * VOTER_BYTES :][:VOTER_BYTES] for at in range(size)]
     voters = tuple(Voter(NodeId(pair[:32]), pair[32:]) for pair in pairs)
     if rest or not voters or any(one.node >= other.node for one, other in pairwise(voters)):
-        raise InvalidProofError("a list of voters is not one of nodes and keys in their order")
+        raise InvalidProofError("a voter list is empty, truncated or not sorted")
     return voters
 
 
@@ -260,9 +260,9 @@ def _check_successors(one: HandOver, shown: _Verified, trust: TrustPoint, where:
     successors = read_voters(one.successors)
     root = voters_root(successors, trust.network)
     if {one.finality.justifies.successors, one.finality.finalises.successors} != {root}:
-        raise InvalidProofError(f"{where}: the votes name other successors than it lists")
+        raise InvalidProofError(f"{where}: its list of successors does not match the votes")
     if successors == shown.voters:
-        raise InvalidProofError(f"{where}: it hands over to those who vote already")
+        raise InvalidProofError(f"{where}: it does not change the voters")
     return successors
 
 
@@ -275,17 +275,17 @@ def _check_finality(
     first = finality.justifies
     second = finality.finalises
     if second.origin != first.point:
-        raise InvalidProofError(f"{where}: the two certificates do not meet in one checkpoint")
+        raise InvalidProofError(f"{where}: the second certificate does not start at the target of the first")
     if second.target_hour != first.target_hour + 1:
-        raise InvalidProofError(f"{where}: the second certificate is not for the HOUR after the first")
+        raise InvalidProofError(f"{where}: the second certificate is not for the epoch after the first")
     if first.source_hour >= first.target_hour:
-        raise InvalidProofError(f"{where}: votes from no earlier HOUR")
+        raise InvalidProofError(f"{where}: the source epoch is not before the target")
     if first.target_hour <= shown.points[-1].hour:
-        raise InvalidProofError(f"{where}: its HOUR is over at what is final before it")
+        raise InvalidProofError(f"{where}: its epoch is not after the last proven checkpoint")
     if first.source_hour < shown.points[0].hour:
-        raise InvalidProofError(f"{where}: its votes surround those for what is final before it")
+        raise InvalidProofError(f"{where}: its votes surround those for the previous final checkpoint")
     if any(first.source_hour == hour and first.source != block for hour, block in shown.points):
-        raise InvalidProofError(f"{where}: its votes come from another checkpoint than the one that is justified")
+        raise InvalidProofError(f"{where}: its votes do not start at the justified checkpoint")
     return _check_votes(first, shown.voters, trust, verify, where), _check_votes(
         second, shown.voters, trust, verify, where
     )
@@ -293,23 +293,23 @@ def _check_finality(
 
 def _check_votes(one: Certificate, voters: Sequence[Voter], trust: TrustPoint, verify: Verify, where: str) -> _Count:
     """Return a certificate's vote count. Raise InvalidProofError unless it is a quorum with valid signatures."""
-    where = f"{where}, the votes for HOUR {one.target_hour}"
+    where = f"{where}, the votes for epoch {one.target_hour}"
     mask = int.from_bytes(one.voted, "little")
     if len(one.voted) != mask_bytes(len(voters)) or mask >> len(voters):
-        raise InvalidProofError(f"{where}: they are of another number of voters")
+        raise InvalidProofError(f"{where}: the bitmap does not match the number of voters")
     agreed = [voter for place, voter in enumerate(voters) if mask >> place & 1]
     if len(one.head_of) != len(agreed) or len(one.signatures) != SIGNATURE_BYTES * len(agreed):
-        raise InvalidProofError(f"{where}: there are not as many heads and signatures as votes")
+        raise InvalidProofError(f"{where}: the numbers of heads, signatures and votes differ")
     if [*dict.fromkeys(one.head_of)] != [*range(len(one.heads))] or len({*one.heads}) != len(one.heads):
         raise InvalidProofError(f"{where}: the heads are not listed once each and in order")
     if not is_quorum(voters, trust.server, {voter.node for voter in agreed}, ()):
-        raise InvalidProofError(f"{where}: {len(agreed)} of {len(voters)} are no quorum")
+        raise InvalidProofError(f"{where}: {len(agreed)} of {len(voters)} are not a quorum")
     for at, voter in enumerate(agreed):
         head = one.heads[one.head_of[at]]
         vote = Vote(voter.node, one.source_hour, one.source, one.target_hour, one.target, one.successors, head)
         signature = one.signatures[at * SIGNATURE_BYTES :][:SIGNATURE_BYTES]
         if not verify(voter.key, signature, vote_signable(vote, trust.network)):
-            raise InvalidProofError(f"{where}: that of {voter.node.hex()[:8]} is not signed with its key")
+            raise InvalidProofError(f"{where}: the vote of {voter.node.hex()[:8]} is not signed with its key")
     return _Count(len(agreed), len(voters))
 
 
@@ -320,7 +320,7 @@ def _check_headers(headers: Sequence[BlockHeader], final: Point, network: Networ
     names = [block_id(header, network) for header in headers]
     for parent, header in zip(names, headers[1:], strict=False):
         if header.parent != parent:
-            raise InvalidProofError(f"the header of slot {header.slot} has another parent than the one before it")
+            raise InvalidProofError(f"the header of slot {header.slot} does not follow the previous header")
     if not names or names[-1] != final.block:
         raise InvalidProofError("the headers do not lead to the final checkpoint")
     return names[0]

@@ -241,7 +241,7 @@ def test_a_snapshot_of_another_hour_or_network_is_refused(stay: Stay) -> None:
         accept(stay.law, [late[0], *early[1:]], verify)
     with pytest.raises(InvalidProofError, match="does not match the state digest in the header"):
         accept(stay.law, [early[0], *late[1:]], verify)
-    with pytest.raises(InvalidProofError, match="begins at another point"):
+    with pytest.raises(InvalidProofError, match="does not start at the trust point"):
         accept(replace(stay.law, network=Network(bytes(32))), late, verify)
     with pytest.raises(MalformedError, match="credits that are missing"):
         accept(stay.law, late[:-1], verify)

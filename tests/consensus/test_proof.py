@@ -260,7 +260,7 @@ def test_a_signed_checkpoint_saves_the_hand_overs_before_it() -> None:
         " contains this anchor"
     )
     assert (
-        refusal(proof, genesis_trust(society.law)) == "the proof begins at another point than the one that is trusted"
+        refusal(proof, genesis_trust(society.law)) == "the proof does not start at the trust point"
     )
 
 
@@ -317,7 +317,7 @@ def test_over_half_of_seven_are_enough_and_then_no_two_thirds_are_claimed() -> N
     assert verdict.not_proven[-1] == "who of the voters was active, or expelled: at the least 5 of all 9 agreed"
     fewer = replace(few, finalises=told.certificate(0, told.points[1], told.points[2], who=slice(4)))
     assert refusal(replace(told.proof(0), finality=fewer), told.trust) == (
-        "the final checkpoint, the votes for HOUR 2: 4 of 9 are no quorum"
+        "the final checkpoint, the votes for epoch 2: 4 of 9 are not a quorum"
     )
 
 
@@ -337,7 +337,7 @@ def test_below_seven_voters_the_server_is_trusted_and_has_to_have_voted() -> Non
     for who, count in ((slice(1, None), 4), (slice(2), 2)):
         first = told.certificate(0, told.points[0], told.points[1], who=who)
         wrong = replace(start, finality=Finality(first, second))
-        assert refusal(wrong, told.trust) == f"the final checkpoint, the votes for HOUR 1: {count} of 5 are no quorum"
+        assert refusal(wrong, told.trust) == f"the final checkpoint, the votes for epoch 1: {count} of 5 are not a quorum"
     least = told.certificate(0, told.points[0], told.points[1], who=slice(3))
     assert check(replace(start, finality=Finality(least, second)), told.trust, verify).trust == "server"
 
@@ -475,27 +475,27 @@ def with_finality(told: Story, proof: ChainProof, era: int, *hops: Point) -> Cha
 Mutation = Callable[[ChainProof, Story], ChainProof]
 FINAL = "the final checkpoint"
 MUTATIONS: list[tuple[str, Mutation, str]] = [
-    ("another HOUR of trust", lambda p, _: replace(p, trust_hour=1), "begins at another point"),
-    ("another block of trust", lambda p, _: replace(p, trust_block=OTHER), "begins at another point"),
+    ("another HOUR of trust", lambda p, _: replace(p, trust_hour=1), "does not start at the trust point"),
+    ("another block of trust", lambda p, _: replace(p, trust_block=OTHER), "does not start at the trust point"),
     (
         "hand-overs in another order",
         lambda p, _: replace(p, hand_overs=p.hand_overs[::-1]),
-        "hand-over 1, the votes for HOUR 6: that of ",
+        "hand-over 1, the votes for epoch 6: the vote of ",
     ),
     (
         "no first hand-over",
         lambda p, _: replace(p, hand_overs=p.hand_overs[1:]),
-        "hand-over 1, the votes for HOUR 6: that of ",
+        "hand-over 1, the votes for epoch 6: the vote of ",
     ),
     (
         "no last hand-over",
         lambda p, _: replace(p, hand_overs=p.hand_overs[:1]),
-        f"{FINAL}, the votes for HOUR 8: that of ",
+        f"{FINAL}, the votes for epoch 8: the vote of ",
     ),
     (
         "a hand-over twice",
         lambda p, _: replace(p, hand_overs=p.hand_overs[:1] * 2),
-        "hand-over 2: it hands over to those who vote already",
+        "hand-over 2: it does not change the voters",
     ),
     (
         "hand-overs that lead nowhere",
@@ -505,35 +505,35 @@ MUTATIONS: list[tuple[str, Mutation, str]] = [
     (
         "successors exchanged",
         lambda p, _: with_hand_over(p, 0, successors=p.hand_overs[1].successors),
-        "hand-over 1: the votes name other successors than it lists",
+        "hand-over 1: its list of successors does not match the votes",
     ),
     (
         "successors of whom only the first votes know",
         lambda p, t: with_hand_over(
             p, 0, finality=Finality(p.hand_overs[0].finality.justifies, t.certificate(0, t.points[3], t.points[4], 2))
         ),
-        "hand-over 1: the votes name other successors than it lists",
+        "hand-over 1: its list of successors does not match the votes",
     ),
-    ("nobody to hand over to", lambda p, _: with_hand_over(p, 0, successors=b""), "a list of voters is not one of"),
+    ("nobody to hand over to", lambda p, _: with_hand_over(p, 0, successors=b""), "a voter list is empty, truncated or not sorted"),
     (
         "a successor cut off",
         lambda p, _: with_hand_over(p, 0, successors=p.hand_overs[0].successors[:-1]),
-        "a list of voters is not one of",
+        "a voter list is empty, truncated or not sorted",
     ),
     (
         "successors in another order",
         lambda p, _: with_hand_over(p, 0, successors=p.hand_overs[0].successors[64:] + p.hand_overs[0].successors[:64]),
-        "a list of voters is not one of",
+        "a voter list is empty, truncated or not sorted",
     ),
     (
         "a successor twice",
         lambda p, _: with_hand_over(p, 0, successors=p.hand_overs[0].successors[:64] + p.hand_overs[0].successors),
-        "a list of voters is not one of",
+        "a voter list is empty, truncated or not sorted",
     ),
     (
         "certificates of two checkpoints",
         lambda p, t: with_finality(t, p, 2, t.points[7], t.points[8], Point(8, OTHER), t.points[9]),
-        f"{FINAL}: the two certificates do not meet in one checkpoint",
+        f"{FINAL}: the second certificate does not start at the target of the first",
     ),
     (
         "certificates exchanged",
@@ -543,50 +543,50 @@ MUTATIONS: list[tuple[str, Mutation, str]] = [
     (
         "a link over two HOURs",
         lambda p, t: with_finality(t, p, 2, t.points[7], t.points[8], Point(10, OTHER)),
-        f"{FINAL}: the second certificate is not for the HOUR after the first",
+        f"{FINAL}: the second certificate is not for the epoch after the first",
     ),
     (
         "a link to itself",
         lambda p, t: with_finality(t, p, 2, t.points[8], t.points[8], t.points[9]),
-        f"{FINAL}: votes from no earlier HOUR",
+        f"{FINAL}: the source epoch is not before the target",
     ),
     (
         "the HOUR that the hand-over was justified in",
         lambda p, t: with_finality(t, p, 2, t.points[6], t.points[8]._replace(hour=7), Point(8, OTHER)),
-        f"{FINAL}: its HOUR is over at what is final before it",
+        f"{FINAL}: its epoch is not after the last proven checkpoint",
     ),
     (
         "votes that surround the hand-over",
         lambda p, t: with_finality(t, p, 2, t.points[5], t.points[8], t.points[9]),
-        f"{FINAL}: its votes surround those for what is final before it",
+        f"{FINAL}: its votes surround those for the previous final checkpoint",
     ),
     (
         "a source that contradicts the hand-over",
         lambda p, t: with_finality(t, p, 2, Point(6, OTHER), t.points[8], t.points[9]),
-        f"{FINAL}: its votes come from another checkpoint than the one that is justified",
+        f"{FINAL}: its votes do not start at the justified checkpoint",
     ),
     (
         "a source that contradicts what the hand-over justified",
         lambda p, t: with_finality(t, p, 2, Point(7, OTHER), t.points[8], t.points[9]),
-        f"{FINAL}: its votes come from another checkpoint than the one that is justified",
+        f"{FINAL}: its votes do not start at the justified checkpoint",
     ),
     (
         "votes by another set",
         lambda p, t: with_finality(t, p, 1, t.points[7], t.points[8], t.points[9]),
-        f"{FINAL}, the votes for HOUR 8: that of ",
+        f"{FINAL}, the votes for epoch 8: the vote of ",
     ),
-    ("a longer mask", lambda p, _: with_first(p, voted=bytes(3)), "they are of another number of voters"),
-    ("a voter who is none", lambda p, _: with_first(p, voted=b"\xff\xff"), "they are of another number of voters"),
-    ("one more voter", lambda p, _: with_first(p, voted=b"\xff\x01"), "not as many heads and signatures as votes"),
+    ("a longer mask", lambda p, _: with_first(p, voted=bytes(3)), "the bitmap does not match the number of voters"),
+    ("a voter who is none", lambda p, _: with_first(p, voted=b"\xff\xff"), "the bitmap does not match the number of voters"),
+    ("one more voter", lambda p, _: with_first(p, voted=b"\xff\x01"), "numbers of heads, signatures and votes differ"),
     (
         "a head too few",
         lambda p, _: with_first(p, head_of=last(p).justifies.head_of[1:]),
-        "not as many heads and signatures as votes",
+        "numbers of heads, signatures and votes differ",
     ),
     (
         "a signature too few",
         lambda p, _: with_first(p, signatures=last(p).justifies.signatures[64:]),
-        "not as many heads and signatures as votes",
+        "numbers of heads, signatures and votes differ",
     ),
     (
         "a head that nobody named",
@@ -611,7 +611,7 @@ MUTATIONS: list[tuple[str, Mutation, str]] = [
         "is not signed with its key",
     ),
     ("another target", lambda p, _: with_first(p, target=OTHER), "do not lead to the final checkpoint"),
-    ("another source", lambda p, _: with_first(p, source_hour=6, source=p.trust_block), "come from another checkpoint"),
+    ("another source", lambda p, _: with_first(p, source_hour=6, source=p.trust_block), "do not start at the justified checkpoint"),
     ("other successors", lambda p, _: with_first(p, successors=OTHER), "is not signed with its key"),
     ("no headers", lambda p, _: replace(p, headers=()), "the headers do not lead to the final checkpoint"),
     (
@@ -619,8 +619,8 @@ MUTATIONS: list[tuple[str, Mutation, str]] = [
         lambda p, _: replace(p, headers=p.headers[:-1]),
         "the headers do not lead to the final checkpoint",
     ),
-    ("another first header", lambda p, _: with_header(p, 0, slot=3), "has another parent than the one before it"),
-    ("another parent", lambda p, _: with_header(p, 1, parent=OTHER), "has another parent than the one before it"),
+    ("another first header", lambda p, _: with_header(p, 0, slot=3), "does not follow the previous header"),
+    ("another parent", lambda p, _: with_header(p, 1, parent=OTHER), "does not follow the previous header"),
     ("another last header", lambda p, _: with_header(p, 1, slot=3), "do not lead to the final checkpoint"),
 ]
 
@@ -644,7 +644,7 @@ def test_each_voter_below_the_quorum_counts() -> None:
         )
         proof = replace(told.proof(0), finality=finality)
         if count < 5:
-            assert refusal(proof, told.trust) == f"{FINAL}, the votes for HOUR 1: {count} of 9 are no quorum"
+            assert refusal(proof, told.trust) == f"{FINAL}, the votes for epoch 1: {count} of 9 are not a quorum"
         else:
             assert check(proof, told.trust, verify).final.hour == 1
 
@@ -670,9 +670,9 @@ def test_a_minority_shows_no_other_chain() -> None:
         ChainProof(0, told.trust.block, (), (header,), finality),
         ChainProof(0, told.trust.block, (hand_over,), (header,), alone),
     ):
-        assert "4 of 9 are no quorum" in refusal(proof, told.trust)
+        assert "4 of 9 are not a quorum" in refusal(proof, told.trust)
     by_themselves = ChainProof(0, told.trust.block, (), (header,), alone)
-    assert "they are of another number of voters" in refusal(by_themselves, told.trust)
+    assert "the bitmap does not match the number of voters" in refusal(by_themselves, told.trust)
     stolen = replace(finality.justifies, voted=b"\xff\x01", head_of=(0,) * 9, signatures=bytes(64 * 9))
     padded = replace(by_themselves, finality=Finality(stolen, finality.finalises))
     assert "is not signed with its key" in refusal(padded, told.trust)
@@ -682,20 +682,20 @@ def test_what_one_network_shows_is_nothing_on_another() -> None:
     other = Network(bytes(32))
     told, there = story(), Story(9, network=other)
     assert there.trust == replace(told.trust, network=other, block=Digest(other))
-    assert "begins at another point" in refusal(told.proof(14), there.trust)
-    assert "has another parent" in refusal(replace(told.proof(14), trust_block=there.trust.block), there.trust)
+    assert "does not start at the trust point" in refusal(told.proof(14), there.trust)
+    assert "does not follow the previous header" in refusal(replace(told.proof(14), trust_block=there.trust.block), there.trust)
     one, ours = there.proof(0), last(told.proof(0))
     assert check(one, there.trust, verify).final.hour == 1
     signed = with_first(one, signatures=ours.justifies.signatures)
     assert "is not signed with its key" in refusal(signed, there.trust)
     assert "the headers do not lead" in refusal(replace(one, finality=ours), there.trust)
     elsewhere = with_first(one, source=told.trust.block)
-    assert "come from another checkpoint" in refusal(elsewhere, there.trust)
+    assert "do not start at the justified checkpoint" in refusal(elsewhere, there.trust)
 
 
 def test_a_trust_without_voters_is_refused() -> None:
     told = story()
-    assert "a list of voters" in refusal(told.proof(0), replace(told.trust, voters=b""))
+    assert "a voter list" in refusal(told.proof(0), replace(told.trust, voters=b""))
 
 
 @pytest.mark.component

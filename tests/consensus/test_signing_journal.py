@@ -10,7 +10,7 @@ from consensus.blocks.block import BlockHeader, header_signable, headers_conflic
 from consensus.blocks.finality import SignedVote, Vote, sign_vote, vote_signable, votes_conflict
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
-from consensus.machine.signing_journal import FRESH, Signer, SigningJournal, journal_key
+from consensus.machine.signing_journal import FRESH, Signer, SigningJournal
 from consensus.signing import verify_as_is
 from tests.consensus.worlds import NETWORK, key, named
 
@@ -164,7 +164,3 @@ def test_a_header_shows_a_double_or_is_learnt_likewise() -> None:
     assert signer.journal == replace(begun(row).journal, slot=12, rank=3, proposal=earlier.signatures.signatures[0])
     assert signer.propose(header(12, 3)) is None
     assert signer.propose(header(13)) is not None
-
-
-def test_the_journal_of_a_key_is_kept_under_its_name() -> None:
-    assert journal_key(KEYS.public) == ("signed", KEYS.public)

@@ -20,6 +20,7 @@ from node.testbed.devnet import Devnet, DevNode, devnet
 from tests.interop.js import JsNode, js_node
 from tests.node.net.swarms import keys_of
 from tests.system.homes import connected
+from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
 
@@ -31,9 +32,10 @@ async def status(node: DevNode) -> dict[str, Any]:
 
 
 async def until(node: DevNode, holds: Callable[[dict[str, Any]], object]) -> None:
-    with trio.fail_after(90):
-        while not holds(await status(node)):
-            await trio.sleep(0.1)
+    async def is_met() -> object:
+        return holds(await status(node))
+
+    await awaited("expected status", is_met)
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.settings import INITIAL_SETTINGS
 from node.testbed.devnet import create_nodes
 from node.web.accounts import Accounts
-from tests.node.web.test_process import free_port
+from tests.reservations import free_port
 from tests.system.waiting import within
 
 

@@ -157,7 +157,7 @@ def test_a_bundle_that_is_no_recording_ends_in_a_sentence(damage: str, folder: P
                 pass
         bad.write_bytes(data)
     code, _, said = typed("play", bad.name, "--out", "x.mp4", *OWNER)
-    assert code in {1, 2, 3}
+    assert code == {"without chunks": 3, "folder": 2}.get(damage, 1)
     assert said.startswith("lucid-node: ")
     assert len(said.splitlines()) == 1
     assert not (folder / "x.mp4").exists()

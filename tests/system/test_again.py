@@ -40,7 +40,7 @@ async def shared(sharing: Program, visiting: Program, guest: DevNode) -> str:
     async with page(visiting):
         await sharing.until(f"{guest.node.hex()[:12]} is here.")
         await sharing.type(f"again {guest.node.hex()[:6].upper()} 90")
-        phrase = (await visiting.until("You may come again until ")).rpartition("write it down: ")[2]
+        phrase = (await visiting.until("You may reconnect until ")).rpartition("write it down: ")[2]
         await sharing.until("may come again until ")
     return phrase
 

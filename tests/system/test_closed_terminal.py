@@ -76,7 +76,7 @@ async def is_sealed(home: Path) -> bool:
 @pytest.mark.parametrize("how", ["terminal", "detached", "pipe"])
 async def test_record_is_sealed_when_its_output_closes(home: Path, how: str) -> None:
     async with virtual_display(320, 240) as display, started(home, "record", "--display", display, how=how) as terminal:
-        await terminal.until("Ctrl-C ends it")
+        await terminal.until("Ctrl-C stops the recording")
         await terminal.stream.aclose()
         assert await terminal.exit_code() in {0, 3}
     assert await is_sealed(home)
@@ -85,10 +85,10 @@ async def test_record_is_sealed_when_its_output_closes(home: Path, how: str) -> 
 @pytest.mark.parametrize("signals", [[signal.SIGQUIT], [signal.SIGTERM, signal.SIGHUP]], ids=["quit", "logout"])
 async def test_record_is_sealed_after_signals_that_are_one_request(home: Path, signals: list[signal.Signals]) -> None:
     async with virtual_display(320, 240) as display, started(home, "record", "--display", display) as terminal:
-        await terminal.until("Ctrl-C ends it")
+        await terminal.until("Ctrl-C stops the recording")
         for number in signals:
             terminal.process.send_signal(number)
-        await terminal.until("Check it")
+        await terminal.until("To verify it")
         assert await terminal.exit_code() == 0
     assert await is_sealed(home)
 
@@ -96,7 +96,7 @@ async def test_record_is_sealed_after_signals_that_are_one_request(home: Path, s
 async def test_with_hangups_ignored_the_recording_continues(home: Path) -> None:
     async with virtual_display(320, 240) as display:
         async with started(home, "record", "--display", display, how="nohup") as terminal:
-            await terminal.until("Ctrl-C ends it")
+            await terminal.until("Ctrl-C stops the recording")
             await terminal.stream.aclose()
             assert (await typed(home, "pause"))["changed"]
             assert (await typed(home, "resume"))["changed"]

@@ -25,4 +25,4 @@ def test_a_node_lives_through_updates_a_bad_release_and_the_loss_of_its_disk_and
     assert ("ReleaseRuns", f"{good} runs, after {first}") in heard
     failed = next(says for name, says in heard if name == "ReleaseFailed")
     assert failed.startswith(f"{bad} did not do well, and {good} runs: the node ended by itself")
-    assert "came back from its backup" in next(says for name, says in heard if name == "HomeRestored")
+    assert "was restored from its backup" in next(says for name, says in heard if name == "HomeRestored")

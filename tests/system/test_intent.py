@@ -192,7 +192,7 @@ async def test_a_guest_who_types_into_the_owners_terminal_gains_nothing(folder):
                 await xdotool(display, "type", await shown(r"Type (\d+) to confirm", 2) + "\n")
                 await window.until("allowed.join() === 'copy,keyboard,mouse'")
             os.kill(pid, signal.SIGINT)
-            await shown("Check it")
+            await shown("To verify it")
 
 
 async def test_the_owner_answers_and_stops_on_the_indicator_and_a_guest_cannot_answer_there(folder):

@@ -50,5 +50,5 @@ def test_everything_can_be_written_onto_a_stick(tmp_path: Path) -> None:
         pytest.skip(f"no exFAT can be mounted here, which takes root and exfat-fuse: {done.stderr.strip()}")
     assert done.returncode == 0, done.stderr + (tmp_path / "said").read_text()
     assert (tmp_path / "listed").read_text().split() == ["home", "keys", "network", "offer", "played", "proof.tar"]
-    assert "exists already" in json.loads((tmp_path / "taken").read_text())["error"]
+    assert "already exists" in json.loads((tmp_path / "taken").read_text())["error"]
     assert "without sockets" in json.loads((tmp_path / "refused").read_text())["error"]

@@ -13,7 +13,7 @@ function votersOf(data) {
   const voters = []
   for (let at = 0; at < data.length; at += VOTER_BYTES) voters.push({ node: data.subarray(at, at + 32), key: data.subarray(at + 32, at + 64) })
   const isOrdered = voters.every((one, at) => !at || compareBytes(voters[at - 1].node, one.node) < 0)
-  if (!voters.length || data.length % VOTER_BYTES || !isOrdered) throw new MalformedError("a list of voters is not one of nodes and keys in their order")
+  if (!voters.length || data.length % VOTER_BYTES || !isOrdered) throw new MalformedError("a voter list is empty, truncated or not sorted")
   return voters
 }
 
@@ -29,14 +29,14 @@ class Proof {
 
   async finality({ justifies: first, finalises: second }, where) {
     const invalid = (what) => new MalformedError(`${where}: ${what}`)
-    if (second.source_hour !== first.target_hour || !same(second.source, first.target)) throw invalid("the two certificates do not meet in one checkpoint")
-    if (BigInt(second.target_hour) !== next(first.target_hour)) throw invalid("the second certificate is not for the HOUR after the first")
-    if (first.source_hour >= first.target_hour) throw invalid("votes from no earlier HOUR")
-    if (first.target_hour <= this.points[this.points.length - 1].hour) throw invalid("its HOUR is over at what is final before it")
-    if (first.source_hour < this.points[0].hour) throw invalid("its votes surround those for what is final before it")
+    if (second.source_hour !== first.target_hour || !same(second.source, first.target)) throw invalid("the second certificate does not start at the target of the first")
+    if (BigInt(second.target_hour) !== next(first.target_hour)) throw invalid("the second certificate is not for the epoch after the first")
+    if (first.source_hour >= first.target_hour) throw invalid("the source epoch is not before the target")
+    if (first.target_hour <= this.points[this.points.length - 1].hour) throw invalid("its epoch is not after the last proven checkpoint")
+    if (first.source_hour < this.points[0].hour) throw invalid("its votes surround those for the previous final checkpoint")
     if (this.points.some(({ hour, block }) => hour === first.source_hour && !same(block, first.source)))
-      throw invalid("its votes come from another checkpoint than the one that is justified")
-    for (const one of [first, second]) this.counts.push(await this.votes(one, `${where}, the votes for HOUR ${one.target_hour}`))
+      throw invalid("its votes do not start at the justified checkpoint")
+    for (const one of [first, second]) this.counts.push(await this.votes(one, `${where}, the votes for epoch ${one.target_hour}`))
   }
 
   async votes(one, where) {
@@ -44,19 +44,19 @@ class Proof {
     const { voters } = this
     const bit = (place) => (one.voted[place >> 3] >> (place & 7)) & 1
     const isWhole = one.voted.length === Math.ceil(voters.length / 8)
-    for (let place = voters.length; place < 8 * one.voted.length; place++) if (bit(place)) throw invalid("they are of another number of voters")
-    if (!isWhole) throw invalid("they are of another number of voters")
+    for (let place = voters.length; place < 8 * one.voted.length; place++) if (bit(place)) throw invalid("the bitmap does not match the number of voters")
+    if (!isWhole) throw invalid("the bitmap does not match the number of voters")
     const agreed = voters.filter((_, place) => bit(place))
-    if (one.head_of.length !== agreed.length || one.signatures.length !== 64 * agreed.length) throw invalid("there are not as many heads and signatures as votes")
+    if (one.head_of.length !== agreed.length || one.signatures.length !== 64 * agreed.length) throw invalid("the numbers of heads, signatures and votes differ")
     const isOnce = new Set(one.heads.map(hex)).size === one.heads.length
     if (!isOnce || [...new Set(one.head_of)].join() !== [...one.heads.keys()].join()) throw invalid("the heads are not listed once each and in order")
     const isServer = agreed.some(({ node }) => same(node, this.trust.server))
     const isQuorum = voters.length < SMALL ? isServer && agreed.length - 1 >= Math.floor((voters.length - 1) / 2) : 2 * agreed.length > voters.length
-    if (!isQuorum) throw invalid(`${agreed.length} of ${voters.length} are no quorum`)
+    if (!isQuorum) throw invalid(`${agreed.length} of ${voters.length} are not a quorum`)
     for (const [at, { node, key }] of agreed.entries()) {
       const vote = pack("Vote", { ...one, voter: node, head: one.heads[one.head_of[at]] })
       if (!signedBy(key, one.signatures.subarray(64 * at, 64 * at + 64), "vote", this.trust.network, vote))
-        throw invalid(`that of ${hex(node).slice(0, 8)} is not signed with its key`)
+        throw invalid(`the vote of ${hex(node).slice(0, 8)} is not signed with its key`)
       if (at % 16 === 15) await this.progress(0, 0)
     }
     return { votes: agreed.length, of: voters.length }
@@ -65,8 +65,8 @@ class Proof {
   async handOver({ finality, successors }, where) {
     const voters = votersOf(successors)
     const root = digest("voters", this.trust.network, successors)
-    if (![finality.justifies, finality.finalises].every((one) => same(one.successors, root))) throw new MalformedError(`${where}: the votes name other successors than it lists`)
-    if (same(successors, join(...this.voters.flatMap(({ node, key }) => [node, key])))) throw new MalformedError(`${where}: it hands over to those who vote already`)
+    if (![finality.justifies, finality.finalises].every((one) => same(one.successors, root))) throw new MalformedError(`${where}: its list of successors does not match the votes`)
+    if (same(successors, join(...this.voters.flatMap(({ node, key }) => [node, key])))) throw new MalformedError(`${where}: it does not change the voters`)
     await this.finality(finality, where)
     this.voters = voters
     this.points = [finality.justifies, finality.finalises].map((one) => ({ hour: one.target_hour, block: one.target }))
@@ -78,10 +78,10 @@ export async function checkChain(value, trust, progress) {
   const chain = read("ChainProof", value)
   const names = value.get("headers").map((header) => digest("block", trust.network, encode(header)))
   const proof = new Proof(trust, progress)
-  if (chain.trust_hour !== trust.hour || !same(chain.trust_block, trust.block)) throw new MalformedError("the proof begins at another point than the one that is trusted")
+  if (chain.trust_hour !== trust.hour || !same(chain.trust_block, trust.block)) throw new MalformedError("the proof does not start at the trust point")
   if (!chain.finality && chain.hand_overs.length) throw new MalformedError("the hand-overs lead to no final checkpoint")
   chain.headers.forEach((header, at) => {
-    if (at && !same(header.parent, names[at - 1])) throw new MalformedError(`the header of slot ${header.slot} has another parent than the one before it`)
+    if (at && !same(header.parent, names[at - 1])) throw new MalformedError(`the header of slot ${header.slot} does not follow the previous header`)
   })
   const final = chain.finality ? chain.finality.justifies.target : trust.block
   if (!names.length || !same(names[names.length - 1], final)) throw new MalformedError("the headers do not lead to the final checkpoint")

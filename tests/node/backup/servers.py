@@ -6,7 +6,6 @@ import socketserver
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection, HTTPException
@@ -15,6 +14,8 @@ from typing import Any
 
 from node.net.endpoints import Endpoint
 from node.objectstore.s3 import Bucket, BucketKeys
+from tests.reservations import free_port
+from tests.system.waiting import wait_blocking
 
 KEYS = BucketKeys("ACCESSKEY", "SECRETKEY")
 WRITER_KEYS = BucketKeys("WRITERKEY", "blue:horse42=")
@@ -41,20 +42,6 @@ def configure(port: int, path: str, body: bytes = b"", **headers: str) -> None:
             assert response.status == 200, response.read()
 
 
-def free_port(also: int = 0) -> int:
-    """A port of loopback that is free, and the one so many above it as well."""
-    while True:
-        with socket.socket() as one, socket.socket() as other:
-            one.bind(("127.0.0.1", 0))
-            port: int = one.getsockname()[1]
-            try:
-                if also:
-                    other.bind(("127.0.0.1", port + also))
-            except (OSError, OverflowError):
-                continue
-            return port
-
-
 @contextmanager
 def program(name: str, *words: str | int | Path) -> Iterator["subprocess.Popen[bytes]"]:
     """A program of this environment, which ends with the block, or with us."""
@@ -67,20 +54,15 @@ def program(name: str, *words: str | int | Path) -> Iterator["subprocess.Popen[b
 
 
 def until_it_answers(port: int, path: str = "/") -> bytes:
-    """What it says first with a status below 500."""
-    until = time.monotonic() + PATIENCE_S
-    while time.monotonic() < until:
-        connection = HTTPConnection("127.0.0.1", port, timeout=5)
-        try:
+    """Return the body of the first response with a status below 500."""
+
+    def fetch() -> list[bytes]:
+        with closing(HTTPConnection("127.0.0.1", port, timeout=5)) as connection:
             connection.request("GET", path)
             with connection.getresponse() as answer:
-                if answer.status < 500:
-                    return answer.read()
-        except (OSError, HTTPException):
-            time.sleep(0.02)
-        finally:
-            connection.close()
-    raise AssertionError(f"nothing answers at port {port}")
+                return [answer.read()] if answer.status < 500 else []
+
+    return wait_blocking(f"response on port {port}", fetch, not_ready=(OSError, HTTPException))[0]
 
 
 @contextmanager
@@ -129,10 +111,7 @@ def seaweedfs(folder: Path, volumes: int = 3) -> Iterator[tuple[int, list["subpr
             )
             for at, port in enumerate(ports[2:])
         ]
-        until = time.monotonic() + PATIENCE_S
-        while until_it_answers(master, "/dir/status").count(b'"Url"') < volumes:
-            assert time.monotonic() < until, "the volume servers do not join"
-            time.sleep(0.05)
+        wait_blocking("volume servers", lambda: until_it_answers(master, "/dir/status").count(b'"Url"') >= volumes)
         store = (f"-defaultStoreDir={folder / 'filer'}", "-s3", f"-s3.port={s3}", f"-s3.config={folder / 's3.json'}")
         unused = ("-s3.port.iceberg=0", "-s3.port.lance=0")  # fixed ports, which two clusters cannot share
         weed("filer", *here, f"-port={filer}", f"-master=127.0.0.1:{master}", *store, *unused)

@@ -38,6 +38,7 @@ from pipeline.proofs.bundle import verify
 from tests.node.sessions.test_records import keep
 from tests.node.store.memory_chunks import MemoryChunks
 from tests.pipeline.sessions import Made, small
+from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.component
 FIRST = bytes((0x89, 0x06)) + (1).to_bytes(8, "big")
@@ -87,9 +88,7 @@ class Network:
 
 async def until(what: Callable[[], bool]) -> None:
     """Wait for something that many exchanges bring; generously, for busy machines."""
-    with trio.fail_after(240):
-        while not what():
-            await trio.sleep(0.05)
+    await awaited("expected state", what, 240)
 
 
 async def record(daemon: Daemon, made: Made) -> None:

@@ -2,7 +2,6 @@
 
 import re
 import shutil
-import socket
 import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -20,6 +19,7 @@ from node.tor.process import OWN_TORRC_ONLY
 from node.tor.supervisor import open_tor
 from pipeline.child import child
 from tests.node.tor.conftest import PrivateTor
+from tests.reservations import free_port
 from tests.system.waiting import PATIENCE_S
 
 OBFS4 = f"obfs4 192.0.2.7:443 {'0A' * 20} cert=aB3/+x iat-mode=0"
@@ -73,10 +73,8 @@ def private_tor_torrc() -> str:
 @asynccontextmanager
 async def bridge(net: PrivateTor, folder: Path) -> AsyncIterator[tuple[str, dict[str, str]]]:
     """A bridge of the private network; yields its fingerprint, and its lines by transport."""
-    with socket.socket() as one, socket.socket() as other:
-        for probe in (one, other):
-            probe.bind(("127.0.0.1", 0))
-        port, hidden = one.getsockname()[1], other.getsockname()[1]
+    port = free_port()
+    hidden = free_port()
     (folder / "torrc").write_text(
         f"{net.torrc}DataDirectory {folder}/data\nNickname bridge\nAddress 127.0.0.1\nORPort 127.0.0.1:{port} IPv4Only\n"
         f"SocksPort 0\nAssumeReachable 1\nBridgeRelay 1\nPublishServerDescriptor 0\nExitRelay 0\nExtORPort auto\n"

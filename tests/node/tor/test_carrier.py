@@ -1,7 +1,6 @@
 """The transport that a home's settings ask for: tors that are not ours, by unix sockets alone, and settings that are none."""
 
 import secrets
-import socket
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,6 +21,7 @@ from node.tor.onion import onion_of
 from node.tor.transport import multiaddr
 from node.transport_setup import OpenTransport, open_transport
 from tests.node.tor.conftest import PrivateTor
+from tests.reservations import free_port
 from tests.system.waiting import PATIENCE_S
 
 MADE = Genesis(
@@ -50,12 +50,6 @@ def home_of(folder: Path, name: str, settings: str, torrc: str = "") -> Home:
     (home.path / "config.toml").write_text(settings)
     (home.path / "torrc").write_text(torrc)
     return home
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 async def greet(stream: trio.abc.Stream) -> None:

@@ -30,7 +30,8 @@ from node.web.accounts import Accounts
 from tests.browser import Browser, browser
 from tests.node.payouts.payer import NETWORK, PEOPLE, SIGNERS, Lists, PayingNetwork, paying, sending
 from tests.node.web.test_accounts import new_code
-from tests.node.web.test_process import free_port, made
+from tests.node.web.test_process import made
+from tests.reservations import free_port
 from tests.system.waiting import within
 
 pytestmark = pytest.mark.component

@@ -3,7 +3,6 @@
 import os
 import secrets
 import signal
-import socket
 from pathlib import Path
 
 import httpx
@@ -20,15 +19,10 @@ from node.tor.onion import parse_onion, reader_key
 from node.tor.socks import DialFailedError
 from node.web.process import ONION_PORT, WebProcess
 from tests.node.tor.test_interface import loopback
+from tests.reservations import free_port
 
 pytestmark = pytest.mark.component
 ASKED_S = 60
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 def made(path: Path, config: Config, tor: Tor | None = None) -> WebProcess:
