@@ -220,7 +220,8 @@ def open_exit_socks(home: Home, config: Config, report: Callable[[str], None]) -
     In managed mode a temporary tor is started if no node is running, for example on a machine that has no data
     directory yet. Raises UsageError or UnavailableError.
     """
-    ours, torrc = exit_socks_endpoint(home, config), read_extra_torrc(home)
+    ours = exit_socks_endpoint(home, config)
+    torrc = read_extra_torrc(home)
     if config.tor_mode != "managed" or trio.run(_listens, ours):
         yield ours
         return
@@ -240,7 +241,8 @@ async def _listens(endpoint: Endpoint) -> bool:
 
 def tron_of(home: Home, config: Config, terms: NetworkTerms) -> Tron | None:
     """Return a TRON client, or None if no TRON nodes are configured. Raises UsageError if a URL would bypass tor."""
-    nodes, payouts = config.tron_nodes.split(), payouts_of(terms)
+    nodes = config.tron_nodes.split()
+    payouts = payouts_of(terms)
     genesis = None if payouts is None else payouts.tron
     if not nodes:
         return None

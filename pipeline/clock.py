@@ -60,7 +60,8 @@ class SessionClock:
     def poll(self) -> tuple[Suspended | ClockSet, ...]:
         """Return the clock events since the last poll, in the order in which to report them."""
         found: list[Suspended | ClockSet] = []
-        asleep, now = self._difference(time.CLOCK_MONOTONIC), self.now()
+        asleep = self._difference(time.CLOCK_MONOTONIC)
+        now = self.now()
         if asleep - self._asleep >= NOTABLE_MS * _MS:
             found.append(Suspended(self._seen, now))
             self._asleep = asleep

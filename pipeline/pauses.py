@@ -30,7 +30,9 @@ class PauseController:
     """Handles the pauses and suspends of one session. `stop` is set when the session ends."""
 
     def __init__(self, clock: SessionClock, stop: trio.Event, was_set: Callable[[ClockSet], None]) -> None:
-        self._clock, self._stop, self._was_set = clock, stop, was_set
+        self._clock = clock
+        self._stop = stop
+        self._was_set = was_set
         self._suspends: list[Suspended] = []
         self._lines: list[_GapInserter] = []
         self._pause = ""
@@ -110,9 +112,10 @@ class PauseController:
 
         return going_on
 
-    async def _capture(self, capturing: RestartableSource, line: "_Line") -> str:
+    async def _capture(self, capturing: RestartableSource, line: "_GapInserter") -> str:
         """Run the source once. Return the reason for the pause that stopped it, or "" if it was not paused."""
-        ending, reason = trio.Event(), ""
+        ending = trio.Event()
+        reason = ""
         send, receive = trio.open_memory_channel[Piece](0)
 
         async def end() -> None:
@@ -161,7 +164,10 @@ class _GapInserter:
         now: Callable[[], Millis],
         passed: Callable[[Fragment], None],
     ) -> None:
-        self._send, self._look, self._now, self._passed = send, look, now, passed
+        self._send = send
+        self._look = look
+        self._now = now
+        self._passed = passed
         self._lock = trio.Lock()
         self._last = now()  # end of the last piece
         self._missed = Millis(0)  # end of the last reported gap

@@ -105,7 +105,8 @@ class _Heads:
 
     def advance(self, digest: Digest, leaves: int) -> None:
         """Advance the chain after a head has been stored in the ledger."""
-        self.number, self.previous = self.number + 1, digest
+        self.number = self.number + 1
+        self.previous = digest
         del self.leaves[:leaves]
 
 

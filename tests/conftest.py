@@ -19,8 +19,8 @@ from tests.alarm import cancel_first
 from tests.examples import EXAMPLES
 from tests.selection import LONG, MARKERS, TIERS, is_traced
 
-# Argon2id is a pure function, and the tests unlock the same vaults again and again. The modules that use it are imported
-# after this line.
+# Argon2id is a pure function, and the tests unlock the same vaults again and again. The modules that use it are
+# imported after this line.
 nacl.bindings.crypto_pwhash_alg = functools.lru_cache(maxsize=256)(nacl.bindings.crypto_pwhash_alg)
 
 forbid_leaks()

@@ -67,7 +67,7 @@ const run = async () => {
   }
 }
 run().catch(error => { told.error = String(error) }).finally(() => fetch("/told", {method: "POST", body: JSON.stringify(told)}))
-</script>"""
+</script>"""  # noqa: E501
 
 
 class _Server(ThreadingHTTPServer):

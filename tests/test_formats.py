@@ -1,4 +1,6 @@
-"""What docs/formats.md says of records, enumerations and vectors is what the program reads and writes, and none is left out."""
+"""What docs/formats.md says of records, enumerations and vectors is what the program reads and writes, and none is left
+out.
+"""
 
 import ast
 import re

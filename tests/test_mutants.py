@@ -131,7 +131,8 @@ def test_the_verdict_of_a_module_counts_what_hangs_as_noticed() -> None:
     tally = Tally("consensus/blocks/forks.py", 75.0, mutants=4, killed=2, timed_out=1, survivors=[SURVIVOR])
     assert tally.score == 75
     assert told(tally) == (
-        "consensus/blocks/forks.py:4: a < b → a <= b\nconsensus/blocks/forks.py: 4 mutants, 2 killed, 1 survived, 1 timed out: 75.0 %"
+        "consensus/blocks/forks.py:4: a < b → a <= b\nconsensus/blocks/forks.py: 4 mutants, 2 killed, 1 survived, "
+        "1 timed out: 75.0 %"
     )
     assert json.loads(as_json([tally]))["modules"]["consensus/blocks/forks.py"] == {
         "mutants": 4,
@@ -171,7 +172,7 @@ for old, new in (("", ""), ("minted // HALVING", "minted // HALVING + 1"), ("ret
     code = compile(text.replace(old, new) if old else text, "reward", "exec")
     child = fork(lambda: attempt("consensus/rewards/reward.py", code, tests, {tests[0]: -0.5}))
     print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
-"""
+"""  # noqa: E501
 
 
 @pytest.mark.component

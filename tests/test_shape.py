@@ -1,7 +1,7 @@
 """The house rules that a machine can check, each shown to fire by a planted violation.
 
-Which package may import which other is import-linter's (pyproject.toml); here is the rest. An exception to a rule is an entry in a table below,
-with its reason.
+Which package may import which other is import-linter's (pyproject.toml); here is the rest. An exception to a rule is an
+entry in a table below, with its reason.
 """
 
 import ast
@@ -140,11 +140,12 @@ SUPERVISING: Final = (
 )
 """May catch every exception: they are where a failure becomes a sentence."""
 STATEFUL: Final = {
-    # Public dataclasses that are not frozen with slots: none of them is a record. A module's private working state is its own affair.
+    # Public dataclasses that are not frozen with slots: none of them is a record. A module's private working state is
+    # its own affair.
     "Console": "where the words of a command go",
     "Cutter": "the cut so far",
-    "Figures": "what a recording has so far",
-    "Measures": "what a run has shown so far",
+    "RecordingStats": "what a recording has so far",
+    "OverlayMetrics": "what a run has shown so far",
     "Stage": "a world that is being run",
     "Journal": "an open file and what it holds",
     "Progress": "a line that is overwritten",
@@ -298,7 +299,9 @@ def file_complaints(files: Mapping[str, str]) -> list[str]:
 
 
 def our_files() -> dict[str, str]:
-    """What the next commit could hold: tracked files and new ones that are not ignored, empty when git does not know."""
+    """What the next commit could hold: tracked files and new ones that are not ignored, empty when git does not
+    know.
+    """
     git = shutil.which("git")
     if git is None:
         return {}

@@ -1,4 +1,6 @@
-"""A browser in a real window, with a window manager. Keys and clicks come from the X server; the driver only reads the page."""
+"""A browser in a real window, with a window manager. Keys and clicks come from the X server; the driver only reads the
+page.
+"""
 
 import json
 from collections.abc import AsyncIterator

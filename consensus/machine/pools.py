@@ -121,7 +121,7 @@ class RecordPools:
         """Return whether a block for this slot would have content. Stop at the first valid record."""
         return self.transactions_wait or any(True for _ in chain.from_iterable(self._includable(rules, state, slot)))
 
-    def _includable(self, rules: Rules, state: State, slot: int) -> "_Able":
+    def _includable(self, rules: Rules, state: State, slot: int) -> "_Includable":
         """Return lazy iterators over the includable records of each kind."""
         return _Includable(
             (vote for vote in self.votes.values() if check_vote(rules, state, vote) is None),

@@ -128,7 +128,8 @@ def _folder(home: Home) -> Path:
 
 def _read(file: Path) -> StoredAlert:
     facts: Mapping[str, Any] = json.loads(file.read_bytes())
-    severity, state = Severity(facts["severity"]), AlertState(facts["state"])
+    severity = Severity(facts["severity"])
+    state = AlertState(facts["state"])
     since, until = (Millis(int(facts[name])) for name in ("since", "until"))
     alert = Alert(str(facts["alert"]), str(facts["says"]), severity, state, since, until)
     return StoredAlert(file, alert, Millis(int(facts["told"])), tuple(map(str, facts["taken"])))

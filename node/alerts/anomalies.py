@@ -58,7 +58,8 @@ def check_length(one: PastSession, before: Sequence[PastSession]) -> Alert | Non
     lengths = sorted(past.length_ms for past in before[-KNOWN:] if not past.broke_off)
     if len(lengths) < KNOWN_LEAST or one.length_ms < LONG_MS:
         return None
-    usual, long = median(lengths), lengths[len(lengths) * 19 // 20]
+    usual = median(lengths)
+    long = lengths[len(lengths) * 19 // 20]
     spread = max(SPREAD_LEAST, 1.4826 * median(abs(math.log(length / usual)) for length in lengths))
     if one.length_ms < usual * math.exp(FAR * spread) and one.length_ms < max(DAY_MS, TIMES * long):
         return None
@@ -101,7 +102,8 @@ class RefusedGuests:
     """Counts refused guests, and raises at most one alert a day if there are many."""
 
     def __init__(self, now: Callable[[], Millis], tell: Callable[[Alert], object]) -> None:
-        self._now, self._tell = now, tell
+        self._now = now
+        self._tell = tell
         self._times = deque[Millis](maxlen=REFUSED)
         self._told = Millis(0)
 

@@ -61,14 +61,16 @@ class AlertWebhook:
     """Posts all pending alerts in one request."""
 
     def __init__(self, url: str, socks: Callable[[], Endpoint]) -> None:
-        self._url, self._socks = url, socks
+        self._url = url
+        self._socks = socks
 
     def send(self, alerts: Sequence[Alert], node: str) -> str:
         """Post the alerts. A 2xx response counts as delivery."""
         from node.tor.http import HttpClient, HttpError, is_loopback  # most daemons never send a request
 
         parts = urlsplit(self._url)
-        host, port = parts.hostname or "", parts.port or 80
+        host = parts.hostname or ""
+        port = parts.port or 80
         headers = {"content-type": "application/json", "user-agent": "lucid-node"}
         body = json.dumps(webhook_payload(alerts, node)).encode()
         try:

@@ -33,8 +33,13 @@ class AlertSender:
         log: EventLog,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._home, self._node, self._channels, self._log, self._now = home, node, channels, log, now
-        self._pauses, self._next = dict[str, float](), dict[str, float]()
+        self._home = home
+        self._node = node
+        self._channels = channels
+        self._log = log
+        self._now = now
+        self._pauses = dict[str, float]()
+        self._next = dict[str, float]()
         self._sent = set[tuple[Path, str]]()
         """Deliveries that may not be recorded on disk yet, so that a full disk causes no duplicates."""
 

@@ -120,7 +120,8 @@ def evaluate_rules(
     `has_daemon` is whether a connected daemon was queried.
     """
     was_blind = not 0 <= now - looked <= BLIND_MS
-    after, tells = dict[str, HeldAlert](), list[Alert]()
+    after = dict[str, HeldAlert]()
+    tells = list[Alert]()
     for rule in RULES:
         before = held.get(rule.alert)
         if before is not None and was_blind and not before.told:

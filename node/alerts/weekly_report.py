@@ -54,7 +54,8 @@ def report(week: NodeWeek) -> str:
 def _describe_sessions(week: NodeWeek) -> Iterator[str]:
     if not week.sessions:
         return
-    count, lengths = len(week.sessions), sum(session.length_ms for session in week.sessions)
+    count = len(week.sessions)
+    lengths = sum(session.length_ms for session in week.sessions)
     whole = (
         f"You recorded {format_count(count, 'session')}, {span(lengths)}{' in total' if count > 1 else ''}, "
         f"{size(week.session_bytes)}."

@@ -105,9 +105,12 @@ class Versions:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.current, self.proven, self.root = path / "current", path / "proven", path / "root.json"
+        self.current = path / "current"
+        self.proven = path / "proven"
+        self.root = path / "root.json"
         self.trusted = path / "trusted"
-        self._all, self._state = path / "versions", path / "state"
+        self._all = path / "versions"
+        self._state = path / "state"
         self._copy = path / "state.copy"
 
     @classmethod
@@ -164,13 +167,15 @@ class Versions:
 
     def install(self, version: str, wheels: Sequence[Path]) -> None:
         """Install a version next to the others, atomically. Raises UsageError or UnavailableError."""
-        final, made = self._all / version, self._all / f".{version}.new"
+        final = self._all / version
+        made = self._all / f".{version}.new"
         python = Path(os.path.realpath(sys.executable))
         try:
             shutil.rmtree(made, ignore_errors=True)
             made.mkdir(parents=True)
             made.chmod(0o755)
-            minor, before = f"{sys.version_info.major}.{sys.version_info.minor}", self._all / self.running
+            minor = f"{sys.version_info.major}.{sys.version_info.minor}"
+            before = self._all / self.running
             make_environment(made, final, python, minor, wheels, before if self.running else None)
             reuse_bytecode(Path(sys.prefix) / "lib", made / "lib")
             compile_below(made / "lib", made, final, python)

@@ -47,7 +47,8 @@ def image(packages: Mapping[str, Path], python: str, out: BinaryIO) -> str:
     Raises UnavailableError.
     """
     with tempfile.TemporaryDirectory(prefix="oci-") as name:
-        blobs, manifests = Path(name) / "blobs", list[dict[str, Any]]()
+        blobs = Path(name) / "blobs"
+        manifests = list[dict[str, Any]]()
         blobs.mkdir()
         for architecture, package in sorted(packages.items()):
             root = Path(name) / architecture
@@ -118,7 +119,8 @@ def _unpack(archive: tarfile.TarFile, entry: tarfile.TarInfo, root: Path, python
 
 def _manifest(blobs: Path, architecture: str, root: Path) -> dict[str, Any]:
     """Add the blobs of one architecture's image, and return its descriptor."""
-    plain, packed = sha256(), blobs / "layer"
+    plain = sha256()
+    packed = blobs / "layer"
     with (
         packed.open("wb") as file,
         gzip.GzipFile("", "wb", 6, file, mtime=0) as out,
@@ -152,7 +154,8 @@ class _HashingWriter(io.RawIOBase):
     """A writer that hashes the data that passes through it."""
 
     def __init__(self, out: gzip.GzipFile, digest: Any) -> None:
-        self._out, self._digest = out, digest
+        self._out = out
+        self._digest = digest
 
     def write(self, data: Any) -> int:
         self._digest.update(data)
@@ -202,14 +205,16 @@ def _blob(blobs: Path, kind: str, data: bytes) -> dict[str, Any]:
 def _store_by_digest(blobs: Path, kind: str, file: Path) -> dict[str, Any]:
     """Rename a file to its digest and return its descriptor."""
     with file.open("rb") as data:
-        digest, size = file_digest(data, "sha256").hexdigest(), file.stat().st_size
+        digest = file_digest(data, "sha256").hexdigest()
+        size = file.stat().st_size
     file.rename(blobs / digest)
     return {"mediaType": _kind(kind), "digest": f"sha256:{digest}", "size": size}
 
 
 def _entry(name: str, size: int) -> tarfile.TarInfo:
     entry = tarfile.TarInfo(name)
-    entry.size, entry.mode = size, 0o644
+    entry.size = size
+    entry.mode = 0o644
     return entry
 
 

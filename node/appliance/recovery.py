@@ -1,7 +1,8 @@
 """The passphrase that a seeded machine generates at its first boot, and whether its owner has a copy elsewhere.
 
-The vault, the backups and by default the key exports are all encrypted with it. While it exists only on the machine's card, losing
-the card loses them all. The first-boot script (node/appliance/firstboot) hands it over and then creates SAVED.
+The vault, the backups and by default the key exports are all encrypted with it. While it exists only on the machine's
+card, losing the card loses them all. The first-boot script (node/appliance/firstboot) hands it over and then creates
+SAVED.
 """
 
 import os

@@ -62,7 +62,8 @@ def reach(home: Home) -> tuple[Reach, Path | None]:
 
     Raises UsageError.
     """
-    config, terms = home.config(), joined_network(home)
+    config = home.config()
+    terms = joined_network(home)
     if terms is not None and terms.genesis.carrier is Carrier.LOOPBACK:
         return Reach.LOOPBACK, None
     needed, control = _of_tor(config)
@@ -101,8 +102,10 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
     command: tuple[str, ...] = (sys.executable, "-P", "-m", "node")
     versions = versions or Versions.ours()
     if versions.running:  # use the link, whose target changes with each update
-        needs, command = {versions.path, Path(sys.base_prefix)}, (str(versions.current / "bin" / "lucid-node"),)
-    config, credential = place.config(), SEALED if closed else None
+        needs = {versions.path, Path(sys.base_prefix)}
+        command = (str(versions.current / "bin" / "lucid-node"),)
+    config = place.config()
+    credential = SEALED if closed else None
     writes = {Path(config.alerts_file).parent} if config.alerts_file else set()
     writes |= {Path(one) for one in (config.backup_to, config.store_chunks_to) if one.startswith("/")}
     reads = {

@@ -169,7 +169,8 @@ def _mount_unit(path: Path) -> str:
 
 def _files(service: Service) -> list[str]:
     """Return the lines that allow writing only to the data directory and configured paths, and hide users' homes."""
-    home, needs = service.home, service.needs
+    home = service.home
+    needs = service.needs
     lines = ["UMask=0077", "ProtectSystem=strict", "PrivateTmp=yes", "PrivateDevices=yes", "ProtectHome=tmpfs"]
     lines += [f"BindReadOnlyPaths={quote_value(str(path))}" for path in needs if _is_hidden(path) and path != home]
     hidden = [path for path in service.reads if _is_hidden(path) and not path.is_relative_to(home)]

@@ -33,7 +33,8 @@ def make_environment(
     interpreter = at / "bin" / "python"
     if " " in str(at) or len(f"#!{interpreter} -P".encode()) > _SHEBANG_BYTES_MAX:
         raise UsageError(f"programs cannot be installed in {at}: choose a shorter path without spaces")
-    packages, programs = folder / "lib" / f"python{minor}" / "site-packages", folder / "bin"
+    packages = folder / "lib" / f"python{minor}" / "site-packages"
+    programs = folder / "bin"
     packages.mkdir(parents=True)
     programs.mkdir()
     (programs / "python").symlink_to(python)

@@ -36,7 +36,8 @@ class DestinationCache:
     """The local cache for one destination."""
 
     def __init__(self, home: Home, place: ObjectStore) -> None:
-        self._place, self._folder = place, _folder(home, place.title)
+        self._place = place
+        self._folder = _folder(home, place.title)
         self._destinations = home.backups / "destinations"
         # A data directory that was copied to another machine or directory must not claim the snapshots of the original.
         writer = blake3(_contents(MACHINE_ID) + os.fsencode(home.path.resolve())).hexdigest(length=8)

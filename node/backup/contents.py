@@ -21,7 +21,8 @@ from node.exits import reason
 from node.store.reading import Reader
 from node.store.redo import LOGGED
 
-FILE, RECORD = b"F", b"S"
+FILE = b"F"
+RECORD = b"S"
 PIECE_BYTES_MIN: Final = 128 << 10
 PIECE_BYTES_MAX: Final = 4 << 20
 FILE_BYTES_MAX: Final = 50_000_000
@@ -44,7 +45,8 @@ class PieceWriter:
     """A collector of rows that passes each finished piece to `emit`."""
 
     def __init__(self, emit: Callable[[bytes], None]) -> None:
-        self._emit, self._piece = emit, bytearray()
+        self._emit = emit
+        self._piece = bytearray()
 
     def add(self, key: bytes, value: bytes) -> None:
         """Append a row."""

@@ -128,15 +128,24 @@ class _BackupRun:
         locks: DestinationLocks,
         wish: BackupOptions,
     ) -> None:
-        self._home, self._catalog, self._known, self._locks, self._wish = home, catalog, known, locks, wish
-        self._place, self._series = catalog.place, catalog.series[0]
+        self._home = home
+        self._catalog = catalog
+        self._known = known
+        self._locks = locks
+        self._wish = wish
+        self._place = catalog.place
+        self._series = catalog.series[0]
         self._at = Millis(time.time_ns() // 1_000_000)
-        self._faults, self._warnings = list[str](), list[str]()
+        self._faults = list[str]()
+        self._warnings = list[str]()
         self._retired = set(known.read_note("retired"))
         """The series of former master keys that have been removed completely and are no longer listed."""
 
     def run(self, reader: Reader | None, stack: ExitStack, progress: ProgressCallback) -> BackupResult:
-        home, series, place, catalog = self._home, self._series, self._place, self._catalog
+        home = self._home
+        series = self._series
+        place = self._place
+        catalog = self._catalog
         listed, chunks = cached_chunks(series, place, self._known, catalog.names(), self._at)
         pieces = series.objects(place, "pieces")
         damaged = self._recheck_damaged(pieces, chunks)
@@ -158,7 +167,8 @@ class _BackupRun:
         self._known.forget_others(catalog.readable)
         cache_chunks(series, place, self._known, catalog.names(), listed, chunks)
         left_out = 0 if self._wish.chunks else recordings.pending_bytes
-        faults, warnings = (*self._faults, *recordings.faults.messages()), (*self._warnings, *pruner.warnings)
+        faults = (*self._faults, *recordings.faults.messages())
+        warnings = (*self._warnings, *pruner.warnings)
         return BackupResult(copy, name, sent, left_out, pruner.removed, faults, warnings)
 
     def _recheck_damaged(self, pieces: dict[str, int], chunks: DigestTable) -> list[str]:
@@ -190,7 +200,10 @@ class _BackupRun:
 
         The last result is the number of pieces in the inventory.
         """
-        home, wish, pieces, inventory = self._home, self._wish, PieceWriter(uploader.add), SessionInventory()
+        home = self._home
+        wish = self._wish
+        pieces = PieceWriter(uploader.add)
+        inventory = SessionInventory()
         # Read journals before records, so that a chunk sealed in between appears in at least one of them.
         self._faults += write_files(home, pieces, (self._place.title, home.config().store_chunks_to))
         if reader is not None:
@@ -227,7 +240,9 @@ class _BackupRun:
         return sent + sum(uploader.uploaded.values())
 
     def _write_snapshot(self, copy: HomeCopy, formers: list[SnapshotSeries]) -> str:
-        series, place, catalog = self._series, self._place, self._catalog
+        series = self._series
+        place = self._place
+        catalog = self._catalog
         previous = self._known.read_note("covered")[:1]
         if previous and previous[0] not in catalog.names():
             self._warnings.append(f"the last snapshot that this node wrote is gone from {place.title}")
@@ -262,14 +277,18 @@ class _BackupRun:
             self._warnings.append(f"old data stays at {self._place.title} until the next backup, because {error}")
         if count := sum(1 for _ in recordings.of_deleted_sessions()):
             self._warnings.append(
-                f"{format_count(count, 'chunk')} of deleted sessions will stay at {self._place.title} until a backup may "
+                f"{format_count(count, 'chunk')} of deleted sessions will stay at {self._place.title} until a backup "
+                "may "
                 "delete"
             )
 
     def _remove(
         self, pruner: Pruner, covered: set[str], pieces: dict[str, int], recordings: RecordingBackup, *, has_vault: bool
     ) -> None:
-        catalog, series, wish, written = self._catalog, self._series, self._wish, self._known.written_snapshots()
+        catalog = self._catalog
+        series = self._series
+        wish = self._wish
+        written = self._known.written_snapshots()
         ours = {name: one.copy for name, one in catalog.readable.items() if name in written and one.series == series}
         pruner.remove_deleted(recordings)
         expired = ours.keys() - select_retained(ours, wish.days, wish.weeks, wish.months)
@@ -311,6 +330,7 @@ def back_up_and_record(
         why = reason(error) if isinstance(error, OSError) else str(error)
         save_backup_status(home, replace(account, trouble=why[:2000]))
         raise
-    at, trouble = made.copy.at, "; ".join(made.faults[:3])[:2000]
+    at = made.copy.at
+    trouble = "; ".join(made.faults[:3])[:2000]
     save_backup_status(home, replace(account, made=at, tried=at, place=place.title[:4096], trouble=trouble))
     return made

@@ -63,7 +63,9 @@ def identify(
     set.
     """
     key = DestinationKey.of(secrets)
-    found, expected, cached = key.marker_id(place), known.marker_id(), known.cached_snapshots()
+    found = key.marker_id(place)
+    expected = known.marker_id()
+    cached = known.cached_snapshots()
     is_replaced = None not in (found, expected) and found != expected
     if found is None:
         account = load_backup_status(home)

@@ -41,7 +41,8 @@ def forget(
     A date alone removes no snapshot with sessions that are missing from the newest one; that requires its ID, or
     `force`. Raises UsageError, UnavailableError, and ObjectChangedError if the newest snapshot is damaged.
     """
-    known, series = DestinationCache(home, place), SnapshotSeries.all_of(secrets)
+    known = DestinationCache(home, place)
+    series = SnapshotSeries.all_of(secrets)
     locks = DestinationLocks(place, DestinationKey.of(secrets), known)
     with backup_lock(home):
         if not any(one.list_snapshots(place) for one in series):
@@ -59,7 +60,9 @@ def forget(
                     min(missing), place.title, "is missing, so nothing was removed: run `lucid-node backup` first"
                 )
             pruner = Pruner(catalog, Coverage.load(place, newest.series, newest.copy), locks)
-            going, kept, before_count = set(named), list[str](), len(catalog.names())
+            going = set(named)
+            kept = list[str]()
+            before_count = len(catalog.names())
             for snapshot in (one for one in older if before is not None and one.copy.at < before):
                 # Earlier releases name a snapshot by the full second that follows it.
                 is_named = (

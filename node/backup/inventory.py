@@ -22,7 +22,8 @@ from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.store.rows import decode, encode
 
-ENTRY, END = b"I", b"J"
+ENTRY = b"I"
+END = b"J"
 WITH_RECORDINGS: Final = b"\x01"
 _SESSIONS: Final = RECORD + encode(("sessions",))
 _MANIFESTS: Final = RECORD + encode(("manifests",))
@@ -97,7 +98,8 @@ class Coverage:
         self, place: ObjectStore, inventory: SessionInventory, series: SnapshotSeries, copy: HomeCopy, end: int
     ) -> None:
         """Set the reference. `end` is the number of pieces in its inventory, or 0 if it has none."""
-        self._place, self._inventory = place, inventory
+        self._place = place
+        self._inventory = inventory
         self._results = {
             series.object_of(piece): _PieceResult(True, number == end) for number, piece in enumerate(copy.pieces, 1)
         }
@@ -117,7 +119,10 @@ class Coverage:
 
     def compare(self, series: SnapshotSeries, copy: HomeCopy) -> SnapshotComparison:
         """Compare a snapshot with the reference. If its inventory is damaged, its records are compared instead."""
-        before, is_covered, unreadable, in_inventory = len(self._lacking), True, 0, True
+        before = len(self._lacking)
+        is_covered = True
+        unreadable = 0
+        in_inventory = True
         for digest in copy.pieces:
             try:
                 result = self._result(series, series.object_of(digest))
@@ -128,7 +133,8 @@ class Coverage:
             if result.ends_inventory and in_inventory:
                 if not unreadable:
                     break
-                unreadable, in_inventory = 0, False
+                unreadable = 0
+                in_inventory = False
         return SnapshotComparison(is_covered and not unreadable, len(self._lacking) - before, not unreadable)
 
     def covers_piece(self, series: SnapshotSeries, name: str) -> bool:

@@ -59,7 +59,8 @@ def cached_chunks(
     it.
     """
     data = memoryview(known.take_listing())
-    check, body = data[:32], data[32:]
+    check = data[:32]
+    body = data[32:]
     listed = Millis(int.from_bytes(body[:8], "big"))
     if check == _check(series, snapshots, body) and 0 <= now - listed < CACHED_MS:
         table = DigestTable(body[8:])

@@ -74,10 +74,16 @@ class DestinationLocks:
     def __init__(
         self, place: ObjectStore, key: DestinationKey, known: DestinationCache | None, *, append_only: bool = False
     ) -> None:
-        self._place, self._key, self._known, self._append_only = place, key, known, append_only
+        self._place = place
+        self._key = key
+        self._known = known
+        self._append_only = append_only
         self._folder = f"locks/{key.owner}/"
-        self._id, self._mode, self._number = "", "", 0
-        self._confirmed, self._has_readers = (0.0, 0.0), False
+        self._id = ""
+        self._mode = ""
+        self._number = 0
+        self._confirmed = (0.0, 0.0)
+        self._has_readers = False
         self._mutex = threading.RLock()
 
     @contextmanager
@@ -104,7 +110,8 @@ class DestinationLocks:
     def confirm(self) -> None:
         """Check that this process still holds the write lock. Raises LockLostError."""
         with self._mutex:
-            started, locks = _clocks(), self._list()
+            started = _clocks()
+            locks = self._list()
             ours = [lock for lock in locks if lock.lock_id == self._id and not lock.is_released]
             if not ours or self._name(self._number) not in ours[0].objects:
                 raise LockLostError(
@@ -125,7 +132,8 @@ class DestinationLocks:
 
     def unlock(self, *, everything: bool) -> tuple[int, list[str]]:
         """Remove the stale locks, or all. Return how many were removed, and a description of each that stays."""
-        removed, staying = 0, list[str]()
+        removed = 0
+        staying = list[str]()
         for lock in self._others():
             if everything or (described := self._describe_live(lock)) is None:
                 self._remove(lock)
@@ -175,7 +183,9 @@ class DestinationLocks:
 
     @contextmanager
     def _held(self, mode: str) -> Iterator[None]:
-        self._id, self._mode, self._number = os.urandom(8).hex(), mode, 0
+        self._id = os.urandom(8).hex()
+        self._mode = mode
+        self._number = 0
         if self._known is not None and mode == "write":
             self._known.save_note("lock", [self._id])
         stop = threading.Event()

@@ -26,7 +26,10 @@ class Pruner:
     """
 
     def __init__(self, catalog: SnapshotCatalog, coverage: Coverage, locks: DestinationLocks) -> None:
-        self._catalog, self._place, self.coverage, self._locks = catalog, catalog.place, coverage, locks
+        self._catalog = catalog
+        self._place = catalog.place
+        self.coverage = coverage
+        self._locks = locks
         self._released = set[str]()
         """The pieces of the snapshots that were removed."""
         self.removed = 0
@@ -129,7 +132,8 @@ class Pruner:
         )
         if unknown:
             self.warnings.append(
-                f"{format_count(unknown, 'chunk')} without a record on this node stayed in {former.prefix('chunks')} at "
+                f"{format_count(unknown, 'chunk')} without a record on this node stayed in {former.prefix('chunks')} "
+                "at "
                 f"{self._place.title}: delete that directory if you do not want those recordings"
             )
         return not unknown
@@ -152,7 +156,9 @@ def compare_all(
     `proven` is the previous run's result, with that run's snapshot as the first name. A snapshot that covers the first
     one covers them all.
     """
-    covered, faults, warnings = set[str](), list[str](), list[str]()
+    covered = set[str]()
+    faults = list[str]()
+    warnings = list[str]()
     previous = next(iter(proven), "")
     for name, snapshot in reversed(catalog.readable.items()):
         if name in covered:
@@ -163,7 +169,8 @@ def compare_all(
             covered |= {name, *(proven if name == previous else ())}
         elif result.extra:
             faults.append(
-                f"{format_count(result.extra, 'session')} of {snapshot.title}, which this node has lost or another machine "
+                f"{format_count(result.extra, 'session')} of {snapshot.title}, "
+                "which this node has lost or another machine "
                 f"recorded. That snapshot was kept: `lucid-node backup restore DIR --snapshot {snapshot_id(name)}` "
                 f"restores it, and {forget} removes it"
             )

@@ -35,7 +35,8 @@ class FaultReport:
     """Messages about missing or damaged data. Beyond FAULTS_MAX they are only counted."""
 
     def __init__(self) -> None:
-        self._messages, self.count = list[str](), 0
+        self._messages = list[str]()
+        self.count = 0
 
     def add(self, message: str) -> None:
         """Add a message."""
@@ -61,7 +62,10 @@ class RecordingBackup:
     def __init__(
         self, home: Home, reader: Reader | None, place: ObjectStore, stored: dict[SnapshotSeries, DigestTable]
     ) -> None:
-        self._home, self._reader, self._place, self._files = home, reader, place, chunks_of(home)
+        self._home = home
+        self._reader = reader
+        self._place = place
+        self._files = chunks_of(home)
         self.stored = stored
         self._series, *self._former = stored
         self._deleted = self._keys(DELETIONS) - self._keys(HOLDS)

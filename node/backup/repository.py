@@ -107,8 +107,8 @@ class SnapshotSeries:
         return f"{self.prefix('chunks')}{name[:2]}/{name}"
 
     def objects(self, place: ObjectStore, kind: str, shard: str = "") -> dict[str, int]:
-        """List the `list_snapshots`, `pieces` or `chunks` with their sizes. Foreign files are left out, so nothing deletes
-        them.
+        """List the `list_snapshots`, `pieces` or `chunks` with their sizes. Foreign files are left out, so nothing
+        deletes them.
         """
         found = place.names(self.prefix(kind) + (f"{shard}/" if shard else ""))
         return {name: size for name, size in found.items() if _OBJECT.fullmatch(name)}

@@ -47,7 +47,15 @@ from pipeline import durable
 from pipeline.sealing.sealed_file import OVERHEAD, PLAIN_BYTES_MAX
 from pipeline.stores import NoSpaceError
 
-__all__ = ["ChunkLocator", "OpenedSeries", "Restored", "chunks_in", "restore", "restore_records", "vanished"]
+__all__ = [
+    "BackupRestoreResult",
+    "ChunkLocator",
+    "OpenedSeries",
+    "chunks_in",
+    "report_missing_chunks",
+    "restore",
+    "restore_records",
+]
 
 BATCH: Final = 1000
 SEALED_BYTES_MAX: Final = PLAIN_BYTES_MAX + OVERHEAD
@@ -166,7 +174,8 @@ def _fill(home: Home, series: SnapshotSeries, place: ObjectStore, pieces: Iterab
     """Write the files and records of a snapshot. Return the data directory's version, and whether recordings were
     backed up.
     """
-    version, with_recordings = b"", False
+    version = b""
+    with_recordings = False
 
     def rows() -> Iterator[Put]:
         nonlocal version, with_recordings
@@ -232,14 +241,17 @@ def _fetch_chunks(
     all_here: bool,
 ) -> BackupRestoreResult:
     """Fetch the sealed chunks that are not stored locally yet."""
-    locator, files, faults = ChunkLocator(place, secrets), chunks_of(home), FaultReport()
+    locator = ChunkLocator(place, secrets)
+    files = chunks_of(home)
+    faults = FaultReport()
     idle = list[mmap]()  # page-aligned buffers, from which chunks are written to disk without another copy
 
     def is_here(file: Digest) -> bool:
         return files.path(file).exists() if all_here else files.has(file)
 
     def fetch(chunk: tuple[Digest, str]) -> tuple[int, str]:
-        (file, title), fault = chunk, ""
+        (file, title) = chunk
+        fault = ""
         room = idle.pop() if idle else mmap(-1, SEALED_BYTES_MAX)
         try:
             for series, size in locator.locate(file):
@@ -255,8 +267,11 @@ def _fetch_chunks(
 
     count = stored = absent = done = total = 0
     for file, _ in chunks_in(reader):
-        size, has = locator.size(file), is_here(file)
-        count, stored, absent = count + 1, stored + (size is not None), absent + (size is None and not has)
+        size = locator.size(file)
+        has = is_here(file)
+        count = count + 1
+        stored = stored + (size is not None)
+        absent = absent + (size is None and not has)
         total += 0 if has else size or 0
     todo = (chunk for chunk in chunks_in(reader) if locator.size(chunk[0]) is not None and not is_here(chunk[0]))
     for size, fault in as_finished(fetch, todo):

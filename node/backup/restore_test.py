@@ -59,22 +59,25 @@ class RestoreTest:
     def __init__(
         self, home: Home, held: Secrets, found: OpenedSeries, place: ObjectStore, *, append_only: bool = False
     ) -> None:
-        self._home, self._held, self._found, self._place = home, held, found, place
+        self._home = home
+        self._held = held
+        self._found = found
+        self._place = place
         self._locks = DestinationLocks(place, DestinationKey.of(held), None, append_only=append_only)
         self._locator = ChunkLocator(place, found.secrets)
-        self._faults, self._damaged = FaultReport(), set[str]()
+        self._faults = FaultReport()
+        self._damaged = set[str]()
 
     def run(self, *, whole: bool, tell: ProgressCallback) -> RestoreTestResult:
         """Restore this machine's newest snapshot, with all chunks or one of each master key. Raises UnavailableError,
         UsageError.
         """
-        known, made = DestinationCache(self._home, self._place), RestoreTestResult(Millis(0), 0, 0, 0, 0, ())
+        known = DestinationCache(self._home, self._place)
+        made = RestoreTestResult(Millis(0), 0, 0, 0, 0, ())
         with backup_lock(self._home), self._locks.reading():
             known.take_listing()
-            catalog, written = (
-                SnapshotCatalog(self._place, SnapshotSeries.all_of(self._found.secrets)),
-                known.written_snapshots(),
-            )
+            catalog = SnapshotCatalog(self._place, SnapshotSeries.all_of(self._found.secrets))
+            written = known.written_snapshots()
             if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
                 raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` creates one")
             self._check_keys()
@@ -116,11 +119,15 @@ class RestoreTest:
     def _compare(
         self, copied: Reader, records: RestoredRecords, *, whole: bool, tell: ProgressCallback
     ) -> RestoreTestResult:
-        at, locator, count = records.copy.at, self._locator, copied.count("sessions")
+        at = records.copy.at
+        locator = self._locator
+        count = copied.count("sessions")
         stored = absent = done = total = 0
         for file, _ in chunks_in(copied):
             size = locator.size(file)
-            stored, absent, total = stored + (size is not None), absent + (size is None), total + (size or 0)
+            stored = stored + (size is not None)
+            absent = absent + (size is None)
+            total = total + (size or 0)
         kept = (one for session in sessions(copied) if (one := load(copied, session)) is not None)
 
         def read(chunk: Chunk) -> bytes | None:

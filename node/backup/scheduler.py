@@ -51,8 +51,12 @@ class BackupScheduler:
     """The scheduler that runs a backup once a day, and jobs that the owner requests."""
 
     def __init__(self, home: Home, secrets: Secrets, log: EventLog, now: Callable[[], Millis]) -> None:
-        self._home, self._secrets, self._log, self._now = home, secrets, log, now
-        self._wanted, self._woken = list[BackupJob](), trio.Event()
+        self._home = home
+        self._secrets = secrets
+        self._log = log
+        self._now = now
+        self._wanted = list[BackupJob]()
+        self._woken = trio.Event()
         self.doing: BackupJob | None = None
 
     def request(self, work: BackupJob) -> None:
@@ -64,7 +68,8 @@ class BackupScheduler:
     async def run(self) -> None:
         """Run due and queued jobs until cancelled."""
         while True:
-            account, now = load_backup_status(self._home), self._now()
+            account = load_backup_status(self._home)
+            now = self._now()
             # Use the absolute difference: a clock that was years ahead during one backup must not delay the next by
             # years.
             if abs(now - account.made) >= DAY_MS and (not account.trouble or abs(now - account.tried) >= RETRY_MS):
@@ -112,10 +117,8 @@ def main(folder: str, fd: str, work: str) -> int:
     home = Home(Path(folder))
     config = home.config()
     before = load_backup_status(home)
-    socks, s3 = (
-        partial(exit_socks_endpoint, home, config),
-        {"region": config.backup_region, "addressing": config.backup_addressing},
-    )
+    socks = partial(exit_socks_endpoint, home, config)
+    s3 = {"region": config.backup_region, "addressing": config.backup_addressing}
     try:
         with closing(place_at(config.backup_to, config.backup_keys_file, socks, **s3)) as place:
             if work == BackupJob.BACKUP:

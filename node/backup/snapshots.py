@@ -47,7 +47,8 @@ class SnapshotCatalog:
     """All snapshots of some series, the oldest first. With `known`, cached snapshots are not fetched."""
 
     def __init__(self, place: ObjectStore, series: list[SnapshotSeries], known: DestinationCache | None = None) -> None:
-        self.place, self.series = place, series
+        self.place = place
+        self.series = series
         self.readable = dict[str, StoredSnapshot]()
         self.damaged = dict[str, int]()
         """The sizes of the snapshots that fail authentication."""
@@ -103,7 +104,8 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
 
     Raises UnavailableError if there is none, and ObjectChangedError if the newest is damaged.
     """
-    place, snapshots = catalog.place, list(reversed(catalog.readable.values()))
+    place = catalog.place
+    snapshots = list(reversed(catalog.readable.values()))
     if not snapshots:
         raise no_snapshot(catalog)
     choice = RestoreChoice(snapshots[0])
@@ -115,7 +117,9 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
                 its_coverage, beyond = _uncovered(catalog, fuller)
                 if not beyond:
                     warning = f"restoring {fuller.title}, because some of its sessions are missing from the newer ones"
-                    choice, coverage, others = RestoreChoice(fuller, warnings=[warning]), its_coverage, []
+                    choice = RestoreChoice(fuller, warnings=[warning])
+                    coverage = its_coverage
+                    others = []
         choice.faults.extend(
             f"{other.title} has {format_count(count, 'more session')}: restore it into another directory with "
             f"`lucid-node backup restore DIR --snapshot {snapshot_id(other.name)}`"

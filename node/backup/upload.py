@@ -28,7 +28,10 @@ class PieceUploader:
     def __init__(
         self, home: Home, series: SnapshotSeries, place: ObjectStore, stored: dict[str, int], stack: ExitStack
     ) -> None:
-        self._home, self._series, self._place, self.stored = home, series, place, stored
+        self._home = home
+        self._series = series
+        self._place = place
+        self.stored = stored
         self._spool: BinaryIO | None = None
         with suppress(OSError):
             self._spool = stack.enter_context(TemporaryFile(buffering=0, dir=home.backups))  # noqa: SIM115 - the stack closes it

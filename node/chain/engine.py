@@ -88,7 +88,8 @@ class Engine:
     """The worker's request handlers (`verbs`) for one block tree."""
 
     def __init__(self, evm: Evm, law: ChainLaw) -> None:
-        self._evm, self._law = evm, law
+        self._evm = evm
+        self._law = law
         self._ethereum = EthereumMethods(evm, law.chain_id, f"lucid-node/{version('lucid-node')}")
         self.verbs: dict[str, Callable[..., Any]] = {
             "build": self._build,
@@ -116,7 +117,8 @@ class Engine:
     # ------------------------------------------------------------------ blocks
 
     def _build(self, terms: Sequence[Any], transactions: Sequence[bytes]) -> list[Any]:
-        asked, parent = decode_terms(terms), self._name(terms[0])
+        asked = decode_terms(terms)
+        parent = self._name(terms[0])
         while True:
             name, block = self._evm.build(parent, attributes_of(asked, self._law), transactions)
             events = events_of(self._evm.get_built(name))
@@ -147,7 +149,8 @@ class Engine:
 
     def _validate(self, terms: Sequence[Any], name: bytes, payload: bytes) -> None:
         asked, (events, block) = decode_terms(terms), _split(payload)
-        calls, wanted = calls_of(block), self._mint(asked)
+        calls = calls_of(block)
+        wanted = self._mint(asked)
         if not events and payload[:1] != self._kind(asked, calls, wanted):
             raise InvalidPayloadError("the payload's idle or busy marker does not match its contents")
         owes = wanted is not None and self._can_pay(asked, wanted)

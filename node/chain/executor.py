@@ -190,12 +190,14 @@ class Executor(WorkerClient):
     async def calls_for(self, session: SessionId) -> tuple[list[SessionCall], bool]:
         """Return a session's calls in the locally stored canonical blocks, and whether the session is closed."""
         first, is_closed, chunks = await self.ask("session_state", session) or (None, False, 0)
-        found, has_end = list[SessionCall](), False
+        found = list[SessionCall]()
+        has_end = False
         while first is not None and not (has_end and chunks == 0):
             calls, first = await self.ask("session_calls", session, first)
             for kind, number, sent, files in calls:
                 found.append(SessionCall(kind, number, read(sent, self.law.chain_id), files))
-                has_end, chunks = has_end or kind == CLOSE, chunks - len(files)
+                has_end = has_end or kind == CLOSE
+                chunks = chunks - len(files)
             if is_closed and not found:  # its opening is not stored here, and nothing can be proven without it
                 break
         return found, is_closed

@@ -65,7 +65,8 @@ class FinalCalls:
 
     def _span(self, key: Key) -> tuple[int, int]:
         """Find the bytes of a call's record; the span is empty, and at the place to insert it, if there is none."""
-        packed, name = self._packed.get(key[0], b""), _NAME.pack(_KINDS.index(str(key[1])), key[2])
+        packed = self._packed.get(key[0], b"")
+        name = _NAME.pack(_KINDS.index(str(key[1])), key[2])
         starts = range(0, len(packed), _RECORD.size)
         start = _RECORD.size * bisect_left(starts, name, key=lambda at: packed[at : at + _NAME.size])
         return start, start + _RECORD.size * packed.startswith(name, start)

@@ -63,7 +63,10 @@ class Chain:
         log: EventLog,
         former: Sequence[bytes] = (),
     ) -> None:
-        self._host, self.participant, self.executor, self._log = host, participant, executor, log
+        self._host = host
+        self.participant = participant
+        self.executor = executor
+        self._log = log
         self._account = address_of(secret)
         """The account whose balance is refreshed whenever the head moves."""
         self._keys = {address_of(one): one for one in (*former, secret)}
@@ -77,7 +80,8 @@ class Chain:
         self.head_slot = 0
         self.head: Digest = GENESIS_PAYLOAD
         """The head's payload, once it has been executed."""
-        self.final_number, self._final = 0, GENESIS_PAYLOAD
+        self.final_number = 0
+        self._final = GENESIS_PAYLOAD
         """The latest final ancestor of `head`. The participant's may be on a branch that the executor does not follow
         yet.
         """
@@ -130,7 +134,8 @@ class Chain:
                 await self._build(asked)
 
     async def _validate_payload(self, asked: ExecutePayload) -> None:
-        header, payload = asked.block.header, asked.block.body.payload
+        header = asked.block.header
+        payload = asked.block.body.payload
         try:
             try:
                 await self.executor.validate(asked.terms, header.payload, payload)
@@ -216,7 +221,8 @@ class Chain:
 
     async def _settle(self) -> None:
         """Move the executor to the participant's head, and drop included transactions from the mempool."""
-        head, final = self.participant.head(), self._last_final()
+        head = self.participant.head()
+        final = self._last_final()
         name = head.payload
         try:
             await self.executor.follow(name)
@@ -229,7 +235,8 @@ class Chain:
         lucid = await self.executor.lucid(name, self._account)
         self.balance = AccountBalance(self._account, found[self._account].wei, lucid)
         self._notify_mempool_state()
-        self.head, self.head_slot = name, head.slot
+        self.head = name
+        self.head_slot = head.slot
         self.final_number, self._final = final
         moved, self._moved = self._moved, trio.Event()
         moved.set()
@@ -297,7 +304,8 @@ class Chain:
     def tags(self) -> dict[str, Digest]:
         """The payloads of the latest justified and final checkpoints, as Ethereum's "safe" and "finalized" tags."""
         tree = self.participant.tree
-        final, justified = tree.state(tree.root), tree.state(tree.justified.block)
+        final = tree.state(tree.root)
+        justified = tree.state(tree.justified.block)
         known = final if justified is None else justified
         return {} if final is None or known is None else {"finalized": final.payload, "safe": known.payload}
 

@@ -146,7 +146,8 @@ class Mempool:
 
     def split(self) -> tuple[list[bytes], list[bytes]]:
         """Return the executable transactions, and those queued behind a nonce gap."""
-        ready, queued = list[bytes](), list[bytes]()
+        ready = list[bytes]()
+        queued = list[bytes]()
         for sender, mine in self._waiting.items():
             following = self.next_nonce(sender, self._accounts.get(sender, (0, 0))[0])
             for nonce in sorted(mine):
@@ -163,7 +164,8 @@ class Mempool:
     def best(self, base_fee: int, without: Iterable[Address] = ()) -> list[bytes]:
         """Select transactions for the next block, highest tip first and in nonce order, excluding senders `without`."""
         found: list[bytes] = []
-        room, gas = BLOCK_BYTES, GAS_LIMIT
+        room = BLOCK_BYTES
+        gas = GAS_LIMIT
         skipped = set(without)
         ready = [
             (-_effective_tip(mine[nonce][0], base_fee), sender, nonce)
@@ -177,7 +179,8 @@ class Mempool:
             if one.fee < base_fee or len(data) > room or one.gas > gas:
                 continue  # this account's later nonces must wait too
             found.append(data)
-            room, gas = room - len(data), gas - one.gas
+            room = room - len(data)
+            gas = gas - one.gas
             following = self._waiting[sender].get(nonce + 1)
             if following is not None:
                 heappush(ready, (-_effective_tip(following[0], base_fee), sender, nonce + 1))

@@ -39,7 +39,8 @@ class Views(Protocol):
 
 async def orders(executor: Views, terms: PayloadAttributes, state: State) -> list[Order]:
     """Return the calls still missing after the payload's parent. `state` is the consensus state at the slot's start."""
-    facts, time_s = facts_of(state), executor.law.time_of(terms.slot)
+    facts = facts_of(state)
+    time_s = executor.law.time_of(terms.slot)
     made = []
     if facts.credits.size:
         (known,) = await _call_each(executor, terms, "WorkCreditsOracle", "creditsRoot", [facts.credits.number])

@@ -95,7 +95,11 @@ class Outbox:
     """The outgoing calls of one account."""
 
     def __init__(self, store: Store, chain: ChainPort, secret: bytes, chain_id: int, log: EventLog) -> None:
-        self._store, self._chain, self._secret, self._chain_id, self._log = store, chain, secret, chain_id, log
+        self._store = store
+        self._chain = chain
+        self._secret = secret
+        self._chain_id = chain_id
+        self._log = log
         self.address = address_of(secret)
         self._calls: dict[Key, WantedCall] = {}
         """The calls that are not final yet."""
@@ -146,7 +150,8 @@ class Outbox:
     async def reach(self, key: Key, states: Collection[CallState]) -> CallStatus:
         """Wait until a call is in one of `states` and return its status."""
         while True:
-            head, status = self._chain.head, self.status(key)
+            head = self._chain.head
+            status = self.status(key)
             if status is not None and status.state in states:
                 return status
             if self._chain.head == head:
@@ -162,7 +167,8 @@ class Outbox:
 
     def statuses_with_prefix(self, prefix: Key) -> list[CallStatus]:
         """Return the status of every call whose key starts with `prefix`."""
-        known, rest = self._statuses.get(prefix[0], {}), prefix[1:]
+        known = self._statuses.get(prefix[0], {})
+        rest = prefix[1:]
         final = [
             _final_status(call)
             for name, call in self._final.of(prefix[0])
@@ -218,7 +224,8 @@ class Outbox:
 
     def adopt(self, key: Key, made: Transaction, now: Millis) -> None:
         """Adopt an on-chain transaction for a call whose row was lost. The next `settle` stores it."""
-        status, call = self.status(key), self._calls.get(key)
+        status = self.status(key)
+        call = self._calls.get(key)
         if (status is not None and status.state is CallState.FINAL) or (call is not None and made.hash in call.hashes):
             return
         self._adopted[key] = made.hash
@@ -239,13 +246,17 @@ class Outbox:
     async def settle(self) -> None:
         """Update the status of every call, and sign and send those that are neither included nor pending."""
         # Read finality first, so that the branch searched afterwards contains all final blocks.
-        head, final = self._chain.head, self._chain.final_number
+        head = self._chain.head
+        final = self._chain.final_number
         passed = await self._find_superseded_transfers()
         nonce, wei = await self._chain.account_of(self.address)
         asked = [hashed for call in self._calls.values() for hashed in call.hashes] + [*self._adopted.values()]
         found = dict(zip(asked, await self._chain.places_of(asked), strict=True))
         async with self._lock:  # no executor requests under the lock, so callers wait only for the disk
-            self.wei, self._nonce, self._next, self._looked = wei, nonce, nonce, head
+            self.wei = wei
+            self._nonce = nonce
+            self._next = nonce
+            self._looked = head
             for key, call in sorted(self._calls.items(), key=lambda one: one[1].number):
                 # A pending call keeps its nonce until it is included. Otherwise later calls would be sent twice.
                 if key in self._adopted and not (call.signed and self._chain.waits(hash_of(call.signed))):

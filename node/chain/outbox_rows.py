@@ -11,7 +11,10 @@ from consensus.ids import Address, Millis, keccak256
 from consensus.records import Most, Size, from_value
 
 OUTBOX: Final = "outbox"
-OPEN, HEAD, COMMIT, CLOSE = "open", "head", "commit", "close"
+OPEN = "open"
+HEAD = "head"
+COMMIT = "commit"
+CLOSE = "close"
 """The kinds of call that a session makes."""
 EARLIER_MAX: Final = 32
 BYTES_MAX: Final = 120_000

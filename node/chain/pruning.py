@@ -50,7 +50,8 @@ class ChainPruner:
     """Incremental pruning of one chain database, run inside the execution worker."""
 
     def __init__(self, evm: Evm, rows: LmdbRows) -> None:
-        self._evm, self._rows = evm, rows
+        self._evm = evm
+        self._rows = rows
         self._window = _RetainedWindow(0, 0)
         self._left: Iterator[tuple[bytes, bytes]] | None = None
         self._slice: dict[bytes, bytes] = {}
@@ -65,7 +66,8 @@ class ChainPruner:
         """Start pruning payloads before `first` and state before `accounts`, if worthwhile. Return the database
         size.
         """
-        size, before = self._rows.size(), int.from_bytes(self._rows.get(SIZE) or b"", "big")
+        size = self._rows.size()
+        before = int.from_bytes(self._rows.get(SIZE) or b"", "big")
         expected = before + (size - before) // 2 if before else size
         if (
             self._left is None
@@ -73,13 +75,15 @@ class ChainPruner:
             and self._rows.begin_successor(expected)
         ):
             self._window = _RetainedWindow(first, min(accounts, self._height))
-            self._left, self._pause_s = self._retained_rows(), SLICE_S
+            self._left = self._retained_rows()
+            self._pause_s = SLICE_S
         return size
 
     def work(self) -> None:
         """Copy one slice. After the last slice, the copy replaces the database."""
         assert self._left is not None
-        ends, slice_ = time.monotonic() + SLICE_S, dict[bytes, bytes]()
+        ends = time.monotonic() + SLICE_S
+        slice_ = dict[bytes, bytes]()
         self._slice = slice_
         try:
             for key, value in self._left:
@@ -127,7 +131,8 @@ class ChainPruner:
             self._rows.commit([(SIZE, self._rows.size().to_bytes(8, "big"))])
             self._left = None
         else:
-            self._left, self._pause_s = iter(()), READERS_S
+            self._left = iter(())
+            self._pause_s = READERS_S
 
     def _recipient_rows(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield the row of accounts that received LUCID before the window and may still hold some. The last one

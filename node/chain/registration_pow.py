@@ -29,7 +29,10 @@ class RegistrationProver:
     """Handles the `Prove` requests of a node's consensus."""
 
     def __init__(self, host: Host, network: Network, me: NodeId, log: EventLog) -> None:
-        self._host, self._network, self._me, self._log = host, network, me, log
+        self._host = host
+        self._network = network
+        self._me = me
+        self._log = log
         self._wanted: Prove | None = None
         self._asked = trio.Event()
         host.on_fact(Prove, self._ask)
@@ -61,7 +64,8 @@ class RegistrationProver:
 
         This uses a dedicated thread, because restoring a pool thread's priority would require root.
         """
-        token, over = trio.lowlevel.current_trio_token(), trio.Event()
+        token = trio.lowlevel.current_trio_token()
+        over = trio.Event()
         found: list[bytes] = []
 
         def search() -> None:

@@ -50,7 +50,8 @@ def blocks_between(evm: Evm, begins_s: int, ends_s: int) -> list[Any]:
 
     def first(holds: Callable[[Digest], bool]) -> int:
         """Find the first block that satisfies a monotonic predicate. Missing blocks count as too early."""
-        low, high = 0, height + 1
+        low = 0
+        high = height + 1
         while low < high:
             middle = (low + high) // 2
             name = evm.canonical_hash(middle)
@@ -67,8 +68,10 @@ def blocks_between(evm: Evm, begins_s: int, ends_s: int) -> list[Any]:
 
 def accounts_in(evm: Evm, first: int, last: int) -> list[list[bytes]]:
     """Return the accounts that received LUCID in blocks `first` to `last`, and those given registration grants."""
-    token, transfer = PLACES["LucidToken"], topic("LucidToken", "Transfer")
-    given, registered = set[bytes](), set[bytes]()
+    token = PLACES["LucidToken"]
+    transfer = topic("LucidToken", "Transfer")
+    given = set[bytes]()
+    registered = set[bytes]()
     if first <= 1 or evm.canonical_hash(first - 1) is None:
         before = evm.node(GIVEN) or b""
         given |= {before[at : at + _ACCOUNT] for at in range(0, len(before), _ACCOUNT)}
@@ -94,14 +97,17 @@ def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> l
     def had(account: bytes) -> int:
         place = keccak256(account.rjust(32, b"\0") + encode_uint256(_TRACES))
         first = number_of(keccak256(place))
-        low, high, found = 0, word(number_of(place)), 0
+        low = 0
+        high = word(number_of(place))
+        found = 0
         while low < high:  # find the last entry at or before that block, usually the newest
             middle = high - 1 if high - low < _FEW else (low + high) // 2
             entry = word(first + middle)
             if entry & _BLOCK > block:
                 high = middle
             else:
-                low, found = middle + 1, entry >> _BLOCK.bit_length()
+                low = middle + 1
+                found = entry >> _BLOCK.bit_length()
         return found
 
     found = [encode_uint256(had(account)) for account in accounts]
@@ -111,16 +117,20 @@ def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> l
 
 def _trie_get(evm: Evm, root: bytes, key: bytes) -> bytes:
     """Return the value under a key in a state trie, or b"" if it is absent (yellow paper, appendix D)."""
-    way, at, node = keccak256(key).hex(), 0, _node(evm.node(root) or _NOTHING)
+    way = keccak256(key).hex()
+    at = 0
+    node = _node(evm.node(root) or _NOTHING)
     while node:
         if len(node) == _BRANCH:
-            below, at = node[int(way[at], 16)], at + 1
+            below = node[int(way[at], 16)]
+            at = at + 1
         else:
             part = node[0].hex()
             part = part[1:] if int(part[0]) & 1 else part[2:]
             if not way.startswith(part, at):
                 return b""
-            below, at = node[1], at + len(part)
+            below = node[1]
+            at = at + len(part)
             if at == len(way):
                 return bytes(below)
         node = below if isinstance(below, list) else _node(evm.node(below) or _NOTHING)

@@ -51,7 +51,8 @@ def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
     def show_progress(facts: Mapping[str, Any]) -> None:
         for account in facts["accounts"]:
             console.say(
-                f"0x{account['account']} has {_format_amount(account['lucid'])} LUCID and {_format_amount(account['wei'])} coins."
+                f"0x{account['account']} has {_format_amount(account['lucid'])} LUCID and "
+                f"{_format_amount(account['wei'])} coins."
             )
         if facts["accounts"] and not args.dry_run:
             console.say(f"Moving the balances to 0x{facts['to']}. Each transfer waits for the next block …")

@@ -30,7 +30,8 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     if done:
         total = size(sum(plan["size"] for plan in new))
         console.say(
-            f"Deleted {format_count(len(done), 'session')}, {total}. `lucid-node verify SESSION` shows what can still be "
+            f"Deleted {format_count(len(done), 'session')}, {total}. "
+            "`lucid-node verify SESSION` shows what can still be "
             "proven."
         )
     before = [{"session": plan["session"], "deletion": plan["deletion"]} for plan in plans if plan["deletion"]]
@@ -57,7 +58,8 @@ def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> i
     if found["files"]:
         console.say(
             f"No record refers to {format_count(found['files'], 'sealed file')} ({size(found['bytes'])}) of "
-            f"{format_count(len(found['sessions']), 'session')}. They could be played again if their records were restored "
+            f"{format_count(len(found['sessions']), 'session')}. They could be played again if their records were "
+            "restored "
             "from a store or from the network."
         )
         if not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
@@ -67,7 +69,8 @@ def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> i
     console.say(f"Freed {size(found['bytes'])}.")
     if kept := found.get("kept"):
         console.warn(
-            f"{format_count(kept, 'file was', 'files were')} kept for sessions that are on legal hold or were interrupted: "
+            f"{format_count(kept, 'file was', 'files were')} kept for sessions that are on legal hold or were "
+            "interrupted: "
             "`lucid-node recover` closes the interrupted ones"
         )
     console.result(found)

@@ -72,7 +72,8 @@ def _at_stake(facts: Mapping[str, Any]) -> Iterator[str]:
     """Describe what other nodes would lose if this node were switched off now."""
     if facts["replicas"]:
         yield (
-            f"This node stores {format_count(facts['replicas'], 'replica')} for others ({size(facts['replica_bytes'])}), "
+            f"This node stores {format_count(facts['replicas'], 'replica')} for others "
+            f"({size(facts['replica_bytes'])}), "
             "and accepts no more."
         )
     if facts["last_copies"]:
@@ -108,7 +109,8 @@ def _verdict(facts: Mapping[str, Any]) -> Iterator[str]:
         )
     if facts["chunks_owed"]:
         yield (
-            f"Of your own recordings, {format_count(facts['chunks_owed'], 'chunk is', 'chunks are')} not on three other "
+            f"Of your own recordings, {format_count(facts['chunks_owed'], 'chunk is', 'chunks are')} not on three "
+            "other "
             "nodes yet: keep this disk until `status` shows no pending replicas."
         )
     if facts["done"]:

@@ -141,7 +141,8 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"Attested {count} payments in {name}.")
     for account in lacking[:SHOWN]:
         console.say(
-            f"  {format_address(account)} is not in {args.approved}, and is not paid by this batch. The amount remains due."
+            f"  {format_address(account)} is not in {args.approved}, and is not paid by this batch. "
+            "The amount remains due."
         )
     if len(lacking) > SHOWN:
         console.say(f"  and {len(lacking) - SHOWN} more: --json lists all")
@@ -174,7 +175,8 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     with signer(home, args.by, args.passphrase_file, signing) as key:
         if key.address not in signing:
             raise CheckFailedError(
-                f"{format_address(key.address)} is not one of the three signers: {', '.join(map(format_address, signing))}"
+                f"{format_address(key.address)} is not one of the three signers: "
+                f"{', '.join(map(format_address, signing))}"
             )
         progress = console.progress("Signing", "", len(orders))
         signatures = sign_all(key, [order.raw for order in orders], progress.update)

@@ -128,7 +128,8 @@ def _table(rows: list[PayrollRow]) -> Iterator[str]:
     for one in first:
         how = "due, node operator" if one.is_worker else "due"
         how = "" if not one.due else "carried over" if one.due < PAYABLE_MIN else how
-        yield f"{format_address(one.account):<36}{one.lucid / 10**18:>16.2f}{_format_amount(one.due):>18}  {how}".rstrip()
+        amounts = f"{one.lucid / 10**18:>16.2f}{_format_amount(one.due):>18}"
+        yield f"{format_address(one.account):<36}{amounts}  {how}".rstrip()
     if len(rows) > len(first):
         yield f"{len(rows) - len(first)} more accounts are due less: `--csv FILE` writes all of them."
 

@@ -132,12 +132,14 @@ def _report(manifest: Manifest, recorder: Recorder, secrets: Secrets, console: C
     figures = recorder.figures
     if manifest.complete:
         console.say(
-            f"Sealed {format_count(manifest.chunk_count, 'chunk')}, {size(figures.sealed)} in, {size(figures.written)} out, "
+            f"Sealed {format_count(manifest.chunk_count, 'chunk')}, {size(figures.sealed)} in, "
+            f"{size(figures.written)} out, "
             f"in {clock((manifest.ended - figures.started) / 1000)}{_pictures(figures)}."
         )
     else:
         console.say(
-            f"Ended early: {manifest.reason}. The part sealed until then ({format_count(manifest.chunk_count, 'chunk')}) "
+            f"Ended early: {manifest.reason}. The part sealed until then "
+            f"({format_count(manifest.chunk_count, 'chunk')}) "
             "can be verified."
         )
     for gap in manifest.gaps:

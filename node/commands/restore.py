@@ -108,7 +108,8 @@ def _problems(found: Mapping[str, Any]) -> Iterator[tuple[int, str]]:
         yield (
             UNAVAILABLE,
             (
-                f"Found no session, but {unasked} of {format_count(found['holders'], 'storage node')} could not be queried "
+                f"Found no session, but {unasked} of {format_count(found['holders'], 'storage node')} could not be "
+                "queried "
                 f"({why})."
             ),
         )

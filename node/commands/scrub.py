@@ -50,7 +50,8 @@ def scrub(_args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"To repair: {from_replicas if home.network.exists() else FROM_BACKUP}.")
     if files.unreached:
         console.say(
-            f"{format_count(files.unreached, 'chunk')} could not be read, because store.chunks_to cannot be reached now."
+            f"{format_count(files.unreached, 'chunk')} could not be read, "
+            "because store.chunks_to cannot be reached now."
         )
     if is_behind:
         console.say(f"{home.store} is missing the newest records, so their chunks were not checked: {RECOVER_HINT}.")

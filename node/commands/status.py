@@ -67,7 +67,10 @@ def _running_lines(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[s
         f"{queues['leaving']} out"
     )
     each = [
-        f"{name} of {format_count(log['authors'], 'node')}, {format_count(log['entries'], 'entry', 'entries')} from this node"
+        (
+            f"{name} of {format_count(log['authors'], 'node')}, {format_count(log['entries'], 'entry', 'entries')} "
+            "from this node"
+        )
         for name, log in offsets.items()
     ]
     yield f"logs       {'; '.join(each)}"
@@ -98,7 +101,8 @@ def _chain(chain: Mapping[str, Any], when: EpochFormatter = epoch_number) -> Ite
         )
     if chain["hours_behind"]:
         yield (
-            f"           catching up on {format_count(chain['hours_behind'], 'epoch')} (hours on mainnet) without blocks: "
+            f"           catching up on {format_count(chain['hours_behind'], 'epoch')} (hours on mainnet) without "
+            "blocks: "
             "nothing is validated or signed until then"
         )
     yield f"clock      {_clock(chain)}"
@@ -128,7 +132,8 @@ def _stopped_lines(facts: Mapping[str, Any]) -> Iterator[str]:
 
 def _replica_lines(facts: Mapping[str, Any]) -> Iterator[str]:
     room = f" of {size(facts['replica_bytes_most'])}" if facts["replica_bytes_most"] else ""
-    yield f"storing    {format_count(facts['replicas_held'], 'replica')} for others, {size(facts['replica_bytes'])}{room}"
+    replicas = format_count(facts["replicas_held"], "replica")
+    yield f"storing    {replicas} for others, {size(facts['replica_bytes'])}{room}"
     if facts["disk_free"] < LOW_BYTES:
         taken = "" if facts["replica_room"] or not facts["replica_bytes_most"] else "; no more replicas are accepted"
         yield (
@@ -144,7 +149,8 @@ def _replica_lines(facts: Mapping[str, Any]) -> Iterator[str]:
         yield f"leave      this node is leaving the network; {may}: `lucid-node leave` shows details, --stay cancels"
     if facts.get("replicas_leaving"):
         yield (
-            f"deleting   {format_count(facts['replicas_leaving'], 'replica')} of deleted sessions still on storage nodes "
+            f"deleting   {format_count(facts['replicas_leaving'], 'replica')} of deleted sessions still on storage "
+            "nodes "
             "that have not been reached"
         )
 
@@ -154,7 +160,8 @@ def _sessions(facts: Mapping[str, Any]) -> Iterator[str]:
     yield f"sessions   {facts['sessions']}, {facts['sessions_replicated']} of them replicated{missing}"
     if facts["replicas_owed"]:
         yield (
-            f"pending    {format_count(facts['replicas_owed'], 'replica')} of {format_count(facts['chunks_owed'], 'chunk')} "
+            f"pending    {format_count(facts['replicas_owed'], 'replica')} of "
+            f"{format_count(facts['chunks_owed'], 'chunk')} "
             "waiting for storage nodes"
         )
     for row in facts["newest"]:
@@ -177,7 +184,8 @@ def _index(facts: Mapping[str, Any]) -> Iterator[str]:
     outdated = facts["holders_outdated"]
     if outdated and (current < index["copies_wanted"] or index["durable_copies"] < index["copies"]):
         yield (
-            f"upgrade    {outdated} of {format_count(current + outdated, 'other storage node')} run an older version of "
+            f"upgrade    {outdated} of {format_count(current + outdated, 'other storage node')} run an older version "
+            "of "
             "Lucid: ask their operators to upgrade. Such a node stores at most 10 GB of yours, refuses to repair "
             "old chunks after the network has grown, and cannot help a restore once your node has been offline "
             "for 390 days"

@@ -47,7 +47,8 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     if undeleted := sum(1 for _ in chunks_of(home).awaiting_removal()):
         console.say(
-            f"{format_count(undeleted, 'deleted chunk is', 'deleted chunks are')} still there. A running node removes them, "
+            f"{format_count(undeleted, 'deleted chunk is', 'deleted chunks are')} still there. "
+            "A running node removes them, "
             "or logs `chunks.not_removed` with the reason."
         )
     try:
@@ -106,7 +107,8 @@ def move(args: argparse.Namespace, home: Home, console: Console) -> int:
         brought = await store_location.move_to(home, url, password_file, partial(_show, progress))
         progress.end()
         console.say(
-            f"The records are in MongoDB, and all were compared; {format_count(brought, 'row was', 'rows were')} copied in "
+            f"The records are in MongoDB, and all were compared; {format_count(brought, 'row was', 'rows were')} "
+            "copied in "
             "this run."
         )
         console.say(f"{home.store} remains as a local copy for reading.")

@@ -50,11 +50,15 @@ def _format_account(facts: Mapping[str, Any]) -> Iterator[str]:
     stranger = facts["payment"]["stranger"]
     if holder is not None and stranger is not None:
         yield (
-            f"Sending USDT costs {_format_amount(holder['sun'])} TRX now, or {_format_amount(stranger['sun'])} TRX to an account that "
+            f"Sending USDT costs {_format_amount(holder['sun'])} TRX now, "
+            f"or {_format_amount(stranger['sun'])} TRX to an account that "
             "has no USDT yet."
         )
     for one in facts["former"]:
-        has = f"{_format_amount(one['usdt'])} USDT, {_format_amount(one['sun'])} TRX and {_format_amount(one['staked'])} staked"
+        has = (
+            f"{_format_amount(one['usdt'])} USDT, {_format_amount(one['sun'])} TRX and {_format_amount(one['staked'])} "
+            "staked"
+        )
         yield (
             f"The former account {one['address']} still has {has}: "
             f"`lucid-node withdraw all --from {one['address']} --to ADDRESS`"
@@ -138,7 +142,8 @@ def _confirm_and_send(args: argparse.Namespace, home: Home, console: Console, do
     finally:
         progress.end()
     console.say(
-        f"Confirmed in block {done['block']}, for a fee of {_format_amount(done['sun'])} TRX. Transaction {done['txid']}"
+        f"Confirmed in block {done['block']}, for a fee of {_format_amount(done['sun'])} TRX. "
+        f"Transaction {done['txid']}"
     )
     console.result(done)
     return DONE
@@ -151,7 +156,10 @@ def _cost(quote: Mapping[str, Any]) -> Iterator[str]:
         if spared
         else ""
     )
-    yield f"This costs {_format_amount(quote['sun'])} TRX, for {quote['energy']} energy and {quote['bytes']} bytes{covered}."
+    yield (
+        f"This costs {_format_amount(quote['sun'])} TRX, for {quote['energy']} energy and {quote['bytes']} "
+        f"bytes{covered}."
+    )
     if quote["alone"]:
         yield SINGLE_NODE_WARNING
 

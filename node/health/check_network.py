@@ -45,7 +45,8 @@ def membership(home: Home) -> Iterator[Finding]:
 def tor(home: Home) -> Iterator[Finding]:
     """Check the configured tor, if the network runs over Tor."""
     try:
-        config, terms = home.config(), joined_network(home)
+        config = home.config()
+        terms = joined_network(home)
         if terms is None or carrier_of(home, terms) is not Carrier.TOR:
             return
     except CommandError:
@@ -127,7 +128,8 @@ def _connect(endpoint: Endpoint) -> socket.socket:
         family: socket.AddressFamily = socket.AF_UNIX
         address: str | tuple[str, int] = str(endpoint)
     else:
-        family, address = socket.AF_INET6 if ":" in endpoint[0] else socket.AF_INET, endpoint
+        family = socket.AF_INET6 if ":" in endpoint[0] else socket.AF_INET
+        address = endpoint
     sock = socket.socket(family, socket.SOCK_STREAM)
     sock.settimeout(ANSWER_S)
     try:
@@ -143,7 +145,8 @@ def _protocol(control: Endpoint) -> str:
     try:
         with _connect(control) as sock:
             sock.sendall(b"PROTOCOLINFO 1\r\nQUIT\r\n")
-            said, until = b"", time.monotonic() + ANSWER_S
+            said = b""
+            until = time.monotonic() + ANSWER_S
             while len(said) < _REPLY_BYTES and time.monotonic() < until and (part := sock.recv(_REPLY_BYTES)):
                 said += part
     except OSError:

@@ -94,7 +94,8 @@ def disk(home: Home) -> Iterator[Finding]:
         config = home.config()
     except CommandError:
         return  # reported by the check of the settings
-    own, most = ChunkFiles(home.chunks).usage(), config.quota_gb * 10**9
+    own = ChunkFiles(home.chunks).usage()
+    most = config.quota_gb * 10**9
     if most and own >= most:
         mend = f"raise store.quota_gb in {home.settings} to continue recording"
         yield Finding("quota.full", f"your own chunks use {size(own)} of the {config.quota_gb} GB quota: {mend}")

@@ -145,7 +145,8 @@ def _daemon(status: Mapping[str, Any], before: Mapping[str, int], now: Millis, h
         mend = "run `lucid-node payout sign` to review and sign them"
         yield Finding(
             "payouts.unsigned",
-            f"the payouts of {format_count(len(status['payouts_unsigned']), 'payout period')} are waiting for signatures: "
+            f"the payouts of {format_count(len(status['payouts_unsigned']), 'payout period')} are waiting for "
+            "signatures: "
             f"{mend}",
         )
     if status["payouts_unattested"]:

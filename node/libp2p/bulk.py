@@ -24,7 +24,8 @@ class BulkStream:
     """A bulk stream, opened by either side."""
 
     def __init__(self, peer: NodeId, linger_s: float) -> None:
-        self._peer, self._linger_s = peer, linger_s
+        self._peer = peer
+        self._linger_s = linger_s
         self._stream: YamuxStream
         self._proposed: NegotiationInitiator | None = None
         self._held = bytearray()
@@ -136,7 +137,8 @@ class BulkStream:
             self._stream.consumed(len(data) - len(rest or b""))
             if rest is None:
                 return
-            self._proposed, data = None, rest
+            self._proposed = None
+            data = rest
         if not self._closing:  # otherwise the window fills and the peer stops sending
             self._held += data
             self._note()

@@ -66,7 +66,9 @@ class Channels:
     """The channels of one connection."""
 
     def __init__(self, mux: Yamux, peer: NodeId, board: Switchboard, lost: Callable[[], None]) -> None:
-        self.mux, self.peer, self.board = mux, peer, board
+        self.mux = mux
+        self.peer = peer
+        self.board = board
         self.lost = lost
         """Closes the connection."""
         self._hearing: dict[Channel, YamuxStream] = {}
@@ -130,21 +132,24 @@ class Channels:
     # ------------------------------------------------------------------ outbound exchanges
 
     def _ask(self, channel: Channel, exchange: int, frame: bytes) -> None:
-        queue, limits = self._queue[channel], self.board.limits
+        queue = self._queue[channel]
+        limits = self.board.limits
         queue.append((exchange, frame))
         if len(queue) > limits.asking:
             self.board.tell(Failed(self.peer, channel, queue.popleft()[0]))
         self._next_question(channel)
 
     def _next_question(self, channel: Channel) -> None:
-        queue, asking, idle = self._queue[channel], self._asking[channel], self._idle[channel]
+        queue = self._queue[channel]
+        asking = self._asking[channel]
+        idle = self._idle[channel]
         while queue and len(asking) < CONCURRENT and not self.mux.closed:
             exchange, frame = queue.popleft()
             asker = idle.pop() if idle else _OutboundExchanges(self, channel)
             asking[exchange] = asker
             asker.ask(exchange, frame)
 
-    def finish_exchange(self, asker: "_Asking", exchange: int, answer: bytes | None) -> None:
+    def finish_exchange(self, asker: "_OutboundExchanges", exchange: int, answer: bytes | None) -> None:
         """Finish an outbound exchange, which failed if `answer` is None. A stream that is still open is pooled."""
         channel = asker.channel
         del self._asking[channel][exchange]
@@ -159,7 +164,7 @@ class Channels:
             idle.pop(0).retire()
         self._next_question(channel)
 
-    def unpool(self, asker: "_Asking") -> None:
+    def unpool(self, asker: "_OutboundExchanges") -> None:
         """Remove a stream from the idle pool."""
         idle = self._idle[asker.channel]
         if asker in idle:
@@ -226,14 +231,17 @@ class InboundFrames(DiscardingListener):
 
     def __init__(self, channels: Channels, stream: YamuxStream, channel: Channel) -> None:
         super().__init__(stream)
-        self._channels, self._channel = channels, channel
+        self._channels = channels
+        self._channel = channel
         self._frames = Frames(FRAME_BYTES_MAX[channel])
 
     def data(self, data: bytes) -> None:
         """Deliver each complete frame."""
         self.stream.consumed(len(data))
         self._frames.feed(data)
-        peer, channel, tell = self._channels.peer, self._channel, self._channels.board.tell
+        peer = self._channels.peer
+        channel = self._channel
+        tell = self._channels.board.tell
         try:
             for frame in self._frames:
                 if not self.stream.open:
@@ -284,7 +292,8 @@ class _OutboundExchanges(DiscardingListener):
                 rest = self._proposed.feed(data)
                 if rest is None:
                     return
-                self._proposed, data = None, rest
+                self._proposed = None
+                data = rest
             self._frames.feed(data)
             answer = self._frames.pop()
         except (UnsupportedProtocolError, MalformedError):
@@ -297,7 +306,8 @@ class _OutboundExchanges(DiscardingListener):
                 self._settle(answer)
 
     def _settle(self, answer: bytes | None) -> None:
-        exchange, self._exchange = self._exchange, 0
+        exchange = self._exchange
+        self._exchange = 0
         self._since = trio.current_time()
         self._channels.finish_exchange(self, exchange, answer)
 
@@ -346,7 +356,8 @@ class InboundExchanges(DiscardingListener):
 
     def __init__(self, channels: Channels, stream: YamuxStream, channel: Channel) -> None:
         super().__init__(stream)
-        self._channels, self._channel = channels, channel
+        self._channels = channels
+        self._channel = channel
         self._frames = Frames(FRAME_BYTES_MAX[channel])
         self._held = 0
         self._exchange = 0
@@ -369,7 +380,8 @@ class InboundExchanges(DiscardingListener):
             self.stream.reset()
             return
         if request is not None:
-            board, channel = self._channels.board, self._channel
+            board = self._channels.board
+            channel = self._channel
             self._since = trio.current_time()
             self._exchange = -board.number()
             asked = self._channels.asked[channel]

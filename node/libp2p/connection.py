@@ -32,13 +32,16 @@ class NoiseStream:
 
     def __init__(self, stream: trio.abc.Stream, secured: "NoiseSession") -> None:
         self._stream = stream
-        self._seal, self._unseal = secured.seal, secured.unseal
+        self._seal = secured.seal
+        self._unseal = secured.unseal
         self._held = bytearray(secured.early)
         self.peer = secured.peer
         self.received = self.sent = 0
 
     def _decrypt_buffered(self) -> bytes:
-        held, at, plain = self._held, 0, []
+        held = self._held
+        at = 0
+        plain = []
         with memoryview(held) as view:
             while len(held) - at >= 2:
                 end = at + 2 + (held[at] << 8 | held[at + 1])
@@ -122,7 +125,10 @@ class Connection:
         self.dialled = dialled
         self.closed = False
         self.born = self.heard = trio.current_time()
-        self._stream, self._early, self._limits, self._ended = stream, early, limits, ended
+        self._stream = stream
+        self._early = early
+        self._limits = limits
+        self._ended = ended
         self._scope = trio.CancelScope()
         self._wakened = trio.Event()
         self._pinged = self.heard
@@ -184,7 +190,8 @@ class Connection:
         both.cancel()
 
     async def _write(self, both: trio.CancelScope) -> None:
-        mux, patience = self.mux, self._limits.dead_after_ms / 1000
+        mux = self.mux
+        patience = self._limits.dead_after_ms / 1000
         try:
             while True:
                 if not mux.pending:
@@ -208,7 +215,8 @@ class Connection:
         if now - self.heard >= idle and now - self._pinged >= idle:
             self._pinged = now
             self.mux.ping()
-        before, self._stalled = self._stalled, {}
+        before = self._stalled
+        self._stalled = {}
         for stream in self.mux.streams:
             if not stream.open:
                 continue

@@ -25,7 +25,8 @@ class Backoff:
     """Exponential backoff per peer, with 25 % jitter and an upper limit."""
 
     def __init__(self, limits: SwarmLimits, rng: Random) -> None:
-        self._limits, self._rng = limits, rng
+        self._limits = limits
+        self._rng = rng
         self._failed: dict[NodeId, tuple[int, float, frozenset[bytes]]] = {}
 
     def blocks(self, peer: NodeId, now: float, known: Iterable[bytes] = ()) -> bool:
@@ -73,7 +74,10 @@ class Dialler:
     """Opens authenticated streams to peers."""
 
     def __init__(self, identity: "Identity", transport: Transport, locate: Locate, limits: SwarmLimits) -> None:
-        self._identity, self._transport, self._locate, self._limits = identity, transport, locate, limits
+        self._identity = identity
+        self._transport = transport
+        self._locate = locate
+        self._limits = limits
         self._turns = trio.CapacityLimiter(limits.dials)
 
     def addresses(self, peer: NodeId) -> Sequence[bytes]:

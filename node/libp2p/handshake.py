@@ -79,7 +79,8 @@ class Handshake:
         Encryption takes at most 65,519 bytes, and decryption raises MalformedError.
         """
         protocol = self._state.noise_protocol
-        encrypt, decrypt = protocol.cipher_state_encrypt.encrypt_with_ad, protocol.cipher_state_decrypt.decrypt_with_ad
+        encrypt = protocol.cipher_state_encrypt.encrypt_with_ad
+        decrypt = protocol.cipher_state_decrypt.decrypt_with_ad
 
         def unseal(message: bytes) -> bytes:
             try:
@@ -90,7 +91,8 @@ class Handshake:
         return lambda plain: cast("bytes", encrypt(None, plain)), unseal
 
     def _next_is_first(self) -> bool:
-        first, self._is_first = self._is_first, False
+        first = self._is_first
+        self._is_first = False
         return first
 
     def _proof(self) -> bytes:
@@ -104,7 +106,8 @@ def _verify_proof(payload: bytes, noise_public: bytes) -> NodeId:
         proof = _PROOF.FromString(payload)
     except DecodeError as error:
         raise MalformedError("not protobuf") from error
-    head, node = proof.key[: len(_KEY_HEAD)], NodeId(proof.key[len(_KEY_HEAD) :])
+    head = proof.key[: len(_KEY_HEAD)]
+    node = NodeId(proof.key[len(_KEY_HEAD) :])
     if head != _KEY_HEAD or not verify_as_is(node, proof.signature, _SIGNED_PREFIX + noise_public):
         raise MalformedError("the Noise key is not signed by an Ed25519 key")
     return node

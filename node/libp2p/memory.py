@@ -127,9 +127,11 @@ class MemorySwarm:
     """An in-memory `Swarm` (node.net.swarm)."""
 
     def __init__(self, meeting: MemoryNetwork, me: NodeId, locate: Locate, rng: Random, limits: SwarmLimits) -> None:
-        self.me, self.limits = me, limits
+        self.me = me
+        self.limits = limits
         self.links: dict[NodeId, _End] = {}
-        self._meeting, self._locate = meeting, locate
+        self._meeting = meeting
+        self._locate = locate
         self._backoff = Backoff(limits, rng)
         self._dials: dict[NodeId, PendingDial] = {}
         self._handlers: dict[str, tuple[Handler, int]] = {}
@@ -244,7 +246,8 @@ class MemorySwarm:
 
     def _join(self, found: "MemorySwarm", peer: NodeId) -> None:
         now = trio.current_time()
-        ours, theirs = _End(self, peer, True, now), _End(found, self.me, False, now)
+        ours = _End(self, peer, True, now)
+        theirs = _End(found, self.me, False, now)
         ours.other, theirs.other = theirs, ours
         for end in (ours, theirs):
             if (before := end.swarm.links.get(end.peer)) is not None:  # a stale link
@@ -352,7 +355,8 @@ class MemorySwarm:
             self.hang_up(end)
 
     def _receive(self, end: _End, channel: Channel, frame: bytes | None, exchange: int) -> None:
-        tell, peer = self._teller.deliver, end.peer
+        tell = self._teller.deliver
+        peer = end.peer
         if frame is not None and len(frame) > FRAME_BYTES_MAX[channel]:
             frame = None
         if exchange < 0:

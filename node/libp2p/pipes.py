@@ -33,7 +33,10 @@ class MemoryStream:
     """One end of an in-memory stream, created by `stream_pair`."""
 
     def __init__(self, peer: NodeId, incoming: _Pipe, outgoing: _Pipe, wrote: Callable[[int], None]) -> None:
-        self._peer, self._in, self._out, self._wrote = peer, incoming, outgoing, wrote
+        self._peer = peer
+        self._in = incoming
+        self._out = outgoing
+        self._wrote = wrote
 
     @property
     def peer(self) -> NodeId:
@@ -65,7 +68,8 @@ class MemoryStream:
     async def write(self, data: bytes) -> None:
         """Implement `PeerStream.write`."""
         await trio.lowlevel.checkpoint()
-        pipe, at = self._out, 0
+        pipe = self._out
+        at = 0
         while at < len(data) or not data:
             if pipe.broken or pipe.finished or pipe.unread:
                 raise PeerUnreachableError("the stream was reset")
@@ -112,5 +116,6 @@ def stream_pair(
     one: NodeId, other: NodeId, wrote: tuple[Callable[[int], None], Callable[[int], None]]
 ) -> tuple[MemoryStream, MemoryStream]:
     """Return the ends whose peers are `one` and `other`. The `wrote` callbacks count the bytes that each writes."""
-    there, back = _Pipe(), _Pipe()
+    there = _Pipe()
+    back = _Pipe()
     return MemoryStream(one, there, back, wrote[0]), MemoryStream(other, back, there, wrote[1])

@@ -110,7 +110,8 @@ async def _await_acceptance(stream: trio.abc.Stream) -> bytes:
 
 async def _accept_proposal(stream: trio.abc.Stream) -> bytes:
     """Accept the peer's proposal, and return any data that followed."""
-    accepting, held = NegotiationResponder((NOISE,)), b""
+    accepting = NegotiationResponder((NOISE,))
+    held = b""
     while accepting.chosen is None:
         answer, held = accepting.feed(await _more(stream))
         if answer:

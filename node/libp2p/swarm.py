@@ -63,8 +63,11 @@ class Libp2pSwarm:
         self.me = NodeId(keys.public)
         self.limits = limits = limits or SwarmLimits()
         self._allowance = Allowance(limits.windows_bytes)
-        self._keys, self._identity, self._transport = keys, Identity(keys), transport
-        self._dialler, self._backoff = Dialler(self._identity, transport, locate, limits), Backoff(limits, rng)
+        self._keys = keys
+        self._identity = Identity(keys)
+        self._transport = transport
+        self._dialler = Dialler(self._identity, transport, locate, limits)
+        self._backoff = Backoff(limits, rng)
         self._handlers: dict[str, tuple[Handler, int]] = {}
         self._links: dict[NodeId, _Link] = {}
         self._dials: dict[NodeId, PendingDial] = {}

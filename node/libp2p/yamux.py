@@ -22,7 +22,10 @@ from typing import Final, Protocol
 from consensus.encoding import MalformedError
 
 DATA, WINDOW, PING, GO_AWAY = range(4)
-SYN, ACK, FIN, RST = 1, 2, 4, 8
+SYN = 1
+ACK = 2
+FIN = 4
+RST = 8
 HEAD_BYTES: Final = 12
 WINDOW_BYTES: Final = 256 * 1024
 """The initial window, as set by the specification."""
@@ -88,7 +91,9 @@ class YamuxStream:
     )
 
     def __init__(self, session: "Yamux", number: int, *, theirs: bool) -> None:
-        self._session, self.number, self._theirs = session, number, theirs
+        self._session = session
+        self.number = number
+        self._theirs = theirs
         self.listener: Listener
         self.open = True
         self.ended = False
@@ -242,7 +247,9 @@ class Yamux:
         self._next = 1 if client else 2
         self._streams_max = streams_max
         self._theirs = 0
-        self._opened, self._wake, self.clock = opened, wake, clock
+        self._opened = opened
+        self._wake = wake
+        self.clock = clock
         self._allowance = allowance or Allowance()
         self._pinged: float | None = None
         self.round_trip = 0.0
@@ -288,7 +295,8 @@ class Yamux:
 
     def grow_window(self, stream: YamuxStream, room: int) -> int:
         """Decide how much to grow a stream's window, now that half of it has been consumed."""
-        now, before = self.clock(), stream.granted_at
+        now = self.clock()
+        before = stream.granted_at
         stream.granted_at = now
         if not self.round_trip:
             if self._pinged is None:
@@ -355,7 +363,8 @@ class Yamux:
 
     def receive(self, data: bytes) -> None:
         """Process incoming bytes. Raises MalformedError, after which the session must be closed."""
-        at, end = 0, len(data)
+        at = 0
+        end = len(data)
         while at < end and not self.closed:  # a listener may close the session
             if self._body_left:
                 piece = data[at : at + self._body_left] if at or end > self._body_left else data
@@ -390,7 +399,8 @@ class Yamux:
             if flags & SYN:
                 self.control(PING, ACK, 0, value)
             elif self._pinged is not None:
-                took, self._pinged = self.clock() - self._pinged, None
+                took = self.clock() - self._pinged
+                self._pinged = None
                 self.round_trip = min(took, self.round_trip or took)
             return
         if kind == GO_AWAY:
@@ -402,7 +412,9 @@ class Yamux:
             self._syn(number)
         stream = self._streams.get(number)
         if kind == DATA and value:
-            self._body, self._body_left, self._body_flags = stream, value, flags
+            self._body = stream
+            self._body_left = value
+            self._body_flags = flags
             return
         if stream is not None:
             if kind == WINDOW and value:

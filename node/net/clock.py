@@ -32,7 +32,8 @@ class SteadyClock:
     """A monotonic, slewed clock for one run. `elapsed` and `wall` return milliseconds."""
 
     def __init__(self, elapsed: Callable[[], int] = _elapsed, wall: Callable[[], int] = _wall) -> None:
-        self._elapsed, self._wall = elapsed, wall
+        self._elapsed = elapsed
+        self._wall = wall
         self._last = elapsed()
         self._now = wall()
         self._offset = 0  # correction to the wall clock, according to peers

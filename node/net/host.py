@@ -80,7 +80,10 @@ class Host:
         self, machine: Machine, swarm: Swarm, store: Store, clock: SteadyClock, rows: StagedRows | None = None
     ) -> None:
         """Create a host. Pass `rows` if the state machine reads the store on demand through it."""
-        self.machine, self._swarm, self._rows, self.clock = machine, swarm, rows or StagedRows(store), clock
+        self.machine = machine
+        self._swarm = swarm
+        self._rows = rows or StagedRows(store)
+        self.clock = clock
         self._handlers: dict[type, tuple[FactHandler, ...]] = {}
         self._timers: list[tuple[Millis, int, TimerKey]] = []
         self._armed: dict[TimerKey, int] = {}

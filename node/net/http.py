@@ -17,7 +17,8 @@ class HttpConnection:
     """The server side of an HTTP/1.1 connection."""
 
     def __init__(self, stream: trio.SocketStream, body_bytes_max: int) -> None:
-        self.stream, self._most = stream, body_bytes_max
+        self.stream = stream
+        self._most = body_bytes_max
         self.read = b""
         """The raw bytes of the current request, available until its body starts."""
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=16_384)
@@ -26,11 +27,13 @@ class HttpConnection:
         """Return the next request and its body, or None at end of stream. The body is None if it is too long."""
         if (request := await self.head()) is None:
             return None
-        body, is_long = bytearray(), False
+        body = bytearray()
+        is_long = False
         while part := await self.part():
             body += part
             if len(body) > self._most:
-                is_long, body = True, bytearray()
+                is_long = True
+                body = bytearray()
         return request, None if is_long else bytes(body)
 
     async def head(self) -> h11.Request | None:
@@ -92,7 +95,8 @@ class PrefixedStream(trio.abc.Stream):
     """A stream that first replays bytes already read from the underlying stream."""
 
     def __init__(self, stream: trio.SocketStream, read: bytes) -> None:
-        self._stream, self._read = stream, read
+        self._stream = stream
+        self._read = read
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes | bytearray:
         if self._read:

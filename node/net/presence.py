@@ -38,7 +38,11 @@ class Presence:
     """Keeps a node listed in the peer directory and notifies its state machine of each new epoch."""
 
     def __init__(self, host: Host, peer: Peer, book: AddressBook, calendar: Timeline, network: Network) -> None:
-        self._host, self._peer, self._book, self._calendar, self._network = host, peer, book, calendar, network
+        self._host = host
+        self._peer = peer
+        self._book = book
+        self._calendar = calendar
+        self._network = network
         self._advert: Advert | None = None
         self._listed: dict[NodeId, tuple[Millis, Advert]] = {}
         """Each node's latest advert and its expiry."""
@@ -126,7 +130,8 @@ class Presence:
 
         Receipts are validated against the registry of their own era. Without it, no node accepts a chunk for repair.
         """
-        calendar, era = self._calendar, None
+        calendar = self._calendar
+        era = None
         while True:
             now = self._host.clock.now()
             hour = calendar.hour(now)

@@ -17,7 +17,8 @@ class ConnectionServer:
     """Handles up to `most` connections concurrently. `failures` counts unexpected errors."""
 
     def __init__(self, log: EventLog, most: int) -> None:
-        self._log, self._most = log, most
+        self._log = log
+        self._most = most
         self.failures = 0
 
     def report_failure(self, what: str, error: Exception) -> str:

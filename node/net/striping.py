@@ -45,7 +45,8 @@ class Stripe:
     __slots__ = ("at", "end", "rival")
 
     def __init__(self, at: int, end: int, rival: "Stripe | None" = None) -> None:
-        self.at, self.end = at, end
+        self.at = at
+        self.end = end
         self.rival = rival
         """The other stripe that covers the same range, if any."""
 
@@ -115,7 +116,8 @@ async def gather(swarm: Swarm, size: int, sources: Iterable[Source], at_once: in
 
     Sources are tried in order, and a failed one is replaced by the next. The file and each replica are `size` bytes.
     """
-    whole, stripes = bytearray(size), Stripes(size)
+    whole = bytearray(size)
+    stripes = Stripes(size)
     room = trio.Semaphore(at_once)
 
     async def ask(source: Source) -> None:

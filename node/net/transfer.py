@@ -121,7 +121,8 @@ async def serve(stream: PeerStream, find: Find) -> None:
                 await _write(stream, Give(0, "nothing under that root is for you"))
                 continue
             await _write(stream, Give(found.size, ""))
-            at, end = ask.offset, min(found.size, ask.offset + ask.most)
+            at = ask.offset
+            end = min(found.size, ask.offset + ask.most)
             while at < end:
                 piece = await found.read(at, min(PIECE_BYTES, end - at))
                 if not piece:
@@ -176,7 +177,8 @@ async def fetch(
 
     Raises PeerRejectedError if a retry would not help. Exceptions from `put` propagate.
     """
-    at, pause = have, PAUSE_S[0]
+    at = have
+    pause = PAUSE_S[0]
     while at < what.size:
         before = at
         try:

@@ -204,7 +204,8 @@ def check_terms(terms: NetworkTerms) -> None:
 
 def check_genesis(genesis: Genesis) -> None:
     """Raise MalformedError with the first rule that a genesis violates (docs/protocol.md §1, §5)."""
-    timing, devnet = genesis.timing, genesis.mode is Mode.DEVNET
+    timing = genesis.timing
+    devnet = genesis.mode is Mode.DEVNET
     slot_ms = 1_000 * timing.slot_s
     rules = (
         (
@@ -246,7 +247,9 @@ def check_address(address: str, carrier: Carrier) -> None:
 def is_onion(name: str) -> bool:
     """Return whether 56 base32 characters are a v3 onion address with a valid checksum (rend-spec-v3 §6)."""
     raw = b32decode(name.upper())
-    key, checksum, version = raw[:32], raw[32:34], raw[34:]
+    key = raw[:32]
+    checksum = raw[32:34]
+    version = raw[34:]
     return version == b"\x03" and hashlib.sha3_256(b".onion checksum" + key + version).digest()[:2] == checksum
 
 

@@ -53,7 +53,8 @@ class DirectoryObjectStore:
     """An object store in a directory, for example on an external disk or a network share."""
 
     def __init__(self, root: Path) -> None:
-        self.root, self.title = root, str(root)
+        self.root = root
+        self.title = str(root)
 
     def names(self, prefix: str) -> dict[str, int]:
         self._check()

@@ -37,7 +37,7 @@ from node.objectstore.s3_responses import (
 from node.objectstore.s3_signing import query_string, sign
 from node.tor.http import HttpClient, HttpError, HttpResponse, UntrustedCertificateError, is_loopback
 
-__all__ = ["Bucket", "BucketKeys", "bucket_at", "read_keys"]
+__all__ = ["Bucket", "BucketKeys", "open_bucket", "read_keys"]
 
 TIMEOUT_S: Final = 60.0
 PAUSES_S: Final = (0.5, 1.0, 2.0, 4.0, 8.0)
@@ -68,7 +68,9 @@ class Bucket:
         reload_keys: Callable[[], BucketKeys] | None = None,
     ) -> None:
         self._address, self._written_prefix = parse_bucket_url(url, region, addressing)
-        self._keys, self._reload_keys, self._pauses_s = keys, reload_keys, pauses_s
+        self._keys = keys
+        self._reload_keys = reload_keys
+        self._pauses_s = pauses_s
         self._client = HttpClient(socks, "lucid-backup", TIMEOUT_S)
         self._is_versioned: bool | None = None
         self.title = url
@@ -79,7 +81,9 @@ class Bucket:
 
     def names(self, prefix: str) -> dict[str, int]:
         """List the objects below a prefix. The result is complete, or the call raises."""
-        start, found, tokens = self._prefix + prefix, dict[str, int](), set[str]()
+        start = self._prefix + prefix
+        found = dict[str, int]()
+        tokens = set[str]()
         folder = f"{start.removesuffix('/')}/" if start else ""
         page = self._list(start)
         while True:
@@ -173,9 +177,12 @@ class Bucket:
         retry: bool = True,
     ) -> _Result:
         """Send a request for an object, or for the bucket if `name` is empty, until `parse` accepts the response."""
-        key, pauses_s, cause = self._prefix + name if name else "", self._pauses_s if retry else (), ""
+        key = self._prefix + name if name else ""
+        pauses_s = self._pauses_s if retry else ()
+        cause = ""
         for pause_s in (*pauses_s, None):
-            wanted_s, keys = 0, self._keys
+            wanted_s = 0
+            keys = self._keys
             try:
                 response, failure = self._follow(method, key, query or {}, headers or {}, body)
                 if failure is None:
@@ -191,7 +198,8 @@ class Bucket:
             else:
                 if not failure.is_transient and not self._renew_keys(failure, keys):
                     raise final_error(failure, response, self.title, method, name)
-                cause, asked = str(failure), response.headers.get("retry-after", "")
+                cause = str(failure)
+                asked = response.headers.get("retry-after", "")
                 wanted_s = min(int(asked[:9]), RETRY_AFTER_MAX_S) if asked.isdecimal() else 0
             if pause_s is not None:
                 time.sleep(max(pause_s, wanted_s))
@@ -205,7 +213,8 @@ class Bucket:
         """Make one attempt, following redirects and corrections of the region. Raises HttpError, UsageError,
         UnavailableError.
         """
-        address, is_permanent = self._address, True
+        address = self._address
+        is_permanent = True
         for _ in range(REDIRECTS_MAX + 1):
             url = address.url(key) + (f"?{query_string(query)}" if query else "")
             signed = sign(method, url, headers, body, self._keys, address.region, datetime.now(UTC))
@@ -215,14 +224,16 @@ class Bucket:
                 if is_permanent and (failure is None or failure.code == "NoSuchKey"):
                     self._address = address
                 return response, failure
-            address, is_permanent = target, is_permanent and failure.status not in _TEMPORARY_REDIRECTS
+            address = target
+            is_permanent = is_permanent and failure.status not in _TEMPORARY_REDIRECTS
         raise UnavailableError(f"{self.title} redirects more than {REDIRECTS_MAX} times: check the URL and the region")
 
     def _next_address(
         self, address: BucketAddress, key: str, response: HttpResponse, failure: S3Failure
     ) -> BucketAddress:
         """Return the address that a failure points to, which is `address` if it points nowhere else."""
-        target, location = address, response.headers.get("location", "")
+        target = address
+        location = response.headers.get("location", "")
         is_redirect = failure.status in _REDIRECTS
         if failure.region and failure.region != address.region:
             target = address.in_region(failure.region)

@@ -70,7 +70,8 @@ class BucketAddress:
         """Return the address in a redirect for `key`, or None if following it is not safe."""
         try:
             parts = urlsplit(urljoin(self.url(key), location))
-            host, port = parts.hostname or "", parts.port
+            host = parts.hostname or ""
+            port = parts.port
         except ValueError:
             return None
         if parts.scheme not in {self.scheme, "https"} or parts.username is not None:
@@ -89,14 +90,18 @@ def parse_bucket_url(url: str, region: str = "", addressing: str = "auto") -> tu
     """Split a URL into the bucket's address and the key prefix as it is written. Raises UsageError."""
     try:
         parts = urlsplit(url)
-        host, port = (parts.hostname or "").encode("idna").decode(), parts.port
+        host = (parts.hostname or "").encode("idna").decode()
+        port = parts.port
     except ValueError:
         raise UsageError(f"{url} has an invalid host or port: {_URL_HINT}") from None
     if parts.username is not None:
         raise UsageError(f"a URL with a user name or password names no bucket: put the keys in a file, and {_URL_HINT}")
-    path, is_virtual = unquote(parts.path).strip("/"), addressing == "virtual"
+    path = unquote(parts.path).strip("/")
+    is_virtual = addressing == "virtual"
     if addressing != "path" and (hosted := _bucket_in_host(host)):
-        (bucket, host), prefix, is_virtual = hosted, path, True
+        (bucket, host) = hosted
+        prefix = path
+        is_virtual = True
     else:
         bucket, _, prefix = path.partition("/")
     if not bucket or parts.query or not (_HOST_NAME.fullmatch(host) or _is_ip_address(host)):
@@ -128,7 +133,8 @@ def _bucket_in_host(host: str) -> tuple[str, str] | None:
 
 
 def _same_operator(host: str, other: str) -> bool:
-    ours, theirs = _provider(host), _provider(other)
+    ours = _provider(host)
+    theirs = _provider(other)
     return host == other or (ours is not None and theirs is not None and ours["domain"] == theirs["domain"])
 
 

@@ -90,7 +90,8 @@ def _field(name: str) -> str | None:
 
 
 def _from_fields(fields: Iterable[tuple[str, str]]) -> BucketKeys:
-    found, others = dict[str, str](), list[str]()
+    found = dict[str, str]()
+    others = list[str]()
     for name, value in fields:
         if (field := _field(name)) is None:
             others += [value] if re.fullmatch(r"(?i)key|pass(?:word)?", name) else []

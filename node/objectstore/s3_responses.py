@@ -105,7 +105,8 @@ def failure_of(response: HttpResponse, *, is_object: bool) -> S3Failure | None:
 
 def final_error(failure: S3Failure, response: HttpResponse, title: str, method: str, name: str) -> Exception:
     """Return the exception for a failure that retrying does not fix, with its cause and remedy."""
-    code, status = failure.code, failure.status
+    code = failure.code
+    status = failure.status
     if code == "NoSuchKey" and name and method != "PUT":
         return ObjectNotFoundError(name)
     if code == "NoSuchBucket":
@@ -179,16 +180,20 @@ def parse_listing(response: HttpResponse) -> ListPage:
     root = _document(response.body)
     if root is None or root.tag != "ListBucketResult":
         raise BadResponseError("a listing that is cut short or invalid")
-    is_encoded, entries, objects = root.findtext("EncodingType") == "url", root.findall("Contents"), dict[str, int]()
+    is_encoded = root.findtext("EncodingType") == "url"
+    entries = root.findall("Contents")
+    objects = dict[str, int]()
     for entry in entries:
-        key, size = entry.findtext("Key"), entry.findtext("Size", "").strip()
+        key = entry.findtext("Key")
+        size = entry.findtext("Size", "").strip()
         if not key or not size.isdecimal():
             raise BadResponseError("a listing with an incomplete entry")
         objects[unquote_plus(key) if is_encoded else key] = int(size)
     count = root.findtext("KeyCount", "").strip()
     if count.isdecimal() and int(count) > len(entries) + len(root.findall("CommonPrefixes")):
         raise BadResponseError("a listing with fewer entries than it announces")
-    is_truncated, token = root.findtext("IsTruncated", "").strip().lower(), root.findtext("NextContinuationToken")
+    is_truncated = root.findtext("IsTruncated", "").strip().lower()
+    token = root.findtext("NextContinuationToken")
     if is_truncated == "false":
         return ListPage(objects, None)
     if not token:

@@ -25,11 +25,14 @@ def sign(
     """Return a request's headers with its signature. The URL is in canonical form, names in lower case, `now` in
     UTC.
     """
-    parts, timestamp, payload_hash = urlsplit(url), now.strftime("%Y%m%dT%H%M%SZ"), sha256(body).hexdigest()
+    parts = urlsplit(url)
+    timestamp = now.strftime("%Y%m%dT%H%M%SZ")
+    payload_hash = sha256(body).hexdigest()
     signed = {**headers, "host": parts.netloc, "x-amz-content-sha256": payload_hash, "x-amz-date": timestamp}
     if keys.token:
         signed["x-amz-security-token"] = keys.token
-    names, scope = ";".join(sorted(signed)), f"{timestamp[:8]}/{region}/s3/aws4_request"
+    names = ";".join(sorted(signed))
+    scope = f"{timestamp[:8]}/{region}/s3/aws4_request"
     lines = "".join(f"{name}:{value}\n" for name, value in sorted(signed.items()))
     canonical = f"{method}\n{parts.path}\n{parts.query}\n{lines}\n{names}\n{payload_hash}"
     key = f"AWS4{keys.secret}".encode()

@@ -189,7 +189,8 @@ class Peer:
     # ------------------------------------------------------------------ components
 
     def _gossip(self, keys: KeyPair) -> Gossip:
-        limits, around = self.limits, self._around
+        limits = self.limits
+        around = self._around
         rules = {**around.rules, DIRECTORY: self._validate_entry}
         if around.consensus is not None:
             rules |= dict.fromkeys(agreement.TOPICS, self._validate_record)
@@ -224,7 +225,8 @@ class Peer:
         around = self._around
         kept = [(key, value) for (table, key), value in rows.items() if table == "replicas"]
         ours = (keys, around.verify, around.seed_at, self._next_exchange, kept, around.is_here, around.has_room)
-        network, limits = around.network, self.limits.replicate
+        network = around.network
+        limits = self.limits.replicate
         return Replicator(self.me, network, self._rng, limits, *ours, rows=around.rows, is_current=around.is_current)
 
     # ------------------------------------------------------------------ queries for hosts and checks
@@ -386,7 +388,8 @@ class Peer:
     def _complete_gossip_actions(self, now: Millis, out: list[Action]) -> list[Action]:
         """Complete gossip's actions with those from its validators, and handle referrals and graylisting."""
         if self._heard:
-            heard, self._heard = self._heard, []
+            heard = self._heard
+            self._heard = []
             out += self._to_actions(now, heard)
         graylisted: list[Graylisted] = []
         for action in out:
@@ -462,7 +465,8 @@ class Peer:
 
     def _evict_connection(self, newcomer: NodeId) -> list[Action]:
         """Drop the oldest connection that no mesh uses, so that even a full node can answer a new peer."""
-        older, needed = [peer for peer in self._up if peer != newcomer], self.gossip.meshed
+        older = [peer for peer in self._up if peer != newcomer]
+        needed = self.gossip.meshed
         victim = next((peer for peer in older if peer not in needed), older[0])
         return [Drop(victim, "this node has reached its connection limit")]
 
@@ -494,7 +498,8 @@ class Peer:
 
     def _free(self, now: Millis, nodes: Iterable[NodeId]) -> list[NodeId]:
         """Return those of `nodes` that are neither connected nor banned."""
-        up, refuses = self._up, self._blocklist.refuses
+        up = self._up
+        refuses = self._blocklist.refuses
         return [node for node in nodes if node not in up and node != self.me and not refuses(now, node)]
 
     def _greet(self, node: NodeId) -> list[Action]:

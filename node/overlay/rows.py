@@ -41,7 +41,9 @@ class RowCursor:
     """A position among the rows under a prefix, which returns to the first row after the last."""
 
     def __init__(self, rows: RowAccess, table: str, prefix: RowKey) -> None:
-        self._rows, self._table, self._prefix = rows, table, prefix
+        self._rows = rows
+        self._table = table
+        self._prefix = prefix
         self.after: RowKey | None = None
 
     def take(self, limit: int) -> list[tuple[RowKey, bytes]]:

@@ -215,7 +215,9 @@ def decode_message(raw: bytes, limits: RpcLimits = RPC_LIMITS) -> Message:
     """
     parsed = _parse(MESSAGE, raw, limits.frame_bytes_max)
     sender = getattr(parsed, "from")
-    seqno, signature, key = parsed.seqno, parsed.signature, parsed.key
+    seqno = parsed.seqno
+    signature = parsed.signature
+    key = parsed.key
     author = node_id(sender)
     if len(seqno) != SEQNO_BYTES or len(signature) != SIGNATURE_BYTES:
         raise MalformedError("a message needs a seqno of 8 bytes and a signature of 64")
@@ -255,7 +257,8 @@ def sign_message(author: NodeId, seqno: int, topic: str, data: bytes, sign: Call
         raise MalformedError(
             f"sequence number {seqno} does not fit {SEQNO_BYTES} bytes: set the clock to before the year 2554"
         )
-    sender, number = peer_id(author), seqno.to_bytes(SEQNO_BYTES, "big")
+    sender = peer_id(author)
+    number = seqno.to_bytes(SEQNO_BYTES, "big")
     name = topic.encode(errors="surrogatepass")
     _topic(name, RPC_LIMITS.topic_bytes_max)
     _capped("data", data, RPC_LIMITS.data_bytes_max)
@@ -301,7 +304,9 @@ def _whole_rpc(frame: bytes, limits: RpcLimits) -> Rpc:
 def _decode_control(
     control: Any, limits: RpcLimits
 ) -> tuple[tuple[Ihave, ...], tuple[bytes, ...], tuple[str, ...], tuple[Prune, ...], tuple[bytes, ...]]:
-    most, longest, room = limits.topics_max, limits.topic_bytes_max, limits.ids_max
+    most = limits.topics_max
+    longest = limits.topic_bytes_max
+    room = limits.ids_max
     ihave: list[Ihave] = []
     iwant: list[bytes] = []
     idontwant: list[bytes] = []
@@ -468,7 +473,8 @@ def encode_kad(message: KadMessage, limits: KadLimits = KAD_LIMITS) -> bytes:
     if message.key:
         out.key = message.key
     if message.record is not None:
-        out.record.key, out.record.value = message.record.key, message.record.value
+        out.record.key = message.record.key
+        out.record.value = message.record.value
         if message.record.time_received:
             out.record.time = message.record.time_received.encode()
     for peers, entries in ((message.closer, out.closer), (message.providers, out.providers)):

@@ -27,7 +27,8 @@ from node.tron.transactions import BlockRef, ContractCall, SignedTransaction, dr
 
 PAYMENTS_MAX: Final = 10_000
 BATCH_BYTES_MAX: Final = 16 << 20
-SIGNERS, NEEDED = 3, 2
+SIGNERS = 3
+NEEDED = 2
 SIGNING: Final = 2
 """The ID of the treasury's 2-of-3 permission, which is its first active permission."""
 

@@ -38,7 +38,8 @@ from pipeline import durable
 POLL_S: Final = 0.5
 RETRY_S: Final = 60.0
 """The retry interval after a temporary failure."""
-PAYING, FUNDING = "payout", "payout funds"
+PAYING = "payout"
+FUNDING = "payout funds"
 """The outbox key prefixes of these transactions."""
 SUFFIX: Final = ".batch"
 
@@ -69,7 +70,11 @@ class PayoutSender:
         signers: Callable[[], Awaitable[Collection[Address]]],
         log: EventLog,
     ) -> None:
-        self._payouts, self._outbox, self._folder, self._signers, self._log = payouts, outbox, folder, signers, log
+        self._payouts = payouts
+        self._outbox = outbox
+        self._folder = folder
+        self._signers = signers
+        self._log = log
         self._stirred = trio.Event()
 
     async def send(self, file: BatchFile, tell: SendProgress = _ignore_progress) -> list[PayoutResult]:
@@ -181,7 +186,8 @@ class PayoutSender:
     async def run(self) -> None:
         """Send unfinished and queued batches until cancelled."""
         while True:
-            self._stirred, again_s = trio.Event(), math.inf
+            self._stirred = trio.Event()
+            again_s = math.inf
             for file in self._unfinished_batches():
                 try:
                     found = await self.send(file)

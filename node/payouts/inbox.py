@@ -92,8 +92,12 @@ class BatchInbox:
         signers: Callable[[], Awaitable[Collection[Address]]],
         now: Callable[[], Millis],
     ) -> None:
-        self._folder, self._network, self._payouts = folder, network, payouts
-        self._signers, self._now, self._one = signers, now, trio.Lock()
+        self._folder = folder
+        self._network = network
+        self._payouts = payouts
+        self._signers = signers
+        self._now = now
+        self._one = trio.Lock()
 
     async def take(self, file: BatchFile) -> WaitingBatch:
         """Store a batch, merging its signatures with those already here. Raises CheckFailedError or
@@ -108,7 +112,8 @@ class BatchInbox:
                 "this batch is dated in the future or valid for more than a day: "
                 "check the clock of the node that prepared it"
             )
-        signers, now = await self._signers(), self._now()
+        signers = await self._signers()
+        now = self._now()
         async with self._one:
             return await trio.to_thread.run_sync(self._take, file, signers, now)
 

@@ -19,7 +19,8 @@ HEADING_CHARS_MAX: Final = 20
 
 def parse_approved(text: str, name: str) -> dict[Address, str]:
     """Parse the list of approved people: one line each, with an address and a reference to the identity documents."""
-    found, has_heading = dict[Address, str](), False
+    found = dict[Address, str]()
+    has_heading = False
     for number, row in enumerate(text.splitlines(), 1):
         first, rest, *_ = *re.split(r"\s*[;,|]\s*|\s+", line(row), maxsplit=1), ""
         if not first.strip("\"'") or first.startswith(("#", "sep=")):

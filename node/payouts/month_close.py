@@ -68,8 +68,12 @@ class PayrollCalculator:
     def __init__(
         self, chain: Chain, terms: NetworkTerms, calendar: Timeline, folder: Path, tron: TronBlocks | None
     ) -> None:
-        self._chain, self._terms, self._calendar = chain, terms, calendar
-        self._folder, self._tron, self._one = folder, tron, trio.Lock()
+        self._chain = chain
+        self._terms = terms
+        self._calendar = calendar
+        self._folder = folder
+        self._tron = tron
+        self._one = trio.Lock()
 
     @property
     def payouts(self) -> Payouts:
@@ -128,7 +132,9 @@ class PayrollCalculator:
 
     async def received(self, accounts: Collection[Address]) -> PaymentsSeen:
         """Return the payments to the given accounts that TRON shows for all closed periods. Raises UnavailableError."""
-        payouts, tron, file = self.payouts, self._asked, self._folder / "received"
+        payouts = self.payouts
+        tron = self._asked
+        file = self._folder / "received"
         first, until = self.span(payouts.first_month), (await tron.newest()).time
         over = range(first.month, self._calendar.hour(until) // self._terms.genesis.timing.month_hours)
         ours = {payment_id(self._terms.network, month, account) for month in over for account in accounts}
@@ -175,7 +181,8 @@ class PayrollCalculator:
 
     async def _before(self, month: int, tell: CloseProgress) -> Payroll | None:
         """Return the previous period's payroll, first closing any earlier periods in order."""
-        earlier, made = range(self.payouts.first_month, month), None
+        earlier = range(self.payouts.first_month, month)
+        made = None
         kept = next((one for one in reversed(earlier) if self.file_of(one)[0].exists()), earlier.start)
         for one in range(kept, month):
             made = await self._known(one, tell)

@@ -124,7 +124,8 @@ def calculate_payroll(
 ) -> Payroll:
     """Calculate a period's payroll. `before` is the previous one, or None for the first period with payouts."""
     made = close_month(Books() if before is None else before.close().books, income, found.balances)
-    due, workers = {**made.entitlements, **made.books.rolled}, frozenset(found.workers)
+    due = {**made.entitlements, **made.books.rolled}
+    workers = frozenset(found.workers)
     accounts = sorted({*due, *(account for account, lucid in found.balances.items() if lucid)})
     holdings = [
         _HOLDING.pack(
@@ -186,16 +187,21 @@ def read_payroll(data: bytes) -> Payroll:
 def first_difference(ours: Payroll, theirs: Payroll) -> str | None:
     """Describe the first difference between two payrolls; None if they are equal."""
     for field, what in _COMPARED.items():
-        own, other = getattr(ours, field), getattr(theirs, field)
+        own = getattr(ours, field)
+        other = getattr(theirs, field)
         if own != other:
             return f"{what} is {_format_field(field, own)} on this node, but {_format_field(field, other)} in the file"
     own_rows, other_rows = ({one.account: one for one in payroll.rows()} for payroll in (ours, theirs))
     for account in sorted({*own_rows, *other_rows}):
         one, another = (rows.get(account, PayrollRow(account, 0, 0, False)) for rows in (own_rows, other_rows))
         for field, what in (("lucid", "has LUCID"), ("due", "is due"), ("is_worker", "is a worker")):
-            own, other = getattr(one, field), getattr(another, field)
+            own = getattr(one, field)
+            other = getattr(another, field)
             if own != other:
-                return f"0x{account.hex()} {what}: {_format_field(field, own)} on this node, but {_format_field(field, other)} in the file"
+                return (
+                    f"0x{account.hex()} {what}: {_format_field(field, own)} on this node, "
+                    f"but {_format_field(field, other)} in the file"
+                )
     return None
 
 

@@ -110,7 +110,11 @@ class BatchBuilder:
     def __init__(
         self, network: Network, payouts: Payouts, lists: MonthLists, tron: TronViews, now: Callable[[], Millis]
     ) -> None:
-        self._network, self._payouts, self._lists, self._tron, self._now = network, payouts, lists, tron, now
+        self._network = network
+        self._payouts = payouts
+        self._lists = lists
+        self._tron = tron
+        self._now = now
 
     async def prepare(self, month: int, trx_price: int, wishes: Mapping[Address, PayoutAddress]) -> PreparedBatch:
         """Prepare a batch of a period's unpaid payments. `trx_price` is in µUSDT per TRX. Raises CommandError."""
@@ -161,7 +165,9 @@ class BatchBuilder:
 
         Each rejected payment would cost a fee. Raises UnavailableError.
         """
-        payable, too_large, most = list[PayrollPayment](), list[PayrollPayment](), 0
+        payable = list[PayrollPayment]()
+        too_large = list[PayrollPayment]()
+        most = 0
         for router, is_worker in ((self._payouts.router, False), (self._payouts.kyc_router, True)):
             most, left = [await self._number(router, one) for one in ("paymentCap()", "leftToday(address)")]
             for one in batch.payments:
@@ -196,16 +202,20 @@ class BatchBuilder:
 
     async def _add_funding(self, batch: PayrollBatch, prices: Prices, energy: int) -> PayrollBatch:
         """Add the funding that the routers need. Raises UnavailableError if the treasury cannot cover it."""
-        payouts, lacks = self._payouts, []
+        payouts = self._payouts
+        lacks = []
         for router, is_worker in ((payouts.router, False), (payouts.kyc_router, True)):
             wanted = sum(net(batch, payment) for payment in batch.payments if payment.is_worker is is_worker)
             lacks.append(max(0, wanted - await balance(self._tron, payouts, router)))
-        treasury, count = await self._tron.account(payouts.treasury), len(batch.payments) + sum(map(bool, lacks))
-        sun, needs = treasury.sun, _cost(prices, count, max(0, count * energy - treasury.energy))
+        treasury = await self._tron.account(payouts.treasury)
+        count = len(batch.payments) + sum(map(bool, lacks))
+        sun = treasury.sun
+        needs = _cost(prices, count, max(0, count * energy - treasury.energy))
         if sun < needs:
             raise UnavailableError(
                 f"these payments burn up to {needs / 1_000_000:.0f} TRX, but the treasury has {sun / 1_000_000:.2f}: "
-                f"send the rest to {format_address(payouts.treasury)}, or lend it energy with `lucid-node wallet lend TRX "
+                f"send the rest to {format_address(payouts.treasury)}, "
+                "or lend it energy with `lucid-node wallet lend TRX "
                 "--to ADDRESS`"
             )
         has = await balance(self._tron, payouts, payouts.treasury)
@@ -230,10 +240,8 @@ class BatchBuilder:
         """
         batch = file.batch
         begin, now = (await self._lists.closed(batch.month)).ends, (await self._tron.newest()).time
-        done, own = (
-            await find_paid(self._tron, self._payouts, begin, now),
-            transactions(self._network, self._payouts, batch),
-        )
+        done = await find_paid(self._tron, self._payouts, begin, now)
+        own = transactions(self._network, self._payouts, batch)
         names = {payment_id(self._network, batch.month, payment.account) for payment in batch.payments}
         if others := {done[name] for name in names if name in done} - {txid(one.raw) for one in own}:
             raise CheckFailedError(

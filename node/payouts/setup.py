@@ -59,7 +59,10 @@ class PayoutSetup:
     def __init__(
         self, tron: Tron, outbox: TronOutbox, network: Network, secret: bytes, tell: Callable[[str], Awaitable[None]]
     ) -> None:
-        self._tron, self._outbox, self._secret, self._tell = tron, outbox, secret, tell
+        self._tron = tron
+        self._outbox = outbox
+        self._secret = secret
+        self._tell = tell
         self.author = address_of(secret)
         self._first_key = expand(extract(network, secret), b"lucid/treasury/v1", 32)
         self.treasury = address_of(self._first_key)

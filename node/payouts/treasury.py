@@ -48,7 +48,8 @@ def multisig_permissions(treasury: Address, signers: Collection[Address]) -> Upd
 
 async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) -> TreasuryChange:
     """Prepare the change that makes the treasury follow the vote. Raises UnavailableError."""
-    account, signers = await tron.account(treasury), tuple(voted)
+    account = await tron.account(treasury)
+    signers = tuple(voted)
     wanted = multisig_permissions(treasury, signers)
     owner = account.owner_permission
     present = tuple(key for key, _ in owner.keys) if owner is not None else (treasury,)

@@ -214,7 +214,8 @@ class TronAccountApi:
             raise UsageError("an order requires a name and a maximum fee in sun")
         if fee.sun > most:
             raise CheckFailedError(
-                f"the fee has risen to {_format_trx(fee.sun)} TRX, above the {_format_trx(most)} you agreed to: nothing was sent"
+                f"the fee has risen to {_format_trx(fee.sun)} TRX, above the {_format_trx(most)} you agreed to: "
+                "nothing was sent"
             )
         with suppress(AlreadySentError):  # a concurrent request placed the same order
             await outbox.put({name: SignedTransaction(raw, (sign_digest(self._secret, txid(raw)),))})
@@ -309,7 +310,8 @@ class TronAccountApi:
         if ready := sum(sun for sun, at in has.unfreezing if at <= now):
             return _Order(WithdrawUnfrozen(self._me), 0, ready)
         raise UnavailableError(
-            f"no TRX are ready to claim: {_format_trx(sum(sun for sun, _ in has.unfreezing))} are still being unstaked, "
+            f"no TRX are ready to claim: {_format_trx(sum(sun for sun, _ in has.unfreezing))} are still being "
+            "unstaked, "
             "see `lucid-node wallet`"
         )
 
@@ -318,7 +320,8 @@ class TronAccountApi:
         to = _require_address(to)
         if amount > has.staked[Staked.ENERGY]:
             raise UnavailableError(
-                f"you can lend at most {_format_trx(has.staked[Staked.ENERGY])} TRX, the amount staked for energy and not lent"
+                f"you can lend at most {_format_trx(has.staked[Staked.ENERGY])} TRX, "
+                "the amount staked for energy and not lent"
             )
         if not (await self._parts()[0].account(to)).exists:
             raise UnavailableError(

@@ -56,7 +56,8 @@ class Sandbox:
     """
 
     def __init__(self, path: Path, now: Callable[[], int], lag: int = SOLID_AFTER) -> None:
-        self._now, self._ahead_ms = now, 0
+        self._now = now
+        self._ahead_ms = 0
         self.blocks: list[SandboxBlock] = []
         self.places: dict[bytes, tuple[int, int]] = {}
         """The block number and index of each transaction."""
@@ -80,7 +81,8 @@ class Sandbox:
 
     def _do(self, what: str, *arguments: Any) -> None:
         """Log an event and apply it. The file names the method that applies it."""
-        size, line = os.fstat(self._file).st_size, json.dumps([what, *arguments]).encode() + b"\n"
+        size = os.fstat(self._file).st_size
+        line = json.dumps([what, *arguments]).encode() + b"\n"
         if os.write(self._file, line) < len(line):
             os.truncate(self._file, size)
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
@@ -152,7 +154,8 @@ class Sandbox:
         pool = [] if self.is_held else [one.SerializeToString().hex() for one in self._pool.values()]
         self._do("block", self.moment().ms, pool)
         if not self.is_held:
-            self._pool, self._pending = {}, None
+            self._pool = {}
+            self._pending = None
         return self.head
 
     def _begin(self, ms: int) -> None:
@@ -160,7 +163,10 @@ class Sandbox:
         self._seal(ms, [], [])
 
     def _block(self, ms: int, offered: list[str]) -> None:
-        at, world, taken, receipts = self.moment(ms), self.world, list[Any](), list[dict[str, Any]]()
+        at = self.moment(ms)
+        world = self.world
+        taken = list[Any]()
+        receipts = list[dict[str, Any]]()
         for one in [TRANSACTION.FromString(bytes.fromhex(text)) for text in offered]:
             try:
                 world, receipt = self._execute(world, at, one)
@@ -172,12 +178,14 @@ class Sandbox:
         self._seal(ms, taken, receipts)
 
     def _seal(self, ms: int, transactions: list[Any], receipts: list[dict[str, Any]]) -> None:
-        number, names = len(self.blocks), [*map(txid, transactions)]
+        number = len(self.blocks)
+        names = [*map(txid, transactions)]
         self.places.update({name: (number, at) for at, name in enumerate(names)})
         while len(names) > 1:
             pairs = [names[at : at + 2] for at in range(0, len(names), 2)]
             names = [sha256(b"".join(pair)) if len(pair) > 1 else pair[0] for pair in pairs]
-        root, parent = names[0] if names else bytes(32), self.head.id if self.blocks else bytes(32)
+        root = names[0] if names else bytes(32)
+        parent = self.head.id if self.blocks else bytes(32)
         header = HEADER(timestamp=ms, txTrieRoot=root, parentHash=parent, number=number, version=VERSION)
         header.witness_address = long(FAUCET_ADDRESS)
         name = number.to_bytes(8, "big") + sha256(header.SerializeToString())[8:]
@@ -194,7 +202,8 @@ class Sandbox:
             self._worlds.pop()
             for transaction in self.blocks.pop().transactions:
                 del self.places[txid(transaction)]
-        self._pool, self._pending = {}, None
+        self._pool = {}
+        self._pending = None
 
     def warp(self, ms: int) -> None:
         """Advance the sandbox's clock and mine a block."""

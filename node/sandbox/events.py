@@ -12,8 +12,10 @@ from consensus.ids import keccak256
 from node.sandbox.blocks import Sandbox, SandboxBlock, txid
 from node.tron.addresses import format_address, parse
 
-BLOCKS_MAX, LOGS_MAX = 5_000, 10_000
-INVALID_PARAMS, NO_METHOD = -32602, -32601
+BLOCKS_MAX = 5_000
+LOGS_MAX = 10_000
+INVALID_PARAMS = -32602
+NO_METHOD = -32601
 _EVENT: Final = 3
 """The type of an ABI entry that describes an event."""
 

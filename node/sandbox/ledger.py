@@ -26,7 +26,9 @@ from node.tron.addresses import format_address
 
 TRX: Final = 1_000_000
 DAY_MS: Final = 86_400_000
-BANDWIDTH, ENERGY, FREE = 0, 1, 2
+BANDWIDTH = 0
+ENERGY = 1
+FREE = 2
 RECEIPT_BYTES: Final = 64
 """The bandwidth charged for a transaction's result."""
 PARAMETERS: Final = {
@@ -47,7 +49,9 @@ PARAMETERS: Final = {
 _ACTIVE_OPERATIONS: Final = bytes.fromhex("7fff1fc0033ec30f") + bytes(24)
 _OTHERS_STAKED: Final = (25_000_000_000 * TRX, 19_000_000_000 * TRX)
 """The sun that other accounts have staked for bandwidth and for energy, which determines the yield of a stake."""
-_PERMISSION_KEYS_MAX, _ACTIVES_MAX, _UNFREEZING_MAX = 5, 8, 32
+_PERMISSION_KEYS_MAX = 5
+_ACTIVES_MAX = 8
+_UNFREEZING_MAX = 32
 
 
 class TransactionRefusedError(LucidError):
@@ -86,7 +90,8 @@ class SandboxWorld:
     """The state of all accounts at a block."""
 
     def __init__(self, faucet: Address, ms: int) -> None:
-        self.db, self.root = AtomicDB(), BLANK_ROOT_HASH
+        self.db = AtomicDB()
+        self.root = BLANK_ROOT_HASH
         self.accounts: dict[bytes, SandboxAccount] = {faucet: SandboxAccount(ms)}
         self.contracts: dict[bytes, Any] = {}
         self.factors: dict[bytes, int] = {}
@@ -166,13 +171,15 @@ def check_signatures(world: SandboxWorld, transaction: Any) -> tuple[Any, int, l
 
     Raises TransactionRefusedError.
     """
-    contract, txid = transaction.raw_data.contract[0], sha256(transaction.raw_data.SerializeToString())
+    contract = transaction.raw_data.contract[0]
+    txid = sha256(transaction.raw_data.SerializeToString())
     permission = world.permission(operation(contract).owner_address[1:], contract.Permission_id)
     if permission is None:
         raise TransactionRefusedError("SIGERROR", f"the account has no permission {contract.Permission_id}")
     if permission.type == 2 and not permission.operations[contract.type // 8] >> contract.type % 8 & 1:
         raise TransactionRefusedError("SIGERROR", f"permission {permission.id} does not allow {TYPES[contract.type]}")
-    weights, signers = {key.address[1:]: key.weight for key in permission.keys}, list[Address]()
+    weights = {key.address[1:]: key.weight for key in permission.keys}
+    signers = list[Address]()
     for signature in transaction.signature:
         who = signer(txid, signature)
         if who not in weights or who in signers:
@@ -199,7 +206,9 @@ class _Execution:
     """The execution of one transaction."""
 
     def __init__(self, world: SandboxWorld, at: BlockMoment, transaction: Any) -> None:
-        self.world, self._at, self._raw = world, at, transaction.raw_data
+        self.world = world
+        self._at = at
+        self._raw = transaction.raw_data
         self._bytes = transaction.ByteSize() + RECEIPT_BYTES
         self._id = sha256(self._raw.SerializeToString())
         self._does = operation(self._raw.contract[0])
@@ -262,7 +271,8 @@ class _Execution:
     # ------------------------------------------------------------------ TRX and accounts
 
     def _transfer(self) -> None:
-        to, sun = self._does.to_address[1:], self._does.amount
+        to = self._does.to_address[1:]
+        sun = self._does.amount
         self._check(sun > 0, "the amount has to be more than 0")
         self._check(len(to) == 20 and to != self._owner, "cannot transfer TRX to the sender or to an invalid address")
         self._check(to not in self.world.contracts, "cannot transfer TRX directly to a contract")
@@ -283,7 +293,8 @@ class _Execution:
         self._check(all(len(active.operations) == 32 for active in asked.actives), "operations are 32 bytes")
         self._pay(PARAMETERS["getUpdateAccountPermissionFee"])
         for number, one in enumerate(asked.actives, 2):
-            one.id, one.type = number, 2
+            one.id = number
+            one.type = 2
         self._change(owner=asked.owner, actives=tuple(asked.actives))
 
     # ------------------------------------------------------------------ stakes
@@ -294,14 +305,16 @@ class _Execution:
         self.world.staked = _with(self.world.staked, kind, self.world.staked[kind] + sun)
 
     def _freeze(self) -> None:
-        kind, sun = self._does.resource, self._does.frozen_balance
+        kind = self._does.resource
+        sun = self._does.frozen_balance
         self._check(kind in {BANDWIDTH, ENERGY} and sun >= TRX, "a stake is 1 TRX or more, for bandwidth or energy")
         self._check(self._evm.get_balance(self._owner) >= sun, "balance is not sufficient")
         self._evm.delta_balance(self._owner, -sun)
         self._stake(kind, sun)
 
     def _unfreeze(self) -> None:
-        kind, sun = self._does.resource, self._does.unfreeze_balance
+        kind = self._does.resource
+        sun = self._does.unfreeze_balance
         self._check(kind in {BANDWIDTH, ENERGY} and 0 < sun <= self._holding.staked[kind], "there is no such stake")
         self._check(len(self._holding.unfreezing) < _UNFREEZING_MAX, "32 stakes are waiting already")
         self._collect()
@@ -331,7 +344,9 @@ class _Execution:
         self._change(unfreezing=())
 
     def _delegate(self, sign: int = 1) -> None:
-        kind, sun, to = self._does.resource, self._does.balance, self._does.receiver_address[1:]
+        kind = self._does.resource
+        sun = self._does.balance
+        to = self._does.receiver_address[1:]
         loan = (self._owner, to, kind)
         self._check(to in self.world.accounts and to not in self.world.contracts | {self._owner: 0}, "no such receiver")
         if sign > 0:
@@ -349,7 +364,8 @@ class _Execution:
 
     def _run(self, to: bytes, data: bytes, value: int, code: bytes | None = None) -> bool:
         """Run code within the sender's funds and fee limit; return whether it succeeded."""
-        price, fee_limit = PARAMETERS["getEnergyFee"], self._raw.fee_limit
+        price = PARAMETERS["getEnergyFee"]
+        fee_limit = self._raw.fee_limit
         self._check(0 <= fee_limit <= PARAMETERS["getMaxFeeLimit"], "fee_limit is beyond 15,000 TRX")
         self._check(0 <= value <= self._evm.get_balance(self._owner), "balance is not sufficient")
         staked = self.world.left(self._owner, ENERGY, self._at.ms)
@@ -384,7 +400,9 @@ class _Execution:
         self._check(made.origin_address == self._does.owner_address, "the contract's origin is not the sender")
         address = keccak256(self._id + self._does.owner_address)[12:]
         if self._run(address, b"", made.call_value, made.bytecode):
-            made.contract_address, made.trx_hash, made.version = long(address), self._id, 1
+            made.contract_address = long(address)
+            made.trx_hash = self._id
+            made.version = 1
             self.world.contracts[address] = made
             self.world.accounts[address] = SandboxAccount(self._at.ms, is_contract=True)
 

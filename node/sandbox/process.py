@@ -39,7 +39,8 @@ class RunningSandbox(NamedTuple):
         return found
 
     def _post(self, path: str, fields: dict[str, Any]) -> Any:
-        place, body = f"{self.url}/{path}", json.dumps(fields).encode()
+        place = f"{self.url}/{path}"
+        body = json.dumps(fields).encode()
         try:
             with urllib.request.urlopen(place, body, timeout=ANSWER_S) as answer:  # noqa: S310 - on loopback, and our own
                 return json.loads(answer.read())
@@ -76,7 +77,8 @@ async def sandbox(folder: Path, block_ms: int = 0, lag: int = 19, port: int = 0)
     """
     command = [sys.executable, "-P", "-m", "node.sandbox", str(folder), str(port), str(block_ms), str(lag)]
     async with child(command, stdout=subprocess.PIPE, stderr=2) as process:
-        output, line = process.process.stdout, b""
+        output = process.process.stdout
+        line = b""
         assert output is not None
         with output:
             stream = trio.lowlevel.FdStream(os.dup(output.fileno()))

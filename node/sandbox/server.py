@@ -47,9 +47,11 @@ class SandboxServer:
     """Serves one sandbox. Without `block_ms`, a block is mined as soon as a transaction arrives."""
 
     def __init__(self, sandbox: Sandbox, block_ms: int) -> None:
-        self._sandbox, self._block_ms = sandbox, block_ms
+        self._sandbox = sandbox
+        self._block_ms = block_ms
         self._wallet, self._solid = (WalletApi(sandbox, is_solid=one) for one in (False, True))
-        self._events, self._faults = EventApi(sandbox), FaultList()
+        self._events = EventApi(sandbox)
+        self._faults = FaultList()
 
     async def make_blocks(self) -> None:
         """Mine a block every `block_ms`."""
@@ -64,13 +66,16 @@ class SandboxServer:
             while (asked := await connection.request()) is not None:
                 request, body = asked
                 target = urlsplit(request.target.decode("latin-1"))
-                path, fault = target.path.strip("/"), self._faults.take(target.path.strip("/"))
+                path = target.path.strip("/")
+                fault = self._faults.take(target.path.strip("/"))
                 await trio.sleep(fault.late_ms / 1000)
                 self._wallet.is_deaf = fault.lost
                 if fault.status != 200:
-                    status, told = fault.status, {"Error": "injected fault"}
+                    status = fault.status
+                    told = {"Error": "injected fault"}
                 elif body is None:
-                    status, told = 413, {"Error": f"a request may have at most {BODY_BYTES_MAX} bytes"}
+                    status = 413
+                    told = {"Error": f"a request may have at most {BODY_BYTES_MAX} bytes"}
                 else:
                     status, told = self._answer(path, dict(parse_qsl(target.query)), body)
                     told = override(told, fault.change) if fault.change else told
@@ -89,7 +94,8 @@ class SandboxServer:
                     answers = [*map(self._events.answer, calls)]
                     return 200, answers if calls is asked else answers[0]
                 case ["wallet" | "walletsolidity" as which, name]:
-                    api, truths = self._wallet if which == "wallet" else self._solid, {"true": True, "false": False}
+                    api = self._wallet if which == "wallet" else self._solid
+                    truths = {"true": True, "false": False}
                     does = None if name.startswith("_") else getattr(api, name.lower(), None)
                     plain = {key: truths.get(value, value) for key, value in query.items()}
                     if callable(does):
@@ -129,7 +135,8 @@ class SandboxServer:
                 pass
             case _:
                 raise ValueError(f"unknown control {name}: use mine, fork, warp, hold, factor, fault, calm or head")
-        head, solid = self._sandbox.head, self._sandbox.solid
+        head = self._sandbox.head
+        solid = self._sandbox.solid
         return {"head": head.number, "id": head.id.hex(), "solid": solid.number, "ms": self._sandbox.ms}
 
 

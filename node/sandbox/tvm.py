@@ -30,8 +30,12 @@ from eth.vm.logic import call
 from eth.vm.message import Message
 from eth.vm.opcode import as_opcode
 
-CALL, CALL_WITH_VALUE, CALL_NEW_ACCOUNT, STIPEND = 40, 9_000, 25_000, 2_300
-STORE_NEW, STORE = 20_000, 5_000
+CALL = 40
+CALL_WITH_VALUE = 9_000
+CALL_NEW_ACCOUNT = 25_000
+STIPEND = 2_300
+STORE_NEW = 20_000
+STORE = 5_000
 FACTOR_UNIT: Final = 10_000
 """The factor that doubles a contract's energy cost."""
 MEMORY_BYTES_MAX: Final = 3 << 20

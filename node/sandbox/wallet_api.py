@@ -46,7 +46,8 @@ def _calldata(asked: RequestFields) -> bytes:
 
 def _format_transaction(asked: RequestFields, raw: Any) -> dict[str, Any]:
     """Format a transaction as java-tron does."""
-    visible, data = bool(asked.get("visible")), raw.SerializeToString()
+    visible = bool(asked.get("visible"))
+    data = raw.SerializeToString()
     told = {"txID": sha256(data).hex(), "raw_data": raw_to_json(raw, visible=visible), "raw_data_hex": data.hex()}
     return {"visible": visible, **told}
 
@@ -55,7 +56,8 @@ class WalletApi:
     """The endpoints, serving either the head state or the solidified state."""
 
     def __init__(self, sandbox: Sandbox, *, is_solid: bool) -> None:
-        self._sandbox, self._is_solid = sandbox, is_solid
+        self._sandbox = sandbox
+        self._is_solid = is_solid
         self.is_deaf = False
         """Whether to acknowledge broadcast transactions and then drop them."""
 
@@ -130,7 +132,8 @@ class WalletApi:
         address, holding = self._holding(asked)
         if holding is None:
             return {}
-        visible, active = bool(asked.get("visible")), self._world.permission(address, 2)
+        visible = bool(asked.get("visible"))
+        active = self._world.permission(address, 2)
         told = {
             "type": "Contract" if holding.is_contract else "",
             "address": self._address(asked, address),
@@ -183,7 +186,8 @@ class WalletApi:
 
     def _view(self, asked: RequestFields) -> tvm.CodeRun:
         """Run a read-only contract call. Raises TransactionRefusedError."""
-        owner, value = parse(str(asked["owner_address"])), int(asked.get("call_value") or 0)
+        owner = parse(str(asked["owner_address"]))
+        value = int(asked.get("call_value") or 0)
         evm = self._world.evm(self._sandbox.moment())
         evm.factors = self._world.factors
         if not asked.get("contract_address"):
@@ -247,7 +251,8 @@ class WalletApi:
         return TRANSACTION(raw_data=raw, signature=[bytes.fromhex(one) for one in asked.get("signature") or ()])
 
     def getsignweight(self, asked: RequestFields) -> dict[str, Any]:
-        one, visible = self._parse_signed(asked), bool(asked.get("visible"))
+        one = self._parse_signed(asked)
+        visible = bool(asked.get("visible"))
         inner = _format_transaction(asked, one.raw_data) | {"signature": asked.get("signature") or []}
         told: dict[str, Any] = {
             "transaction": {"result": {"result": True}, "txid": inner["txID"], "transaction": inner}

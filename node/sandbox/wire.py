@@ -96,7 +96,8 @@ def operation(contract: Any) -> Any:
 
 def to_json(message: Any, *, visible: bool = False) -> dict[str, Any]:
     """Format a message as java-tron does, omitting zero and empty fields."""
-    kind, told = message.DESCRIPTOR.name, dict[str, Any]()
+    kind = message.DESCRIPTOR.name
+    told = dict[str, Any]()
     for field, value in message.ListFields():
 
         def plain(one: Any, name: str = field.name) -> Any:
@@ -120,7 +121,8 @@ def from_json(message: Any, told: Mapping[str, Any]) -> Any:
     """Fill a message from JSON. Raises ValueError or TypeError for invalid values."""
     kind = message.DESCRIPTOR.name
     for field in message.DESCRIPTOR.fields:
-        name, value = field.name, told.get(field.name)
+        name = field.name
+        value = told.get(field.name)
         if value is None:
             continue
         held = getattr(message, name)

@@ -16,7 +16,8 @@ def is_id_prefix(text: str) -> bool:
 
 async def find_by_prefix(store: Store, table: str, prefix: Key, digits: str) -> list[SessionId]:
     """Return the sessions whose ids start with the hex digits, among the rows with keys (*prefix, session)."""
-    digits, found = digits.lower(), list[SessionId]()
+    digits = digits.lower()
+    found = list[SessionId]()
     async for key, _ in store.scan(table, prefix, (*prefix, bytes.fromhex(digits + "0" * (len(digits) % 2)))):
         if not isinstance(session := key[-1], bytes) or not session.hex().startswith(digits):
             break

@@ -26,9 +26,11 @@ def era_keys(home: Home, identity: KeyPair) -> EraKeyFiles:
 def export(home: Home, secrets: Secrets, phrase: bytes) -> tuple[bytes, str]:
     """Return the keys encrypted with their own passphrase, and a warning if the export is incomplete (else empty)."""
     try:
-        eras, lacks = era_keys(home, secrets.identity).secrets, ""
+        eras = era_keys(home, secrets.identity).secrets
+        lacks = ""
     except CommandError as error:  # the recording keys are still worth exporting
-        eras, lacks = None, f"the export cannot restore this node's consensus voting keys: {error}"
+        eras = None
+        lacks = f"the export cannot restore this node's consensus voting keys: {error}"
     return seal_vault(replace(secrets, eras=eras), phrase), lacks
 
 

@@ -53,11 +53,13 @@ def check_exported_keys(
 
     `read` returns a sealed chunk, or None if it is not available. `has` reports its availability without reading it.
     """
-    faults, good = _differences(exported, held), 0
+    faults = _differences(exported, held)
+    good = 0
     has = has or (lambda chunk: read(chunk) is not None)
     newest: dict[int, tuple[SessionRecords, Chunk]] = {}
     for one in kept:
-        session, generation = one.opening.session, one.opening.key_generation
+        session = one.opening.session
+        generation = one.opening.key_generation
         try:
             keys = _keys(exported, one)
         except UnavailableError:
@@ -91,7 +93,8 @@ def _differences(exported: Secrets, held: Secrets) -> list[str]:
     found = []
     if exported.identity_seed != held.identity_seed:
         found.append("it holds another node's identity")
-    theirs, ours = (*exported.former, exported.account_key), (*held.former, held.account_key)
+    theirs = (*exported.former, exported.account_key)
+    ours = (*held.former, held.account_key)
     if theirs != ours[: len(theirs)]:
         found.append("it holds another account's key")
     elif len(theirs) < len(ours):

@@ -56,9 +56,15 @@ class SessionLifecycle:
     ) -> None:
         self.on_sealed: Callable[[SessionId], None] = lambda _session: None
         """Called for new records: from a recorder, from its spool, or from closing a session whose recorder died."""
-        self._desk, self._host, self._replication, self._review = desk, host, replication, review
-        self._index, self._annotations, self._log = index, annotations, log
-        self._stirred, self._opened = trio.Event(), trio.Event()
+        self._desk = desk
+        self._host = host
+        self._replication = replication
+        self._review = review
+        self._index = index
+        self._annotations = annotations
+        self._log = log
+        self._stirred = trio.Event()
+        self._opened = trio.Event()
         self._open: dict[SessionId, None] = {}
         """The sessions that were open at the last check."""
         self._unclosable = set[SessionId]()
@@ -139,7 +145,8 @@ class SessionLifecycle:
     async def _publish_archives(self) -> None:
         while True:
             self._stirred = trio.Event()
-            due, self._due = self._due, {}
+            due = self._due
+            self._due = {}
             if any([await self._desk.store.get(HOLDS, (session,)) is not None for session in due]):
                 await self._annotations.hold()  # the session may have new chunks
             for session in due:
@@ -211,7 +218,8 @@ class SessionLifecycle:
         `before` selects the sessions that started before that session, and `most` limits them to the newest. No others
         are read.
         """
-        start, store = None, self._desk.store
+        start = None
+        store = self._desk.store
         if before is not None:
             opening = await store.get("sessions", (before,))
             if opening is None:

@@ -105,7 +105,8 @@ def list_sessions(
     on_chain: Callable[[Sequence[dict[str, Any]]], Mapping[str, Any]],
 ) -> SessionList:
     """Return the matching sessions. `reader` is None if there is no store; `on_chain` returns their anchors."""
-    files, now = chunks_of(home), Millis(time.time_ns() // 1_000_000)
+    files = chunks_of(home)
+    now = Millis(time.time_ns() // 1_000_000)
     held = set() if reader is None else {bytes(key[0]).hex() for key, _ in reader.scan(HOLDS)}  # type: ignore[arg-type]
     is_page = wanted.last is not None and wanted.last <= LOOKUP_MAX and not (wanted.needs_annotations or wanted.held)
     # A page that does not depend on labels is chosen by the index's view, and only its own entries are opened.

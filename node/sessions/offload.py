@@ -58,7 +58,8 @@ class _Round:
     """The state of one round. The destination is contacted only when there is work for it."""
 
     def __init__(self, registration: TierRegistration, chunks: TieredChunks) -> None:
-        self._registration, self._chunks = registration, chunks
+        self._registration = registration
+        self._chunks = chunks
         self.moved = 0
         self.deferred_because = "their local location notes are damaged, or name other objects"
 
@@ -98,7 +99,9 @@ class ChunkOffloader:
 
     def __init__(self, home: Home, identity_seed: bytes, store: Store, chunks: ChunkFiles) -> None:
         assert isinstance(chunks, TieredChunks)
-        self._home, self._store, self._chunks = home, store, chunks
+        self._home = home
+        self._store = store
+        self._chunks = chunks
         self._limit = home.config().store_chunks_here_gb * GB
         self._registration = TierRegistration(home, identity_seed, chunks)
         self._round = _Round(self._registration, chunks)
@@ -107,7 +110,9 @@ class ChunkOffloader:
 
     async def run(self, log: EventLog) -> None:
         """Run a round every minute until cancelled. A destination that is unavailable is waited for."""
-        trouble, deferred, has_warned = False, 0, False
+        trouble = False
+        deferred = 0
+        has_warned = False
         while True:
             try:
                 if count := await self.run_once():

@@ -66,7 +66,8 @@ def describe(files: ChunkFiles, digest: Digest) -> OrphanFile | None:
 
 async def find_orphans(store: Store, files: ChunkFiles) -> list[OrphanFile]:
     """Return the sealed files that have no record in the store."""
-    digests, unknown = files.digests(), list[Digest]()
+    digests = files.digests()
+    unknown = list[Digest]()
     while batch := await trio.to_thread.run_sync(lambda: list(islice(digests, 4096))):
         unknown += [digest for digest in batch if store.peek("files", (digest,)) is None]
     found = await trio.to_thread.run_sync(lambda: [describe(files, digest) for digest in unknown])

@@ -17,15 +17,19 @@ from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.open_home import is_recording
 from node.sessions.recorder import Recorder
 
-PAUSE, RESUME, END = "pause", "resume", "end"
-RECORDING, PAUSED = "recording", "paused"
+PAUSE = "pause"
+RESUME = "resume"
+END = "end"
+RECORDING = "recording"
+PAUSED = "paused"
 POLL_S: Final = 0.2
 TIMEOUT_S: Final = 15.0
 
 
 async def serve_pause_requests(recorder: Recorder, folder: Path) -> None:
     """Apply the requests in a journal directory to its recorder and publish its state, until cancelled."""
-    wanted, doing = folder / "wanted", folder / "doing"
+    wanted = folder / "wanted"
+    doing = folder / "doing"
     wanted.unlink(missing_ok=True)
     said = ""
     try:

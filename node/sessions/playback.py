@@ -60,7 +60,8 @@ class Recording:
 
         A clip omits the lengths of gaps, which may extend beyond it.
         """
-        zero, marks = self.zero(stream), [(0, "recording")]
+        zero = self.zero(stream)
+        marks = [(0, "recording")]
         for gap in sorted((gap for gap in self.gaps if gap.stream is stream), key=lambda gap: gap.first):
             length = f"for {clock(max(0, gap.last - gap.first) / 1000)}" if lengths else "recorded"
             lost = f"nothing {length}: {gap.reason}"
@@ -69,7 +70,8 @@ class Recording:
 
     def take(self, stream: Stream) -> RecordedStream:
         """Return a stream as input for the MP4 writer."""
-        mine, zero = [chunk for chunk in self.chunks if chunk.stream is stream], self.zero(stream)
+        mine = [chunk for chunk in self.chunks if chunk.stream is stream]
+        zero = self.zero(stream)
         # Of several gaps at one offset the last counts: an encoder that died before its first byte started no segment.
         ends = {gap.offset: max(0, gap.last - zero) for gap in self.gaps if gap.stream is stream}
         starts = {0: 0} | {offset: end for offset, end in ends.items() if offset}

@@ -66,7 +66,8 @@ def bundle(
 
     Raises the errors of `intact_chunk`.
     """
-    evidence, manifest = kept.evidence(None), kept.manifest
+    evidence = kept.evidence(None)
+    manifest = kept.manifest
     assert manifest is not None
     records = {
         VERSION_NAME: layout(list(added)),

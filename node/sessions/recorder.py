@@ -280,7 +280,8 @@ class Recorder:
 
     def _on_capture(self, at: Millis, changed: bool) -> None:
         figures = self.figures
-        figures.pictures, figures.missing = figures.pictures + 1, ""
+        figures.pictures = figures.pictures + 1
+        figures.missing = ""
         if changed:
             figures.changed = at
         self.seen.set()
@@ -411,7 +412,9 @@ def new_session_terms(
 ) -> RecordingParams:
     """Return the opening and keys of a new session: a one-time key certified by the identity, and a derived secret."""
     ephemeral = KeyPair.from_seed(os.urandom(32))
-    identity, owner, one_use = secrets.identity, secrets.address, uuid.uuid4().bytes
+    identity = secrets.identity
+    owner = secrets.address
+    one_use = uuid.uuid4().bytes
     session = session_id(owner, one_use, ephemeral.public)
     generation = len(secrets.masters) - 1
     opening = Opening(

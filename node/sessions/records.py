@@ -173,7 +173,8 @@ async def load_one(store: Store, session: SessionId) -> SessionRecords | None:
 
 async def load_open(store: Store) -> list[SessionRecords]:
     """Return the sessions without a manifest, such as interrupted ones, from the store that this process owns."""
-    unclosed, found = store.count("sessions") - store.count("manifests"), dict[SessionId, SessionRecords]()
+    unclosed = store.count("sessions") - store.count("manifests")
+    found = dict[SessionId, SessionRecords]()
     # An open session is nearly always among the newest, so the search ends after a few rows however many sessions there
     # are.
     for table in (summaries.TABLE, "sessions"):

@@ -69,7 +69,8 @@ def standing_of(summary: Summary, dossier: Digest | None, copies: Callable[[Dige
 
 def standing_rows(started: Millis, session: SessionId, standing: ReplicationTally) -> list[Put | Delete]:
     """Return the changes that store the counts of a session; zeros remove it."""
-    owed, counts = ("owed", started, session), ("session", started, session)
+    owed = ("owed", started, session)
+    counts = ("session", started, session)
     return [
         Put(STANDING, counts, encode(standing)) if standing.sessions else Delete(STANDING, counts),
         Put(STANDING, owed, b"") if standing.replicas_owed else Delete(STANDING, owed),

@@ -85,19 +85,22 @@ class Restoration:
         log: EventLog,
         look_s: float = RETRY_S,
     ) -> None:
-        self._desk, self._store, self._inventory, self.survey, self._restore = (
-            desk,
-            desk.store,
-            inventory,
-            survey,
-            restore,
-        )
-        self.reader, self._annotations, self._replication = reader, annotations, replication
-        self._connected, self._log, self._look_s = connected, log, look_s
+        self._desk = desk
+        self._store = desk.store
+        self._inventory = inventory
+        self.survey = survey
+        self._restore = restore
+        self.reader = reader
+        self._annotations = annotations
+        self._replication = replication
+        self._connected = connected
+        self._log = log
+        self._look_s = look_s
         self.on_restored: Callable[[SessionId], None] = lambda _session: None
         self.unrestored = 0
         """Sessions in the index whose records are not on this disk."""
-        self._learned, self._lock = trio.Event(), trio.Lock()
+        self._learned = trio.Event()
+        self._lock = trio.Lock()
         self._is_log_unread = True
         host.on_fact(Learned, self._on_learned)
         replication.on_forgotten = self._wake
@@ -114,7 +117,9 @@ class Restoration:
         """Restore records until cancelled; the host is running."""
         await self.reader.retry_unreadable()
         probes = 0 if self._inventory.totals.owned else PROBED
-        pause_s, retry_at, known = self._look_s, 0.0, (0, 0, 0, 0)
+        pause_s = self._look_s
+        retry_at = 0.0
+        known = (0, 0, 0, 0)
         while True:
             self._learned = trio.Event()
             if probes > 0:
@@ -128,7 +133,8 @@ class Restoration:
                     pause_s = self._look_s if state != known else min(2 * pause_s, 3600)
                     with suppress(NoSpaceError):  # `restore` and the disk's own alert report it
                         await self.restore_records(RestoreProgress())
-                    retry_at, known = trio.current_time() + pause_s, self._state()
+                    retry_at = trio.current_time() + pause_s
+                    known = self._state()
             with trio.move_on_after(self._look_s):
                 await self._learned.wait()
 
@@ -167,7 +173,8 @@ class Restoration:
 
     async def _pointers(self) -> AsyncIterator[list[Placement]]:
         """Iterate over the unrestored sessions, each as the pointers to its metadata archives, the newest first."""
-        after, carried = None, list[Placement]()
+        after = None
+        carried = list[Placement]()
         while True:
             rows = self._store.peek_rows(CATALOG, ("unrestored",), after, 256)
             pointers = [*carried, *(unpack(Placement, row) for _, row in rows)]
@@ -285,10 +292,12 @@ class Restoration:
 
     async def count_unindexed(self) -> int:
         """Count the chunks that storage nodes keep for this owner and that belong to no session in the index."""
-        totals, me = self._inventory.totals, self._restore.me
+        totals = self._inventory.totals
+        me = self._restore.me
         if not totals.owned:
             return 0
-        orphans, after = set[bytes](), None
+        orphans = set[bytes]()
+        after = None
         while True:
             chunks, after = self._inventory.owned_after(after, 512)
             orphans.update(chunk[:FILE_PREFIX] for chunk in chunks if self._is_orphan(chunk) and not is_page(me, chunk))

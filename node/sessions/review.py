@@ -53,7 +53,8 @@ GATHER_S: Final = 1.0
 """The time for which changes accumulate before they are counted; a chunk gets its three replicas one by one."""
 FRESH: Final = 256
 """Up to this many changed sessions are counted before `totals` returns."""
-LONG_HEADS, LONG_S = 1000, 600.0
+LONG_HEADS = 1000
+LONG_S = 600.0
 """An open session with more heads, eight hours' worth, is counted only this often."""
 CURSOR: Final[Key] = ("cursor",)
 
@@ -70,8 +71,12 @@ class SessionReview:
         catalog: Catalog,
         epoch_s: float,
     ) -> None:
-        self._desk, self._store, self._inventory = desk, desk.store, inventory
-        self._replication, self._catalog, self._epoch_s = replication, catalog, epoch_s
+        self._desk = desk
+        self._store = desk.store
+        self._inventory = inventory
+        self._replication = replication
+        self._catalog = catalog
+        self._epoch_s = epoch_s
         self.on_unfinished: Callable[[SessionId], None] = lambda _session: None
         """Called for a session that is open or has no published metadata archive."""
         self.on_retired: Callable[[], None] = lambda: None
@@ -85,7 +90,9 @@ class SessionReview:
         """When each long open session may be counted again."""
         self._retiring = set[SessionId]()
         """Sessions with superseded metadata archives that wait for the catalog."""
-        self._stirred, self._stock_taken, self._lock = trio.Event(), trio.Event(), trio.Lock()
+        self._stirred = trio.Event()
+        self._stock_taken = trio.Event()
+        self._lock = trio.Lock()
         host.on_fact(CopiesChanged, self._on_copies)
         catalog.on_safe = self._on_catalog_safe
 
@@ -169,7 +176,8 @@ class SessionReview:
         """Review the sessions that were noted last, which are the newest."""
         async with self._lock:
             batch = [self._changed.popitem() for _ in range(min(BATCH, len(self._changed)))]
-            rows, totals = list[Put | Delete](), self._totals
+            rows = list[Put | Delete]()
+            totals = self._totals
             # A call that is cancelled must neither lose the batch nor leave the totals behind the rows.
             with trio.CancelScope(shield=True):
                 for session, resume in batch:

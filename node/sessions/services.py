@@ -44,8 +44,12 @@ class StorageServices:
         lots: SeedSource,
         log: EventLog,
     ) -> None:
-        me, inventory, epoch_s = peer.me, peer.replicate.inventory, calendar.hour_ms / 1000
-        store, chunks, secrets = desk.store, desk.chunks, desk.secrets
+        me = peer.me
+        inventory = peer.replicate.inventory
+        epoch_s = calendar.hour_ms / 1000
+        store = desk.store
+        chunks = desk.chunks
+        secrets = desk.secrets
         connected = lambda: peer.connected  # noqa: E731
         self.replication = Replication(host, inventory, store, chunks, secrets, calendar, lots)
         self.index = IndexLog(host, peer)
@@ -64,7 +68,8 @@ class StorageServices:
         self._sharing = IndexSync(me, host, store, self.index, self.annotations, reader, log)
         self._audit = DownloadAudit(me, host, inventory, swarm, epoch_s, log)
         self.index.fold = lambda bodies: self.catalog.without_stale_pointers(self.annotations.fold(bodies))
-        self.index.is_cataloged, self.index.before_snapshot = self.catalog.is_safe, reader.read_own_log
+        self.index.is_cataloged = self.catalog.is_safe
+        self.index.before_snapshot = reader.read_own_log
         self.annotations.on_spooled = self.catalog.wake
         self.restoration.on_restored = self._on_restored
 

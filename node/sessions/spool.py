@@ -38,7 +38,8 @@ async def store_record(store: Store, session: SessionId, call: str, record: byte
     Raises CheckFailedError if a different record has its key, UsageError if it does not match the call, and the store's
     errors.
     """
-    ledger, place = StoreLedger(store, session), list[tuple[str, Key]]()
+    ledger = StoreLedger(store, session)
+    place = list[tuple[str, Key]]()
     try:
         match call:
             case "keep_opening":

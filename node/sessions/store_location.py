@@ -165,7 +165,8 @@ async def move_to(home: Home, url: str, password_file: str, progress: RowProgres
     Raises StoreBusyError, CommandError, OSError.
     """
     _require_restored(home)
-    before, now = pending_move(home), home.config().store_at
+    before = pending_move(home)
+    now = home.config().store_at
     if now not in {"", url}:
         raise UsageError(f"the records are at {now}: bring them back first with `lucid-node store move --back`")
     async with LmdbStore.open(home.store) as store, cluster(url, password_file) as rows:
@@ -223,7 +224,8 @@ async def move_back(home: Home, progress: RowProgress = ignore_progress, *, from
     CommandError, OSError.
     """
     _require_restored(home)
-    config, move = home.config(), pending_move(home)
+    config = home.config()
+    move = pending_move(home)
     if config.store_at:
         async with LmdbStore.open(home.store) if from_copy else _open_and_compare(home, progress) as store:
             if store.commits() == UNKNOWN_COMMITS:
@@ -296,7 +298,8 @@ async def drop(home: Home, url: str, password_file: str, *, force: bool = False)
 
     Raises UsageError for other records.
     """
-    config, move = home.config(), pending_move(home)
+    config = home.config()
+    move = pending_move(home)
     if config.store_at == url:
         raise UsageError(_BRING_BACK)
     marked = _copy_state(home)[0]
@@ -327,7 +330,8 @@ async def _is_redundant(home: Home, rows: "MongoRows", head: "MongoHead | None",
         return head.is_released
     # An earlier release did not record that it had taken the rows back. The proof is that this data directory has each
     # of them.
-    unmatched, after = await _documents(rows), BEGIN
+    unmatched = await _documents(rows)
+    after = BEGIN
     if not unmatched:
         return head is None or not head.commits
     if is_copy or not has_store(home.store):

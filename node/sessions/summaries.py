@@ -91,7 +91,8 @@ def read_row(key: Key, value: bytes) -> Summary | None:
             ],
         ) if isinstance(network, bytes):
             names = tuple([Digest(files[at : at + 32]) for at in range(0, len(files), 32)])
-            whose, at = SessionId(session), Millis(started)
+            whose = SessionId(session)
+            at = Millis(started)
             return Summary(
                 whose, at, complete, names, Millis(ended), plain, size, gaps, Digest(root), codec, Network(network)
             )

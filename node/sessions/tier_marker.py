@@ -103,7 +103,9 @@ class TierRegistration:
     """
 
     def __init__(self, home: Home, identity_seed: bytes, chunks: TieredChunks) -> None:
-        self._home, self._chunks, self._destination = home, chunks, home.config().store_chunks_to
+        self._home = home
+        self._chunks = chunks
+        self._destination = home.config().store_chunks_to
         self._key = blake3(identity_seed, derive_key_context=_NAME_KEY_CONTEXT).digest()
         self._legacy_id = blake3(b"legacy", key=self._key).hexdigest(16)
         """Stands for every data directory with this identity that named objects without an ID, as release 7bd35fb
@@ -153,7 +155,8 @@ class TierRegistration:
 
     def copies(self, marker: TierMarker) -> list[TierMarker]:
         """Return the markers of the other data directories that may need some of this data directory's objects."""
-        place, found = self._chunks.elsewhere(), list[TierMarker]()
+        place = self._chunks.elsewhere()
+        found = list[TierMarker]()
         names = {name for name in place.names(MARKERS) if _ID.fullmatch(name.removeprefix(MARKERS))}
         if marker.name not in names:
             raise ChunksUnavailableError(

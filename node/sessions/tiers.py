@@ -27,9 +27,11 @@ class _OffloadDestination:
         from node.objectstore.backends import place_at
         from node.transport_setup import exit_socks_endpoint
 
-        self._home, self._away = home, (0.0, "")
+        self._home = home
+        self._away = (0.0, "")
         config = home.config()
-        named, socks = config.store_chunks_to, partial(exit_socks_endpoint, home, config)
+        named = config.store_chunks_to
+        socks = partial(exit_socks_endpoint, home, config)
         if not named:
             raise ChunksUnavailableError(
                 f"recordings of {home.path} were offloaded, but store.chunks_to is not set: restore that setting"

@@ -80,7 +80,9 @@ class VerificationResult:
 
     def to_json(self) -> dict[str, Any]:
         """Return the fields of `verify --json`. Byte strings are not converted."""
-        verdict, opening, manifest = self.verdict, self.verdict.opening, self.verdict.manifest
+        verdict = self.verdict
+        opening = self.verdict.opening
+        manifest = self.verdict.manifest
         return {
             "valid": verdict.valid,
             "session": opening.session if opening else None,
@@ -126,7 +128,8 @@ def verify_session_or_bundle(
     file. `signer` is the key that the caller trusts, in hex. Raises UnavailableError, CheckFailedError, UsageError.
     """
     if isinstance(of, memoryview):
-        verdict, missing = verify_bundle(of, check_in_parallel), "the bundle contains no anchors"
+        verdict = verify_bundle(of, check_in_parallel)
+        missing = "the bundle contains no anchors"
     else:
         verdict, missing = _verify_session(of, home, progress)
     if network is None and verdict.valid and verdict.anchors is not None:
@@ -165,7 +168,8 @@ def _reader(files: ChunkFiles, progress: Callable[[int], None]) -> Read:
     """Return a chunk reader that reuses one buffer per thread: allocating for each chunk would cost more than
     hashing.
     """
-    local, done = threading.local(), [0]
+    local = threading.local()
+    done = [0]
 
     def read(chunk: Chunk) -> memoryview | None:
         done[0] += chunk.size

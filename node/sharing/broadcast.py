@@ -27,10 +27,15 @@ class Broadcast:
     """Sends frames to viewers. `guests` is the desktop's own list, which changes as guests connect and leave."""
 
     def __init__(self, guests: list[Guest], pacing: FrameControl, fps: int) -> None:
-        self._guests, self._pacing, self._fps_max, self._fps = guests, pacing, fps, fps
+        self._guests = guests
+        self._pacing = pacing
+        self._fps_max = fps
+        self._fps = fps
         self._owners = list[Guest]()
         """The owner's own viewers, which are not announced and sign nothing."""
-        self._epoch, self._number, self._slowed_at = b"", 0, 0.0
+        self._epoch = b""
+        self._number = 0
+        self._slowed_at = 0.0
 
     def join(self, guest: Guest) -> None:
         """Start the video for a new guest."""
@@ -63,11 +68,13 @@ class Broadcast:
 
     def adapt(self) -> None:
         """Limit the frame rate to what the non-observers can keep up with. Call this a few times a second."""
-        wanted, now = min(self._fps + 1, self._fps_max), trio.current_time()
+        wanted = min(self._fps + 1, self._fps_max)
+        now = trio.current_time()
         if slow := [guest.lag_ms / 1000 for guest in self._guests if guest.slows]:
             wanted = self._fps
             if now - self._slowed_at > max(slow):  # the last reduction takes this long to show an effect
-                wanted, self._slowed_at = max(FPS_MIN, self._fps * 3 // 4), now
+                wanted = max(FPS_MIN, self._fps * 3 // 4)
+                self._slowed_at = now
         if wanted != self._fps:
             self._fps = wanted
             self._pacing.pace(wanted)

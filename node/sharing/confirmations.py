@@ -32,7 +32,8 @@ class Confirmations(Generic[T]):
     """Holds at most one open question per desktop, about a command of type T."""
 
     def __init__(self, desk: SharedDesktop) -> None:
-        self._desk, self._lock = desk, trio.Lock()
+        self._desk = desk
+        self._lock = trio.Lock()
         self.pending: Confirmation | None = None
         self._order: T | None = None
         self._count = self._unconfirmed = 0
@@ -56,7 +57,8 @@ class Confirmations(Generic[T]):
 
     def answer(self, code: str) -> T | None:
         """Close the open question, and return its command if the code is right."""
-        pending, self.pending = self.pending, None
+        pending = self.pending
+        self.pending = None
         if pending is None:
             return None
         self._desk.suspend(is_confirming=False)

@@ -83,13 +83,21 @@ class SharedDesktop:
         `participants`. `signed` is the signed policy, as sent to guests. `breach` is called to end the session if the
         policy is violated.
         """
-        self.opening, self.participants, self.policy = opening, participants, policy
-        self.grants, self.guests = Grants(policy, audit), list[Guest]()
+        self.opening = opening
+        self.participants = participants
+        self.policy = policy
+        self.grants = Grants(policy, audit)
+        self.guests = list[Guest]()
         self.allowed = self.grants.allowed
-        self._signed, self._breach = signed, breach
-        self._came, self._front = dict[NodeId, Millis](), ""
-        self._broadcast, self._hands, self._clipboard = Broadcast(self.guests, pacing, fps), hands, clipboard
-        self._now, self._audit = now, audit
+        self._signed = signed
+        self._breach = breach
+        self._came = dict[NodeId, Millis]()
+        self._front = ""
+        self._broadcast = Broadcast(self.guests, pacing, fps)
+        self._hands = hands
+        self._clipboard = clipboard
+        self._now = now
+        self._audit = audit
         self.invitations = Invitations()
         self._gap_patience = 0.0
         self._received = dict[NodeId, dict[str, int]]()
@@ -134,12 +142,14 @@ class SharedDesktop:
                 self._gap_patience = trio.current_time()
             elif not self.grants.missing:
                 self._gap_patience = trio.current_time() + GAP_PATIENCE_S
-            self.grants.is_paused, self.grants.missing = is_paused, missing
+            self.grants.is_paused = is_paused
+            self.grants.missing = missing
             self._send_status()
 
     def to_json(self) -> dict[str, Any]:
         """Describe the current state for the owner."""
-        now, guests = self._now(), sorted(self.guests, key=lambda one: one.since)
+        now = self._now()
+        guests = sorted(self.guests, key=lambda one: one.since)
         return {
             "guests": [guest.to_json() for guest in guests],
             "asks": [{"node": node, "right": right, "at": at} for (node, right), at in self.grants.asked.items()],
@@ -262,12 +272,16 @@ class SharedDesktop:
 
     async def monitor_guests(self) -> None:
         """Monitor the guests' connections and send them status updates, until cancelled."""
-        status_at, input_state = trio.current_time(), self._input_state()
-        silent, suspension = set[Guest](), ""
+        status_at = trio.current_time()
+        input_state = self._input_state()
+        silent = set[Guest]()
+        suspension = ""
         while True:
             await trio.sleep(PACE_S)
-            before, silent = silent, {guest for guest in self.guests if guest.is_silent and not guest.watches}
-            was_suspended, suspension = suspension, self.grants.suspension
+            before = silent
+            silent = {guest for guest in self.guests if guest.is_silent and not guest.watches}
+            was_suspended = suspension
+            suspension = self.grants.suspension
             if silent - before or (suspension and not was_suspended):  # a button's release would not arrive
                 await self.release()
             if self._monitors is None:
@@ -275,7 +289,8 @@ class SharedDesktop:
                 for guest in self.guests:
                     self._send_monitors(guest)
             if trio.current_time() - status_at >= STATUS_S or self._input_state() != input_state:
-                status_at, input_state = trio.current_time(), self._input_state()
+                status_at = trio.current_time()
+                input_state = self._input_state()
                 self._send_status()
             self._broadcast.adapt()
 

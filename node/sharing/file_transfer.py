@@ -58,11 +58,15 @@ class SendWindow:
 
     def __init__(self, at: int) -> None:
         self.room = 2.0 * PIECE_BYTES
-        self._at, self._begins = at, True
+        self._at = at
+        self._begins = True
         self._sent = deque[tuple[int, float]]()
-        self._last, self._lately = deque[float](maxlen=4), deque[tuple[float, float]]()
-        """Round trips: the last four, and (time, round trip) pairs that give the minimum over the last UNEVEN_S."""
-        self._best, self._next_best, self._looked = 9e9, 9e9, trio.current_time()
+        self._last = deque[float](maxlen=4)
+        self._lately = deque[tuple[float, float]]()
+        """Round trips: the last four, and (time, round trip) pairs that give the minimum over the last JITTER_S."""
+        self._best = 9e9
+        self._next_best = 9e9
+        self._looked = trio.current_time()
 
     @property
     def in_flight(self) -> int:
@@ -77,8 +81,11 @@ class SendWindow:
         """Record an acknowledgement up to offset `end`. Raises BadMessageError if that much was not sent."""
         if not self._sent or not self._at <= end <= self._sent[-1][0]:
             raise BadMessageError("the peer acknowledged data that was not sent")
-        now, is_full = trio.current_time(), self.in_flight + PIECE_BYTES > self.room
-        took, come, self._at = 0.0, end - self._at, end
+        now = trio.current_time()
+        is_full = self.in_flight + PIECE_BYTES > self.room
+        took = 0.0
+        come = end - self._at
+        self._at = end
         while self._sent and self._sent[0][0] <= end:
             took = now - self._sent.popleft()[1]
         self._last.append(took)
@@ -113,7 +120,8 @@ class TransferStream:
     """The stream of one transfer. Either side can end it at any time, with a reason."""
 
     def __init__(self, stream: trio.abc.Stream, said: SharingMessageReader) -> None:
-        self._stream, self._said = stream, said
+        self._stream = stream
+        self._said = said
         self._telling = trio.Lock()
 
     async def send(self, kind: SharingMessageKind, content: bytes) -> None:
@@ -169,7 +177,9 @@ async def send_file(line: TransferStream, what: TransferSource, at: int) -> dict
 
     Raises FileRefusedError, ConnectionLostError or BadMessageError.
     """
-    pace, moved, answer = SendWindow(at), trio.Event(), dict[str, Any]()
+    pace = SendWindow(at)
+    moved = trio.Event()
+    answer = dict[str, Any]()
 
     async def send() -> None:
         nonlocal moved

@@ -26,7 +26,9 @@ def clean(name: str) -> str:
     name = _RESERVED.sub(r"\1_", name, count=1) if _RESERVED.match(name) else name
     stem, dot, ending = name.rpartition(".")
     if not stem or len(ending.encode()) > NAME_BYTES_MAX // 4:
-        stem, dot, ending = name, "", ""
+        stem = name
+        dot = ""
+        ending = ""
     room = NAME_BYTES_MAX - len((dot + ending).encode())
     return (stem.encode()[:room].decode(errors="ignore").rstrip(". ") + dot + ending) or NAMELESS
 
@@ -36,7 +38,9 @@ def free_names(name: str) -> Iterator[str]:
     yield name
     stem, dot, ending = name.rpartition(".")
     if not stem:
-        stem, dot, ending = name, "", ""
+        stem = name
+        dot = ""
+        ending = ""
     number = 0
     while True:
         number += 1

@@ -19,7 +19,8 @@ class Grants:
     """The rights of all guests of one session. `note` writes a line of the audit trail."""
 
     def __init__(self, policy: Policy, note: Callable[..., None]) -> None:
-        self.allowed, self.once = set(policy.begin), set[str]()
+        self.allowed = set(policy.begin)
+        self.once = set[str]()
         self.asked = dict[tuple[NodeId, str], Millis]()
         """Open requests, and when each was made."""
         self.is_paused = self.is_confirming = False

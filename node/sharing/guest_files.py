@@ -41,9 +41,11 @@ class _BrowserUpload:
     def __init__(self, connection: HttpConnection) -> None:
         self._connection = connection
         self._kept = deque[tuple[int, bytes]]()
-        self._end, self._digest = 0, blake3()
+        self._end = 0
+        self._digest = blake3()
         self.has_ended = False
-        self.at, self.moved = 0, trio.current_time()
+        self.at = 0
+        self.moved = trio.current_time()
 
     async def read(self, at: int) -> bytes:
         """Return some bytes from offset `at`. Raises FileRefusedError if the guest cancels the upload."""
@@ -78,9 +80,13 @@ class _BrowserDownload:
     """A download to the browser. The last piece is withheld until the whole file has been verified."""
 
     def __init__(self, connection: HttpConnection, name: str) -> None:
-        self._connection, self._name, self._last, self._digest = connection, name, b"", blake3()
+        self._connection = connection
+        self._name = name
+        self._last = b""
+        self._digest = blake3()
         self.version = ""
-        self.at, self.moved = 0, trio.current_time()
+        self.at = 0
+        self.moved = trio.current_time()
 
     async def begin(self, size: int, version: str) -> None:
         """Send the response headers, only once even if the transfer is resumed."""
@@ -107,7 +113,8 @@ class _BrowserDownload:
         return await self._connection.end()
 
     async def _pass_on(self, piece: bytes) -> None:
-        last, self._last = self._last, piece
+        last = self._last
+        self._last = piece
         try:
             await self._connection.send(last)
         except trio.BrokenResourceError:
@@ -127,7 +134,8 @@ class GuestFiles:
         tell: Callable[[bytes, dict[str, Any]], Awaitable[None]],
     ) -> None:
         """Create the handler. `way` opens a new stream to the desktop, and `tell` reports progress to the page."""
-        self._way, self._tell = way, tell
+        self._way = way
+        self._tell = tell
         self._room = trio.CapacityLimiter(TRANSFERS_MAX)
 
     async def serve(self, connection: HttpConnection, asked: HttpRequest, name: str) -> bool:

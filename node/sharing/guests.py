@@ -13,7 +13,8 @@ from consensus.ids import Millis, NodeId
 from node.sharing.pacing import FramePacer
 from node.sharing.protocol import SharingMessage, SharingMessageKind
 
-NOTES_BURST, NOTES_A_SECOND = 30, 2
+NOTES_BURST = 30
+NOTES_A_SECOND = 2
 """The rate limit for one guest's audit events: more than a person causes, and too few to fill a disk."""
 GONE_S: Final = 5.0
 """A guest who has acknowledged nothing for this long no longer slows the others down."""
@@ -38,12 +39,17 @@ class Guest:
     """A connected guest or observer."""
 
     def __init__(self, node: NodeId, since: Millis, send: Callable[[bytes], Any], *, watches: bool) -> None:
-        self.node, self.since, self.watches = node, since, watches
+        self.node = node
+        self.since = since
+        self.watches = watches
         self._send = send
         self.name = ""
         """The display name, which nothing verifies."""
-        self._said, self._sounds = deque[SharingMessage](), deque[bytes](maxlen=SOUNDS_MAX)
-        self._pacer, self._next_keyframe, self._is_ending = FramePacer(), 0.0, False
+        self._said = deque[SharingMessage]()
+        self._sounds = deque[bytes](maxlen=SOUNDS_MAX)
+        self._pacer = FramePacer()
+        self._next_keyframe = 0.0
+        self._is_ending = False
         self._heard = trio.current_time()
         self._more = trio.Event()
         self._notes, self._noted = float(NOTES_BURST), self._heard

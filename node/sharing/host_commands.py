@@ -86,8 +86,12 @@ class HostCommandHandler:
         say: Callable[[str], None],
     ) -> None:
         """Create the handler. `invite` creates an invitation and prints it, and `say` prints a message."""
-        self.desk, self._door, self._files, self._recorder = desk, door, files, recorder
-        self._invite, self._say = invite, say
+        self.desk = desk
+        self._door = door
+        self._files = files
+        self._recorder = recorder
+        self._invite = invite
+        self._say = say
         self.confirmations = Confirmations[HostCommand](desk)
 
     async def execute(self, order: HostCommand) -> dict[str, Any]:
@@ -150,7 +154,8 @@ class HostCommandHandler:
         return f"Guests may use: {grants.describe()}.{suspended}"
 
     async def _permit(self, order: HostCommand) -> None:
-        is_allowed, refusal = order.do == "allow", ""
+        is_allowed = order.do == "allow"
+        refusal = ""
         for right in order.rights or ((KEYBOARD, MOUSE) if is_allowed else RIGHTS):
             try:
                 self.desk.allow(right, yes=is_allowed, once=order.once)

@@ -40,7 +40,8 @@ class KeyReaders:
     """The programs that were sent a spare key and may not have processed it yet."""
 
     def __init__(self, connection: Any) -> None:
-        self._display, self._root = connection, connection.screen().root
+        self._display = connection
+        self._root = connection.screen().root
         self._protocols, self._ping = (connection.intern_atom(name) for name in ("WM_PROTOCOLS", "_NET_WM_PING"))
         self._readers = dict[int, _Reader]()
         self._stamp = 0

@@ -78,5 +78,6 @@ def _to_unicode() -> Callable[[int], int]:
         convert = ctypes.CDLL("libxkbcommon.so.0").xkb_keysym_to_utf32
     except OSError:
         return lambda _keysym: 0
-    convert.argtypes, convert.restype = [ctypes.c_uint32], ctypes.c_uint32
+    convert.argtypes = [ctypes.c_uint32]
+    convert.restype = ctypes.c_uint32
     return convert

@@ -18,9 +18,12 @@ class OwnerView:
     def __init__(
         self, orders: HostCommandHandler, display: str, say: Callable[[str], None], warn: Callable[[str], None]
     ) -> None:
-        self._orders, self._desk, self._say = orders, orders.desk, say
+        self._orders = orders
+        self._desk = orders.desk
+        self._say = say
         self._send, self._clicked = trio.open_memory_channel[HostCommand](inf)
-        self._chosen, self._chosen_at = "", 0
+        self._chosen = ""
+        self._chosen_at = 0
         """The requested right that a confirmation is about, and that confirmation's number."""
         stop, revoke = (partial(self._send.send_nowait, HostCommand(word)) for word in ("stop", "deny"))
         self._desktop = OwnerDesktop(display, stop, revoke, self._answer, warn)
@@ -62,7 +65,8 @@ class OwnerView:
         return Question(-at, f"{guest.title} asks for: {right}. Allow it?", offers_once=True), right
 
     def _answer(self, key: int, decision: Decision) -> None:
-        (question, right), pending = self._question(), self._orders.confirmations.pending
+        (question, right) = self._question()
+        pending = self._orders.confirmations.pending
         if question is None or question.key != key:
             return
         if pending is not None:

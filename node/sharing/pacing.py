@@ -44,7 +44,9 @@ class FramePacer:
         self._needs_key = self._needs_epoch = True
         self._sent_at = self._cleared_at = 0.0
         """When the last frame was sent, and when the last heavy frame was acknowledged."""
-        self._best, self._mean, self._spread = 9.0, 0.0, 0.0
+        self._best = 9.0
+        self._mean = 0.0
+        self._spread = 0.0
 
     @property
     def round_trip_ms(self) -> int:
@@ -69,8 +71,10 @@ class FramePacer:
         if not self._waiting or self._is_blocked(now):
             return None
         _, frame = self._waiting.popleft()
-        self._in_flight[frame.number], self._sent_at = _InFlight(now, len(frame.data)), now
-        needs_epoch, self._needs_epoch = self._needs_epoch, False
+        self._in_flight[frame.number] = _InFlight(now, len(frame.data))
+        self._sent_at = now
+        needs_epoch = self._needs_epoch
+        self._needs_epoch = False
         return frame if needs_epoch else frame._replace(epoch=b"")
 
     def acknowledge(self, now: float, number: int) -> None:

@@ -2,10 +2,13 @@
 
 from typing import Final
 
-KEYBOARD, MOUSE = "keyboard", "mouse"
-PASTE, COPY = "paste", "copy"
+KEYBOARD = "keyboard"
+MOUSE = "mouse"
+PASTE = "paste"
+COPY = "copy"
 """Write to the desktop's clipboard; receive what is copied on the desktop."""
-UPLOAD, DOWNLOAD = "upload", "download"
+UPLOAD = "upload"
+DOWNLOAD = "download"
 """Send files to the owner's shared directory; download files from it."""
 SOUND: Final = "sound"
 """Hear the desktop's recorded sound."""

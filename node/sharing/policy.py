@@ -45,7 +45,8 @@ def file_refusal(policy: Policy, name: str, length: int) -> str:
 def is_open(policy: Policy, now: Millis) -> bool:
     """Return whether `now` is within the visiting hours."""
     at = datetime.fromtimestamp(now / 1000, ZoneInfo(policy.clock) if policy.clock != "UTC" else UTC)
-    minute, today = 60 * at.hour + at.minute, at.weekday()
+    minute = 60 * at.hour + at.minute
+    today = at.weekday()
     return not policy.hours or any(_is_within(hour, today, minute) for hour in policy.hours)
 
 
@@ -68,7 +69,8 @@ def focused_classes(trail: bytes) -> Iterator[str]:
 
 
 def _is_within(hours: Hours, today: int, minute: int) -> bool:
-    begins, began = hours.days >> today & 1, hours.days >> (today - 1) % 7 & 1
+    begins = hours.days >> today & 1
+    began = hours.days >> (today - 1) % 7 & 1
     if hours.first < hours.end:
         return bool(begins) and hours.first <= minute < hours.end
     return bool(begins and minute >= hours.first) or bool(began and minute < hours.end)

@@ -48,13 +48,15 @@ def parse_policy(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
         table = settings(text)
     except (ValueError, ArgumentTypeError) as error:
         raise UsageError(f"{name}: {error}") from error
-    found, wrong = dict[str, Any](), list[str]()
+    found = dict[str, Any]()
+    wrong = list[str]()
     for heading, of in table.items():
         section = _plain(heading)
         if section not in _SECTIONS or not isinstance(of, dict):
             where, _ = _line(text, heading)
             wrong.append(
-                f"{where}{heading} is not a section; the sections are {', '.join(f'[{section}]' for section in _SECTIONS)}"
+                f"{where}{heading} is not a section; the sections are "
+                f"{', '.join(f'[{section}]' for section in _SECTIONS)}"
             )
             continue
         for word, value in of.items():
@@ -171,7 +173,8 @@ def _largest(value: object, warn: Warn) -> int:
     text = _one(value)
     if len(text) > 30 or not 0 < (count := bytes_of(text)) < 1 << 63:
         raise PolicyValueError(
-            f'{quote_pattern(text)} is not a usable limit: remove the line for no limit, or write deny = "*" to allow no files'
+            f"{quote_pattern(text)} is not a usable limit: remove the line for no limit, "
+            'or write deny = "*" to allow no files'
         )
     if text.isdecimal() and count < 1000:
         warn(f"{text} has no unit and means {count} bytes: did you mean {text} MB?")

@@ -47,7 +47,8 @@ def read_hours(value: object) -> tuple[Hours, ...]:
 
 def _row(row: str) -> Iterator[tuple[int, _Span]]:
     """Yield each span of a line with its days, which are 0 where none are named."""
-    days, waiting = 0, ""
+    days = 0
+    waiting = ""
     for entry in split(row):
         tokens = _tokens(entry)
         shape = "".join("t" if isinstance(token, _Span) else "d" for token in tokens)
@@ -79,7 +80,8 @@ def _tokens(entry: str) -> list[int | _Span]:
     text = " ".join(entry.lower().split())
     for pattern, replacement in _SYNONYMS:
         text = re.sub(pattern, replacement, text)
-    text, found = text.strip(), list[int | _Span]()
+    text = text.strip()
+    found = list[int | _Span]()
     while text or not found:
         token = _TOKEN.match(text)
         if token is None:
@@ -92,7 +94,8 @@ def _tokens(entry: str) -> list[int | _Span]:
 def _days(first: str, last: str | None) -> int:
     if last is None and (group := _GROUPS.get(first.removesuffix("s"))):
         return group
-    start, end = _day(first), _day(last or first)
+    start = _day(first)
+    end = _day(last or first)
     return sum(1 << (start + offset) % 7 for offset in range((end - start) % 7 + 1))
 
 
@@ -124,7 +127,8 @@ def _span(token: re.Match[str], entry: str) -> _Span:
 
 def _minutes(hour: str, minute: str | None, half: str | None, *, either_half: bool) -> list[int]:
     """Return the minutes since midnight that a time can mean; none if it is invalid."""
-    hours, minutes = int(hour), int(minute or 0)
+    hours = int(hour)
+    minutes = int(minute or 0)
     if minutes >= 60 or 60 * hours + minutes > _DAY or (half and not 1 <= hours <= 12):
         return []
     morning = 60 * (hours % 12) + minutes

@@ -94,7 +94,8 @@ def _file_pattern(entry: str, warn: Warn) -> str:
         warn(f"{name} does not match names without a dot: write * for all files")
     elif not re.search(r"[*?.]", entry):
         warn(
-            f"{name} matches only a file with exactly this name and no extension: did you mean {quote_pattern(f'*{entry}*')}?"
+            f"{name} matches only a file with exactly this name and no extension: "
+            f"did you mean {quote_pattern(f'*{entry}*')}?"
         )
     elif re.search(r"\.\w+[.+&(]\*|[()]$", entry) or (" " in entry and not _is_enclosed(entry)):
         warn(f"{name} is read as one pattern: if you meant several, separate them with commas")
@@ -114,7 +115,8 @@ def window_patterns(value: object, warn: Warn) -> tuple[str, ...]:
                 # Titles can contain commas. Covering both readings hides what was meant in either case.
                 found.append(_within_length(whole))
                 warn(
-                    f"{quote_pattern(whole)} could be one title or a list, so both are covered: write ? for a comma in a title"
+                    f"{quote_pattern(whole)} could be one title or a list, so both are covered: "
+                    "write ? for a comma in a title"
                 )
     return tuple(sorted(set(found)))
 

@@ -114,7 +114,9 @@ class SharingMessageReader:
     """Reads complete messages from a stream until it ends. Raises BadMessageError."""
 
     def __init__(self, receive: Callable[[int], Awaitable[bytes | bytearray]], bytes_max: int) -> None:
-        self._receive, self._most, self._held = receive, bytes_max, bytearray()
+        self._receive = receive
+        self._most = bytes_max
+        self._held = bytearray()
 
     def __aiter__(self) -> "SharingMessageReader":
         return self

@@ -70,7 +70,9 @@ class RdpVisit(Visit):
         ends = stream.socket.getpeername(), stream.socket.getsockname()
         if owner_of(*ends, SOCKETS.read_text()) not in {0, os.getuid()}:
             return
-        client, sentence, until = _Client(stream), "", trio.current_time() + PATIENCE_S
+        client = _Client(stream)
+        sentence = ""
+        until = trio.current_time() + PATIENCE_S
         while not client.is_in.is_set() and trio.current_time() < until:
             try:
                 await self._take_over(client)
@@ -91,7 +93,8 @@ class _Client:
     """Adapts an RDP client's connection to the interface of a viewer page."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
-        self._stream, self.is_in = stream, trio.Event()
+        self._stream = stream
+        self.is_in = trio.Event()
 
     async def get_message(self) -> bytes:
         """Return the client's next data, waiting until the desktop has admitted the guest."""

@@ -35,14 +35,16 @@ from pipeline.child import child
 from pipeline.sources.desktop import virtual_display, x_server
 from pipeline.sources.display import open_display
 
-XORG, XRDP = "/usr/lib/xorg/Xorg", "/usr/sbin/xrdp"
+XORG = "/usr/lib/xorg/Xorg"
+XRDP = "/usr/sbin/xrdp"
 LAYOUTS: Final = "/etc/xrdp/xrdp_keyboard.ini"
 REQUIRED_FILES: Final = (XORG, XRDP, LAYOUTS, "/etc/X11/xrdp/xorg.conf", "/usr/bin/bwrap", "/usr/bin/openssl")
 PACKAGES: Final = "xrdp xorgxrdp bubblewrap"
 START_S: Final = 15.0
 DEVICES: Final = {KEYBOARD: ("xrdpKeyboard", 3), MOUSE: ("xrdpMouse", 2)}
 """For each right: the name of the guest's device, and the ID of its master device on any X server."""
-ATTACH, DETACH = 3, 4
+ATTACH = 3
+DETACH = 4
 CONFIG: Final = """[Globals]
 ini_version=1
 fork=true
@@ -116,10 +118,13 @@ class RdpServer:
 
     def __init__(self, display: str, lock: str, place: Path) -> None:
         """Connect to both displays and detach the guest's devices. Raises NoDisplayError."""
-        self.display, self.door, self.clipboard = display, place / "door", Clipboard(lock)
+        self.display = display
+        self.door = place / "door"
+        self.clipboard = Clipboard(lock)
         self.hear: Callable[[Guest, SharingMessage], Awaitable[None]]
         """Passes a guest's message to the desktop, which checks the guest's rights."""
-        self.taken, self._guest = trio.Lock(), NodeId(b"")
+        self.taken = trio.Lock()
+        self._guest = NodeId(b"")
         """The lock held by the connected RDP guest, and that guest's node."""
         self._connection = open_display(display)
         self._connection.xinput_query_version()
@@ -186,7 +191,8 @@ class RdpGuest(Guest):
 
         super().__init__(node, since, one_at_a_time, watches=False)
         self.gets_frames = False
-        self._server, self._rights = server, list[str]()
+        self._server = server
+        self._rights = list[str]()
         self._copied, self._to_copy = trio.open_memory_channel[str](1)
         self._begun = trio.Event()
         """Set while this guest holds the RDP devices."""

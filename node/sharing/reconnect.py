@@ -70,8 +70,12 @@ class ReconnectEndpoint:
         audit: Callable[..., None],
     ) -> None:
         """Create the endpoint. `audit` is called with the kind and the fields of each audit event."""
-        self._opening, self._agreements, self._sign, self._invite = opening, agreements, sign, invite
-        self._now, self._audit = now, audit
+        self._opening = opening
+        self._agreements = agreements
+        self._sign = sign
+        self._invite = invite
+        self._now = now
+        self._audit = audit
         self._offers = dict[NodeId, tuple[Role, Millis]]()
         self.refused_guest: Callable[[], None] = lambda: None
         """Called whenever a guest is refused."""
@@ -114,7 +118,8 @@ class ReconnectEndpoint:
     async def _agree(self, node: NodeId, entry: bytes, said: SharingMessageReader, stream: trio.abc.Stream) -> None:
         if len(entry) != 32 or (offer := self._offers.pop(node, None)) is None:
             raise GuestRefusedError("the owner of the desktop has not offered you an agreement to reconnect")
-        of, (role, until) = self._opening, offer
+        of = self._opening
+        (role, until) = offer
         agreement = GuestAgreement(of.network, of.identity, node, of.session, of.policy, role, entry, until)
         ours = SignedAgreement(agreement, await self._sign(agreement), bytes(64))
         await stream.send_all(SharingMessage(SharingMessageKind.TERMS, pack(ours)).pack())

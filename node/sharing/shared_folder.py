@@ -90,7 +90,10 @@ class _PartialUpload:
 
     def __init__(self, folder: Path, name: str, size: int) -> None:
         """Create the unnamed file. Raises OSError."""
-        self.size, self.at, self._digest, self._synced = size, 0, blake3(), 0
+        self.size = size
+        self.at = 0
+        self._digest = blake3()
+        self._synced = 0
         names = (folder / one for one in free_names(name))
         self.place = next(place for place in names if not os.path.lexists(place))
 
@@ -138,7 +141,10 @@ class _ImageUpload(_PartialUpload):
             raise FileRefusedError(
                 f"the clipboard accepts images of up to {PICTURE_BYTES_MAX >> 20} MiB: send it as a file"
             )
-        self.size, self.at, self._digest, self._synced = size, 0, blake3(), 0
+        self.size = size
+        self.at = 0
+        self._digest = blake3()
+        self._synced = 0
         self._file = self.content = BytesIO()
 
     def finish(self) -> str:
@@ -156,8 +162,12 @@ class _Download:
     """A file that is being downloaded."""
 
     def __init__(self, file: BinaryIO, size: int) -> None:
-        self._file, self._size, self._digest, self._hashed = file, size, blake3(), 0
-        self._block, self.passed = b"", 0
+        self._file = file
+        self._size = size
+        self._digest = blake3()
+        self._hashed = 0
+        self._block = b""
+        self.passed = 0
         """The last block read, and the number of bytes acknowledged."""
 
     async def read(self, at: int) -> bytes:
@@ -191,7 +201,8 @@ class _ResumableTransfer:
     """The state of a transfer across reconnects."""
 
     def __init__(self, line: TransferStream) -> None:
-        self.line, self._next = line, trio.Event()
+        self.line = line
+        self._next = trio.Event()
         self.over = trio.Event()
         self.scope = trio.CancelScope()
 
@@ -217,8 +228,12 @@ class SharedFiles:
         self, folder: Path, permission: Permission, audit: Callable[..., None], paste: Callable[..., Awaitable[None]]
     ) -> None:
         """Create the handler. `audit` receives the audit events, and `paste` sets the desktop's clipboard."""
-        self._paste, self._copied, self._copies = paste, b"", 0
-        self.folder, self._permission, self._audit = folder, permission, audit
+        self._paste = paste
+        self._copied = b""
+        self._copies = 0
+        self.folder = folder
+        self._permission = permission
+        self._audit = audit
         self._coming = dict[tuple[NodeId, str], _ResumableTransfer]()
         self._finished = dict[tuple[NodeId, str], dict[str, object]]()
         self._promised = 0
@@ -302,7 +317,9 @@ class SharedFiles:
     async def receive(self, node: NodeId, line: TransferStream, first: SharingMessage) -> None:
         """Receive an upload from a guest."""
         said = parse_fields(first, id=str, name=str, size=int)
-        key, size, name = (node, said["id"][:64]), said["size"], clean(said["name"])
+        key = (node, said["id"][:64])
+        size = said["size"]
+        name = clean(said["name"])
         if (coming := self._coming.get(key)) is not None:
             coming.resume(line)
             await coming.over.wait()
@@ -314,9 +331,11 @@ class SharedFiles:
                 await line.send_json(SharingMessageKind.WHOLE, done)
             return
         coming = self._coming[key] = _ResumableTransfer(line)
-        right, run = UPLOAD, partial(self._receive, coming, name, size)
+        right = UPLOAD
+        run = partial(self._receive, coming, name, size)
         if said.get("as") == PICTURE:
-            right, run = PASTE, partial(self._receive_picture, coming, size)
+            right = PASTE
+            run = partial(self._receive_picture, coming, size)
         try:
             crossed = await self._account(node, right, name, size, coming, run)
             if crossed:

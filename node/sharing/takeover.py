@@ -12,7 +12,8 @@ from node.sharing.protocol import GUESTS
 
 def take_over_display(home: Home, folder: Path, display: str, *, alone: bool = False) -> list[SessionId]:
     """End this node's other sessions that share `display`, or with `alone` any display. Return their IDs."""
-    display, ended = display.removesuffix(".0"), list[SessionId]()
+    display = display.removesuffix(".0")
+    ended = list[SessionId]()
     (folder / "display").write_text(display)
     for other in home.journal_directories():
         if other == folder or not (other / GUESTS).exists() or not is_recording(other):

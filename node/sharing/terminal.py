@@ -33,7 +33,10 @@ class OwnerTerminal:
     def __init__(
         self, orders: HostCommandHandler, console: Console, status: Callable[[], str], now: Callable[[], int]
     ) -> None:
-        self._orders, self._console, self._status, self._now = orders, console, status, now
+        self._orders = orders
+        self._console = console
+        self._status = status
+        self._now = now
         self._accepts_yes = 0
         """The number of the question that `y` confirms, because no guest can have typed it."""
 
@@ -48,7 +51,8 @@ class OwnerTerminal:
 
     async def report_pauses(self) -> None:
         """Print a message when the recording is paused or resumed from elsewhere, until cancelled."""
-        desk, was_paused = self._orders.desk, False
+        desk = self._orders.desk
+        was_paused = False
         while True:
             if desk.grants.is_paused != was_paused:
                 was_paused = desk.grants.is_paused
@@ -56,7 +60,8 @@ class OwnerTerminal:
             await desk.changed.wait()
 
     async def _execute(self, line: str, *, is_interactive: bool) -> None:
-        orders, question = self._orders, self._orders.confirmations.pending
+        orders = self._orders
+        question = self._orders.confirmations.pending
         if line == "who":
             self._list_guests()
         elif order := parse_command(line):

@@ -27,7 +27,8 @@ def tunnel_target(invitation: Invitation) -> dict[str, Any]:
 async def open_tunnel(ask: DaemonCaller, place: Mapping[str, Any]) -> AsyncIterator[trio.SocketStream]:
     """Open the stream until the context exits. Raises the daemon's CommandError if the desktop is unreachable."""
     ours, theirs = socket.socketpair()
-    failed, carried = list[CommandError](), trio.Event()
+    failed = list[CommandError]()
+    carried = trio.Event()
 
     async def carry() -> None:
         with theirs:

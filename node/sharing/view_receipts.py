@@ -84,11 +84,13 @@ class ReceiptBudget:
     """Limits the receipts for interrupted runs, since a desktop disconnects a guest who fills its audit trail."""
 
     def __init__(self) -> None:
-        self._left, self._at = float(RECEIPTS_BURST), 0.0
+        self._left = float(RECEIPTS_BURST)
+        self._at = 0.0
 
     def spend(self, now: float) -> bool:
         """Return whether another receipt may be sent; the budget grows by one a second."""
-        self._left, self._at = min(RECEIPTS_BURST, self._left + now - self._at), now
+        self._left = min(RECEIPTS_BURST, self._left + now - self._at)
+        self._at = now
         is_granted = self._left >= 1
         self._left -= is_granted
         return is_granted
@@ -108,7 +110,8 @@ class GuestReceipt(NamedTuple):
 
 def verify_view_receipt(node: NodeId, opening: Opening, said: Any) -> dict[str, Any] | None:
     """Return the audit trail's fields for a receipt that a guest has sent, or None if its signature is wrong."""
-    digest, signature = Digest(bytes.fromhex(said["digest"])), bytes.fromhex(said["signature"])
+    digest = Digest(bytes.fromhex(said["digest"]))
+    signature = bytes.fromhex(said["signature"])
     first, last, count = (int(said[name]) for name in ("first", "last", "frames"))
     seen = SeenFrames(opening.session, first, last, count, digest)
     if len(digest) != 32 or not GuestReceipt(node, seen, signature).is_signed(opening.network):
@@ -148,7 +151,8 @@ def receipts(trail: Iterable[bytes], session: SessionId) -> Iterator[GuestReceip
             if b'"k":"seen"' not in line:
                 continue
             event = json.loads(line)
-            digest, signature = Digest(bytes.fromhex(event["digest"])), bytes.fromhex(event["signature"])
+            digest = Digest(bytes.fromhex(event["digest"]))
+            signature = bytes.fromhex(event["signature"])
             seen = SeenFrames(session, event["first"], event["last"], event["frames"], digest)
             yield GuestReceipt(NodeId(bytes.fromhex(event["node"])), seen, signature)
 
@@ -159,7 +163,8 @@ def compare_receipts(
     """Compare each guest's receipts with the recorded frames. A receipt with a bad signature matches no frames."""
     found = dict[NodeId, ViewCount]()
     for one in signed:
-        seen, before = one.seen, found.get(one.node, ViewCount(0, 0))
+        seen = one.seen
+        before = found.get(one.node, ViewCount(0, 0))
         first, last = (bisect(recorded, at, key=lambda frame: frame.at) for at in (seen.first - 1, seen.last))
         digest = blake3(b"".join([frame.digest for frame in recorded[first:last]])).digest()
         is_same = (last - first, digest) == (seen.frames, seen.digest) and one.is_signed(network)

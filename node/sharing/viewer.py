@@ -91,18 +91,24 @@ class Visit:
     def __init__(
         self, ask: DaemonCaller, invitation: Invitation, print_line: Callable[..., None], agree: Agree
     ) -> None:
-        self._ask, self._invitation, self._print, self._agree = ask, invitation, print_line, agree
+        self._ask = ask
+        self._invitation = invitation
+        self._print = print_line
+        self._agree = agree
         self._token = secrets.token_urlsafe(16)
-        self._port, self._network = 0, ""
+        self._port = 0
+        self._network = ""
         self._telling = trio.Lock()
         self._page: Page | None = None
         self._files = GuestFiles(partial(open_tunnel, ask, tunnel_target(invitation)), self._send_to_page)
         self.name = ""
         """The display name that the owner sees."""
-        self._newest, self._one_page = trio.CancelScope(), trio.Lock()
+        self._newest = trio.CancelScope()
+        self._one_page = trio.Lock()
         self._agreed_policy = ""
         self._receipts = ReceiptBudget()
-        self.ended, self.agreed = trio.Event(), trio.Event()
+        self.ended = trio.Event()
+        self.agreed = trio.Event()
         self.refusal = ""
         """The reason why the visit was ended, usually as sent by the desktop."""
 
@@ -182,7 +188,8 @@ class Visit:
 
     async def _from_page(self, said: bytes, page: Page, desk: trio.SocketStream, run: ShownFrames) -> SeenFrames | None:
         """Handle a message of the page; return a run of visible frames that it has ended."""
-        kind, content = said[0], said[1:]
+        kind = said[0]
+        content = said[1:]
         if kind == SharingMessageKind.CONSENT:
             self.agreed.set()
         elif kind == SharingMessageKind.NO:
@@ -288,7 +295,8 @@ class Visit:
 
     def _policy(self, facts: dict[str, Any]) -> Sequence[str]:
         """Describe the policy for the guest. Raises CheckFailedError if it is not the one that the node would sign."""
-        named, network = bytes.fromhex(facts["policy"]), Network(bytes.fromhex(facts["network"]))
+        named = bytes.fromhex(facts["policy"])
+        network = Network(bytes.fromhex(facts["network"]))
         try:
             policy = verify_policy(bytes.fromhex(facts["signed"]), named, self._invitation.host, network)
         except (KeyError, ValueError, MalformedError):

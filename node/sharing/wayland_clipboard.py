@@ -66,7 +66,8 @@ class _Selection(WaylandSession):
     def poll(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
         """Return the content copied since the last call, if `is_wanted`."""
         self._process_events(wait=False)
-        copied, self._copied = self._copied, 0
+        copied = self._copied
+        self._copied = 0
         kinds = self._offers.get(copied, [])
         kind = next((name for name in (*TEXTS, PICTURE) if name in kinds), None)
         self.copies += bool(kinds) and OURS not in kinds
@@ -100,7 +101,8 @@ class _Selection(WaylandSession):
     def _give(self, data: bytes, fd: int) -> None:
         """Write clipboard data to a program that is pasting."""
         os.set_blocking(fd, False)
-        left, until = memoryview(data), time.monotonic() + PROGRAM_S
+        left = memoryview(data)
+        until = time.monotonic() + PROGRAM_S
         with suppress(OSError):  # the program has stopped reading
             while left and select.select([], [fd], [], max(0.0, until - time.monotonic()))[1]:
                 left = left[os.write(fd, left) :]
@@ -118,7 +120,8 @@ class WaylandClipboard(Clipboard):
 
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._selection.own(what)
-        self._is_unfetched, self._selection.fetches = True, 0
+        self._is_unfetched = True
+        self._selection.fetches = 0
 
     def _poll(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
         news = self._selection.poll(is_wanted=is_wanted)
@@ -135,7 +138,8 @@ def open_clipboard(display: str) -> Clipboard:
 
 def _read(fd: int, most: int) -> bytes | None:
     """Read a program's clipboard data. Return None if it is too large or takes too long."""
-    found, until = bytearray(), time.monotonic() + PROGRAM_S
+    found = bytearray()
+    until = time.monotonic() + PROGRAM_S
     while len(found) <= most and select.select([fd], [], [], max(0.0, until - time.monotonic()))[0]:
         if not (more := os.read(fd, READ_BYTES)):
             return bytes(found)

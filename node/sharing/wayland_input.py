@@ -27,7 +27,9 @@ from pipeline.sources.monitors import Monitor, is_xwayland
 from pipeline.sources.viewport import X_SESSION, CaptureTarget
 from pipeline.sources.wayland import OUTPUT, WaylandSession, find_socket
 
-SEAT, KEYBOARDS, POINTERS = "wl_seat", "zwp_virtual_keyboard_manager_v1", "zwlr_virtual_pointer_manager_v1"
+SEAT = "wl_seat"
+KEYBOARDS = "zwp_virtual_keyboard_manager_v1"
+POINTERS = "zwlr_virtual_pointer_manager_v1"
 
 ROWS: Final = {
     2: ("1234567890-=", "!@#$%^&*()_+"),

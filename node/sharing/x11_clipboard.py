@@ -21,7 +21,9 @@ PIECE_BYTES: Final = TEXT_BYTES_MAX
 TRANSFERS_MAX: Final = 16
 """Maximum concurrent INCR transfers to programs."""
 
-TEXT, PICTURE, FILES = "UTF8_STRING", "image/png", "text/uri-list"
+TEXT = "UTF8_STRING"
+PICTURE = "image/png"
+FILES = "text/uri-list"
 _ALSO: Final = {TEXT: ("STRING", "text/plain;charset=utf-8", "text/plain")}
 """Equivalent type names."""
 
@@ -128,7 +130,8 @@ class Clipboard:
 
     def _poll(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
         """Process pending events and return the newly copied content. Its data is None if it is too large."""
-        found, is_new = list[tuple[str, bytes | None]](), False
+        found = list[tuple[str, bytes | None]]()
+        is_new = False
         while self._has_events() or is_new:
             if not self._display.pending_events():
                 time.sleep(SETTLE_S)
@@ -156,7 +159,8 @@ class Clipboard:
     # ------------------------------------------------------------------ copying from the desktop
 
     def _request(self, kind: int) -> None:
-        self._here, self._coming = next(self._places), None
+        self._here = next(self._places)
+        self._coming = None
         self._window.delete_property(self._here)
         self._window.convert_selection(self._clipboard, kind, self._here, X.CurrentTime)
 
@@ -208,7 +212,8 @@ class Clipboard:
 
     def _answer(self, asked: Any) -> None:
         """Answer a program's request for the selection, or refuse it if the type is not offered."""
-        place, to = asked.property or asked.target, asked.requestor
+        place = asked.property or asked.target
+        to = asked.requestor
         data = self._offered.get(asked.target)
         if asked.target == self._targets:
             to.change_property(place, Xatom.ATOM, 32, [self._targets, *self._offered])

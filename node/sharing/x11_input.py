@@ -31,7 +31,8 @@ class InputInjector(InputQueue):
     def __init__(self, display: str, monitor: str = "") -> None:
         """Connect to a whole display, or to one of its monitors. Raises NoDisplayError."""
         super().__init__()
-        self._name, self._monitor = display, monitor
+        self._name = display
+        self._monitor = monitor
         self._display = open_display(display)
         self._readers = KeyReaders(self._display)
         self._keyboard = XKeyboard(self._display, self._readers)
@@ -84,7 +85,8 @@ class InputInjector(InputQueue):
     def _point(self, x: int, y: int) -> None:
         if area := self._area():
             left, top, width, height = area
-            x, y = left + max(0, min(x, width - 1)), top + max(0, min(y, height - 1))
+            x = left + max(0, min(x, width - 1))
+            y = top + max(0, min(y, height - 1))
             xtest.fake_input(self._display, X.MotionNotify, x=x, y=y)
 
     def _roll(self, down: int, right: int) -> None:

@@ -18,7 +18,8 @@ from node.sharing.keysyms import FUNCTION_KEYS, VOID, is_letter
 from node.sharing.spare_keys import LEARN_S, Slot, SpareKeys
 from node.sharing.xkb import Keymap, LockState, Xkb
 
-LEVEL_3, LEVEL_5 = 0xFE03, 0xFE11
+LEVEL_3 = 0xFE03
+LEVEL_5 = 0xFE11
 """ISO_Level3_Shift (AltGr) and ISO_Level5_Shift."""
 NO_KEY: Final = 8
 _LOCKS: Final = frozenset({XK.XK_Caps_Lock, XK.XK_Shift_Lock, XK.XK_Num_Lock})
@@ -40,7 +41,9 @@ class XKeyboard:
 
     def __init__(self, connection: Any, readers: KeyReaders) -> None:
         """Initialise XKB on the connection. Raises NoDisplayError."""
-        self._display, self._xkb, self._readers = connection, Xkb(connection), readers
+        self._display = connection
+        self._xkb = Xkb(connection)
+        self._readers = readers
         self.spare = SpareKeys(readers.caught_up)
         self._written = dict[int, tuple[int, int]]()
         """The two levels of each spare key that has been given a meaning."""
@@ -85,7 +88,8 @@ class XKeyboard:
         """Return the layout, the locks and the modifier keys that are down."""
         # Each keyboard has its own layout, and programs see that of the one used last. This makes it XTEST's.
         self._keys(X.KeyRelease, [NO_KEY])
-        keymap, down = self._xkb.keymap(), self._display.query_keymap()
+        keymap = self._xkb.keymap()
+        down = self._display.query_keymap()
         held = list[int]()
         for code in (8 * at + bit for at, byte in enumerate(down) if byte for bit in range(8) if byte >> bit & 1):
             if (keysym := keymap.keysym(code, 0, 0)) in _LOCKS:  # pressing it again would toggle the lock
@@ -132,7 +136,8 @@ class XKeyboard:
         self, modifiers: int, keymap: Keymap, before: LockState, during: LockState, held: list[int]
     ) -> Iterator[None]:
         """Put the keyboard into exactly one state for the block."""
-        codes, pressed = list[int](), 0
+        codes = list[int]()
+        pressed = 0
         for keysym in _MODIFIERS:
             for code in keymap.codes(keysym):
                 bit = keymap.modifiers.get(code, 0) or keymap.bit(keysym)
@@ -174,15 +179,18 @@ class XKeyboard:
 
 
 def _bits(keymap: Keymap, modifiers: str) -> int:
-    alt, meta = keymap.bit(XK.XK_Alt_L) or X.Mod1Mask, keymap.bit(XK.XK_Super_L) or X.Mod4Mask
+    alt = keymap.bit(XK.XK_Alt_L) or X.Mod1Mask
+    meta = keymap.bit(XK.XK_Super_L) or X.Mod4Mask
     bits = {"c": X.ControlMask, "s": X.ShiftMask, "a": alt, "m": meta}
     return sum({bits[letter] for letter in modifiers if letter in bits})
 
 
 def _find(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _KeyPlace | None:
     """Find the key, group and modifiers that produce a keysym, preferring the active group."""
-    wanted, num_lock = _bits(keymap, modifiers), state.locked & keymap.bit(XK.XK_Num_Lock)
-    shift, others = wanted & X.ShiftMask, wanted & ~X.ShiftMask
+    wanted = _bits(keymap, modifiers)
+    num_lock = state.locked & keymap.bit(XK.XK_Num_Lock)
+    shift = wanted & X.ShiftMask
+    others = wanted & ~X.ShiftMask
     # Each choice is the modifiers that select the level, and the modifiers that are held.
     if keysym in FUNCTION_KEYS:  # Shift+Tab is the Tab key, although it produces another keysym
         choices = [(0, wanted), (shift, wanted)]

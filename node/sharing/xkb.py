@@ -13,9 +13,13 @@ from node.sharing.keysyms import canonical
 from pipeline.sources.display import NoDisplayError
 
 CORE_KEYBOARD: Final = 0x100
-_USE_EXTENSION, _GET_STATE, _LATCH_LOCK_STATE, _GET_MAP = 0, 4, 5, 8
+_USE_EXTENSION = 0
+_GET_STATE = 4
+_LATCH_LOCK_STATE = 5
+_GET_MAP = 8
 _TYPES_SYMBOLS_MODIFIERS: Final = 0b111
-_CLAMP, _REDIRECT = 0x40, 0x80
+_CLAMP = 0x40
+_REDIRECT = 0x80
 _BODY: Final = rq.Struct(rq.Card8("opcode"), rq.Card8("minor"), rq.RequestLength(), rq.Binary("body"))
 
 
@@ -59,7 +63,8 @@ class Keymap:
 
     def __init__(self, reply: bytes) -> None:
         """Parse a GetMap reply without its first eight bytes."""
-        at, types = 32, list[_KeyType]()
+        at = 32
+        types = list[_KeyType]()
         for _ in range(reply[7]):
             mask, count, preserves = struct.unpack_from("=B4xBBx", reply, at)
             entries = struct.iter_unpack("=BBB5x", reply[at + 8 : at + 8 + 8 * count])

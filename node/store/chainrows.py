@@ -32,7 +32,8 @@ class LmdbRows:
     """The chain's key-value database, opened by `open_rows`. A commit survives any termination of the process."""
 
     def __init__(self, path: Path, options: dict[str, Any]) -> None:
-        self._path, self._options = path, options
+        self._path = path
+        self._options = options
         self._env = _environment(path, options)
         self._residency = Residency(path / DATA)
         self._lock: int | None = None
@@ -119,7 +120,8 @@ class LmdbRows:
         """Discard the successor, keeping all current rows."""
         if self._next is not None:
             self._next.close()
-        self._next, self._since = None, {}
+        self._next = None
+        self._since = {}
         if not self._options.get("readonly"):
             shutil.rmtree(self._path / "next", ignore_errors=True)
 

@@ -37,7 +37,9 @@ def total_rows(txn: "lmdb.Transaction[bytes]") -> int:
 
 def stored_counts(txn: "lmdb.Transaction[bytes]") -> Counter[bytes] | None:
     """Return the rows of each table by its encoded name, or None if the stored counts are out of date."""
-    counts, value, total = Counter[bytes](), txn.get(COUNTS, b""), total_rows(txn)
+    counts = Counter[bytes]()
+    value = txn.get(COUNTS, b"")
+    total = total_rows(txn)
     if not total:
         return counts
     if value[:8] != txn.get(SEQUENCE, bytes(8)):
@@ -67,7 +69,8 @@ def write_row(txn: "lmdb.Transaction[bytes]", key: bytes, value: bytes | None, c
 
 def recount(txn: "lmdb.Transaction[bytes]", touched: Callable[[], None]) -> Counter[bytes]:
     """Count all tables by reading their keys. `touched` is called regularly."""
-    counts, cursor = Counter[bytes](), txn.cursor()
+    counts = Counter[bytes]()
+    cursor = txn.cursor()
     found = cursor.set_range(b"\1")
     while found and b"\0\0" in cursor.key():
         table = table_of(cursor.key())
@@ -78,12 +81,14 @@ def recount(txn: "lmdb.Transaction[bytes]", touched: Callable[[], None]) -> Coun
 
 def count_rows(txn: "lmdb.Transaction[bytes]", table: str, touched: Callable[[], None] = lambda: None) -> int:
     """Return the number of rows in a table; its keys are read only if the stored counts are out of date."""
-    counts, name = stored_counts(txn), encode((table,))
+    counts = stored_counts(txn)
+    name = encode((table,))
     return _walk(txn, name, touched) if counts is None else counts[name]
 
 
 def _walk(txn: "lmdb.Transaction[bytes]", table: bytes, touched: Callable[[], None]) -> int:
-    cursor, count = txn.cursor(), 0
+    cursor = txn.cursor()
+    count = 0
     if cursor.set_range(table):
         for key in cursor.iternext(keys=True, values=False):
             if not key.startswith(table):

@@ -63,7 +63,8 @@ class BallastStore(LoggedStore):
             ballast.unlink(missing_ok=True)
             opened = await cls.open(store, redo)
         await trio.to_thread.run_sync(create_ballast, ballast)
-        opened._ballast, opened._on_full = ballast, on_full
+        opened._ballast = ballast
+        opened._on_full = on_full
         return opened
 
     async def commit(self, ops: Sequence[Put | Delete]) -> int:

@@ -53,7 +53,9 @@ def stamp(folder: Path) -> str | None:
 def total_bytes(root: Path, *, recount: bool = False) -> int:
     """Return the size of all files. A file that changed size in place, which is damage, shows only with `recount`."""
     cached = {} if recount else _load_cache(root)
-    current, total, counted = dict[str, list[str | int]](), 0, 0
+    current = dict[str, list[str | int]]()
+    total = 0
+    counted = 0
     for folder in folders(root):
         now = stamp(folder)  # before counting, so that a change during the count invalidates it
         match cached.get(folder.name):
@@ -61,7 +63,8 @@ def total_bytes(root: Path, *, recount: bool = False) -> int:
                 pass
             case _:
                 sizes = _sizes(folder)
-                size, counted = sum(sizes), counted + len(sizes)
+                size = sum(sizes)
+                counted = counted + len(sizes)
         total += size
         if now is not None:
             current[folder.name] = [now, size]
@@ -78,13 +81,15 @@ def _names(folder: Path) -> list[str]:
 
 
 def _digest_names(folder: Path, suffix: str) -> Iterator[str]:
-    length, start = 64 + len(suffix), folder.name
+    length = 64 + len(suffix)
+    start = folder.name
     candidates = (name for name in _names(folder) if len(name) == length and name.endswith(suffix))
     return (name for name in candidates if name.startswith(start) and _DIGEST.match(name))
 
 
 def _sizes(folder: Path) -> list[int]:
-    sizes, start = list[int](), f"{folder}/"
+    sizes = list[int]()
+    start = f"{folder}/"
     for name in _digest_names(folder, ""):
         with suppress(FileNotFoundError):
             sizes.append(os.stat(start + name).st_size)

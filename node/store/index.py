@@ -47,7 +47,6 @@ from node.store.index_entry import KEY_ID_BYTES, derive_key
 from node.store.index_entry import LABEL as LABEL  # noqa: PLC0414 - released under this module
 from node.store.index_entry import IndexEntry as IndexEntry  # noqa: PLC0414
 from node.store.index_entry import Remark as Remark  # noqa: PLC0414
-from node.store.index_entry import entry_json as told  # noqa: PLC0414
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 KIND: Final = b"\x02"
@@ -110,7 +109,8 @@ class Index:
 
     def take_changed(self) -> list[SessionId]:
         """Return the sessions whose entries may have changed since the last call."""
-        changed, self._changed = [*self._changed], {}
+        changed = [*self._changed]
+        self._changed = {}
         return changed
 
     def _note_update(self, event: TransactionEvent) -> None:
@@ -147,7 +147,7 @@ class Index:
                 candidates += self._blocked.pop(merged, ())
         return True
 
-    def _open(self, body: bytes) -> "_Said | None":
+    def _open(self, body: bytes) -> "_BodyContent | None":
         head = body[:_HEAD]
         if len(body) < _HEAD + RecordKey.OVERHEAD:
             raise MalformedError("an index body is truncated")
@@ -167,7 +167,7 @@ class Index:
             return False
         return said is not None and said.covers is not None and not self._unmerged(said.heads)
 
-    def _merge(self, name: bytes, said: "_Said") -> None:
+    def _merge(self, name: bytes, said: "_BodyContent") -> None:
         try:
             self._doc.apply_update(said.update)
         except ValueError as error:
@@ -336,7 +336,7 @@ class Index:
         self._follow(body_name(body), heads)
         return body
 
-    def _seal(self, said: "_Said") -> Body:
+    def _seal(self, said: "_BodyContent") -> Body:
         head = KIND + self._newest[0]
         return Body(head + self._newest[1].seal(said.to_bytes(), LABEL + head))
 
@@ -369,7 +369,7 @@ class _BodyContent:
         return encode([_listed(self.heads), None if self.covers is None else _listed(self.covers), self.update])
 
     @classmethod
-    def read(cls, plain: bytes) -> "_Said":
+    def read(cls, plain: bytes) -> "_BodyContent":
         match decode(plain):
             case [list(heads), list() | None as covers, bytes(update)]:
                 return cls(_names(heads), None if covers is None else _names(covers), update)

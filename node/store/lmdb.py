@@ -92,7 +92,8 @@ class LmdbStore:
         `patience_s` for a short-lived owner, but not for a long-running one, and then raises StoreBusyError. Raises
         OSError if the store cannot be opened.
         """
-        lock, held = await trio.to_thread.run_sync(_claim, path, patience_s, stays), None
+        lock = await trio.to_thread.run_sync(_claim, path, patience_s, stays)
+        held = None
         try:
             if stays:
                 held = await trio.to_thread.run_sync(_try_compact, path)
@@ -173,7 +174,9 @@ class LmdbStore:
 
     def page(self, after: bytes) -> tuple[dict[bytes, bytes], bytes]:
         """Return the rows after a key, and the key to continue after: END when there are no more."""
-        rows, left, size = dict[bytes, bytes](), Interval(after + b"\0", END, reverse=False), 0
+        rows = dict[bytes, bytes]()
+        left = Interval(after + b"\0", END, reverse=False)
+        size = 0
         with self._env.begin() as txn:
             while found := page(txn, left, None):
                 self._residency.touched()
@@ -318,7 +321,8 @@ class LmdbStore:
 def _claim(path: Path, patience_s: float, stays: bool) -> int:
     """Lock the directory, and return a descriptor that holds the lock until it is closed or the process dies."""
     path.mkdir(mode=0o700, exist_ok=True)
-    lock, until = os.open(path / "owner", os.O_RDWR | os.O_CREAT, 0o600), time.monotonic() + patience_s
+    lock = os.open(path / "owner", os.O_RDWR | os.O_CREAT, 0o600)
+    until = time.monotonic() + patience_s
     while True:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -84,11 +84,15 @@ async def compare(
 
     `resolve` may change those rows on either side.
     """
-    unmatched, differing, examined, after = local.total(), 0, 0, BEGIN
+    unmatched = local.total()
+    differing = 0
+    examined = 0
+    after = BEGIN
 
     async def report(rows: int, found: Differences) -> None:
         nonlocal differing, examined
-        differing, examined = differing + len(found), examined + rows
+        differing = differing + len(found)
+        examined = examined + rows
         if found:
             await resolve(found)
         progress(examined)

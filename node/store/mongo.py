@@ -116,7 +116,8 @@ class MongoStore(LmdbStore):
 
     async def _catch_up(self, *, whole: bool = False, progress: RowProgress = ignore_progress) -> None:
         """Bring the local copy up to date with MongoDB."""
-        rows, have = self._rows, self.commits()
+        rows = self._rows
+        have = self.commits()
         self._id = self.raw(STORE_ID) or b""
         head = await trio.to_thread.run_sync(rows.take, self._id) or await trio.to_thread.run_sync(rows.head)
         if (error := mismatch(rows.title, head, self._id, have)) is not None:

@@ -125,14 +125,16 @@ class MongoRows:
     """The rows and the head of one store in MongoDB, opened by `MongoRows.at`."""
 
     def __init__(self, client: "MongoClient[dict[str, Any]]", title: str, database: str) -> None:
-        self._client, self.title = client, title
+        self._client = client
+        self.title = title
         kept = client.get_database(
             database,
             read_concern=ReadConcern("majority"),
             read_preference=ReadPreference.PRIMARY,
             write_concern=_DURABLE,
         )
-        self._rows, self._heads = kept["rows"], kept["head"]
+        self._rows = kept["rows"]
+        self._heads = kept["head"]
         self._session: ClientSession | None = None
 
     @classmethod
@@ -154,7 +156,8 @@ class MongoRows:
             )
         except (InvalidURI, ConfigurationError, ValueError) as error:
             raise InvalidClusterUrlError(f"{url} is not a valid cluster URL: {error}") from error
-        database, hosts = database_of(url), unquote(urlsplit(url).netloc.rpartition("@")[2])
+        database = database_of(url)
+        hosts = unquote(urlsplit(url).netloc.rpartition("@")[2])
         rows = cls(client, f"MongoDB at {hosts}/{database}", database)
         with ExitStack() as stack:
             stack.callback(client.close)
@@ -274,7 +277,8 @@ class MongoRows:
         """Return the rows after a key in MongoDB's order, shorter keys first, and the key to continue after; END after
         the last.
         """
-        found, room = dict[bytes, bytes](), PAGE_BYTES
+        found = dict[bytes, bytes]()
+        room = PAGE_BYTES
         query = self._rows.find({"_id": {"$gt": after}}, sort=[("_id", 1)], limit=PAGE_ROWS)
         with self.translating_errors(is_bulk=True), query as cursor:
             for one in cursor:
@@ -402,7 +406,8 @@ def _read(found: Mapping[str, Any]) -> MongoHead:
     name.
     """
     keys = None if found["keys"] is None else tuple(map(bytes, found["keys"]))
-    store, commits = bytes(found["store"]), int(found["commits"])
+    store = bytes(found["store"])
+    commits = int(found["commits"])
     rows = found.get("rows") if found.get("rows_at") == commits else None
     is_released = found["released"] == _version(store, commits) if "released" in found else None
     return MongoHead(store, commits, int(found["before"]), keys, rows, is_released)

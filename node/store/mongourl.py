@@ -86,7 +86,8 @@ def is_local_host(host: str) -> bool:
 
 def first_hello(url: str, patience_s: float) -> dict[str, Any]:
     """Return the `hello` response of the first server in the URL that responds."""
-    parts, until = urlsplit(url), time.monotonic() + patience_s
+    parts = urlsplit(url)
+    until = time.monotonic() + patience_s
     seeds = parts.netloc.rpartition("@")[2].split(",")
     if not any(map(_listens, seeds)):
         raise AutoReconnect("nothing listens there")

@@ -34,7 +34,8 @@ def page(txn: "lmdb.Transaction[bytes]", span: Interval, most: int | None) -> li
         found = cursor.set_range(span.low[:KEY_BYTES_MAX]) and (cursor.key() >= span.low or cursor.next())
     step = cursor.prev if span.reverse else cursor.next
     rows: list[tuple[bytes, bytes]] = []
-    room, count = PAGE_BYTES, PAGE_ROWS if most is None else min(most, PAGE_ROWS)
+    room = PAGE_BYTES
+    count = PAGE_ROWS if most is None else min(most, PAGE_ROWS)
     while found and len(rows) < count and room > 0:
         key, value = cursor.item()
         if not span.low <= key < span.high:
@@ -47,7 +48,8 @@ def page(txn: "lmdb.Transaction[bytes]", span: Interval, most: int | None) -> li
 
 def free_bytes(env: "lmdb.Environment") -> int:
     """Return the unused bytes in a store's file. LMDB reuses freed pages, but never returns them to the file system."""
-    stat, last = env.stat(), env.info()["last_pgno"]
+    stat = env.stat()
+    last = env.info()["last_pgno"]
     held = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
     return max(0, (last + 1 - held) * stat["psize"])
 
@@ -104,7 +106,8 @@ class Reader:
 
     def file_usage(self) -> tuple[int, int]:
         """Return the size of the store's file, and how many of its bytes are unused."""
-        info, stat = self._env.info(), self._env.stat()
+        info = self._env.info()
+        stat = self._env.stat()
         return (info["last_pgno"] + 1) * stat["psize"], free_bytes(self._env)
 
     def snapshot_rows(self, tables: Sequence[str]) -> Iterator[tuple[bytes, bytes]]:

@@ -56,7 +56,9 @@ class LoggedStore:
     """A Store that also writes the changes of LOGGED tables to the redo log, opened by `LoggedStore.open`."""
 
     def __init__(self, store: Store, file: Path, tables: frozenset[str] = LOGGED) -> None:
-        self._store, self._file, self._tables = store, file, tables
+        self._store = store
+        self._file = file
+        self._tables = tables
         self._lock = trio.Lock()  # one entry at a time, so that the file's length is that of the last commit
         self._head = b""
         self._live = 0
@@ -114,7 +116,8 @@ class LoggedStore:
         """Replace the file by one with the current rows and all removals; the old file stays until the new one is
         complete.
         """
-        head, beside = REDO_MAGIC + os.urandom(REDO_ID_BYTES), self._file.with_name(f".{self._file.name}.tmp")
+        head = REDO_MAGIC + os.urandom(REDO_ID_BYTES)
+        beside = self._file.with_name(f".{self._file.name}.tmp")
         try:
             with translate_disk_full(self._file), _create(beside) as out:
                 out.write(head)
@@ -127,13 +130,15 @@ class LoggedStore:
         except BaseException:
             beside.unlink(missing_ok=True)
             raise
-        self._head, self._live = head, size
+        self._head = head
+        self._live = size
         with trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(sync, self._file.parent)
             await self._store.commit(self._bookmark(size))
 
     async def _copy_removals(self, out: BinaryIO, head: bytes) -> None:
-        start, removed = HEADER_BYTES, dict[bytes, None]()
+        start = HEADER_BYTES
+        removed = dict[bytes, None]()
         while self._file.exists():
             changes, start = await trio.to_thread.run_sync(redofile.read_batch, self._file, start)
             for key, value in changes.items():
@@ -146,14 +151,16 @@ class LoggedStore:
                 return
 
     async def _copy_rows(self, out: BinaryIO, head: bytes) -> None:
-        rows, size = dict[bytes, bytes](), 0
+        rows = dict[bytes, bytes]()
+        size = 0
         for table in sorted(self._tables):
             async for key, value in self._store.scan(table):
                 rows[row_key(table, key)] = value
                 size += len(value)
                 if len(rows) >= _ENTRY_ROWS or size >= redofile.BATCH_BYTES:
                     await _write_entry(out, head, rows)
-                    rows, size = {}, 0
+                    rows = {}
+                    size = 0
         if rows:
             await _write_entry(out, head, rows)
 
@@ -207,7 +214,9 @@ class LoggedStore:
 
     def _growth(self, op: Put | Delete) -> int:
         """Return by how many bytes a change makes the current rows larger."""
-        old, new, key = self._store.peek(op.table, op.key), _value(op), row_key(op.table, op.key)
+        old = self._store.peek(op.table, op.key)
+        new = _value(op)
+        key = row_key(op.table, op.key)
         return (0 if new is None else len(key) + len(new)) - (0 if old is None else len(key) + len(old))
 
     async def backup(self, dest: Path) -> None:

@@ -81,7 +81,9 @@ def read_batch(file: Path, start: int) -> tuple[RowChanges, int]:
 
 def _entries(log: BinaryIO, start: int) -> Iterator[tuple[bytes, int]]:
     """Yield the body of each intact entry, with the offset after it."""
-    header, size, at = log.read(HEADER_BYTES), os.fstat(log.fileno()).st_size, start
+    header = log.read(HEADER_BYTES)
+    size = os.fstat(log.fileno()).st_size
+    at = start
     while at + _ENTRY.size <= size:
         log.seek(at)
         mark, length, check = _ENTRY.unpack(log.read(_ENTRY.size))

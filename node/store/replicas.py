@@ -129,7 +129,8 @@ class ReplicaFiles:
             view = memoryview(data)
             while view:
                 count = os.pwrite(fd, view, offset)
-                offset, view = offset + count, view[count:]
+                offset = offset + count
+                view = view[count:]
         finally:
             os.close(fd)
 
@@ -140,7 +141,8 @@ class ReplicaFiles:
         The replica is durable on return, because the node signs a receipt for it next.
         """
         part = self._path(name, "part")
-        leaves, size = bytearray(), 0
+        leaves = bytearray()
+        size = 0
         with part.open("rb") as file:
             while block := file.read(_READ_BYTES):
                 size += len(block)

@@ -21,7 +21,9 @@ from node.store import CommitConflictError, Delete, Expect, Key, Put
 KEY_BYTES_MAX: Final = 511
 """LMDB's limit on the key length, which therefore applies to every engine."""
 
-_INTEGER, _BYTES, _TEXT = 5, 6, 7
+_INTEGER = 5
+_BYTES = 6
+_TEXT = 7
 _ABOVE: Final = b"\xff"
 """Sorts after the first byte of every component."""
 
@@ -51,7 +53,8 @@ def decode(encoded: bytes) -> Key:
     parts: list[int | str | bytes] = []
     at = 0
     while at < len(encoded):
-        tag, at = encoded[at], at + 1
+        tag = encoded[at]
+        at = at + 1
         if tag == _INTEGER and at + 8 <= len(encoded):
             parts.append(int.from_bytes(encoded[at : at + 8], "big"))
             at += 8

@@ -88,7 +88,9 @@ class TieredChunks(ChunkFiles):
         identify: Callable[["TieredChunks"], None] = lambda _chunks: None,
     ) -> None:
         super().__init__(root, quota_bytes=quota_bytes)
-        self._moved, self.elsewhere, self._identify = moved, elsewhere, identify
+        self._moved = moved
+        self.elsewhere = elsewhere
+        self._identify = identify
         self._recent = OrderedDict[Digest, bytes]()
         self._fetching = threading.Lock()
         self._tidied: dict[Path, tuple[str | None, int]] = {}
@@ -238,7 +240,8 @@ class TieredChunks(ChunkFiles):
         damaged here frees nothing: `scrub` reports it. Raises ChunksUnavailableError, OSError.
         """
         try:
-            since, data = self.path(digest).stat(), super().read(digest)
+            since = self.path(digest).stat()
+            data = super().read(digest)
         except (KeyError, FileNotFoundError):
             return 0
         except OSError as error:
@@ -303,13 +306,15 @@ class TieredChunks(ChunkFiles):
         """
         count = 0
         for folder in fanout.folders(self._moved):
-            stamp, deferred = fanout.stamp(folder), 0
+            stamp = fanout.stamp(folder)
+            deferred = 0
             if stamp is not None and stamp == self._tidied.get(folder, (None, 0))[0]:
                 continue
             for digest in fanout.digests_in(folder, _GONE):
                 note = self._note(digest, _GONE)
                 try:
-                    gone, live = _read_note(note), self.offload_note(digest)
+                    gone = _read_note(note)
+                    live = self.offload_note(digest)
                 except DamagedNoteError:
                     deferred += 1
                     continue

@@ -188,11 +188,14 @@ async def _show(root: Path, console: Console, options: argparse.Namespace) -> in
 
 
 async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
-    root, console = stage.root, stage.console
+    root = stage.root
+    console = stage.console
     recorded, seconds = await _record(stage, chunks)
     session = SessionId(bytes.fromhex(recorded["session"]))
     short = recorded["session"][:12]
-    bundle, video, network = root / f"{short}.bundle.tar", root / f"{short}.mp4", root / f"{short}.network"
+    bundle = root / f"{short}.bundle.tar"
+    video = root / f"{short}.mp4"
+    network = root / f"{short}.network"
     await _export_when_final(stage, recorded["session"], bundle)
     shutil.copyfile(stage.home.network, network)
     offline = ("--network", str(network), "--require", "final")
@@ -204,7 +207,8 @@ async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
     if not verdict["valid"] or verdict["anchored"] != "final" or not caught:
         console.warn("the verifier gave a wrong result: keep .run/ and report this")
         return NO
-    opened, closed = verdict["opened"], verdict["closed"]
+    opened = verdict["opened"]
+    closed = verdict["closed"]
     rows = (
         ("session", recorded["session"]),
         ("chunks", f"{recorded['chunks']}"),

@@ -64,7 +64,8 @@ class Devnet:
     """A running devnet. `said` holds each node's latest status."""
 
     def __init__(self, folder: Path, nodes: list[DevNode]) -> None:
-        self.folder, self.nodes = folder, nodes
+        self.folder = folder
+        self.nodes = nodes
         self.began = time.monotonic()
         self.said: dict[int, dict[str, Any]] = {}
         self.connected_s: float | None = None
@@ -123,7 +124,10 @@ class Devnet:
                 continue
             tor = facts["tor"]["state"] if facts["tor"] else "–"
             sessions = f"{facts['sessions_replicated']}/{facts['sessions']}"
-            counts = f"{len(facts['peers']):>6}{facts['directory']:>7}{facts['replicas_held']:>6}{sessions:>10}{_slots(facts)}{tor:>14}"
+            counts = (
+                f"{len(facts['peers']):>6}{facts['directory']:>7}{facts['replicas_held']:>6}"
+                f"{sessions:>10}{_slots(facts)}{tor:>14}"
+            )
             lines.append(f"{node.node.hex()[:8]:<12}{counts}  {node.home.path}")
         return lines
 
@@ -195,9 +199,12 @@ def _network(folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing
             raise UsageError(f"{folder} holds a devnet over {made.name.lower()}: choose another directory with --dir")
         return file.read_text()
     voters = tuple(NodeId(founder.public) for founder in founders)
-    me, server, now = voters[0], Home(folder / "0"), Millis(time.time_ns() // 1_000_000)
+    me = voters[0]
+    server = Home(folder / "0")
+    now = Millis(time.time_ns() // 1_000_000)
     if carrier is Carrier.LOOPBACK:
-        settings, listen = server.settings, f'listen = "127.0.0.1:{_free_port()}"'
+        settings = server.settings
+        listen = f'listen = "127.0.0.1:{_free_port()}"'
         settings.write_text(settings.read_text().replace('# listen = "127.0.0.1:0"', listen))
     genesis = Genesis(
         "devnet", Mode.DEVNET, me, Millis(now + 1_000 * lead_s), timing, LeaderRule.SORTITION, (me,), 0, carrier

@@ -80,8 +80,11 @@ class UpkeepDrill:
         console: Console,
         began: float,
     ) -> None:
-        self._machine, self._torrc, self._console = machine, torrc, console
-        self._receiver, self._alerts = receiver, alerts
+        self._machine = machine
+        self._torrc = torrc
+        self._console = console
+        self._receiver = receiver
+        self._alerts = alerts
         self._began = began
         self.took = dict[str, float]()
 
@@ -99,7 +102,8 @@ class UpkeepDrill:
 
     def wait_for_tor(self) -> dict[str, Any]:
         """Wait until the node is connected to Tor, and return its status."""
-        home, facts = Path(f"/proc/{self._machine.pid}/root{HOME}"), dict[str, Any]()
+        home = Path(f"/proc/{self._machine.pid}/root{HOME}")
+        facts = dict[str, Any]()
 
         def is_up() -> bool:
             with suppress(CommandError, OSError):
@@ -251,13 +255,16 @@ def _releases(checkout: Path, place: Path) -> tuple[DrillPublisher, list[Path], 
     """Return the publisher, this checkout's wheels, and its Debian package."""
     wheels = place / "wheels"
     wheels.mkdir()
-    publisher, made = DrillPublisher(place / "releases"), build_wheels(checkout, wheels)
-    version, compiled = build.version_of(checkout), Path(sys.prefix) / "lib"
+    publisher = DrillPublisher(place / "releases")
+    made = build_wheels(checkout, wheels)
+    version = build.version_of(checkout)
+    compiled = Path(sys.prefix) / "lib"
     return publisher, made, debian.package(version, MINOR, platform.machine(), made, place, compiled)
 
 
 async def _drill(place: Path, console: Console) -> int:
-    version, began = build.version_of(ROOT), time.monotonic()
+    version = build.version_of(ROOT)
+    began = time.monotonic()
     major, minor = version.split(".")[:2]
     good, bad = (f"{major}.{int(minor) + more}" for more in (1, 2))
     console.say(

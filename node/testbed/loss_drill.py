@@ -31,13 +31,17 @@ async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, Any]:
     """Run the drill on a connected devnet, printing each step; return the timings. Raises UnavailableError on
     failure.
     """
-    lost, took, began = net.nodes[1], dict[str, float](), time.monotonic()
+    lost = net.nodes[1]
+    took = dict[str, float]()
+    began = time.monotonic()
 
     def done(step: str, sentence: str) -> None:
         took[step] = round(time.monotonic() - began, 1)
         console.say(f"{took[step]:>7.1f} s  {sentence}")
 
-    home, source, back = lost.home.path, folder / "recorded", folder / "played"
+    home = lost.home.path
+    source = folder / "recorded"
+    back = folder / "played"
     source.write_bytes(await trio.to_thread.run_sync(os.urandom, SAMPLE_BYTES))
     made = await _run_command(home, "record", "--input", str(source), "--chunk-bytes", CHUNK_BYTES)
     done("recorded_s", f"Recorded {size(SAMPLE_BYTES)} on {home.name} as {made['chunks']} sealed chunks.")

@@ -59,7 +59,8 @@ TIMING: Final = Timing(slot_s=3, hour_slots=3, era_hours=3, month_hours=3, rank_
 """A payout period and an era of 27 seconds each. A node that registers in one era publishes in the next."""
 LEAD_S: Final = 20
 """The delay before the first slot, during which the founder sets up the treasury."""
-BLOCK_MS, LAG = 500, 2
+BLOCK_MS = 500
+LAG = 2
 """The sandbox's block time and solidity lag. On TRON they are three seconds and 19 blocks."""
 TRX: Final = 1_000_000
 INCOME: Final = 5_000 * USDT
@@ -71,7 +72,9 @@ class Faucet:
     """The sandbox account that holds all TRX and issues the test token."""
 
     def __init__(self, asked: Tron, outbox: TronOutbox, secret: bytes) -> None:
-        self._tron, self.outbox, self._secret = asked, outbox, secret
+        self._tron = asked
+        self.outbox = outbox
+        self._secret = secret
         self.address = address_of(secret)
         self._count = 0
 
@@ -111,7 +114,10 @@ class Payday:
     """The steps of the demonstration, on one devnet and its TRON sandbox."""
 
     def __init__(self, root: Path, box: RunningSandbox, faucet: Faucet, console: Console) -> None:
-        self._root, self._box, self._faucet, self._console = root, box, faucet, console
+        self._root = root
+        self._box = box
+        self._faucet = faucet
+        self._console = console
         self._homes = [
             home for home, _ in create_nodes(root, NODES, Carrier.LOOPBACK, TIMING, founders=NODES, lead_s=LEAD_S)
         ]
@@ -123,7 +129,8 @@ class Payday:
 
     async def set_up(self) -> tuple[Address, Address]:
         """Set up payouts as the founder and update every node's network file; return the token and the treasury."""
-        usdt, file = await self._faucet.usdt(), self._root / "payouts.network"
+        usdt = await self._faucet.usdt()
+        file = self._root / "payouts.network"
         await self._faucet.execute(TrxTransfer(self._faucet.address, self.accounts[0], 2_000 * TRX))
         for home in self._homes:
             text = home.settings.read_text()
@@ -176,7 +183,8 @@ class Payday:
 
     async def _wait_for_rewards(self) -> None:
         """Wait until each node has earned a reward for publishing a slot."""
-        until, progress = trio.current_time() + TIMEOUT_S, self._console.progress("LUCID")
+        until = trio.current_time() + TIMEOUT_S
+        progress = self._console.progress("LUCID")
         for at, home in enumerate(self._homes):
             while not (await trio.to_thread.run_sync(ask, home.path, "rewards", {"first": 0}))["rewards"]:
                 if trio.current_time() > until:
@@ -187,7 +195,8 @@ class Payday:
 
     async def pay(self, month: int) -> list[dict[str, Any]]:
         """Prepare, attest, sign twice and send the batch; return the outcome of each payment."""
-        batch, seen = self._root / f"{month}.batch", self._root / "approved.csv"
+        batch = self._root / f"{month}.batch"
+        seen = self._root / "approved.csv"
         batch.unlink(missing_ok=True)
         rows = [f"{format_address(one)},passport seen {at}" for at, one in enumerate(self.accounts)]
         seen.write_text("\n".join(["account,papers", *rows, ""]))
@@ -205,7 +214,8 @@ class Payday:
         """Return the payments for a period that the volunteers' own nodes report, by account."""
         # Nodes scan for payments only up to the end of the period that their final blocks are in, and periods are short
         # here.
-        paid_ms, until = time.time_ns() // 1_000_000, trio.current_time() + TIMEOUT_S
+        paid_ms = time.time_ns() // 1_000_000
+        until = trio.current_time() + TIMEOUT_S
         for home in self._homes:
             while (await trio.to_thread.run_sync(ask, home.path, "payouts"))["until"] < paid_ms:
                 if trio.current_time() > until:
@@ -275,7 +285,8 @@ def main() -> int:
     )
     options.add_argument("--json", action="store_true", help="print the result as one JSON object on the last line")
     args = options.parse_args()
-    console, root = Console(as_json=args.json), RUN / "payday"
+    console = Console(as_json=args.json)
+    root = RUN / "payday"
     shutil.rmtree(root, ignore_errors=True)
     root.mkdir(parents=True, mode=0o700)
 

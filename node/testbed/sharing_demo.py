@@ -61,7 +61,8 @@ async def _visit(root: Path, carrier: Carrier, options: argparse.Namespace, cons
 
 async def _prove(owner: Path, root: Path, console: Console) -> int:
     """Export the recording for an auditor, and verify it as the auditor would."""
-    passphrase, bundle = root / "passphrase", root / "visit.bundle"
+    passphrase = root / "passphrase"
+    bundle = root / "visit.bundle"
     passphrase.write_text("a passphrase for the demonstration\n")
     bundle.unlink(missing_ok=True)
     exported = _command_line(owner, "export", "last", "--playable", "--playable-passphrase-file", str(passphrase))
@@ -117,8 +118,10 @@ def main() -> int:
         "--no-browser", dest="browser", action="store_false", help="print the viewer's URL instead of opening it"
     )
     entrypoint.open_streams()
-    options, console = parser.parse_args(), Console()
-    root, carrier = RUN / f"visit-{options.transport}", Carrier[options.transport.upper()]
+    options = parser.parse_args()
+    console = Console()
+    root = RUN / f"visit-{options.transport}"
+    carrier = Carrier[options.transport.upper()]
 
     def work() -> int:
         try:

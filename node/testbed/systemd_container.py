@@ -24,7 +24,8 @@ PATIENCE_S: Final = 120
 _BOOT: Final = f"""
 set -eu
 echo $$ >"$1/cgroup.procs"
-exec setpriv --pdeathsig KILL -- unshare $2 --cgroup --ipc --mount --uts --pid --fork --mount-proc --kill-child sh -eu -c '
+exec setpriv --pdeathsig KILL -- unshare $2 --cgroup --ipc --mount --uts --pid --fork \\
+    --mount-proc --kill-child sh -eu -c '
 mount --make-rprivate /
 umount -R /sys/fs/cgroup
 mount -t cgroup2 none /sys/fs/cgroup
@@ -49,7 +50,7 @@ exec {SYSTEMD} --system --unit=multi-user.target --show-status=no
 
 
 class ContainerUnavailableError(UnavailableError):
-    """This machine cannot run the container."""
+    """The host cannot run the container."""
 
     def __init__(self, why: str) -> None:
         super().__init__(f"cannot start a systemd container: {why}")
@@ -59,7 +60,8 @@ class SystemdContainer:
     """A running container. `pid` is its first process as the host sees it. Commands start in the checkout."""
 
     def __init__(self, pid: int, log: Path) -> None:
-        self.pid, self._log = pid, log
+        self.pid = pid
+        self._log = log
 
     def enters(self, *command: str | Path) -> list[str]:
         """Return the command line that runs a command in the container."""
@@ -116,7 +118,8 @@ def boot_container(folder: Path, *, own_network: bool = True) -> Iterator[System
     groups = _unified()
     if os.geteuid() != 0 or groups is None or not SYSTEMD.exists() or shutil.which("nsenter") is None:
         raise ContainerUnavailableError("it requires root, cgroup2, systemd and util-linux")
-    group, log = groups / f"lucid-test-{os.getpid()}", folder / "console"
+    group = groups / f"lucid-test-{os.getpid()}"
+    log = folder / "console"
     group.mkdir()
     try:
         with log.open("wb") as out:

@@ -20,11 +20,13 @@ BOOTSTRAP_TIMEOUT_S: Final = 300.0
 @contextmanager
 def run_tor_in_thread(mode: ManagedTor, limits: TorLimits, report: Callable[[str], None]) -> Iterator[None]:
     """Start tor and enter the block once it has bootstrapped, passing progress to `report`. Raises UnavailableError."""
-    arrived, ended = Future[None](), Event()
+    arrived = Future[None]()
+    ended = Event()
 
     async def keep() -> None:
         async with open_tor(mode, limits) as tor:
-            status, deadline = await tor.changed(tor.status()), trio.current_time() + BOOTSTRAP_TIMEOUT_S
+            status = await tor.changed(tor.status())
+            deadline = trio.current_time() + BOOTSTRAP_TIMEOUT_S
             while status.progress < 100:
                 if status.state is TorState.DOWN or trio.current_time() >= deadline:
                     raise UnavailableError(f"cannot connect to the Tor network: {status.reason}")

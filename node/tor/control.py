@@ -164,7 +164,8 @@ class TorControl:
                 raise
             reply = await self.command(" ".join(words))
             self._has_pow = False
-        published, onion = reply.values().get("ServiceID"), onion_of(seed)
+        published = reply.values().get("ServiceID")
+        onion = onion_of(seed)
         if published != onion:
             raise ControlProtocolError(f"tor published {published}, but the key belongs to {onion}")
         return onion
@@ -338,7 +339,8 @@ async def _proof(control: TorControl, place: str, path: Path) -> str:
     ours = secrets.token_bytes(32)
     answer = pairs((await control.command(f"AUTHCHALLENGE SAFECOOKIE {ours.hex()}")).lines[0])
     try:
-        shown, theirs = bytes.fromhex(answer["SERVERHASH"]), bytes.fromhex(answer["SERVERNONCE"])
+        shown = bytes.fromhex(answer["SERVERHASH"])
+        theirs = bytes.fromhex(answer["SERVERNONCE"])
     except (KeyError, ValueError) as error:
         raise ControlProtocolError(f"the process at {place} replied to AUTHCHALLENGE without a hash") from error
     message = cookie + ours + theirs

@@ -37,7 +37,8 @@ class DescriptorSearch:
         return None
 
     async def _fetch(self, control: TorControl, onion: Onion) -> bool | None:
-        asked, without = set[str](), set[str]()
+        asked = set[str]()
+        without = set[str]()
         reasons = set[str]()
         async with control.events("HS_DESC") as events:
             await control.fetch_descriptor(onion)
@@ -49,7 +50,8 @@ class DescriptorSearch:
                     if not await self._ask_again(control, onion, without):
                         break
                     continue
-                kind, directory = event.words[0], event.words[3].partition("~")[0]
+                kind = event.words[0]
+                directory = event.words[3].partition("~")[0]
                 if kind == "RECEIVED":
                     return True
                 if kind == "FAILED":

@@ -29,7 +29,9 @@ class OnionDialer:
     """
 
     def __init__(self, socks: Endpoint, limits: TorLimits, renew: Callable[[Onion], Awaitable[object]]) -> None:
-        self._socks, self._limits, self._renew = socks, limits, renew
+        self._socks = socks
+        self._limits = limits
+        self._renew = renew
         self._label = secrets.token_hex(4)
         self._number = itertools.count()
         self._dialled: OrderedDict[Onion, None] = OrderedDict()

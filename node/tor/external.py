@@ -86,7 +86,8 @@ class ExternalTor:
 
     async def supervise(self) -> None:
         """Probe the onion service periodically until cancelled."""
-        limits, failed = self._limits, 0
+        limits = self._limits
+        failed = 0
         while True:
             self._doubt = trio.Event()
             failed = 0 if await self._probe() else failed + 1

@@ -23,7 +23,10 @@ from node.tor.interface import TorLimits
 _CELL_BYTES: Final = 514
 _HOUR_S: Final = 3_600
 
-NETWORK, SILENCE, CLOCK, RELAYS = "network", "silence", "clock", "relays"
+NETWORK = "network"
+SILENCE = "silence"
+CLOCK = "clock"
+RELAYS = "relays"
 """The subjects that health problems are reported under."""
 
 
@@ -31,9 +34,13 @@ class Heartbeat:
     """Checks the health of one tor. `judge` receives a subject and its problem, or "" once the problem clears."""
 
     def __init__(self, limits: TorLimits, judge: Callable[[str, str], None]) -> None:
-        self._limits, self._judge = limits, judge
-        self._bytes, self._sent, self._received = 0, 0, 0
-        self._skew, self._skewed_at = 0.0, 0.0
+        self._limits = limits
+        self._judge = judge
+        self._bytes = 0
+        self._sent = 0
+        self._received = 0
+        self._skew = 0.0
+        self._skewed_at = 0.0
         self._heard = 0.0
         """When data last arrived from a relay, on the trio clock."""
 
@@ -54,7 +61,9 @@ class Heartbeat:
             self._judge(NETWORK, "")
         if self._received or int(read) - self._bytes - self._sent >= _CELL_BYTES:
             self._heard = trio.current_time()
-        self._bytes, self._sent, self._received = int(read), 0, 0
+        self._bytes = int(read)
+        self._sent = 0
+        self._received = 0
         if self._skew and self._is_clock_corrected():
             self._skew = 0
             self._judge(CLOCK, "")
@@ -72,7 +81,8 @@ class Heartbeat:
         """Return whether any connected relay completes a one-hop circuit."""
         lines = (await control.info("orconn-status")).splitlines()
         relays = [line.split()[0].partition("~")[0] for line in lines if line.endswith(" CONNECTED")]
-        asked, heard = set[str](), False
+        asked = set[str]()
+        heard = False
         async with control.events("CIRC") as events:
             for relay in relays:
                 with suppress(TorCommandError):  # the relay connection has just closed

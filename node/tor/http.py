@@ -89,7 +89,8 @@ class HttpClient:
     ) -> HttpResponse:
         """Send a request and read the whole response. Raises HttpError, also for a body over `max_bytes`."""
         with self.stream(method, url, headers, body) as response:
-            parts, size = list[bytes](), 0
+            parts = list[bytes]()
+            size = 0
             for part in response.body:
                 parts.append(part)
                 if (size := size + len(part)) > max_bytes:
@@ -100,7 +101,8 @@ class HttpClient:
     def stream(self, method: str, url: str, headers: Mapping[str, str], body: bytes = b"") -> Iterator[HttpStream]:
         """Send a request and yield the response as it arrives. Raises HttpError, also for a body that is cut short."""
         parts = urlsplit(url)
-        host, path = parts.hostname or "", (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+        host = parts.hostname or ""
+        path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         if parts.scheme not in _DEFAULT_PORTS or not url.isascii():
             raise HttpError(f"{url} is not a valid http:// or https:// URL", retry=False)
         target = httpcore.URL(scheme=parts.scheme, host=host, port=parts.port, target=path)
@@ -121,7 +123,9 @@ class _Dialer(httpcore.NetworkBackend):
     """The only place where this client opens a socket."""
 
     def __init__(self, socks: Endpoint | None, isolation: str, timeout_s: float) -> None:
-        self._socks, self._isolation, self._timeout_s = socks, isolation, timeout_s
+        self._socks = socks
+        self._isolation = isolation
+        self._timeout_s = timeout_s
 
     def connect_tcp(self, host: str, port: int, *_: Any, **__: Any) -> httpcore.NetworkStream:
         if self._socks is not None:

@@ -45,7 +45,8 @@ from node.tor.control import TorClosedError, TorCommandError, TorControl, TorUnr
 from node.tor.process import OWN_TORRC_ONLY
 from pipeline.child import Child, child
 
-OR_PORT, DIR_PORT = 5000, 7000
+OR_PORT = 5000
+DIR_PORT = 7000
 LEAD_S: Final = 7.0
 """Time from startup to the first consensus. On two busy cores, 6 s missed one vote in five and 7 s none in 46."""
 _LEAD_MORE_S: Final = 10.0

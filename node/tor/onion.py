@@ -57,7 +57,9 @@ def parse_onion(text: str) -> Onion:
     if not _SPELLING.fullmatch(name):
         raise BadOnionError(f"{text[:80]!r} is not 56 characters of a-z and 2-7: copy the address again")
     raw = base64.b32decode(name.upper())
-    key, checksum, version = raw[:32], raw[32:34], raw[34:]
+    key = raw[:32]
+    checksum = raw[32:34]
+    version = raw[34:]
     if version != _VERSION:
         raise BadOnionError(f"{text} is an onion address of version {version[0]}, not 3: copy the address again")
     if checksum != _checksum(key):

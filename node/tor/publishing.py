@@ -41,17 +41,21 @@ async def publish(control: TorControl, service: OnionService, limits: TorLimits,
     readers = (*service.readers, reader) if service.readers and reader else service.readers
     async with control.events("HS_DESC") as events:
         await _add(control, onion, service, readers)
-        uploads, pending, why = 0, 0, "no onion service directory responded"
+        uploads = 0
+        pending = 0
+        why = "no onion service directory responded"
         with trio.move_on_after(limits.publish_s) as patience:
             async for event in events:
                 match event.words[:2]:
                     case ["UPLOAD", about] if about == onion:
                         pending += 1
                     case ["UPLOADED", about] if about == onion:
-                        uploads, pending = uploads + 1, pending - 1
+                        uploads = uploads + 1
+                        pending = pending - 1
                         patience.deadline = min(patience.deadline, trio.current_time() + limits.settle_s)
                     case ["FAILED", about] if about == onion:
-                        why, pending = _reason(event), pending - 1
+                        why = _reason(event)
+                        pending = pending - 1
                     case _:
                         continue
                 if uploads >= limits.uploads and pending <= 0:

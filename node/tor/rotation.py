@@ -86,7 +86,10 @@ class RotatingOnion:
         now: Callable[[], Millis] = wall_clock_ms,
         seed: Callable[[], bytes] = lambda: secrets.token_bytes(32),
     ) -> None:
-        self._tor, self._save, self.now, self._seed = tor, save, now, seed
+        self._tor = tor
+        self._save = save
+        self.now = now
+        self._seed = seed
         self._ports: Mapping[int, Endpoint] = {}
         self._readers: tuple[str, ...] = ()
         self._rotating = trio.Lock()
@@ -110,7 +113,8 @@ class RotatingOnion:
 
         An interrupted rotation is not resumed here.
         """
-        self._ports, self._readers = ports, readers
+        self._ports = ports
+        self._readers = readers
         async with bare_nursery() as nursery:
             nursery.start_soon(self._serve, self.keys.current)
             if self.keys.old is not None and self.now() < self.keys.old_until:
@@ -205,7 +209,8 @@ def _rotate_keys(
     keys: OnionKeys, seed: bytes, identity: KeyPair, network: Network, now: Millis, overlap_ms: int, emergency: bool
 ) -> OnionKeys:
     """Return the state after rotating to `seed`."""
-    old, new = KeyPair.from_seed(keys.current), KeyPair.from_seed(seed)
+    old = KeyPair.from_seed(keys.current)
+    new = KeyPair.from_seed(seed)
     until = Millis(now + overlap_ms)
     body = OnionRotation(NodeId(identity.public), old.public, new.public, keys.seq + 1, now, until, emergency)
     signers = (None, None) if emergency else (old, new)

@@ -52,7 +52,8 @@ class HostedOnions:
         judge: Callable[[str, str], None],
     ) -> None:
         self._limits = limits
-        self._dial, self._find = dial, find
+        self._dial = dial
+        self._find = find
         self._judge = judge
         self._publishing = trio.CapacityLimiter(limits.publications)
         self._served: dict[Onion, HostedOnion] = {}
@@ -107,7 +108,8 @@ class HostedOnions:
 
     async def keep_published(self, control: TorControl, served: HostedOnion) -> None:
         """Publish a service, and republish it when needed, until it is removed or the connection closes."""
-        onion, pause = onion_of(served.service.seed), self._limits.retry_first_s
+        onion = onion_of(served.service.seed)
+        pause = self._limits.retry_first_s
         if self._served.get(onion) is not served:
             return  # removed before this task started
         served.over = trio.CancelScope()
@@ -163,7 +165,9 @@ class HostedOnions:
 
     async def _probe(self, onion: Onion, served: HostedOnion, failed: int) -> int:
         """Probe a service once and return the updated number of consecutive failures."""
-        port, why, times = next(iter(served.service.ports)), "", 0
+        port = next(iter(served.service.ports))
+        why = ""
+        times = 0
         if await self._find(onion) is False:
             times = failed + 1
             why = "no onion service directory has this node's descriptor, so new peers cannot find it: republishing"

@@ -94,7 +94,8 @@ async def _request(stream: trio.SocketStream, host: str, port: int, isolation: b
     def cut(why: str) -> DialFailedError:
         return DialFailedError(host, why, code=None, retry=True)
 
-    user, name = _PREFIX.encode(), host.encode()
+    user = _PREFIX.encode()
+    name = host.encode()
     try:
         await stream.send_all(b"\x05\x01\x02")
         if await _read_exactly(stream, 2) != b"\x05\x02":

@@ -70,7 +70,8 @@ class SupervisedTor:
             socks: Endpoint = mode.socks
         else:
             assert process is not None
-            self._control_at, socks = process.control, process.socks
+            self._control_at = process.control
+            socks = process.socks
         self._descriptors = DescriptorSearch(limits.dialled_most)
         self._dials = OnionDialer(socks, limits, partial(self._find, limits.fetch_s))
         self._ours = HostedOnions(limits, self._dials.dial_once, partial(self._find, limits.dial_s), self._set_problem)
@@ -254,7 +255,8 @@ class SupervisedTor:
             is_heard = await self._heart.probe_relays(control)
         except TorUnresponsiveError:
             return  # the next heartbeat reports it
-        cut_off, self._cut_off = self._cut_off, not is_heard
+        cut_off = self._cut_off
+        self._cut_off = not is_heard
         if not self._cut_off:
             self._set_problem(RELAYS, "")
             if cut_off and self._process is None:
@@ -282,13 +284,17 @@ class SupervisedTor:
         if self._progress < 0:
             return
         if self._wrong:
-            state, why = TorState.DEGRADED, "; ".join(self._wrong.values())
+            state = TorState.DEGRADED
+            why = "; ".join(self._wrong.values())
         elif self._session is None:
-            state, why = TorState.BOOTSTRAPPING, self._phase
+            state = TorState.BOOTSTRAPPING
+            why = self._phase
         elif self._ours.has_unpublished:
-            state, why = TorState.PUBLISHING, ""
+            state = TorState.PUBLISHING
+            why = ""
         else:
-            state, why = TorState.UP, ""
+            state = TorState.UP
+            why = ""
         self._status.set(TorStatus(state, why, self._progress, self._version, self._ours.published))
 
     def _set_state(self, state: TorState, reason: str) -> None:

@@ -66,9 +66,11 @@ class OnionTransport:
         readers: Sequence[str] = (),
         onion: Onion | None = None,
     ) -> None:
-        self._tor, self._backend = tor, backend
+        self._tor = tor
+        self._backend = backend
         self._ours = RotatingOnion(tor, OnionKeys(ours)) if isinstance(ours, bytes) else ours
-        self._port, self._readers = port, tuple(readers)
+        self._port = port
+        self._readers = tuple(readers)
         self._onion = onion
 
     def handles(self, address: bytes) -> bool:

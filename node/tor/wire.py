@@ -143,7 +143,9 @@ class ReplyParser:
             return None
         if not _CODE.match(raw):
             raise ControlProtocolError(f"received {raw[:40]!r} on the control connection, which is not a tor reply")
-        code, kind, text = int(raw[:3]), raw[3:4], raw[4:].decode("utf-8", "replace")
+        code = int(raw[:3])
+        kind = raw[3:4]
+        text = raw[4:].decode("utf-8", "replace")
         if self._lines and code != self._code:
             raise ControlProtocolError(f"a reply started with code {self._code} and continued with {code}")
         self._code = code
@@ -153,7 +155,9 @@ class ReplyParser:
         if kind != b" ":
             return None
         reply = ControlReply(code, tuple(self._lines), MappingProxyType(self._data))
-        self._lines, self._data, self._size = [], {}, 0
+        self._lines = []
+        self._data = {}
+        self._size = 0
         return reply
 
     def _data_line(self, line: str) -> None:

@@ -24,7 +24,8 @@ _SHOWN_MAX: Final = 80
 def format_address(address: Address) -> str:
     """Format an address in base58 (T…), as wallets show it."""
     body = PREFIX + address
-    number, text = int.from_bytes(body + _check(body), "big"), ""
+    number = int.from_bytes(body + _check(body), "big")
+    text = ""
     while number:
         number, digit = divmod(number, 58)
         text = _DIGITS[digit] + text
@@ -33,7 +34,8 @@ def format_address(address: Address) -> str:
 
 def parse(text: str) -> Address:
     """Parse an address, ignoring whitespace and punctuation copied with it. Raises UsageError with the cause."""
-    plain, shown = "".join(line(text[:1000]).split()).strip("\"'`<>(),.;"), repr(text[:_SHOWN_MAX])
+    plain = "".join(line(text[:1000]).split()).strip("\"'`<>(),.;")
+    shown = repr(text[:_SHOWN_MAX])
     if found := re.fullmatch("(?:0[xX])?(?:41)?([0-9a-fA-F]{40})", plain):
         if has_bad_checksum(found[1]):
             raise UsageError(
@@ -48,7 +50,8 @@ def parse(text: str) -> Address:
     for letter in plain:
         number = 58 * number + _DIGITS.index(letter)
     data = number.to_bytes(25, "big")  # 34 digits that start with T always fit
-    body, check = data[:-_CHECK_BYTES], data[-_CHECK_BYTES:]
+    body = data[:-_CHECK_BYTES]
+    check = data[-_CHECK_BYTES:]
     if body[:1] != PREFIX or _check(body) != check:
         raise UsageError(f"{shown} contains a typo, because its checksum is wrong: copy the address again")
     return Address(body[1:])

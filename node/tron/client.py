@@ -55,7 +55,9 @@ class TronNode:
     """Queries one node. Every method raises UnavailableError, with the node's name, if it gets no valid response."""
 
     def __init__(self, url: str, client: httpx.AsyncClient, obstacles: list[str]) -> None:
-        self.url, self._client, self._obstacles = url.rstrip("/"), client, obstacles
+        self.url = url.rstrip("/")
+        self._client = client
+        self._obstacles = obstacles
         """`_obstacles` holds the reason if tor could not connect."""
 
     @property
@@ -124,7 +126,9 @@ class TronNode:
             raise UnavailableError(
                 f"TRON's blocks are solid up to {solid.time} ms, but {time} is needed: try again in a minute"
             )
-        low, high, halve = await self.block(0), solid, False
+        low = await self.block(0)
+        high = solid
+        halve = False
         if low.time >= time:
             return 0
         while high.ref.number - low.ref.number > 1:  # blocks are evenly spaced, except for missed ones
@@ -172,7 +176,8 @@ class TronNode:
                 size = max(1, size // 4)
                 continue
             found += some
-            first, size = end + 1, min(LOG_BLOCKS_MAX, 4 * size)
+            first = end + 1
+            size = min(LOG_BLOCKS_MAX, 4 * size)
         return found
 
     async def _logs(
@@ -254,7 +259,8 @@ async def _tor_forwarder(url: httpx.URL, socks: Endpoint, obstacles: list[str]) 
 
     This also works when tor's SOCKS port is a Unix socket.
     """
-    host, port = url.host, url.port or (443 if url.scheme == "https" else 80)
+    host = url.host
+    port = url.port or (443 if url.scheme == "https" else 80)
     unnamed = socket.socket(socket.AF_UNIX)
     unnamed.bind("")  # Linux assigns an abstract address
     with trio.socket.from_stdlib_socket(unnamed) as listening:

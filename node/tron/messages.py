@@ -38,6 +38,7 @@ _SPECS: Final = {
 }
 message: Final = message_classes("lucid.tron", _SPECS, "proto3")
 """Returns the message class with a name."""
-RAW, TRANSACTION = message("Raw"), message("Transaction")
+RAW = message("Raw")
+TRANSACTION = message("Transaction")
 UNREADABLE: Final = DecodeError
 """The exception for bytes that are not a valid message."""

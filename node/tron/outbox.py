@@ -87,7 +87,10 @@ class TronOutbox:
     """All transactions that this node has sent or is about to send."""
 
     def __init__(self, store: Store, tron: TronPort, log: EventLog, look_s: float = POLL_S) -> None:
-        self._store, self._tron, self._log, self._look_s = store, tron, log, look_s
+        self._store = store
+        self._tron = tron
+        self._log = log
+        self._look_s = look_s
         self._rows: dict[Key, TronOutboxEntry] = {}
         self._changed = trio.Event()
         self._due = deque[Key]()
@@ -116,7 +119,8 @@ class TronOutbox:
         Raises AlreadySentError if a different one under the same key can still take effect, and MalformedError for one
         without a valid signature.
         """
-        rows, ops = dict[Key, TronOutboxEntry](), list[Put]()
+        rows = dict[Key, TronOutboxEntry]()
+        ops = list[Put]()
         for key, signed in wanted.items():
             read(signed.raw)
             if not signed.signatures:

@@ -175,7 +175,8 @@ def _address(text: Any) -> Address:
 def block_in(said: Any) -> BlockAt:
     """Parse a block's number, ID and timestamp."""
     head = part(part(said, "block_header"), "raw_data")
-    name, at = octets(said.get("blockID"), 32), number(head, "number")
+    name = octets(said.get("blockID"), 32)
+    at = number(head, "number")
     if name[:8] != at.to_bytes(8, "big"):
         raise BadTronResponseError("the block's ID does not start with its number")
     return BlockAt(BlockRef(at, Digest(name)), Millis(number(head, "timestamp")))
@@ -250,7 +251,8 @@ def outcome_in(said: Any, name: Digest) -> Outcome:
     """Parse the response of `gettransactioninfobyid` for a transaction that is in a block."""
     if octets(as_object(said).get("id"), 32) != name:
         raise BadTronResponseError("it describes a different transaction than the one requested")
-    receipt, block = part(said, "receipt"), number(said, "blockNumber")
+    receipt = part(said, "receipt")
+    block = number(said, "blockNumber")
     result = str(receipt.get("result", "SUCCESS"))
     is_done = said.get("result") != "FAILED" and result in {"SUCCESS", "DEFAULT"}
     output = b"".join(map(octets, rows(said, "contractResult")[:1]))

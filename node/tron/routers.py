@@ -67,7 +67,8 @@ class Attestation(NamedTuple):
 
 def router(usdt: Address, disburser: Address, pauser: Address, caps: Caps, compliance: Address | None = None) -> bytes:
     """Return a router's creation code: PayoutRouterKYC if there is a compliance key, else PayoutRouterV0."""
-    types, said = ["address", "address", "address", "uint64[3]"], [usdt, disburser, pauser, caps]
+    types = ["address", "address", "address", "uint64[3]"]
+    said = [usdt, disburser, pauser, caps]
     if compliance is None:
         return _creation("PayoutRouterV0") + encode(types, said)
     return _creation("PayoutRouterKYC") + encode([*types, "address"], [*said, compliance])
@@ -107,7 +108,9 @@ def disburse(payment: Disbursement) -> bytes:
 
 def disburse_kyc(payment: Disbursement, word: Attestation) -> bytes:
     """Encode a payment through PayoutRouterKYC. Only its disburser may send it."""
-    r, s, v = word.signature[:32], word.signature[32:64], 27 + word.signature[64]
+    r = word.signature[:32]
+    s = word.signature[32:64]
+    v = 27 + word.signature[64]
     function = "disburseKYC(bytes32,address,uint256,uint16,bytes32,uint64,uint8,bytes32,bytes32)"
     return call(function, *payment, word.kyc, word.expires_s, v, r, s)
 

@@ -331,7 +331,8 @@ def _deployed(one: Deploy) -> dict[str, Any]:
 
 def _read_deployed(said: Any) -> Deploy:
     new = said.contract
-    owner, name = _address(said.owner), new.name.decode()
+    owner = _address(said.owner)
+    name = new.name.decode()
     return Deploy(owner, new.code, name, new.value, new.caller_percent, new.owner_energy)
 
 

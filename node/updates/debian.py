@@ -54,7 +54,8 @@ def built(checkout: Path, python: str, machine: str, into: Path) -> Path:
     """Build the package of a checkout from its pinned wheels. Raise UnavailableError or UsageError on failure."""
     kept = checkout / ".run" / "wheels"
     kept.mkdir(parents=True, exist_ok=True)
-    version, own = build.version_of(checkout), build.own_wheel(checkout, kept)
+    version = build.version_of(checkout)
+    own = build.own_wheel(checkout, kept)
     found = build.wheelhouse(checkout / "requirements.lock", python, machine, kept / platform_of(python, machine))
     return package(version, python, machine, [own, *found], into)
 
@@ -88,7 +89,8 @@ def package(
         make_environment(place, PLACE, Path(f"/usr/bin/python{python}"), python, wheels)
         if compiled is not None:
             reuse_bytecode(compiled, place / "lib")
-        programs, about = root / "usr/bin", root / "DEBIAN"
+        programs = root / "usr/bin"
+        about = root / "DEBIAN"
         programs.mkdir()
         about.mkdir()
         for program in ("lucid-node", "lucid-netsim"):

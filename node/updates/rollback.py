@@ -19,7 +19,7 @@ OFFLINE_TRIES: Final = 3
 
 
 class CheckedNode(Protocol):
-    """This machine's node, which runs the version that `current` links to."""
+    """The local node, which runs the version that `current` links to."""
 
     def restart(self) -> None:
         """Restart the node with the current version."""

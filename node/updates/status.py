@@ -16,7 +16,8 @@ REPORTED_MS: Final = 14 * 24 * HOUR_MS
 
 def update_status(home: Home, versions: Versions) -> dict[str, Any]:
     """Return the update status, as `update status --json` prints it."""
-    state, wish = versions.state(), load_preferences(home)
+    state = versions.state()
+    wish = load_preferences(home)
     running = versions.running
     return {
         "follows": state.source or None,

@@ -90,11 +90,13 @@ class _OnionFetcher(FetcherInterface):
         self._socks = socks
 
     def _fetch(self, url: str) -> Iterator[bytes]:
-        done, tries = 0, 0
+        done = 0
+        tries = 0
         while True:
             try:
                 for piece in self._rest(url, done):
-                    done, tries = done + len(piece), 0
+                    done = done + len(piece)
+                    tries = 0
                     yield piece
             except HttpError as error:
                 tries += 1
@@ -135,7 +137,8 @@ class ReleaseSource:
                 raise UsageError(
                     f"{source} is an onion service, but this node has no tor: use a directory as the update source"
                 )
-            base, fetcher = source, _OnionFetcher(socks)
+            base = source
+            fetcher = _OnionFetcher(socks)
         self._wheels = trusted / "wheels"
         try:
             self._wheels.mkdir(parents=True, exist_ok=True)

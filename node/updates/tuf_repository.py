@@ -50,8 +50,11 @@ class ReleaseRepository:
     """A release repository. Each change is staged, and takes effect once enough keys have signed it."""
 
     def __init__(self, folder: Path, now: Callable[[], datetime] = lambda: datetime.now(UTC)) -> None:
-        self.path, self._now = folder, now
-        self._metadata, self._targets, self._staged = folder / "metadata", folder / "targets", folder / "staged"
+        self.path = folder
+        self._now = now
+        self._metadata = folder / "metadata"
+        self._targets = folder / "targets"
+        self._staged = folder / "staged"
 
     def create(self, people: Mapping[str, Sequence[SSlibKey]], online: SSlibKey) -> None:
         """Create the repository, and stage its first root and an empty list of releases.
@@ -97,7 +100,8 @@ class ReleaseRepository:
         """Stage a changed list of releases and its wheels. The oldest releases over the limit and unused wheels are
         dropped.
         """
-        made, listed = self._next(Targets.type), Releases(change(self.releases())[:RELEASES_MAX])
+        made = self._next(Targets.type)
+        listed = Releases(change(self.releases())[:RELEASES_MAX])
         needed = {name for release in listed.releases for each in release.wheelhouses for name in each.wheels}
         known = {name: target for name, target in made.signed.targets.items() if name in needed}
         for wheel in wheels:
@@ -150,7 +154,8 @@ class ReleaseRepository:
             if (self._staged / f"{role}.json").exists():
                 made = self._next(role)
                 found[role] = max(_count_missing(made, root, role) for root in self._deciding_roots(made, role))
-        listed, shown = self._newest(Targets.type), self._newest(Snapshot.type)
+        listed = self._newest(Targets.type)
+        shown = self._newest(Snapshot.type)
         if listed and (shown is None or shown.signed.meta["targets.json"].version != listed.signed.version):
             found[Timestamp.type] = 1
         return found
@@ -190,7 +195,9 @@ class ReleaseRepository:
         online = next(
             (signer for signer in signers if signer.public_key.keyid in root.roles[Timestamp.type].keyids), None
         )
-        listed, before, last = self._newest(Targets.type), self._newest(Snapshot.type), self._newest(Timestamp.type)
+        listed = self._newest(Targets.type)
+        before = self._newest(Snapshot.type)
+        last = self._newest(Timestamp.type)
         if online is None or listed is None:
             return
         numbers = [0 if one is None else one.signed.version for one in (before, last)]
@@ -205,7 +212,8 @@ class ReleaseRepository:
 
     def _stage(self, made: "Metadata[Any]") -> None:
         """Stage a change for signing, under the next version number."""
-        role, before = made.signed.type, self._newest(made.signed.type)
+        role = made.signed.type
+        before = self._newest(made.signed.type)
         made.signed.version = 1 if before is None else before.signed.version + 1
         made.signed.expires = self._until(role)
         made.signatures.clear()

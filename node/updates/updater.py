@@ -32,7 +32,8 @@ DownloadProgress = Callable[[int, int], None]
 
 def choose(state: UpdateState, wish: UpdatePreferences, releases: Sequence[Release], now: Millis) -> Release | None:
     """Return the release that this node should switch to, or None if it already runs the right one."""
-    running, forced = state.proven[0] if state.proven else "", wish.now > state.asked or not state.proven
+    running = state.proven[0] if state.proven else ""
+    forced = wish.now > state.asked or not state.proven
     good = [release for release in releases if forced or release.version not in state.bad]
     if wish.pinned:
         return next((one for one in good if one.version == wish.pinned != running), None)
@@ -82,7 +83,8 @@ class NodeUpdater:
 
         Returns whether the version changed. Raises CommandError.
         """
-        before, known = self.versions.running, self.versions.state().history
+        before = self.versions.running
+        known = self.versions.state().history
         try:
             self._run(now, tell)
         finally:
@@ -94,7 +96,8 @@ class NodeUpdater:
         before = self.versions.running
         with self._record_outcome(now):
             settle(self.versions, self.node, now)
-            releases, wish = self._fetch_releases(), load_preferences(self.home)
+            releases = self._fetch_releases()
+            wish = load_preferences(self.home)
             state = self.versions.state()
             wanted = choose(state, wish, releases, now)
             if wanted is not None:

@@ -43,7 +43,8 @@ class TransactionDescription(NamedTuple):
 
 def describe_transaction(raw: bytes, names: Mapping[Address, str]) -> TransactionDescription:
     """Describe a transaction's raw data, using `names` for known accounts and contracts. Raises MalformedError."""
-    said, words = read(raw), _Formatter(names)
+    said = read(raw)
+    words = _Formatter(names)
     does, danger = _operation(said.operation, words)
     terms = [f"valid until {format_time(said.expires_ms)}"]
     if said.permission:
@@ -162,7 +163,8 @@ def _allowed(use: TronPermission) -> str:
 
 
 def _call(one: ContractCall, words: _Formatter) -> tuple[str, str]:
-    owner, contract = words.who(one.owner), words.who(one.contract)
+    owner = words.who(one.owner)
+    contract = words.who(one.contract)
     for function, describe in _CALLS.items():
         types = [kind for kind in function.partition("(")[2][:-1].split(",") if kind]
         if one.data[:4] != keccak256(function.encode())[:4]:

@@ -46,7 +46,9 @@ class EraKeyFiles:
     """The era keys of one node on one network. `era` is the current era."""
 
     def __init__(self, folder: Path, identity: KeyPair, network: Network, era: int = 0) -> None:
-        self._folder, self._identity, self._network = folder, identity, network
+        self._folder = folder
+        self._identity = identity
+        self._network = network
         self._file = folder / "seed"
         self._newest = era + 1
         """The last era for which this node may have registered, on this machine or another."""
@@ -100,12 +102,14 @@ class EraKeyFiles:
         if not eras and self.secrets.has_signed:
             return  # the node has not synced the chain on which it signed, and may need all keys
         if eras and not self.secrets.has_signed:
-            self.secrets, self._is_saved = replace(self.secrets, has_signed=True), False
+            self.secrets = replace(self.secrets, has_signed=True)
+            self._is_saved = False
         oldest = min([*eras, self._newest - ERAS_KEPT + 1])
         if oldest > self.secrets.era:
             *_, (_, seed) = _seeds(self.secrets, oldest)
             drawn = tuple(one for one in self.secrets.drawn if one.era >= oldest)
-            self.secrets, self._is_saved = replace(self.secrets, era=oldest, seed=seed, drawn=drawn), False
+            self.secrets = replace(self.secrets, era=oldest, seed=seed, drawn=drawn)
+            self._is_saved = False
             for public in [public for public, era in self._era_of.items() if era < oldest]:
                 del self._keys[public], self._era_of[public]
         self._save()
@@ -165,16 +169,19 @@ class EraKeyFiles:
         )
 
     def _remember(self, era: int, keys: EraKeys) -> EraKeys:
-        self._keys[keys.signing.public], self._era_of[keys.signing.public] = keys, era
+        self._keys[keys.signing.public] = keys
+        self._era_of[keys.signing.public] = era
         return keys
 
 
 def _seeds(secrets: EraSecrets, last: int) -> Iterator[tuple[int, bytes]]:
     """Yield each era and its seed, from the first known era up to `last`; only the first if `last` is earlier."""
-    era, seed = secrets.era, secrets.seed
+    era = secrets.era
+    seed = secrets.seed
     yield era, seed
     while era < last:
-        era, seed = era + 1, blake3(seed, derive_key_context="lucid/next era seed/v1").digest()
+        era = era + 1
+        seed = blake3(seed, derive_key_context="lucid/next era seed/v1").digest()
         yield era, seed
 
 

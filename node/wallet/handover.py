@@ -41,7 +41,8 @@ def to_passphrase(
     random: Callable[[int], bytes] = os.urandom,
 ) -> Recipient:
     """Encrypt the secret under a passphrase. This costs as much as one guess: 128 MiB and about 0.3 s."""
-    salt, nonce = random(16), random(_NONCE)
+    salt = random(16)
+    nonce = random(_NONCE)
     blank = Recipient(b"", *cost, salt, b"")
     sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(secret, _associated(session, blank), nonce, _key(blank, phrase))
     return Recipient(b"", *cost, salt, nonce + sealed)
@@ -63,7 +64,8 @@ def open_with_passphrase(handover: Handover, phrase: bytes) -> bytes:
     """Decrypt the session's secret with a passphrase. Raises CheckFailedError if the passphrase is wrong."""
     for recipient in handover.recipients:
         if not recipient.key:
-            nonce, sealed = recipient.sealed[:_NONCE], recipient.sealed[_NONCE:]
+            nonce = recipient.sealed[:_NONCE]
+            sealed = recipient.sealed[_NONCE:]
             try:
                 key = _key(recipient, phrase)
                 return crypto_aead_xchacha20poly1305_ietf_decrypt(

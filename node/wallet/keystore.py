@@ -22,7 +22,8 @@ WORK: Final = {"n": 1 << 17, "r": 8, "p": 1}
 
 def keystore(secret: bytes, address: Address, passphrase: bytes) -> bytes:
     """Return the keystore file. Anyone with the file and the passphrase controls the account."""
-    salt, vector = os.urandom(32), os.urandom(16)
+    salt = os.urandom(32)
+    vector = os.urandom(16)
     derived = Scrypt(salt, 32, **WORK).derive(passphrase)
     cipher = Cipher(algorithms.AES(derived[:16]), modes.CTR(vector)).encryptor()
     sealed = cipher.update(secret) + cipher.finalize()

@@ -33,10 +33,16 @@ _MAKER: Final = ":00002C97:"
 _RULE: Final = 'KERNEL=="hidraw*", ATTRS{idVendor}=="2c97", TAG+="uaccess"'
 _USAGE: Final = bytes.fromhex("06a0ff")
 """The start of the report descriptor of the APDU interface. The device can also be a keyboard and a security key."""
-_ADDRESS, _SIGN, _SIGN_NUMBER = 2, 4, 5
-_WHOLE, _FIRST, _MORE, _LAST = 0x10, 0x00, 0x80, 0x90
+_ADDRESS = 2
+_SIGN = 4
+_SIGN_NUMBER = 5
+_WHOLE = 0x10
+_FIRST = 0x00
+_MORE = 0x80
+_LAST = 0x90
 _DONE: Final = 0x9000
-_PACKET, _HEAD = 64, 5
+_PACKET = 64
+_HEAD = 5
 _OTHER_APP: Final = "is not running the TRON app: open the Tron app on it, and try again"
 _STATUS_MESSAGES: Final = {
     0x5515: "is locked: enter its PIN on the device, and try again",
@@ -74,7 +80,8 @@ class LedgerDevice:
         """Show a transaction for confirmation, and return r 32 ‖ s 32 ‖ v 1. Raises CheckFailedError if it is
         rejected.
         """
-        parts, answer = [self._path], b""
+        parts = [self._path]
+        answer = b""
         said = RAW.FromString(raw)
         for field in [RAW(**{kind.name: value}).SerializeToString() for kind, value in said.ListFields()]:
             if len(field) > DATA_BYTES_MAX:
@@ -160,19 +167,24 @@ def usb(device: int) -> Exchange:
     """Return an exchange function for the file descriptor of a USB device."""
 
     def exchange(request: bytes) -> bytes:
-        rest, number = len(request).to_bytes(2, "big") + request, 0
+        rest = len(request).to_bytes(2, "big") + request
+        number = 0
         while rest:
             head = b"\1\1\5" + number.to_bytes(2, "big")
             os.write(device, b"\0" + (head + rest[: _PACKET - _HEAD]).ljust(_PACKET, b"\0"))  # report ID 0
-            rest, number = rest[_PACKET - _HEAD :], number + 1
-        answer, number, until = b"", 0, time.monotonic() + CONFIRM_TIMEOUT_S
+            rest = rest[_PACKET - _HEAD :]
+            number = number + 1
+        answer = b""
+        number = 0
+        until = time.monotonic() + CONFIRM_TIMEOUT_S
         while len(answer) < 2 or len(answer) - 2 < int.from_bytes(answer[:2], "big"):
             if not select.select([device], [], [], max(0, until - time.monotonic()))[0]:
                 raise TimeoutError
             packet = os.read(device, _PACKET)
             if packet[:_HEAD] != b"\1\1\5" + number.to_bytes(2, "big"):
                 raise EOFError
-            answer, number = answer + packet[_HEAD:], number + 1
+            answer = answer + packet[_HEAD:]
+            number = number + 1
         return answer[2 : 2 + int.from_bytes(answer[:2], "big")]
 
     return exchange

@@ -23,7 +23,8 @@ from node.wallet.vault import MEMORY_BYTES, OPS
 
 WORDS: Final = 5
 KEY_BYTES: Final = 32
-_CONSONANTS, _VOWELS = "bdfghjklmnprstvz", "aiou"
+_CONSONANTS = "bdfghjklmnprstvz"
+_VOWELS = "aiou"
 _PLACES: Final = ((12, _CONSONANTS), (10, _VOWELS), (6, _CONSONANTS), (4, _VOWELS), (0, _CONSONANTS))
 _WORD: Final = "".join(f"[{letters}]" for _, letters in _PLACES)
 

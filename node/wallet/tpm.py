@@ -58,7 +58,8 @@ class TpmSealed:
 
 def seal(file: Path, passphrase: bytes) -> None:
     """Encrypt a passphrase under a new key that the TPM seals, and write both to a file. Raises UnavailableError."""
-    key, nonce = os.urandom(32), os.urandom(24)
+    key = os.urandom(32)
+    nonce = os.urandom(24)
     with TemporaryDirectory() as name:
         folder = Path(name)
         _storage_key(folder)

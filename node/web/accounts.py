@@ -69,7 +69,8 @@ class Accounts:
     """The credentials of one data directory. `now` returns the time in seconds."""
 
     def __init__(self, folder: Path, now: Callable[[], float] = time.time) -> None:
-        self._folder, self._now = folder, now
+        self._folder = folder
+        self._now = now
         self._nobody = ""
 
     def add(self, name: str, role: str, passphrase: bytes) -> str:
@@ -205,7 +206,8 @@ class Accounts:
 
     def _consume_code(self, name: str, secret: str, code: str) -> bool:
         """Return whether a TOTP code is current and unused, and mark it as used."""
-        now, digits = int(self._now()) // STEP_S, re.sub(r"[\s-]", "", code)
+        now = int(self._now()) // STEP_S
+        digits = re.sub(r"[\s-]", "", code)
         for step in (now - 1, now, now + 1):
             if hmac.compare_digest(code_at(secret, step).encode(), digits.encode()):
                 folder = self._folder / "codes"

@@ -43,12 +43,15 @@ class RequestRateLimiter:
     """A token bucket for each name: a burst of `most` requests, refilled at `each_s` per second."""
 
     def __init__(self, most: int, each_s: float, now: Callable[[], float] = time.monotonic) -> None:
-        self._most, self._each_s, self._now = most, each_s, now
+        self._most = most
+        self._each_s = each_s
+        self._now = now
         self._full_at = dict[str, float]()
 
     def take(self, name: str) -> None:
         """Count one request. Raises RateLimitError."""
-        now, gain_s = self._now(), 1 / self._each_s
+        now = self._now()
+        gain_s = 1 / self._each_s
         self._full_at = {key: at for key, at in self._full_at.items() if at > now}
         full_at = max(now, self._full_at.get(name, now)) + gain_s
         if full_at - now > self._most * gain_s:
@@ -72,7 +75,8 @@ async def form(request: Request) -> dict[str, str]:
 
     A missing field reads as an empty string. An uploaded file is decoded as Latin-1, one character per byte.
     """
-    body, boundary = await request.body(), BOUNDARY.match(request.headers.get("content-type", ""))
+    body = await request.body()
+    boundary = BOUNDARY.match(request.headers.get("content-type", ""))
     try:
         if boundary is not None:
             pairs = list(_parts(body, boundary[1].encode()))

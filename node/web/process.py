@@ -38,8 +38,12 @@ class WebProcess:
     """Runs one node's web UI according to its settings."""
 
     def __init__(self, home: Home, config: Config, tor: Tor | None, log: EventLog, parts: TaskSupervisor) -> None:
-        self._home, self._tor, self._log, self._parts = home, tor, log, parts
-        self._endpoint, self._reader = parse_endpoint(config.web_listen), config.web_reader
+        self._home = home
+        self._tor = tor
+        self._log = log
+        self._parts = parts
+        self._endpoint = parse_endpoint(config.web_listen)
+        self._reader = config.web_reader
         self.address: str | None = None
         """The URL or unix:PATH, once the socket is listening."""
         self.onion: str | None = None
@@ -72,7 +76,8 @@ class WebProcess:
 
     def _listen(self) -> socket.socket:
         """Open the listening socket, on the next free port if the configured one is in use. Raises UnavailableError."""
-        wanted, places = self._endpoint, [self._endpoint]
+        wanted = self._endpoint
+        places = [self._endpoint]
         if not isinstance(wanted, Path):
             places += [(wanted[0], port) for port in (*range(wanted[1] + 1, min(wanted[1] + NEXT, PORTS)), 0)]
         while True:
@@ -83,7 +88,8 @@ class WebProcess:
                 if places and error.errno == errno.EADDRINUSE:
                     continue
                 raise UnavailableError(
-                    f"the web UI cannot listen on {format_endpoint(place)} ({reason(error)}): set web.listen to another address"
+                    f"the web UI cannot listen on {format_endpoint(place)} ({reason(error)}): "
+                    "set web.listen to another address"
                 ) from error
             if place != wanted:
                 self._endpoint = listener.getsockname()

@@ -36,7 +36,8 @@ def build_bundle(home: Home, session: str, *, with_chunks: bool) -> tuple[str, I
         raise CheckFailedError("the chunks of this session were deleted: request its proof without chunks")
     added = {key: data for key, data in zip(OPTIONAL_FILES, (anchors, deletion), strict=False) if data is not None}
     check_records(home, kept, anchors, deletion)
-    files, repair = chunks_of(home), partial(repair_session, home, kept.opening.session)
+    files = chunks_of(home)
+    repair = partial(repair_session, home, kept.opening.session)
     for chunk in kept.chunks if with_chunks else ():  # a response that has started cannot report an error
         intact_chunk(files, chunk, repair)
     parts = bundle(kept, added, files if with_chunks else None, repair)

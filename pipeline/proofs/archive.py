@@ -91,7 +91,8 @@ def entries(archive: memoryview) -> Iterator[Entry]:
     at = 0
     while at + _BLOCK <= len(archive) and archive[at] != 0:
         name, size = _name_and_size(bytes(archive[at : at + _BLOCK]), at)
-        start, stop = at + _BLOCK, at + _BLOCK + size
+        start = at + _BLOCK
+        stop = at + _BLOCK + size
         at = stop + len(padding(size))
         if at > len(archive):
             raise MalformedError(
@@ -106,7 +107,8 @@ def entries(archive: memoryview) -> Iterator[Entry]:
 
 def _name_and_size(block: bytes, at: int) -> tuple[str, int]:
     try:
-        name, size = block[:100].rstrip(b"\0").decode("ascii"), int(block[124:135].decode("ascii"), 8)
+        name = block[:100].rstrip(b"\0").decode("ascii")
+        size = int(block[124:135].decode("ascii"), 8)
     except ValueError:
         raise MalformedError(f"the entry at byte {at} was changed") from None
     if size < 0 or block != header(name, size):

@@ -224,7 +224,8 @@ def verify(evidence: Evidence, spread: Spread = in_turn) -> Verdict:
 
 def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     """Verify a proof bundle like `verify`, and also check every byte of the container."""
-    findings, found = _Findings(), dict[str, memoryview]()
+    findings = _Findings()
+    found = dict[str, memoryview]()
     try:
         for entry in entries(archive):
             if entry.name in found:
@@ -260,7 +261,9 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
 
 def with_deletion(verdict: Verdict, signed: bytes) -> Verdict:
     """Add a signed deletion record to a verdict. An invalid record is added as a fault."""
-    findings, opening, manifest = _Findings(), verdict.opening, verdict.manifest
+    findings = _Findings()
+    opening = verdict.opening
+    manifest = verdict.manifest
     if opening is None or manifest is None:
         return verdict  # already has faults
     deletion = findings.try_parse("deletion", lambda: verify_deletion(signed, opening, manifest))
@@ -340,7 +343,8 @@ def _check_listing(findings: _Findings, opening: Opening, manifest: Manifest, li
 def _check_heads(
     findings: _Findings, opening: Opening, manifest: Manifest, heads: tuple[Signed, ...], chunks: tuple[Chunk, ...]
 ) -> None:
-    previous, at = identity(opening, opening.network), int(opening.started)
+    previous = identity(opening, opening.network)
+    at = int(opening.started)
     by_leaf = {chunk.leaf(): chunk for chunk in chunks}
     plain = {(chunk.stream, chunk.index): chunk.plain for chunk in chunks}
     headed: dict[int, int] = {}
@@ -366,7 +370,8 @@ def _check_heads(
             if held < tail.size:
                 name = f"{tail.stream.name.lower()}/{tail.index}"
                 findings.add(part, f"head {number} attests {tail.size} bytes of {name}, which has only {held}", name)
-        previous, at = identity(head, opening.network), head.at
+        previous = identity(head, opening.network)
+        at = head.at
     if previous != manifest.last_head:
         findings.add("heads", "the last head does not match the signed manifest")
     if manifest.closer is Closer.EPHEMERAL and sum(headed.values()) != len(chunks):

@@ -61,7 +61,8 @@ def verify_deletion(signed: bytes, opening: Opening, manifest: Manifest) -> Dele
     """Decode and verify a deletion record. Raises MalformedError unless the session's signer issued it for this
     session.
     """
-    found, outer = read_deletion(signed), unpack(Signed, signed)
+    found = read_deletion(signed)
+    outer = unpack(Signed, signed)
     if (found.session, found.manifest) != (opening.session, identity(manifest, opening.network)):
         raise MalformedError("it belongs to another session or manifest")
     if found.by != opening.identity or not verify(found.by, outer.signature, NAME, opening.network, outer.body):

@@ -111,7 +111,8 @@ def pack(plain: Plaintext, *, always: bool) -> bytes | None:
         _local.usual = zstandard.ZstdCompressor(level=ZSTD_LEVEL, write_content_size=True)
     fast: zstandard.ZstdCompressor = _local.fast
     usual: zstandard.ZstdCompressor = _local.usual
-    compressor, (size, read) = usual, plain
+    compressor = usual
+    (size, read) = plain
     if size > 4 * _PROBE_BYTES:
         starts = (0, size // 2, size - _PROBE_BYTES)
         left = sum(len(fast.compress(read(at, _PROBE_BYTES))) for at in starts)

@@ -192,16 +192,19 @@ def recover(file: Path, keys: SessionKeys, stream: Stream, index: int) -> Recove
 
 def _records(raw: bytes, header: bytes, keys: tuple[bytes, bytes]) -> Iterator[tuple[int, bytes] | str]:
     key, check_key = keys
-    at, due = 0, 0
+    at = 0
+    due = 0
     while at + _HEAD_BYTES <= len(raw):
         head = raw[at : at + _HEAD_BYTES]
         length, number, kind = _RECORD.unpack_from(head)
         if head[_MARKED:] != _check(check_key, header, head[:_MARKED]):
-            lost_from, at = at, _resume(raw, at + 1, header, check_key)
+            lost_from = at
+            at = _resume(raw, at + 1, header, check_key)
             yield f"record {due} was changed; {at - lost_from} bytes are lost"
             due = _RECORD.unpack_from(raw, at)[1] if at < len(raw) else due
             continue
-        start, at = at + _HEAD_BYTES, at + _HEAD_BYTES + length
+        start = at + _HEAD_BYTES
+        at = at + _HEAD_BYTES + length
         if at > len(raw):
             return  # truncated by a crash: the check authenticates the length
         if number < due:

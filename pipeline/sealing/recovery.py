@@ -270,7 +270,8 @@ async def _seal_rest(
 
 
 def _seal(keys: SessionKeys, found: journal.Recovered, last: bool, gaps: int, places: SessionStorage) -> Chunk:
-    plain, place = memoryview(found.data), (found.stream, found.index)
+    plain = memoryview(found.data)
+    place = (found.stream, found.index)
     chunk, sealed = seal_chunk(sealing_buffer(len(plain)), keys, place, plain, last=last, gaps=gaps)
     places.sink.put(chunk.file, sealed, reserve=True)
     return chunk

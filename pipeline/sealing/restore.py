@@ -21,7 +21,8 @@ class DamagedChunkError(LucidError):
 
     def __init__(self, chunk: str, reason: str) -> None:
         super().__init__(f"{chunk} cannot be played: {reason}")
-        self.chunk, self.reason = chunk, reason
+        self.chunk = chunk
+        self.reason = reason
 
 
 def open_chunk(opening: Opening, chunk: Chunk, sealed: bytes | memoryview, keys: SessionKeys) -> bytes:
@@ -89,7 +90,8 @@ def stream_bytes(
     recorded and may end with any chunk.
     """
     keys = SessionKeys(opening.network, opening.session, secret)
-    index, ended = 0, False
+    index = 0
+    ended = False
     for chunk in chunks:
         if chunk.stream is stream:
             if ended or chunk.index != index:
@@ -102,7 +104,8 @@ def stream_bytes(
                     chunk.name, "its content does not match a head that was signed during the recording"
                 )
             yield plain
-            index, ended = index + 1, bool(chunk.flags & Flags.LAST)
+            index = index + 1
+            ended = bool(chunk.flags & Flags.LAST)
     if not ended and not so_far:
         raise DamagedChunkError(
             f"{stream.name.lower()}/{index}", "it is missing, and the previous chunk is not the stream's last"

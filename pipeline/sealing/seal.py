@@ -202,10 +202,12 @@ def seal_pieces(
     the CPU cache, which is 10 % cheaper than three passes over memory.
     """
     cipher = Cipher(ChaCha20(hchacha20(key, nonce[:16]), bytes(8) + nonce[16:]), mode=None).encryptor()
-    tag, associated = Poly1305(cipher.update(bytes(64))[:32]), header.associated()
+    tag = Poly1305(cipher.update(bytes(64))[:32])
+    associated = header.associated()
     tag.update(associated + bytes(-len(associated) % 16))
     out[:HEADER_BYTES] = header.spell(nonce)
-    file, end = blake3(out[:HEADER_BYTES]), HEADER_BYTES
+    file = blake3(out[:HEADER_BYTES])
+    end = HEADER_BYTES
     for piece in pieces:
         done = out[end : end + len(piece)]
         cipher.update_into(piece, done)
@@ -221,10 +223,12 @@ def seal_pieces(
 
 def _pieces(payload: Plaintext) -> Iterator[memoryview]:
     """Split a payload at multiples of PIECE_BYTES in the sealed file, so that BLAKE3 receives whole subtrees."""
-    at, end = 0, PIECE_BYTES - HEADER_BYTES
+    at = 0
+    end = PIECE_BYTES - HEADER_BYTES
     while at < payload.size:
         yield payload.read(at, min(end, payload.size) - at)
-        at, end = end, end + PIECE_BYTES
+        at = end
+        end = end + PIECE_BYTES
 
 
 def nonce_entropy(payload: Plaintext) -> bytes:

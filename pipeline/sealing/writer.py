@@ -48,7 +48,9 @@ class TooManyGapsError(LucidError):
 
 def listing_entry(file: Digest, key: ChunkKey, header: Header, sealed: memoryview | bytes) -> Chunk:
     """Build the listing entry of a sealed chunk, with its timestamps set to 0."""
-    segments, size, flags = header.segments(sealed), len(sealed), int(header.flags)
+    segments = header.segments(sealed)
+    size = len(sealed)
+    flags = int(header.flags)
     place = (header.stream, header.index)
     return Chunk(*place, file, key.committed, segments, size, header.plain, flags, header.gaps, _NEVER, _NEVER)
 
@@ -147,7 +149,8 @@ class Writer:
     """The writer of one stream. Call `run` or `run_file` once, then `finish`."""
 
     def __init__(self, desk: WriterContext, stream: Stream, *, exact: bool) -> None:
-        self.desk, self.stream = desk, stream
+        self.desk = desk
+        self.stream = stream
         self.exact = exact
         """Whether the stream is unstructured data, which is cut exactly at the target size."""
         self.cutter = Cutter(desk.bounds, desk.keys.cut_seed, stream)
@@ -200,8 +203,10 @@ class Writer:
         Each worker reads the chunk that it seals. No journal is needed, because the data is already on disk.
         """
         while not stop.is_set():
-            left, start = os.fstat(fd).st_size - self.offset, self.offset
-            opened, size = self._open, min(left, self.cutter.target)
+            left = os.fstat(fd).st_size - self.offset
+            start = self.offset
+            opened = self._open
+            size = min(left, self.cutter.target)
             opened.size, opened.first, opened.last = size, now(), now()
             self.offset += size
             plain = _in_file(fd, start, size)
@@ -306,18 +311,24 @@ class Writer:
             await self._write_journal(sync=True)
         self._whole = self._journal is not None and self._journalling
         await self.desk.bench.places.acquire()
-        opened, book, before, done = self._open, self._journal, self._before, trio.Event()
+        opened = self._open
+        book = self._journal
+        before = self._before
+        done = trio.Event()
         if plain is None:
             plain = in_memory(memoryview(b"") if opened.plain is None else opened.plain[: opened.size])
-        place, draw = (self.stream, self.index), book is None
+        place = (self.stream, self.index)
+        draw = book is None
         seal = _SealJob(self.desk.keys, place, plain, last, len(self.gaps), draw, self.desk.sink)
         self.cutter.cut()
-        self._open, self._journal, self._before = _OpenChunk(), None, done
+        self._open = _OpenChunk()
+        self._journal = None
+        self._before = done
         self._hasher = self._new_hasher()
         self.desk.nursery.start_soon(self._store, seal, opened, book, before, done)
 
     async def _store(
-        self, seal: "_Seal", opened: _OpenChunk, book: Journal | None, before: trio.Event, done: trio.Event
+        self, seal: "_SealJob", opened: _OpenChunk, book: Journal | None, before: trio.Event, done: trio.Event
     ) -> None:
         try:
             try:
@@ -352,7 +363,7 @@ class Writer:
         except OSError as error:  # the chunk is stored, so recovery ignores this journal
             self.desk.failed(error)
 
-    async def _run_seal_job(self, seal: "_Seal", before: trio.Event) -> Chunk:
+    async def _run_seal_job(self, seal: "_SealJob", before: trio.Event) -> Chunk:
         try:
             return await self.desk.bench.work(seal)
         except NoSpaceError as error:

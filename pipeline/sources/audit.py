@@ -146,7 +146,9 @@ class AuditBuffer:
                 self._lines.append((t, line(kind, Millis(t), **fields)))
             if self._dropped:
                 self._lines.append((now, line("dropped", now, n=self._dropped)))
-            lines, self._lines, self._dropped = sorted(self._lines), [], 0
+            lines = sorted(self._lines)
+            self._lines = []
+            self._dropped = 0
         if not lines:
             return None
         return Fragment(b"".join(text for _, text in lines), Millis(lines[0][0]), now)
@@ -177,7 +179,8 @@ async def audit(
     """
     scope = _TitleScope(RedactionRules.read(hidden), only) if titles else None
     hearing = _AuditSender(send, now, AuditBuffer(now, window_ms), task_status.started)
-    begun, wait = trio.current_time(), RETRY_S[0]
+    begun = trio.current_time()
+    wait = RETRY_S[0]
     connections: _Connections | None = None
     try:
         connections = await _connect(display)
@@ -188,7 +191,8 @@ async def audit(
     while not stop.is_set():
         if connections is None:
             connections = await _reconnect(display, stop, wait)
-            begun, wait = trio.current_time(), min(2 * wait, RETRY_S[1])
+            begun = trio.current_time()
+            wait = min(2 * wait, RETRY_S[1])
             continue
         reason = await _listen(connections, hearing, stop, titles=scope)
         if not stop.is_set():
@@ -209,7 +213,9 @@ class _AuditSender:
         log: AuditBuffer,
         started: Callable[[], None],
     ) -> None:
-        self._send, self._now, self.log = send, now, log
+        self._send = send
+        self._now = now
+        self.log = log
         self._started: Callable[[], None] | None = started
         self._lost: tuple[Millis, str] | None = None
         self._beat = time.monotonic(), now()
@@ -301,7 +307,9 @@ async def _listen(
 ) -> str:
     """Send events until `stop` is set or a connection is lost, and return the reason for the loss."""
     control, keys, view = connections
-    limiter, heard, over = trio.CapacityLimiter(2), [trio.Event(), trio.Event()], trio.Event()
+    limiter = trio.CapacityLimiter(2)
+    heard = [trio.Event(), trio.Event()]
+    over = trio.Event()
     lost: list[str] = []
     token = trio.lowlevel.current_trio_token()
 
@@ -407,7 +415,9 @@ def _watch_keys(control: Any, keys: Any, log: AuditBuffer, ready: Callable[[], N
 
 def _watch_windows(view: Any, hearing: _AuditSender, ready: Callable[[], None], *, titles: _TitleScope | None) -> None:
     """Log the active window and the clipboard's owner, at the start and after every change."""
-    log, root, active = hearing.log, view.screen().root, view.intern_atom("_NET_ACTIVE_WINDOW")
+    log = hearing.log
+    root = view.screen().root
+    active = view.intern_atom("_NET_ACTIVE_WINDOW")
     root.change_attributes(event_mask=X.PropertyChangeMask)
     tracker = (
         WindowTracker(view, titles.hidden, X.PropertyChangeMask)
@@ -464,7 +474,8 @@ def _owner(view: Any, window: int) -> dict[str, object]:
 
 
 def _title(view: Any, number: int, tracker: WindowTracker | None, only: str) -> str | None:
-    window, text = view.create_resource_object("window", number), None
+    window = view.create_resource_object("window", number)
+    text = None
     if number and (not only or has_identity(view, window, only)):
         with contextlib.suppress(error.XError):
             text = title_of(view, window) if tracker is None else tracker.visible_title(number)

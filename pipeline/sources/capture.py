@@ -206,12 +206,15 @@ async def capture(
     Raises NoDisplayError if there is no frame at the start, unless `patient` is set. Raises CaptureLostError, after
     sending the open gap, if one of the `limits` is exceeded.
     """
-    bounds, shown, steered = limits or Limits(), view or CaptureView(), steering or CaptureControl()
+    bounds = limits or Limits()
+    shown = view or CaptureView()
+    steered = steering or CaptureControl()
     if (shown.window or shown.monitor) and not shown.identity:
         shown = await resolve(display, shown)
     outlet = _FrameSender(send, now, now() if since is None else since, shown, patient=patient)
     command = _command("--display", display, "--encoder", encoder.name, "--fps", str(fps), *_view_arguments(shown))
-    backoff, failing = BACKOFF_S[0], trio.current_time()
+    backoff = BACKOFF_S[0]
+    failing = trio.current_time()
     while True:
         sent = outlet.sent
         reason = await _run(command, outlet, stop, steered, bounds, on_start)
@@ -220,7 +223,8 @@ async def capture(
             break
         if outlet.sent > sent:
             # Count from now, not from the last frame: the whole machine may have been frozen since then.
-            backoff, failing = BACKOFF_S[0], trio.current_time()
+            backoff = BACKOFF_S[0]
+            failing = trio.current_time()
         since_when, most = (outlet.seen, bounds.away_s) if outlet.away else (failing, bounds.failing_s)
         if trio.current_time() - since_when >= most:
             await outlet.close()
@@ -244,27 +248,34 @@ class _FrameSender:
         *,
         patient: bool,
     ) -> None:
-        self._send, self._now, self._since, self._view = send, now, since, view
+        self._send = send
+        self._now = now
+        self._since = since
+        self._view = view
         self._last = now()  # time of the last recorded frame
-        self._beginning, self._number = b"", 0
+        self._beginning = b""
+        self._number = 0
         self.reason = ""  # why there has been no frame since then
         self.away = False
         """Whether the display is unavailable, as opposed to a failure of the screen process."""
         self.patient = patient
-        self.sent, self.seen = 0, trio.current_time()
+        self.sent = 0
+        self.seen = trio.current_time()
         """The number of frames sent, and the time of the last one."""
 
     def start_gap(self, reason: str, *, away: bool = False) -> None:
         """Note that frames are missing, unless `reason` is empty. The gap reports the last of several reasons."""
         if reason:
-            self.reason, self.away = reason, away
+            self.reason = reason
+            self.away = away
             self._view.missing(reason)
 
     async def handle(self, message: ScreenMessage) -> None:
         """Handle a message from the screen process."""
         match message.kind:
             case MessageKind.EPOCH:
-                self._beginning, self._number = message.body, 0
+                self._beginning = message.body
+                self._number = 0
             case MessageKind.LOST:
                 self.patient |= Flag.SEEN in message.flags  # a frame still in the encoder counts as a successful start
                 self.start_gap(message.body.decode(errors="replace"), away=True)
@@ -276,7 +287,8 @@ class _FrameSender:
                 lasts = LAST_MS if Flag.LAST in message.flags else STILL_MS
                 piece = frame(self._number, at - self._since, message.body, key=Flag.KEY in message.flags, lasts=lasts)
                 await self._send.send(Fragment(self._beginning + piece, at, at))
-                self._beginning, self._last = b"", at
+                self._beginning = b""
+                self._last = at
                 self.sent, self.seen, self.away = self.sent + 1, trio.current_time(), False
                 self._view.seen(at, Flag.CHANGED in message.flags)
 
@@ -301,10 +313,13 @@ async def _run(
     on_start: Callable[[int], None],
 ) -> str:
     """Run one screen process and return why it exited, or an empty string if it stopped cleanly after `stop`."""
-    inbox, tail, silenced = ScreenMessageParser(), bytearray(), trio.Event()
+    inbox = ScreenMessageParser()
+    tail = bytearray()
+    silenced = trio.Event()
     (reading, writing), (complaints, complaining), (wishes, wishing) = os.pipe(), os.pipe(), os.pipe()
     os.set_blocking(wishing, False)
-    stdout, stderr = trio.lowlevel.FdStream(reading), trio.lowlevel.FdStream(complaints)
+    stdout = trio.lowlevel.FdStream(reading)
+    stderr = trio.lowlevel.FdStream(complaints)
     program = [*command, "--wishes", str(wishes)]
     async with (
         trio.lowlevel.FdStream(wishing) as asking,

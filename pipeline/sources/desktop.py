@@ -47,7 +47,8 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
             raise NoDisplayError(f"{os.path.basename(program)} is not installed: apt-get install {source}")
     cookie = secrets.token_bytes(16)
     with tempfile.TemporaryDirectory(prefix="lucid-x-") as place:
-        door, complaints = os.path.join(place, "door"), os.path.join(place, "complaints")
+        door = os.path.join(place, "door")
+        complaints = os.path.join(place, "complaints")
         _write(door, _entry(b"", cookie).pack())
         reading, writing = os.pipe()
         numbers = trio.lowlevel.FdStream(reading)

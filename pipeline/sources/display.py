@@ -55,7 +55,8 @@ def entries(data: bytes) -> Iterator[AuthEntry]:
     """Yield the entries of an Xauthority file, stopping at the first truncated one."""
     at = 0
     while at + 2 <= len(data):
-        family, at = int.from_bytes(data[at : at + 2], "big"), at + 2
+        family = int.from_bytes(data[at : at + 2], "big")
+        at = at + 2
         fields = []
         for _ in range(4):
             start = at + 2
@@ -128,7 +129,8 @@ class _IsolatedDisplay(xlib._BaseDisplay):  # type: ignore[misc]
 
     def __init__(self, *args: Any, **named: Any) -> None:
         self.extension_major_opcodes: dict[str, int] = {}
-        self.error_classes, self.event_classes = error.xerror_class.copy(), event.event_class.copy()
+        self.error_classes = error.xerror_class.copy()
+        self.event_classes = event.event_class.copy()
         super().__init__(*args, **named)
 
 
@@ -142,7 +144,9 @@ def _reason(problem: BaseException) -> str:
 
 def _suggest_fix(name: str) -> str:
     """Inspect the cookies and suggest a fix for a display that cannot be opened."""
-    known, host, number = _load_entries(), socket.gethostname(), name[1:].partition(".")[0].encode()
+    known = _load_entries()
+    host = socket.gethostname()
+    number = name[1:].partition(".")[0].encode()
     if cookie(known, host.encode(), number) is None:
         for entry in known:
             if entry.family == FAMILY_LOCAL and entry.number == number:

@@ -16,7 +16,10 @@ from pipeline.sources.encoders import Encoder
 KEY_FRAMES: Final = 60
 """A fixed keyframe interval, because the program cannot be asked for a keyframe."""
 
-_HEADER, _TAG, _VIDEO, _TRAILER = 13, 11, 5, 4
+_HEADER = 13
+_TAG = 11
+_VIDEO = 5
+_TRAILER = 4
 _PATIENCE_S: Final = 0.05
 READ_BYTES: Final = 1 << 18
 
@@ -52,7 +55,9 @@ class FfmpegEncoder:
         assert self._process.stdout is not None
         self._in, self._out = self._process.stdin.fileno(), self._process.stdout.fileno()
         os.set_blocking(self._in, False)
-        self._times, self._pending, self._skip = deque[int](), bytearray(), _HEADER
+        self._times = deque[int]()
+        self._pending = bytearray()
+        self._skip = _HEADER
 
     def encode(self, picture: Any, at: int, *, key: bool) -> list[tuple[int, bytes]]:  # noqa: ARG002 - shared interface
         """Submit a frame, and return the time and byte stream of each frame that is ready."""
@@ -94,7 +99,8 @@ class FfmpegEncoder:
             if len(tag) < end + _TRAILER:
                 break
             if tag[0] & 31 == 9 and tag[_TAG + 1] == 1:  # a frame, not the decoder configuration
-                at, stream = _TAG + _VIDEO, bytearray()
+                at = _TAG + _VIDEO
+                stream = bytearray()
                 while at < end:
                     length = int.from_bytes(tag[at : at + 4], "big")
                     stream += b"\0\0\0\1" + tag[at + 4 : at + 4 + length]

@@ -27,15 +27,18 @@ class IsolatedWindow:
     """A window redirected to its own buffer, on a separate X connection. All methods may raise NoDisplayError."""
 
     def __init__(self, display: str, window: int) -> None:
-        self._name, connection = display, open_display(display)
+        self._name = display
+        connection = open_display(display)
         if missing := [name for name in ("Composite", "DAMAGE") if not connection.has_extension(name)]:
             connection.close()
             raise NoDisplayError(
                 f"without the {missing[0]} extension, {display} cannot show a window apart from those in front of it: "
                 "enable the extension, or record a monitor"
             )
-        self._connection, self._window = connection, connection.create_resource_object("window", window)
-        self._size, self._unpainted = (0, 0), list[Rect]()
+        self._connection = connection
+        self._window = connection.create_resource_object("window", window)
+        self._size = (0, 0)
+        self._unpainted = list[Rect]()
         self._damage: int | None = None
         self._is_new = True
         """Whether the server has allocated a buffer since the last request to repaint."""
@@ -70,7 +73,8 @@ class IsolatedWindow:
         self._unpainted = []
         self._listen(keep_damage=True)  # a new damage object reports the whole window, though nothing was painted
         shape = self._window.get_geometry()
-        self._size, self._is_new = (shape.width, shape.height), False
+        self._size = (shape.width, shape.height)
+        self._is_new = False
         self._unpainted = [Rect(0, 0, *self._size)]
         self._expose(self._window)
         deadline = time.monotonic() + REPAINT_S

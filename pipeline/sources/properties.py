@@ -59,7 +59,8 @@ def top_level(window: Any) -> int:
 
 def describe(connection: Any, clients: Sequence[Any], *, shown: bool) -> tuple[WindowProperties, int]:
     """Describe the top-level window that holds these clients. Also return the ID of the owner that it names, or 0."""
-    first, program = clients[0], set[tuple[str, int]]()
+    first = clients[0]
+    program = set[tuple[str, int]]()
     for client in clients:
         program.add(("connection", client.id & ~connection.display.info.resource_id_mask))
         for name in ("_NET_WM_PID", "WM_CLIENT_LEADER"):

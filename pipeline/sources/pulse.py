@@ -22,8 +22,12 @@ from consensus.errors import LucidError
 RATE: Final = 48_000
 _FRAGMENT_BYTES: Final = RATE // 50 * 4
 """20 ms. Without a fragment size, the server buffers two seconds of sound."""
-_S16LE, _NO_AUTOSPAWN, _DONT_MOVE, _ADJUST_LATENCY = 3, 1, 0x200, 0x2000
-_CONTEXT_READY, _STREAM_READY = 4, 2  # lower states are transitional, higher ones are failures
+_S16LE = 3
+_NO_AUTOSPAWN = 1
+_DONT_MOVE = 0x200
+_ADJUST_LATENCY = 0x2000
+_CONTEXT_READY = 4
+_STREAM_READY = 2  # lower states are transitional, higher ones are failures
 _SAMPLE_SPEC: Final = struct.pack("=iIB3x", _S16LE, RATE, 2)
 _DEFAULT: Final = 0xFFFFFFFF
 _SIGNATURES: Final[dict[str, tuple[Any, ...]]] = {
@@ -70,7 +74,8 @@ class _RecordStream:
 
     def sound(self) -> Iterator[bytes]:
         """Yield sound as it arrives."""
-        data, size = c_void_p(), c_size_t()
+        data = c_void_p()
+        size = c_size_t()
         while True:
             self._check(self._pulse.pa_stream_peek(self._stream, byref(data), byref(size)) == 0)
             if self._current_device() != self.device:  # a server that substitutes a device despite the flag
@@ -109,7 +114,8 @@ def _load() -> Any:
         raise PulseError("libpulse is not installed: apt-get install libpulse0") from error
     for name, (result, *arguments) in _SIGNATURES.items():
         function = getattr(library, name)
-        function.restype, function.argtypes = result, arguments
+        function.restype = result
+        function.argtypes = arguments
     return library
 
 

@@ -47,7 +47,8 @@ class Rect(NamedTuple):
 
     def rounded(self) -> "Rect":
         """Return the enclosing rectangle on a coarse grid, so that a moving window produces few distinct ones."""
-        left, top = self.left // _GRID * _GRID, self.top // _GRID * _GRID
+        left = self.left // _GRID * _GRID
+        top = self.top // _GRID * _GRID
         return Rect(left, top, -(-self.right // _GRID) * _GRID, -(-self.bottom // _GRID) * _GRID)
 
     def moved(self, x: int, y: int) -> "Rect":
@@ -63,7 +64,8 @@ def paint(picture: Any, places: Iterable[Rect]) -> None:
     """Overwrite areas of a frame with stripes, in place, so that none of the original pixels remain."""
     plane = picture.planes[0]
     pixel = picture.format.padded_bits_per_pixel // 8
-    whole, line = Rect(0, 0, picture.width, picture.height), plane.line_size
+    whole = Rect(0, 0, picture.width, picture.height)
+    line = plane.line_size
     pixels = memoryview(plane).cast("B")
     dark, light = (bytes((grey,)) * pixel * STRIPE for grey in _GREYS)
     stripes = (dark + light) * (picture.width // (2 * STRIPE) + 2)
@@ -71,8 +73,10 @@ def paint(picture: Any, places: Iterable[Rect]) -> None:
     for top, bottom in pairwise(sorted({edge for cut in cuts for edge in (cut.top, cut.bottom)})):
         painted = 0  # paint each pixel once, even if areas overlap
         for left, right in sorted((cut.left, cut.right) for cut in cuts if cut.top <= top and bottom <= cut.bottom):
-            begin, length = max(left, painted), (right - max(left, painted)) * pixel
+            begin = max(left, painted)
+            length = (right - max(left, painted)) * pixel
             for row in range(top, bottom) if length > 0 else ():
-                start, shift = row * line + begin * pixel, (begin + row) % (2 * STRIPE) * pixel
+                start = row * line + begin * pixel
+                shift = (begin + row) % (2 * STRIPE) * pixel
                 pixels[start : start + length] = stripes[shift : shift + length]
             painted = max(painted, right)

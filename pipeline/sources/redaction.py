@@ -20,7 +20,7 @@ from pipeline.sources.rectangles import SCREEN, Rect, paint
 from pipeline.sources.stacking import WindowTracker
 from pipeline.sources.viewport import NoXServerError
 
-__all__ = ["LINGER_MS", "Hidden", "Shield"]
+__all__ = ["LINGER_MS", "RedactionRules", "Redactor"]
 
 LINGER_MS: Final = 1_000
 
@@ -29,10 +29,12 @@ class Redactor:
     """Redacts the frames of a display, using a separate X connection. All methods may raise NoDisplayError."""
 
     def __init__(self, display: str, hidden: RedactionRules) -> None:
-        self._name, self._hidden = display, hidden
+        self._name = display
+        self._hidden = hidden
         self._connection = open_display(display)
         self._windows = WindowTracker(self._connection, hidden)
-        self._covered, self._lingering = set[Rect](), dict[Rect, int]()
+        self._covered = set[Rect]()
+        self._lingering = dict[Rect, int]()
         """The areas covered now, and previously covered areas with their expiry times."""
         self._update_layout(0)
 

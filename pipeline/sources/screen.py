@@ -38,7 +38,8 @@ from pipeline.sources.viewport import X_SESSION, Area, CaptureTarget, NoXServerE
 from pipeline.sources.wayland import Compositor, Pixels, ScreencopyUnavailableError, find_socket
 from pipeline.video.boxes import STILL_MS, segment_header, split_access_unit
 
-KEY_MS, KEY_PICTURES = 20_000, 120
+KEY_MS = 20_000
+KEY_PICTURES = 120
 """Maximum time and number of frames between keyframes. This limits how much a player must decode to seek."""
 MISSING_MS: Final = 2 * STILL_MS
 """An interval between frames of this length or more is a gap."""
@@ -71,11 +72,15 @@ class ParentRequests:
     """Reads the parent's requests while waiting for the next frame."""
 
     def __init__(self, fd: int, fps: int) -> None:
-        self._fd, self.fps, self.key, self.stopped = fd, fps, False, False
+        self._fd = fd
+        self.fps = fps
+        self.key = False
+        self.stopped = False
 
     def wait(self, seconds: float, news: int | None = None) -> None:
         """Wait until the timeout expires, `news` becomes readable, or the parent requests a keyframe or exit."""
-        until, both = time.monotonic() + seconds, [self._fd] if news is None else [self._fd, news]
+        until = time.monotonic() + seconds
+        both = [self._fd] if news is None else [self._fd, news]
         while not self.stopped:
             ready = select.select(both, [], [], max(0.0, until - time.monotonic()))[0]
             if self._fd not in ready:
@@ -149,7 +154,8 @@ class XScreen(Viewport):
         """Return whether the area is completely black, ignoring the pointer."""
         with closing(Grabber(self.name, area, pointer=False)) as grabber:
             frame = grabber.grab().reformat(format="rgb24")
-        plane, row = bytes(frame.planes[0]), 3 * frame.width
+        plane = bytes(frame.planes[0])
+        row = 3 * frame.width
         black = bytes(row)
         return all(plane[at : at + row] == black for at in range(0, len(plane) - row + 1, frame.planes[0].line_size))
 
@@ -234,10 +240,15 @@ class LibraryEncoder:
 
     def __init__(self, chosen: Encoder, width: int, height: int, fps: int) -> None:
         context: Any = av.CodecContext.create(chosen.name, "w")
-        context.width, context.height, context.pix_fmt = width, height, "yuv420p"
-        context.time_base, context.framerate = Fraction(1, 1000), Fraction(fps)
+        context.width = width
+        context.height = height
+        context.pix_fmt = "yuv420p"
+        context.time_base = Fraction(1, 1000)
+        context.framerate = Fraction(fps)
         context.color_range = context.colorspace = context.color_primaries = context.color_trc = 1  # BT.709, limited
-        context.options, context.max_b_frames, context.gop_size = dict(chosen.options), 0, 1 << 20
+        context.options = dict(chosen.options)
+        context.max_b_frames = 0
+        context.gop_size = 1 << 20
         context.open()
         self._context = context
 
@@ -260,7 +271,9 @@ class SegmentEncoder:
         self._grabber = screen.grabber(area)
         self._size = area.width + area.width % 2, area.height + area.height % 2  # H.264 requires even sizes
         self._encoder = (FfmpegEncoder if chosen.program else LibraryEncoder)(chosen, *self._size, fps)
-        self._begun, self._keyed, self._since_key = clock(), 0, 0
+        self._begun = clock()
+        self._keyed = 0
+        self._since_key = 0
         self._light = self._begun
         """The last time at which the screen changed or was found not to be black."""
         self._parameters: list[bytes] = []
@@ -281,9 +294,11 @@ class SegmentEncoder:
     def grab(self) -> bool:
         """Grab a frame and return whether it differs from the previous one."""
         frame = self._grabber.grab()
-        last, self._last = self._last, frame
+        last = self._last
+        self._last = frame
         if last is not None:
-            new, old = frame.planes[0], last.planes[0]
+            new = frame.planes[0]
+            old = last.planes[0]
             if not _memcmp(new.buffer_ptr, old.buffer_ptr, min(new.buffer_size, old.buffer_size)):
                 return False
         self._picture, self._light = None, clock()
@@ -303,7 +318,8 @@ class SegmentEncoder:
                 send(ScreenMessage(MessageKind.EPOCH, self._begun + ms, segment_header(parameters, *self._size)))
             self._since_key += 1
             if is_key:
-                self._keyed, self._since_key = self._begun + ms, 1
+                self._keyed = self._begun + ms
+                self._since_key = 1
             frame_flags = flags & ~Flag.KEY | (Flag.KEY if is_key else Flag(0))
             send(ScreenMessage(MessageKind.PICTURE, self._begun + ms, data, frame_flags))
 
@@ -334,8 +350,12 @@ class ScreenCapture:
         send: SendMessage,
         hidden: RedactionRules = RedactionRules(),  # noqa: B008 - it never changes
     ) -> None:
-        self._display, self._part, self._encoder, self._wishes = display, part, chosen, wishes
-        self._tell, self._hidden = send, hidden
+        self._display = display
+        self._part = part
+        self._encoder = chosen
+        self._wishes = wishes
+        self._tell = send
+        self._hidden = hidden
         self._at = 0
         """The time at which the last frame was grabbed."""
         self._awake = 0
@@ -367,10 +387,13 @@ class ScreenCapture:
         doubtful = 0
         try:
             while True:
-                last, begun, interval = self._wishes.stopped, clock(), 1000 // self._wishes.fps
+                last = self._wishes.stopped
+                begun = clock()
+                interval = 1000 // self._wishes.fps
                 again = interval if begun < self._paced + CALM_MS[0] else max(interval, CALM_MS[1])
                 with self._during(f"the X server of {self._display} did not answer"):
-                    area, changed = view.area(), view.changed()
+                    area = view.area()
+                    changed = view.changed()
                     if reel is None or reel.area != area or self._lost:
                         if reel is not None:
                             reel.close()
@@ -431,7 +454,8 @@ class ScreenCapture:
             self._wishes.wait(STILL_MS / 1000)
 
     def _report_gap(self, reason: str) -> None:
-        self._lost, self._why = True, reason
+        self._lost = True
+        self._why = reason
         self._tell(ScreenMessage(MessageKind.LOST, clock(), reason.encode(), Flag(Flag.SEEN * bool(self._at))))
 
     @contextmanager
@@ -456,7 +480,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--fps", type=int, default=15)
     parser.add_argument("--wishes", type=int)
     options = parser.parse_args(arguments)
-    part, chosen = CaptureTarget(options.monitor, options.window, options.identity), encoder(options.encoder)
+    part = CaptureTarget(options.monitor, options.window, options.identity)
+    chosen = encoder(options.encoder)
     hidden = RedactionRules.read(options.hidden)
     try:
         if options.display is None and chosen is not None:
@@ -489,7 +514,8 @@ def _probe_display(display: str, part: CaptureTarget, hidden: RedactionRules) ->
 
 def _test_encoder(chosen: Encoder) -> None:
     """Test an encoder on a few blank frames, and raise or exit if it fails."""
-    side, encoded = 320, list[bytes]()
+    side = 320
+    encoded = list[bytes]()
     with closing((FfmpegEncoder if chosen.program else LibraryEncoder)(chosen, side, side, 15)) as encoding:
         for number in range(TRIAL_FRAMES):
             picture = av.VideoFrame(side, side, "yuv420p")

@@ -138,7 +138,8 @@ class SoundClock:
         assert self._base is not None
         # If the card's clock drifts, fragments can be shorter than their sample count implies, and overlap slightly.
         start = max(self.end - (self._slew if self._placed else 0), self._base + self._placed * SAMPLES)
-        missing, self._placed = max(0, start - self.end), self._placed + count
+        missing = max(0, start - self.end)
+        self._placed = self._placed + count
         self.end = start + count * SAMPLES
         return start, missing
 
@@ -177,7 +178,10 @@ class _SoundSender:
     def __init__(
         self, send: "trio.MemorySendChannel[Piece]", now: Callable[[], Millis], since: Millis, count: int
     ) -> None:
-        self._send, self._now, self._since, self.count = send, now, since, count
+        self._send = send
+        self._now = now
+        self._since = since
+        self.count = count
         self._last = now()  # end of the recorded sound
         self.end = 0
         self.lost = ""
@@ -226,7 +230,8 @@ async def listen(
     `check`, or a key of SOURCES. `count` is the number of frames per fragment. If the server exits, stalls or is not
     yet running, a gap is recorded and the connection is retried.
     """
-    out, wait = _SoundSender(send, now, since, count), RETRY_S[0]
+    out = _SoundSender(send, now, since, count)
+    wait = RETRY_S[0]
     while True:
         begun = trio.current_time()
         out.lost = await _run(command(place, source), out, stop) or out.lost
@@ -241,7 +246,8 @@ async def listen(
 async def check(place: str, source: str) -> str:
     """Resolve a source to its device name, and check that it delivers sound. Raises NoSoundError."""
     send, receive = trio.open_memory_channel[Piece](math.inf)
-    stop, reason = trio.Event(), ""
+    stop = trio.Event()
+    reason = ""
 
     async def hear() -> None:
         await receive.receive()
@@ -249,7 +255,8 @@ async def check(place: str, source: str) -> str:
 
     with trio.move_on_after(START_S):
         found = await trio.run_process(_listener(place, source), capture_stdout=True, capture_stderr=True, check=False)
-        device, reason = found.stdout.decode(), found.stderr.decode(errors="replace").strip()
+        device = found.stdout.decode()
+        reason = found.stderr.decode(errors="replace").strip()
         if device:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(hear)
@@ -279,7 +286,11 @@ async def _run(program: Sequence[str], out: _SoundSender, stop: trio.Event) -> s
 
 async def _forward_frames(sound: trio.lowlevel.FdStream, out: _SoundSender, stop: trio.Event) -> str:
     """Send frames until the output ends. Return the reason for a failure, or an empty string to use FFmpeg's error."""
-    timeline, pending, ready, number, reason = SoundClock(out.end, out.count), bytearray(), list[bytes](), 0, ""
+    timeline = SoundClock(out.end, out.count)
+    pending = bytearray()
+    ready = list[bytes]()
+    number = 0
+    reason = ""
     while True:
         before = trio.current_time()
         data = await _receive(sound, stop)

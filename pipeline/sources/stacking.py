@@ -78,7 +78,8 @@ class Stack:
 
     def covers(self, screen: Rect) -> Iterator[Rect]:
         """Yield the areas in which covered windows are visible."""
-        rest, shown = [screen], [window for window in self.windows.values() if window.is_shown]
+        rest = [screen]
+        shown = [window for window in self.windows.values() if window.is_shown]
         while shown and (self._alone or any(one.is_hidden for one in shown)):
             one = shown.pop()
             if one.is_hidden:
@@ -95,7 +96,8 @@ class WindowTracker:
 
     def __init__(self, connection: Any, hidden: RedactionRules, root_events: int = 0) -> None:
         """Query the current windows. `root_events` is the mask of further root window events that the caller needs."""
-        self._connection, self._hidden = connection, hidden
+        self._connection = connection
+        self._hidden = hidden
         self._root = connection.screen().root
         self.stack = Stack(alone=bool(hidden.applications))
         self._within = dict[int, int]()
@@ -131,7 +133,8 @@ class WindowTracker:
     # ------------------------------------------------------------------ X events
 
     def _handle_event(self, event: Any) -> None:
-        windows, here = self.stack.windows, getattr(event, "event", None) == self._root
+        windows = self.stack.windows
+        here = getattr(event, "event", None) == self._root
         number = int(getattr(getattr(event, "window", None), "id", 0))
         if event.type == X.DestroyNotify:
             self._within.pop(number, None)
@@ -144,7 +147,8 @@ class WindowTracker:
             if event.type == X.ReparentNotify:
                 self._mark_stale(int(event.parent.id), _Stale.ALL)
         elif event.type == X.ConfigureNotify and here and number in windows:
-            former, place = windows[number].place, _outer(event)
+            former = windows[number].place
+            place = _outer(event)
             windows[number].place = place
             if former.size != place.size:
                 windows[number].doubt |= _Stale.SHAPE
@@ -164,7 +168,8 @@ class WindowTracker:
         one.is_shown = shown
         one.doubt |= _Stale.ALL if shown else _Stale.NAMES
         if shown and one.facts.is_popup:  # programs reuse these for other owners
-            one.inherited, one.focus = False, 0
+            one.inherited = False
+            one.focus = 0
 
     def _mark_stale(self, window: int, what: _Stale) -> None:
         """Mark a window, or the top-level window that contains it, to be queried again."""
@@ -172,7 +177,8 @@ class WindowTracker:
             one.doubt |= what
 
     def _add(self, window: Any, place: Rect) -> None:
-        number, one = int(window.id), _Window(place)
+        number = int(window.id)
+        one = _Window(place)
         if number & ~self._connection.display.info.resource_id_mask == 0:
             return  # the server's own overlay window, on which a compositor paints the others
         self.stack.windows.pop(number, None)
@@ -233,7 +239,8 @@ class WindowTracker:
 
     def _programs(self, window: Any) -> list[Any]:
         """Find the application windows in a frame, which are all at the same depth, or the window itself."""
-        level, top = [window], int(window.id)
+        level = [window]
+        top = int(window.id)
         for _ in range(DEPTH_MAX):
             for one in level:
                 self._watch(one, top)
@@ -244,7 +251,8 @@ class WindowTracker:
 
     def _solid(self, window: Any, one: _Window) -> list[Rect]:
         """Return the opaque parts of a window. A window without a class is not assumed to have any."""
-        whole, border = [Rect(0, 0, *one.place.size)], int(window.get_geometry().border_width)
+        whole = [Rect(0, 0, *one.place.size)]
+        border = int(window.get_geometry().border_width)
         if self._has_shapes:
             shapes = window.shape_get_rectangles(0).rectangles
             whole = [Rect(at.x, at.y, at.x + at.width, at.y + at.height).moved(border, border) for at in shapes]
@@ -271,5 +279,6 @@ class WindowTracker:
 
 def _outer(shape: Any) -> Rect:
     """Return a window's rectangle including its border."""
-    across, down = shape.width + 2 * shape.border_width, shape.height + 2 * shape.border_width
+    across = shape.width + 2 * shape.border_width
+    down = shape.height + 2 * shape.border_width
     return Rect(shape.x, shape.y, shape.x + across, shape.y + down)

@@ -58,7 +58,8 @@ def read_clock(gray: bytes, width: int, height: int) -> Millis | None:
         return None
     value = 0
     for x, y, w, h in squares(width):
-        left, right = x + w // 4, x + w - w // 4
+        left = x + w // 4
+        right = x + w - w // 4
         lines = range(y + h // 4, y + h - h // 4)
         mean = sum(sum(gray[row * width + left : row * width + right]) for row in lines) // (
             (right - left) * len(lines)
@@ -87,8 +88,10 @@ class Card:
 
     def __init__(self, connection: Any, busy: int) -> None:
         screen = connection.screen()
-        self._connection, self._depth = connection, screen.root_depth
-        self._width, self._height = screen.width_in_pixels, screen.height_in_pixels
+        self._connection = connection
+        self._depth = screen.root_depth
+        self._width = screen.width_in_pixels
+        self._height = screen.height_in_pixels
         self._window = screen.root.create_window(
             0, 0, self._width, self._height, 0, self._depth, X.CopyFromParent, override_redirect=1
         )
@@ -102,7 +105,8 @@ class Card:
 
     def show(self, frame: int, ms: Millis) -> None:
         """Draw and show one frame with this time."""
-        width, height = self._width, self._height
+        width = self._width
+        height = self._height
         offset = frame * 3 % height
         self._back.copy_area(self._gc, self._page, 0, offset, width, height, 0, 0)
         for number, colour in enumerate((0xC03030, 0x3030C0, 0x30A030)):
@@ -111,7 +115,8 @@ class Card:
         for x in range(0, width, _NOISE_SIDE):
             for y in range(height - self._noise_height, height, _NOISE_SIDE):
                 part = min(_NOISE_SIDE, height - y)
-                left, top = self._random.randrange(_NOISE_SIDE), self._random.randrange(_NOISE_SIDE)
+                left = self._random.randrange(_NOISE_SIDE)
+                top = self._random.randrange(_NOISE_SIDE)
                 self._back.copy_area(self._gc, self._noise, left, top, _NOISE_SIDE, part, x, y)
         self._box(0, 0, 0, width, ROWS * (width // 32) + width // 64)
         self._gc.change(foreground=0xFFFFFF)
@@ -168,7 +173,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     options = parser.parse_args(arguments)
     connection = open_display(options.display)
     card = Card(connection, options.busy)
-    begun, frame = time.monotonic(), 0
+    begun = time.monotonic()
+    frame = 0
     while (passed := time.monotonic() - begun) < options.seconds:
         card.show(frame, Millis(time.time_ns() // 1_000_000))
         frame += 1

@@ -55,7 +55,8 @@ class Viewport:
     """Tracks a part of a display on a separate X connection. All methods may raise NoDisplayError."""
 
     def __init__(self, display: str, part: CaptureTarget) -> None:
-        self.name, self._part = display, part
+        self.name = display
+        self._part = part
         self._identity = part.identity
         self._damaged = True
         self._damage: int | None = None
@@ -110,13 +111,15 @@ class Viewport:
         """Return whether the content may have changed since the last call. Always True without damage reports."""
         self._process_events()
         with self._translate_errors():
-            was_damaged, self._damaged = self._damaged, self._damage is None
+            was_damaged = self._damaged
+            self._damaged = self._damage is None
             if was_damaged and self._damage is not None:
                 self._connection.damage_subtract(self._damage)
             # The reply arrives after the damage has been cleared, so no change is lost between two frames.
             at = self._root.query_pointer()
             place = (at.root_x, at.root_y)
-            moved, self._pointer = place != self._pointer, place
+            moved = place != self._pointer
+            self._pointer = place
         return was_damaged or moved
 
     def change_fd(self) -> int | None:

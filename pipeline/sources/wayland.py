@@ -16,7 +16,9 @@ from typing import Final, NamedTuple
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.viewport import X_SESSION, Area, CaptureTarget, NoXServerError
 
-SHM, OUTPUT, SCREENCOPY = "wl_shm", "wl_output", "zwlr_screencopy_manager_v1"
+SHM = "wl_shm"
+OUTPUT = "wl_output"
+SCREENCOPY = "zwlr_screencopy_manager_v1"
 VERSIONS: Final = {SHM: 1, OUTPUT: 4, SCREENCOPY: 3}
 FORMATS: Final = {0: "bgr0", 1: "bgr0", 0x34324258: "rgb0", 0x34324241: "rgb0"}
 """Maps wl_shm pixel formats to FFmpeg's names."""
@@ -26,7 +28,8 @@ TRANSFORM_FILTERS: Final = ("", "transpose=clock", "hflip,vflip", "transpose=ccl
 FAILURES: Final = 5
 """Consecutive failed copies that are tolerated. Each may be caused by a change of size."""
 
-_DISPLAY, _REGISTRY = 1, 2
+_DISPLAY = 1
+_REGISTRY = 2
 _READ_BYTES: Final = 1 << 16
 _FDS_MAX: Final = 28
 """The maximum number of descriptors that libwayland sends in one message."""
@@ -65,7 +68,8 @@ class WaylandSession:
     def __init__(self, path: str, portion: CaptureTarget) -> None:
         self._name = os.path.basename(path)
         self._socket = socket.socket(socket.AF_UNIX)
-        self._pending, self._events = b"", deque[tuple[int, int, bytes]]()
+        self._pending = b""
+        self._events = deque[tuple[int, int, bytes]]()
         self._objects = _REGISTRY
         self._globals: dict[str, list[int]] = {name: [] for name in self.wanted}
         self._outputs: dict[int, tuple[str, int]] = {}
@@ -152,10 +156,12 @@ class WaylandSession:
             try:
                 data, fds, *_ = socket.recv_fds(self._socket, _READ_BYTES, _FDS_MAX)
             except ConnectionError:
-                data, fds = b"", []
+                data = b""
+                fds = []
             if not data:
                 raise NoXServerError(f"the Wayland session {self._name} has gone")
-            self._pending, wait = self._pending + data, False
+            self._pending = self._pending + data
+            wait = False
             self._files += fds
             while len(self._pending) >= 8:
                 thing, head = struct.unpack_from("=II", self._pending)
@@ -248,7 +254,8 @@ class Compositor(WaylandSession):
         if form not in FORMATS:
             raise NoDisplayError(f"the compositor of {self._name} hands out pictures in a form that cannot be recorded")
         if self._shape != self._made:
-            size, self._made = stride * height, self._shape
+            size = stride * height
+            self._made = self._shape
             for thing in filter(None, (self._buffer, self._pool)):
                 self._send(thing, 0 if thing == self._buffer else 1)
             fd = os.memfd_create("lucid-screen", os.MFD_CLOEXEC)

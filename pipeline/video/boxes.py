@@ -24,8 +24,12 @@ MATRIX: Final = struct.pack(">9I", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x4000000
 _DPI: Final = 72 << 16
 _UNDEFINED: Final = 0x55C40000  # the language "und" and the field after it
 _MAIN_PROFILES: Final = {66, 77, 88}
-_SPS, _PPS, _DELIMITER, _IDR = 7, 8, 9, 5
-_INTRA, _INTER = 0x2000000, 0x1010000  # sample flags: independent; dependent and not a sync sample
+_SPS = 7
+_PPS = 8
+_DELIMITER = 9
+_IDR = 5
+_INTRA = 0x2000000
+_INTER = 0x1010000  # sample flags: independent; dependent and not a sync sample
 _BEFORE_DATA: Final = 108  # bytes of a fragment before the frame data
 
 
@@ -85,7 +89,9 @@ def with_time(frame: bytes, ms: int) -> bytes:
 
 def split_access_unit(stream: bytes) -> tuple[list[bytes], bytes, bool]:
     """Split an Annex B stream into parameter sets, the other NAL units with length prefixes, and a keyframe flag."""
-    parameters, picture, key = list[bytes](), list[bytes](), False
+    parameters = list[bytes]()
+    picture = list[bytes]()
+    key = False
     for unit in stream.split(b"\0\0\1")[1:]:
         whole = unit.rstrip(b"\0")  # the next start code may have a fourth byte, and a NAL unit never ends with zero
         kind = whole[0] & 31 if whole else _DELIMITER

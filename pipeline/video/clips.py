@@ -31,7 +31,8 @@ def cut_video(
     MalformedVideoError.
     """
     since, until = span
-    key, shown = samples.key_before(since), samples.shown_at(since)
+    key = samples.key_before(since)
+    shown = samples.shown_at(since)
     # During a gap a player shows the last frame before it, which is from the part that was cut away.
     taken = samples.time_of(shown)
     blank = taken < since and any(first < since and taken < last for first, last in gaps)
@@ -60,15 +61,18 @@ def cut_sound(samples: Samples, span: tuple[int, int]) -> None:
     """Reduce an audio track to a span, in ms of its own clock."""
     # An edit list skips the encoder's start-up samples. A clip has none, because a player would skip real sound.
     skipped = rescale(samples.epochs[0].edit, samples.epochs[0].scale, MS)
-    since, until = span[0] + skipped, span[1] + skipped
+    since = span[0] + skipped
+    until = span[1] + skipped
     samples.keep(samples.shown_at(since), until)
     starts_inside = samples.begins * MS >= since * samples.scale
     samples.start_at(since)
     # Transform windows overlap: a frame also encodes the sound of the frame after it.
-    first, after = int(not starts_inside), max(0, len(samples.sizes) - 2)
+    first = int(not starts_inside)
+    after = max(0, len(samples.sizes) - 2)
     if samples.silence:
         for number in {*range(first), *range(after, len(samples.sizes))} if samples.sizes else ():
-            samples.sizes[number], samples.places[number] = len(samples.silence), NOWHERE
+            samples.sizes[number] = len(samples.silence)
+            samples.places[number] = NOWHERE
     else:
         samples.keep(min(first, len(samples.sizes)), samples.time_of(after) - 1)
     samples.epochs = [replace(epoch, edit=0) for epoch in samples.epochs]

@@ -40,7 +40,8 @@ def boxes(
     skip = 0  # remaining bytes of the current box
     for portion in data:
         passed = min(skip, len(portion))
-        position, skip = position + passed, skip - passed
+        position = position + passed
+        skip = skip - passed
         if skip:
             continue
         head += portion[passed:]
@@ -53,7 +54,8 @@ def boxes(
             yield name, position + at, size, bytes(head[at : at + size]) if kept else b""
             at += size
         passed = min(at, len(head))
-        position, skip = position + passed, at - passed
+        position = position + passed
+        skip = at - passed
         del head[:passed]
 
 
@@ -70,11 +72,14 @@ def _header(data: bytearray, at: int) -> tuple[bytes, int] | None:
     head = data[at : at + _LONG]
     if len(head) < _SHORT:
         return None
-    size, name, least = int.from_bytes(head[:4], "big"), bytes(head[4:8]), _SHORT
+    size = int.from_bytes(head[:4], "big")
+    name = bytes(head[4:8])
+    least = _SHORT
     if size == 1:
         if len(head) < _LONG:
             return None
-        size, least = int.from_bytes(head[8:], "big"), _LONG
+        size = int.from_bytes(head[8:], "big")
+        least = _LONG
     # Size 0, "to the end of the file", is legal in a file and useless in a stream: FFmpeg does not write it.
     if not least <= size <= PIECE_BYTES_MAX or not (name in _USUAL or all(0x20 <= letter <= 0x7E for letter in name)):
         raise MalformedVideoError(f"invalid fragmented MP4 box: type {name!r}, {size} bytes")

@@ -28,7 +28,8 @@ from pipeline.video.fmp4 import MalformedVideoError, segment_offsets
 from pipeline.video.samples import MS, NOWHERE, Samples, read, rescale
 
 _VIDEO: Final = b"vide"
-_CHAPTERS, _TITLE_BYTES = 255, 255  # both counts are stored in one byte
+_CHAPTERS = 255
+_TITLE_BYTES = 255  # both counts are stored in one byte
 _AVCC_AT: Final = 86  # offset of the child boxes in a visual sample entry
 
 
@@ -61,8 +62,12 @@ class SeekableMovie:
     """An MP4 whose byte ranges are produced on demand. Only the index stays in memory."""
 
     def __init__(self, head: bytes, tracks: "Sequence[_Track]", order: Sequence[int]) -> None:
-        self._head, self._tracks, self._order = head, tracks, order
-        counts, self._places, self._starts = [0] * len(tracks), list[int](), [len(head)]
+        self._head = head
+        self._tracks = tracks
+        self._order = order
+        counts = [0] * len(tracks)
+        self._places = list[int]()
+        self._starts = [len(head)]
         for number in order:
             self._places.append(counts[number])
             self._starts.append(self._starts[-1] + tracks[number].lengths[counts[number]])
@@ -77,7 +82,8 @@ class SeekableMovie:
         """Yield the bytes from `first` up to `after`, at most one second of a track at a time."""
         if first < len(self._head):
             yield self._head[first:after]
-        at, sources = max(0, bisect_right(self._starts, first) - 1), [track.source() for track in self._tracks]
+        at = max(0, bisect_right(self._starts, first) - 1)
+        sources = [track.source() for track in self._tracks]
         while at < len(self._order) and (begins := self._starts[at]) < after:
             number = self._order[at]
             whole = self._tracks[number].chunk(self._places[at], sources[number])
@@ -181,7 +187,8 @@ class _Track:
     """A recorded stream as an MP4 track."""
 
     def __init__(self, samples: Samples, take: RecordedStream) -> None:
-        self.samples, self._take = samples, take
+        self.samples = samples
+        self._take = take
         self.offsets = array("Q")
         """The offset of each chunk in the `mdat` box."""
         self.lengths = array("Q")
@@ -219,7 +226,8 @@ class _Track:
     def chunks(self) -> Iterator[bytes]:
         """Yield the bytes of each chunk, reading the recording sequentially."""
         parts = iter(self._take.parts())
-        part, begins = memoryview(b""), 0
+        part = memoryview(b"")
+        begins = 0
 
         def piece(place: int, size: int) -> memoryview:
             nonlocal part, begins
@@ -234,12 +242,15 @@ class _Track:
     def source(self) -> Callable[[int, int], memoryview]:
         """Return a random-access reader that caches its last part, so that each concurrent viewer has its own cache."""
         assert self._take.piece is not None, "a stream without `piece` can only be read sequentially"
-        given, part, begins = self._take.piece, memoryview(b""), 0
+        given = self._take.piece
+        part = memoryview(b"")
+        begins = 0
 
         def piece(place: int, size: int) -> memoryview:
             nonlocal part, begins
             if not begins <= place < begins + len(part):
-                part, begins = memoryview(given(place, sys.maxsize)), place
+                part = memoryview(given(place, sys.maxsize))
+                begins = place
             return part[place - begins :][:size]
 
         return piece
@@ -252,9 +263,11 @@ class _Track:
 
     def _read_samples(self, first: int, after: int, piece: Callable[[int, int], bytes | memoryview]) -> bytes:
         """Return a range of samples as stored in the MP4. `piece` reads the recording by offset and maximum size."""
-        samples, pieces = self.samples, list[bytes | memoryview]()
+        samples = self.samples
+        pieces = list[bytes | memoryview]()
         for number in range(first, after):
-            place, size = samples.places[number], samples.sizes[number]
+            place = samples.places[number]
+            size = samples.sizes[number]
             if place == NOWHERE:
                 pieces.append(samples.silence)
                 continue
@@ -264,13 +277,16 @@ class _Track:
             while size:
                 some = piece(place, size)
                 pieces.append(some)
-                place, size = place + len(some), size - len(some)
+                place = place + len(some)
+                size = size - len(some)
         return b"".join(pieces)
 
     def encode(self, number: int, begins: int, before: int) -> bytes:
         """Encode the `trak` box. `begins` is the movie's start in ms, and `before` is the offset of the first chunk."""
-        samples, is_video = self.samples, self.samples.handler == _VIDEO
-        delay, lasts = self.ms(samples.begins) - begins, self.ms(samples.ends - samples.begins)
+        samples = self.samples
+        is_video = self.samples.handler == _VIDEO
+        delay = self.ms(samples.begins) - begins
+        lasts = self.ms(samples.ends - samples.begins)
         edits = [struct.pack(">QqI", lasts, samples.epochs[0].edit, 1 << 16)]
         if delay > 0:
             edits.insert(0, struct.pack(">QqI", delay, -1, 1 << 16))
@@ -288,7 +304,8 @@ class _Track:
             sides[0] << 16,
             sides[1] << 16,
         )
-        scale, ticks = samples.scale, struct.pack(">Q", samples.ends - samples.begins)
+        scale = samples.scale
+        ticks = struct.pack(">Q", samples.ends - samples.begins)
         kind = box(b"vmhd", 1, 0, 0) if is_video else box(b"smhd", 0, 0)
         media = box(
             b"mdia",
@@ -339,7 +356,8 @@ def _chapter_box(chapters: Mapping[int, str]) -> bytes:
     """
     if not chapters:
         return b""
-    marks, listed = list[bytes](), [*chapters.items()]
+    marks = list[bytes]()
+    listed = [*chapters.items()]
     if (more := len(listed) - _CHAPTERS) > 0:
         ms, title = listed[_CHAPTERS - 1]
         listed[_CHAPTERS - 1 :] = [(ms, f"({more} later chapters do not fit into an MP4) {title}")]
@@ -362,9 +380,11 @@ def _parameter_sets(entry: bytes) -> bytes:
     at = entry.find(b"avcC", _AVCC_AT) + 4
     if at < _AVCC_AT or at + 6 > len(entry) or entry[at + 4] & 3 != 3:
         raise MalformedVideoError("its video is not H.264 with 4-byte length prefixes")
-    units, at = list[bytes](), at + 5
+    units = list[bytes]()
+    at = at + 5
     for mask in (0x1F, 0xFF):
-        count, at = entry[at] & mask, at + 1
+        count = entry[at] & mask
+        at = at + 1
         for _ in range(count):
             size = int.from_bytes(entry[at : at + 2], "big")
             units.append(struct.pack(">I", size) + entry[at + 2 : at + 2 + size])

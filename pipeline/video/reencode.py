@@ -47,7 +47,8 @@ def select(frames: Iterable[TimedFrame], start: int, end: int, *, blank: bool) -
 def encode(frames: Iterable[TimedFrame]) -> Iterator[bytes]:
     """Encode frames as fragmented MP4, with a new segment wherever their size changes."""
     for (width, height), segment in groupby(frames, lambda timed: (timed[1].width, timed[1].height)):
-        size, context = (width + width % 2, height + height % 2), None
+        size = (width + width % 2, height + height % 2)
+        context = None
         for number, (ms, frame) in enumerate(segment, 1):
             context = context or _encoder(frame, *size)
             picture = frame.reformat(*size, format="yuv420p")
@@ -62,11 +63,15 @@ def encode(frames: Iterable[TimedFrame]) -> Iterator[bytes]:
 
 def _encoder(like: av.VideoFrame, width: int, height: int) -> Any:
     context: Any = av.CodecContext.create("libx264", "w")
-    context.width, context.height, context.pix_fmt = width, height, "yuv420p"
+    context.width = width
+    context.height = height
+    context.pix_fmt = "yuv420p"
     context.time_base, context.framerate = Fraction(1, boxes.TIMESCALE), Fraction(30)
     for name in ("color_range", "colorspace", "color_primaries", "color_trc"):
         setattr(context, name, getattr(like, name))
-    context.options, context.max_b_frames, context.thread_count = dict(_OPTIONS), 0, 1
+    context.options = dict(_OPTIONS)
+    context.max_b_frames = 0
+    context.thread_count = 1
     context.open()
     return context
 

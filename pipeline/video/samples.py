@@ -38,7 +38,8 @@ _SILENCE: Final = {
     (b"Opus", 2): bytes.fromhex("fcfffe"),
 }
 _FRAME: Final = frame(1, 0, b"", key=True)
-_TIME, _ONE = struct.Struct(">Q"), struct.Struct(">III")
+_TIME = struct.Struct(">Q")
+_ONE = struct.Struct(">III")
 _HEAD: Final = struct.Struct(">20s4x36sQ20sIIII4s")
 """The header of a frame from pipeline.video.boxes: time, duration, size and flags, between constant fields. The
 sequence number is skipped.
@@ -95,12 +96,15 @@ class Samples:
         """The start time of the first sample in the table."""
         self.origin = 0
         """The start time in ms of the recording's first sample, even if the table no longer contains it."""
-        self.sizes, self.durations, self.places = array("I"), array("Q"), array("Q")
+        self.sizes = array("I")
+        self.durations = array("Q")
+        self.places = array("Q")
         self.shifts = array("i")
         """Composition offsets. Empty if all are zero."""
         self.keys = array("I")
         """The sample numbers of the keyframes."""
-        self.seconds, self.chunks = array("I"), array("I")
+        self.seconds = array("I")
+        self.chunks = array("I")
         """The seconds in which samples start, and the number of the first sample in each."""
         self.silence = b""
         """The bytes of a silent sample, used for the offset NOWHERE."""
@@ -117,7 +121,8 @@ class Samples:
     def begin(self, handler: bytes, epoch: VideoSegment, start_ms: int | None) -> None:
         """Start a segment. `start_ms` is the time of its clock's zero, or None to continue from the previous one."""
         if not self.epochs:
-            self.handler, self.scale = handler, epoch.scale
+            self.handler = handler
+            self.scale = epoch.scale
             if handler == b"soun":
                 self.silence = _SILENCE.get((epoch.entry[4:8], int.from_bytes(epoch.entry[24:26], "big")), b"")
         self.epochs.append(epoch)
@@ -132,7 +137,8 @@ class Samples:
             at = self._last + 1
         ahead = (self.begins + self._lasted - at) * MS
         if self.silence and self.sizes and ahead > _GAP_MS * self.scale:  # the card's clock has drifted
-            place, at = place + run.sizes[0], at + rescale(run.durations[0], scale, self.scale)
+            place = place + run.sizes[0]
+            at = at + rescale(run.durations[0], scale, self.scale)
             run = TrackRun(*(column[1:] for column in run))
         if self.sizes:
             self._reach(at)
@@ -146,11 +152,13 @@ class Samples:
         if self.shifts or any(run.shifts):
             self.shifts.extend([0] * (number - len(self.shifts)))
             self.shifts.extend(rescale(shift, scale, self.scale) for shift in run.shifts or [0] * len(run.sizes))
-        begun, passed = at, 0
+        begun = at
+        passed = 0
         for duration, size, flags in zip(run.durations, run.sizes, run.flags, strict=True):
             if not flags & _IS_NO_KEY:
                 self.keys.append(number)
-            number, passed = number + 1, passed + duration
+            number = number + 1
+            passed = passed + duration
             self._last, at = at, begun + rescale(passed, scale, self.scale)
             self.durations.append(at - self._last)
             self.sizes.append(size)
@@ -166,8 +174,12 @@ class Samples:
         """
         if not self.sizes or self.silence or self.shifts or (self.scale, self.epochs[-1].scale) != (MS, MS):
             return at
-        offset, last, number, end = self._offset, self._last, len(self.sizes), len(data)
-        second, first = self.seconds[-1], self.epochs[-1].first
+        offset = self._offset
+        last = self._last
+        number = len(self.sizes)
+        end = len(data)
+        second = self.seconds[-1]
+        first = self.epochs[-1].first
         while at + _HEAD.size <= end and number < SAMPLES_MAX:
             *same, duration, size, flags, whole, name = _HEAD.unpack_from(data, at)
             time = offset + same.pop(2)
@@ -185,7 +197,9 @@ class Samples:
             self.sizes.append(size)
             self.places.append(position + at + _HEAD.size)
             self._lasted += duration
-            last, number, at = time, number + 1, after
+            last = time
+            number = number + 1
+            at = after
         self._last = last
         return at
 
@@ -195,7 +209,8 @@ class Samples:
         Browsers play audio samples back to back, whatever the table says, so the sound after a gap would come too
         early. For the same reason, `add` drops a frame if the sound would be late.
         """
-        missing, each = time - self.begins - self._lasted, self._first_duration or self.durations[0]
+        missing = time - self.begins - self._lasted
+        each = self._first_duration or self.durations[0]
         if self.silence and each and missing * MS > _GAP_MS * self.scale:
             left = min((missing + each // 2) // each, -(-(time - self.ends) // each))
             while left > 0:
@@ -224,7 +239,9 @@ class Samples:
             )
 
     def _drop_before(self, first: int) -> None:
-        epoch, count, begins = self.epochs[-1], len(self.sizes), self.begins
+        epoch = self.epochs[-1]
+        count = len(self.sizes)
+        begins = self.begins
         self._first_duration = self._first_duration or self.durations[0]
         self.keep(first, NOWHERE)
         self._lasted -= self.begins - begins
@@ -245,7 +262,8 @@ class Samples:
             self._coarsen()
 
     def _coarsen(self) -> None:
-        fine, at = self.scale, self.begins
+        fine = self.scale
+        at = self.begins
         self.scale, self.begins = MS, rescale(at, fine, MS)
         self._last = now = self.begins
         for number, duration in enumerate(self.durations):
@@ -311,7 +329,8 @@ class Samples:
         times = [(span[0] + rescale(offset, head.scale, MS)) * self.scale // MS for offset in offsets]
         times.append(max(times[-1] + 1, self.begins if self.sizes else span[1] * self.scale // MS))
         if not self.sizes:
-            self._last, self.epochs = times[-2], []
+            self._last = times[-2]
+            self.epochs = []
         self.begins, self.shifts = times[0], array("i")
         self.durations = array("Q", (after - before for before, after in pairwise(times))) + self.durations
         self.seconds = array("I", (times[chunk] // self.scale for chunk in head.chunks)) + self.seconds
@@ -346,7 +365,11 @@ def read(parts: Iterable[bytes], starts: Mapping[int, int], part: tuple[int, int
     `part` is the range needed from a recording that exceeds the table: its start in ms of the recording's own clock,
     and its end in ms after the first sample.
     """
-    samples, moof, began, timed, length = Samples(part), (0, b""), 0, False, 0
+    samples = Samples(part)
+    moof = (0, b"")
+    began = 0
+    timed = False
+    length = 0
 
     def measured() -> Iterator[bytes]:
         nonlocal length
@@ -368,7 +391,8 @@ def read(parts: Iterable[bytes], starts: Mapping[int, int], part: tuple[int, int
                     samples.add(time, run, at)
                 moof = 0, b""
             elif name == b"ftyp":
-                began, timed = place, is_timed(body)
+                began = place
+                timed = is_timed(body)
             elif name == b"moov":
                 samples.begin(*_settings(body, len(samples.sizes)), 0 if timed else starts.get(began))
     with _translate_range_errors():
@@ -450,7 +474,8 @@ def _runs(moof: bytes, place: int, began: int, defaults: Defaults) -> Iterator[t
             offset, run = _run(moof, start, defaults)
             at = at if offset is None else base + offset
             yield time, run, at
-            time, at = time + sum(run.durations), at + sum(run.sizes)
+            time = time + sum(run.durations)
+            at = at + sum(run.sizes)
 
 
 def _run(moof: bytes, start: int, defaults: Defaults) -> tuple[int | None, TrackRun]:

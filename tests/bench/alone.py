@@ -1,7 +1,8 @@
-"""Runs a command out of a small process and prints what it cost: wall seconds, CPU seconds, peak memory in KB, exit status.
+"""Runs a command out of a small process and prints what it cost: wall seconds, CPU seconds, peak memory in KB, exit
+status.
 
-Linux counts the memory of whoever starts a program as that program's own, so the starter has to be smaller than anything
-that is worth measuring: `python -I -S alone.py COMMAND …`, which takes 9 MB.
+Linux counts the memory of whoever starts a program as that program's own, so the starter has to be smaller than
+anything that is worth measuring: `python -I -S alone.py COMMAND …`, which takes 9 MB.
 """
 
 import os

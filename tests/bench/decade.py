@@ -1,4 +1,5 @@
-"""What a home of ten years costs: its daemon at rest and while receipts are renewed, and the commands that are typed daily.
+"""What a home of ten years costs: its daemon at rest and while receipts are renewed, and the commands that are typed
+daily.
 
 The home is the one that `./lucid decade` restores, so this takes as long, and passes only if that check does.
 """

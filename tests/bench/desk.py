@@ -1,8 +1,8 @@
 """A desktop that is worked on: `python -m tests.bench.desk --display :N LOAD` until it is killed; says when it begins.
 
-rest: a page of text; typing: a letter every 150 ms in it; scrolling: the page moves ten times a second; video: a third of the
-screen changes 25 times a second, as smoothly as a film. With --answer a band along the top tells in black and white which
-letter was typed last, and the number of the picture.
+rest: a page of text; typing: a letter every 150 ms in it; scrolling: the page moves ten times a second; video: a third
+of the screen changes 25 times a second, as smoothly as a film. With --answer a band along the top tells in black and
+white which letter was typed last, and the number of the picture.
 """
 
 import argparse
@@ -28,7 +28,9 @@ SQUARES, SIDE = 18, 32
 
 
 def squares(letter: int, picture: int) -> list[bool]:
-    """A white and a black one, then eight for each number in Gray code: neighbours differ in one, so that half a band is no third number."""
+    """A white and a black one, then eight for each number in Gray code: neighbours differ in one, so that half a band
+    is no third number.
+    """
     value = (letter ^ letter >> 1) << 8 | (picture % 256) ^ (picture % 256) >> 1
     return [True, False, *(bool(value >> shift & 1) for shift in reversed(range(16)))]
 

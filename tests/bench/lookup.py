@@ -134,15 +134,17 @@ def measure(size: int, seed: int) -> dict[str, Any]:
         figures[case.name] = {
             "build_ms": network.build[side][0],
             "kb": network.build[side][1],
-            "answer": 100 * statistics.mean(_answer_recall(network, side, near[0], target) for _, target, near in tasks),
+            "answer": 100
+            * statistics.mean(_answer_recall(network, side, near[0], target) for _, target, near in tasks),
             "recall": _recall(done, truths),
-            "nearest": 100 * statistics.mean(truth[0] in found for (found, *_), truth in zip(done, truths, strict=True)),
+            "nearest": 100
+            * statistics.mean(truth[0] in found for (found, *_), truth in zip(done, truths, strict=True)),
             "queries": statistics.mean(queries for _, queries, _ in done),
             "rounds": statistics.mean(ms / 1000 for *_, ms in done),
             "seconds": statistics.median(ms for *_, ms in slow) / 1000,
             "slow_recall": _recall(slow, truths),
             "cpu_ms": 1000 * cpu / LOOK_UPS,
-        }  # fmt: skip
+        }
     return figures
 
 
@@ -185,8 +187,11 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
             answer_of([sys.executable, "-P", "-m", "tests.bench.lookup", str(size), str(number)], cwd=folder)
             for number in range(1, rounds + 1)
         ]
-        print(f"  {size:,} nodes, {statistics.mean(run['contacts'] for run in runs):.0f} contacts each, "
-              f"{rounds} networks, {LOOK_UPS} look-ups of random keys in each", flush=True)  # fmt: skip
+        print(
+            f"  {size:,} nodes, {statistics.mean(run['contacts'] for run in runs):.0f} contacts each, "
+            f"{rounds} networks, {LOOK_UPS} look-ups of random keys in each",
+            flush=True,
+        )
         rows = [("", *(head for head, _ in COLUMNS.values()))]
         rows += [
             (case.name, *(spread([run[case.name][key] for run in runs], form) for key, (_, form) in COLUMNS.items()))

@@ -42,8 +42,16 @@ SETTLE_S: Final = 60
 LIMITS: Final = PeerLimits(gossip=GossipLimits(flood_bytes_max=0))
 LATENCY_MS: Final = 250
 LINKS: Final = LinkModel(
-    latency_ms=LATENCY_MS, spread=0, jitter=0, dial_ms=1000, dial_spread=0, dial_failures=0, bytes_per_s=50_000_000, life_ms=0, silent=0
-)  # fmt: skip
+    latency_ms=LATENCY_MS,
+    spread=0,
+    jitter=0,
+    dial_ms=1000,
+    dial_spread=0,
+    dial_failures=0,
+    bytes_per_s=50_000_000,
+    life_ms=0,
+    silent=0,
+)
 MEAN_APART: Final = 0.15
 SHARES_APART: Final = 0.10
 

@@ -145,11 +145,18 @@ def main(_: Path, rounds: int) -> dict[str, list[Round]]:
             pairs = zip(seen[OURS], seen[name], strict=True)
             ratios = [ours.phases[phase].cpu_ms / theirs.phases[phase].cpu_ms for ours, theirs in pairs]
             print(f"  CPU of ours / {name}: {spread(ratios)}")
-    table([
-        ("idle", "% of a core per node", "MB per node", "peers in the mesh"),
-        *(
-            (name, spread([one.idle for one in of]), spread([one.mb for one in of], "{:.0f}"), spread([one.mesh for one in of], "{:.1f}"))
-            for name, of in seen.items()
-        ),
-    ])  # fmt: skip
+    table(
+        [
+            ("idle", "% of a core per node", "MB per node", "peers in the mesh"),
+            *(
+                (
+                    name,
+                    spread([one.idle for one in of]),
+                    spread([one.mb for one in of], "{:.0f}"),
+                    spread([one.mesh for one in of], "{:.1f}"),
+                )
+                for name, of in seen.items()
+            ),
+        ]
+    )
     return seen

@@ -1,7 +1,8 @@
 """What a daemon costs that has nothing to do, and how soon a command answers.
 
-21 daemons (`lucid-node run`) over loopback with the timing of a real network; the first one has the other twenty for peers.
-After QUIET_S in which all are connected its processor time is counted for WATCHED_S, and its memory read at the end.
+21 daemons (`lucid-node run`) over loopback with the timing of a real network; the first one has the other twenty for
+peers. After QUIET_S in which all are connected its processor time is counted for WATCHED_S, and its memory read at the
+end.
 """
 
 import os
@@ -26,7 +27,9 @@ STARTS: Final = 10
 
 
 async def _idle(folder: Path) -> tuple[list[tuple[int, float, float]], dict[str, list[tuple[float, float]]]]:
-    """Of each daemon its peers, per cent of a core, MB; and of each command its seconds, of the clock and of a processor."""
+    """Of each daemon its peers, per cent of a core, MB; and of each command its seconds, of the clock and of a
+    processor.
+    """
     async with devnet(folder, NODES, Carrier.LOOPBACK, TIMINGS[Mode.MAINNET]) as net:
         with trio.fail_after(JOIN_S):
             while not net.said or len(net.said) < NODES or len(net.said[0]["peers"]) < NODES - 1:

@@ -43,7 +43,9 @@ def keys_of(number: int) -> KeyPair:
 
 
 def peer_of(number: int, rng: Random, verify: Verify, locate: Locate, limits: PeerLimits, seeds: int) -> Peer:
-    """The machine of a node, in the topic of the bench if it subscribes; `seeds` of the first nodes are its bootstrap nodes."""
+    """The machine of a node, in the topic of the bench if it subscribes; `seeds` of the first nodes are its bootstrap
+    nodes.
+    """
     first = tuple(NodeId(keys_of(one).public) for one in range(seeds))
     rules = {TOPIC: lambda _topic, _author, _data: Acceptance.ACCEPT}
     around = PeerDependencies(NETWORK, verify, first, locate=locate, rules=rules)

@@ -49,14 +49,14 @@ CALLS: Final = 100
 MANY: Final = 10_000
 OTHER: Final = """<!doctype html><link rel="stylesheet" href="/node_modules/asciinema-player/dist/bundle/asciinema-player.css">
 <div id="screen" style="width: 1280px"></div>
-<script type="module">import { open } from "/NAME.mjs"; window.opened = open(document.getElementById("screen"), "/hour.NAME")</script>"""
+<script type="module">import { open } from "/NAME.mjs"; window.opened = open(document.getElementById("screen"), "/hour.NAME")</script>"""  # noqa: E501
 OURS: Final = """window.opened = (async () => {
   const film = document.getElementById("video"), shown = () => new Promise(done => film.requestVideoFrameCallback(done))
   while (film.readyState < 2) await new Promise(done => setTimeout(done, 5))
   return async second => { const next = shown(); film.currentTime = second; await next }
 })(); """
 SEEK: Final = """window.took = 0
-opened.then(async seek => { const began = performance.now(); await seek(%d); window.took = performance.now() - began })"""
+opened.then(async seek => { const began = performance.now(); await seek(%d); window.took = performance.now() - began })"""  # noqa: E501
 PATIENCE_S: Final = 600
 """With one seek."""
 LOADED: Final = """const [page] = performance.getEntriesByType("navigation")

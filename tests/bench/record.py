@@ -1,4 +1,6 @@
-"""What recording a desktop costs while it rests, is typed on, scrolls and shows a film, beside FFmpeg's program doing the same."""
+"""What recording a desktop costs while it rests, is typed on, scrolls and shows a film, beside FFmpeg's program doing
+the same.
+"""
 
 import json
 import os
@@ -47,10 +49,13 @@ def _command(way: str, home: str, display: str, size: tuple[int, int]) -> list[s
     # fmt: off
     return [
         "ffmpeg", "-hide_banner", "-nostats", "-nostdin", "-loglevel", "warning", "-f", "x11grab", "-draw_mouse", "1",
-        "-framerate", "15", "-video_size", f"{size[0]}x{size[1]}", "-i", display, "-vf", "mpdecimate=max=7,format=yuv420p",
-        "-fps_mode", "vfr", "-c:v", "libx264", "-preset", "veryfast", "-tune", "zerolatency", "-crf", "26", "-threads", "2",
+        "-framerate", "15", "-video_size", f"{size[0]}x{size[1]}", "-i", display,
+        "-vf", "mpdecimate=max=7,format=yuv420p",
+        "-fps_mode", "vfr", "-c:v", "libx264", "-preset", "veryfast", "-tune", "zerolatency",
+        "-crf", "26", "-threads", "2",
         "-g", "60", "-force_key_frames", "expr:gte(t,n_forced*4)", "-f", "mp4",
-        "-movflags", "+frag_keyframe+empty_moov+default_base_moof", "-frag_duration", "500000", "-flush_packets", "1", "pipe:1",
+        "-movflags", "+frag_keyframe+empty_moov+default_base_moof",
+        "-frag_duration", "500000", "-flush_packets", "1", "pipe:1",
     ]
     # fmt: on
 

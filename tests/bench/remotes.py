@@ -1,4 +1,6 @@
-"""Remote desktops to measure: each has an owner's end with a display, and a guest's end that types and notes what it sees."""
+"""Remote desktops to measure: each has an owner's end with a display, and a guest's end that types and notes what it
+sees.
+"""
 
 import os
 import secrets
@@ -153,7 +155,8 @@ async def _server(
             yield Host(display, dial, [serving.pid], partial(_viewer, viewer, place / "viewer.log"))
 
 
-# With "lan" xrdp encodes by RemoteFX; on any line that is called slower it sends plain bitmaps, and a key takes seconds.
+# With "lan" xrdp encodes by RemoteFX; on any line that is called slower it sends plain bitmaps, and a key takes
+# seconds.
 XFREERDP: Final = (
     "xfreerdp", "/v:127.0.0.1:PORT", "/cert-ignore", "/u:guest", "/p:guest", f"/size:{SIZE[0]}x{SIZE[1]}", "/bpp:32",
     "/network:lan", "-grab-keyboard",

@@ -1,4 +1,5 @@
-"""The CPU time of the task behind `store.chunks_to` with 100,000 sessions and 1,000,000 chunks, all local and then all moved.
+"""The CPU time of the task behind `store.chunks_to` with 100,000 sessions and 1,000,000 chunks, all local and then all
+moved.
 
 The files are hard links, so the home takes little space. The operating system's cache is warm.
 """

@@ -115,7 +115,9 @@ def test_a_question_is_bounded_names_head_root_and_genesis_and_each_once(final: 
 def test_whoever_is_behind_or_on_another_branch_catches_up_in_rounds(
     final: int, common: int, forked: int, data: st.DataObject
 ) -> None:
-    """The asker's branch is final for so many blocks, then common, then forked; it stops when it is sent nothing new."""
+    """The asker's branch is final for so many blocks, then common, then forked; it stops when it is sent nothing
+    new.
+    """
     ahead = data.draw(st.integers(0, 700))
     branch = OURS[: final + common + ahead]
     recent = OURS[final - 1 : final + common] + [theirs(number) for number in range(forked)]

@@ -1,4 +1,6 @@
-"""Checkpoint sync: who begins at a stranger's snapshot has the chain that everybody has, and nothing else passes for one."""
+"""Checkpoint sync: who begins at a stranger's snapshot has the chain that everybody has, and nothing else passes for
+one.
+"""
 
 from dataclasses import replace
 from typing import Any
@@ -140,7 +142,9 @@ def test_each_era_hands_over_once_and_a_start_finds_where_it_was(stay: Stay) -> 
 
 
 def test_who_starts_at_a_snapshot_within_a_hand_over_goes_on_showing_what_is_final() -> None:
-    """Voters are named in HOUR 5 and hand over in HOURs 5 and 6: the votes of the first lie before the snapshot of HOUR 6."""
+    """Voters are named in HOUR 5 and hand over in HOURs 5 and 6: the votes of the first lie before the snapshot of HOUR
+    6.
+    """
     town = Town(3, replace(ERAS, era_hours=5), work=FULL)
     town.run(8 * ERAS.hour_slots + 2)
     assert unpack(HandOver, town.up[1].rows["handovers", (key_of(0),)]).finality.point.hour == 5
@@ -281,7 +285,9 @@ def test_no_mutation_of_a_file_passes_for_another_state(stay: Stay, data: st.Dat
 
 @given(st.data())
 def test_values_of_any_shape_in_a_snapshot_are_refused(stay: Stay, data: st.DataObject) -> None:
-    """Some part of the snapshot, anywhere in it, is another value: a number, text, nothing, a list too few or too many."""
+    """Some part of the snapshot, anywhere in it, is another value: a number, text, nothing, a list too few or too
+    many.
+    """
     body: Any = decode(stay.last[1][33:])
     before, at = encode(body), body
     for _ in range(data.draw(st.integers(0, 6))):

@@ -1,4 +1,6 @@
-"""Who may vote, from what checkpoints know: MONTHs of uptime, being paid once, and that nobody is forgotten who could."""
+"""Who may vote, from what checkpoints know: MONTHs of uptime, being paid once, and that nobody is forgotten who
+could.
+"""
 
 from dataclasses import replace
 from typing import Any
@@ -135,10 +137,16 @@ def test_contracts_are_told_of_the_last_settled_hour_and_of_who_may_vote() -> No
         EpochCredits(6),
         EpochCredits.of(
             7,
-            ((bytes(A), Credit(5, 0)), (bytes(B), Credit(6, 0)), (bytes(C), Credit(7, 0)), (bytes(named(4)), Credit(8, 0)), (POOL, Credit(3, 0)),
-             (bytes(named(5)), Credit(0, 1))),
+            (
+                (bytes(A), Credit(5, 0)),
+                (bytes(B), Credit(6, 0)),
+                (bytes(C), Credit(7, 0)),
+                (bytes(named(4)), Credit(8, 0)),
+                (POOL, Credit(3, 0)),
+                (bytes(named(5)), Credit(0, 1)),
+            ),
         ),
-    )  # fmt: skip
+    )
     voters = {ACCOUNTS[C]: False, ACCOUNTS[A]: True}
     checkpoint = replace(
         state.checkpoint, registry=among, tally=Tally(hours, {}), electorate=Electorate((), frozenset(), voters)

@@ -1,4 +1,6 @@
-"""What the contracts are told: every fact and entry proves itself, nothing else does; against a second implementation."""
+"""What the contracts are told: every fact and entry proves itself, nothing else does; against a second
+implementation.
+"""
 
 from collections.abc import Callable, Sequence
 

@@ -1,4 +1,6 @@
-"""What a proposer asks before it includes a record: the same rules as in a block, each with its reason and its price."""
+"""What a proposer asks before it includes a record: the same rules as in a block, each with its reason and its
+price.
+"""
 
 from dataclasses import replace
 

@@ -16,9 +16,9 @@ def test_every_parameter_has_bounds_and_each_is_checked_on_both_sides() -> None:
         for value in (limit.low - 1, limit.high + 1):
             wrong = validate_params(replace(MAINNET, **{name: value}))  # type: ignore[arg-type]  # a name of many types
             assert (
-                f"{name} is {value}: must be from {limit.low} to {limit.high} {limit.unit} (docs/protocol.md {limit.section})"
-                in wrong
-            )
+                f"{name} is {value}: must be from {limit.low} to {limit.high} {limit.unit} (docs/protocol.md "
+                f"{limit.section})"
+            ) in wrong
 
 
 def test_ranks_come_before_votes_and_votes_well_before_the_slot_ends() -> None:

@@ -251,7 +251,9 @@ def test_who_was_away_has_the_head_of_the_others_after_questions_and_answers(awa
 
 
 def test_a_fork_deeper_than_any_answer_heals(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing is final, the sides share a hundred blocks, and answers are so short that none reaches from a name to the fork."""
+    """Nothing is final, the sides share a hundred blocks, and answers are so short that none reaches from a name to the
+    fork.
+    """
     monkeypatch.setattr(catchup, "ANSWER_BLOCKS", 4)
     town = Town(3, replace(LASTING, hour_slots=3_000))
     town.run(100)

@@ -1,4 +1,6 @@
-"""The window of a placement's slot: what an honest owner opens is admitted however far apart honest clocks are, and nothing else."""
+"""The window of a placement's slot: what an honest owner opens is admitted however far apart honest clocks are, and
+nothing else.
+"""
 
 import hypothesis.strategies as st
 from hypothesis import given

@@ -1,4 +1,6 @@
-"""What waits for a block: kept once, offered while it fits, forgotten in time, and evidence where two things contradict."""
+"""What waits for a block: kept once, offered while it fits, forgotten in time, and evidence where two things
+contradict.
+"""
 
 from dataclasses import replace
 

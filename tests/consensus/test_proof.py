@@ -64,7 +64,8 @@ def key(number: int) -> KeyPair:
 class Story:
     """A branch of two blocks an HOUR whose voters all vote, each ERA's with new keys; every third HOUR an ERA begins.
 
-    Each ERA a node joins and one leaves, but not the Server, which is node 0. In `quiet` HOURs nobody votes, in `weak` ones too few.
+    Each ERA a node joins and one leaves, but not the Server, which is node 0. In `quiet` HOURs nobody votes, in `weak`
+    ones too few.
     """
 
     def __init__(
@@ -259,9 +260,7 @@ def test_a_signed_checkpoint_saves_the_hand_overs_before_it() -> None:
         f"a history in which the voters of the checkpoint of HOUR {at.hour} and their successors were honest"
         " contains this anchor"
     )
-    assert (
-        refusal(proof, genesis_trust(society.law)) == "the proof does not start at the trust point"
-    )
+    assert refusal(proof, genesis_trust(society.law)) == "the proof does not start at the trust point"
 
 
 def test_a_checkpoint_is_no_point_of_trust_while_a_hand_over_is_under_way() -> None:
@@ -337,7 +336,9 @@ def test_below_seven_voters_the_server_is_trusted_and_has_to_have_voted() -> Non
     for who, count in ((slice(1, None), 4), (slice(2), 2)):
         first = told.certificate(0, told.points[0], told.points[1], who=who)
         wrong = replace(start, finality=Finality(first, second))
-        assert refusal(wrong, told.trust) == f"the final checkpoint, the votes for epoch 1: {count} of 5 are not a quorum"
+        assert (
+            refusal(wrong, told.trust) == f"the final checkpoint, the votes for epoch 1: {count} of 5 are not a quorum"
+        )
     least = told.certificate(0, told.points[0], told.points[1], who=slice(3))
     assert check(replace(start, finality=Finality(least, second)), told.trust, verify).trust == "server"
 
@@ -514,7 +515,11 @@ MUTATIONS: list[tuple[str, Mutation, str]] = [
         ),
         "hand-over 1: its list of successors does not match the votes",
     ),
-    ("nobody to hand over to", lambda p, _: with_hand_over(p, 0, successors=b""), "a voter list is empty, truncated or not sorted"),
+    (
+        "nobody to hand over to",
+        lambda p, _: with_hand_over(p, 0, successors=b""),
+        "a voter list is empty, truncated or not sorted",
+    ),
     (
         "a successor cut off",
         lambda p, _: with_hand_over(p, 0, successors=p.hand_overs[0].successors[:-1]),
@@ -576,7 +581,11 @@ MUTATIONS: list[tuple[str, Mutation, str]] = [
         f"{FINAL}, the votes for epoch 8: the vote of ",
     ),
     ("a longer mask", lambda p, _: with_first(p, voted=bytes(3)), "the bitmap does not match the number of voters"),
-    ("a voter who is none", lambda p, _: with_first(p, voted=b"\xff\xff"), "the bitmap does not match the number of voters"),
+    (
+        "a voter who is none",
+        lambda p, _: with_first(p, voted=b"\xff\xff"),
+        "the bitmap does not match the number of voters",
+    ),
     ("one more voter", lambda p, _: with_first(p, voted=b"\xff\x01"), "numbers of heads, signatures and votes differ"),
     (
         "a head too few",
@@ -611,7 +620,11 @@ MUTATIONS: list[tuple[str, Mutation, str]] = [
         "is not signed with its key",
     ),
     ("another target", lambda p, _: with_first(p, target=OTHER), "do not lead to the final checkpoint"),
-    ("another source", lambda p, _: with_first(p, source_hour=6, source=p.trust_block), "do not start at the justified checkpoint"),
+    (
+        "another source",
+        lambda p, _: with_first(p, source_hour=6, source=p.trust_block),
+        "do not start at the justified checkpoint",
+    ),
     ("other successors", lambda p, _: with_first(p, successors=OTHER), "is not signed with its key"),
     ("no headers", lambda p, _: replace(p, headers=()), "the headers do not lead to the final checkpoint"),
     (
@@ -683,7 +696,9 @@ def test_what_one_network_shows_is_nothing_on_another() -> None:
     told, there = story(), Story(9, network=other)
     assert there.trust == replace(told.trust, network=other, block=Digest(other))
     assert "does not start at the trust point" in refusal(told.proof(14), there.trust)
-    assert "does not follow the previous header" in refusal(replace(told.proof(14), trust_block=there.trust.block), there.trust)
+    assert "does not follow the previous header" in refusal(
+        replace(told.proof(14), trust_block=there.trust.block), there.trust
+    )
     one, ours = there.proof(0), last(told.proof(0))
     assert check(one, there.trust, verify).final.hour == 1
     signed = with_first(one, signatures=ours.justifies.signatures)

@@ -1,4 +1,6 @@
-"""The reward of a slot against the specification's own fractions, its bounds, its halvings, and which sessions it pays for."""
+"""The reward of a slot against the specification's own fractions, its bounds, its halvings, and which sessions it pays
+for.
+"""
 
 from collections import Counter
 from collections.abc import Sequence

@@ -1,4 +1,6 @@
-"""What one node signs: in its time, with the key that its branch knows, and never against what any key of it signed before."""
+"""What one node signs: in its time, with the key that its branch knows, and never against what any key of it signed
+before.
+"""
 
 from collections.abc import Collection
 from dataclasses import replace

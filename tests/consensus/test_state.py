@@ -1,4 +1,6 @@
-"""The state of a slot: however one gets there it is the same, and seeds, leaders and HOURs follow from the branch alone."""
+"""The state of a slot: however one gets there it is the same, and seeds, leaders and HOURs follow from the branch
+alone.
+"""
 
 from dataclasses import replace
 from functools import cache

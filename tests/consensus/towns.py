@@ -1,7 +1,8 @@
 """Towns: replicas of a few nodes that hear each other at once, on a time that is driven by hand.
 
-What a participant wants is done as a host does it: rows are kept, what is spread reaches everybody of the same side, a payload is
-valid when its header names it. Every list of wishes is looked at: no journal row may come after something that is sent.
+What a participant wants is done as a host does it: rows are kept, what is spread reaches everybody of the same side, a
+payload is valid when its header names it. Every list of wishes is looked at: no journal row may come after something
+that is sent.
 """
 
 from collections import deque

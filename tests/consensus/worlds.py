@@ -1,4 +1,6 @@
-"""Small worlds for the tests of the consensus: fixed keys, a genesis, and blocks, votes and reports as honest nodes make them."""
+"""Small worlds for the tests of the consensus: fixed keys, a genesis, and blocks, votes and reports as honest nodes
+make them.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -37,7 +39,9 @@ def named(number: int) -> Digest:
 
 
 class Village:
-    """A genesis with founders, who stay as they are for as long as nobody registers; `nodes` are in the founders' order."""
+    """A genesis with founders, who stay as they are for as long as nobody registers; `nodes` are in the founders'
+    order.
+    """
 
     def __init__(self, founders: int, params: Params = DEVNET, difficulty: int = 1) -> None:
         self.nodes = tuple(NodeId(key(number).public) for number in range(founders))

@@ -1,4 +1,6 @@
-"""What nodes vote on is done after its delay if enough of them were for it, once; and nothing else is, by anybody, ever."""
+"""What nodes vote on is done after its delay if enough of them were for it, once; and nothing else is, by anybody,
+ever.
+"""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -437,7 +439,9 @@ def test_whatever_is_done_the_rules_hold(data: st.DataObject) -> None:
 
 
 def walked(seed: int, steps: int) -> Counter[tuple[str, State]]:
-    """A walk in which time stops at the edges of what is allowed; what was tried how often, of proposals in which state."""
+    """A walk in which time stops at the edges of what is allowed; what was tried how often, of proposals in which
+    state.
+    """
     model, rng, tried = Model(), Random(seed), Counter[tuple[str, State]]()
     for node in rng.sample(range(5), rng.randint(2, 5)):
         model.elect(node)

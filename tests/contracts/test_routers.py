@@ -1,4 +1,6 @@
-"""The routers on TRON's machine: every rule holds and refuses, whatever the order of calls; Python spells what the contracts read."""
+"""The routers on TRON's machine: every rule holds and refuses, whatever the order of calls; Python spells what the
+contracts read.
+"""
 
 import json
 from collections.abc import Mapping
@@ -96,7 +98,8 @@ def test_caps_hold_for_a_payment_a_day_and_a_recipient_until_midnight(tron: Tron
         assert tron.pay(place, payment(number, amount=amount)).result == "SUCCESS"
     tron.now_s += DAY_S - 1
     assert refused(tron.pay(place, payment(4, amount=1))) == (
-        f"0.000001 USDT is more than the 0 USDT left of the daily cap for {format_address(VOLUNTEER.address)}: continue after midnight UTC"
+        f"0.000001 USDT is more than the 0 USDT left of the daily cap for {format_address(VOLUNTEER.address)}: "
+        "continue after midnight UTC"
     )
     left = tron.send(OTHER, place, call("leftToday(address)", OTHER.address)).output
     assert [int.from_bytes(left[at : at + 32], "big") for at in (0, 32)] == [500 * USDT_1, 1_500 * USDT_1]

@@ -49,7 +49,9 @@ USDT, V0, KYC_ROUTER = (Address(keccak256(name)[12:]) for name in (b"usdt", b"v0
 
 
 class Tron:
-    """One world; `now_s` is the time of its next calls, `factors` make contracts dearer. The routers have a tenth of all money each."""
+    """One world; `now_s` is the time of its next calls, `factors` make contracts dearer. The routers have a tenth of
+    all money each.
+    """
 
     def __init__(self, caps: Caps = CAPS) -> None:
         self.now_s = BEGAN_S

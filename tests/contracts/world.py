@@ -1,4 +1,6 @@
-"""A chain of the contracts of the genesis in py-evm at Prague: accounts that send calls, and blocks that pass, in memory."""
+"""A chain of the contracts of the genesis in py-evm at Prague: accounts that send calls, and blocks that pass, in
+memory.
+"""
 
 from collections.abc import Mapping, Sequence
 from functools import cache
@@ -122,7 +124,9 @@ class World:
         return at
 
     def pass_blocks(self, count: int = 1, beacon_root: bytes = bytes(32)) -> None:
-        """The next calls are in a later block, which has that root of the consensus; those between are not even empty."""
+        """The next calls are in a later block, which has that root of the consensus; those between are not even
+        empty.
+        """
         vm, header = self._vm, self._vm.get_header()
         root = vm.state.make_state_root()
         vm.state.persist()
@@ -142,7 +146,9 @@ class World:
         return self.time
 
     def send(self, who: Account, contract: str, function: str, *said: Any) -> Done:
-        """A transaction of an account, in the present block; raises Reverted, which changes nothing but its nonce and its coins."""
+        """A transaction of an account, in the present block; raises Reverted, which changes nothing but its nonce and
+        its coins.
+        """
         found, data = _call(contract, function, said)
         nonce = self._vm.state.get_nonce(who.address)
         transaction = signed(who, nonce, PLACES[contract], data)

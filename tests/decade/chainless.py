@@ -1,6 +1,7 @@
 """`python -m tests.decade.chainless run` is `lucid-node run` without a chain.
 
-A network file can switch the chain off only with an era of two epochs, in which receipts would be renewed every two hours.
+A network file can switch the chain off only with an era of two epochs, in which receipts would be renewed every two
+hours.
 """
 
 import sys

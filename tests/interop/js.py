@@ -24,7 +24,9 @@ PROGRAM: Final = ROOT / ".venv" / "interop" / "peer.mjs"
 
 
 PATIENCE_S: Final = 90.0
-"""After which something that should come about counts as never coming; generous, for machines that do other things as well."""
+"""After which something that should come about counts as never coming; generous, for machines that do other things as
+well.
+"""
 
 
 async def until(holds: Callable[[], object], what: str = "") -> None:

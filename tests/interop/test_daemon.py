@@ -1,4 +1,6 @@
-"""Stock js-libp2p nodes that join two real daemons: what one of them says reaches all, and what it leaves is there for the other."""
+"""Stock js-libp2p nodes that join two real daemons: what one of them says reaches all, and what it leaves is there for
+the other.
+"""
 
 import tempfile
 import time

@@ -1,7 +1,8 @@
-"""A stock js-libp2p node among three peers of ours, over loopback: what we say is understood by those who never read our code.
+"""A stock js-libp2p node among three peers of ours, over loopback: what we say is understood by those who never read
+our code.
 
-It dials one of the three and finds the others by itself. Needed of it: `/lucid/kad/1.0.0` as its DHT's name, addresses of
-loopback not dropped, the rules of the namespace `signed`, and names of messages as the specification has them
+It dials one of the three and finds the others by itself. Needed of it: `/lucid/kad/1.0.0` as its DHT's name, addresses
+of loopback not dropped, the rules of the namespace `signed`, and names of messages as the specification has them
 (tests/interop/peer.mjs); all the rest is as it comes.
 """
 

@@ -1,4 +1,6 @@
-"""Several seeds at once: the numbers are those of one by one, what fails is told, and differences are told from luck."""
+"""Several seeds at once: the numbers are those of one by one, what fails is told, and differences are told from
+luck.
+"""
 
 import json
 import os

@@ -1,4 +1,6 @@
-"""What is reckoned of the chain is what its own engine writes for blocks that mint, and for sessions from their opening to their end."""
+"""What is reckoned of the chain is what its own engine writes for blocks that mint, and for sessions from their opening
+to their end.
+"""
 
 from pathlib import Path
 

@@ -1,4 +1,6 @@
-"""A copy counts while somebody can read it: what is on nodes that are gone, away or cut off, or on disks that failed, does not."""
+"""A copy counts while somebody can read it: what is on nodes that are gone, away or cut off, or on disks that failed,
+does not.
+"""
 
 import json
 from functools import cache
@@ -182,7 +184,9 @@ def test_the_command_tells_of_the_chunks_that_went_with_their_holders(
 
 @pytest.mark.component
 def test_nodes_that_left_make_the_others_look_no_less_busy() -> None:
-    """Rates and sizes are of nodes that are there: half of a network that leaves after a fifth of the time halves none of them."""
+    """Rates and sizes are of nodes that are there: half of a network that leaves after a fifth of the time halves none
+    of them.
+    """
     rates = {}
     for dead in (0, 50):
         what = recipe(named("agree-dead"), 8, 1, 6 * 60, {"dead": str(dead)}, Plan())

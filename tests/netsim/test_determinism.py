@@ -43,7 +43,8 @@ def test_the_order_of_sets_in_a_process_decides_nothing() -> None:
 
 @pytest.mark.component
 def test_other_versions_of_python_make_the_same_run(tmp_path: Path) -> None:
-    """They lack our compiled packages, so BLAKE2 stands in for BLAKE3 on both sides, and keccak is shared (its ABI is stable).
+    """They lack our compiled packages, so BLAKE2 stands in for BLAKE3 on both sides, and keccak is shared (its ABI is
+    stable).
 
     Only toy machines run without packages: `./lucid determinism` runs the whole peer.
     """

@@ -1,4 +1,6 @@
-"""The economy: one seed is one trace, the draw looks at settled work alone, and what strategies gain in it and on the command line."""
+"""The economy: one seed is one trace, the draw looks at settled work alone, and what strategies gain in it and on the
+command line.
+"""
 
 import json
 import re

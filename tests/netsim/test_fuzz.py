@@ -1,4 +1,5 @@
-"""The hunt: worlds that follow from their numbers, faults that are over in time, and bugs of each kind found within a budget.
+"""The hunt: worlds that follow from their numbers, faults that are over in time, and bugs of each kind found within a
+budget.
 
 That is the test of the tester: a bug is planted in the daemon's own code, and so many worlds have to find it.
 """

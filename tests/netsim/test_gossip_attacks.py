@@ -172,7 +172,9 @@ def test_nothing_is_published_that_has_no_time_left_to_come() -> None:
 
 @pytest.mark.component
 def test_some_of_the_nodes_may_be_slower_than_the_others(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """A tenth of the nodes, on lines of half a second: the slowest messages are theirs, and the median is nobody's worse."""
+    """A tenth of the nodes, on lines of half a second: the slowest messages are theirs, and the median is nobody's
+    worse.
+    """
     file, found = tmp_path / "slow.toml", {}
     for slow in ("", "[[faults.slow]]\nnodes = [17, 18]\nat = 0\nlatency_ms = 500\n"):
         file.write_text(f'base = "gossip-calm"\nnodes = 20\noptions = {{ rate = 60 }}\n{slow}')

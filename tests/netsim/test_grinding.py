@@ -1,7 +1,7 @@
 """What an owner with nodes of his own gets onto them, by what he may choose before the holders of his chunks are drawn.
 
-Drawn without choice, his nodes get their share, ground ids or not. Each thing that he may choose after the seed is known is
-a draw more, and docs/protocol.md §4 and §8 say what bounds it.
+Drawn without choice, his nodes get their share, ground ids or not. Each thing that he may choose after the seed is
+known is a draw more, and docs/protocol.md §4 and §8 say what bounds it.
 """
 
 from collections.abc import Iterable

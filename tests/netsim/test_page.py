@@ -63,7 +63,7 @@ return {
   pointed: answer,
   cards: Object.fromEntries([...document.querySelectorAll("[data-name]")].map(one => [one.dataset.name, one.innerText])),
 }
-"""
+"""  # noqa: E501
 
 
 async def looked_at(path: Path) -> dict[str, Any]:

@@ -1,4 +1,6 @@
-"""Real hosts under virtual time: repeated exactly, sound through crashes, stalls and cuts, and broken by what breaks hosts."""
+"""Real hosts under virtual time: repeated exactly, sound through crashes, stalls and cuts, and broken by what breaks
+hosts.
+"""
 
 import json
 import os

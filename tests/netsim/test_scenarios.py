@@ -208,7 +208,8 @@ def test_watching_a_run_leaves_no_trace() -> None:
 def test_a_scenario_of_ones_own_is_a_base_settings_and_faults(tmp_path: Path) -> None:
     mine = tmp_path / "mine.toml"
     mine.write_text(
-        'base = "churn"\nnodes = 20\nminutes = 30\nseed = 4\n[options]\nrate = 50\n[[faults.crash]]\nnode = 1\nat = 5000\n'
+        'base = "churn"\nnodes = 20\nminutes = 30\nseed = 4\n[options]\nrate = 50\n[[faults.crash]]\nnode = 1\nat = '
+        "5000\n"
         'torn = "half"\n[[faults.cut]]\nname = "x"\nat = 10\nsources = [1, 2]\ntargets = [3]\nfor_ms = 9\n'
         "[[faults.mass_restart]]\nat = 7\nshare = 100\ndown_ms = 8\n"
     )

@@ -1,4 +1,6 @@
-"""What several seeds say: intervals that hold the truth as often as they claim, and chances that luck has as often as they say."""
+"""What several seeds say: intervals that hold the truth as often as they claim, and chances that luck has as often as
+they say.
+"""
 
 import math
 import statistics

@@ -58,7 +58,9 @@ def test_halves_that_were_apart_and_wrote_on_agree_again_without_a_conflict() ->
 def test_finality_returns_when_voters_are_restored_without_their_journals(
     nodes: int, lost: tuple[int, ...], away_hours: int
 ) -> None:
-    """Their disks are lost one after the other within an HOUR of four slots, and they have the keys of every ERA again."""
+    """Their disks are lost one after the other within an HOUR of four slots, and they have the keys of every ERA
+    again.
+    """
     options = {"era_hours": 4, "hour_slots": 4, "report_slots": 8}
     hour, hours = 4 * 120_000, 12 + away_hours + 8
     made = stage(Recipe("agree-steady", 1, nodes, hours * hour, tuple(sorted(options.items()))))

@@ -1,4 +1,6 @@
-"""One population in both worlds: the machines of the protocol, and the economy that has its rules and no overlay, tell the same."""
+"""One population in both worlds: the machines of the protocol, and the economy that has its rules and no overlay, tell
+the same.
+"""
 
 from collections import Counter
 from dataclasses import replace

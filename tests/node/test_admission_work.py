@@ -34,7 +34,7 @@ class Hearing:
         assert kind is Prove
         self.ask = call
 
-    def tell(self, order: ProofFound) -> None:
+    def submit(self, order: ProofFound) -> None:
         self.told.send_nowait(order)
 
 
@@ -47,15 +47,15 @@ async def test_what_is_found_proves_the_work_that_was_asked_last() -> None:
     admitting = RegistrationProver(host, NETWORK, ME, EventLog(out=StringIO()))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(admitting.run)
-        host.ask(Prove(1, AT, DIFFICULTY_MAX))
+        host.request(Prove(1, AT, DIFFICULTY_MAX))
         await trio.testing.wait_all_tasks_blocked()
         assert searching()
-        host.ask(Prove(2, LATER, 4))
+        host.request(Prove(2, LATER, 4))
         with trio.fail_after(180):
             found = await host.heard.receive()
         assert found.call == 2
         assert is_proof(NETWORK, ME, LATER, found.nonce, 4)
-        host.ask(Prove(3, AT, DIFFICULTY_MAX))
+        host.request(Prove(3, AT, DIFFICULTY_MAX))
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
     with trio.fail_after(PATIENCE_S):

@@ -30,7 +30,7 @@ class Told:
         self.log = io.StringIO()
         parts: Any = (
             SimpleNamespace(spare=lambda: self.spare),
-            SimpleNamespace(tell=self.bounds.append, clock=SimpleNamespace(now=lambda: Millis(0))),
+            SimpleNamespace(submit=self.bounds.append, clock=SimpleNamespace(now=lambda: Millis(0))),
             SimpleNamespace(held=lambda: (1, self.held)),
             SimpleNamespace(advertise=lambda advert: self.offered.append(advert.capacity)),
             Timeline(Millis(0), 1000, 30, 168),

@@ -1,7 +1,7 @@
 """`./lucid audit oracle [SEEDS] [--first SEED]`: does EELS come to the state that our Evm comes to, block by block?
 
-The recorded chain, two chains of 300 blocks, and for every seed one of calls to what the genesis holds and one of code of any kind.
-Exit codes: 0 the same everywhere, 1 a chain on which they differ, whose seed is said.
+The recorded chain, two chains of 300 blocks, and for every seed one of calls to what the genesis holds and one of code
+of any kind. Exit codes: 0 the same everywhere, 1 a chain on which they differ, whose seed is said.
 """
 
 import argparse

@@ -1,4 +1,6 @@
-"""Code that nobody wrote: instructions with arguments that more often than not are there, in contracts, creations and calls."""
+"""Code that nobody wrote: instructions with arguments that more often than not are there, in contracts, creations and
+calls.
+"""
 
 from collections.abc import Callable, Sequence
 from random import Random

@@ -1,4 +1,6 @@
-"""Calls of every function of the genesis's contracts: some as their authors meant them, others with arguments or bytes of any kind."""
+"""Calls of every function of the genesis's contracts: some as their authors meant them, others with arguments or bytes
+of any kind.
+"""
 
 from collections.abc import Mapping
 from random import Random

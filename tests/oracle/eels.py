@@ -1,6 +1,8 @@
-"""A chain that one Evm builds, another executes and EELS replays: at each block all three have the same roots, or it is said where not.
+"""A chain that one Evm builds, another executes and EELS replays: at each block all three have the same roots, or it is
+said where not.
 
-EELS (PyPI: ethereum-execution) is a process with a Python of its own, which `./lucid` makes in .venv/oracle; replay.py is what it runs.
+EELS (PyPI: ethereum-execution) is a process with a Python of its own, which `./lucid` makes in .venv/oracle; replay.py
+is what it runs.
 """
 
 import json
@@ -64,7 +66,9 @@ class Oracle:
         return self._ask({"payload": payload.hex(), "left_out": [(place, data.hex()) for place, data in left_out]})
 
     def agree(self, payload: bytes, left_out: Sequence[tuple[int, bytes]] = ()) -> None:
-        """Raises Disagreement if a payload's header says anything else than EELS comes to, or it could have had what was left out."""
+        """Raises Disagreement if a payload's header says anything else than EELS comes to, or it could have had what
+        was left out.
+        """
         header, found = rlp.decode(payload, PragueBlock).header, self.execute(payload, left_out)
         place = f"block {header.block_number}"
         if "refused" in found:
@@ -121,7 +125,9 @@ class Comparison:
     """One chain in an Evm that builds it, in another that only executes it, and in EELS."""
 
     def __init__(self, oracle: Oracle, law: ChainLaw, evm: Callable[[], Evm]) -> None:
-        """Each call of `evm` gives another one that has its genesis alone; raises Disagreement if EELS has another genesis."""
+        """Each call of `evm` gives another one that has its genesis alone; raises Disagreement if EELS has another
+        genesis.
+        """
         self.builder, self._node, self._oracle = evm(), evm(), oracle
         self.head, self.tally = self.builder.genesis, Tally()
         if {self.builder.genesis, self._node.genesis} != {oracle.begin(law, self.builder._accounts(law))}:

@@ -1,4 +1,6 @@
-"""Chains drawn from a seed: blocks of calls to what the genesis holds, and of code of any kind on a chain without our rules."""
+"""Chains drawn from a seed: blocks of calls to what the genesis holds, and of code of any kind on a chain without our
+rules.
+"""
 
 from collections.abc import Callable, Sequence
 from random import Random
@@ -20,8 +22,8 @@ CALL_GAS: Final = (0, 3_000, 40_000, *(300_000,) * 6, 1_500_000)
 class Lawless(Allotted):
     """A chain without our rules on transactions: any may create or call precompiles.
 
-    None gives an account code (EIP-7702): py-evm takes each frame that such an account calls for the first of its transaction, and has it
-    pay twice for what it creates, 6 gas in 194,813. No block of ours has such a transaction.
+    None gives an account code (EIP-7702): py-evm takes each frame that such an account calls for the first of its
+    transaction, and has it pay twice for what it creates, 6 gas in 194,813. No block of ours has such a transaction.
     """
 
     def _check(self, one: Any) -> None:

@@ -1,12 +1,13 @@
-"""Blocks executed by EELS, Ethereum's executable specification, in a Python of its own: lines of JSON in, a line of JSON out for each.
+"""Blocks executed by EELS, Ethereum's executable specification, in a Python of its own: lines of JSON in, a line of
+JSON out for each.
 
     {"chain", "timestamp", "gas_limit", "base_fee", "accounts": {address: [balance, nonce, code]}}  ──→  {"name", "state_root"}
     {"payload", "left_out": [[place, transaction], …]}    ──→  {"name", the roots, "gas", "taken"}, or {"refused": why}
 
-A first line begins a chain, the others are blocks on top of the last; bytes are in hex. Roots and gas are what EELS comes to,
-whatever the payload says of them. `left_out` are transactions that another left out before the one at a place: `taken` are
-those of them that EELS could have had there. Of the project nothing is imported here.
-"""
+A first line begins a chain, the others are blocks on top of the last; bytes are in hex. Roots and gas are what EELS
+comes to, whatever the payload says of them. `left_out` are transactions that another left out before the one at a
+place: `taken` are those of them that EELS could have had there. Of the project nothing is imported here.
+"""  # noqa: E501
 
 import json
 import sys
@@ -84,7 +85,9 @@ def name_of(header: Header) -> str:
 
 
 def execute(chain: BlockChain, payload: bytes, left_out: list[tuple[int, bytes]]) -> dict[str, Any]:
-    """What a block on top of the last comes to; the chain goes on from there. Raises EthereumException for one that cannot be."""
+    """What a block on top of the last comes to; the chain goes on from there. Raises EthereumException for one that
+    cannot be.
+    """
     block = rlp.decode_to(Block, payload)
     validate_header(chain, block.header)
     environment = environment_of(chain, block.header)

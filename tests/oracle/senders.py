@@ -1,4 +1,6 @@
-"""Transactions of types 0, 1 and 2 by accounts with keys, drawn from a seed; some of them can be in no block, for reasons of all kinds."""
+"""Transactions of types 0, 1 and 2 by accounts with keys, drawn from a seed; some of them can be in no block, for
+reasons of all kinds.
+"""
 
 from collections.abc import Callable, Sequence
 from random import Random

@@ -1,4 +1,6 @@
-"""EELS comes to the roots that our Evm comes to: on the recorded chain, on one of today's contracts, and on drawn ones."""
+"""EELS comes to the roots that our Evm comes to: on the recorded chain, on one of today's contracts, and on drawn
+ones.
+"""
 
 from collections.abc import Iterator
 

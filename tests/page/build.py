@@ -1,4 +1,6 @@
-"""The auditor's page, built: its modules and libraries in one script, and that with its style in one file that loads nothing."""
+"""The auditor's page, built: its modules and libraries in one script, and that with its style in one file that loads
+nothing.
+"""
 
 import json
 import re

@@ -1,4 +1,6 @@
-"""Recordings made of boxes for tests of playing, and a reader of MP4 files that shares no line with what writes them."""
+"""Recordings made of boxes for tests of playing, and a reader of MP4 files that shares no line with what writes
+them.
+"""
 
 import struct
 import subprocess

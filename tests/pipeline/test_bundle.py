@@ -1,4 +1,6 @@
-"""The verifier against a forger: whatever differs from what was sealed is a fault, and a chunk's fault names the chunk."""
+"""The verifier against a forger: whatever differs from what was sealed is a fault, and a chunk's fault names the
+chunk.
+"""
 
 import json
 import random

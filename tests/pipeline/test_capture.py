@@ -1,4 +1,6 @@
-"""The supervision of the process that sees the screen, with small programs in its place; tests/system has the real one."""
+"""The supervision of the process that sees the screen, with small programs in its place; tests/system has the real
+one.
+"""
 
 import itertools
 import os

@@ -1,4 +1,6 @@
-"""Cuts are a function of the bytes and the seed, within their bounds; compression gives back what it took or says no."""
+"""Cuts are a function of the bytes and the seed, within their bounds; compression gives back what it took or says
+no.
+"""
 
 import random
 import struct
@@ -75,7 +77,9 @@ def cut(fragments: Sequence[bytes], bounds: Bounds, seed: bytes) -> tuple[list[b
 
 
 def cut_exactly(fragments: Sequence[bytes], bounds: Bounds, seed: bytes) -> tuple[list[bytes], bytes]:
-    """The same for bytes without structure: as an exact writer drives the cutter, which waits for the byte behind a cut."""
+    """The same for bytes without structure: as an exact writer drives the cutter, which waits for the byte behind a
+    cut.
+    """
     cutter, chunks, opened = Cutter(bounds, seed, Stream.VIDEO), [], b""
     for fragment in fragments:
         rest = fragment
@@ -127,7 +131,8 @@ def test_a_chunk_ends_with_the_first_fragment_past_its_target_that_fits(
         before = [at for at in ends if start + limits.low <= at < target]
         if past:
             assert end == min(past)
-        else:  # the next fragment is too long: it stays whole when what is there suffices, and is split at the bound else
+        # the next fragment is too long: it stays whole when what is there suffices, and is split at the bound else
+        else:
             assert end == (max(before) if before else start + limits.high)
         start = end
 

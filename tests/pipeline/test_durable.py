@@ -1,4 +1,6 @@
-"""A file comes into its place whole, under a name that was free, or not at all; also where the filesystem has neither links nor more."""
+"""A file comes into its place whole, under a name that was free, or not at all; also where the filesystem has neither
+links nor more.
+"""
 
 import errno
 import os

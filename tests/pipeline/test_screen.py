@@ -85,7 +85,7 @@ class Screen:
         told, self.world._known = self.world.tells, self.world.shade
         return told
 
-    def news(self) -> int | None:
+    def change_fd(self) -> int | None:
         return None if self.world.tells else 7
 
     def grabber(self, _area: Area) -> "Screen":

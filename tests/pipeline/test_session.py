@@ -1,4 +1,6 @@
-"""A recording on virtual time: what is journalled, cut, headed and listed when, and what becomes of it when something fails."""
+"""A recording on virtual time: what is journalled, cut, headed and listed when, and what becomes of it when something
+fails.
+"""
 
 import itertools
 import json

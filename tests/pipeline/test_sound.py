@@ -52,7 +52,9 @@ def test_what_is_not_aac_is_refused(data: bytes) -> None:
 
 
 def heard(clock: SoundClock, at: float, number: int, rate: float, wait: float = 0) -> int:
-    """Give the clock a fragment of a card that runs at another rate; how far its place is from the truth, in samples."""
+    """Give the clock a fragment of a card that runs at another rate; how far its place is from the truth, in
+    samples.
+    """
     for frame in range(FRAMES):
         truth = at + (number * FRAMES + frame) * SAMPLES * rate
         clock.arrive(1, round(truth + LATE + wait), at_once=not wait)

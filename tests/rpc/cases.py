@@ -1,11 +1,13 @@
-"""The cases of ethereum/execution-apis, answered by our JSON-RPC on the chain that they were recorded on: `./lucid audit apis CHECKOUT`.
+"""The cases of ethereum/execution-apis, answered by our JSON-RPC on the chain that they were recorded on: `./lucid
+audit apis CHECKOUT`.
 
     genesis.json, chain.rlp ── py-evm, fork by fork ──→ rows as our node keeps them ── `RpcServer` ──→ the answer of each .io file
 
-A case passes where the result is the same, byte for byte; one that is marked `speconly` where it has the same shape, and an error where it has
-the same code. That chain runs through all of Ethereum's forks, and ours is at Prague from its genesis: what only older blocks, blobs, delegations
-and creations have is left out, by name. Nothing of the checkout is kept here.
-"""
+A case passes where the result is the same, byte for byte; one that is marked `speconly` where it has the same shape,
+and an error where it has the same code. That chain runs through all of Ethereum's forks, and ours is at Prague from its
+genesis: what only older blocks, blobs, delegations and creations have is left out, by name. Nothing of the checkout is
+kept here.
+"""  # noqa: E501
 
 import json
 import re
@@ -37,7 +39,8 @@ from node.chain.mempool import Mempool
 
 forks: Any = _forks  # which names its classes for no type checker
 FORKS: Final = {
-    # By the number of their first block, as genesis.json has it; a block each 10 s. Later ones change nothing that these blocks use.
+    # By the number of their first block, as genesis.json has it; a block each 10 s. Later ones change nothing that
+    # these blocks use.
     0: forks.HomesteadVM.configure(support_dao_fork=False),
     3: forks.TangerineWhistleVM,
     6: forks.SpuriousDragonVM,
@@ -61,10 +64,12 @@ LEFT_OUT: Final = {
     # Why, and which: names begin so.
     "eth_simulateV1 is not here": "eth_simulateV1/",
     "testing_ and eth_config are not here": "testing_|eth_config/",
-    "blocks of forks before Prague": r"debug_getRawBlock/get-genesis|debug_getRawReceipts/get-block-n|eth_getBlockByHash/get-block-by-hash"
+    "blocks of forks before Prague": r"debug_getRawBlock/get-genesis|debug_getRawReceipts/get-block-n"
+    r"|eth_getBlockByHash/get-block-by-hash"
     r"|eth_getBlockByNumber/get-(genesis|block-(cancun|london|merge|shanghai))|eth_getBlockReceipts/get-block-receipts-(by-hash|n)$"
     r"|eth_getTransactionReceipt/get-legacy",
-    "transactions that create contracts": "eth_getBlockReceipts/get-block-receipts-latest|eth_sendRawTransaction/send-dynamic-fee-transaction"
+    "transactions that create contracts": "eth_getBlockReceipts/get-block-receipts-latest"
+    "|eth_sendRawTransaction/send-dynamic-fee-transaction"
     "|txpool_content/",
     "blobs": ".*(blob-tx|eip4844)",
     "delegations": ".*(setcode-tx|eip7702-delegation|with-eip7702)",

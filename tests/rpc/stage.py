@@ -1,4 +1,6 @@
-"""A chain with a JSON-RPC server in this process: blocks are made as soon as a transaction waits, by the worker's own engine."""
+"""A chain with a JSON-RPC server in this process: blocks are made as soon as a transaction waits, by the worker's own
+engine.
+"""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

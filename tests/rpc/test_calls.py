@@ -1,4 +1,6 @@
-"""Questions that change nothing: at the block that is named, with what is asked to be otherwise, for the gas that a block would take."""
+"""Questions that change nothing: at the block that is named, with what is asked to be otherwise, for the gas that a
+block would take.
+"""
 
 from typing import Any
 

@@ -1,4 +1,6 @@
-"""web3.py, cast, ethers and viem, unchanged, against a node: they read, send what they sign, and see what came of it."""
+"""web3.py, cast, ethers and viem, unchanged, against a node: they read, send what they sign, and see what came of
+it.
+"""
 
 import json
 import platform

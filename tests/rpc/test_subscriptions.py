@@ -1,4 +1,6 @@
-"""eth_subscribe over a WebSocket: what is new is told as it comes, what a fork took back too, and garbage ends its own connection."""
+"""eth_subscribe over a WebSocket: what is new is told as it comes, what a fork took back too, and garbage ends its own
+connection.
+"""
 
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable

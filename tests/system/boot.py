@@ -72,7 +72,7 @@ cp /asked /new/asked; cp /owner /new/owner; mkdir -p systemd/system/multi-user.t
 chroot /new install -d -o debian-tor -g debian-tor -m 2700 /var/lib/tor /var/log/tor
 umount /proc /sys
 exec switch_root /new /lib/systemd/systemd
-"""
+"""  # noqa: E501
 _UNIT: Final = """\
 [Unit]
 Description=What the machine is asked
@@ -80,7 +80,7 @@ Description=What the machine is asked
 ExecStart=/bin/sh -c 'sh /owner; until systemctl -q is-active lucid-node; do sleep 10; done; cut -d" " -f1 /proc/uptime; sh -v /asked; sleep 5; poweroff -ff'
 StandardOutput=journal+console
 StandardError=journal+console
-"""
+"""  # noqa: E501
 
 
 def kernel() -> None:

@@ -9,7 +9,7 @@ import pytest
 from node.testbed import systemd_container as machines
 from node.testbed.systemd_container import ROOT, USER, ContainerUnavailableError, SystemdContainer
 
-__all__ = ["ROOT", "USER", "Booted", "booted"]
+__all__ = ["ROOT", "USER", "SystemdContainer", "booted"]
 
 
 @contextmanager

@@ -96,7 +96,8 @@ async def login(day: Day, width: int, height: int) -> AsyncIterator[int]:
     (day.folder / "xauthority").write_bytes(entry)
     # fmt: off
     command = [
-        "Xvnc", day.display, "-geometry", f"{width}x{height}", "-depth", "24", "-rfbport", "-1", "-SecurityTypes", "None",
+        "Xvnc", day.display, "-geometry", f"{width}x{height}", "-depth", "24",
+        "-rfbport", "-1", "-SecurityTypes", "None",
         "-nolisten", "tcp", "-auth", str(day.folder / "xauthority"),
     ]
     # fmt: on

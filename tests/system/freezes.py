@@ -22,7 +22,7 @@ const isWhite = (bit, row) => data[4 * ((row + .5) * {SQUARE * BITS * SQUARE} + 
 const bits = [...Array({BITS}).keys()]
 const value = bits.every(bit => isWhite(bit, 0) !== isWhite(bit, 1)) ? bits.reduce((sum, bit) => sum + isWhite(bit, 0) * 2 ** bit, 0) : -1
 return [value, document.body.dataset.stale === "true"]
-"""
+"""  # noqa: E501
 
 
 class PictureWatch:

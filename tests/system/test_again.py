@@ -1,4 +1,6 @@
-"""Meeting again: a guest of a former session comes to a later one by a phrase and his node's key, until the owner ends that."""
+"""Meeting again: a guest of a former session comes to a later one by a phrase and his node's key, until the owner ends
+that.
+"""
 
 import tempfile
 from collections.abc import AsyncIterator

@@ -1,4 +1,6 @@
-"""A recording is anchored while its node, and the process that executes its blocks, are killed, and is verified offline from a bundle."""
+"""A recording is anchored while its node, and the process that executes its blocks, are killed, and is verified offline
+from a bundle.
+"""
 
 import os
 import shutil

@@ -1,4 +1,6 @@
-"""Recorders, commands and a daemon in one home, each killed and started at random moments: nothing that was sealed is lost."""
+"""Recorders, commands and a daemon in one home, each killed and started at random moments: nothing that was sealed is
+lost.
+"""
 
 import os
 import random

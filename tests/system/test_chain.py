@@ -28,7 +28,7 @@ async def test_daemons_agree_on_blocks_and_on_what_each_has_done() -> None:
             votes = await typed(homes[0], "governance", "list")
             assert (votes["eligible"], votes["may_vote"], votes["proposals"]) == (0, False, [])
             refused = await typed(homes[0], "governance", "propose", "cooldownSlots", "24", expected=1)
-            assert "three complete MONTHs" in refused["error"], "a network of minutes has nobody who may vote"
+            assert "three complete payout periods" in refused["error"], "a network of minutes has nobody who may vote"
 
             # One is killed, misses blocks, and has the others' chain again; it contradicts nothing that it signed.
             killed = net.nodes[2]

@@ -1,4 +1,6 @@
-"""A node that keeps a part of the chain still shows all that is its own; a newcomer begins at a checkpoint that it saved."""
+"""A node that keeps a part of the chain still shows all that is its own; a newcomer begins at a checkpoint that it
+saved.
+"""
 
 import re
 import shutil

@@ -1,4 +1,6 @@
-"""The ten-year check, scaled down: more sessions than an index log holds, a log that has expired, a network grown past every rank."""
+"""The ten-year check, scaled down: more sessions than an index log holds, a log that has expired, a network grown past
+every rank.
+"""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""Real daemons: what an owner deletes leaves the disks of its holders, that of one who was away too, and stays provable."""
+"""Real daemons: what an owner deletes leaves the disks of its holders, that of one who was away too, and stays
+provable.
+"""
 
 import os
 import tempfile

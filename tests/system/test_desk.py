@@ -1,4 +1,6 @@
-"""Somebody else at a desktop: two nodes, a real browser, and a terminal on an X server that takes what the guest types."""
+"""Somebody else at a desktop: two nodes, a real browser, and a terminal on an X server that takes what the guest
+types.
+"""
 
 import subprocess
 import tempfile
@@ -93,7 +95,8 @@ async def passes_text(page: Browser, sharing: Program, display: str, received: P
         await sharing.until("Guests may use: ")
     await holds(page, "return allowed.length === 4")
     await page.run(
-        'const event = new Event("paste"); event.clipboardData = {getData: () => "von hier"};'  # a browser's own is empty
+        # a browser's own is empty
+        'const event = new Event("paste"); event.clipboardData = {getData: () => "von hier"};'
         "text.dispatchEvent(event);"
         'act("k", "Insert", "s"); take = copied => { window.copied = copied }'
     )
@@ -128,7 +131,8 @@ async def passes_pictures(page: Browser, display: str, folder: Path) -> None:
     """What the guest pastes is in the desktop's clipboard as a picture, and one that is copied there gets to him."""
     clipboard = ["xclip", "-display", display, "-selection", "clipboard", "-t", "image/png"]
     await page.run(
-        "const file = new File([new Uint8Array([137, 80, 78, 71, 13, 10, 26, 10]), 'a'.repeat(3e5)], 'image.png', {type: 'image/png'});"
+        "const file = new File([new Uint8Array([137, 80, 78, 71, 13, 10, 26, 10]), 'a'.repeat(3e5)], 'image.png', "
+        "{type: 'image/png'});"
         "const event = new Event('paste'); event.clipboardData = {getData: () => '', files: [file]};"
         "text.dispatchEvent(event); keep = () => { window.kept = true }"
     )
@@ -145,7 +149,8 @@ async def hears_sound(page: Browser, sharing: Program, place: str) -> None:
     """What the desktop plays gets to the guest: a tone of 1,000 Hz."""
     await page.run(
         "window.pitch = []; play = heard => {"
-        "  const ups = []; samples(heard).forEach((now, at, all) => at > 1 && at % 2 && now > 0 && all[at - 2] <= 0 && ups.push(at / 2));"
+        "  const ups = []; samples(heard).forEach((now, at, all) => at > 1 && at % 2 && now > 0 && all[at - 2] <= 0 "
+        "&& ups.push(at / 2));"
         "  if (ups.length > 19) pitch.push(heard.sampleRate * (ups.length - 1) / (ups.at(-1) - ups[0])) }"
     )
     await sharing.type("allow sound")

@@ -1,4 +1,6 @@
-"""What breaks while somebody is at a desktop: he is back in the same session, no button stays pressed, nothing recorded is lost."""
+"""What breaks while somebody is at a desktop: he is back in the same session, no button stays pressed, nothing recorded
+is lost.
+"""
 
 import json
 import signal

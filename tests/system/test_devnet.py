@@ -1,4 +1,6 @@
-"""Real daemons over loopback and over a private Tor network: a recording that outlives its machine, and daemons that stop."""
+"""Real daemons over loopback and over a private Tor network: a recording that outlives its machine, and daemons that
+stop.
+"""
 
 import os
 import shutil
@@ -102,7 +104,7 @@ async def test_a_home_has_one_daemon(folder: Path) -> None:
     async with devnet(folder, 2, Carrier.LOOPBACK) as net:
         await connected(net)
         said = await typed(net.nodes[0].home.path, "run", expected=3)
-        assert "a home has one daemon" in said["error"]
+        assert "only one daemon can run per data directory" in said["error"]
         await told(net.nodes[0].home.path, lambda facts: len(facts["peers"]) == 1)
 
 

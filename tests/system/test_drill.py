@@ -1,4 +1,6 @@
-"""`./lucid drill`, whole: from a Debian package over good and bad releases and a lost disk to the same node, and what its owner heard of it."""
+"""`./lucid drill`, whole: from a Debian package over good and bad releases and a lost disk to the same node, and what
+its owner heard of it.
+"""
 
 import json
 import subprocess
@@ -24,5 +26,5 @@ def test_a_node_lives_through_updates_a_bad_release_and_the_loss_of_its_disk_and
     first, good, bad = found["first"], found["good"], found["bad"]
     assert ("ReleaseRuns", f"{good} runs, after {first}") in heard
     failed = next(says for name, says in heard if name == "ReleaseFailed")
-    assert failed.startswith(f"{bad} did not do well, and {good} runs: the node ended by itself")
+    assert failed.startswith(f"{bad} did not do well, and {good} runs: the node exited unexpectedly")
     assert "was restored from its backup" in next(says for name, says in heard if name == "HomeRestored")

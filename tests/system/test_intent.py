@@ -91,7 +91,8 @@ async def is_blocked_in_a_pause(window, owner, received):
 async def signs_nothing_while_minimised(window):
     await window.page.run(
         "window.acks = []; const real = transmit;"
-        "transmit = (kind, content) => { if (kind === 'S') acks.push([document.hidden, content.length]); real(kind, content) }"
+        "transmit = (kind, content) => { if (kind === 'S') acks.push([document.hidden, content.length]); real(kind, "
+        "content) }"
     )
     await window.until("acks.some(([, length]) => length === 4)")
     frame = await window.xdotool("getactivewindow")

@@ -1,4 +1,6 @@
-"""A holder that lies about everything that it holds, among daemons over loopback: nothing is lost by it, and it is replaced."""
+"""A holder that lies about everything that it holds, among daemons over loopback: nothing is lost by it, and it is
+replaced.
+"""
 
 import os
 import shutil
@@ -28,7 +30,8 @@ def homes() -> Iterator[Homes]:
 async def test_a_holder_that_lies_spoils_no_restore_and_is_replaced(homes: Homes) -> None:
     """HOURs of 3 s, so that it is replaced after 72 s, and at once by whom it has shown a false segment.
 
-    Of the four nodes besides the owner three take each file, the liar among them for some; in the end it is the honest three.
+    Of the four nodes besides the owner three take each file, the liar among them for some; in the end it is the honest
+    three.
     """
     homes.make(range(5), "slot_s=1", "hour_slots=3", "era_hours=100", "rank_ms=100", "vote_ms=650", "month_hours=100")
     source, out = homes.folder / "input", homes.folder / "out"

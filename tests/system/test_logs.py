@@ -1,4 +1,6 @@
-"""What a daemon logs, in both forms and with all it has to say, holds no secret: none that it was given, none that it made."""
+"""What a daemon logs, in both forms and with all it has to say, holds no secret: none that it was given, none that it
+made.
+"""
 
 import base64
 import json

@@ -37,7 +37,7 @@ async def test_a_frozen_daemon_holds_up_neither_status_nor_a_recording(tmp_path:
             assert f"`kill -KILL {running.pid}`" in str(facts["reason"])
             done = lucid(home, "record", "--input", str(source), "--chunk-bytes", "65536:131072")
             assert done.returncode == 0, done.stderr
-            assert "recording goes on without the node" in done.stderr
+            assert "recording continues without the node" in done.stderr
             assert lucid(home, "sessions").returncode == 0
         finally:
             running.signal(signal.SIGCONT)

@@ -1,4 +1,6 @@
-"""Daemons of the release 7bd35fb and of this checkout in one network: each replicates to the other and restores from it."""
+"""Daemons of the release 7bd35fb and of this checkout in one network: each replicates to the other and restores from
+it.
+"""
 
 import shutil
 import sys

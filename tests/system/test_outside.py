@@ -84,7 +84,9 @@ def test_tor_is_not_started_for_the_public_network(torrc: str, is_allowed: bool,
 
 def test_outside_addresses_are_found_in_a_trace() -> None:
     v4 = '{{sa_family=AF_INET, sin_port=htons(443), sin_addr=inet_addr("{}")}}'.format
-    v6 = '{{sa_family=AF_INET6, sin6_port=htons(443), sin6_flowinfo=htonl(0), inet_pton(AF_INET6, "{}", &sin6_addr)}}'.format
+    v6 = (
+        '{{sa_family=AF_INET6, sin6_port=htons(443), sin6_flowinfo=htonl(0), inet_pton(AF_INET6, "{}", &sin6_addr)}}'
+    ).format
     trace = [
         f"7 connect(3<TCP:[1]>, {v4('127.0.0.9')}, 16) = 0",
         f"7 connect(3<TCPv6:[1]>, {v6('::ffff:127.0.0.1')}, 28) = 0",

@@ -1,4 +1,6 @@
-"""A node's page and API beside a daemon that runs: signed in by a link, read by a program, and a proof taken that verifies elsewhere."""
+"""A node's page and API beside a daemon that runs: signed in by a link, read by a program, and a proof taken that
+verifies elsewhere.
+"""
 
 import json
 import os

@@ -1,4 +1,6 @@
-"""The pages of a real daemon: a person looks at each, says something of a session, and takes its proof; all without a script."""
+"""The pages of a real daemon: a person looks at each, says something of a session, and takes its proof; all without a
+script.
+"""
 
 import re
 import tempfile

@@ -1,4 +1,6 @@
-"""Two real daemons of one owner over loopback: paired by a file and a code, edited while both are down, and the same when they meet."""
+"""Two real daemons of one owner over loopback: paired by a file and a code, edited while both are down, and the same
+when they meet.
+"""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -30,8 +30,8 @@ def homes() -> Iterator[Homes]:
 async def test_the_nodes_that_are_left_notice_go_on_and_replicate_again(homes: Homes) -> None:
     """HOURs of 3 s, so that a holder without a passed challenge for a day is replaced after 72 s.
 
-    Of five others three held each file, so three gone have held some of all; three are left with a newcomer, and each has
-    to hold all in the end.
+    Of five others three held each file, so three gone have held some of all; three are left with a newcomer, and each
+    has to hold all in the end.
     """
     homes.make(range(7), "slot_s=1", "hour_slots=3", "era_hours=100", "rank_ms=100", "vote_ms=650", "month_hours=100")
     source = homes.folder / "input"

@@ -1,4 +1,6 @@
-"""A real browser plays what `play` writes: at the right length and speed, in each size, with the pictures that were recorded."""
+"""A real browser plays what `play` writes: at the right length and speed, in each size, with the pictures that were
+recorded.
+"""
 
 import io
 import subprocess

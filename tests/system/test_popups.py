@@ -34,7 +34,7 @@ PAGE = f"""<title>My Bank</title><style>body > * {{ display: block; margin: 10px
 <select><option>account 1 {LONG}<option>account 2</select>
 <p title="account 3 {LONG}">balance</p>
 <input list="accounts"><datalist id="accounts" style="display: none"><option>account 4 {LONG}<option>account 5</datalist>
-<div draggable="true" ondragstart="event.dataTransfer.setData('text/x-account', '6')">account 6</div>"""
+<div draggable="true" ondragstart="event.dataTransfer.setData('text/x-account', '6')">account 6</div>"""  # noqa: E501
 
 
 class Watch:

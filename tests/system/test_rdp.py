@@ -1,4 +1,6 @@
-"""Somebody at a fresh desktop with a stock RDP client: Remmina and xfreerdp on a screen of their own, two nodes, xrdp at the owner's."""
+"""Somebody at a fresh desktop with a stock RDP client: Remmina and xfreerdp on a screen of their own, two nodes, xrdp
+at the owner's.
+"""
 
 import sys
 import tempfile
@@ -118,7 +120,8 @@ async def test_a_guest_with_an_rdp_client_types_and_loses_the_keyboard_and_the_m
                     freerdp = (await visiting.until(f"{FREERDP} /v:")).split()
                     profile = folder / "profile.remmina"
                     profile.write_text(
-                        f"[remmina]\nname=x\nprotocol=RDP\nserver={freerdp[1][3:]}\nusername=guest\npassword=guest\ncert_ignore=1\n"
+                        f"[remmina]\nname=x\nprotocol=RDP\nserver={freerdp[1][3:]}\nusername=guest\npassword=guest\n"
+                        "cert_ignore=1\n"
                     )
                     async with eyes.client("remmina", "-c", str(profile)):
                         await sharing.until(f"{guest.node.hex()[:12]} is here.")

@@ -146,7 +146,8 @@ def test_a_missing_program_is_named_with_its_mend(home: Path, tmp_path: Path) ->
 
 @pytest.mark.parametrize("others", [0, 99])
 def test_a_full_disk_ends_the_session_with_everything_sealed_so_far(others: int, tmp_path: Path) -> None:
-    """Of 90 MB the reserve for winding up suffices, unless others take it meanwhile: then the session waits for `recover`.
+    """Of 90 MB the reserve for winding up suffices, unless others take it meanwhile: then the session waits for
+    `recover`.
 
     By then 7 MB are in its journal, more than the records' own reserve would give back.
     """
@@ -170,7 +171,7 @@ def test_a_full_disk_ends_the_session_with_everything_sealed_so_far(others: int,
         session=$({lucid_node} sessions | sed 's/.*"session": "//; s/".*//')
         {lucid_node} verify $session >{tmp_path}/verify
         {lucid_node} play $session --out {tmp_path}/out >/dev/null
-    """
+    """  # noqa: E501
     done = subprocess.run(["unshare", "-m", "sh", "-c", script], capture_output=True, text=True, check=False)
     if done.returncode == 77 or "unshare" in done.stderr:
         pytest.skip(f"this machine refuses a mount namespace: {done.stderr.strip()}")

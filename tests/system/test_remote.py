@@ -1,4 +1,6 @@
-"""An owner at his node's page while a guest is at his desktop: he hears what is asked, allows it there, and takes it back."""
+"""An owner at his node's page while a guest is at his desktop: he hears what is asked, allows it there, and takes it
+back.
+"""
 
 import tempfile
 from collections.abc import Iterator
@@ -55,7 +57,8 @@ async def answers_a_guest(tab: Browser, sharing: Program, guest: WebSocketConnec
     await guest.send_message(b"Akeyboard")
     await holds(tab, "return document.title.startsWith('(1) ')")
     await tab.run(
-        "document.querySelector('.guests details').open = true; days = document.querySelector('[name=days]'); days.focus()"
+        "document.querySelector('.guests details').open = true; days = document.querySelector('[name=days]'); "
+        "days.focus()"
     )
     await tab.type("7")
     await guest.send_message(b"Aupload")

@@ -152,7 +152,8 @@ async def resizable(size: str, number: str = "", depth: int = 24) -> AsyncIterat
     reading, writing = os.pipe()
     which = [*([number] if number else []), "-displayfd", str(writing)]
     # fmt: off
-    command = ["Xvnc", *which, "-geometry", size, "-depth", str(depth), "-rfbport", "-1", "-SecurityTypes", "None", "-nolisten", "tcp"]
+    command = ["Xvnc", *which, "-geometry", size, "-depth", str(depth)]
+    command += ["-rfbport", "-1", "-SecurityTypes", "None", "-nolisten", "tcp"]
     # fmt: on
     async with child(command, pass_fds=(writing,), ending=signal.SIGTERM):
         os.close(writing)

@@ -1,4 +1,6 @@
-"""The script `lucid` on a machine made of stubs: dpkg-query, apt-get, id, sudo and a Python that write down how they were called."""
+"""The script `lucid` on a machine made of stubs: dpkg-query, apt-get, id, sudo and a Python that write down how they
+were called.
+"""
 
 import os
 import re

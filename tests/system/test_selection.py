@@ -1,4 +1,6 @@
-"""The window, monitor or sound device that was chosen is recorded for the whole session, and nothing takes its place."""
+"""The window, monitor or sound device that was chosen is recorded for the whole session, and nothing takes its
+place.
+"""
 
 import os
 import signal

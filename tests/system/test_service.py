@@ -1,4 +1,6 @@
-"""The unit under a real systemd, confined as it will be: the daemon lives, is revived, and can do no more than it should."""
+"""The unit under a real systemd, confined as it will be: the daemon lives, is revived, and can do no more than it
+should.
+"""
 
 import json
 import re
@@ -238,7 +240,10 @@ def _other_machine(machine: SystemdContainer) -> Iterator[None]:
         for where, commands in (
             (
                 at_home,
-                f"link add near type veth peer name far netns {far.pid}; address add 10.0.0.1/24 dev near; link set near up",
+                (
+                    f"link add near type veth peer name far netns {far.pid}; address add 10.0.0.1/24 dev near; "
+                    "link set near up"
+                ),
             ),
             (["nsenter", f"--target={far.pid}", "--net"], "address add 10.0.0.2/24 dev far; link set far up"),
         ):
@@ -302,7 +307,7 @@ def test_a_version_is_not_blamed_for_the_crashes_of_the_one_before_nor_for_waiti
     crashes = "[Service]\nRestart=on-failure\nRestartSec=5\nExecStartPre=test -e /run/good\nExecStart=sleep 600\n"
     _write(machine, units / NAME, f"[Unit]\nWants=slow.service\nAfter=slow.service\n{crashes}")
     machine.run("systemctl", "add-wants", "multi-user.target", NAME)  # systemd forgets a unit that nothing wants
-    assert "ended by itself" in machine.run(sys.executable, "-P", "-c", _SWITCHED)
+    assert "exited unexpectedly" in machine.run(sys.executable, "-P", "-c", _SWITCHED)
     machine.until(lambda: (facts := machine.show(NAME))["NRestarts"] != "0" and facts["SubState"] == "auto-restart")
     machine.run("touch", "/run/good")
     assert machine.run(sys.executable, "-P", "-c", _SWITCHED) == "well\n"

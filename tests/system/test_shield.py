@@ -1,4 +1,6 @@
-"""Films of real windows that nobody shall see: no picture has a colour that they alone have, whatever happens to them."""
+"""Films of real windows that nobody shall see: no picture has a colour that they alone have, whatever happens to
+them.
+"""
 
 from collections.abc import Callable
 from contextlib import closing

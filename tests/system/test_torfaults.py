@@ -1,4 +1,6 @@
-"""Whole daemons on a private Tor network: tors that die and freeze under them, namespaces apart, and nothing past tor."""
+"""Whole daemons on a private Tor network: tors that die and freeze under them, namespaces apart, and nothing past
+tor.
+"""
 
 import os
 import re
@@ -66,7 +68,9 @@ def addressed(trace: Path) -> list[tuple[str, ...]]:
 async def test_a_session_is_replicated_past_no_wall_by_nodes_of_which_one_has_no_interface(
     homes: Homes, private_tor: PrivateTor
 ) -> None:
-    """Node 1 is traced from its first call on; node 3 is in a namespace where even lo is down, and uses the system's tor."""
+    """Node 1 is traced from its first call on; node 3 is in a namespace where even lo is down, and uses the system's
+    tor.
+    """
     homes.make(range(4))
     for number, client in ((1, 0), (3, 1)):
         control, socks = private_tor.controls[client], private_tor.socks[client]
@@ -105,9 +109,9 @@ async def answers(net: PrivateTor, address: str) -> None:
 
 
 FAULTS: Final = {
-    0: (signal.SIGKILL, "tor ended and was started again"),
-    1: (signal.SIGTERM, "tor ended and was started again"),
-    2: (signal.SIGSTOP, "tor does not answer: it is frozen"),
+    0: (signal.SIGKILL, "tor exited and was restarted"),
+    1: (signal.SIGTERM, "tor exited and was restarted"),
+    2: (signal.SIGSTOP, "tor is not responding: it is frozen"),
 }
 """By node, what is done to its tor, and what `status` tells of it."""
 
@@ -146,7 +150,7 @@ async def test_a_node_that_moved_to_another_network_notices_it_and_is_met_again(
         await homes.met(range(3))
         way.leave()
         alone = await homes.until(1, lambda facts: facts["tor"]["state"] != "up" and not facts["peers"])
-        assert "no relay answers tor" in alone[-1]["tor"]["reason"]
+        assert "no relay responds to tor" in alone[-1]["tor"]["reason"]
         await homes.met(range(3))
         await homes.until(1, is_served)
 
@@ -159,7 +163,9 @@ def is_served(facts: Facts) -> bool:
 async def test_two_nodes_that_share_only_the_tor_network_meet_again_without_the_bootstrap_node(
     homes: Homes, private_tor: PrivateTor
 ) -> None:
-    """Each in a namespace of its own, with a tor of its own that reaches the relays of the private network and nothing else."""
+    """Each in a namespace of its own, with a tor of its own that reaches the relays of the private network and nothing
+    else.
+    """
     homes.make(range(3))
     relays = relays_of(private_tor.folder)
     async with homes.daemon(0) as server:

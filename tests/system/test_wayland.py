@@ -1,4 +1,6 @@
-"""A Wayland session of wlroots' kind, without a monitor of its own: what it shows is recorded through its compositor."""
+"""A Wayland session of wlroots' kind, without a monitor of its own: what it shows is recorded through its
+compositor.
+"""
 
 import os
 import shutil

@@ -1,4 +1,6 @@
-"""A guest's hands and clipboard in a Wayland session: Sway without a monitor, and a terminal that keeps what it is told."""
+"""A guest's hands and clipboard in a Wayland session: Sway without a monitor, and a terminal that keeps what it is
+told.
+"""
 
 import os
 import shutil

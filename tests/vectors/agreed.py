@@ -1,4 +1,5 @@
-"""The entries of `consensus_v1.json`, every record of the consensus and what things are called, and `history_v4.json`, a network's first HOURs.
+"""The entries of `consensus_v1.json`, every record of the consensus and what things are called, and `history_v4.json`,
+a network's first HOURs.
 
 Keys are those of tests/consensus/worlds.py: the key of number n has the seed n in 32 bytes, big-endian.
 """
@@ -162,7 +163,9 @@ def names() -> dict[str, str]:
 
 
 def history() -> list[dict[str, Any]]:
-    """The first blocks of a devnet of four: with votes, reports, registrations, an uncle, a double vote and empty slots."""
+    """The first blocks of a devnet of four: with votes, reports, registrations, an uncle, a double vote and empty
+    slots.
+    """
     world = Village(4)
     state, made = world.genesis, []
     passed: tuple[SignedHeader, ...] = ()
@@ -207,7 +210,10 @@ def history_v4() -> dict[str, Any]:
     """The first ten HOURs of a devnet of four, whose draw goes by work in the last of them."""
     world = Village(4)
     return {
-        "origin": "The first blocks whose states know who stores sessions and who may vote, made by agreed.py; those of before are in consensus_v1.json, history_v2.json and history_v3.json.",
+        "origin": (
+            "The first blocks whose states know who stores sessions and who may vote, made by agreed.py; "
+            "those of before are in consensus_v1.json, history_v2.json and history_v3.json."
+        ),
         "founders": [node.hex() for node in world.nodes],
         "genesis": told(world, world.genesis),
         "history": history(),

@@ -1,4 +1,6 @@
-"""The handover of `handover_v1.json`: the golden session's secret, for a passphrase and a recipient that everybody knows."""
+"""The handover of `handover_v1.json`: the golden session's secret, for a passphrase and a recipient that everybody
+knows.
+"""
 
 from typing import Any, Final
 

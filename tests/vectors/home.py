@@ -1,4 +1,6 @@
-"""`home_v1.json`: what lies in a home and is in no other vector; the log beside the store is spelled out here by hand."""
+"""`home_v1.json`: what lies in a home and is in no other vector; the log beside the store is spelled out here by
+hand.
+"""
 
 from typing import Any, Final
 

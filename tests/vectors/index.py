@@ -1,4 +1,6 @@
-"""The bodies of `index_v1.json`: two devices and what they say of two sessions, one of them without knowing of the other."""
+"""The bodies of `index_v1.json`: two devices and what they say of two sessions, one of them without knowing of the
+other.
+"""
 
 from dataclasses import asdict
 from typing import Any, Final

@@ -2,8 +2,8 @@
 
 A stored vector is a promise: what was written under this version is read for ever, so this refuses to touch a file that
 exists. A new version of a format is a new file, made beside the old one. Trees and HKDF are computed by a second
-implementation (below), so those files do not repeat whatever the code does; sealed chunks and records are the code's own,
-and tests/pipeline/test_seal.py and test_golden.py take them apart by hand.
+implementation (below), so those files do not repeat whatever the code does; sealed chunks and records are the code's
+own, and tests/pipeline/test_seal.py and test_golden.py take them apart by hand.
 """
 
 import hashlib
@@ -97,7 +97,9 @@ def sealed(stream: Stream, index: int, plain: bytes, *, last: bool, gaps: int) -
 
 
 def sealed_v2() -> dict[str, Any]:
-    """Three sealed chunks; only the opening of the compressed one is the contract, Zstandard may pack better one day."""
+    """Three sealed chunks; only the opening of the compressed one is the contract, Zstandard may pack better one
+    day.
+    """
     chunks = []
     for what, stream, index, plain, last, gaps in SEALED:
         data = sealed(stream, index, plain, last=last, gaps=gaps)
@@ -219,7 +221,9 @@ def records_v1() -> dict[str, Any]:
 
 
 def top(leaves: Sequence[bytes]) -> bytes:
-    """The top of a tree as RFC 6962 §2.1 splits it: the left part holds the largest power of two that leaves a right one."""
+    """The top of a tree as RFC 6962 §2.1 splits it: the left part holds the largest power of two that leaves a right
+    one.
+    """
     if len(leaves) == 1:
         return leaves[0]
     at = 1 << ((len(leaves) - 1).bit_length() - 1)
@@ -331,9 +335,24 @@ def policy_v1() -> dict[str, Any]:
     hours, zones = (Hours(31, 480, 1080), Hours(1, 1320, 360)), (Zone(0, 10, 300, 40),)
     guests, shown_alone = tuple(NodeId(run(start, 32)) for start in range(8)), ("firefox",)
     policy = Policy(
-        ("keyboard", "mouse", "paste"), ("mouse",), ("*.pdf",), ("geheim*", "секрет*", *(f"*.{kind}" for kind in ("bat", "com", "dll", "exe", "jar", "msi", "ps1", "scr", "vbs"))), 20_000_000, guests,
-        hours, "Europe/Berlin", 7200, ("KeePassXC", "* my bank *"), shown_alone, True, zones,
-    )  # fmt: skip
+        ("keyboard", "mouse", "paste"),
+        ("mouse",),
+        ("*.pdf",),
+        (
+            "geheim*",
+            "секрет*",
+            *(f"*.{kind}" for kind in ("bat", "com", "dll", "exe", "jar", "msi", "ps1", "scr", "vbs")),
+        ),
+        20_000_000,
+        guests,
+        hours,
+        "Europe/Berlin",
+        7200,
+        ("KeePassXC", "* my bank *"),
+        shown_alone,
+        True,
+        zones,
+    )
     incidents = [one.what for one in policy_incidents(sign_policy(policy, KEY, NETWORK), Millis(0))]
     return {
         "origin": "The policy of a shared desktop, version 1, made by make.py; signed by the key of seed 60…7f.",

@@ -1,7 +1,8 @@
 """Makes the recorded chain of payloads, once: `python -m tests.vectors.payloads` in the repository; and reads it.
 
-Twenty blocks with every kind of call that the contracts of the genesis answer, and some that they refuse. The record holds its genesis
-account by account, so that it is executed for ever, whatever becomes of `contracts/`; it is never made anew.
+Twenty blocks with every kind of call that the contracts of the genesis answer, and some that they refuse. The record
+holds its genesis account by account, so that it is executed for ever, whatever becomes of `contracts/`; it is never
+made anew.
 """
 
 import hashlib
@@ -85,7 +86,9 @@ def slots() -> list[Slot]:
 
 
 def _calls(number: int, author: Author) -> list[bytes]:
-    """A session is opened, followed, committed to and closed in four blocks, by one account of eight; others get in its way."""
+    """A session is opened, followed, committed to and closed in four blocks, by one account of eight; others get in its
+    way.
+    """
     who, other, third = (ACCOUNTS[(number // 4 + step) % len(ACCOUNTS)] for step in range(3))
     uuid, key = drawn("uuid", number // 4)[:16], drawn("key", number // 4)
     session = session_id(Address(who.address), uuid, key)

@@ -1,4 +1,6 @@
-"""The entries of `snapshot_v4.json`, rows from which a node of three founders begins again, and `checkpoint_v3.json`, a file for others."""
+"""The entries of `snapshot_v4.json`, rows from which a node of three founders begins again, and `checkpoint_v3.json`, a
+file for others.
+"""
 
 from dataclasses import replace
 from typing import Any
@@ -17,9 +19,11 @@ LAW = replace(DEVNET, hour_slots=4, era_hours=7, month_hours=70)
 
 
 def snapshot_v4() -> dict[str, Any]:
-    """The state at the beginning of the last final HOUR, in an ERA for which all have registered anew, with their reports.
+    """The state at the beginning of the last final HOUR, in an ERA for which all have registered anew, with their
+    reports.
 
-    With sessions that are stored, one that was paid for, and accounts that were paid and may vote, which a town's do not.
+    With sessions that are stored, one that was paid for, and accounts that were paid and may vote, which a town's do
+    not.
     """
     town = Town(FOUNDERS, LAW, work=FULL)
     town.run(18 * LAW.hour_slots + 2)
@@ -60,7 +64,10 @@ def checkpoint_v3() -> dict[str, Any]:
     assert found is not None
     assert point is not None
     return {
-        "origin": "A checkpoint file of version 3, without what an execution layer adds, as first released, made by snapped.py from a town of three founders.",
+        "origin": (
+            "A checkpoint file of version 3, without what an execution layer adds, as first released, "
+            "made by snapped.py from a town of three founders."
+        ),
         "network": NETWORK.hex(),
         "founders": [node.hex() for node in town.village.nodes],
         "window_hours": LAW.window_hours,

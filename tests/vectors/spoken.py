@@ -1,4 +1,5 @@
-"""The entries of `spoken_v1.json` and `kept_v1.json`: what nodes say to each other, and what a home keeps, one of each kind.
+"""The entries of `spoken_v1.json` and `kept_v1.json`: what nodes say to each other, and what a home keeps, one of each
+kind.
 
 Deposits and receipts are those of beacon.py. Of what is sealed the key is in the vector, so that libsodium opens it.
 """
@@ -179,7 +180,9 @@ PASSPHRASE: Final = "korrektes Pferd – 🐎"
 
 
 def closed_vault(secrets: Secrets = SECRETS) -> bytes:
-    """A vault file under a passphrase, spelt out: Argon2id at its cheapest, then XChaCha20-Poly1305 over the packed secrets."""
+    """A vault file under a passphrase, spelt out: Argon2id at its cheapest, then XChaCha20-Poly1305 over the packed
+    secrets.
+    """
     salt, nonce, ops, memory = text(0x80, 16), text(0x90, 24), 1, 8192
     key = crypto_pwhash_alg(32, PASSPHRASE.encode(), salt, ops, memory, crypto_pwhash_ALG_ARGON2ID13)
     head = encode(["lucid/vault/v1", "argon2id", ops, memory, salt, nonce])
@@ -241,7 +244,9 @@ def spoken_v2() -> dict[str, Any]:
 def kept_v1() -> dict[str, Any]:
     """What a home keeps, its vault, and what of it is sealed and handed to strangers."""
     return {
-        "origin": "Records of version 1 as first released, made by spoken.py; the closed vault spelt out there by hand.",
+        "origin": (
+            "Records of version 1 as first released, made by spoken.py; the closed vault spelt out there by hand."
+        ),
         "entries": entries(KEPT),
         "vault": {
             "passphrase": PASSPHRASE,

@@ -1,4 +1,6 @@
-"""The consensus' stored vectors: records are read and written for ever, and the stored blocks are replayed to what is stored."""
+"""The consensus' stored vectors: records are read and written for ever, and the stored blocks are replayed to what is
+stored.
+"""
 
 import json
 

@@ -43,7 +43,9 @@ def test_a_snapshot_of_this_version_is_read_for_ever() -> None:
 
 @pytest.mark.parametrize("version", [1, 2, 3])
 def test_a_snapshot_of_other_rules_is_refused_whole_and_the_chain_read_again(version: int) -> None:
-    """Of before a usual HOUR counted; of before states knew their payload, and of before they knew who stores and who votes."""
+    """Of before a usual HOUR counted; of before states knew their payload, and of before they knew who stores and who
+    votes.
+    """
     before = vector(f"snapshot_v{version}")
     rows = {bytes.fromhex(name): bytes.fromhex(row) for name, row in before["credits"].items()}
     with pytest.raises(MalformedError, match=f"version 0{version}; this program reads version 4"):

@@ -1,4 +1,6 @@
-"""The stored vectors of witnessing and of era keys: frames are read and written for ever, and what was sealed is opened."""
+"""The stored vectors of witnessing and of era keys: frames are read and written for ever, and what was sealed is
+opened.
+"""
 
 from pathlib import Path
 

@@ -1,4 +1,6 @@
-"""The entries of `witness_v1.json`: what a witness and a node say to each other, what a claim is called, and an ERA's sealed keys."""
+"""The entries of `witness_v1.json`: what a witness and a node say to each other, what a claim is called, and an ERA's
+sealed keys.
+"""
 
 from typing import Any, Final
 
@@ -67,7 +69,10 @@ def sealed_era() -> bytes:
 def witness_v1() -> dict[str, Any]:
     """The frames, the claim's name, and the sealed keys with what opens them."""
     return {
-        "origin": "Frames and sealed era keys of version 1 as first released, made by witnessed.py; the sealed file spelt out there.",
+        "origin": (
+            "Frames and sealed era keys of version 1 as first released, made by witnessed.py; "
+            "the sealed file spelt out there."
+        ),
         "network": NETWORK.hex(),
         "entries": [{"name": one.name, "bytes": one.write(one.thing).hex()} for one in WITNESSED],
         "claim_root": ROOT.hex(),

@@ -160,7 +160,8 @@ class Evm:
     """The block tree above one genesis. Payloads may be added in any order, as long as parents come first."""
 
     def __init__(self, rows: ChainRows, law: ChainLaw) -> None:
-        self._rows, self._context = rows, ChainContext(law.chain_id)
+        self._rows = rows
+        self._context = ChainContext(law.chain_id)
         self.genesis = self._begin(law)
         self._built: dict[bytes, tuple[Executed, _Layer]] = {}
         """The last block built here, cached so that it need not be executed twice."""
@@ -210,7 +211,9 @@ class Evm:
         block = vm.get_block().copy(withdrawals=_withdrawals(attributes))
         vm._block = block  # as in `import_block`: the following steps read its header
         vm.block_preprocessing(block)
-        header, taken, receipts = block.header.copy(gas_used=0), [], []
+        header = block.header.copy(gas_used=0)
+        taken = []
+        receipts = []
         for data in transactions:
             try:
                 check_depth(data[1:] if data[:1] < b"\x7f" else data)
@@ -303,7 +306,8 @@ class Evm:
         vm = self._vm(_Layer(self._rows), parent, says)
         vm._block = vm.get_block().copy(withdrawals=block.withdrawals)
         vm.block_preprocessing(vm.get_block())
-        header, computation = vm.get_block().header.copy(gas_used=0), None
+        header = vm.get_block().header.copy(gas_used=0)
+        computation = None
         for place, one in enumerate(block.transactions[: at + 1]):
             if place == at and watch is not None:
                 watch(vm.state)
@@ -477,7 +481,8 @@ def _withdrawals(attributes: Attributes) -> tuple[Any, ...]:
 
 
 def _to_executed(block: Any, receipts: Iterable[Any]) -> Executed:
-    before, made = 0, []
+    before = 0
+    made = []
     for receipt in receipts:
         logs = tuple(
             EmittedLog(Address(log.address), tuple(topic.to_bytes(32, "big") for topic in log.topics), bytes(log.data))
@@ -485,8 +490,10 @@ def _to_executed(block: Any, receipts: Iterable[Any]) -> Executed:
         )
         made.append(TransactionReceipt(receipt.state_root == b"\1", receipt.gas_used - before, logs))
         before = receipt.gas_used
-    header, sent = block.header, block.transactions
-    hashes, senders = tuple(bytes(one.hash) for one in sent), tuple(Address(one.sender) for one in sent)
+    header = block.header
+    sent = block.transactions
+    hashes = tuple(bytes(one.hash) for one in sent)
+    senders = tuple(Address(one.sender) for one in sent)
     return Executed(Digest(header.hash), header.block_number, header.gas_used, tuple(made), hashes, senders)
 
 

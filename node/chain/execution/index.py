@@ -105,7 +105,8 @@ def rows_of(
     if any(log.address == PLACES["LucidAnchors"] for receipt in receipts for log in receipt.logs):
         rows.append((anchors_key(name), b""))
     for at, transaction in enumerate(transactions):
-        key, place = places_key(transaction), name + at.to_bytes(4, "big")
+        key = places_key(transaction)
+        place = name + at.to_bytes(4, "big")
         before = get(key) or b""
         if TransactionPlace(name, at) not in places(before):
             rows.append((key, before + place))
@@ -121,10 +122,12 @@ def numbers_to(
     while get(number_key(above)) is not None:
         rows.append((number_key(above), None))
         above += 1
-    at, height = name, number
+    at = name
+    height = number
     while get(number_key(height)) != at:
         rows.append((number_key(height), at))
         if height == 0:
             break
-        at, height = parent_of(at), height - 1
+        at = parent_of(at)
+        height = height - 1
     return rows

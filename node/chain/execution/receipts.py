@@ -27,14 +27,17 @@ from node.chain.execution.index import (
 )
 from node.chain.execution.rlp_limits import decode_rlp
 
-RECEIPTS_ROOT, NUMBER, TIMESTAMP = 5, 8, 11
+RECEIPTS_ROOT = 5
+NUMBER = 8
+TIMESTAMP = 11
 """Field indexes in an RLP header."""
 HEADER_BYTES_MAX: Final = 1_024
 
 
 def encode_receipts(receipts: Iterable[TransactionReceipt], kinds: Sequence[int]) -> list[bytes]:
     """Encode a block's receipts. `kinds` are the transaction types, with 0 for legacy (before EIP-2718)."""
-    gas, made = 0, []
+    gas = 0
+    made = []
     for one, kind in zip(receipts, kinds, strict=True):
         gas += one.gas_used
         logs = [[log.address, list(log.topics), log.data] for log in one.logs]

@@ -16,7 +16,8 @@ DEPTH_MAX: Final = 16
 
 def check_depth(data: bytes) -> None:
     """Raise MalformedError if lists nest too deeply, in O(items). Other errors are left to the decoder."""
-    at, ends = 0, list[int]()
+    at = 0
+    ends = list[int]()
     while at < len(data):
         while ends and at >= ends[-1]:
             ends.pop()

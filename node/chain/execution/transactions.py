@@ -92,9 +92,11 @@ def _read(data: bytes, chain_id: int) -> Transaction:
         case 2, [chain, nonce, tip, fee, gas, to, value, said, access, parity, r, s]:
             signed = b"\2" + rlp.encode(fields[:9])
         case 1, [chain, nonce, fee, gas, to, value, said, access, parity, r, s]:
-            tip, signed = fee, b"\1" + rlp.encode(fields[:8])
+            tip = fee
+            signed = b"\1" + rlp.encode(fields[:8])
         case 0, [nonce, fee, gas, to, value, said, v, r, s]:
-            access, tip = [], fee
+            access = []
+            tip = fee
             chain, parity, signed = _legacy(fields[:6], _number(v))
         case _:
             raise MalformedError("transaction type not supported: this chain accepts types 0, 1 and 2")

@@ -18,7 +18,9 @@ from node.chain.execution.genesis import GAS_LIMIT, PRECOMPILES
 from node.chain.execution.transactions import floor_gas, intrinsic_gas, upfront_gas
 from node.chain.jsonrpc.views import RpcError, as_address, as_bytes, as_hash, as_quantity, data, quantity
 
-REFUSED, REVERTED, INVALID = -32000, 3, -32602
+REFUSED = -32000
+REVERTED = 3
+INVALID = -32602
 NEW: Final = Address(bytes(19) + b"\xff")
 """The address at which code runs if a call supplies code instead of a recipient."""
 REFUND_SHARE: Final = 5
@@ -105,7 +107,8 @@ class Simulation:
     """A block's state for simulating calls. Each call starts from the same state."""
 
     def __init__(self, vm: Any, overrides: Mapping[str, Any] | None = None) -> None:
-        self._vm, self._state = vm, vm.state
+        self._vm = vm
+        self._state = vm.state
         for address, said in (overrides or {}).items():
             self._override(as_address(address), said)
         self._state.lock_changes()  # overrides count as original values when pricing storage writes
@@ -138,7 +141,8 @@ class Simulation:
             return SimulatedCallResult(
                 b"", gas, gas, RpcError(REFUSED, f"intrinsic gas too low: have {gas}, want {least}")
             )
-        cost, has = asked.value + gas * asked.price, state.get_balance(asked.sender)
+        cost = asked.value + gas * asked.price
+        has = state.get_balance(asked.sender)
         if cost > has:
             what = f"insufficient funds for gas * price + value: address {data(asked.sender)} have {has} want {cost}"
             return SimulatedCallResult(b"", 0, 0, RpcError(REFUSED, what))
@@ -152,7 +156,8 @@ class Simulation:
         return SimulatedCallResult(bytes(made.output), max(used, floor_gas(asked.data)), spent, _fault_of(made))
 
     def _apply(self, asked: SimulatedCall, gas: int) -> Any:
-        state, to = self._state, asked.to or NEW
+        state = self._state
+        to = asked.to or NEW
         for address, slots in [(asked.sender, ()), (to, ()), *asked.access]:
             state.mark_address_warm(address)
             for slot in slots:
@@ -176,7 +181,8 @@ class Simulation:
         """
         if asked.to is None:
             raise RpcError(REFUSED, "this chain does not allow contract creation: specify a recipient")
-        most, free = asked.gas, asked._replace(price=0)
+        most = asked.gas
+        free = asked._replace(price=0)
         if asked.price:
             most = min(most, max(0, self._state.get_balance(asked.sender) - asked.value) // asked.price)
         ran = self.run(free, most)
@@ -184,9 +190,11 @@ class Simulation:
             if most < asked.gas and ran.fault.code != REVERTED:
                 raise RpcError(REFUSED, f"gas required exceeds allowance ({most})")
             raise ran.fault
-        low, high = ran.gas_used - 1, min(most, max(ran.gas_used, floor_gas(asked.data)))
+        low = ran.gas_used - 1
+        high = min(most, max(ran.gas_used, floor_gas(asked.data)))
         while self.run(free, high).fault is not None:  # refunded gas, and 1/64 per call depth, is needed up front
-            low, high = high, min(most, 2 * high)
+            low = high
+            high = min(most, 2 * high)
         while low + 1 < high:
             middle = (low + high) // 2
             low, high = (low, middle) if self.run(free, middle).fault is None else (middle, high)
@@ -196,7 +204,8 @@ class Simulation:
         """Return a call's access list, omitting addresses that are always warm, and its outcome with that list."""
         touched: dict[Address, set[int]] = {}
         state = self._state
-        mark, mark_slot = state.mark_address_warm, state.mark_storage_warm
+        mark = state.mark_address_warm
+        mark_slot = state.mark_storage_warm
 
         def note(address: Address) -> None:
             touched.setdefault(address, set())
@@ -206,11 +215,13 @@ class Simulation:
             touched.setdefault(address, set()).add(slot)
             mark_slot(address, slot)
 
-        state.mark_address_warm, state.mark_storage_warm = note, note_slot
+        state.mark_address_warm = note
+        state.mark_storage_warm = note_slot
         try:
             self.run(asked, asked.gas)
         finally:
-            state.mark_address_warm, state.mark_storage_warm = mark, mark_slot
+            state.mark_address_warm = mark
+            state.mark_storage_warm = mark_slot
         free = {asked.sender, asked.to or NEW, Address(state.coinbase)}
         found = [
             (address, sorted(slots))
@@ -238,7 +249,9 @@ def _fault_of(made: Any) -> RpcError | None:
 
 def revert_error(output: bytes) -> RpcError:
     """Return the standard error for a revert, with its data and any decoded reason or panic code."""
-    reason, kind, rest = "", output[:4].hex(), output[4:]
+    reason = ""
+    kind = output[:4].hex()
+    rest = output[4:]
     if kind == "08c379a0" and len(rest) >= 64:
         length = int.from_bytes(rest[32:64], "big")
         reason = ": " + rest[64 : 64 + min(length, 300)].decode("utf-8", "replace")

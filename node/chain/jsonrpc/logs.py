@@ -22,7 +22,9 @@ LOGS_MAX: Final = 10_000
 FILTERS_MAX: Final = 1_024
 ALTERNATIVES_MAX: Final = 1_000
 """The maximum number of addresses, or of topics in one position."""
-INVALID, REFUSED, TOO_MUCH = -32602, -32000, -32005
+INVALID = -32602
+REFUSED = -32000
+TOO_MUCH = -32005
 
 
 class EthLogFilter(NamedTuple):
@@ -79,7 +81,8 @@ class ChainLogs:
     """Log queries on one block tree, and the positions of installed filters."""
 
     def __init__(self, evm: Evm, there: Callable[[Any], Digest]) -> None:
-        self._evm, self._there = evm, there
+        self._evm = evm
+        self._there = there
         self._filters: dict[int, tuple[Any, Digest]] = {}
         """By filter ID: its criteria (None for a block filter) and the head at its last poll."""
 
@@ -128,7 +131,8 @@ class ChainLogs:
         taken = [(at, place, log) for at, (place, log) in enumerate(numbered) if wanted.matches(log)]
         if not taken:
             return []
-        header, sent = self._evm.header(name), self._evm.block(name).transactions
+        header = self._evm.header(name)
+        sent = self._evm.block(name).transactions
         return [log_of(log, name, header, sent[place], place, at) | {"removed": removed} for at, place, log in taken]
 
     # ------------------------------------------------------------------ filters
@@ -138,7 +142,8 @@ class ChainLogs:
 
         If `said` is None (a block filter), no logs are returned.
         """
-        gone, at = [], before
+        gone = []
+        at = before
         while self._evm.canonical_hash(number := int(self._evm.header(at).block_number)) != at:
             gone.append(at)
             at = Digest(self._evm.header(at).parent_hash)

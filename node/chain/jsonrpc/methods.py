@@ -44,7 +44,10 @@ from node.chain.jsonrpc.views import (
 )
 
 HISTORY_MAX: Final = 1_024
-INVALID, REFUSED, TOO_MUCH, NOT_FOUND = -32602, -32000, -32005, -32601
+INVALID = -32602
+REFUSED = -32000
+TOO_MUCH = -32005
+NOT_FOUND = -32601
 NO_ACCOUNTS: Final = (
     'missing trie node: this node has pruned the state of that block; use a node with `keep = ""` under [chain]'
 )
@@ -56,7 +59,8 @@ class EthereumMethods:
     """The JSON-RPC methods for one block tree. `tags` holds the safe and finalized payloads."""
 
     def __init__(self, evm: Evm, chain_id: int, version: str) -> None:
-        self._evm, self._chain_id = evm, chain_id
+        self._evm = evm
+        self._chain_id = chain_id
         self.tags: Mapping[str, Digest] = {}
         self._logs = logs = ChainLogs(evm, self._require_block)
         self._methods: Mapping[str, Callable[..., Any]] = {
@@ -344,7 +348,8 @@ class EthereumMethods:
 
         The base fee is zero if the call specifies no gas price.
         """
-        name, says = self._require_block(at), ({} if asked.price else {"base_fee_per_gas": 0}) | header_of(block)
+        name = self._require_block(at)
+        says = ({} if asked.price else {"base_fee_per_gas": 0}) | header_of(block)
         if at == "pending":
             header = self._evm.header(name)
             says = {"block_number": header.block_number + 1, "timestamp": header.timestamp + 1} | says

@@ -48,7 +48,11 @@ DEPTH_MAX: Final = 64
 
 _NO_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 
-PARSE, INVALID, INTERNAL, REFUSED, TOO_LARGE = -32700, -32600, -32603, -32000, -32003
+PARSE = -32700
+INVALID = -32600
+INTERNAL = -32603
+REFUSED = -32000
+TOO_LARGE = -32003
 
 MethodHandler = Callable[[str, list[Any]], Awaitable[str | None]]
 """Returns a method's result as JSON, or None if it does not handle the method. Raises RpcError."""
@@ -72,7 +76,9 @@ class RpcServer:
     """A node's JSON-RPC server."""
 
     def __init__(self, chain: RpcChain, port: int, log: EventLog | None = None, origins: Collection[str] = ()) -> None:
-        self._chain, self._port, self._origins = chain, port, frozenset(origins)
+        self._chain = chain
+        self._port = port
+        self._origins = frozenset(origins)
         self._filters: dict[int, int] = {}
         """Pending transaction filters: for each ID, the mempool's arrival count at its last poll."""
         self.serving = ConnectionServer(log or EventLog(), CONNECTIONS_MAX)
@@ -120,7 +126,8 @@ class RpcServer:
 
     def _refusal(self, headers: Mapping[str, str]) -> bytes | None:
         """Return the reason for rejecting a request with an unknown Host or unlisted Origin, or None."""
-        host, origin = headers.get("host", "").rpartition(":"), headers.get("origin")
+        host = headers.get("host", "").rpartition(":")
+        origin = headers.get("origin")
         if (host[0] if host[2].isdecimal() else "".join(host)) not in self._hosts:
             return b"unknown Host header: connect to this RPC server as 127.0.0.1\n"
         if origin is not None and origin not in self._origins:
@@ -148,7 +155,8 @@ class RpcServer:
         if not asked or len(asked) > BATCH_MAX:
             wrong = RpcError(INVALID, f"a batch must have 1 to {BATCH_MAX} calls, but this one has {len(asked)}")
             return json.dumps(_fault(None, wrong))
-        answers, size = list[str](), 0
+        answers = list[str]()
+        size = 0
         for one in asked:
             response = await self._one(one, first if size < ANSWER_BYTES_MAX else _too_large)
             answers += [response] if response else []
@@ -162,7 +170,8 @@ class RpcServer:
                 _fault(None, RpcError(INVALID, "a call must be an object with a method, params and an id"))
             )
         try:
-            method, params = asked["method"], _params(asked)
+            method = asked["method"]
+            params = _params(asked)
             with trio.fail_after(ANSWER_S):
                 result = None if first is None else await first(method, params)
                 result = await self._dispatch(method, params) if result is None else result

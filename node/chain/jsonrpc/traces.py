@@ -15,7 +15,8 @@ from node.chain.jsonrpc.views import RpcError, data, quantity
 
 STEPS_MAX: Final = 200_000
 """The step limit for a trace. A transaction that fills a block runs several million steps."""
-INVALID, TOO_MUCH = -32602, -32005
+INVALID = -32602
+TOO_MUCH = -32005
 _OPTIONS: Final = {"enableMemory", "disableStack", "disableStorage", "enableReturnData", "limit", "tracer", "timeout"}
 _STORAGE: Final = {"SLOAD": 1, "SSTORE": 2}
 """The storage opcodes and their number of stack operands."""
@@ -101,7 +102,8 @@ class StepTracer:
         return noted
 
     def _step(self, name: str, computation: Any) -> dict[str, Any]:
-        options, taken = self._options, self._taken
+        options = self._options
+        taken = self._taken
         step: dict[str, Any] = {
             "pc": self._place(name, computation),
             "op": _NAMES.get(name, name),
@@ -130,7 +132,8 @@ class StepTracer:
 
     def _place(self, name: str, computation: Any) -> int:
         """Return the opcode's offset. py-evm's counter does not advance to the implicit STOP after the code."""
-        code, place = computation.code, int(computation.code.program_counter) - 1
+        code = computation.code
+        place = int(computation.code.program_counter) - 1
         is_there = name != "STOP" or (computation.msg.code[place] == 0 and code.is_valid_opcode(place))
         return place + (not is_there)
 

@@ -24,7 +24,9 @@ class RpcError(LucidError):
 
     def __init__(self, code: int, message: str, given: str | None = None) -> None:
         super().__init__(message)
-        self.code, self.message, self.data = code, message, given
+        self.code = code
+        self.message = message
+        self.data = given
 
 
 # ------------------------------------------------------------------ params
@@ -193,7 +195,9 @@ def receipt_of(
     name: Digest, header: Any, taken: Sequence[Any], receipts: Sequence[TransactionReceipt]
 ) -> list[dict[str, Any]]:
     """Format a payload's receipts, in transaction order."""
-    found, gas, logs = [], 0, 0
+    found = []
+    gas = 0
+    logs = 0
     for at, (one, receipt) in enumerate(zip(taken, receipts, strict=True)):
         gas += receipt.gas_used
         formatted = [log_of(log, name, header, one, at, logs + number) for number, log in enumerate(receipt.logs)]

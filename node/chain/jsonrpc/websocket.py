@@ -46,7 +46,9 @@ class Subscriptions:
     """One client's subscriptions."""
 
     def __init__(self, chain: WatchedChain, socket: WebSocketConnection, nursery: trio.Nursery) -> None:
-        self._chain, self._socket, self._nursery = chain, socket, nursery
+        self._chain = chain
+        self._socket = socket
+        self._nursery = nursery
         self._scopes: dict[str, trio.CancelScope] = {}
 
     async def handle(self, method: str, params: list[Any]) -> str | None:
@@ -66,7 +68,8 @@ class Subscriptions:
             )
         if len(self._scopes) >= SUBSCRIPTIONS_MAX:
             raise RpcError(-32005, f"a connection may have at most {SUBSCRIPTIONS_MAX} subscriptions")
-        name, asked = hex(secrets.randbits(128)), params[1] if len(params) > 1 else None
+        name = hex(secrets.randbits(128))
+        asked = params[1] if len(params) > 1 else None
         if kind == "newPendingTransactions":
             self._nursery.start_soon(self._watch_pending, name, asked is True)
         else:
@@ -112,7 +115,8 @@ class Subscriptions:
             while True:
                 await trio.sleep(PENDING_POLL_S)
                 pool = self._chain.mempool
-                new, known = pool.since(known), pool.taken
+                new = pool.since(known)
+                known = pool.taken
                 for one in new:
                     raw = pool.get(one)
                     found = data(one)

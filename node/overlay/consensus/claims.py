@@ -24,7 +24,8 @@ class Claims:
     """One node's claims and the statements about them."""
 
     def __init__(self, network: Network, inventory: Inventory, rows: Rows) -> None:
-        self._network, self._inventory = network, inventory
+        self._network = network
+        self._inventory = inventory
         self._claims: dict[int, Claim] = {}
         self._roots: dict[int, Digest] = {}
         self._stated: dict[int, dict[int, bytes]] = {}

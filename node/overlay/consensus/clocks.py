@@ -45,7 +45,10 @@ class Clocks:
     """One node's estimate of its clock offset. `offset` is None until it is known."""
 
     def __init__(self, me: NodeId, rng: "Random", agreement: Agreement, next_exchange: Callable[[], int]) -> None:
-        self._me, self._rng, self._agreement, self._next_exchange = me, rng, agreement, next_exchange
+        self._me = me
+        self._rng = rng
+        self._agreement = agreement
+        self._next_exchange = next_exchange
         self._up: dict[NodeId, None] = {}
         self._asked: dict[int, tuple[NodeId, Millis]] = {}
         self._samples: dict[NodeId, int] = {}
@@ -101,8 +104,10 @@ class Clocks:
 
     def _round(self, now: Millis) -> list[Out]:
         """Start a round. Earlier samples are discarded because our clock has been adjusted since."""
-        self._samples, self._asked = {}, {}
-        admitted, server = self._admitted(), self._participant.law.server
+        self._samples = {}
+        self._asked = {}
+        admitted = self._admitted()
+        server = self._participant.law.server
         there = [peer for peer in self._up if peer in admitted]
         chosen = {server, *self._rng.sample(there, min(ASKED, len(there)))}
         return [*self._again(now), _weigh_later(now), *(self._ask(now, peer) for peer in there if peer in chosen)]
@@ -117,7 +122,8 @@ class Clocks:
 
     def _weigh(self) -> list[Out]:
         """Compute the offset from this round's responses."""
-        said, server = self._samples, self._participant.law.server
+        said = self._samples
+        server = self._participant.law.server
         if len(said) < ENOUGH:
             said = {node: offset for node, offset in said.items() if node == server}
         self.samples = len(said)

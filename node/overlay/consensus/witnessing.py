@@ -149,7 +149,8 @@ class WitnessProtocol:
         """Create the component from the stored `rows` of the claims and statements tables."""
         self.me = me
         self._rng = rng
-        self._agreement, self._participant = agreement, agreement.participant
+        self._agreement = agreement
+        self._participant = agreement.participant
         self._next_exchange = next_exchange
         self.claims = Claims(self._participant.law.network, inventory, rows)
         self._hour = -1
@@ -273,13 +274,15 @@ class WitnessProtocol:
 
     def _choose_sample(self, claim: Claim) -> tuple[Digest, ...]:
         """Sample a claim's replicas at random, weighted by size."""
-        entries, upto = claim.entries, [*accumulate(claim.sizes)]
+        entries = claim.entries
+        upto = [*accumulate(claim.sizes)]
         found = (bisect_right(upto, self._rng.randrange(upto[-1])) for _ in range(SAMPLES))
         return tuple(sorted({entries[at]: None for at in found}))
 
     def _on_sample(self, peer: NodeId, names: tuple[Digest, ...], sample: WitnessSample) -> list[Out]:
         """Verify a sample. The claim counts only if every requested replica is proven."""
-        seen, shown_here = self._targets[peer], sample.shown
+        seen = self._targets[peer]
+        shown_here = sample.shown
         if seen.claim is None or len(shown_here) != len(names):
             return []
         sizes = dict(zip(seen.claim.entries, seen.claim.sizes, strict=True))
@@ -292,10 +295,12 @@ class WitnessProtocol:
 
     def _is_there(self, peer: NodeId, root: Digest, size: int, one: ShownReplica) -> bool:
         """Return whether a claimed replica is proven to be stored, for an owner other than the storage node itself."""
-        law, at = self._participant.law, self._checkpoint(self._hour)
+        law = self._participant.law
+        at = self._checkpoint(self._hour)
         verify = self._participant.rules.verify
         try:
-            receipt, deposit = read_receipt(one.receipt, law.network), read_deposit(one.deposit, law.network)
+            receipt = read_receipt(one.receipt, law.network)
+            deposit = read_deposit(one.deposit, law.network)
         except MalformedError:
             return False
         wanted = self._segments_of(self._hour, root, size)
@@ -332,7 +337,8 @@ class WitnessProtocol:
 
     def _issue_statement(self, peer: NodeId) -> list[Out]:
         """Issue our statement after the last check. A node that never gave a root gets none."""
-        seen, key = self._targets.pop(peer), self._key_of(self._hour)
+        seen = self._targets.pop(peer)
+        key = self._key_of(self._hour)
         if seen.following is None or key is None:
             return []
         work = Work(seen.storage, seen.shown // MB, PER_MILLE * seen.answered // CHECKS)
@@ -371,7 +377,8 @@ class WitnessProtocol:
         """Return our witnesses for an epoch, or () if this node is not registered."""
         if self.me not in at.registry.members:
             return ()
-        network, registry = self._participant.law.network, at.registry
+        network = self._participant.law.network
+        registry = at.registry
         return witnesses(network, at.seed, at.hour, self.me, registry.entities, registry.order)
 
     def _answer(self, peer: NodeId, hour: int, exchange: int, said: Callable[[int], object]) -> list[Out]:
@@ -405,7 +412,8 @@ class WitnessProtocol:
         """Store a statement about this node, provided that other nodes would accept a report containing it."""
         if self.claims.of(at.hour + 1) is None or int.from_bytes(statement[6:8], "big") > PER_MILLE:
             return [Noted(Rejected(peer, "a statement with an impossible uptime or about an unrequested claim"))]
-        network, root = self._participant.law.network, self.claims.root(at.hour + 1)
+        network = self._participant.law.network
+        root = self.claims.root(at.hour + 1)
         message = statement_signable(network, self.me, at.hour, root, statement[:8])
         if not self._participant.rules.verify(at.registry.members[peer].era_key, statement[8:], message):
             return [Noted(Rejected(peer, "a statement with an invalid witness signature"))]
@@ -419,7 +427,8 @@ class WitnessProtocol:
         hour = self._hour - 1
         said = dict(self.claims.get_statements(hour))
         out: list[Out] = [*self.claims.delete_statements(hour)]
-        at, key = self._checkpoint(hour), self._key_of(hour)
+        at = self._checkpoint(hour)
+        key = self._key_of(hour)
         drawn = () if at is None else self._witnesses(at)
         if key is None or not drawn:
             return out
@@ -432,7 +441,8 @@ class WitnessProtocol:
 
     def _key_of(self, hour: int) -> KeyPair | None:
         """Return our era key in an epoch's registry, or None."""
-        own, at = self._participant.own, self._checkpoint(hour)
+        own = self._participant.own
+        at = self._checkpoint(hour)
         if own is None or at is None or self.me not in at.registry.members:
             return None
         keys = own.keys_of(at.registry.members[self.me].era_key)

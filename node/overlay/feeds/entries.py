@@ -136,7 +136,11 @@ def entry_parser(network: Network) -> EntryParser:
         entry = unpack(LogEntry, unpack(SignedEntry, data).entry)
         check_form(entry)
         digest = Digest(blake3(prefix + data).digest())
-        author, log, epoch, seq, base = entry.author, entry.log, entry.epoch, entry.seq, entry.base
+        author = entry.author
+        log = entry.log
+        epoch = entry.epoch
+        seq = entry.seq
+        base = entry.base
         return (LogItem(digest, author, log, epoch, seq, base, entry.previous, entry.expiry, data),)
 
     return open_entry
@@ -235,7 +239,8 @@ def bodies(chain: Chain, now: Millis) -> LogBodies:
     for item in chain:
         entry = decode_item(item)
         if item.seq != expected or item.expiry <= now:
-            gapless, parts = False, []
+            gapless = False
+            parts = []
         expected = item.seq + 1
         if item.expiry <= now or entry.part != len(parts):
             parts = []

@@ -62,7 +62,10 @@ INDEX_SHARE: Final = 20
 AUTHOR_BYTES: Final = 64 << 10
 """The minimum size charged per index, so that the disk limit also bounds the memory used for authors."""
 
-_UNADMITTED, _UNWANTED, _FULL, _FORKS = "author not admitted", "not kept here", "no room", "loses to its fork"
+_UNADMITTED = "author not admitted"
+_UNWANTED = "not kept here"
+_FULL = "no room"
+_FORKS = "loses to its fork"
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,9 +184,13 @@ class Logs:
         has_room: Callable[[int], bool] = lambda _size: True,
     ) -> None:
         """Load the logs. With `rows`, records are read from there, and indexes stay on disk until they are needed."""
-        self.me, self._rows, self._has_room = me, rows, has_room
+        self.me = me
+        self._rows = rows
+        self._has_room = has_room
         self._prefix = domain(DOMAIN, network)
-        self._verify, self._admitted, self._keeps = verify, admitted, keeps
+        self._verify = verify
+        self._admitted = admitted
+        self._keeps = keeps
         self._limits = limits or LogsLimits()
         self._open = open_entry or entry_parser(network)
         self.directory = LogSet()
@@ -300,14 +307,17 @@ class Logs:
         except MalformedError as error:
             return EntryCheck(Acceptance.REJECT, (), f"malformed entry: {error}")
         item = alone[0]
-        log, author = item.log, item.author
+        log = item.log
+        author = item.author
         shelf = self.shelf(log)
         held = shelf.chain(author)
-        acceptance, reason = Acceptance.ACCEPT, ""
+        acceptance = Acceptance.ACCEPT
+        reason = ""
         if merge(held, alone) is held:
             if (log, author) in self._forks or fork(held, item) is None:
                 return EntryCheck(Acceptance.IGNORE, alone, "known or replaced")
-            acceptance, reason = Acceptance.IGNORE, _FORKS
+            acceptance = Acceptance.IGNORE
+            reason = _FORKS
         if item.expiry <= now - now % self._limits.sweep_ms:
             return EntryCheck(Acceptance.IGNORE, alone, "expired")
         if item.expiry > now + LIFETIME + self._limits.slack_ms:

@@ -67,7 +67,10 @@ class OwnLogWriter:
 
         If it increases with every run, forks are impossible.
         """
-        self._me, self._keys, self._network, self._table = me, keys, network, table
+        self._me = me
+        self._keys = keys
+        self._network = network
+        self._table = table
         self._next = dict.fromkeys(LogName, START._replace(epoch=first_epoch))
 
     def load(self, log: LogName, value: bytes) -> None:
@@ -119,7 +122,8 @@ class OwnLogWriter:
     def write(self, chain: Chain, order: Append) -> tuple[list[bytes], Position]:
         """Return the signed entries for a valid Append and the position after them, without changing any state."""
         log = order.log
-        own, base = self._next[log], self._base(log, chain)
+        own = self._next[log]
+        base = self._base(log, chain)
         entries: list[bytes] = []
         parts = _cut(order.body)
         for part, body in enumerate(parts):

@@ -80,7 +80,9 @@ def compare_ranges(logs: Logs, spans: tuple[Span, ...], marks: tuple[bytes, ...]
 
 
 def pieces(spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> list[tuple[Span, int, bytes]]:
-    """Return each sub-span of a TellRanges with its count and fingerprint, which are 0 and b"" for an unsplit span."""
+    """Return each sub-span of a RangeDifferences with its count and fingerprint, which are 0 and b"" for an unsplit
+    span.
+    """
     found: list[tuple[Span, int, bytes]] = []
     for at, cuts in parts:
         if at >= len(spans):

@@ -156,7 +156,9 @@ class Reconciler:
         next_exchange: Callable[[], int],
         limits: ReconcileLimits | None = None,
     ) -> None:
-        self._logs, self._rng, self._next_exchange = logs, rng, next_exchange
+        self._logs = logs
+        self._rng = rng
+        self._next_exchange = next_exchange
         self._limits = limits or ReconcileLimits()
         self._partners: dict[NodeId, _Partner] = {}
         self._round = 1
@@ -264,14 +266,16 @@ class Reconciler:
             frame = write_frame(build_range_request(self._logs, [point(owner)]))
         spans = WHOLE if owner is None else (point(owner),)
         limits = self._limits
-        deadline, ends = Millis(now + limits.wait_ms), Millis(now + limits.repair_ms)
+        deadline = Millis(now + limits.wait_ms)
+        ends = Millis(now + limits.repair_ms)
         # A response is checked only against the spans, so the request's fingerprints are not kept.
         repair = partner.repair = _Repair(self._next_exchange(), deadline, ends, AskRanges(spans, ()))
         self._running += 1
         return [Send(peer, Channel.LOGS, frame, repair.exchange)]
 
     def _opening_frame(self) -> bytes:
-        directory, index = self._logs.directory, self._logs.index
+        directory = self._logs.directory
+        index = self._logs.index
         marks = directory.fingerprint(0, len(directory.authors)), index.fingerprint(0, len(index.authors))
         if marks != self._opening[0]:
             self._opening = marks, write_frame(AskRanges(WHOLE, marks))
@@ -427,7 +431,9 @@ class Reconciler:
                     answer = write_frame(TookEntries(_count_learned(out)))
                 case _:
                     raise MalformedError("a response where a request was expected")
-        partner.minute, partner.requests, partner.bytes = minute, requests + 1, size
+        partner.minute = minute
+        partner.requests = requests + 1
+        partner.bytes = size
         out.append(Send(peer, Channel.LOGS, answer, exchange))
         return out
 

@@ -3,7 +3,7 @@
 A frame is a version byte and a canonical CBOR array whose first item is the kind. There are three kinds of exchange:
 
     AskRanges     the requester's fingerprints for some ranges of authors
-      TellRanges    for each that differs: split points, counts and fingerprints; or no split if small enough to fetch
+      RangeDifferences  for each that differs: split points, counts and fingerprints; no split if small enough
     FetchEntries  the marks of the entries that the requester has in some ranges
       GiveEntries   some of the other entries, how far they reach, and which listed entries the responder is missing
     PushEntries   entries for the responder

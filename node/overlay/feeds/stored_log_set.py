@@ -31,7 +31,9 @@ class StoredLogSet(LogSet):
     def __init__(self, rows: RowAccess, table: str, open_entry: EntryParser, network: Network) -> None:
         """Hash every stored entry, but parse only the first of each log: an author never lowers its expiry."""
         super().__init__()
-        self._rows, self._table, self._open = rows, table, open_entry
+        self._rows = rows
+        self._table = table
+        self._open = open_entry
         self._summaries: list[_Summary] = []
         self._cache: dict[NodeId, Chain] = {}
         for _, group in groupby(walk(rows, table, ("entry", int(LogName.INDEX))), key=lambda row: row[0][2]):

@@ -1,7 +1,7 @@
 """One iterative lookup for the k peers nearest to a point, independent of the wire format.
 
-`due` returns the peers to query, and `on_response`, `on_failure` and `expire` report the outcomes. The design suits Tor, where
-a query takes a second, occasionally ten, and dead peers are common:
+`due` returns the peers to query, and `on_response`, `on_failure` and `expire` report the outcomes. The design suits
+Tor, where a query takes a second, occasionally ten, and dead peers are common:
 
 * There are no rounds. Whenever fewer than alpha queries are pending, the next nearest candidate is queried. An overdue
   query (`patience_ms`) stops counting as pending, and its peer does not count among the nearest until it responds. A
@@ -107,7 +107,8 @@ class _Path:
 
     def enlist(self, candidate: _Candidate, most: int) -> None:
         """Insert a new candidate if it is among the `most` nearest."""
-        distances, candidates = self.distances, self.candidates
+        distances = self.distances
+        candidates = self.candidates
         at = bisect_left(distances, candidate.distance)
         if at == most:
             return
@@ -207,7 +208,10 @@ class Lookup:
         if len(closer) > limits.k:
             return
         path = self._paths[candidate.path]
-        bit, depth, itself, target = path.bit, depth + 1, (candidate,), self._target
+        bit = path.bit
+        depth = depth + 1
+        itself = (candidate,)
+        target = self._target
         for named in closer:
             known = candidates.get(named)
             if known is None:
@@ -258,7 +262,8 @@ class Lookup:
 
     def wake(self) -> Millis:
         """Return when `expire` should next be called, if nothing else happens first."""
-        at, patience = self._due_at, self._limits.patience_ms
+        at = self._due_at
+        patience = self._limits.patience_ms
         for asked in self._flight.values():
             at = min(at, asked + patience)
             break
@@ -286,7 +291,9 @@ class Lookup:
     def _unqueried(self, path: _Path) -> list[_Candidate]:
         """Return the unqueried candidates among a path's k nearest, with the nearest last."""
         wanted: list[_Candidate] = []
-        count, k, lies = 0, self._limits.k, self._limits.lies
+        count = 0
+        k = self._limits.k
+        lies = self._limits.lies
         for candidate in path.candidates:
             state = candidate.state
             if state == NEW:

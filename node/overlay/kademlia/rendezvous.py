@@ -39,7 +39,8 @@ def publish_command(
     keys: KeyPair, network: Network, session: SessionId, addresses: Sequence[bytes], now: Millis
 ) -> PutValue:
     """Return the command that publishes a host's addresses for a session."""
-    name, body = _value_name(session), pack(MeetingPlace(tuple(addresses)))
+    name = _value_name(session)
+    body = pack(MeetingPlace(tuple(addresses)))
     host = NodeId(keys.public)
     value = NamedValue(host, name, now, Millis(now + LIFE_MS), body)
     return PutValue(key_of(host, name), write(keys, network, value))

@@ -294,7 +294,8 @@ class Gossip:
 
     def _messages(self, now: Millis, peer: NodeId, messages: Sequence[Message], out: list[Action]) -> str:
         """Process a frame's messages. Stop at the first invalid one and return the reason, or "" if all are valid."""
-        seen, topics = self._seen.ids, self._meshes.of
+        seen = self._seen.ids
+        topics = self._meshes.of
         fresh: list[Outgoing] = []
         reason = ""
         for message in messages:
@@ -380,7 +381,8 @@ class Gossip:
 
     def _audience(self, now: Millis, message: Message) -> tuple[NodeId, ...]:
         """Return the recipients of our own message: all subscribers, or only the mesh or fanout if it is long."""
-        topic, meshes = message.topic, self._meshes
+        topic = message.topic
+        meshes = self._meshes
         mesh = meshes.of.get(topic)
         if mesh is None:
             mesh = self._fanout_of(now, topic)
@@ -399,7 +401,8 @@ class Gossip:
         fanout.last = now
         missing = self._limits.degree - len(fanout.peers)
         if missing > 0:
-            members, threshold = self._meshes.members.get(topic, ()), self._thresholds.publish
+            members = self._meshes.members.get(topic, ())
+            threshold = self._thresholds.publish
             able = [p for p in members if p not in fanout.peers and self._scores.ok(now, p, threshold)]
             fanout.peers.update(dict.fromkeys(self._meshes.pick(able, missing)))
         return fanout.peers

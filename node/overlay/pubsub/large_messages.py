@@ -80,7 +80,9 @@ class StaggeredSender:
         return out
 
     def _next(self, now: Millis, queue: _Queue) -> list[Turn]:
-        limits, message, sending = self._limits, queue.message, queue.sending
+        limits = self._limits
+        message = queue.message
+        sending = queue.sending
         having = queue.peers - len(queue.waiting) - len(sending)
         if 3 * having >= 2 * queue.peers:
             queue.waiting.clear()

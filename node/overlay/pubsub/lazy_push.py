@@ -87,13 +87,16 @@ class LazyPush:
 
     def on_ihave(self, now: Millis, peer: NodeId, adverts: Iterable[Ihave], topics: Iterable[str]) -> list[Action]:
         """Send IWANT for advertised messages that we are missing on subscribed topics."""
-        limits, share = self._limits, self._count(now, peer)
+        limits = self._limits
+        share = self._count(now, peer)
         out: list[Action] = []
         share.ihaves += 1
         if share.ihaves > limits.ihaves_max:
             self._throttle(peer, share, "IHAVEs", out)
             return out
-        seen, promises, due = self._seen.ids, self._promises, Millis(now + limits.followup_ms)
+        seen = self._seen.ids
+        promises = self._promises
+        due = Millis(now + limits.followup_ms)
         wanted: list[bytes] = []
         for message_id in [each for topic, ids in adverts if topic in topics for each in ids if each not in seen]:
             if len(message_id) != _ID_BYTES:
@@ -120,9 +123,11 @@ class LazyPush:
 
     def on_iwant(self, now: Millis, peer: NodeId, wanted: Sequence[bytes]) -> list[Action]:
         """Send the messages requested by an IWANT, within the peer's quota."""
-        limits, share = self._limits, self._count(now, peer)
+        limits = self._limits
+        share = self._count(now, peer)
         out: list[Action] = []
-        served, found = share.served, []
+        served = share.served
+        found = []
         for message_id in wanted:
             if share.wanted >= limits.wanted_max:
                 self._throttle(peer, share, "IDs requested by IWANT", out)
@@ -176,10 +181,12 @@ class LazyPush:
 
     def send_ihave(self, now: Millis, meshes: Meshes) -> list[Action]:
         """Send IHAVE to some peers outside each mesh, with one frame per topic."""
-        limits, threshold = self._limits, self._thresholds.gossip
+        limits = self._limits
+        threshold = self._thresholds.gossip
         out: list[Action] = []
         for topic, ids in self._cache.ids_to_advertise().items():
-            mesh, members = meshes.of.get(topic, {}), meshes.members.get(topic, {})
+            mesh = meshes.of.get(topic, {})
+            members = meshes.members.get(topic, {})
             able = [peer for peer in members if peer not in mesh and self._scores.ok(now, peer, threshold)]
             chosen = list(meshes.pick(able, max(limits.lazy, len(able) * limits.lazy_percent // 100)))
             if len(chosen) < limits.lazy:
@@ -194,7 +201,8 @@ class LazyPush:
         share = self._shares[peer]
         beat = now // self._limits.heartbeat_ms
         if share.beat != beat:
-            share.beat, share.throttled = beat, False
+            share.beat = beat
+            share.throttled = False
             share.ihaves = share.wanted = share.octets = 0
             age = beat // self._limits.history
             if share.age != age:
@@ -219,7 +227,8 @@ def batches(messages: Sequence[Message], frame_bytes: int) -> list[bytes]:
     for message in messages:
         if batch and size + len(message.raw) > frame_bytes:
             frames.append(encode_publish(batch))
-            batch, size = [], 0
+            batch = []
+            size = 0
         batch.append(message)
         size += len(message.raw)
     if batch:

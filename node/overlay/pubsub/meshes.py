@@ -108,7 +108,8 @@ class Meshes:
         """Add the peer to the requested meshes, or refuse with PRUNE. Topics that we do not subscribe to are
         ignored.
         """
-        limits, state = self._limits, self.peers[peer]
+        limits = self._limits
+        state = self.peers[peer]
         refused: list[Prune] = []
         for topic in dict.fromkeys(topics):
             mesh = self.of.get(topic)

@@ -87,7 +87,9 @@ class Pacer:
 
     def flush(self, now: Millis) -> list[Outgoing]:
         """Return the next batch, once the time from `due` has been reached."""
-        self._window_end, self._frames, self._bytes = now + self._limits.pace_ms, 0, 0
+        self._window_end = now + self._limits.pace_ms
+        self._frames = 0
+        self._bytes = 0
         most = self._limits.pace_bytes
         released: list[Outgoing] = []
         while self._ours and ((size := len(self._ours[0].raw)) <= most or not released):
@@ -97,7 +99,8 @@ class Pacer:
             self._ours_bytes -= size
             most -= size
             released.append(Outgoing(self._ours.popleft(), self._me))
-        most, first = self._limits.pace_bytes, True
+        most = self._limits.pace_bytes
+        first = True
         while self._relays and ((size := len(self._relays[0].message.raw)) <= most or first):
             self._relays_bytes -= size
             most -= size
@@ -116,7 +119,9 @@ class Pacer:
     def _opens(self, now: Millis, size: int) -> bool:
         """Charge one frame to the current window. Return False if the window is used up."""
         if now >= self._window_end:
-            self._window_end, self._frames, self._bytes = now + self._limits.pace_ms, 0, 0
+            self._window_end = now + self._limits.pace_ms
+            self._frames = 0
+            self._bytes = 0
         if self._frames >= self._limits.pace_frames or (self._frames and self._bytes + size > self._limits.pace_bytes):
             return False
         self._frames += 1

@@ -100,7 +100,8 @@ class Scores:
         stats = self._peers.pop(peer, None)
         if self.tainted.pop(peer, 0) == 0 or stats is None:
             return
-        stats.meshes, stats.first = 0, 0.0
+        stats.meshes = 0
+        stats.first = 0.0
         self._retained.pop(peer, None)
         while len(self._retained) >= self._limits.retained_max:
             self._retained.popitem(last=False)

@@ -48,7 +48,8 @@ class _Ask:
     __slots__ = ("deadline", "hour", "left", "weight")
 
     def __init__(self, hour: int, indexes: tuple[int, ...], deadline: Millis) -> None:
-        self.hour, self.deadline = hour, deadline
+        self.hour = hour
+        self.deadline = deadline
         self.left = dict.fromkeys(indexes)
         self.weight = len(indexes) * SEGMENT
 
@@ -73,9 +74,14 @@ class ChallengeManager:
         seeds: dict[int, Digest],
         rng: "Random",
     ) -> None:
-        self._me, self._network, self._limits = me, network, limits
-        self._custodies, self._seeds = custodies, seeds
-        self._rng, self._secret, self._nonces = rng, b"", 0
+        self._me = me
+        self._network = network
+        self._limits = limits
+        self._custodies = custodies
+        self._seeds = seeds
+        self._rng = rng
+        self._secret = b""
+        self._nonces = 0
         self._hour = 0
         self._queue: dict[NodeId, list[Digest]] = {}
         self._asks: dict[tuple[NodeId, Digest], _Ask] = {}
@@ -101,14 +107,18 @@ class ChallengeManager:
         seed = self._seeds.get(hour)
         if seed is None:
             return []
-        self._hour, self._queue = hour, {}
-        me, queue, overdue = self._me, self._queue, now - self._limits.repair_ms // 2
+        self._hour = hour
+        self._queue = {}
+        me = self._me
+        queue = self._queue
+        overdue = now - self._limits.repair_ms // 2
         every = self._limits.challenge_hours
         for chunk, custody in self._custodies.watched.items():
             holders = custody.holders
             if not holders:
                 continue
-            ring, owner = custody.ring, custody.deposit.owner
+            ring = custody.ring
+            owner = custody.deposit.owner
             drawn = lots(self._network, seed, chunk, hour) if is_turn(chunk, hour, every) else None
             for target, node in enumerate(ring):
                 if node == me:
@@ -186,7 +196,8 @@ class ChallengeManager:
         if ask is None or ask.hour != hour or now >= ask.deadline:
             return "a response to no open challenge"
         custody = self._custodies[chunk]
-        root, size = custody.deposit.roots[custody.holders[peer].j], custody.deposit.size
+        root = custody.deposit.roots[custody.holders[peer].j]
+        size = custody.deposit.size
         last = -1
         for segment in segments:
             if segment.number <= last or segment.number not in ask.left:
@@ -200,12 +211,15 @@ class ChallengeManager:
         custody = self._custodies[chunk]
         holding = custody.holders[peer]
         was_silent = holding.misses > 0
-        holding.passed, holding.misses, holding.silent = now, 0, None
+        holding.passed = now
+        holding.misses = 0
+        holding.silent = None
         actions: list[Action] = [Noted(Challenged(chunk, holding.j, peer, passed=True))]
         was_live = holding.live
         self.health.on_passed(now, peer, was_live=was_live)
         if not was_live:
-            holding.live, holding.recall = True, False
+            holding.live = True
+            holding.recall = False
             custody.update_ring(self._me)
             if peer in custody.vacant:
                 custody.vacant.remove(peer)
@@ -318,7 +332,8 @@ class ChallengeManager:
                 self._ref += 1
                 self._reads[self._ref] = _Read(peer, hour, tuple(chunk for chunk, _ in group))
                 actions.append(Noted(ReadSegments(self._ref, tuple(want for _, want in group))))
-                group, filled = [], 0
+                group = []
+                filled = 0
             if one is not None:
                 group.append(one)
                 filled += len(one[1].indexes)

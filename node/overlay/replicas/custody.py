@@ -287,7 +287,9 @@ class HolderState:
 
     def renew(self, receipt: Receipt, signed: SignedReceipt) -> None:
         """Replace the receipt with a later one for the same replica."""
-        self.name, self.until, self.signed = _name(receipt, signed), receipt.until, signed
+        self.name = _name(receipt, signed)
+        self.until = receipt.until
+        self.signed = signed
 
 
 class Custody:
@@ -315,7 +317,10 @@ class Custody:
     )
 
     def __init__(self, deposit: Deposit, packed: bytes, signature: bytes, *, owned: bool) -> None:
-        self.deposit, self.packed, self.signature, self.owned = deposit, packed, signature, owned
+        self.deposit = deposit
+        self.packed = packed
+        self.signature = signature
+        self.owned = owned
         self.mine = -1
         """The index of the replica that we hold, or −1 for none."""
         self.signed: SignedReceipt | None = None
@@ -350,12 +355,15 @@ class Custody:
 
     def reopens(self, order: Place) -> bool:
         """Return whether `order` is a later deposit for one of our chunks that has no holder."""
-        deposit, same = self.deposit, (order.size, order.roots) == (self.deposit.size, self.deposit.roots)
+        deposit = self.deposit
+        same = (order.size, order.roots) == (self.deposit.size, self.deposit.roots)
         return self.owned and not self.ring and same and order.opened > deposit.opened
 
     def commit(self, deposit: Deposit, packed: bytes, signature: bytes) -> None:
         """Replace a deposit that no node accepted with a later one for the same replicas."""
-        self.deposit, self.packed, self.signature = deposit, packed, signature
+        self.deposit = deposit
+        self.packed = packed
+        self.signature = signature
 
     def take_receipt(self, receipt: Receipt, signed: SignedReceipt) -> None:
         """Set our own receipt."""

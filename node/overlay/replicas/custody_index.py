@@ -84,7 +84,9 @@ def is_short(custody: Custody) -> bool:
 
 def footprint(custody: Custody) -> Footprint:
     """Return the custody's share of the totals and its index rows."""
-    deposit, copies, short = custody.deposit, len(custody.ring), is_short(custody)
+    deposit = custody.deposit
+    copies = len(custody.ring)
+    short = is_short(custody)
     rows: list[tuple[RowKey, bytes]] = [(("short", deposit.chunk), encode([copies, deposit.owner]))] if short else []
     totals = Totals(1, int(custody.owned), short=int(short))
     if custody.mine >= 0:
@@ -148,7 +150,8 @@ def rebuild(rows: RowAccess, me: NodeId, network: Network) -> Iterator[list[Pers
         return [] if rows.get(HOLDINGS, key) == value else rows.put(HOLDINGS, key, value)
 
     yield correct(TOTALS, None)
-    totals, owners = Totals(), Counter[NodeId]()
+    totals = Totals()
+    owners = Counter[NodeId]()
     for _, row in walk(rows, TABLE, ("at",)):
         if (custody := load_custody(row, me, network, Millis(0))) is not None:
             share = footprint(custody)

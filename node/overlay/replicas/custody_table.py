@@ -39,7 +39,10 @@ class CustodyTable(Mapping[Digest, Custody]):
     """The custodies by chunk. Every change to a custody must be followed by `save`."""
 
     def __init__(self, me: NodeId, network: Network, limits: ReplicateLimits, rows: RowAccess) -> None:
-        self._me, self._network, self._limits, self.rows = me, network, limits, rows
+        self._me = me
+        self._network = network
+        self._limits = limits
+        self.rows = rows
         self.watched: dict[Digest, Custody] = {}
         self._cached: dict[Digest, Custody] = {}
         self._footprints: dict[Digest, Footprint] = {}
@@ -113,7 +116,8 @@ class CustodyTable(Mapping[Digest, Custody]):
 
     def add(self, custody: Custody, now: Millis) -> None:
         """Add a new custody, and watch it if there is space."""
-        chunk, custody.watched_since = custody.deposit.chunk, now
+        chunk = custody.deposit.chunk
+        custody.watched_since = now
         (self.watched if len(self.watched) < self._limits.watched_max else self._cached)[chunk] = custody
         self._footprints[chunk] = Footprint()
 
@@ -140,12 +144,15 @@ class CustodyTable(Mapping[Digest, Custody]):
 
     def _index(self, custody: Custody, new: Footprint) -> list[Action]:
         """Update the derived rows."""
-        chunk, owner = custody.deposit.chunk, custody.deposit.owner
-        old, self._footprints[chunk] = self._footprints[chunk], new
+        chunk = custody.deposit.chunk
+        owner = custody.deposit.owner
+        old = self._footprints[chunk]
+        self._footprints[chunk] = new
         if old == new:
             return []
         actions: list[Action] = []
-        before, after = dict(old.rows), dict(new.rows)
+        before = dict(old.rows)
+        after = dict(new.rows)
         for key in before | after:
             if before.get(key) != after.get(key):
                 actions += self.rows.put(HOLDINGS, key, after.get(key))
@@ -169,11 +176,13 @@ class CustodyTable(Mapping[Digest, Custody]):
             return True
         if len(self.watched) >= self._limits.watched_max:
             return False
-        self.watched[chunk], custody.watched_since = self._cached.pop(chunk), now
+        self.watched[chunk] = self._cached.pop(chunk)
+        custody.watched_since = now
         for holding in custody.holders.values():
             holding.watched = now
             if not holding.misses:
-                holding.passed, holding.silent = Millis(now - self._limits.repair_ms // 2 - 1), None
+                holding.passed = Millis(now - self._limits.repair_ms // 2 - 1)
+                holding.silent = None
         return True
 
     def unwatch(self, custody: Custody) -> None:

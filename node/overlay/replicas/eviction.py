@@ -36,7 +36,10 @@ class Evictor:
         taking: OfferHandler,
         release: Callable[[Custody], list[Action]],
     ) -> None:
-        self._limits, self._custodies, self._placing, self._taking = limits, custodies, placing, taking
+        self._limits = limits
+        self._custodies = custodies
+        self._placing = placing
+        self._taking = taking
         self._release = release
         self._next = RowCursor(custodies.rows, HOLDINGS, ("held",))
 
@@ -64,7 +67,8 @@ class Evictor:
 
     def _watch_more(self, now: Millis) -> None:
         """Watch enough replicas to cover the excess: only a watched one can be shown to be safe elsewhere."""
-        custodies, excess = self._custodies, self._taking.excess()
+        custodies = self._custodies
+        excess = self._taking.excess()
         if excess <= 0 or not custodies.is_partial:
             return
         excess -= sum(one.deposit.size for one in custodies.watched.values() if one.mine >= 0)

@@ -57,8 +57,13 @@ class Inventory:
         register: PlacementRegistry,
         receipt_of: Callable[[Custody], SignedReceipt | None],
     ) -> None:
-        self._me, self._network, self._receipt_of = me, network, receipt_of
-        self._custodies, self._placing, self._taking, self._register = custodies, placing, taking, register
+        self._me = me
+        self._network = network
+        self._receipt_of = receipt_of
+        self._custodies = custodies
+        self._placing = placing
+        self._taking = taking
+        self._register = register
 
     def deposit(self, chunk: Digest) -> Deposit | None:
         """Return a chunk's deposit, or None if this node neither owns nor holds it."""
@@ -112,7 +117,8 @@ class Inventory:
 
     def pages(self, owner: NodeId) -> list[Deposit]:
         """Return the deposits of an owner's index pages that this node owns or holds."""
-        prefix, found = page_prefix(owner), list[Deposit]()
+        prefix = page_prefix(owner)
+        found = list[Deposit]()
         after = ("at", prefix)
         while (rows := self._custodies.rows.page(TABLE, ("at",), after, 1)) and bytes(rows[0][0][1]).startswith(prefix):  # type: ignore[arg-type]
             after = ("at", bytes(rows[0][0][1]))  # type: ignore[arg-type]

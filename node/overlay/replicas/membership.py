@@ -49,16 +49,25 @@ class Membership:
         withdrawals: Withdrawals,
         on_admitted: Callable[[Custody, bool], list[Action]],
     ) -> None:
-        self._me, self._network, self._limits, self._verify = me, network, limits, verify
-        self._custodies, self._register, self._watch, self._placing = custodies, register, watch, placing
-        self._repairs, self._withdrawals, self._on_admitted = repairs, withdrawals, on_admitted
+        self._me = me
+        self._network = network
+        self._limits = limits
+        self._verify = verify
+        self._custodies = custodies
+        self._register = register
+        self._watch = watch
+        self._placing = placing
+        self._repairs = repairs
+        self._withdrawals = withdrawals
+        self._on_admitted = on_admitted
 
     def _is_signed(self, receipt: Receipt, signed: SignedReceipt) -> bool:
         return self._verify(receipt.holder, signed.signature, domain("receipt", self._network) + signed.packed)
 
     def on_receipts(self, now: Millis, peer: NodeId, frame: ReceiptsNotice) -> list[Action]:
         """Handle receipts, new or renewed."""
-        us, slot = (self._me, self._network), self._placing.slot
+        us = (self._me, self._network)
+        slot = self._placing.slot
         try:
             learned = receipt_rules.select_new_receipts(self._limits, self._custodies, us, slot, peer, frame.receipts)
         except MalformedError as fault:
@@ -89,7 +98,9 @@ class Membership:
         self, now: Millis, peer: NodeId, custody: Custody, receipt: Receipt, signed: SignedReceipt
     ) -> list[Action]:
         """Add a new holder from a valid receipt, which may complete one of our jobs."""
-        node, key, register = receipt.holder, (receipt.chunk, receipt.j), self._register
+        node = receipt.holder
+        key = (receipt.chunk, receipt.j)
+        register = self._register
         expected = self._placing.expects(key, node)
         teller = custody.holders.get(peer)
         from_owner = peer == custody.deposit.owner
@@ -184,7 +195,8 @@ class Membership:
 
     def _adopt_one(self, now: Millis, deposit: Deposit, receipt: Receipt, listed: SignedCustody) -> list[Action]:
         """Record one holder; no actions if there is nothing to record."""
-        chunk, custody = deposit.chunk, self._custodies.get(deposit.chunk)
+        chunk = deposit.chunk
+        custody = self._custodies.get(deposit.chunk)
         if custody is None:
             custody = Custody(deposit, listed.deposit, listed.signature, owned=True)
             self._custodies.add(custody, now)

@@ -77,9 +77,14 @@ class OfferHandler:
         seed_at: Callable[[int], Digest | None],
         has_room: Callable[[int], bool],
     ) -> None:
-        self._me, self._network, self._limits = me, network, limits
-        self._custodies, self._register = custodies, register
-        self._verify, self._seed_at, self._has_room = verify, seed_at, has_room
+        self._me = me
+        self._network = network
+        self._limits = limits
+        self._custodies = custodies
+        self._register = register
+        self._verify = verify
+        self._seed_at = seed_at
+        self._has_room = has_room
         self.most = limits.quota_bytes
         """The current limit on bytes held for others. It never exceeds the quota."""
         self._transfers: dict[Digest, Transfer] = {}
@@ -181,7 +186,8 @@ class OfferHandler:
     def _answer(
         self, peer: NodeId, deposit: Deposit, j: int, holders: tuple[tuple[Receipt, SignedReceipt], ...], slot: int
     ) -> OfferAnswer:
-        limits, register = self._limits, self._register
+        limits = self._limits
+        register = self._register
         custody = self._custodies.peek(deposit.chunk)
         if custody is not None:  # any owner can deposit anything under this digest
             return OfferAnswer.HELD if custody.deposit.owner == deposit.owner else OfferAnswer.BUSY

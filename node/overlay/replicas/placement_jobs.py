@@ -95,8 +95,12 @@ class PlacementJobs:
         seed_at: Callable[[int], Digest | None],
         next_exchange: Callable[[], int],
     ) -> None:
-        self._me, self._limits, self._register = me, limits, register
-        self._custodies, self._seed_at, self._next_exchange = custodies, seed_at, next_exchange
+        self._me = me
+        self._limits = limits
+        self._register = register
+        self._custodies = custodies
+        self._seed_at = seed_at
+        self._next_exchange = next_exchange
         self._jobs: dict[JobKey, _Job] = {}
         self._waiting: dict[JobKey, NodeId | None] = {}
         self._exchanges: dict[int, JobKey] = {}
@@ -112,7 +116,8 @@ class PlacementJobs:
         """Candidates that did not answer their last offer."""
         self._unplaced: dict[Digest, None] = {}
         """Watched chunks for which the last job found no holder."""
-        self._retry_at, self._retry_ms = NEVER, limits.retry_ms
+        self._retry_at = NEVER
+        self._retry_ms = limits.retry_ms
         self._has_new_candidate = False
 
     def begin(self, now: Millis, chunk: Digest, j: int, old: NodeId | None) -> list[Action]:
@@ -140,7 +145,8 @@ class PlacementJobs:
 
     def on_candidate(self, now: Millis) -> None:
         """Schedule a retry because a new candidate has appeared, which running jobs may not know."""
-        self._retry_ms, self._has_new_candidate = self._limits.retry_ms, True
+        self._retry_ms = self._limits.retry_ms
+        self._has_new_candidate = True
         for job in self._jobs.values():
             job.retry = True
         if self._unplaced or (self._custodies.is_partial and self._custodies.totals.short):
@@ -155,12 +161,14 @@ class PlacementJobs:
 
     def take_unplaced(self) -> list[Digest]:
         """Return the watched chunks for which a job has found no holder since the last call."""
-        unplaced, self._unplaced = [*self._unplaced], {}
+        unplaced = [*self._unplaced]
+        self._unplaced = {}
         return unplaced
 
     def take_new_candidate(self) -> bool:
         """Return whether a candidate has appeared since the last call."""
-        appeared, self._has_new_candidate = self._has_new_candidate, False
+        appeared = self._has_new_candidate
+        self._has_new_candidate = False
         return appeared
 
     def _pump(self, now: Millis) -> list[Action]:
@@ -180,7 +188,8 @@ class PlacementJobs:
             if custody.owned or old is None:
                 actions += self._offer(now, key, job)
             else:
-                job.stage, job.candidate = _Stage.ASKING, custody.deposit.owner
+                job.stage = _Stage.ASKING
+                job.candidate = custody.deposit.owner
                 actions.append(self._exchange(now, key, job, frames.encode_holder_missing(key[0], old)))
         return actions
 
@@ -201,7 +210,8 @@ class PlacementJobs:
         """Offer the replica to the next candidate. If there is none, the job ends and is retried later."""
         chunk, j = key
         custody = self._custodies[chunk]
-        deposit, register = custody.deposit, self._register
+        deposit = custody.deposit
+        register = self._register
         actions: list[Action] = []
         if not job.ranks:
             job.ranks = register.preferred(deposit, j)
@@ -236,7 +246,8 @@ class PlacementJobs:
 
     def _send_offer(self, now: Millis, key: JobKey, job: _Job) -> Send:
         custody = self._custodies[key[0]]
-        job.stage, job.offered = _Stage.OFFERED, now
+        job.stage = _Stage.OFFERED
+        job.offered = now
         receipts = [
             holding.signed for holding in custody.holders.values() if holding.live and holding.until > self.slot
         ]

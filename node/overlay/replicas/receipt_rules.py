@@ -41,7 +41,8 @@ def reason_to_reject(
 
     The registry is not consulted, because the sender's may be an era ahead of ours or behind.
     """
-    deposit, holders = custody.deposit, custody.holders
+    deposit = custody.deposit
+    holders = custody.holders
     wrong = discrepancy(receipt, deposit, *span(limits, receipt, slot))
     if wrong is not None:
         return wrong

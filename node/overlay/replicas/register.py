@@ -25,7 +25,9 @@ class PlacementRegistry:
         self, network: Network, limits: ReplicateLimits, is_current: Callable[[NodeId], bool] = lambda _node: True
     ) -> None:
         """`is_current` returns whether a node runs a version that lists its replicas and understands revocations."""
-        self._network, self._limits, self.is_current = network, limits, is_current
+        self._network = network
+        self._limits = limits
+        self.is_current = is_current
         self.unreliable: dict[NodeId, None] = {}
         """Nodes that have served a corrupt replica since the start."""
         self._registries: dict[int, Sequence[Registrant]] = {}

@@ -26,8 +26,12 @@ class Renewals:
         register: PlacementRegistry,
         repairs: Repairs,
     ) -> None:
-        self._me, self._keys, self._limits = me, keys, limits
-        self._custodies, self._register, self._repairs = custodies, register, repairs
+        self._me = me
+        self._keys = keys
+        self._limits = limits
+        self._custodies = custodies
+        self._register = register
+        self._repairs = repairs
         self.hour = 0
         """The current epoch."""
 

@@ -36,9 +36,15 @@ class Repairs:
         seeds: Mapping[int, Digest],
         is_here: Callable[[Digest], bool],
     ) -> None:
-        self._me, self._network, self._limits, self._custodies = me, network, limits, custodies
-        self._register, self._watch, self._placing = register, watch, placing
-        self._seeds, self._is_here = seeds, is_here
+        self._me = me
+        self._network = network
+        self._limits = limits
+        self._custodies = custodies
+        self._register = register
+        self._watch = watch
+        self._placing = placing
+        self._seeds = seeds
+        self._is_here = is_here
 
     def repair_watched(self, now: Millis) -> list[Action]:
         """Start the repairs that watched chunks need."""
@@ -55,7 +61,8 @@ class Repairs:
 
     def repair(self, now: Millis, custody: Custody) -> list[Action]:
         """Look for the holders that a chunk is missing, if that is our task in this epoch."""
-        chunk, vacant = custody.deposit.chunk, custody.vacant
+        chunk = custody.deposit.chunk
+        vacant = custody.vacant
         if not is_short(custody):
             return []
         if chunk not in self._custodies.watched and self._placing.loads()[1] >= self._limits.waiting_max:
@@ -80,7 +87,9 @@ class Repairs:
     def give_up(self, now: Millis, custody: Custody, node: NodeId) -> list[Action]:
         """Stop counting a holder; it may still come back and pass."""
         holding = custody.holders[node]
-        holding.live, holding.recall, holding.misses = False, False, 0
+        holding.live = False
+        holding.recall = False
+        holding.misses = 0
         custody.vacant = [*custody.vacant[1 - MEMBERS_MAX :], node]
         custody.update_ring(self._me)
         lost: list[Action] = [] if custody.ring or not custody.owned else [Noted(Lost(custody.deposit.chunk))]

@@ -27,8 +27,11 @@ FRAME_BYTES_MAX: Final = 192 * 1024
 ITEMS_MAX: Final = 64
 """The maximum replicas per challenge, and receipts per notice."""
 _PROOF_MAX: Final = 12
-_ASKED, _SHOWN = bytes((0x85, VERSION, 9)), bytes((0x84, VERSION, 6))
-_ITEM, _TRIPLE, _DIGEST = b"\x82\x58\x20", b"\x83", b"\x58\x20"
+_ASKED = bytes((0x85, VERSION, 9))
+_SHOWN = bytes((0x84, VERSION, 6))
+_ITEM = b"\x82\x58\x20"
+_TRIPLE = b"\x83"
+_DIGEST = b"\x58\x20"
 
 
 class OfferAnswer(IntEnum):

@@ -98,7 +98,11 @@ class Replicator:
         """Create the component. `kept` is the "replicas" table, used without `rows`. peer.py documents the
         callables.
         """
-        self._me, self._network, self._rng, self._limits, self._keys = me, network, rng, limits, keys
+        self._me = me
+        self._network = network
+        self._rng = rng
+        self._limits = limits
+        self._keys = keys
         rows = TransientRows(TABLE, kept, derived=[HOLDINGS]) if rows is None else rows
         self._seeds: dict[int, Digest] = {}
         self._hour = 0
@@ -302,7 +306,8 @@ class Replicator:
         actions = self._taking.drop(order.chunk)  # another node's deposit under our digest would conflict
         custody = self._custodies.get(order.chunk)
         if custody is not None and not custody.owned:
-            actions, custody = actions + self._release(custody), None
+            actions = actions + self._release(custody)
+            custody = None
         actions += self.withdrawals.revoke(order.chunk)
         if custody is None or (custody.reopens(order) and not self._placing.under_way(order.chunk)):
             deposit = order.deposit(self._network, self._me)
@@ -312,7 +317,8 @@ class Replicator:
                 custody = Custody(*signed, owned=True)
                 self._custodies.add(custody, now)
             custody.commit(*signed)
-        earlier, self._calls[order.chunk] = self._calls.get(order.chunk), call
+        earlier = self._calls.get(order.chunk)
+        self._calls[order.chunk] = call
         actions += [] if earlier is None else [Finished(earlier, None)]
         return [
             *actions,
@@ -342,7 +348,8 @@ class Replicator:
     # Our own receipts, as a holder
 
     def _on_stored(self, now: Millis, transfer: Transfer) -> list[Action]:
-        deposit, custody = transfer.deposit, transfer.custody(Millis(now - self._limits.seen_ms - 1))
+        deposit = transfer.deposit
+        custody = transfer.custody(Millis(now - self._limits.seen_ms - 1))
         self._renewals.sign(custody, transfer.j)
         custody.update_ring(self._me)
         custody.placing_until = Millis(now + self._limits.repair_ms)

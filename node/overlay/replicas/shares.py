@@ -25,5 +25,6 @@ def allowance(capacity: int, floor: int, owner: NodeId, others: Collection[NodeI
     share = max(floor, capacity // LEAST_SHARE, capacity * REPLICAS // owners)
     reserve = capacity // RESERVED_SHARE // owners
     unused = reserve * len(others) - sum(min(reserve, size) for node, size in held.items() if node in others)
-    free, own = capacity - sum(held.values()), held.get(owner, 0)
+    free = capacity - sum(held.values())
+    own = held.get(owner, 0)
     return min(share - own, free, max(free - unused, reserve - own))

@@ -51,8 +51,14 @@ class Sweep:
         repairs: Repairs,
         renewals: Renewals,
     ) -> None:
-        self._me, self._limits, self._custodies, self._register = me, limits, custodies, register
-        self._watch, self._placing, self._repairs, self._renewals = watch, placing, repairs, renewals
+        self._me = me
+        self._limits = limits
+        self._custodies = custodies
+        self._register = register
+        self._watch = watch
+        self._placing = placing
+        self._repairs = repairs
+        self._renewals = renewals
         self._sample, self._review = (RowCursor(custodies.rows, TABLE, ("at",)) for _ in range(2))
         self._backlog = RowCursor(custodies.rows, HOLDINGS, ("short",))
         self._hurried = 0
@@ -69,7 +75,8 @@ class Sweep:
         """Resume at the stored cursors, and watch again the chunks whose holders were missing challenges."""
         match read_fields(self._custodies.rows.get(HOLDINGS, ("sweep",))):
             case [bytes(sample), bytes(review), *unsettled] if self._custodies.is_partial:
-                self._sample.after, self._review.after = ("at", sample), ("at", review)
+                self._sample.after = ("at", sample)
+                self._review.after = ("at", review)
                 for custody in self._load(("at", chunk) for chunk in unsettled if isinstance(chunk, bytes)):
                     self._custodies.watch(custody, now)
 
@@ -182,7 +189,8 @@ class Sweep:
 
     def on_round(self, now: Millis, *, is_yielding: bool) -> list[Action]:
         """Replace the watched chunks that have settled with the next ones. Call it before the round's challenges."""
-        custodies, limits = self._custodies, self._limits
+        custodies = self._custodies
+        limits = self._limits
         if not custodies.is_partial:
             return []
         self._suspects = 0
@@ -200,7 +208,8 @@ class Sweep:
         return actions + self._save()
 
     def _is_settled(self, now: Millis, custody: Custody, *, is_yielding: bool) -> bool:
-        limits, age = self._limits, now - custody.watched_since
+        limits = self._limits
+        age = now - custody.watched_since
         if age >= 2 * limits.repair_ms and not _is_missing_challenges(custody):
             return True
         if age < limits.challenge_hours * limits.hour_ms or (is_yielding and custody.mine >= 0):

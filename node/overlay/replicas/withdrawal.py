@@ -28,7 +28,9 @@ class Withdrawals:
     """One owner's withdrawn chunks. ("out", chunk) lists unconfirmed holders, and ("gone", chunk) has none left."""
 
     def __init__(self, me: NodeId, network: Network, rows: RowAccess) -> None:
-        self._me, self._network, self._rows = me, network, rows
+        self._me = me
+        self._network = network
+        self._rows = rows
         self._next = RowCursor(rows, TABLE, ("out",))
 
     def __contains__(self, chunk: Digest) -> bool:

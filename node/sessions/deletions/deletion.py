@@ -102,9 +102,12 @@ class SessionDeleter:
             await close_one(self.desk, kept, self.now)
             kept = await load_one(self.desk.store, session)
             assert kept is not None
-        manifest, opening, secrets = kept.manifest, kept.opening, self.desk.secrets
+        manifest = kept.manifest
+        opening = kept.opening
+        secrets = self.desk.secrets
         assert manifest is not None
-        size, by = sum(chunk.size for chunk in kept.chunks), NodeId(secrets.identity.public)
+        size = sum(chunk.size for chunk in kept.chunks)
+        by = NodeId(secrets.identity.public)
         name = identity(manifest, opening.network)
         found = Deletion(session, name, by, self.now(), cause, reason, len(kept.chunks), size)
         try:
@@ -116,7 +119,8 @@ class SessionDeleter:
 
     async def _commit_deletion(self, kept: SessionRecords, signed: bytes) -> None:
         """Commit the deletion of a session. Raises CommitConflictError if it is on hold or already deleted."""
-        session, chunks = kept.opening.session, {chunk.file: None for chunk in kept.chunks}
+        session = kept.opening.session
+        chunks = {chunk.file: None for chunk in kept.chunks}
         others = await editions_of(self.desk.store, session, chunks)
         files = [*chunks, *others]
         placed = [*(file for file in chunks if self.desk.store.peek(PLACEMENTS, (file,)) is not None), *others]

@@ -41,15 +41,19 @@ class Retention:
     """
 
     def __init__(self, deletions: SessionDeleter, setting: Callable[[], float], now: Callable[[], Millis]) -> None:
-        self._deletions, self._setting, self._now = deletions, setting, now
+        self._deletions = deletions
+        self._setting = setting
+        self._now = now
 
     async def apply(self) -> RetentionResult:
         """Delete the sessions whose notice has expired, and start the notice for newly due ones.
 
         This reads a row for each old session.
         """
-        store, age = self._deletions.desk.store, round(self._setting() * 1000)
-        found, due = RetentionResult([], []), set[SessionId]()
+        store = self._deletions.desk.store
+        age = round(self._setting() * 1000)
+        found = RetentionResult([], [])
+        due = set[SessionId]()
         if age:
             async for key, _ in store.scan(summaries.TABLE):
                 if int(key[0]) + age > self._now():
@@ -68,7 +72,8 @@ class Retention:
         return found
 
     async def _process_due(self, session: SessionId, age: int, found: RetentionResult) -> None:
-        store, now = self._deletions.desk.store, self._now()
+        store = self._deletions.desk.store
+        now = self._now()
         noted = _read(await store.get(DUE, (session,)))
         if noted is None or noted[0] > now or noted[1] != age:
             await store.commit([Put(DUE, (session,), now.to_bytes(8, "big") + age.to_bytes(8, "big"))])
@@ -86,7 +91,8 @@ class Retention:
         A machine without a real-time clock may start recording before its date is set, so the session's own times can
         be too early.
         """
-        desk, written = self._deletions.desk, 0
+        desk = self._deletions.desk
+        written = 0
         async for _, value in desk.store.scan("chunks", (session,)):
             with suppress(FileNotFoundError, MalformedError):
                 written = max(written, int(desk.chunks.write_time(unpack(Row, value).chunk.file) * 1000))

@@ -27,8 +27,11 @@ class DeletionWorker:
     def __init__(
         self, host: Host, deletions: SessionDeleter, replication: Replication, retention: Retention, log: EventLog
     ) -> None:
-        self._host, self._deletions, self._replication = host, deletions, replication
-        self._retention, self._log = retention, log
+        self._host = host
+        self._deletions = deletions
+        self._replication = replication
+        self._retention = retention
+        self._log = log
         self._stirred = trio.Event()
         self._read = -1
 
@@ -56,7 +59,8 @@ class DeletionWorker:
 
     async def release(self) -> int:
         """Ask storage nodes to drop the replicas of deleted files, and return the number of files."""
-        store, count = self._deletions.desk.store, 0
+        store = self._deletions.desk.store
+        count = 0
         async for key, _ in store.scan(LEAVING):
             file = Digest(bytes(key[0]))  # type: ignore[arg-type]
             self._replication.forget(file)

@@ -29,7 +29,8 @@ from node.sessions.calls import (
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations, Change
 from node.store import Store
-from node.store.index import IndexEntry, told
+from node.store.index import IndexEntry
+from node.store.index_entry import entry_json
 from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.stores import NoSpaceError
 
@@ -123,7 +124,7 @@ class AnnotationApi:
 
 
 def _annotations(entry: IndexEntry) -> SessionAnnotations:
-    return cast(SessionAnnotations, told(entry))
+    return cast(SessionAnnotations, entry_json(entry))
 
 
 def _started(opening: bytes) -> Millis | None:

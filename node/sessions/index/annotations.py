@@ -50,7 +50,9 @@ class Annotations:
     """The session index of one data directory, read and edited by the process that has the store open."""
 
     def __init__(self, store: Store, chunks: Chunks, secrets: Secrets) -> None:
-        self._store, self._chunks, self._secrets = store, chunks, secrets
+        self._store = store
+        self._chunks = chunks
+        self._secrets = secrets
         self._view = EntryRows(secrets.masters)
         self.key_ids = frozenset(map(key_id, secrets.masters))
         """The ids by which bodies name the master keys of this vault."""
@@ -200,7 +202,8 @@ class Annotations:
     async def _transaction(self) -> AsyncIterator[tuple[Index, list[Put]]]:
         """Yield the index and a list for new rows, then commit the rows with the changes to the view and the holds."""
         sizes = await self._ensure_view()
-        index, rows = await self._load_index(), list[Put]()
+        index = await self._load_index()
+        rows = list[Put]()
         try:
             yield index, rows
             if not rows:

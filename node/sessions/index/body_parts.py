@@ -22,7 +22,8 @@ def split(body: bytes) -> list[bytes]:
     """Return the body itself, or its parts."""
     if len(body) <= WHOLE_BYTES:
         return [body]
-    starts, head = range(0, len(body), PART_BYTES), PART + body_key(body)
+    starts = range(0, len(body), PART_BYTES)
+    head = PART + body_key(body)
     count = len(starts).to_bytes(2, "big")
     return [head + at.to_bytes(2, "big") + count + body[start : start + PART_BYTES] for at, start in enumerate(starts)]
 

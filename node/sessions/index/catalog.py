@@ -78,8 +78,15 @@ class Catalog:
         log: IndexLog,
         is_current: Callable[[NodeId], bool],
     ) -> None:
-        self._me, self._host, self._inventory, self._store, self._secrets = me, host, inventory, store, secrets
-        self._calendar, self._lots, self._log, self._is_current = calendar, lots, log, is_current
+        self._me = me
+        self._host = host
+        self._inventory = inventory
+        self._store = store
+        self._secrets = secrets
+        self._calendar = calendar
+        self._lots = lots
+        self._log = log
+        self._is_current = is_current
         self._pages: dict[Digest, _PageInfo] = {}
         self._untimely = set[Digest]()
         self._stirred = trio.Event()
@@ -211,7 +218,8 @@ class Catalog:
         replaces: list[Digest] = []
         withdrawn: list[Digest] = []
         for name in sorted(self._live(), key=lambda name: self._pages[name].size):
-            info, stored = self._pages[name], self._store.peek(CATALOG, ("page", name))
+            info = self._pages[name]
+            stored = self._store.peek(CATALOG, ("page", name))
             if info.size > max(SMALL_BYTES, 2 * size) or size + info.size > PAGE_BYTES:
                 break
             if (
@@ -278,7 +286,8 @@ class Catalog:
                     self._pages.pop(older, None)
 
     def _is_as_safe(self, name: Digest, older: Digest) -> bool:
-        new, old = self._inventory.holders(name), self._inventory.holders(older)
+        new = self._inventory.holders(name)
+        old = self._inventory.holders(older)
         if self._inventory.is_placing(name) or len(new) < max(1, min(REPLICAS, len(old))):
             return False
         return any(map(self._is_current, new)) or not any(map(self._is_current, old))

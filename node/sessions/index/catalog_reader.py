@@ -57,16 +57,24 @@ class CatalogReader:
         annotations: Annotations,
         log: EventLog,
     ) -> None:
-        self._store, self._secrets, self._inventory, self._restore = store, secrets, inventory, restore
-        self._index, self._catalog, self._annotations, self._log = index, catalog, annotations, log
+        self._store = store
+        self._secrets = secrets
+        self._inventory = inventory
+        self._restore = restore
+        self._index = index
+        self._catalog = catalog
+        self._annotations = annotations
+        self._log = log
         self._pointers: list[PagePointer] = []
         self._lock = trio.Lock()
 
     def count_unreadable(self) -> int:
         """Count the bodies that need a master key which the vault does not have."""
-        count, after = 0, None
+        count = 0
+        after = None
         while rows := self._store.peek_rows(CATALOG, ("unreadable",), after, 512):
-            count, after = count + len(rows), rows[-1][0]
+            count = count + len(rows)
+            after = rows[-1][0]
         return count
 
     async def retry_unreadable(self) -> None:
@@ -124,7 +132,8 @@ class CatalogReader:
         Return how many were new, and whether all pages were read.
         """
         bodies = await self._index.bodies(author)
-        taken, is_complete = await self._annotations.merge(bodies), True
+        taken = await self._annotations.merge(bodies)
+        is_complete = True
         pointers = [one for one in read_page_pointers(bodies, self._secrets).values() if one.owner == author]
         replaced = {name for pointer in pointers for name in pointer.replaces}
         for one in pointers:

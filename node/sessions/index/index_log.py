@@ -53,7 +53,8 @@ class IndexLog:
     """The index log of one owner's node."""
 
     def __init__(self, host: Host, peer: Peer) -> None:
-        self._host, self._peer = host, peer
+        self._host = host
+        self._peer = peer
         self.fold: Callable[[Sequence[bytes]], Sequence[bytes]] = lambda bodies: bodies
         """A hook that compacts bodies into fewer equivalent ones."""
         self.is_cataloged: Callable[[], bool] = lambda: False

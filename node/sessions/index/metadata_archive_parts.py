@@ -18,7 +18,8 @@ from node.sessions.replicas.placement import Placement
 from node.store import Put, Store
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
-_INDEX, _PART = b"\x02", b"\x03"
+_INDEX = b"\x02"
+_PART = b"\x03"
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,8 +44,12 @@ class IndexSync:
         reader: CatalogReader,
         log: EventLog,
     ) -> None:
-        self._me, self._store, self._index, self._annotations = me, store, index, annotations
-        self._reader, self._log = reader, log
+        self._me = me
+        self._store = store
+        self._index = index
+        self._annotations = annotations
+        self._reader = reader
+        self._log = log
         self._devices = set[NodeId]()
         """Authors whose logs name a master key of the owner. Only their logs are parsed."""
         self._changed = set[NodeId]()

@@ -69,7 +69,8 @@ def gather(session: SessionId, rows: RowSource, chain: Get, trust: TrustPoint) -
             f"its opening is in block {found[0].number}, but finality is proven only up to block {height}: "
             + _finality_advice(rows, newest, height)
         )
-    first, last = final[0].number, final[-1].number
+    first = final[0].number
+    last = final[-1].number
     is_near = height - last < NEAR and height - first < HEADERS_MAX
     end = None if is_near else _prove_old_block(rows, last, height, trust)
     after = height + 1 if end is None else last + len(end.headers)

@@ -56,18 +56,23 @@ class SessionAnchorer:
         network: Network,
         clock: SteadyClock,
     ) -> None:
-        self._store, self.outbox, self._committing = store, outboxes[-1], ChunkCommitter(store, replication)
+        self._store = store
+        self.outbox = outboxes[-1]
+        self._committing = ChunkCommitter(store, replication)
         replication.on_rooted = self.mark_changed
         self.outboxes = {one.address: one for one in outboxes}
         """The outbox of each account that has opened sessions; the current account is last."""
         for one in outboxes:
             one.on_refused = self._on_refused
-        self._chain, self._began = chain, clock.now()
+        self._chain = chain
+        self._began = clock.now()
         self._is_known: dict[SessionId, bool] = {}
         """Whether the outbox has all of a session's on-chain calls. That holds for sessions started during this run."""
         self._later: set[SessionId] = set()
         """The sessions to look up on the chain once this node has caught up."""
-        self._calendar, self._network, self._clock = calendar, network, clock
+        self._calendar = calendar
+        self._network = network
+        self._clock = clock
         self._stirred = trio.Event()
         self._new: set[SessionId] = set()
         self._headed: dict[SessionId, int] = {}

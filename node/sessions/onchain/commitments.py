@@ -40,7 +40,8 @@ class ChunkCommitter:
     """The numbering and submission of one node's chunk commitments."""
 
     def __init__(self, store: Store, replication: Replication) -> None:
-        self._store, self._replication = store, replication
+        self._store = store
+        self._replication = replication
         self._numbered: dict[SessionId, list[_Numbered]] = {}
         self._slots: dict[SessionId, int] = {}
         """The slot in which chunks of each open session were last committed."""

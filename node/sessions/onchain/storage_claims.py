@@ -25,7 +25,8 @@ from node.overlay.replicas.custody import Challenged
 from node.overlay.replicas.inventory import Inventory
 from node.store import Key
 
-HOLD, PROBE = "hold", "probe"
+HOLD = "hold"
+PROBE = "probe"
 SPAN: Final = 8 * BITS_BYTES
 """The number of chunks that one call may name."""
 
@@ -36,8 +37,11 @@ class StorageClaimer:
     def __init__(
         self, me: NodeId, host: Host, chain: Chain, inventory: Inventory, outbox_of: Callable[[Address], Outbox | None]
     ) -> None:
-        self._me, self._host, self._chain = me, host, chain
-        self._inventory, self._outbox_of = inventory, outbox_of
+        self._me = me
+        self._host = host
+        self._chain = chain
+        self._inventory = inventory
+        self._outbox_of = outbox_of
         self._said: dict[SessionId, set[tuple[int, int]]] = {}
         """For each tracked session, the (chunk number, replica) pairs that this node has claimed."""
         self._shown: dict[Digest, set[NodeId]] = {}
@@ -57,7 +61,8 @@ class StorageClaimer:
     async def queue_claims(self) -> None:
         """Queue the claims that are due at the current head."""
         state = self._chain.participant.head()
-        registry, sessions = state.checkpoint.registry, state.storage.sessions
+        registry = state.checkpoint.registry
+        sessions = state.storage.sessions
         followed_chunks = {chunk.chunk for session in sessions.values() for chunk in session.chunks}
         self._shown = {
             chunk: who

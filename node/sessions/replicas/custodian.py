@@ -52,7 +52,11 @@ class Custodian:
         own_page: OwnPage = lambda _name, _root: None,
     ) -> None:
         self._own_page = own_page
-        self._host, self._inventory, self._swarm, self._files, self._encoded = host, inventory, swarm, files, encoded
+        self._host = host
+        self._inventory = inventory
+        self._swarm = swarm
+        self._files = files
+        self._encoded = encoded
         self._grants: dict[tuple[NodeId, Digest], Serve] = {}
         self._nursery: trio.Nursery | None = None
         self._reading = trio.CapacityLimiter(2)

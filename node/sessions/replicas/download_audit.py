@@ -53,8 +53,12 @@ class DownloadAudit:
     def __init__(
         self, me: NodeId, host: Host, inventory: Inventory, swarm: Swarm, epoch_s: float, log: EventLog
     ) -> None:
-        self._me, self._host, self._inventory, self._swarm = me, host, inventory, swarm
-        self._epoch_s, self._log = epoch_s, log
+        self._me = me
+        self._host = host
+        self._inventory = inventory
+        self._swarm = swarm
+        self._epoch_s = epoch_s
+        self._log = log
         self._accounts: dict[NodeId, _Account] = {}
         """The storage node that was audited longest ago comes first."""
         host.on_fact(Challenged, self._on_challenged)
@@ -100,11 +104,13 @@ class DownloadAudit:
         return was_due
 
     def _replica(self, node: NodeId, chunk: Digest) -> Replica | None:
-        deposit, j = self._inventory.deposit(chunk), self._inventory.replica_of(chunk, node)
+        deposit = self._inventory.deposit(chunk)
+        j = self._inventory.replica_of(chunk, node)
         return None if deposit is None or j is None else Replica(chunk, deposit.roots[j], deposit.size)
 
     async def _download(self, node: NodeId, account: _Account, replica: Replica) -> _Outcome:
-        leaves, rest = list[bytes](), bytearray()
+        leaves = list[bytes]()
+        rest = bytearray()
 
         async def hash_piece(_at: int, piece: bytes) -> None:
             rest.extend(piece)

@@ -58,7 +58,9 @@ class ChainSeedSource:
     """The seed source that reads the head of a chain. `present` returns the current slot."""
 
     def __init__(self, participant: ConsensusParticipant, me: NodeId, present: Callable[[], int]) -> None:
-        self._participant, self._me, self._present = participant, me, present
+        self._participant = participant
+        self._me = me
+        self._present = present
 
     def seed_at(self, slot: int) -> Digest | None:
         """Return the seed of a past slot."""

@@ -47,14 +47,14 @@ class StorageAdvertiser:
         calendar: Timeline,
         log: EventLog,
     ) -> None:
-        self._home, self._capacity, self._files = home, capacity, files
-        self._host, self._inventory, self._presence, self._calendar, self._log = (
-            host,
-            inventory,
-            presence,
-            calendar,
-            log,
-        )
+        self._home = home
+        self._capacity = capacity
+        self._files = files
+        self._host = host
+        self._inventory = inventory
+        self._presence = presence
+        self._calendar = calendar
+        self._log = log
         self._stirred = trio.Event()
         self._told = -1
         self.addresses: tuple[bytes, ...] = ()

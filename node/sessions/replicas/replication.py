@@ -54,8 +54,13 @@ class Replication:
         calendar: Timeline,
         lots: SeedSource,
     ) -> None:
-        self._host, self._inventory, self._store, self._chunks = host, inventory, store, chunks
-        self._secrets, self._calendar, self._lots = secrets, calendar, lots
+        self._host = host
+        self._inventory = inventory
+        self._store = store
+        self._chunks = chunks
+        self._secrets = secrets
+        self._calendar = calendar
+        self._lots = lots
         self._undrawn: dict[Digest, int] = {}
         """The chunks without a seed, each with the number of slots that it may wait for a commitment."""
         self._sealed: dict[SessionId, None] = {}
@@ -235,7 +240,8 @@ class Replication:
         """Return the slot and seed for a placement, a slot without a seed to restart the wait, or None to keep
         waiting.
         """
-        chunk, now = placement.chunk, self._slot()
+        chunk = placement.chunk
+        now = self._slot()
         known = self._lots.committed(placement.session, chunk)
         if known is not None and known.slot >= placement.opened:
             return PlacementSeed(known.slot, Digest(known.seed)) if known.seed and now > known.slot + REVEALED else None
@@ -253,7 +259,8 @@ class Replication:
 
         A chunk that is not stored locally is left alone, since storage nodes may hold it after all.
         """
-        placement, slot = self.placement(chunk), self._slot()
+        placement = self.placement(chunk)
+        slot = self._slot()
         if placement is None or slot <= placement.opened or not self._chunks.has(chunk):
             return
         later = replace(placement, opened=slot, seed=NO_SEED)

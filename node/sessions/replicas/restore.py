@@ -70,14 +70,16 @@ class ReplicaFetcher:
         connected: Callable[[], tuple[NodeId, ...]],
         stripes: int = REPLICAS,
     ) -> None:
-        self.me, self._inventory, self._swarm, self._store, self._stripes = me, inventory, swarm, store, stripes
-        self._host, self._survey, self._chunks, self._secrets, self._connected = (
-            host,
-            survey,
-            chunks,
-            secrets,
-            connected,
-        )
+        self.me = me
+        self._inventory = inventory
+        self._swarm = swarm
+        self._store = store
+        self._stripes = stripes
+        self._host = host
+        self._survey = survey
+        self._chunks = chunks
+        self._secrets = secrets
+        self._connected = connected
         self._slots = trio.Semaphore(AT_ONCE)
         self._served = set[NodeId]()
         """The nodes that have sent any data. A node with one chunk from a period is likely to have others."""

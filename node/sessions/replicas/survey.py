@@ -82,7 +82,8 @@ async def _list(inventory: Inventory, stream: PeerStream, after: bytes) -> None:
         found += listed
         if len(found) >= BATCH or trio.current_time() >= due or not after:
             await _send(stream, [[one.deposit, one.signature, *one.receipt] for one in found])
-            found, due = [], trio.current_time() + SEARCHING_S
+            found = []
+            due = trio.current_time() + SEARCHING_S
         if not after:
             return await _send(stream, None)
         await trio.lowlevel.checkpoint()
@@ -92,7 +93,11 @@ class Survey:
     """The owner's side of the survey."""
 
     def __init__(self, network: Network, host: Host, swarm: Swarm, store: Store, presence: Presence) -> None:
-        self._network, self._host, self._swarm, self._store, self._presence = network, host, swarm, store, presence
+        self._network = network
+        self._host = host
+        self._swarm = swarm
+        self._store = store
+        self._presence = presence
         self._positions: dict[NodeId, bytes] = {}
         """The last root of each interrupted list."""
         self._finished: dict[NodeId, float] = {}

@@ -94,7 +94,8 @@ class Canvas:
             raise CannotDrawError("Pango is not installed: apt-get install libpangocairo-1.0-0") from error
         for name, (result, *arguments) in _SIGNATURES.items():
             function = getattr(self._library, name)
-            function.restype, function.argtypes = result, arguments
+            function.restype = result
+            function.argtypes = arguments
         self._format = FORMATS[depth]
         context = self._library.pango_font_map_create_context(self._library.pango_cairo_font_map_get_default())
         self._layout = self._library.pango_layout_new(context)
@@ -109,14 +110,16 @@ class Canvas:
 
     def measure(self, label: Label, width: int) -> tuple[int, int]:
         """Lay a label out within a width, and return the width and height that it uses."""
-        library, layout = self._library, self._layout
+        library = self._library
+        layout = self._layout
         font = library.pango_font_description_from_string(f"Sans {'Bold ' * label.is_bold}{label.size}px".encode())
         library.pango_layout_set_font_description(layout, font)
         library.pango_font_description_free(font)
         library.pango_layout_set_text(layout, label.text.encode(), -1)
         library.pango_layout_set_width(layout, max(width, 1) * _PANGO_SCALE)
         library.pango_layout_set_height(layout, -label.lines)
-        used_width, used_height = c_int(), c_int()
+        used_width = c_int()
+        used_height = c_int()
         library.pango_layout_get_pixel_size(layout, byref(used_width), byref(used_height))
         return used_width.value, used_height.value
 

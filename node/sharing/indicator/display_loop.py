@@ -35,7 +35,9 @@ class DisplayLoop:
     """The thread's event loop. A byte on `wakeups` announces a new view, and closing the other end stops the loop."""
 
     def __init__(self, display: str, wakeups: socket.socket, callbacks: DisplayCallbacks) -> None:
-        self._display, self._wakeups, self._callbacks = display, wakeups, callbacks
+        self._display = display
+        self._wakeups = wakeups
+        self._callbacks = callbacks
         self._is_at_top = True
         self._is_outdated = self._is_stopped = False
 
@@ -63,7 +65,8 @@ class DisplayLoop:
     def _serve(self, connection: Any) -> None:
         with ExitStack() as stack:
             stack.callback(_disconnect, connection)
-            hotkey, window = Hotkey(connection), None
+            hotkey = Hotkey(connection)
+            window = None
             if hotkey.problem:
                 self._callbacks.warn(
                     f"There is no hotkey to revoke all rights, because {hotkey.problem}: "

@@ -21,8 +21,10 @@ class Hotkey:
     """The grab on one connection. `name` is empty if there is none, and `problem` then gives the cause."""
 
     def __init__(self, connection: Any) -> None:
-        self._connection, self._root = connection, connection.screen().root
-        self._keycode, self._released_ms = 0, -1
+        self._connection = connection
+        self._root = connection.screen().root
+        self._keycode = 0
+        self._released_ms = -1
         self.name = self.problem = ""
         if is_xwayland(connection):  # a grab would work only while an X window has the focus
             self.problem = "Wayland does not let programs register one"

@@ -31,7 +31,10 @@ class OwnerDesktop:
         warn: Callable[[str], None],
     ) -> None:
         self._display = display
-        self._on_stop, self._on_revoke, self._on_answer, self._warn = on_stop, on_revoke, on_answer, warn
+        self._on_stop = on_stop
+        self._on_revoke = on_revoke
+        self._on_answer = on_answer
+        self._warn = warn
         self._view = DesktopView((), None, "")
         self._question_changed = trio.Event()
         self._waker: socket.socket | None = None
@@ -42,7 +45,8 @@ class OwnerDesktop:
 
     def show(self, view: DesktopView) -> None:
         """Set what is shown. This never blocks, and may be called before `run`."""
-        previous, self._view = self._view, view
+        previous = self._view
+        self._view = view
         if view.question != previous.question:
             self._question_changed.set()
         if view != previous and self._waker is not None:
@@ -62,7 +66,8 @@ class OwnerDesktop:
 
     async def _run_display(self) -> None:
         send, receive = trio.open_memory_channel[Callable[[], None]](math.inf)
-        token, finished = trio.lowlevel.current_trio_token(), trio.Event()
+        token = trio.lowlevel.current_trio_token()
+        finished = trio.Event()
 
         def in_trio(function: Callable[..., None], *arguments: object) -> None:
             with suppress(trio.RunFinishedError):

@@ -7,11 +7,21 @@ from node.sharing.indicator.view import Decision, DesktopView, GuestView, Questi
 
 Action = Literal["stop", "revoke", "move"] | Decision
 
-WIDTH, ROW, BUTTON, GAP, FONT = 420, 18, 22, 4, 12
+WIDTH = 420
+ROW = 18
+BUTTON = 22
+GAP = 4
+FONT = 12
 """In pixels at 96 dpi."""
 QUESTION_LINES_MAX: Final = 6
-BACKGROUND, BORDER, TEXT, MUTED = 0x202124, 0xF29900, 0xFFFFFF, 0xBDC1C6
-RED, GREEN, GREY, DISABLED = 0xC5221F, 0x188038, 0x4A4D52, 0x303134
+BACKGROUND = 0x202124
+BORDER = 0xF29900
+TEXT = 0xFFFFFF
+MUTED = 0xBDC1C6
+RED = 0xC5221F
+GREEN = 0x188038
+GREY = 0x4A4D52
+DISABLED = 0x303134
 
 
 class PanelPlace(NamedTuple):
@@ -42,7 +52,8 @@ def lay_out(canvas: Canvas, view: DesktopView, placement: PanelPlace, *, is_arme
     if not placement.is_at_top:
         builder.add_guests(view.guests)
         builder.add_header(view.note)
-    width, height = builder.width, builder.y
+    width = builder.width
+    height = builder.y
     frame = Shape(Box(0, 0, width, height), BORDER), Shape(Box(1, 1, width - 2, height - 2), BACKGROUND)
     top = monitor.y if placement.is_at_top else monitor.y + monitor.height - height
     box = Box(monitor.x + (monitor.width - width) // 2, top, width, height)
@@ -53,7 +64,8 @@ class _PanelBuilder:
     """Adds rows from the top down."""
 
     def __init__(self, canvas: Canvas, placement: PanelPlace) -> None:
-        self._canvas, self._placement = canvas, placement
+        self._canvas = canvas
+        self._placement = placement
         width, self._row, self._button, self._gap, self._font = (
             round(length * placement.scale) for length in (WIDTH, ROW, BUTTON, GAP, FONT)
         )
@@ -120,7 +132,8 @@ class _PanelBuilder:
 
     def _add_button(self, action: Action, text: str, colour: int, right: int) -> int:
         """Add a button that ends at `right`, and return where the one to its left ends."""
-        label, padding = Label(text, self._font), 2 * self._gap
+        label = Label(text, self._font)
+        padding = 2 * self._gap
         width = self._canvas.measure(label, self.width)[0] + 2 * padding
         box = self.buttons[action] = Box(right - width, self.y, width, self._button)
         self.shapes += Shape(box, colour), Shape(box._replace(x=box.x + padding), TEXT, label)

@@ -45,7 +45,8 @@ class DesktopView(NamedTuple):
 
 def plain_text(text: str) -> str:
     """Reduce untrusted text to one line without control characters or direction overrides."""
-    kept, marks = list[str](), 0
+    kept = list[str]()
+    marks = 0
     for character in text:
         category = unicodedata.category(character)
         if category == "Cf" and character not in _JOINERS:

@@ -31,8 +31,10 @@ class IndicatorWindow:
     """
 
     def __init__(self, connection: Any, on_click: Callable[[Action, Question | None], None]) -> None:
-        self._connection, self._on_click = connection, on_click
-        self._root, self._depth = connection.screen().root, connection.screen().root_depth
+        self._connection = connection
+        self._on_click = on_click
+        self._root = connection.screen().root
+        self._depth = connection.screen().root_depth
         self._is_xwayland = is_xwayland(connection)
         self._canvas = Canvas(self._depth)
         self._window: Any = None
@@ -72,7 +74,8 @@ class IndicatorWindow:
         state = view, placement, not restarts and time.monotonic() >= self._arms_at
         if state != self._drawn:
             self._draw(lay_out(self._canvas, view, placement, is_armed=state[2]))
-            self._drawn, self._question = state, view.question
+            self._drawn = state
+            self._question = view.question
         if restarts:
             self._restart_arming()
 
@@ -84,7 +87,8 @@ class IndicatorWindow:
             self._stamps_pending = max(0, self._stamps_pending - 1)
             self._appeared_ms = None if self._stamps_pending else event.time
         elif event.type in {X.ButtonPress, X.ButtonRelease} and event.detail == X.Button1:
-            action, pressed = self._action_at(event), self._pressed
+            action = self._action_at(event)
+            pressed = self._pressed
             self._pressed = (action, self._question) if action and event.type == X.ButtonPress else None
             if action and pressed and event.type == X.ButtonRelease and pressed[0] == action:
                 self._on_click(*pressed)
@@ -127,7 +131,8 @@ class IndicatorWindow:
         if self._window is None or self._panel is None:
             return False
         try:
-            tree, geometry = self._window.query_tree(), self._window.get_geometry()
+            tree = self._window.query_tree()
+            geometry = self._window.get_geometry()
             return bool(
                 tree.parent == self._root
                 and set(tree.children) == set(self._buttons.values())
@@ -168,14 +173,17 @@ class IndicatorWindow:
         if self._window is not None:
             self._window.destroy()
         self._window = self._panel = self._drawn = self._pressed = self._appeared_ms = None
-        self._buttons, self._stamps_pending = {}, 0
+        self._buttons = {}
+        self._stamps_pending = 0
 
     def _draw(self, panel: PanelLayout) -> None:
         """Set the rendered panel as the window's background, which the server repaints automatically."""
-        window, (_, _, width, height) = self._window, panel.box
+        window = self._window
+        (_, _, width, height) = panel.box
         pixels = self._canvas.render(width, height, panel.shapes)
         pixmap = self._root.create_pixmap(width, height, self._depth)
-        context, stride = pixmap.create_gc(), len(pixels) // height
+        context = pixmap.create_gc()
+        stride = len(pixels) // height
         rows = _REQUEST_BYTES // stride
         for top in range(0, height, rows):
             part = pixels[top * stride : (top + rows) * stride]

@@ -23,7 +23,9 @@ router: Final = APIRouter()
 
 def backups(home: Home) -> dict[str, Any]:
     """Return the locally cached state of the backups. The destination may be slow, so it is not contacted."""
-    account, config, doing = load_backup_status(home), home.config(), None
+    account = load_backup_status(home)
+    config = home.config()
+    doing = None
     if config.backup_to:
         with suppress(CommandError, OSError):
             doing = ask(home.path, "backups")["doing"]

@@ -71,7 +71,8 @@ class Localizer:
         """Format a number of bytes, as 12.3 MB."""
         unit = 0
         while count >= 1000 and unit < len(_UNITS) - 1:
-            count, unit = count / 1000, unit + 1
+            count = count / 1000
+            unit = unit + 1
         return f"{self.number(count, digits=1 if unit else 0)}\u00a0{_UNITS[unit]}"
 
     def coins(self, units: int | str, decimals: int = 18) -> str:
@@ -93,7 +94,8 @@ class Localizer:
 
 def commands(text: str) -> Markup:
     """Escape a text for HTML and mark its backquoted parts as code."""
-    code, parts = Markup("<code>{}</code>"), re.split("`([^`]+)`", text)
+    code = Markup("<code>{}</code>")
+    parts = re.split("`([^`]+)`", text)
     return Markup("").join(code.format(part) if at % 2 else part for at, part in enumerate(parts))
 
 

@@ -20,13 +20,15 @@ UNKNOWN: Final[Mapping[str, Any]] = {"account": None, "chain": None, "failures":
 
 def overview(home: Home) -> dict[str, Any]:
     """Return the data of `status` and `doctor`. Blocks."""
-    status, checks = status_of(home), machine_checks()
+    status = status_of(home)
+    checks = machine_checks()
     if status["running"]:  # reuse the status: with many sessions each request takes seconds
         checks["daemon"] = lambda _home: status_findings(status)
     if status["network"] is None:  # without a network no daemon is needed
         del checks["daemon"]
     found = [(name, finding) for name, findings in run_checks(home, checks) for finding in findings]
-    seen, firing = {one.code for _, one in found}, load_health_state(home).firing
+    seen = {one.code for _, one in found}
+    firing = load_health_state(home).firing
     lasting = [rule for rule in RULES if rule.alert in firing and not seen & {*rule.codes}]
     found += [("daemon", Finding(rule.codes[0], firing[rule.alert].says)) for rule in lasting]
     newest = [{**row, "recorder": recorder_of(home, row["session"])} for row in status.get("newest") or ()]

@@ -63,9 +63,11 @@ def payouts(home: Home) -> dict[str, Any]:
 
 def _describe_batch(home: Home, file: BatchFile, duties: Mapping[str, Any] | None) -> dict[str, Any]:
     """Describe a batch, including whether this node calculates the same payments."""
-    batch, signed = file.batch, {approval.signer.hex() for approval in file.approvals}
+    batch = file.batch
+    signed = {approval.signer.hex() for approval in file.approvals}
     ready = [payment for payment in batch.payments if is_ready(payment)]
-    trouble, sent = "", {}
+    trouble = ""
+    sent = {}
     try:
         with memory_file(pack(file)) as fd:
             sent = ask(home.path, "review_batch", fd=fd)["sent"]

@@ -49,7 +49,8 @@ SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
 
 def policies(home: Home, sent: Mapping[str, str] | None = None, wrong: str = "") -> dict[str, Any]:
     """Describe each policy file and list the sessions that used it. Blocks."""
-    held, network = _sessions_by_policy(home), network_of(home)
+    held = _sessions_by_policy(home)
+    network = network_of(home)
     files = [_describe_file(place, network, held) for place in sorted(home.policies.glob(f"*{SUFFIX}"))]
     known = {file["digest"] for file in files}
     others = [{"digest": name, **one} for name, one in held.items() if name not in known]

@@ -44,7 +44,9 @@ async def stream_preview(request: Request, ask: DaemonClientDep, session: str) -
 @router.post("/remote", dependencies=[needs(Scope.OPERATE)])
 async def order(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Carry out a button's action. An invitation or confirmation appears only in the response to this request."""
-    invitation, wrong, confirmation = "", "", None
+    invitation = ""
+    wrong = ""
+    confirmation = None
     try:
         days = sent["days"].strip() or "30"
         if not (days.isdecimal() and len(days) < 5):

@@ -32,7 +32,8 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
     files = chunks_of(home)
     with open_for_reading(home) as reader:
         kept = records_of(reader, resolve_session(reader, wanted))
-        opening, manifest = kept.opening, kept.manifest
+        opening = kept.opening
+        manifest = kept.manifest
         gone = deletion_of(reader, opening.session)
         safety = adjust_for_deletion(stored_replication(reader.get, kept.summary(), files.has), gone)
         chunks = [
@@ -84,7 +85,8 @@ def _copies(reader: Reader, file: Digest) -> int:
 
 def _policy(kept: SessionRecords) -> list[str]:
     """Describe the session's policy, one sentence per rule."""
-    opening, manifest = kept.opening, kept.manifest
+    opening = kept.opening
+    manifest = kept.manifest
     signed = extract_policy(manifest.incidents) if manifest and any(opening.policy) else None
     return (
         []

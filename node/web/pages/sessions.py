@@ -26,7 +26,9 @@ def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
     `before` is the last session of the previous page, as `STARTED-ID`.
     """
     annotations_of(home, ())  # fail if no daemon runs, instead of showing an empty list
-    wrong, begin, end = "", None, None
+    wrong = ""
+    begin = None
+    end = None
     try:
         begin = since(asked["from"]) if asked.get("from") else None
         end = until(asked["to"]) if asked.get("to") else None

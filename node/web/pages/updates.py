@@ -19,7 +19,8 @@ def updates(home: Home) -> dict[str, Any]:
 
 def set_preference(home: Home, what: str) -> None:
     """Store the owner's preference for the updater, which runs as root. Raises UsageError or UnavailableError."""
-    known, running = load_preferences(home), Versions.ours().running
+    known = load_preferences(home)
+    running = Versions.ours().running
     now = Millis(time.time_ns() // 1_000_000)
     ways = {
         "now": replace(known, now=now),

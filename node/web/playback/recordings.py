@@ -30,7 +30,8 @@ class PlayableRecording:
     """A recording and its seek index, which is built on first use."""
 
     def __init__(self, recording: Recording, part: str) -> None:
-        self.recording, self.part = recording, part
+        self.recording = recording
+        self.part = part
         self.video = recording.opening.streams[0]
         """The video stream, or the raw stream of a session without video."""
         self.zero = recording.zero(self.video)
@@ -90,13 +91,17 @@ class Recordings:
             return found
 
     def _load(self, kept: SessionRecords, part: str) -> PlayableRecording:
-        opening, manifest, files, chunks = kept.opening, kept.manifest, chunks_of(self._home), kept.chunks
+        opening = kept.opening
+        manifest = kept.manifest
+        files = chunks_of(self._home)
+        chunks = kept.chunks
         gaps, ended = ((), None) if manifest is None else (manifest.gaps, manifest.ended)
         if part:
             counts = dict(zip(opening.streams, _counts(part), strict=False))
             rows = [row for row in kept.rows if row.chunk.index < counts.get(row.chunk.stream, 0)]
             chunks = tuple(chunk for chunk in chunks if chunk.index < counts.get(chunk.stream, 0))
-            gaps, ended = tuple(gap for row in rows for gap in row.gaps), None
+            gaps = tuple(gap for row in rows for gap in row.gaps)
+            ended = None
         if not any(chunk.stream is opening.streams[0] for chunk in chunks):
             raise UnavailableError("no chunk of this session is sealed yet: try again in five minutes")
         secret = bytes.fromhex(ask(self._home.path, "session_key", {"session": opening.session.hex()})["secret"])

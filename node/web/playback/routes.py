@@ -43,15 +43,19 @@ async def video(request: Request, session: str, part: str = "") -> Response:
     watched = await _open_recording(request, session, part)
     async with request.app.state.opening:  # building an index occupies a core
         movie = await trio.to_thread.run_sync(watched.movie)
-    size, asked = movie.size, re.fullmatch(r"bytes=(\d{0,18})-(\d{0,18})", request.headers.get("range", ""))
+    size = movie.size
+    asked = re.fullmatch(r"bytes=(\d{0,18})-(\d{0,18})", request.headers.get("range", ""))
     headers = {"accept-ranges": "bytes", "cache-control": "no-store"}
-    first, after, status = 0, size, 200
+    first = 0
+    after = size
+    status = 200
     if asked is not None and asked.group() != "bytes=-":
         first = int(asked[1]) if asked[1] else max(0, size - int(asked[2]))
         after = min(size, int(asked[2]) + 1 if asked[1] and asked[2] else size, first + PART_BYTES_MAX)
         if first >= after:
             return Response(status_code=416, headers=headers | {"content-range": f"bytes */{size}"})
-        status, headers["content-range"] = 206, f"bytes {first}-{after - 1}/{size}"
+        status = 206
+        headers["content-range"] = f"bytes {first}-{after - 1}/{size}"
     headers["content-length"] = str(after - first)
     parts = stream_while_allowed(movie.read(first, after), lambda: still_has_scope(request, Scope.WATCH))
     return StreamingResponse(parts, status, headers, "video/mp4")

@@ -32,7 +32,10 @@ def trail_page(chunks: Iterable[bytes], zero: int, first: int, search: str) -> T
     """Read a trail one chunk at a time; `zero` is the time of the first frame, from which each event's seconds
     count.
     """
-    events, matching, total, wanted = list[dict[str, Any]](), 0, 0, search.casefold()
+    events = list[dict[str, Any]]()
+    matching = 0
+    total = 0
+    wanted = search.casefold()
     for line in _lines(chunks):
         total += 1
         if wanted and wanted not in "{kind} {said}".format(**_event(line, zero)).casefold():
@@ -52,7 +55,8 @@ def _lines(chunks: Iterable[bytes]) -> Iterator[bytes]:
 
 def _event(line: bytes, zero: int) -> dict[str, Any]:
     event = json.loads(line)
-    at, kind = event.pop("t"), event.pop("k")
+    at = event.pop("t")
+    kind = event.pop("k")
     said = " · ".join(f"{name} {_plain(value)}" for name, value in event.items() if name != "w")
     return {"at": at, "second": max(0, at - zero) / 1000, "kind": kind, "said": said}
 

@@ -1,4 +1,6 @@
-"""Rewards are counted by the month in which they came, those of this node alone, and a spreadsheet reads the file as it is."""
+"""Rewards are counted by the month in which they came, those of this node alone, and a spreadsheet reads the file as it
+is.
+"""
 
 import argparse
 from io import StringIO

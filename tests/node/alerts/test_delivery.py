@@ -1,4 +1,6 @@
-"""An alert waits until each channel has taken it, through failures and restarts, and no channel has it twice without need."""
+"""An alert waits until each channel has taken it, through failures and restarts, and no channel has it twice without
+need.
+"""
 
 import json
 from pathlib import Path

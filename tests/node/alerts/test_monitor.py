@@ -1,4 +1,6 @@
-"""A look at a home finds what `doctor` finds, and what lasts is told by the next node that runs and shown by `lucid-node alerts`."""
+"""A look at a home finds what `doctor` finds, and what lasts is told by the next node that runs and shown by
+`lucid-node alerts`.
+"""
 
 import os
 import time

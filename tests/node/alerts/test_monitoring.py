@@ -1,4 +1,6 @@
-"""Prometheus' own tools read the metrics, the rules and the dashboard; and the rules fire and end when the node's own alerts do."""
+"""Prometheus' own tools read the metrics, the rules and the dashboard; and the rules fire and end when the node's own
+alerts do.
+"""
 
 import json
 import re
@@ -46,7 +48,9 @@ def test_the_rules_are_those_that_the_node_goes_by() -> None:
 
 
 def own(rule: AlertRule, ends: int) -> tuple[int, int]:
-    """At which looks the node itself tells that something is wrong, from the first one to one before the last, and that it is over."""
+    """At which looks the node itself tells that something is wrong, from the first one to one before the last, and that
+    it is over.
+    """
     held, told = dict[str, HeldAlert](), dict[AlertState, int]()
     for look in range(ends + 6):
         found = {rule.codes[-1]: "so it is"} if 0 < look < ends else {}

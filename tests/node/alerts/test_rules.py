@@ -39,8 +39,13 @@ def test_what_lasts_is_told_once_and_once_more_when_it_is_over() -> None:
     assert [node.look() for _ in range(3)] == [[]] * 3
     (over,) = node.look()
     assert over == Alert(
-        "DiskLow", "resolved: the disk is nearly full", Severity.WARNING, AlertState.RESOLVED, Millis(since), Millis(seen)
-    )  # fmt: skip
+        "DiskLow",
+        "resolved: the disk is nearly full",
+        Severity.WARNING,
+        AlertState.RESOLVED,
+        Millis(since),
+        Millis(seen),
+    )
     assert node.look() == []
 
 

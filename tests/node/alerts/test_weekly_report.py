@@ -59,13 +59,25 @@ def replace_end(complete: bool) -> PastSession:
 @pytest.mark.parametrize(
     ("week", "line"),
     [
-        (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000, safe=1), "You recorded 1 session, 60 minutes, 5.0 MB. It is replicated on three other nodes."),
-        (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000), "You recorded 1 session, 60 minutes, 5.0 MB. It is not fully replicated yet."),
-        (replace(QUIET, sessions=(HOUR_LONG,) * 2, session_bytes=5_000_000, safe=2), "You recorded 2 sessions, 2 hours in total, 5.0 MB. Each of them is replicated on three other nodes."),
-        (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000, is_alone=True), "You recorded 1 session, 60 minutes, 5.0 MB."),
+        (
+            replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000, safe=1),
+            "You recorded 1 session, 60 minutes, 5.0 MB. It is replicated on three other nodes.",
+        ),
+        (
+            replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000),
+            "You recorded 1 session, 60 minutes, 5.0 MB. It is not fully replicated yet.",
+        ),
+        (
+            replace(QUIET, sessions=(HOUR_LONG,) * 2, session_bytes=5_000_000, safe=2),
+            "You recorded 2 sessions, 2 hours in total, 5.0 MB. Each of them is replicated on three other nodes.",
+        ),
+        (
+            replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000, is_alone=True),
+            "You recorded 1 session, 60 minutes, 5.0 MB.",
+        ),
         (replace(QUIET, blocks=1, lucid=3), "It published 1 block and earned 3 LUCID."),
     ],
-)  # fmt: skip
+)
 def test_what_was_not_is_not_told(week: NodeWeek, line: str) -> None:
     assert report(week) == f"Your node from 16 December to 23 December\n\n{line}"
 

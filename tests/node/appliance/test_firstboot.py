@@ -1,4 +1,6 @@
-"""The first-boot script, run by a real shell with the real program below a temporary root; apt, gpg and systemd are stand-ins."""
+"""The first-boot script, run by a real shell with the real program below a temporary root; apt, gpg and systemd are
+stand-ins.
+"""
 
 import re
 import shlex
@@ -33,7 +35,9 @@ esac
 
 
 class Machine:
-    """A root directory with a seeded card. The script finds only the tools that are put here, so it cannot change this machine."""
+    """A root directory with a seeded card. The script finds only the tools that are put here, so it cannot change this
+    machine.
+    """
 
     def __init__(self, root: Path, seed: Path) -> None:
         self.root, self.card = root, root / "boot/firmware"

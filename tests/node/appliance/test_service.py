@@ -81,7 +81,10 @@ SYSTEM_TOR = '\n[tor]\nmode = "system"\ncontrol = "/run/tor/control"'
         ('[web]\nlisten = "unix:/srv/page"\n[tor]\nmode = "system"\ncontrol = "/run/tor/control"', Reach.NONE),
         (f'[tor]\nmode = "external"\nsocks = "/run/s"\nonion = "{"a" * 56}.onion:1"', Reach.NONE),
         (
-            f'[network]\nlisten = "127.0.0.1:7"\n[tor]\nmode = "external"\nsocks = "/run/s"\nonion = "{"a" * 56}.onion:1"',
+            (
+                '[network]\nlisten = "127.0.0.1:7"\n[tor]\nmode = "external"\nsocks = "/run/s"\nonion = '
+                f'"{"a" * 56}.onion:1"'
+            ),
             Reach.LOOPBACK,
         ),
     ],

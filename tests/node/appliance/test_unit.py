@@ -1,4 +1,6 @@
-"""The unit as systemd itself reads it: nothing to complain about, little exposed, and every path the one that was meant."""
+"""The unit as systemd itself reads it: nothing to complain about, little exposed, and every path the one that was
+meant.
+"""
 
 import json
 import os
@@ -28,7 +30,7 @@ pytestmark = pytest.mark.component
 
 SYSTEMD = Path("/lib/systemd/systemd")
 EXPOSURE = {Reach.NONE: 5, Reach.LOOPBACK: 13, Reach.INTERNET: 14}
-"""In tenths; systemd 252 counts 0.4, 1.2 and 1.3. docs/operations.md tells what is left and why."""
+"""In tenths; systemd 252 counts 0.4, 1.2 and 1.3. docs/service.md tells what is left and why."""
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -1,6 +1,7 @@
 """An S3 server in memory that can misbehave on request. botocore checks every signature.
 
-Source: Amazon S3 API Reference (PutObject, GetObject, DeleteObject, ListObjectsV2, GetBucketVersioning, "Error responses").
+Source: Amazon S3 API Reference (PutObject, GetObject, DeleteObject, ListObjectsV2, GetBucketVersioning, "Error
+responses").
 """
 
 import re
@@ -64,7 +65,9 @@ def etag(data: bytes) -> dict[str, str]:
 
 @dataclass
 class FakeS3:
-    """One bucket named "bucket". A request gets the next of `script`, else what `intercept` returns, else S3's response."""
+    """One bucket named "bucket". A request gets the next of `script`, else what `intercept` returns, else S3's
+    response.
+    """
 
     port: int = 0
     keys: BucketKeys = KEYS

@@ -25,7 +25,9 @@ class Outcome(NamedTuple):
 
 @dataclass(frozen=True)
 class Machine:
-    """A home whose keys have no passphrase, which keeps the tests quick. `to` holds the options that name its destination."""
+    """A home whose keys have no passphrase, which keeps the tests quick. `to` holds the options that name its
+    destination.
+    """
 
     path: Path
     to: tuple[str | Path, ...]

@@ -1,4 +1,6 @@
-"""Backups by their commands: what a lost disk costs, what is sent again, what goes with its session, what is found damaged."""
+"""Backups by their commands: what a lost disk costs, what is sent again, what goes with its session, what is found
+damaged.
+"""
 
 import os
 import shutil

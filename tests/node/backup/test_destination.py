@@ -1,4 +1,6 @@
-"""A destination is recognised, and is usable as people leave it. Exit code 0 means that a backup or restore is complete."""
+"""A destination is recognised, and is usable as people leave it. Exit code 0 means that a backup or restore is
+complete.
+"""
 
 import shutil
 from dataclasses import replace

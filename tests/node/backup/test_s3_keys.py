@@ -36,9 +36,18 @@ FORMATS = [
     "access={access}\nkey={secret}\n",
     "keyID: {access}\nkeyName: lucid\napplicationKey: {secret}\n",
     "[default]\naws_access_key_id = {access}\naws_secret_access_key = {secret}\nregion = eu-west-1\n",
-    "[work]\naws_access_key_id=A\naws_secret_access_key=B\n[default]\naws_secret_access_key={secret}\naws_access_key_id={access}",
-    "[profile backup]\n; a comment\n# aws_access_key_id = OLD\naws_access_key_id = {access} # new\naws_secret_access_key = {secret}",
-    "[disk]\ntype = local\n[b2]\ntype = s3\naccess_key_id = {access}\nsecret_access_key = {secret}\nendpoint = https://a.example",
+    (
+        "[work]\naws_access_key_id=A\naws_secret_access_key=B\n[default]\naws_secret_access_key={secret}\n"
+        "aws_access_key_id={access}"
+    ),
+    (
+        "[profile backup]\n; a comment\n# aws_access_key_id = OLD\naws_access_key_id = {access} # new\n"
+        "aws_secret_access_key = {secret}"
+    ),
+    (
+        "[disk]\ntype = local\n[b2]\ntype = s3\naccess_key_id = {access}\nsecret_access_key = {secret}\nendpoint = "
+        "https://a.example"
+    ),
     "[default]\naccess_key = {access}\naccess_token = \nsecret_key = {secret}\n",
     'export AWS_SECRET_ACCESS_KEY="{secret}"\nexport AWS_ACCESS_KEY_ID="{access}"\n',
     '$Env:AWS_ACCESS_KEY_ID="{access}"\n$Env:AWS_SECRET_ACCESS_KEY="{secret}"\n',
@@ -46,7 +55,10 @@ FORMATS = [
     "AWSAccessKeyId={access}\nAWSSecretKey={secret}",
     "Access key ID,Secret access key\n{access},{secret}\n",
     '"Access key ID";"Secret access key"\n"{access}";"{secret}"\n;\n',
-    "User name,Password,Access key ID,Secret access key,Console login link\nann,pw,{access},{secret},https://a.example\n",
+    (
+        "User name,Password,Access key ID,Secret access key,Console login link\n"
+        "ann,pw,{access},{secret},https://a.example\n"
+    ),
     '{{\n "AccessKey": {{"UserName": "ann", "AccessKeyId": "{access}", "SecretAccessKey": "{secret}"}}\n}}',
     '```json\n{{"AccessKeyId": "{access}", "SecretAccessKey": "{secret}"}}\n```\n',
     '{{"url":"https://a.example","accessKey":"{access}","secretKey":"{secret}","api":"s3v4","path":"auto"}}',

@@ -47,7 +47,9 @@ def place(s3: FakeS3) -> Iterator[Bucket]:
 
 @pytest.fixture
 def remote(monkeypatch: pytest.MonkeyPatch) -> Iterator[Remote]:
-    """A fake with TLS behind a SOCKS port that leads every name to it; a way to open it; the names that were dialled."""
+    """A fake with TLS behind a SOCKS port that leads every name to it; a way to open it; the names that were
+    dialled.
+    """
     with tempfile.TemporaryDirectory(prefix="sk") as folder:
         monkeypatch.setenv("SSL_CERT_FILE", f"{folder}/pem")
         tls = server_context(Path(folder, "pem"), *HOSTS)

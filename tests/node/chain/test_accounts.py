@@ -1,4 +1,6 @@
-"""Accounts for who begins at a payload: complete, each by its hash, and nothing else; the next payload is executed on them."""
+"""Accounts for who begins at a payload: complete, each by its hash, and nothing else; the next payload is executed on
+them.
+"""
 
 import pytest
 import rlp

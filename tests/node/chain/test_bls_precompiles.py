@@ -28,7 +28,7 @@ for _ in range(2):
     add(call)
     assert call.output == point
 assert paid == [375, 375]
-"""
+"""  # noqa: E501
 
 
 def test_curves_and_http_are_loaded_by_who_uses_them() -> None:

@@ -194,7 +194,9 @@ IMPOSSIBLE = {
     "another chain": _of_another_chain(),
     "nobody's": b"\2" + rlp.encode([*rlp.decode(_priced(1)[1:])[:-2], b"\xff" * 31 + b"\xee", b"\1"]),
 }
-"""Transactions that Ethereum has in no block, and py-evm alone would stumble over or take (found by fuzzing against EELS)."""
+"""Transactions that Ethereum has in no block, and py-evm alone would stumble over or take (found by fuzzing against
+EELS).
+"""
 
 
 @pytest.mark.parametrize("transaction", IMPOSSIBLE.values(), ids=IMPOSSIBLE)
@@ -215,7 +217,9 @@ SLOTS = 10
 
 
 def test_a_receipt_says_the_gas_that_is_paid_when_its_data_cost_more_than_the_call() -> None:
-    """EIP-7623; py-evm took a larger share for refunds than it paid back, so that the two differed (found by fuzzing against EELS)."""
+    """EIP-7623; py-evm took a larger share for refunds than it paid back, so that the two differed (found by fuzzing
+    against EELS).
+    """
     code = b"".join(b"\x5f\x35\x60" + bytes([slot]) + b"\x55" for slot in range(SLOTS))  # SSTORE(slot, CALLDATALOAD(0))
     accounts = {**Evm(MemoryRows(), LAW)._accounts(LAW), CLEARER: GenesisAccount(0, 1, code)}
     evm = Allotted(MemoryRows(), LAW, accounts)
@@ -314,7 +318,9 @@ def test_no_bytes_do_anything_but_what_their_block_says(data: st.DataObject) -> 
 
 
 def test_too_much_code_for_a_creation_ends_the_frame_whatever_else_is_wrong(evm: Evm) -> None:
-    """EIP-3860; py-evm looked at the balance first, and went on with 0 where others end (found by fuzzing against EELS)."""
+    """EIP-3860; py-evm looked at the balance first, and went on with 0 where others end (found by fuzzing against
+    EELS).
+    """
     size = (50_000).to_bytes(3, "big")
     for value in (b"\x60\x00", b"\x61\x01\x2c"):  # nothing, and more than there is
         creates = b"\x60\x00" + b"\x62" + size + b"\x60\x00" + value + b"\xf5\x00"  # CREATE2(value, 0, size, 0), STOP

@@ -1,4 +1,6 @@
-"""The participant's questions: a parent that got lost is executed again, one that nobody kept leaves the question open."""
+"""The participant's questions: a parent that got lost is executed again, one that nobody kept leaves the question
+open.
+"""
 
 import json
 from io import StringIO
@@ -146,7 +148,7 @@ async def test_what_was_submitted_here_is_spread_ever_more_rarely_until_a_block_
     scene.chain.mempool.learn(address_of(SECRET), 0, 10**18)
     scene.tell = lambda order: isinstance(order, Publish) and scene.told.append((trio.current_time() / 5, order.data))
     await scene.chain.submit(ours)
-    scene.chain._delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], theirs))
+    scene.chain._on_delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], theirs))
     nursery.start_soon(scene.chain._rebroadcast)
     await trio.sleep(500)
     scene.chain.mempool.settle({address_of(SECRET): (1, 10**18)})

@@ -1,4 +1,6 @@
-"""What is voted on is listed as the contracts have it, and an account takes part in it once, or is told why it may not."""
+"""What is voted on is listed as the contracts have it, and an account takes part in it once, or is told why it may
+not.
+"""
 
 import argparse
 import io

@@ -1,4 +1,6 @@
-"""A publisher shows the contracts what the consensus says of credits and voters: once, what is missing, and nothing else."""
+"""A publisher shows the contracts what the consensus says of credits and voters: once, what is missing, and nothing
+else.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -1,4 +1,6 @@
-"""The outbox: whatever happens to heads, numbers and programs, what was wanted is on the chain in the end, once and in its order."""
+"""The outbox: whatever happens to heads, numbers and programs, what was wanted is on the chain in the end, once and in
+its order.
+"""
 
 import gc
 import sys

@@ -1,4 +1,6 @@
-"""From the contracts' events to LUCID: sessions that are stored and shown are minted for by the slot that pays for them."""
+"""From the contracts' events to LUCID: sessions that are stored and shown are minted for by the slot that pays for
+them.
+"""
 
 from dataclasses import replace
 from typing import Any
@@ -154,9 +156,16 @@ def test_the_news_of_a_payload_are_what_its_contracts_said_in_their_order() -> N
         (2, hold_chunks(SESSIONS[0], 0, 0b11, 1)),
         (3, hold_chunks(SESSIONS[0], 5, 1, 1)),  # is refused
         (4, show_replica(SESSIONS[0], 1, 1, ACCOUNTS[2])),
-        (5, Order(PLACES["LucidChunkStore"], calldata("LucidChunkStore", "probe", SESSIONS[0], 0, 0, bytes(20), False), 45_000)),
+        (
+            5,
+            Order(
+                PLACES["LucidChunkStore"],
+                calldata("LucidChunkStore", "probe", SESSIONS[0], 0, 0, bytes(20), False),
+                45_000,
+            ),
+        ),
         closed(0),
-    ]  # fmt: skip
+    ]
     _, _, payload, _ = town.built(2, *calls)
     chunks = tuple(ChunkNamed(name, SIZE, roots_digest(ROOTS)) for name in (named(70), named(71)))
     assert split(payload)[0] == (

@@ -1,4 +1,6 @@
-"""The chain cut to a window while it grows: all that follows comes to the same, also where a process reads it, or dies."""
+"""The chain cut to a window while it grows: all that follows comes to the same, also where a process reads it, or
+dies.
+"""
 
 import subprocess
 import sys

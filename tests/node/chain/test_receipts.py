@@ -1,4 +1,6 @@
-"""Receipts and their proofs: the root is the one that py-evm puts into the header, and nothing but what is under it is shown."""
+"""Receipts and their proofs: the root is the one that py-evm puts into the header, and nothing but what is under it is
+shown.
+"""
 
 import pytest
 import rlp

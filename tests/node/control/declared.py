@@ -19,7 +19,7 @@ def assert_declared(name: str, result: object) -> None:
 def control_of(handlers: Any) -> ControlServer:
     """Return a control server, not listening, on which these handlers are registered."""
     control = ControlServer(Path())
-    handlers.offer(control)
+    handlers.register(control)
     return control
 
 

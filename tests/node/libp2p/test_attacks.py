@@ -1,7 +1,7 @@
 """What strangers can do to a node over real sockets, and that it stays at its other peers' service meanwhile.
 
-The node stands between a friend and an attacker. Each test ends with an exchange between node and friend, and with nothing
-left of the attacker: no connection, no handshake, no file.
+The node stands between a friend and an attacker. Each test ends with an exchange between node and friend, and with
+nothing left of the attacker: no connection, no handshake, no file.
 """
 
 import contextlib
@@ -263,7 +263,9 @@ async def test_idlers_cannot_lock_a_newcomer_out(siege: Siege, mock_clock: MockC
 
 
 def limit_with_room(count: int) -> int:
-    """The limit that leaves so many files to be opened: it bounds their numbers, among which others may have left holes."""
+    """The limit that leaves so many files to be opened: it bounds their numbers, among which others may have left
+    holes.
+    """
     taken = {int(name) for name in os.listdir("/proc/self/fd")}
     limit = 0
     while count:

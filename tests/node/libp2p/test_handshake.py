@@ -1,4 +1,6 @@
-"""The Noise handshake: the bytes that js-libp2p took and sent, who is proven by it, and what becomes of everything else."""
+"""The Noise handshake: the bytes that js-libp2p took and sent, who is proven by it, and what becomes of everything
+else.
+"""
 
 from collections.abc import Callable
 from typing import Any, Final

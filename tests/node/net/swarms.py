@@ -1,7 +1,8 @@
-"""Swarms for tests: in memory, and libp2p's over real sockets of this machine whose connections can be cut and silenced.
+"""Swarms for tests: in memory, and libp2p's over real sockets of this machine whose connections can be cut and
+silenced.
 
-Time stands still for a test that takes `mock_clock` itself (pytest-trio sees no other) unless a test lets it jump, while sockets go on: so nothing here waits for a clock, and
-what should come about is waited for by `until`.
+Time stands still for a test that takes `mock_clock` itself (pytest-trio sees no other) unless a test lets it jump,
+while sockets go on: so nothing here waits for a clock, and what should come about is waited for by `until`.
 """
 
 import time

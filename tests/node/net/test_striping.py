@@ -1,4 +1,6 @@
-"""A file from several holders at once: whole whatever they do, each byte asked for about once, and nobody waited for in vain."""
+"""A file from several holders at once: whole whatever they do, each byte asked for about once, and nobody waited for in
+vain.
+"""
 
 import random
 from collections.abc import AsyncIterator, Callable, Mapping

@@ -1,4 +1,6 @@
-"""Network files: one spelling, one author, bounds that are checked by whoever reads, and an id that is the genesis's."""
+"""Network files: one spelling, one author, bounds that are checked by whoever reads, and an id that is the
+genesis's.
+"""
 
 import textwrap
 from base64 import b32decode

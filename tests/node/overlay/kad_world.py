@@ -1,4 +1,6 @@
-"""Little worlds for the DHT's tests: well-filled tables without traffic, and parts that talk over links of Tor's shape."""
+"""Little worlds for the DHT's tests: well-filled tables without traffic, and parts that talk over links of Tor's
+shape.
+"""
 
 import heapq
 import random

@@ -1,7 +1,8 @@
-"""The routing table and the crawl of PyPI's kademlia in our key space, without its transport and without asyncio: baseline and oracle.
+"""The routing table and the crawl of PyPI's kademlia in our key space, without its transport and without asyncio:
+baseline and oracle.
 
-The package is 160-bit, UDP and asyncio. Its table takes 256-bit places once `flush` is overridden; its crawl waits in one
-function alone (gather_dict), in whose place the questions of a round are answered here one after the other.
+The package is 160-bit, UDP and asyncio. Its table takes 256-bit places once `flush` is overridden; its crawl waits in
+one function alone (gather_dict), in whose place the questions of a round are answered here one after the other.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -41,7 +42,8 @@ def node_of(place: int) -> Node:
 
 
 def table_of(me: int, contacts: Iterable[int], k: int) -> WideTable:
-    """The table of a node with these contacts: all of them, if at most k lie at each distance from it (by its highest bit).
+    """The table of a node with these contacts: all of them, if at most k lie at each distance from it (by its highest
+    bit).
 
     Then no bucket that may not be split is ever full, so it pings nobody; without a protocol it would raise.
     """
@@ -62,7 +64,9 @@ class _Answers:
 
 
 def crawl(tables: Mapping[int, WideTable], me: int, target: int, k: int, alpha: int, ms: Callable[[], int]) -> Crawled:
-    """Look up a target from a node as the package does; ms draws a round trip, and a round takes as long as its slowest."""
+    """Look up a target from a node as the package does; ms draws a round trip, and a round takes as long as its
+    slowest.
+    """
     queries = rounds = took = 0
 
     async def gather(questions: Mapping[bytes, Any]) -> dict[bytes, Any]:

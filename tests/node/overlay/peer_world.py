@@ -300,7 +300,9 @@ class Chaos:
         self.give(self.hosts[index], ClockStepped(delta))
 
     def crash(self, index: int, torn: int) -> None:
-        """Die, and start again from the rows; the last of them lost, cut in half or changed, as a torn write leaves it."""
+        """Die, and start again from the rows; the last of them lost, cut in half or changed, as a torn write leaves
+        it.
+        """
         host = self.hosts[index]
         for other in list(host.up):
             theirs = self.hosts[other]

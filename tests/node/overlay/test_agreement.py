@@ -1,4 +1,6 @@
-"""The participant among the parts of a peer: each wish in the overlay's words, and blocks asked for one question at a time."""
+"""The participant among the parts of a peer: each wish in the overlay's words, and blocks asked for one question at a
+time.
+"""
 
 from collections.abc import Iterable
 from itertools import count

@@ -1,4 +1,6 @@
-"""The gossip router: exact actions for each event, attacks with their bounds, and worlds in which everything arrives."""
+"""The gossip router: exact actions for each event, attacks with their bounds, and worlds in which everything
+arrives.
+"""
 
 import random
 import sys

@@ -1,4 +1,6 @@
-"""Long messages: whoever has one says so by IDONTWANT, and a very long one goes to few at a time, so that it arrives about once."""
+"""Long messages: whoever has one says so by IDONTWANT, and a very long one goes to few at a time, so that it arrives
+about once.
+"""
 
 from collections import Counter
 

@@ -110,7 +110,7 @@ def test_an_owner_without_its_disk_learns_every_holder_from_their_lists():
         for adopted in (1, 0):
             world.step(owner, "on_command", 5, AdoptReplicas(node, tuple(listed)))
             assert owner.finished[-1] == Finished(5, adopted)
-    assert dict(owner.machine.inventory.recorded(chunk)) == holders
+    assert dict(owner.machine.inventory.recorded_holders(chunk)) == holders
     assert (owner.machine.inventory.deposit(chunk), owner.machine.inventory.copies(chunk)) == (deposit, 3)
 
 

@@ -64,7 +64,9 @@ def test_an_honest_network_gives_the_true_k_nearest_whatever_the_order_of_answer
 
 @pytest.mark.component
 def test_on_the_same_contacts_the_crawl_of_the_kademlia_package_finds_no_more_than_ours() -> None:
-    """Measured: it finds 95.2 % of the k nearest at its alpha of 3, with the nearest among them; ours finds them all."""
+    """Measured: it finds 95.2 % of the k nearest at its alpha of 3, with the nearest among them; ours finds them
+    all.
+    """
     nodes, tables = network(3, 600, 20)
     theirs = {place(node): table_of(place(node), map(place, tables[node].closest(0, 10_000)), 20) for node in nodes}
     rng = random.Random(4)

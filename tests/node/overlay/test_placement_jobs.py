@@ -44,7 +44,9 @@ FIRST, END = NOW - (PLACING_HOURS + SKEW_HOURS) * HOUR_SLOTS, NOW + (1 + SKEW_HO
 
 
 def refusal(site: Site, offer: ReplicaOffer, answer: OfferAnswer) -> None:
-    """That an offer is refused with this answer, with nothing else said, blamed on nobody, and leaves nothing behind."""
+    """That an offer is refused with this answer, with nothing else said, blamed on nobody, and leaves nothing
+    behind.
+    """
     before = state(site.machine._custodies), state(site.machine._taking), state(site.machine._placing)
     assert site.machine.on_frame(site.world.now, OWNER, frames.offer(offer), -5) == [
         Send(OWNER, Channel.REPLICAS, frames.reply(answer), -5)

@@ -68,7 +68,9 @@ def test_closest_is_exactly_what_sorting_all_contacts_gives(seed: int, size: int
 def test_closest_agrees_with_the_heap_and_is_never_farther_than_the_walk_of_the_kademlia_package(
     seed: int, size: int, random_bits: bytes, far: int
 ) -> None:
-    """Its walk is not exact, and may end before it has k (next test): what it names are contacts, none nearer than ours."""
+    """Its walk is not exact, and may end before it has k (next test): what it names are contacts, none nearer than
+    ours.
+    """
     table = Table(ME, LIMITS)
     for node in nodes_of(random.Random(seed), size):
         table.on_response(START, node)
@@ -95,7 +97,9 @@ def test_the_walk_of_the_kademlia_package_ends_early_at_the_upper_end() -> None:
 
 @pytest.mark.component
 def test_of_the_same_contacts_the_kademlia_package_names_fewer_of_the_nearest_than_we_do() -> None:
-    """Targets near the node that is asked, where a look-up ends. Measured: 82 % in the mean, 35 % at the worst; ours is exact."""
+    """Targets near the node that is asked, where a look-up ends. Measured: 82 % in the mean, 35 % at the worst; ours is
+    exact.
+    """
     rng = random.Random(1)
     recall: list[float] = []
     for size in (100, 300, 1000, 3000) * 5:

@@ -1,4 +1,6 @@
-"""More chunks than a node watches at once: all are placed, renewed, repaired and handed on, with few of them in memory."""
+"""More chunks than a node watches at once: all are placed, renewed, repaired and handed on, with few of them in
+memory.
+"""
 
 from dataclasses import replace
 

@@ -1,4 +1,6 @@
-"""Witnesses see what is there: replicas that are held, lies that are shown, nodes that are silent; in worlds of five nodes."""
+"""Witnesses see what is there: replicas that are held, lies that are shown, nodes that are silent; in worlds of five
+nodes.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -80,7 +82,7 @@ class Shelf:
     def held_replicas(self, most: int) -> list[ReplicaEvidence]:
         return sorted(self.rows)[:most]
 
-    def answerable(self, root: Digest) -> ReplicaEvidence | None:
+    def get_evidence(self, root: Digest) -> ReplicaEvidence | None:
         return next((one for one in self.rows if one.root == root), None)
 
 
@@ -248,7 +250,9 @@ def test_everybody_is_seen_by_all_and_credited_with_what_it_holds() -> None:
 
 
 def test_a_node_that_starts_again_reports_and_shows_what_was_attested_before() -> None:
-    """It dies when its witnesses have stated all, and holds a replica more when it is back: the claim is the old one."""
+    """It dies when its witnesses have stated all, and holds a replica more when it is back: the claim is the old
+    one.
+    """
     seen = watched(hours=2.9)
     world, node = seen.world, seen.world.nodes[NODES - 1]
     before = node.machine

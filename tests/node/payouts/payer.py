@@ -1,6 +1,8 @@
-"""A network that pays over a sandbox of TRON: founded, with a payroll of its own, and a program that sends a batch and can be killed.
+"""A network that pays over a sandbox of TRON: founded, with a payroll of its own, and a program that sends a batch and
+can be killed.
 
-python -P -m tests.node.payouts.payer FOLDER URL PAYOUTS BATCH      sends the batch with what FOLDER remembers, and prints how many are paid
+python -P -m tests.node.payouts.payer FOLDER URL PAYOUTS BATCH      sends the batch with what FOLDER remembers, and
+prints how many are paid
 """
 
 import sys

@@ -1,4 +1,6 @@
-"""Batches: every node makes the same transactions of one, a signature holds for one batch alone, and nobody is in it twice."""
+"""Batches: every node makes the same transactions of one, a signature holds for one batch alone, and nobody is in it
+twice.
+"""
 
 from contextlib import suppress
 from dataclasses import replace

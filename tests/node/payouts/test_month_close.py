@@ -1,4 +1,6 @@
-"""A MONTH is closed alike by every node that has its chain, and by one that has not from the list of another, which it proves."""
+"""A MONTH is closed alike by every node that has its chain, and by one that has not from the list of another, which it
+proves.
+"""
 
 from dataclasses import replace
 from pathlib import Path

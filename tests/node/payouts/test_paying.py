@@ -1,4 +1,6 @@
-"""Twenty people are paid over a sandbox of TRON: each once and in full, whatever is killed, refused, late or tried twice."""
+"""Twenty people are paid over a sandbox of TRON: each once and in full, whatever is killed, refused, late or tried
+twice.
+"""
 
 import signal
 import subprocess
@@ -106,7 +108,8 @@ async def test_money_that_cannot_go_out_now_goes_out_later(tmp_path: Path) -> No
         with pytest.raises(UnavailableError, match="only the router's pauser"):
             await stage.pause(SIGNERS[0], pause=True)
         async with sending(stage.tron, stage.store, stage.payouts, tmp_path) as post:
-            # Too little energy is allowed for the first batch: each payment fails, and costs nobody anything but its fee.
+            # Too little energy is allowed for the first batch: each payment fails, and costs nobody anything but its
+            # fee.
             poor = stage.signed(replace(batch, fee_limit=batch.fee_limit // 20, to_router=0), *SIGNERS[:2])
             found = await post.send(poor)
             assert {one.sent.state for one in found} == {OutcomeState.FAILED}

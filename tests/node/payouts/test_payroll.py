@@ -1,4 +1,6 @@
-"""A payroll has one spelling, which follows from chain, income and the MONTH before, and two of them part where they first differ."""
+"""A payroll has one spelling, which follows from chain, income and the MONTH before, and two of them part where they
+first differ.
+"""
 
 from dataclasses import replace
 from random import Random
@@ -129,7 +131,8 @@ def test_the_first_difference_is_named_in_the_units_of_people() -> None:
     )
     other = replace(later, before=payroll_hash(later))
     assert first_difference(later, other) == (
-        f"the hash of the previous payroll is {payroll_hash(first).hex()} on this node, but {payroll_hash(later).hex()} in the file"
+        f"the hash of the previous payroll is {payroll_hash(first).hex()} on this node, "
+        f"but {payroll_hash(later).hex()} in the file"
     )
     less = Snapshot(180, Digest(b"\x02" * 32), {RICH: 980 * LUCID, POOR: 20 * LUCID}, {RICH, POOR})
     changed = calculate_payroll(NETWORK, MonthSpan(4, Millis(4_000), Millis(5_000)), less, 400 * USDT, first)

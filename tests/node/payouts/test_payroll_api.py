@@ -1,4 +1,6 @@
-"""A MONTH is shown, written for others and checked by them; whoever reads the table or the file sees the same amounts."""
+"""A MONTH is shown, written for others and checked by them; whoever reads the table or the file sees the same
+amounts.
+"""
 
 import csv
 import json

@@ -1,4 +1,6 @@
-"""Signers' nodes pass a batch on until all have each other's signatures: real swarms over loopback, and files of real homes."""
+"""Signers' nodes pass a batch on until all have each other's signatures: real swarms over loopback, and files of real
+homes.
+"""
 
 from dataclasses import replace
 from pathlib import Path

@@ -209,7 +209,8 @@ async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: P
         assert await on.usdt(PAYEE) == 0
         code, said = await typed("withdraw", "12.5", *to, "--yes")
         assert said.startswith(
-            f"12.5 USDT will be sent to {format_address(PAYEE)}.\nThis costs 2.8788 TRX, for 28788 energy and 345 bytes; another 0.345 TRX"
+            f"12.5 USDT will be sent to {format_address(PAYEE)}.\nThis costs 2.8788 TRX, "
+            "for 28788 energy and 345 bytes; another 0.345 TRX"
         )
         assert re.search(r"Confirmed in block \d+, for a fee of 2\.8788 TRX\. Transaction [0-9a-f]{64}\n$", said)
         assert await on.usdt(PAYEE) == 12_500_000

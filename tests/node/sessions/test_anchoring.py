@@ -43,7 +43,7 @@ class Wanting:
     def status(self, key: Key) -> CallStatus | None:
         return self.at.get(key)
 
-    def beginning(self, prefix: Key) -> list[CallStatus]:
+    def statuses_with_prefix(self, prefix: Key) -> list[CallStatus]:
         return [one for key, one in self.at.items() if key[: len(prefix)] == prefix]
 
     def all_subjects(self) -> tuple[object, ...]:

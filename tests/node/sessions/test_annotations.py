@@ -1,4 +1,6 @@
-"""A home's annotations: whatever is kept adds up again, strangers' words change nothing, and a failed commit said nothing."""
+"""A home's annotations: whatever is kept adds up again, strangers' words change nothing, and a failed commit said
+nothing.
+"""
 
 from collections.abc import Sequence
 

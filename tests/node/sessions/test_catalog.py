@@ -183,7 +183,7 @@ async def test_a_superseded_dossier_leaves_its_holders_once_the_new_one_is_safe(
                 Delete(DOSSIERS, (session,)),
             ]
         )
-        owner.sessions.sealed(session)
+        owner.sessions.notify_sealed(session)
         await until(lambda: not any(one.peer.replicate.inventory.deposit(old) for one in holders))
         new = unpack(Placement, store.peek(DOSSIERS, (session,))).chunk
         assert (owner.replication.copies(new), owner.desk.chunks.has(old)) == (3, False)
@@ -223,7 +223,7 @@ async def test_a_holder_that_passes_challenges_and_serves_corrupt_data_is_replac
         await settled(owner, 1)
         inventory, files = owner.peer.replicate.inventory, [chunk.file for chunk in made.chunks]
         liar = next(one for one in holders if one.me in inventory.holders(files[0]))
-        custodian, honest = liar.storage.custodian, liar.storage.custodian._kept
+        custodian, honest = liar.storage.custodian, liar.storage.custodian._open_stored
 
         def corrupt(root):
             async def read(offset, most):
@@ -232,7 +232,7 @@ async def test_a_holder_that_passes_challenges_and_serves_corrupt_data_is_replac
             found = honest(root)
             return found and found._replace(read=read)
 
-        custodian._kept = corrupt
+        custodian._open_stored = corrupt
         await until(lambda: liar.me not in inventory.holders(files[0]) and len(inventory.holders(files[0])) == 3)
         assert owner.peer.replicate._register.unreliable.keys() == {liar.me}
 
@@ -248,7 +248,7 @@ async def test_a_holder_deletes_no_replica_for_a_failed_read_or_a_strangers_tran
         assert holder.replicas.has(root)
         answers, segments, glitches = [], holder.replicas.segments, [None]
         holder.replicas.segments = lambda *args: glitches.pop() if glitches and args[1] == () else segments(*args)
-        tell, holder.host.tell = holder.host.tell, lambda order: (answers.append(order), tell(order))
+        tell, holder.host.submit = holder.host.submit, lambda order: (answers.append(order), tell(order))
         await custodian._read(ReadSegments(10**6, (Want(file, root, ()),)))
         assert SegmentsRead(10**6, ((),)) in answers
 
@@ -299,9 +299,9 @@ class Later:
     def now(self):
         return Millis(self.host.clock.now() + self.by)
 
-    async def ask(self, order):
+    async def request(self, order):
         if not isinstance(order, Append):
-            return await self.host.ask(order)
+            return await self.host.request(order)
         self.expiries.append(order.expiry)
         self.body = order.body
         return None

@@ -29,7 +29,7 @@ class Told:
         self.heard: list[tuple[float, object]] = []
         self.clock = SimpleNamespace(now=lambda: int(trio.current_time() * 1000))
 
-    def tell(self, order: object) -> None:
+    def submit(self, order: object) -> None:
         self.heard.append((trio.current_time(), order))
 
 
@@ -95,7 +95,7 @@ async def test_an_order_released_by_the_last_commit_is_let_go_and_left_to_the_sw
     facts: dict[type, Any] = {}
     host = cast("Host", SimpleNamespace(on_fact=facts.__setitem__))
     swarm = cast("Swarm", SimpleNamespace(serve_streams=lambda *_: None))
-    inventory = cast("Inventory", SimpleNamespace(roots=frozenset, answerable=lambda _root: None))
+    inventory = cast("Inventory", SimpleNamespace(roots=frozenset, get_evidence=lambda _root: None))
     files = ReplicaFiles(tmp_path)
     files.append(ROOT, 0, b"held")
     custodian = Custodian(host, inventory, swarm, files, lambda *_: None)

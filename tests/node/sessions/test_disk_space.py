@@ -18,13 +18,13 @@ class Filling:
     def __init__(self, room: int, rate: int, which: str = "disk") -> None:
         self.at_start, self.rate, self.which = room, rate, which
 
-    def room(self) -> tuple[int, str]:
+    def available_space(self) -> tuple[int, str]:
         return self.at_start - round(self.rate * trio.current_time()), self.which
 
 
 def disk(room: int, which: str = "disk") -> ChunkFiles:
     class Still(Filling):
-        def room(self) -> tuple[int, str]:
+        def available_space(self) -> tuple[int, str]:
             return self.at_start, self.which
 
     return cast("ChunkFiles", Still(room, 0, which))

@@ -1,4 +1,6 @@
-"""What lies with strangers: it comes back whole to who has the keys, and to nobody else, and no changed byte goes unseen."""
+"""What lies with strangers: it comes back whole to who has the keys, and to nobody else, and no changed byte goes
+unseen.
+"""
 
 import pytest
 from hypothesis import given

@@ -206,7 +206,9 @@ ONE, AT = SessionId(b"1" * 32), Millis(1_700_000_000_000)
 
 
 async def test_what_two_devices_said_apart_is_the_same_on_both_after_they_met(tmp_path: Path) -> None:
-    """Each is edited without a network, as the commands do it where no daemon runs; a third disk is lost and starts empty."""
+    """Each is edited without a network, as the commands do it where no daemon runs; a third disk is lost and starts
+    empty.
+    """
     network, owner = Network(tmp_path), Secrets.generate()
     fresh = Secrets.generate()
     other = Secrets(fresh.identity_seed, fresh.account_key, owner.masters)

@@ -1,4 +1,6 @@
-"""Sessions in a store: what is kept is what comes back, a second time is refused, and damage is told and goes no further."""
+"""Sessions in a store: what is kept is what comes back, a second time is refused, and damage is told and goes no
+further.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,4 +1,6 @@
-"""When a sealed chunk is placed, and by which slot and seed: after its commitment if that comes in time, else without."""
+"""When a sealed chunk is placed, and by which slot and seed: after its commitment if that comes in time, else
+without.
+"""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -54,7 +56,7 @@ class Scene:
     def now(self) -> Millis:
         return Millis(self.slot * SLOT_MS)
 
-    def tell(self, order: Place) -> None:
+    def submit(self, order: Place) -> None:
         self.told.append(order)
 
     def on_fact(self, kind: type, hear: Callable[[Any], None]) -> None:
@@ -65,7 +67,7 @@ class Scene:
     def copies(self, chunk: Digest) -> None:
         del chunk
 
-    async def caught_up(self) -> None:
+    async def wait_for_backlog(self) -> None:
         await trio.lowlevel.checkpoint()
 
     # the chain

@@ -1,4 +1,6 @@
-"""What a node says on the chain of what it holds and was shown: what counts, once, by the account that is registered."""
+"""What a node says on the chain of what it holds and was shown: what counts, once, by the account that is
+registered.
+"""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -88,7 +90,7 @@ class Scene:
     def subjects(self) -> tuple[object, ...]:
         return tuple(dict.fromkeys(key[0] for key in self.orders))
 
-    async def let_go(self, prefix: Key) -> None:
+    async def delete_finished(self, prefix: Key) -> None:
         self.gone.append(prefix)
 
 

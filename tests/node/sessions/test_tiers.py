@@ -1,4 +1,6 @@
-"""Recordings of which a bucket has the older part: everything works as before, and while it is away what is here does."""
+"""Recordings of which a bucket has the older part: everything works as before, and while it is away what is here
+does.
+"""
 
 import shutil
 from contextlib import closing

@@ -1,4 +1,6 @@
-"""What a page or a program learns of a bundle without the command line: how far it is on the chain, and whether that is enough."""
+"""What a page or a program learns of a bundle without the command line: how far it is on the chain, and whether that is
+enough.
+"""
 
 import tarfile
 from pathlib import Path

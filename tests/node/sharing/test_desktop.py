@@ -67,7 +67,7 @@ class Noted:
     def __init__(self) -> None:
         self.done, self.released, self.keys, self.fps = list[Any](), 0, 0, list[int]()
 
-    def play(self, done: Sequence[Any], allowed: Callable[[str], bool]) -> None:
+    def inject(self, done: Sequence[Any], allowed: Callable[[str], bool]) -> None:
         self.done += [one for one in done if allowed("keyboard" if one[0] in "tk" else "mouse")]
 
     def monitors(self) -> list[Monitor]:

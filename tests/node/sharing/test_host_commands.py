@@ -1,4 +1,6 @@
-"""What an owner types and what his page sends: the same orders, the same effect, the same trail; nonsense is a sentence."""
+"""What an owner types and what his page sends: the same orders, the same effect, the same trail; nonsense is a
+sentence.
+"""
 
 import random
 from contextlib import suppress

@@ -1,4 +1,6 @@
-"""A desktop under a policy: what its owner cannot allow, what passes once, who may be there, and what ends the session."""
+"""A desktop under a policy: what its owner cannot allow, what passes once, who may be there, and what ends the
+session.
+"""
 
 import json
 from dataclasses import replace
@@ -33,9 +35,18 @@ def under(stage: Stage, policy: Policy, *, named: Policy | None = None) -> list[
         stage.trail.append((kind, fields))
 
     stage.desk = SharedDesktop(
-        opening, stage.noted, cast(InputInjector, stage.noted), cast(Clipboard, stage.noted), 15, lambda: Millis(stage.now),
-        told, stage.participants, policy, b"signed", broken.append,
-    )  # fmt: skip
+        opening,
+        stage.noted,
+        cast(InputInjector, stage.noted),
+        cast(Clipboard, stage.noted),
+        15,
+        lambda: Millis(stage.now),
+        told,
+        stage.participants,
+        policy,
+        b"signed",
+        broken.append,
+    )
     return broken
 
 

@@ -1,4 +1,6 @@
-"""The guest's page in a real browser, with a desktop behind it that notes what comes: mouse, fingers, wheel, monitors."""
+"""The guest's page in a real browser, with a desktop behind it that notes what comes: mouse, fingers, wheel,
+monitors.
+"""
 
 import json
 import socket

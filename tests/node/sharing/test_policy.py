@@ -83,9 +83,18 @@ def test_a_policy_means_the_same_however_it_was_saved(data: bytes | str, tmp_pat
 @pytest.mark.parametrize(
     ("text", "parts"),
     [
-        ("[rights]\nmay = 'keybord'\nbegin = 'fly'\n", ["line 2: may: unknown right keybord", "line 3: begin: unknown right fly"]),
+        (
+            "[rights]\nmay = 'keybord'\nbegin = 'fly'\n",
+            ["line 2: may: unknown right keybord", "line 3: begin: unknown right fly"],
+        ),
         ("[rights]\nmay = 'paste'\n\nbegin = 'mouse'\n", ["line 4: begin: mouse is not among"]),
-        ("\n[attic]\nx = 1\n[files]\nsmallest = 1\n", ["line 2: attic is not a section; the sections are [rights]", "line 5: smallest is not a setting of [files]"]),
+        (
+            "\n[attic]\nx = 1\n[files]\nsmallest = 1\n",
+            [
+                "line 2: attic is not a section; the sections are [rights]",
+                "line 5: smallest is not a setting of [files]",
+            ],
+        ),
         ("may = 'paste'\n", ["line 1: may is not a section"]),
         ("[files]\nlargest = 'huge'\n", ["line 2: largest: 'huge' is not a size"]),
         ("[visits]\nhours = '8-25'\n", ["line 2: hours: '8-25' is not a valid time range: a day goes"]),
@@ -100,7 +109,7 @@ def test_a_policy_means_the_same_however_it_was_saved(data: bytes | str, tmp_pat
         ("[rights]\nmay == yes !\n\n[", ["line 4 is '['"]),
         ("", ["is empty"]),
     ],
-)  # fmt: skip
+)
 def test_each_mistake_is_told_with_its_line(text: str, parts: list[str], tmp_path: Path) -> None:
     with pytest.raises(UsageError) as found:
         read(tmp_path, text)
@@ -131,8 +140,17 @@ def test_without_settings_nothing_is_forbidden(tmp_path: Path) -> None:
 
 def test_the_words_name_all_that_it_says() -> None:
     text = " ".join(describe_policy(WANTED))
-    for part in ("Never allowed: copy", 'only "*.pdf", "*.txt"; never "secret*"; at most 20.0 MB', GUEST.hex(), "Mon 22:00–06:00",
-                 "Mon Tue Wed Thu Fri 08:00–18:00 (Europe/Berlin)", "2:00:00", "KeePassXC", '"firefox"; the session ends', "300×40 from 0, 10"):  # fmt: skip
+    for part in (
+        "Never allowed: copy",
+        'only "*.pdf", "*.txt"; never "secret*"; at most 20.0 MB',
+        GUEST.hex(),
+        "Mon 22:00–06:00",
+        "Mon Tue Wed Thu Fri 08:00–18:00 (Europe/Berlin)",
+        "2:00:00",
+        "KeePassXC",
+        '"firefox"; the session ends',
+        "300×40 from 0, 10",
+    ):
         assert part in text
 
 
@@ -185,7 +203,10 @@ def test_a_guest_may_stay_who_is_named_for_as_long_as_it_says() -> None:
 
 
 def test_the_trail_tells_which_application_is_at_the_front() -> None:
-    trail = b'{"k":"focus","class":"firefox","pid":1,"t":1}\n{"k":"key","t":2}\n{"k":"focus","class":null,"pid":null,"t":3}\n'
+    trail = (
+        b'{"k":"focus","class":"firefox","pid":1,"t":1}\n{"k":"key","t":2}\n'
+        b'{"k":"focus","class":null,"pid":null,"t":3}\n'
+    )
     assert [*focused_classes(trail)] == ["firefox"]
 
 

@@ -38,9 +38,25 @@ def entries(setting: str) -> list[str]:
 
 @pytest.mark.parametrize(
     "form",
-    ['"{}, {}"', '"{}; {}"', '"{};{};"', '"{}，{}"', '"""\n{}\n{}\n"""', '"{}\\r\\n{}"', '"{}\\t{}"', '["{}", "{}"]',
-     '[["{}"], ["{}"]]', '"{}", "{}"', '"{}" "{}"', "{}; {}", "[{}, {}]", "“{}”; “{}”", """'["{}", "{}"]'""", '["{}; {}"]'],
-)  # fmt: skip
+    [
+        '"{}, {}"',
+        '"{}; {}"',
+        '"{};{};"',
+        '"{}，{}"',
+        '"""\n{}\n{}\n"""',
+        '"{}\\r\\n{}"',
+        '"{}\\t{}"',
+        '["{}", "{}"]',
+        '[["{}"], ["{}"]]',
+        '"{}", "{}"',
+        '"{}" "{}"',
+        "{}; {}",
+        "[{}, {}]",
+        "“{}”; “{}”",
+        """'["{}", "{}"]'""",
+        '["{}; {}"]',
+    ],
+)
 @pytest.mark.parametrize(
     ("name", "pair"),
     [
@@ -94,7 +110,10 @@ def test_a_clear_spelling_is_read_as_meant_without_a_warning(setting: str, meant
 @pytest.mark.parametrize(
     ("setting", "reason"),
     [
-        *[(f'deny = "{text}"', "one pattern or several") for text in ("*.exe *.bat", ".exe .bat", "*.exe and *.bat", "a* b*")],
+        *[
+            (f'deny = "{text}"', "one pattern or several")
+            for text in ("*.exe *.bat", ".exe .bat", "*.exe and *.bat", "a* b*")
+        ],
         ('deny = ["Smith, John*"]', "one name or several"),
         ('deny = "exe, bat"', "extension or a name"),
         ('deny = "*.doc[xm]"', "brackets"),
@@ -111,7 +130,11 @@ def test_a_clear_spelling_is_read_as_meant_without_a_warning(setting: str, meant
         ('cover = """\nxterm # terminal\n"""', "comment"),
         ('deny = "all"', "write \\*"),
         ('deny = ["*.exe", true]', "a string or a list"),
-        *[(f"{name} = {empty}", "all or none") for name in ("allow", "hours", "applications") for empty in ('""', "[]", '";"')],
+        *[
+            (f"{name} = {empty}", "all or none")
+            for name in ("allow", "hours", "applications")
+            for empty in ('""', "[]", '";"')
+        ],
         ("guests = []", "all or none"),
         ('largest = "0"', "not a usable limit"),
         ('largest = "99999999999 TB"', "not a usable limit"),
@@ -122,12 +145,15 @@ def test_a_clear_spelling_is_read_as_meant_without_a_warning(setting: str, meant
         ('hours = ["Mon-Fri 8-12", "13-17"]', "names no days"),
         ('hours = "8-12, 13-17 Mon-Fri"', "names no days"),
         ('hours = "Mon 8-12 Tue"', "unclear"),
-        *[(f'hours = "Mon-Fri {times}"', "day or the night") for times in ("9-5", "9:00-5:30", "09:00-5:00", "8-12, 1-5", "12-1")],
+        *[
+            (f'hours = "Mon-Fri {times}"', "day or the night")
+            for times in ("9-5", "9:00-5:30", "09:00-5:00", "8-12, 1-5", "12-1")
+        ],
         ('hours = "Mon 8-12 CET"', "unclear|not a day"),
         ('hours = "monthly 8-12"', "not a day"),
         ('hours = "Mon 13pm-14pm"', "not a valid time range"),
     ],
-)  # fmt: skip
+)
 def test_an_ambiguous_spelling_is_refused_with_its_line(setting: str, reason: str) -> None:
     with pytest.raises(UsageError, match=f"line 2: .*({reason})"):
         read(setting)
@@ -135,10 +161,25 @@ def test_an_ambiguous_spelling_is_refused_with_its_line(setting: str, reason: st
 
 @pytest.mark.parametrize(
     "setting",
-    ['cover = "xterm keepassxc"', 'cover = "Online Banking"', 'cover = "mybank.com"', 'cover = "/usr/bin/xterm"', "cover = #general*",
-     'applications = "*"', 'deny = "secret"', 'deny = "*.*"', 'deny = ".*"', 'deny = "id_rsa passwd"', "largest = 20",
-     'hours = "09:00-05:00"', 'allow = "*.pdf, *"', 'longest = "1:30"', 'clock = "Europe/Berlin"', 'zones = "1x1+19200+0"'],
-)  # fmt: skip
+    [
+        'cover = "xterm keepassxc"',
+        'cover = "Online Banking"',
+        'cover = "mybank.com"',
+        'cover = "/usr/bin/xterm"',
+        "cover = #general*",
+        'applications = "*"',
+        'deny = "secret"',
+        'deny = "*.*"',
+        'deny = ".*"',
+        'deny = "id_rsa passwd"',
+        "largest = 20",
+        'hours = "09:00-05:00"',
+        'allow = "*.pdf, *"',
+        'longest = "1:30"',
+        'clock = "Europe/Berlin"',
+        'zones = "1x1+19200+0"',
+    ],
+)
 def test_an_entry_that_probably_misses_its_target_gets_a_warning(setting: str) -> None:
     (warning,) = read(setting)[1]
     assert warning.startswith(f"line 2: {setting.split(maxsplit=1)[0]}: ")

@@ -1,4 +1,6 @@
-"""A guest at a real browser window, with real key and mouse events, and the program on the desktop that receives them."""
+"""A guest at a real browser window, with real key and mouse events, and the program on the desktop that receives
+them.
+"""
 
 import json
 import socket

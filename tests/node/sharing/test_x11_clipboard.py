@@ -1,4 +1,6 @@
-"""The clipboard beside another program's, on a real X server: each way whole, in pieces where it is large, or not at all."""
+"""The clipboard beside another program's, on a real X server: each way whole, in pieces where it is large, or not at
+all.
+"""
 
 import random
 from collections.abc import AsyncIterator

@@ -1,4 +1,6 @@
-"""What a guest types arrives exactly in programs on a real X server, whatever the owner's keyboard and the programs do."""
+"""What a guest types arrives exactly in programs on a real X server, whatever the owner's keyboard and the programs
+do.
+"""
 
 import os
 import signal
@@ -82,7 +84,9 @@ def stopped(process: int) -> Iterator[None]:
 
 
 async def test_every_text_and_shortcut_arrives_in_every_state_of_the_owners_keyboard(tmp_path: Path) -> None:
-    """With test_typing.py, which shows that a page sends just this in every state of the guest's, it covers all pairs."""
+    """With test_typing.py, which shows that a page sends just this in every state of the guest's, it covers all
+    pairs.
+    """
     async with desktop(tmp_path) as owner:
         for setting in SETTINGS:
             await owner.keyboard.set(setting)

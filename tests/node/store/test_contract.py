@@ -160,7 +160,9 @@ async def test_a_scan_longer_than_a_page_misses_nothing_in_either_direction(engi
 
 
 def many_rows(count: int) -> dict[tuple[str, Key], bytes]:
-    """Rows in several tables, with keys of all kinds and of 15 to over 400 bytes, so that no two orders of keys agree."""
+    """Rows in several tables, with keys of all kinds and of 15 to over 400 bytes, so that no two orders of keys
+    agree.
+    """
     random = Random(31)
     found = dict[tuple[str, Key], bytes]()
     for number in range(count):

@@ -1,4 +1,6 @@
-"""The owner's index: devices agree whatever order bodies come in, a hold outlives a release that did not know it, and strangers get nothing in."""
+"""The owner's index: devices agree whatever order bodies come in, a hold outlives a release that did not know it, and
+strangers get nothing in.
+"""
 
 import hashlib
 import hmac
@@ -53,7 +55,9 @@ EDITS: st.SearchStrategy[Edit] = st.one_of(
 
 @given(st.data())
 def test_devices_agree_whatever_order_bodies_come_in_however_often(data: st.DataObject) -> None:
-    """Three devices edit, and hear of each other now and then; in the end each has everything, in an order of its own."""
+    """Three devices edit, and hear of each other now and then; in the end each has everything, in an order of its
+    own.
+    """
     devices = [device(number) for number in range(3)]
     bodies: list[bytes] = []
     for _ in range(data.draw(st.integers(1, 12))):

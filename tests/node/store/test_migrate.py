@@ -1,4 +1,6 @@
-"""Records beyond one page on their way to MongoDB and back, and what `store` commands refuse to delete; against a real server."""
+"""Records beyond one page on their way to MongoDB and back, and what `store` commands refuse to delete; against a real
+server.
+"""
 
 import os
 import shutil

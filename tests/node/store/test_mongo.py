@@ -1,4 +1,6 @@
-"""Records in real replica sets of MongoDB: what happens when members, writers and copies are lost; the way there and back."""
+"""Records in real replica sets of MongoDB: what happens when members, writers and copies are lost; the way there and
+back.
+"""
 
 import os
 import signal

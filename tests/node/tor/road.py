@@ -1,7 +1,8 @@
-"""The way of a tor to its network, which can be torn: what went over it then stays open and silent, as when a machine moves.
+"""The way of a tor to its network, which can be torn: what went over it then stays open and silent, as when a machine
+moves.
 
-A laptop that changes its network or wakes from sleep leaves its connections behind. Nobody closes them, and nothing of them is
-ever answered. `torrc` has a tor make all its connections through here; `leave` is the move.
+A laptop that changes its network or wakes from sleep leaves its connections behind. Nobody closes them, and nothing of
+them is ever answered. `torrc` has a tor make all its connections through here; `leave` is the move.
 """
 
 import socket
@@ -14,7 +15,9 @@ import trio
 
 @pytest.fixture
 def no_network() -> Iterator[str]:
-    """Yield a torrc with which every connection fails, as when the cable is out: its proxy is a port that does not listen."""
+    """Yield a torrc with which every connection fails, as when the cable is out: its proxy is a port that does not
+    listen.
+    """
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         yield f"HTTPSProxy 127.0.0.1:{closed.getsockname()[1]}\n"

@@ -76,7 +76,8 @@ async def bridge(net: PrivateTor, folder: Path) -> AsyncIterator[tuple[str, dict
     port = free_port()
     hidden = free_port()
     (folder / "torrc").write_text(
-        f"{net.torrc}DataDirectory {folder}/data\nNickname bridge\nAddress 127.0.0.1\nORPort 127.0.0.1:{port} IPv4Only\n"
+        f"{net.torrc}DataDirectory {folder}/data\nNickname bridge\nAddress 127.0.0.1\nORPort 127.0.0.1:{port} "
+        "IPv4Only\n"
         f"SocksPort 0\nAssumeReachable 1\nBridgeRelay 1\nPublishServerDescriptor 0\nExitRelay 0\nExtORPort auto\n"
         f"Log notice file {folder}/log\nServerTransportPlugin obfs4 exec {shutil.which('obfs4proxy')}\n"
         f"ServerTransportListenAddr obfs4 127.0.0.1:{hidden}\n"

@@ -1,4 +1,6 @@
-"""The transport that a home's settings ask for: tors that are not ours, by unix sockets alone, and settings that are none."""
+"""The transport that a home's settings ask for: tors that are not ours, by unix sockets alone, and settings that are
+none.
+"""
 
 import secrets
 import tempfile

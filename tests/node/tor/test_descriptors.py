@@ -22,7 +22,9 @@ ONION = onion_of(bytes(32))
 
 
 class Shelves:
-    """Six directories, some with the onion's descriptor; asked by tor's own choice once each, and by name whenever named."""
+    """Six directories, some with the onion's descriptor; asked by tor's own choice once each, and by name whenever
+    named.
+    """
 
     def __init__(self, *having: str) -> None:
         self.having = set(having)

@@ -1,4 +1,6 @@
-"""The HTTP client: only through the SOCKS port or to loopback, whatever the environment says, and never half a response."""
+"""The HTTP client: only through the SOCKS port or to loopback, whatever the environment says, and never half a
+response.
+"""
 
 import socket
 import tempfile

@@ -42,7 +42,9 @@ async def published(control: TorControl, target: Path, *, readers: Sequence[str]
 
 
 async def reached(socks: Path, onion: Onion, isolation: str) -> trio.SocketStream:
-    """A stream, dialled again while what was published a moment ago is not found: the tors of a busy machine are late."""
+    """A stream, dialled again while what was published a moment ago is not found: the tors of a busy machine are
+    late.
+    """
     with trio.fail_after(PATIENCE_S):
         while True:
             try:

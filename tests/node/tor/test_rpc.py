@@ -23,7 +23,10 @@ from tests.rpc.stage import LAW, Served
 async def asked(tor: Tor, address: str, host: str) -> tuple[int, str]:
     """The status and the body of what is answered to a call, over a stream to an onion."""
     body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "eth_chainId", "params": []}).encode()
-    head = f"POST / HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\nConnection: close\r\n\r\n"
+    head = (
+        f"POST / HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\nContent-Length: "
+        f"{len(body)}\r\nConnection: close\r\n\r\n"
+    )
     async with await tor.dial(parse_onion(address), RPC_PORT, "rpc") as stream:
         await stream.send_all(head.encode() + body)
         answer = b""

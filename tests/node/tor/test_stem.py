@@ -1,4 +1,6 @@
-"""Our control client beside stem on one real tor: what it says, what it makes of keys, what it tells by itself, how it quotes."""
+"""Our control client beside stem on one real tor: what it says, what it makes of keys, what it tells by itself, how it
+quotes.
+"""
 
 import base64
 import secrets

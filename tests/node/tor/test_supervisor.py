@@ -1,4 +1,6 @@
-"""The supervisor against a control port that says what a test wants: every state has its reason, and what ends is begun anew."""
+"""The supervisor against a control port that says what a test wants: every state has its reason, and what ends is begun
+anew.
+"""
 
 import base64
 import secrets
@@ -141,7 +143,8 @@ async def test_the_way_into_the_network_is_told_with_what_tor_warns_of(autojump_
         assert (status.reason, status.progress) == ("Connected to a relay (conn_done)", 10)
         nursery.start_soon(tor.serve, OnionService(seed, {80: NOWHERE}))
         await fake.say(
-            b'650 STATUS_CLIENT WARN BOOTSTRAP PROGRESS=14 TAG=handshake SUMMARY="Handshaking" WARNING="Clock skew" COUNT=3\r\n'
+            b'650 STATUS_CLIENT WARN BOOTSTRAP PROGRESS=14 TAG=handshake SUMMARY="Handshaking" '
+            b'WARNING="Clock skew" COUNT=3\r\n'
         )
         status = await until(tor, lambda status: status.progress == 14)
         assert "Handshaking (handshake): Clock skew; check this machine" in status.reason
@@ -392,7 +395,9 @@ async def test_who_is_dialled_again_is_dialled_with_a_newer_descriptor_whatever_
 
 @asynccontextmanager
 async def socks_at(path: Path, answers: Sequence[bytes | None]) -> AsyncIterator[list[bytes]]:
-    """A SOCKS port that gives each connection the next answer, None being silence; yields the isolations it was asked for."""
+    """A SOCKS port that gives each connection the next answer, None being silence; yields the isolations it was asked
+    for.
+    """
     asked: list[bytes] = []
 
     async def serve(stream: trio.SocketStream) -> None:

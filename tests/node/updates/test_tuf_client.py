@@ -1,4 +1,6 @@
-"""A node believes a folder of releases only what enough of its publishers' keys have signed, and nothing older than it has seen."""
+"""A node believes a folder of releases only what enough of its publishers' keys have signed, and nothing older than it
+has seen.
+"""
 
 import socketserver
 import tempfile

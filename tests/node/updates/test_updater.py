@@ -1,4 +1,6 @@
-"""A node takes releases at its turn, goes back by itself from those that do not do well, and ends at a version that runs whatever kills it."""
+"""A node takes releases at its turn, goes back by itself from those that do not do well, and ends at a version that
+runs whatever kills it.
+"""
 
 import os
 import signal
@@ -91,7 +93,9 @@ def test_where_no_version_does_well_the_machine_is_to_blame_and_none_of_them(ver
 
 
 def steps(work: Callable[[], object], at: int) -> bool:
-    """Do the work in a process of its own that is killed just before its step of that number reaches the disk; whether it was."""
+    """Do the work in a process of its own that is killed just before its step of that number reaches the disk; whether
+    it was.
+    """
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)  # of a fork beside threads, none of which the child needs
         pid = os.fork()
@@ -153,7 +157,8 @@ def test_a_release_reaches_as_many_nodes_as_its_stages_say_and_each_node_has_its
     assert len([number for number in early if other.turn(number.to_bytes(32, "big")) == NOW]) < len(early) / 3
 
 
-# --- with programs that really start -----------------------------------------------------------------------------------------------
+# --- with programs that really start
+# -----------------------------------------------------------------------------------------------
 
 
 @pytest.fixture

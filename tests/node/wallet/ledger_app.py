@@ -1,6 +1,8 @@
-"""A Ledger's TRON app as far as its protocol shows, over the framings of a USB device and of Speculos, its makers' emulator.
+"""A Ledger's TRON app as far as its protocol shows, over the framings of a USB device and of Speculos, its makers'
+emulator.
 
-It reads each part of a transaction by itself, as the app does, and refuses with the app's numbers (LedgerHQ/app-tron, docs/APDU.md).
+It reads each part of a transaction by itself, as the app does, and refuses with the app's numbers (LedgerHQ/app-tron,
+docs/APDU.md).
 """
 
 import socket

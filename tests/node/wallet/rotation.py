@@ -1,6 +1,7 @@
 """A rotation killed before every single call that its code makes, one child process for each; run by test_rotation.
 
-python -m tests.node.wallet.rotation VAULT      prints how many kills there were; exit 1, with a sentence, at a broken promise
+python -m tests.node.wallet.rotation VAULT      prints how many kills there were; exit 1, with a sentence, at a broken
+promise
 """
 
 import os

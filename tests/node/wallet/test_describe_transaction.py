@@ -1,4 +1,6 @@
-"""What a signer reads is what the bytes do: every account and amount in them is told, and what cannot be read is called so."""
+"""What a signer reads is what the bytes do: every account and amount in them is told, and what cannot be read is called
+so.
+"""
 
 import json
 from decimal import Decimal
@@ -61,7 +63,8 @@ def test_a_payout_is_told_by_who_pays_whom_how_much_by_which_contract() -> None:
     treasury, router, person = map(format_address, (TREASURY, ROUTER, PERSON))
     found = describe_transaction(call(ROUTER, "disburse(bytes32,address,uint256,uint16)", *payment), NAMES)
     assert found.does == (
-        f"the treasury ({treasury}) instructs the router the payout router ({router}) to pay 12.345678 USDT to {person} (payment abababababab)"
+        f"the treasury ({treasury}) instructs the router the payout router ({router}) to pay 12.345678 USDT to "
+        f"{person} (payment abababababab)"
     )
     assert found.terms == (
         "valid until 2027-01-15 08:01:00 UTC",

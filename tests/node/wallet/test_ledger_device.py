@@ -1,4 +1,6 @@
-"""A Ledger's protocol: what a real one was recorded to say, and its app with an owner who presses yes, no, or pulls the cable."""
+"""A Ledger's protocol: what a real one was recorded to say, and its app with an owner who presses yes, no, or pulls the
+cable.
+"""
 
 import json
 from contextlib import suppress

@@ -1,4 +1,6 @@
-"""Voters whose machines are lost come back from their exported keys: finality returns, and no key says two things of one HOUR."""
+"""Voters whose machines are lost come back from their exported keys: finality returns, and no key says two things of
+one HOUR.
+"""
 
 from collections.abc import Collection
 from dataclasses import replace

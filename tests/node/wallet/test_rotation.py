@@ -1,4 +1,6 @@
-"""Rotation: older sessions keep their keys, what is recorded after it has a key that no older copy yields, and a kill costs nothing."""
+"""Rotation: older sessions keep their keys, what is recorded after it has a key that no older copy yields, and a kill
+costs nothing.
+"""
 
 import subprocess
 import sys

@@ -1,4 +1,6 @@
-"""Passphrases of accounts cost next to nothing here: tests try dozens, and test_accounts has what one costs in truth."""
+"""Passphrases of accounts cost next to nothing here: tests try dozens, and test_accounts has what one costs in
+truth.
+"""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""Who is let in: codes as RFC 6238 has them, each good once; links that open once; logins that end with their account."""
+"""Who is let in: codes as RFC 6238 has them, each good once; links that open once; logins that end with their
+account.
+"""
 
 import base64
 import time

@@ -1,4 +1,6 @@
-"""Who gets which answer from the page and its API, asked over HTTP of the application beside a control socket that is real."""
+"""Who gets which answer from the page and its API, asked over HTTP of the application beside a control socket that is
+real.
+"""
 
 import json
 import random

@@ -1,4 +1,6 @@
-"""The page of backups: what it says where there is no place for them, one that is late, and copies; and what can be asked for there."""
+"""The page of backups: what it says where there is no place for them, one that is late, and copies; and what can be
+asked for there.
+"""
 
 from dataclasses import replace
 from pathlib import Path

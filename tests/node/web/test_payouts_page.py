@@ -66,7 +66,7 @@ async def node(home: Home, stage: PayingNetwork) -> AsyncIterator[BatchInbox]:
     async with sending(stage.tron, stage.store, payouts, home.payrolls) as post, trio.open_nursery() as nursery:
         preparing = stage.preparing(LISTS)
         BatchApi(NETWORK, preparing, post, signers).register(control)
-        passing = SimpleNamespace(keep=lambda file: kept(inbox, file))
+        passing = SimpleNamespace(submit=lambda file: kept(inbox, file))
         SigningApi(payouts, preparing, passing, signers, {address_of(key): key}).register(control)  # type: ignore[arg-type]
         TronAccountApi(stage.tron, stage.faucet.outbox, payouts, {address_of(key): key}).register(control)
         control.add("explain", told)

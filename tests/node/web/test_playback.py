@@ -1,4 +1,6 @@
-"""Recordings watched over HTTP: eight hours by ten at once, one that is not over yet, and by somebody who is signed out meanwhile."""
+"""Recordings watched over HTTP: eight hours by ten at once, one that is not over yet, and by somebody who is signed out
+meanwhile.
+"""
 
 import random
 import re

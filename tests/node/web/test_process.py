@@ -1,4 +1,6 @@
-"""The process of the page: a real one, over its port, a socket in the file system and an onion, and begun anew when it dies."""
+"""The process of the page: a real one, over its port, a socket in the file system and an onion, and begun anew when it
+dies.
+"""
 
 import os
 import secrets
