@@ -40,10 +40,10 @@ async def page(visiting: Program) -> AsyncIterator[WebSocketConnection]:
 async def shared(sharing: Program, visiting: Program, guest: DevNode) -> str:
     """What the owner reads when the guest is there, and what the guest does when he is asked to come again."""
     async with page(visiting):
-        await sharing.until(f"{guest.node.hex()[:12]} is here.")
+        await sharing.until(f"{guest.node.hex()[:12]} has connected.")
         await sharing.type(f"again {guest.node.hex()[:6].upper()} 90")
         phrase = (await visiting.until("You may reconnect until ")).rpartition("write it down: ")[2]
-        await sharing.until("may come again until ")
+        await sharing.until("may reconnect until ")
     return phrase
 
 
@@ -65,8 +65,8 @@ async def test_a_guest_comes_again_by_what_he_wrote_down_until_the_owner_ends_it
             async with program(owner.home.path, "share", "--display", display) as sharing:
                 await sharing.until("lucid-node connect ")
                 async with program(guest.home.path, *come) as visiting, page(visiting):
-                    await sharing.until("comes again, as you agreed.")
-                    await sharing.until(f"{guest.node.hex()[:12]} is here.")
+                    await sharing.until("is reconnecting under your agreement.")
+                    await sharing.until(f"{guest.node.hex()[:12]} has connected.")
                 await typed(owner.home.path, "again", "--end", guest.node.hex()[:8])
                 with trio.fail_after(PATIENCE_S):
                     refused = await trio.run_process(command(guest.home.path, come), capture_stderr=True, check=False)
@@ -87,12 +87,12 @@ async def test_ending_an_agreement_ends_a_connect_that_is_already_running(ending
                 come = ("connect", "--again", "--no-browser", "--passphrase-file", str(tmp_path / "phrase"))
                 end = partial(typed, (guest if ending == "guest" else owner).home.path, "again", "--end", "1")
                 async with program(guest.home.path, *come) as visiting:
-                    await sharing.until("comes again, as you agreed.")
+                    await sharing.until("is reconnecting under your agreement.")
                     if ending == "owner, before the page opens":
                         await end()
                     async with page(visiting) as socket:
                         if ending != "owner, before the page opens":
-                            await sharing.until(" is here.")
+                            await sharing.until(" has connected.")
                             await end()
                         with within(lambda: "the guest's page is still connected"), suppress(ConnectionClosed):
                             while (await socket.get_message())[0] != SharingMessageKind.NO:

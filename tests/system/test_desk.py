@@ -115,10 +115,10 @@ async def passes_files(page: Browser, sharing: Program, kept: Path) -> None:
     await page.run("offer([new File([new Uint8Array(3e6).fill(7)], '../Größe.bin')])")
     await sharing.until("asks for the upload")
     await sharing.type("allow upload download")
-    assert str(kept) in await sharing.until("Files between you and them lie in ")
-    assert "Größe.bin, 3.0 MB" in await sharing.until("has sent ")
+    assert str(kept) in await sharing.until("Files exchanged with guests are stored in ")
+    assert "Größe.bin, 3.0 MB" in await sharing.until("has uploaded ")
     assert (kept / "Größe.bin").read_bytes() == b"\7" * 3_000_000
-    assert await holds(page, "return $('sent').textContent.includes('is there as Größe.bin')")
+    assert await holds(page, "return $('sent').textContent.includes('uploaded as Größe.bin')")
     (kept / "für dich").write_text("mit €")
     await holds(page, "return [...$('kept').querySelectorAll('a')].some(link => link.download === 'für dich')")
     await page.run("fetch('files/f%C3%BCr%20dich').then(got => got.text()).then(text => { window.fetched = text })")
@@ -176,17 +176,17 @@ async def breaks_a_policy(owner: Path, guest: Path, page: Browser, display: str)
             assert "Guests can be allowed: mouse, paste." in words
             assert await page.run("return allowed.length + numbers.size") == 0
             await page.run("$('policy').querySelector('button').click()")
-            await sharing.until("is here.")
+            await sharing.until("has connected.")
             await holds(page, "return allowed.join() === 'mouse' && canvas.width === 640")
             await sharing.type("allow keyboard")
-            assert "never allows keyboard" in await sharing.until("No: ")
+            assert "never allows keyboard" in await sharing.until("Failed: ")
             async with child(["xterm", "-display", display, "-class", "Chat"]):
                 assert "Chat came to the front" in await holds(page, "return over && $('state').textContent")
                 assert await sharing.wait() == 3
     verdict = await typed(owner, "verify", "last")
     assert (verdict["valid"], verdict["complete"], verdict["incidents"]) == (True, False, [verdict["reason"]])
     assert "Chat came to the front" in verdict["reason"]
-    assert 'Only these applications are seen: "xterm"; the session ends' in " ".join(verdict["policy"])
+    assert 'Only these applications are visible: "xterm"; the session ends' in " ".join(verdict["policy"])
 
 
 async def test_a_guest_sees_types_and_loses_the_keyboard_and_the_manifest_has_his_signature(folder: Path) -> None:
@@ -229,7 +229,7 @@ async def test_a_guest_sees_types_and_loses_the_keyboard_and_the_manifest_has_hi
             invitation = (await sharing.until("lucid-node connect ")).split()[-1]
             async with program(guest.home.path, "connect", invitation, "--no-browser") as visiting:
                 await page.show((await visiting.until("The desktop is at ")).split()[-1])
-                await sharing.until(f"{guest.node.hex()[:12]} is here.")
+                await sharing.until(f"{guest.node.hex()[:12]} has connected.")
                 await holds(page, "return canvas.width === 640 && paint.getImageData(600, 300, 1, 1).data[2] > 100")
                 await page.click(300, 200)
                 await page.type("never")
@@ -238,7 +238,7 @@ async def test_a_guest_sees_types_and_loses_the_keyboard_and_the_manifest_has_hi
                     await sharing.until("asks for the keyboard")
                     await sharing.type(answer)
                     await holds(
-                        page, "return /does not allow it now: keyboard|you may use/.test($('state').textContent)"
+                        page, "return /declined your request: keyboard|you may use/.test($('state').textContent)"
                     )
                 await sharing.until("Guests may use: keyboard, mouse.")
                 await holds(page, "return allowed.length === 2")
@@ -260,7 +260,7 @@ async def test_a_guest_sees_types_and_loses_the_keyboard_and_the_manifest_has_hi
                 assert "ended your visit" in await holds(page, "return over && $('state').textContent")
             async with program(guest.home.path, "connect", invitation, "--no-browser") as again:
                 await page.show((await again.until("The desktop is at ")).split()[-1])
-                assert "used already" in await holds(page, "return over && $('state').textContent")
+                assert "already used" in await holds(page, "return over && $('state').textContent")
             assert received.read_text() == "grüß €\n\x16von hier"
             assert await sharing.interrupt() == 0
         verdict = await typed(owner.home.path, "verify", "last")

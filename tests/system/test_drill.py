@@ -18,13 +18,13 @@ def test_a_node_lives_through_updates_a_bad_release_and_the_loss_of_its_disk_and
     done = subprocess.run(
         [sys.executable, "-P", "-m", "node.testbed.drill", "--json"], capture_output=True, text=True, check=False
     )
-    if done.returncode == UNAVAILABLE and "no machine within this one" in done.stderr:
+    if done.returncode == UNAVAILABLE and "cannot start a systemd container" in done.stderr:
         pytest.skip(done.stderr.strip())
     assert done.returncode == 0, done.stderr
     found = json.loads(done.stdout.splitlines()[-1])
     heard = [(one["labels"]["alertname"], one["annotations"]["summary"]) for one in found["alerts"]]
     first, good, bad = found["first"], found["good"], found["bad"]
-    assert ("ReleaseRuns", f"{good} runs, after {first}") in heard
+    assert ("ReleaseRuns", f"the node was updated to {good} (previous version: {first})") in heard
     failed = next(says for name, says in heard if name == "ReleaseFailed")
-    assert failed.startswith(f"{bad} did not do well, and {good} runs: the node exited unexpectedly")
+    assert failed.startswith(f"{bad} failed its health check, and the node runs {good}: the node exited unexpectedly")
     assert "was restored from its backup" in next(says for name, says in heard if name == "HomeRestored")

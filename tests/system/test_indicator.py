@@ -171,7 +171,7 @@ async def test_a_missing_display_or_library_is_a_warning(monkeypatch: pytest.Mon
         desktop.show(asking(1))
         assert desktop.hotkey == ""
         (warning,) = calls.warnings
-        assert "'wayland-9' is no X display" in warning
+        assert "'wayland-9' is not an X display" in warning
     monkeypatch.setattr(canvas, "LIBRARY", "libmissing.so.0")
     async with virtual_display(800, 600) as display, owner_desktop(display) as (desktop, calls):
         desktop.show(WATCHED)

@@ -131,7 +131,7 @@ async def test_a_guest_signs_only_what_they_agreed_to_and_saw_and_works_only_on_
         await declines(window, guest, invitation)
         async with visiting(guest, invitation, window) as visit:
             await window.until("$('policy').open")
-            assert "is here" not in sharing.said
+            assert "has connected" not in sharing.said
             await window.click("#agree")
             await window.until(LIVE)
             await window.click("#rename")
@@ -281,7 +281,7 @@ async def test_a_pause_disconnects_an_rdp_client_and_its_user_is_told_why(folder
             async with eyes.client(*freerdp):
                 await typed(owner, "pause")
                 await visit.until("paused the recording")
-                await sharing.until("is gone.")
+                await sharing.until("has disconnected.")
                 await eyes.types(f"touch {folder}/unrecorded")
                 await typed(owner, "resume")
                 with within(lambda: "the client has not come back"):

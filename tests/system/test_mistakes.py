@@ -152,7 +152,7 @@ async def test_an_identity_that_runs_twice_is_told_by_both_of_its_nodes(tmp_path
             await homes.until(number, lambda facts: facts["identity_twice"])
             words = [sys.executable, "-m", "node", "status", "--home", str(homes.path(number))]
             said = subprocess.run(words, capture_output=True, text=True, check=False)
-            assert "another process runs with this node's keys" in said.stdout
+            assert "another process is running with this node's keys" in said.stdout
             assert (await homes.until(number, lambda facts: True))[-1]["chain"]["doubled"]
             found = answer(lucid(homes.path(number), "doctor"))["findings"]
             assert "identity.twice" in [one["code"] for one in found]  # type: ignore[attr-defined]

@@ -78,7 +78,7 @@ async def test_both_versions_replicate_to_each_other_and_restore_after_a_lost_di
                 [sys.executable, "-P", "-m", "node", "--home", str(homes.path(NEW_OWNER)), "status"],
                 capture_stdout=True,
             )
-            assert b"2 of 3 other holders run an older version" in status.stdout
+            assert b"2 of 3 other storage nodes run an older version" in status.stdout
             logs = [
                 (await homes.until(number, lambda _facts: True))[-1]["offsets"]["index"]["bytes"]
                 for number in (OLD_OWNER, NEW_OWNER)

@@ -65,7 +65,7 @@ async def test_a_person_gets_along_with_every_page(folder: Path) -> None:
         place, where = f"/sessions/{made['session']}", f"http://127.0.0.1:{port}"
         link = Accounts(Home(homes.path(0)).web).create_link("operator")
         async with httpx.AsyncClient(base_url=where, follow_redirects=True, timeout=60) as person:
-            assert "Nothing was recorded" not in (await person.post(f"/link/{link}")).text
+            assert "No recordings yet" not in (await person.post(f"/link/{link}")).text
             shown = {page: await person.get(page) for page in (*PAGES, place)}
             assert {page: answer.status_code for page, answer in shown.items()} == dict.fromkeys(shown, 200)
             csrf = re.search(r'name="csrf" value="([^"]+)"', shown[place].text)
@@ -156,7 +156,7 @@ async def _handed_to_an_auditor(tab: Browser, where: str, place: str) -> None:
     """One link opens a proof that checks itself, to somebody who has not signed in, until it is taken back."""
     await tab.show(where + place)
     await tab.send(f"{place}/link")
-    await tab.says("A link for an auditor")
+    await tab.says("Link for an auditor")
     link = await tab.run("return document.querySelector('main a').href")
     await tab.show(link)
     await tab.says("Intact")
@@ -165,7 +165,7 @@ async def _handed_to_an_auditor(tab: Browser, where: str, place: str) -> None:
         assert [(await auditor.get(one)).status_code for one in (link, link[:-1], place)] == [200, 403, 303]
         assert (await auditor.post(link.replace("/proof/", "/link/"))).status_code == 403
         await tab.show(where + place)
-        await tab.says("Take back 1 link")
+        await tab.says("Revoke 1 link")
         await tab.run("document.querySelector('button[formaction]').click()")
         await _until(tab, "return !document.querySelector('button[formaction]')")
         assert (await auditor.get(link)).status_code == 403
@@ -187,7 +187,7 @@ async def _looked_at(where: str, pages: list[str], home: Home, folder: Path) -> 
         await _handed_to_an_auditor(tab, where, pages[-1])
         await tab.show(f"{where}/policies")
         await tab.send("/policies#new", name="office", cover=LABEL)
-        await tab.says(f'Windows that nobody sees, but as stripes: "{LABEL}".')
+        await tab.says(f'Windows that are covered with stripes: "{LABEL}".')
         await tab.show(f"{where}/keys")
         phrase = {"passphrase": "a phrase of its own"}
         await tab.send("/keys/export", **phrase, again="a phrase of its own", code=new_code(home, secret))
@@ -196,6 +196,6 @@ async def _looked_at(where: str, pages: list[str], home: Home, folder: Path) -> 
                 await trio.sleep(0.1)
         await tab.choose("form[action='/keys/drill'] input[type=file]", *found)
         await tab.send("/keys/drill", **phrase)
-        await tab.says("1 session; 1 chunk was opened with it")
+        await tab.says("1 session; 1 chunk decrypted")
         await tab.send("/keys/rotate", what="account", code=new_code(home, secret))
-        await tab.says("The keys are renewed")
+        await tab.says("The keys were rotated")

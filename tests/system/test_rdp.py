@@ -124,7 +124,7 @@ async def test_a_guest_with_an_rdp_client_types_and_loses_the_keyboard_and_the_m
                         "cert_ignore=1\n"
                     )
                     async with eyes.client("remmina", "-c", str(profile)):
-                        await sharing.until(f"{guest.node.hex()[:12]} is here.")
+                        await sharing.until(f"{guest.node.hex()[:12]} has connected.")
                     async with eyes.client(*freerdp):
                         await eyes.types(f"{sys.executable} -P {answering} {folder}/ready &")
                         await awaited("program that answers", (folder / "ready").exists)

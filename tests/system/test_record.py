@@ -178,7 +178,7 @@ def test_a_full_disk_ends_the_session_with_everything_sealed_so_far(others: int,
     assert done.returncode == 0, done.stderr
     assert (tmp_path / "code").read_text().split() == ["3", "3"]
     said = (tmp_path / "said").read_text()
-    assert "The disk has room for" in said
+    assert re.search("The disk has .+ free, enough for about ", said)
     assert "full" in said + (tmp_path / "record").read_text() or "free" in (tmp_path / "record").read_text()
     refused = (tmp_path / "refused").read_text()
     assert ("`lucid-node recover`" if others else "nothing can be recorded, the disk is full") in refused

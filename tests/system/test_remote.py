@@ -104,28 +104,28 @@ async def test_the_owner_hears_who_asks_allows_it_on_his_page_and_switches_it_of
             await presses(tab, "Sign in")
             await holds(tab, "return location.pathname === '/'")
             await tab.show(f"{where}/remote")
-            assert "No desktop is shared" in await tab.run(SAYS)
+            assert "No desktop is being shared" in await tab.run(SAYS)
             async with program(owner, "share", "--display", display) as sharing:
                 invitation = (await sharing.until("lucid-node connect ")).split()[-1]
-                await holds(tab, f"{SAYS}.includes('An invitation is good until')")
+                await holds(tab, f"{SAYS}.includes('An invitation is valid until')")
                 async with program(homes.path(GUEST), "connect", invitation, "--no-browser") as visiting:
                     url = (await visiting.until("The desktop is at ")).split()[-1]
                     async with open_websocket_url(url.replace("http", "ws") + "desk") as guest:
                         nursery.start_soon(look_on, guest)
-                        await sharing.until("is here.")
+                        await sharing.until("has connected.")
                         await answers_a_guest(tab, sharing, guest, received)
-                        await presses(tab, "Switch everything off")
+                        await presses(tab, "Revoke all permissions")
                         await sharing.until("Guests may use: nothing.")
                         await guest.send_message(b'I[["t", "no more"]]')
-                        await presses(tab, "End his visit")
-                        await sharing.until("is gone.")
+                        await presses(tab, "Disconnect")
+                        await sharing.until("has disconnected.")
                 stopped.set()
-                await holds(tab, "return document.getElementById('away').textContent.includes('trying again')")
+                await holds(tab, "return document.getElementById('away').textContent.includes('Retrying')")
                 nursery.start_soon(daemon, trio.Event())
                 await holds(tab, "return document.getElementById('away').textContent === ''")
                 await presses(tab, "End it now")
                 assert await sharing.wait() == 0
-            await holds(tab, f"{SAYS}.includes('No desktop is shared')")
+            await holds(tab, f"{SAYS}.includes('No desktop is being shared')")
             assert received.read_text() == "grueß\n"
             verdict = await typed(owner, "verify", "last")
             assert (verdict["valid"], len(verdict["guests"])) == (True, 1)

@@ -368,7 +368,7 @@ async def test_a_window_is_recorded_without_what_is_in_front_of_it_until_it_is_c
             await listed(1)
             async with child([*window, "40x10+80+80", "-T", "Secret", "-bg", "#c02020", "-e", "cat"]):
                 assert re.search(
-                    r"no window is called “nothing” on :\d+; there is 0x.* “Accounts 2026”, 0x.* “Secret”",
+                    r"no window is called “nothing” on :\d+; available: 0x.* “Accounts 2026”, 0x.* “Secret”",
                     await listed(2),
                 )
                 film = await filmed(display, act, window="accounts")
@@ -398,7 +398,7 @@ async def test_a_monitor_is_chosen_by_name_or_number_and_errors_list_what_there_
         assert await screen_size(display, CaptureView(monitor="right")) == (780, 720)
         assert await screen_size(display, CaptureView(monitor="1")) == (500, 720)
         with pytest.raises(
-            NoDisplayError, match=r"has no monitor “TV”; there is 1 left \(500×720\), 2 right \(780×720\)"
+            NoDisplayError, match=r"has no monitor “TV”; available: 1 left \(500×720\), 2 right \(780×720\)"
         ):
             await screen_size(display, CaptureView(monitor="TV"))
         film = await filmed(display, lambda film: film.pictures(2), monitor="right")

@@ -258,7 +258,7 @@ def _load(machine: SystemdContainer, text: str) -> None:
 
 def _finding(machine: SystemdContainer, home: Path) -> str:
     """What doctor's check of the firewall finds, as the node's user."""
-    asked = "import sys; from node.appliance.firewall import *; print(*loaded(Home(Path(sys.argv[1]))))"
+    asked = "import sys; from node.appliance.firewall import *; print(*check_loaded(Home(Path(sys.argv[1]))))"
     user = ("setpriv", "--reuid", USER, "--regid", USER, "--clear-groups")
     return machine.run(*user, sys.executable, "-P", "-c", asked, home).strip()
 
@@ -294,7 +294,7 @@ from pathlib import Path
 from node.appliance import service
 from node.updates.health_check import *
 ServedNode(Home(Path("/run")), Versions(Path("/run"))).restart()
-print(watched(service.state, dict, 0, 1, time.monotonic, lambda _seconds: time.sleep(0.1)) or "well")
+print(watch_service(service.state, dict, 0, 1, time.monotonic, lambda _seconds: time.sleep(0.1)) or "well")
 """
 
 

@@ -74,7 +74,7 @@ async def test_a_wayland_session_is_recorded_also_by_the_name_of_its_x_display(
             name = next(folder.glob("wayland-?")).name
             monkeypatch.setenv("WAYLAND_DISPLAY", name)
             assert await screen_size(name) == (1280, 720)
-            with pytest.raises(NoDisplayError, match="has no monitor “7”; there is 1 HEADLESS-1"):
+            with pytest.raises(NoDisplayError, match="has no monitor “7”; available: 1 HEADLESS-1"):
                 await screen_size(display, CaptureView(monitor="7"))
             assert (await resolve(name, CaptureView(monitor="1"))).identity == "HEADLESS-1"
             with pytest.raises(NoDisplayError, match="the monitor HDMI-A-1 is disconnected"):
