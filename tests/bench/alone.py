@@ -1,8 +1,7 @@
-"""Runs a command out of a small process and prints what it cost: wall seconds, CPU seconds, peak memory in KB, exit
-status.
+"""Runs a command from a small process and prints its wall time, CPU time, peak memory in KB and exit status.
 
-Linux counts the memory of whoever starts a program as that program's own, so the starter has to be smaller than
-anything that is worth measuring: `python -I -S alone.py COMMAND …`, which takes 9 MB.
+Linux includes the parent's memory in a new program's peak, so the parent must be smaller than anything worth measuring.
+Run it as `python -I -S alone.py COMMAND …`, which needs 9 MB.
 """
 
 import os

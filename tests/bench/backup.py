@@ -1,8 +1,8 @@
-"""A home with 2 GB of recordings to a server of S3 and back, beside restic and rclone crypt: interleaved, medians and
-ratios.
+"""Benchmark of backing up 2 GB of recordings to an S3 server and restoring them, compared with restic and rclone crypt.
 
-All three get the same folder and the same server, rclone's, each with a bucket of its own; its CPU is not counted. A
-restore ends when its files are on the disk: lucid-node waits for that, and the others leave it to `sync`.
+Rounds are interleaved, and the results are medians and ratios. All three programs get the same directory and an empty
+bucket on rclone's S3 server, whose CPU time is not counted. A restore ends when its files are on disk: lucid-node waits
+for that itself, and the other programs are followed by `sync`.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""An application that does nothing, on the server that the node's page has: `python -P -m tests.bench.bare PORT`."""
+"""An empty ASGI application on the web UI's server, as a baseline: `python -P -m tests.bench.bare PORT`."""
 
 import sys
 from typing import Any

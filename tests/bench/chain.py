@@ -1,10 +1,12 @@
-"""What the chain costs a node beside its work: a devnet of five over loopback, a worker that imports, and blocks of a
-year.
+"""Benchmark of the chain's overhead on a node.
 
-anchors: from the recorder's opening to a signed transaction that is on the disk and on its way, on node 1 of the devnet
-lateness: how late a task of the daemon's loop wakes while its worker imports 1,000 openings in blocks of 250 memory:
-PSS of the processes of one node, after the anchors a year: blocks of 0, 5 and 50 openings on a disk, times 262,800:
-process time, what the rows grew by, and what of it stays
+- Anchors: the time from a session's opening record until its signed transaction is on disk and sent, on node 1 of a
+  five-node devnet.
+- Loop lateness: how late a task in the daemon's event loop wakes while the worker imports 1,000 session openings in
+  blocks of 250.
+- Memory: the PSS of one node's processes after the anchors.
+- A year: CPU time, database growth and size after pruning for blocks with 0, 5 and 50 openings, measured on disk and
+  extrapolated to 262,800 blocks.
 """
 
 import math

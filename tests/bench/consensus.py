@@ -1,7 +1,7 @@
-"""What the consensus costs: the draw and the window of 10,000 entities, a full block of 128 votes and 333 reports, the
-VRF.
+"""Benchmark of the consensus: leader election and the credit window for 10,000 entities, a full block, and the VRF.
 
-Everything is checked for real: libsodium's signatures, the VRF, every rule. In process time, one core.
+The block has 128 votes and 333 reports. Nothing is mocked: libsodium's signatures, the VRF and every rule are verified.
+Times are CPU time on one core.
 """
 
 import random

@@ -1,7 +1,6 @@
-"""What a home of ten years costs: its daemon at rest and while receipts are renewed, and the commands that are typed
-daily.
+"""Benchmark of a ten-year-old data directory: the idle daemon, receipt renewal, and everyday commands.
 
-The home is the one that `./lucid decade` restores, so this takes as long, and passes only if that check does.
+It uses the data directory that `./lucid decade` restores, so it takes at least as long and fails if that check fails.
 """
 
 import os

@@ -1,8 +1,11 @@
-"""A desktop that is worked on: `python -m tests.bench.desk --display :N LOAD` until it is killed; says when it begins.
+"""A synthetic desktop workload: `python -m tests.bench.desk --display :N LOAD` prints "ready" and runs until killed.
 
-rest: a page of text; typing: a letter every 150 ms in it; scrolling: the page moves ten times a second; video: a third
-of the screen changes 25 times a second, as smoothly as a film. With --answer a band along the top tells in black and
-white which letter was typed last, and the number of the picture.
+- rest: a static page of text.
+- typing: a letter is added to the page every 150 ms.
+- scrolling: the page moves ten times per second.
+- video: a third of the screen changes smoothly, 25 times per second.
+
+With --answer, a band of black and white squares along the top encodes the last letter typed and the frame number.
 """
 
 import argparse

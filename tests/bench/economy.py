@@ -1,7 +1,7 @@
-"""What an economy costs: a month of poot-baseline, each run a process of its own on one core.
+"""Benchmark of simulating one month of the poot-baseline scenario. Each run is a separate process on one core.
 
-`ms a slot` is processor time for everything that a slot and its share of an HOUR need: the draw among all nodes, nine
-witnesses of each, settling. The draw alone is consensus.members.schedule's, a hash a node.
+`ms per slot` is the CPU time for one slot and its share of an epoch: leader election among all nodes, nine witnesses
+per node, and settlement. The election is that of consensus.members.schedule and costs one hash per node.
 """
 
 import sys

@@ -1,11 +1,10 @@
-"""Our world beside SimPy and a bare heap of events, on one toy protocol: what a simulator costs that does no more than
-it must.
+"""Benchmark of the simulator's overhead, compared with SimPy and a bare event heap on the same toy protocol.
 
-The machines are the same objects everywhere (tests/netsim/toys.py): a tick a second, a question to another node and its
-answer, ten rumours that each node passes on to three others; frames take 100 ms. In our world they travel over
-connections that are dialled, in order, with every event hashed into the trace and every write kept; the others hand an
-event over after its delay and keep the writes. So the difference is what our promises cost, and the heap is the least
-that anything in Python costs.
+Every engine runs the same state machines (tests/netsim/toys.py): one tick per second, a request to another node and its
+response, and ten rumours that each node forwards to three others. Frames take 100 ms. The simulator delivers them in
+order over dialled connections, hashes every event into the trace and stores every write. The other engines only deliver
+each event after its delay and store the writes. The difference is therefore the cost of the simulator's guarantees, and
+the heap is the lower bound for Python.
 """
 
 import json

@@ -1,7 +1,6 @@
-"""What the execution layer costs: blocks of 300 transactions of a kind, built by one node and executed by another, in
-memory.
+"""Benchmark of the execution layer: one node builds blocks of 300 transactions of one kind, and another executes them.
 
-Per second of one core's process time; the store is a dict, so what a disk takes is not in it.
+Rates are per second of CPU time on one core. The store is a dict, so disk I/O is not included.
 """
 
 import time

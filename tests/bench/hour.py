@@ -1,4 +1,4 @@
-"""The same hour of a desktop, on which a line is printed each second, as three programs keep it."""
+"""One hour of a desktop that prints a line every second, in the recording formats of Lucid, Guacamole and asciinema."""
 
 import json
 import random

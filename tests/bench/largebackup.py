@@ -1,7 +1,7 @@
-"""Backups of homes with up to 100,000 sessions and 1,000,000 small synthetic chunks, to a directory and back.
+"""Benchmark of backup to a directory and restore, with up to 100,000 sessions and 1,000,000 small synthetic chunks.
 
-Each command runs in a process of its own. Its memory is the peak of what it allocated, without the pages of the store's
-file, which the kernel maps in and can drop at any time.
+Each command runs in its own process. Its memory is the peak of its own allocations. The mapped pages of the store's
+file are not counted, because the kernel can drop them at any time.
 """
 
 import io

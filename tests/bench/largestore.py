@@ -1,6 +1,6 @@
-"""The record store of a ten-year home: 100,000 sessions, 1,000,000 chunks, 5,000,000 rows with synthetic values.
+"""Benchmark of a ten-year record store: 100,000 sessions, 1,000,000 chunks and 5,000,000 rows with synthetic values.
 
-Each step runs in a process of its own, which reports its time, its peak memory and the memory that it keeps afterwards.
+Each step runs in its own process, which reports its time, its peak memory and its resident memory afterwards.
 """
 
 import json

@@ -1,7 +1,7 @@
-"""Slow lines on loopback: what passes one comes half a round trip later, and no faster than so many bits a second.
+"""Simulated slow links on loopback, which delay data by half the round-trip time and limit the bit rate.
 
-What its end has not taken yet waits in QUEUE bytes at the most, as much as a Tor circuit holds; then the sender has to
-wait. Or the line is a real one, from one tor to another's onion on a private Tor network.
+A link buffers at most QUEUE bytes, as much as a Tor circuit, and then blocks the sender. `Onions` provides real links
+instead, from a tor client to an onion service on a private Tor network.
 """
 
 import secrets

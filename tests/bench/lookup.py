@@ -1,10 +1,12 @@
-"""Our routing table and look-up beside those of PyPI's kademlia, on the same nodes, contacts, targets and alpha.
+"""Benchmark of Lucid's routing table and lookup, compared with PyPI's kademlia package.
 
-Everybody answers truly. Each size and round runs in a process of its own, with other nodes. `rounds` is how many round
-trips follow upon each other when all take equally long, and what stands before it is of those look-ups too. `seconds`
-and the recall beside it are of the same look-ups with log-normal round trips, 1 s in the median (σ 0.5), as over built
-circuits of Tor: the package waits for the slowest of each round, here without its own time-out; ours passes over what
-takes longer than its patience.
+Both get the same nodes, contacts, targets and alpha, and all nodes are honest. Each size and round runs in its own
+process, with different nodes.
+
+The columns up to `rounds` come from lookups in which all round trips take equally long; `rounds` is the number of
+consecutive round trips. `seconds` and the recall next to it come from the same lookups with log-normal round-trip times
+(median 1 s, σ 0.5), as on established Tor circuits. The package waits for the slowest response of each round, here
+without its own timeout, while Lucid skips nodes that respond too slowly.
 """
 
 import gc

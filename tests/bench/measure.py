@@ -1,6 +1,4 @@
-"""Running whole commands and saying what they cost: wall time, CPU of all their processes, peak memory of the
-largest.
-"""
+"""Helpers that run commands and report their wall time, total CPU time and the peak memory of their largest process."""
 
 import json
 import os

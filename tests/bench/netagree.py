@@ -1,14 +1,14 @@
-"""Whether the simulator tells the truth: one scenario of 20 nodes in netsim and in 20 processes on loopback.
+"""Validation of the simulator: the same 20-node scenario runs in netsim and in 20 processes on loopback.
 
-The same machines, keys and limits: everybody begins with three bootstrap nodes, joins, subscribes, and 200 messages of
-200 B are published, 5 a second, by random nodes. A publisher tells its mesh alone (`flood_bytes_max` 0), since
-otherwise almost everything arrives in one hop. A delivery's hops are counted along who brought the message first. Both
-networks take 250 ms for every frame, the processes through a transport that holds back what comes: else the scheduler
-of a busy machine would decide who is first.
+Both use the same state machines, keys and limits. Every node starts with three bootstrap nodes, joins and subscribes.
+Random nodes then publish 200 messages of 200 B, 5 per second. A publisher sends only to its mesh (`flood_bytes_max` is
+0), because otherwise almost every message would arrive in one hop. Hops are counted along the path by which a message
+first arrived. Every frame takes 250 ms in both networks. The processes use a delaying transport for this, so that the
+scheduler of a busy machine does not decide which copy arrives first.
 
-Agreed is, stated before anything was measured: 100 % delivered on both sides, and over all rounds together the mean of
-hops within MEAN_APART and the shares of deliveries at each number of hops within SHARES_APART, summed and halved (the
-total variation distance).
+The criteria for agreement were fixed before anything was measured. Both sides must deliver 100 % of the messages. Over
+all rounds, the mean hop counts may differ by at most MEAN_APART, and the total variation distance between the
+distributions of hop counts may be at most SHARES_APART.
 """
 
 import random

@@ -1,8 +1,8 @@
-"""How often a block of 300 KB arrives at a node, in bytes received for it: in netsim, and in 20 processes on loopback.
+"""Benchmark of how many copies of a 300 KB block each node receives, in netsim and in 20 processes on loopback.
 
-Blocks are published one after the other by changing nodes of a network at rest; what a node receives in as much time
-without one is taken off. The processes' network takes 250 ms for every frame (tests/bench/netlatency), netsim's is
-either the same or that of Tor, with its 500 KB/s a circuit.
+Different nodes of an idle network publish blocks one after another. The idle traffic of an equally long interval is
+subtracted from the bytes received. Between the processes every frame takes 250 ms (tests/bench/netlatency.py). netsim
+uses either the same links or its Tor model, with 500 KB/s per circuit.
 """
 
 import statistics

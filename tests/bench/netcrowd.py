@@ -1,9 +1,10 @@
-"""The nodes of a bench: each a process on loopback, driven by lines of JSON, whoever wrote it.
+"""Runs the nodes of a benchmark as processes on loopback, and controls them with JSON lines.
 
-    argv: the program's own      first line of stdout: {"address": …}, which the others' `dial` understands
-    stdin: {"do": "publish", …}  stdout: its answer, one line                  They end when stdin does.
+Any implementation can take part. A node gets its number as its last argument, and first prints {"address": …}, which
+the other nodes' `dial` accepts. It answers each request on stdin, such as {"do": "publish", …}, with one line on
+stdout, and exits when stdin is closed.
 
-Requests to all nodes go out before the first answer is read, so that nobody waits for another.
+Requests are sent to all nodes before the first response is read, so that no node waits for another.
 """
 
 import json

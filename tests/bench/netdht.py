@@ -1,9 +1,9 @@
-"""Getting values from a DHT of 50 processes on loopback: ours beside js-libp2p's kad-dht, k = 20 both.
+"""Benchmark of DHT reads with 50 processes on loopback, compared with js-libp2p's kad-dht. Both use k = 20.
 
-Everybody begins with three nodes and looks itself up until every table has K contacts or FILLS rounds are over. Then
-random nodes put KEYS values, one after the other, and others get each of them GETS times. A get ends with the newest
-value: ours when a quorum of five has answered, js-libp2p's when its look-up ends. Ours checks an Ed25519 signature on
-every value, the other one nothing. Times are measured in the node that asks.
+Every node starts with three contacts and looks up its own ID until all routing tables have K contacts, for at most
+FILLS rounds. Random nodes then put KEYS values, one at a time, and other nodes get each value GETS times. A get returns
+the newest value: in Lucid once a quorum of five has responded, in js-libp2p when the lookup ends. Lucid verifies an
+Ed25519 signature on every value, and js-libp2p verifies nothing. Times are measured in the requesting node.
 """
 
 import random

@@ -1,10 +1,12 @@
-"""Gossip beside the peers: 20 processes on loopback, 200 B messages, the same links and degrees (D 6, 4 to 12),
-StrictSign.
+"""Benchmark of gossip with 20 processes on loopback, compared with py-libp2p and js-libp2p.
 
-Ours is the whole peer (its DHT, logs and replicas run too), theirs gossipsub alone. Each round starts every
-implementation anew, in random order, with the same links. CPU is all of all processes from the first message to the
-last delivery, divided by messages and nodes: heartbeats are in it. A phase ends when everything has arrived, or when
-nothing has for QUIET_S.
+All use 200 B messages, StrictSign, the same links and the same mesh degrees (D = 6, between 4 and 12). Lucid runs its
+whole peer, including the DHT, logs and replicas, while the others run only gossipsub. Each round restarts every
+implementation, in random order.
+
+CPU time is summed over all processes from the first message to the last delivery, so it includes heartbeats, and is
+divided by the numbers of messages and nodes. A phase ends when all messages have arrived, or when none has arrived for
+QUIET_S.
 """
 
 import random

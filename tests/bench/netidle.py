@@ -1,8 +1,7 @@
-"""What a daemon costs that has nothing to do, and how soon a command answers.
+"""Benchmark of an idle daemon's CPU and memory use, and of the response time of commands.
 
-21 daemons (`lucid-node run`) over loopback with the timing of a real network; the first one has the other twenty for
-peers. After QUIET_S in which all are connected its processor time is counted for WATCHED_S, and its memory read at the
-end.
+It runs 21 daemons (`lucid-node run`) on loopback with mainnet's timing, and the first has the other twenty as peers.
+Once they are connected it waits for QUIET_S, measures CPU time for WATCHED_S, and then reads the memory use.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""A transport whose bytes come later, and no faster than a line carries: the network and not the processor decides."""
+"""A transport that delays and rate-limits received data, so that results depend on the network instead of the CPU."""
 
 import math
 from collections import deque

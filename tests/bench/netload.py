@@ -1,4 +1,4 @@
-"""The messages of the gossip bench, the same for all that take part, and what every node of a bench says of itself."""
+"""The messages of the gossip benchmarks, and the request loop and helpers that their nodes share."""
 
 import json
 import os

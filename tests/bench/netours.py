@@ -1,6 +1,6 @@
-"""A node of ours for benches: the whole peer in node/net's host over loopback, driven as tests/bench/netcrowd.py says.
+"""A Lucid node for benchmarks: the whole peer in node/net's host on loopback, controlled by tests/bench/netcrowd.py.
 
-Nobody is dialled but those whom `dial` names: no other address is known.
+It knows only the addresses given to `dial` or `meet`, so it connects to no other node.
 """
 
 import sys

@@ -1,10 +1,9 @@
-"""What the simulator costs against the number of nodes: the scenario bootstrap with the whole peer, and a world of toy
-machines.
+"""Benchmark of how the simulator scales with the number of nodes, for the bootstrap scenario and toy state machines.
 
-Each run is a process of its own on one core. `events/CPU-s` counts processor time and so bears a busy machine;
-`events/s` is of real time. `machines %` is the share of a run's processor time that is spent in the peers' machines,
-the rest being the world's; counting it costs some, so one run of each size does it and nothing else. The toys
-(tests/netsim/toys.py) do little with an event and dial a new peer every second: they show what the world alone bears.
+Each run is a separate process on one core. `events/CPU-s` is based on CPU time, so it is reliable on a busy machine;
+`events/s` is based on wall time. `state machines %` is the share of CPU time spent in the peers' state machines instead
+of the simulator. Measuring it adds overhead, so each size has a separate run for it. The toys (tests/netsim/toys.py) do
+little per event and dial a new peer every second, so they show the throughput of the simulator itself.
 """
 
 import json

@@ -1,9 +1,8 @@
-"""What the chain takes of a disk, as daemons keep it and as `lucid-netsim what-if` reckons it: nothing is recorded,
-only blocks are made.
+"""Benchmark of the chain's disk use in real daemons, compared with the estimate of `lucid-netsim what-if`.
 
-Five daemons over loopback with slots of four seconds and mainnet's thirty an HOUR. Blocks mint once their publishers
-were granted coins, with the first ERA: from a third of an HOUR later on the files of one daemon are watched for a
-hundred slots.
+Five daemons run on loopback with 4 s slots and mainnet's 30 slots per epoch. They produce blocks and record nothing.
+Blocks mint tokens only once their publishers have been granted coins, which happens with the first era. The measurement
+starts 20 slots later, and watches one daemon's files for 100 slots.
 """
 
 import tempfile

@@ -1,7 +1,8 @@
-"""A node of stock py-libp2p's gossipsub for benches, driven as tests/bench/netcrowd.py says.
+"""A node with py-libp2p's unmodified gossipsub for benchmarks, controlled by tests/bench/netcrowd.py.
 
-Only noise, yamux and gossipsub 1.1, its IP-based protections off: the fastest that it is without losing messages
-(findings of 2026-11: 1.2 costs double). Its own heartbeat of 120 s is set to the others' 1 s.
+It uses only Noise, yamux and gossipsub 1.1, with the IP-based protections off. This is its fastest configuration that
+loses no messages; gossipsub 1.2 costs twice as much. The heartbeat is 1 s, as in the other implementations, instead of
+the default of 120 s.
 """
 
 import time

@@ -1,8 +1,9 @@
-"""A replica from one process to another over loopback: node/net/transfer on Noise and yamux, as the daemon fetches it.
+"""Benchmark of a replica transfer between two processes on loopback, with node/net/transfer over Noise and yamux.
 
-`memory`: bytes to bytes. `disk`: read from and written to the replica files as the daemon does, in worker threads,
-without the last check and sync. Beside it the same bytes over plain TCP between trio tasks of two processes. The last
-column is what a machine whose processors nobody else wants would carry. `far` is a line like that of a Tor circuit.
+`memory` transfers from memory to memory. `disk` reads and writes replica files in worker threads, as the daemon does,
+but without the final check and sync. `plain TCP` sends the same bytes between trio tasks of two processes, as a
+baseline. The last column is the throughput to expect on an otherwise idle machine. `slow link` has the latency and
+bandwidth of a Tor circuit.
 """
 
 import os

@@ -1,9 +1,9 @@
-"""The node's page: an hour of a desktop beside Guacamole's player and asciinema's, calls of its API, and the overview
-over Tor.
+"""Benchmark of the web UI: playback of a one-hour recording, API calls, and loading the overview over Tor.
 
-All play the same hour (tests/bench/hour.py) in Chromium, through a relay that counts what comes; `others/` has their
-pages. Calls are asked one after the other on one connection, beside an application that does nothing on the same
-server. The private Tor network lies on this machine: a page's way has six relays, but no line of it is long.
+Playback is compared with the players of Guacamole and asciinema, whose pages are in `others/`. All play the same hour
+(tests/bench/hour.py) in Chromium, through a relay that counts the bytes received. API calls are made one at a time on
+one connection, and compared with an empty application on the same server. The private Tor network runs on this machine,
+so a request passes six relays but has no real network latency.
 """
 
 import io

@@ -1,8 +1,7 @@
-"""What it takes to close a MONTH and to check another's list: 10,000 holders, and a block in each of a mainnet's 21,600
-slots.
+"""Benchmark of calculating and checking the payroll of a mainnet payout period: 10,000 token holders and 21,600 blocks.
 
-The holders are written into the token's storage at once; to send LUCID to each of them takes py-evm minutes. All else
-is the node's own way, in one process: rows of the chain in memory, the payrolls on the disk.
+The balances are written directly into the token's storage, because py-evm would need minutes to transfer LUCID to each
+holder. Everything else uses the node's own code in one process, with the chain in memory and the payrolls on disk.
 """
 
 import tempfile

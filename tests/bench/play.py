@@ -1,5 +1,6 @@
-"""How soon browsers show 12 hours of video over HTTP, and seek in them: as they were recorded, and with the index that
-`play` writes.
+"""Benchmark of how quickly browsers start and seek in 12 hours of video over HTTP.
+
+It compares the video as recorded with the indexed file that `lucid-node extract` writes.
 """
 
 import json

@@ -1,6 +1,4 @@
-"""What recording a desktop costs while it rests, is typed on, scrolls and shows a film, beside FFmpeg's program doing
-the same.
-"""
+"""Benchmark of recording a desktop while it is idle, typed on, scrolled or playing video, compared with FFmpeg."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Between a browser and a server: connections are passed on wherever the server is, and what comes back is counted."""
+"""A relay between a browser and a server, which forwards connections and counts the bytes that the server sends."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

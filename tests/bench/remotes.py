@@ -1,5 +1,6 @@
-"""Remote desktops to measure: each has an owner's end with a display, and a guest's end that types and notes what it
-sees.
+"""The remote desktop products to compare with.
+
+Each has a host side with a display, and a guest side that types and logs what it sees.
 """
 
 import os

@@ -1,5 +1,6 @@
-"""Sealing 2 GB beside `zstd -3 | age`, restic, borg and cp: interleaved rounds, medians and ratios with their
-spread.
+"""Benchmark of sealing 2 GB, compared with `zstd -3 | age`, restic, borg and cp.
+
+Rounds are interleaved, and the results are medians and ratios with their ranges.
 """
 
 import json

@@ -1,9 +1,8 @@
-"""A desktop over a slow line, beside other products: how soon a key shows, how much of what moves is seen, and what it
-costs.
+"""Benchmark of a remote desktop over a slow link, compared with other products: key latency, frame rate and load.
 
-Each product has its own viewer at the guest's end. A band at the top of the desktop tells which letter was typed last
-and which picture this is; what a guest sees of it is looked at every 4 ms. All go through one line: of 4 Mbit/s, or of
-onions.
+The guest uses each product's own viewer. A band at the top of the desktop encodes the last letter typed and the frame
+number, and the guest's view of it is sampled every 4 ms. All products use the same link: either 4 Mbit/s or an onion
+service.
 """
 
 import json

@@ -1,7 +1,7 @@
-"""What it costs to have recorded much: lists of 100, 1,000 and 10,000 sessions, and the daemon of a home with 10,000
-old ones.
+"""Benchmark of large data directories: listing 100, 1,000 and 10,000 sessions, and running a daemon with 10,000.
 
-The home is made here, with the records that a recorder leaves and a daemon has filed, but without sealed files.
+The data directories are generated with the records that a recorder and a daemon would have stored, but without sealed
+chunks.
 """
 
 import io

@@ -1,7 +1,7 @@
-"""Lucid's shared desktop, to be measured: `lucid-node share` with all that it records, and a guest who decodes its
-frames.
+"""Lucid in the remote desktop benchmark: `lucid-node share` with full recording, and a guest that decodes its frames.
 
-The bench stands where the daemon brings guests: it says who comes. Between them is the line, as Tor would be.
+The benchmark takes the daemon's role of connecting the guest and passing on its node ID. The simulated link takes the
+place of Tor.
 """
 
 import json

@@ -1,7 +1,8 @@
-"""Records a second through the contract of a Store: in LMDB, and in replica sets of MongoDB on this machine.
+"""Benchmark of records per second through the Store interface, with LMDB and with MongoDB replica sets on this machine.
 
-One caller waits for each commit; fifty wait for theirs at once, and share transactions; one commits a hundred rows at a
-time. Reads are by `peek`, and beside them what it would take to ask MongoDB for each row.
+Writes are measured with one caller that waits for each commit, with fifty concurrent callers that share transactions,
+and with one caller that commits 100 rows at a time. Reads use `peek`, and are compared with querying MongoDB for each
+row.
 """
 
 import shutil

@@ -1,8 +1,9 @@
-"""One replica from one holder, and from two to four at once, over a private Tor network: what isolated circuits add up
-to.
+"""Benchmark of fetching a replica from one to four storage nodes at once, on a private Tor network.
 
-Holders and asker are whole swarms, each with a tor of its own; a fetch ends when every byte is there and decoded.
-Rounds are interleaved; each holder is connected beforehand, so that no dial is counted.
+It shows how the throughput of isolated circuits adds up.
+
+Every node is a complete swarm with its own tor. A fetch ends when all bytes have arrived and are decoded. Rounds are
+interleaved, and the connections are made beforehand so that dialling is not measured.
 """
 
 import os

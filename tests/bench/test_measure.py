@@ -1,4 +1,4 @@
-"""What the benches say of a program is that program's own."""
+"""Tests that the benchmark helpers measure only the program under test."""
 
 import os
 import sys

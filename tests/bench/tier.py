@@ -1,7 +1,7 @@
-"""The CPU time of the task behind `store.chunks_to` with 100,000 sessions and 1,000,000 chunks, all local and then all
-moved.
+"""Benchmark of the CPU time of the `store.chunks_to` task with 100,000 sessions and 1,000,000 chunks.
 
-The files are hard links, so the home takes little space. The operating system's cache is warm.
+It measures with all chunks local, and then with all of them moved. The files are hard links, so the data directory
+needs little space. The operating system's cache is warm.
 """
 
 import os

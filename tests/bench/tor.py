@@ -1,9 +1,11 @@
-"""From nothing to a byte through an onion on a private network, and from a killed tor to the next byte.
+"""Benchmark of the time to the first byte through an onion service on a private Tor network, and of fault recovery.
 
-Each round makes a network in an empty folder and has two nodes with tors of their own. Times add up to `in all`. Then
-the server comes back in three ways, each until the client has dialled it anew: its tor is killed, and its onion
-published by another; its connections stay open and silent, as of a machine that moved or slept; its tor is frozen, and
-another machine has its onion.
+Each round creates a network in an empty directory, and two nodes with their own tor. The start-up stages add up to
+`total`. The server then fails in three ways, each timed until the client has reconnected:
+
+- killed: its tor is killed, and a new one publishes the onion service.
+- moved: its connections stay open but silent, as when a machine changes networks or sleeps.
+- elsewhere: its tor is frozen, and another machine publishes the onion service.
 """
 
 import os

@@ -1,7 +1,7 @@
-"""The sandbox beside TRON's mainnet: what the same work takes there, in bytes, energy and TRX.
+"""Comparison of the TRON sandbox with mainnet: the cost of the same operations in bytes, energy and TRX.
 
-USDT was so busy in 2026 that its energy was multiplied by 4.4, the most there is. Our USDT does what Tether's does and
-is other code, so its own energy differs; what a new balance takes does not.
+In 2026 USDT was so heavily used that its energy cost was multiplied by 4.4, the maximum. The sandbox's USDT behaves
+like Tether's but has different code, so its energy use differs. The extra energy for a new balance is the same.
 """
 
 from collections.abc import Iterator

@@ -1,6 +1,4 @@
-"""A payment of USDT from the wish to the broadcast, by us and by tronweb, on one sandbox: what it costs, signed,
-sent.
-"""
+"""Benchmark of the time to price, sign and broadcast a USDT payment, compared with tronweb on the same sandbox."""
 
 import json
 import statistics

@@ -1,4 +1,4 @@
-"""How fast `verify` is on a warm cache, and how soon it starts."""
+"""Benchmark of the throughput of `verify` with a warm cache, and of its start-up time."""
 
 import json
 import os
