@@ -374,7 +374,7 @@ async def test_a_journal_cut_short_by_someone_is_betrayed_by_the_last_head(tmp_p
         out.truncate(file.stat().st_size - 1)
     manifest, faults = await closed(disk)
     assert manifest.heads == 1
-    assert faults == [f"head 0 vouches for {size} bytes of video/0, which holds {size - len(LINES[2])}"]
+    assert faults == [f"head 0 attests {size} bytes of video/0, which has only {size - len(LINES[2])}"]
 
 
 async def test_a_journal_that_holds_other_bytes_than_a_head_vouched_for_is_reported(tmp_path: Path) -> None:

@@ -98,7 +98,9 @@ def _replica(name: str, thing: replicas.ReplicaFrame, data: bytes) -> Entry:
 
 
 def _reconcile(thing: Message) -> Entry:
-    return Entry(type(thing).__name__, thing, write_frame, read_frame)
+    """An entry for a reconciliation message, under the name that it has in the released vector."""
+    name = type(thing).__name__
+    return Entry({"RangeDifferences": "TellRanges"}.get(name, name), thing, write_frame, read_frame)
 
 
 _SPANS: Final = (Span(LogName.DIRECTORY, b"", text(0x40)), Span(LogName.INDEX, text(0x40), None))

@@ -56,7 +56,7 @@ class Scene:
     def on_fact(self, *_: object) -> None:
         pass
 
-    def tell(self, order: object) -> None:
+    def submit(self, order: object) -> None:
         self.told.append(order)
 
     def block(self, name: Digest) -> bytes | None:
@@ -69,7 +69,7 @@ class Scene:
         self.replayed.append(payload)
         self.known.add(b"parent")
 
-    async def judge(self, terms: PayloadAttributes, name: Digest, payload: bytes) -> None:
+    async def validate(self, terms: PayloadAttributes, name: Digest, payload: bytes) -> None:
         assert payload == self.blocks[1].body.payload
         if self.refuses:
             raise PayloadRefusedError("no")
@@ -146,7 +146,7 @@ async def test_the_account_with_which_a_node_is_registered_mints(scene: Scene, m
 async def test_what_was_submitted_here_is_spread_ever_more_rarely_until_a_block_has_it(scene, autojump_clock, nursery):
     ours, theirs = (sign(SECRET, scene.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1))
     scene.chain.mempool.learn(address_of(SECRET), 0, 10**18)
-    scene.tell = lambda order: isinstance(order, Publish) and scene.told.append((trio.current_time() / 5, order.data))
+    scene.submit = lambda order: isinstance(order, Publish) and scene.told.append((trio.current_time() / 5, order.data))
     await scene.chain.submit(ours)
     scene.chain._on_delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], theirs))
     nursery.start_soon(scene.chain._rebroadcast)

@@ -153,7 +153,7 @@ def test_a_full_disk_leaves_all_as_it_is(rows: LmdbRows, monkeypatch: pytest.Mon
     def full(_rows: object) -> None:
         raise OSError("no space left")
 
-    monkeypatch.setattr(rows, "succeed_with", full)
+    monkeypatch.setattr(rows, "add_to_successor", full)
     pruned.request(3, 3)
     pruned.work()
     assert pruned.pause_s is None

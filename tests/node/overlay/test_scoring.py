@@ -52,7 +52,7 @@ def test_who_breaks_every_promise_is_graylisted_however_slowly(pause: int) -> No
     assert 9 <= broken <= 12
 
 
-@given(st.lists(st.sampled_from(["invalid", "offended", "kept", "brought", "leave", "wait"]), max_size=60))
+@given(st.lists(st.sampled_from(["invalid", "on_offence", "on_promise_kept", "brought", "leave", "wait"]), max_size=60))
 def test_merit_never_hides_three_invalid_messages_and_leaving_never_helps(steps: list[str]) -> None:
     """Whatever else a peer does, within five minutes of three invalid messages it is worth no gossip."""
     scores, now = Scores(LIMITS), START
