@@ -62,7 +62,7 @@ class _Read(NamedTuple):
     chunks: tuple[Digest, ...]
 
 
-class ChallengeManager:
+class Challenger:
     """One node's challenges. `custodies` and `seeds` are shared with its parent, and are never replaced."""
 
     def __init__(

@@ -12,7 +12,7 @@ from consensus.replicas.placement import MEMBERS_MAX, REPLICAS
 from consensus.signing import domain
 from node.overlay.machine import Action, Noted, Rejected, Verify
 from node.overlay.replicas import receipt_rules
-from node.overlay.replicas.challenges import ChallengeManager
+from node.overlay.replicas.challenges import Challenger
 from node.overlay.replicas.custody import (
     AdoptReplicas,
     Custody,
@@ -43,7 +43,7 @@ class Membership:
         verify: Verify,
         custodies: CustodyTable,
         register: PlacementRegistry,
-        watch: ChallengeManager,
+        watch: Challenger,
         placing: PlacementJobs,
         repairs: Repairs,
         withdrawals: Withdrawals,

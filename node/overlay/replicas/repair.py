@@ -12,7 +12,7 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, lots, repairer
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send
 from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.challenges import ChallengeManager
+from node.overlay.replicas.challenges import Challenger
 from node.overlay.replicas.custody import Custody, Discard, Lost, RejectReplica, ReplicateLimits
 from node.overlay.replicas.custody_index import is_short
 from node.overlay.replicas.custody_table import CustodyTable
@@ -31,7 +31,7 @@ class Repairs:
         limits: ReplicateLimits,
         custodies: CustodyTable,
         register: PlacementRegistry,
-        watch: ChallengeManager,
+        watch: Challenger,
         placing: PlacementJobs,
         seeds: Mapping[int, Digest],
         is_here: Callable[[Digest], bool],
