@@ -5,7 +5,8 @@ import {IERC5805} from "@openzeppelin/contracts/interfaces/IERC5805.sol";
 import {Checkpoints} from "@openzeppelin/contracts/utils/structs/Checkpoints.sol";
 import {At} from "./At.sol";
 
-/// @notice Who may vote: one node, one vote. Votes are 0 or 1, cannot be delegated, and follow from the work that was proven.
+/// @notice Tracks who may vote: one node, one vote. Voting power is 0 or 1, cannot be delegated, and is derived from
+/// proven work.
 contract EligibilityManager is IERC5805 {
     using Checkpoints for Checkpoints.Trace208;
 
@@ -19,7 +20,7 @@ contract EligibilityManager is IERC5805 {
     mapping(address node => Checkpoints.Trace208) private _eligible;
     Checkpoints.Trace208 private _total;
 
-    /// @notice Sets who is eligible from this block on; only the WorkCreditsOracle does, from what it has proof of.
+    /// @notice Sets eligibility from this block on. Only the WorkCreditsOracle may call it, with proven entries.
     function setEligible(address[] calldata nodes, bool[] calldata eligible) external {
         if (msg.sender != At.ORACLE) revert NotOracle();
         if (nodes.length != eligible.length) revert LengthsDiffer(nodes.length, eligible.length);

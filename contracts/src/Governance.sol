@@ -6,13 +6,14 @@ import {EligibilityManager} from "./EligibilityManager.sol";
 import {ParamRegistry} from "./ParamRegistry.sol";
 import {SignerRegistry} from "./SignerRegistry.sol";
 
-/// @notice Votes of nodes on parameters and signers, and the timelock that their outcome waits in. What is voted on is one call.
+/// @notice Voting on parameters and signers, with a timelock. Each proposal is one call.
 ///
 ///     propose ── Active, 2,160 blocks ──┬─→ Locked, 1,440 blocks ──→ Ready, 10,080 blocks ──┬─→ Executed
 ///                                       └─→ Defeated                                        └─→ Expired
 ///
-/// Who was eligible in the block before the proposal has one vote, and gives it once. Carried: more than a third of the
-/// eligible are for it or abstain, and more are for it than against. Nobody can withdraw, hasten or veto. A block is 120 s.
+/// Each account that was eligible in the block before the proposal has one vote, which cannot be changed. A proposal
+/// passes if more than a third of the eligible accounts vote for it or abstain, and more vote for it than against.
+/// Nobody can withdraw, speed up or veto a proposal. A block takes 120 s.
 contract Governance {
     error NotEligible(address account);
     error NotAllowed(address target);
@@ -50,14 +51,14 @@ contract Governance {
     }
 
     struct Proposal {
-        uint48 snapshot; // the block before its own; never 0, since nobody is eligible in the genesis
+        uint48 snapshot; // the block before the proposal's; never 0, since nobody is eligible at genesis
         uint48 against;
         uint48 inFavour;
         uint48 abstaining;
         bool executed;
     }
 
-    /// @notice In blocks: 3 days with that of the proposal, then 2 in which it waits, then 14 in which it can be executed.
+    /// @notice In blocks: 3 days of voting, including the proposal's block, 2 days of timelock, and 14 days to execute.
     uint256 public constant VOTING = 2_160;
     uint256 public constant DELAY = 1_440;
     uint256 public constant EXECUTION = 10_080;
@@ -68,8 +69,8 @@ contract Governance {
     /// @notice Whether an account has voted on a proposal.
     mapping(bytes32 id => mapping(address voter => bool)) public hasVoted;
 
-    /// @notice Proposes a call of ParamRegistry.set or SignerRegistry.rotate. An account has one proposal at a time that is
-    /// voted on. What cannot be done, as a value out of bounds, is found at its execution, and expires.
+    /// @notice Proposes a call of ParamRegistry.set or SignerRegistry.rotate. An account can have one active proposal
+    /// at a time. An invalid one, such as a value out of bounds, fails on execution and expires.
     function propose(address target, bytes calldata data, string calldata description) external returns (bytes32 id) {
         if (!_isAllowed(target, data)) revert NotAllowed(target);
         uint48 snapshot = uint48(block.number - 1);
@@ -83,7 +84,7 @@ contract Governance {
         emit ProposalMade(id, msg.sender, target, data, description, snapshot);
     }
 
-    /// @notice Gives the sender's vote, for good.
+    /// @notice Casts the sender's vote, which cannot be changed.
     function vote(bytes32 id, Support support) external {
         State now_ = state(id);
         if (now_ != State.Active) revert NotActive(id, now_);
@@ -97,12 +98,12 @@ contract Governance {
         emit VoteCast(id, msg.sender, support);
     }
 
-    /// @notice Does what was voted for; anybody may. Reverts with the target's error where the target refuses.
+    /// @notice Executes an accepted proposal. Anyone may call it. Reverts with the target's error if the call fails.
     function execute(address target, bytes calldata data, address proposer, bytes32 descriptionHash) external {
         bytes32 id = idOf(target, data, proposer, descriptionHash);
         State now_ = state(id);
         if (now_ != State.Ready) revert NotReady(id, now_);
-        _proposals[id].executed = true; // before the call: nothing that it reached could execute it again
+        _proposals[id].executed = true; // set before the call, to prevent re-entrancy
         (bool ok, bytes memory answer) = target.call(data);
         if (!ok) {
             assembly ("memory-safe") {
@@ -112,7 +113,7 @@ contract Governance {
         emit ProposalExecuted(id);
     }
 
-    /// @notice The id of a proposal: all that was voted on, and who proposed it.
+    /// @notice Returns a proposal's ID, which covers its content and its proposer.
     function idOf(address target, bytes calldata data, address proposer, bytes32 descriptionHash)
         public
         pure
@@ -121,7 +122,7 @@ contract Governance {
         return keccak256(abi.encode(target, data, proposer, descriptionHash));
     }
 
-    /// @notice Where a proposal stands in this block; reverts for one that nobody made.
+    /// @notice Returns a proposal's current state. Reverts for an unknown proposal.
     function state(bytes32 id) public view returns (State) {
         Proposal memory found = _found(id);
         if (found.executed) return State.Executed;
@@ -132,7 +133,7 @@ contract Governance {
         return passed <= VOTING + DELAY + EXECUTION ? State.Ready : State.Expired;
     }
 
-    /// @notice The block whose eligible have a vote on a proposal, and the votes given; reverts for one that nobody made.
+    /// @notice Returns a proposal's snapshot block and vote counts. Reverts for an unknown proposal.
     function tallyOf(bytes32 id)
         external
         view
@@ -147,7 +148,7 @@ contract Governance {
         if (found.snapshot == 0) revert ProposalUnknown(id);
     }
 
-    /// More than a third: whom finality bears with, fewer than a third, carries nothing while the others sleep.
+    /// The quorum is over a third, so the faulty minority that finality tolerates cannot pass a proposal on its own.
     function _isCarried(Proposal memory one) private view returns (bool) {
         uint256 eligible = EligibilityManager(At.ELIGIBILITY).getPastTotalSupply(one.snapshot);
         return 3 * (uint256(one.inFavour) + one.abstaining) > eligible && one.inFavour > one.against;
@@ -157,9 +158,9 @@ contract Governance {
         return EligibilityManager(At.ELIGIBILITY).getPastVotes(account, snapshot) != 0;
     }
 
-    /// One of the two calls, in full and no longer.
+    /// Accepts only the two allowed calls, with exactly the right length.
     function _isAllowed(address target, bytes calldata data) private pure returns (bool) {
-        bytes4 selector = bytes4(data); // of less than four bytes, filled up with zeros
+        bytes4 selector = bytes4(data); // data shorter than four bytes is padded with zeros
         if (target == At.PARAMS) return selector == ParamRegistry.set.selector && data.length == 4 + 2 * 32;
         return target == At.SIGNERS && selector == SignerRegistry.rotate.selector && data.length == 4 + 3 * 32;
     }

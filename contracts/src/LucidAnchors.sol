@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 pragma solidity 0.8.37;
 
-/// @notice Recorded sessions: opened before their first frame, followed while they run, closed with their manifest.
-/// What is said stands in events. Storage holds one slot a session: that an id is used once, and by whom.
+/// @notice Anchors recorded sessions: each is opened before its first frame, extended while it runs, and closed with
+/// its manifest. The data is in events. Storage has one slot per session, for its owner and to keep its ID unique.
 contract LucidAnchors {
     error SessionExists(bytes32 session);
     error SessionUnknown(bytes32 session);
@@ -25,8 +25,8 @@ contract LucidAnchors {
 
     mapping(bytes32 session => Session) private _sessions;
 
-    /// @notice Opens a session of the sender's. Its id is keccak256(owner ‖ uuid ‖ ephemeral key): who sees this call before it
-    /// is in a block can open no session of that id, since the sender is a part of it.
+    /// @notice Opens a session for the sender. Its ID is keccak256(owner ‖ uuid ‖ ephemeral key). Because that includes
+    /// the sender, nobody can front-run the call and take the ID.
     function open(bytes16 uuid, bytes32 ephemeralKey, bytes32 policyHash) external returns (bytes32 session) {
         session = idOf(msg.sender, uuid, ephemeralKey);
         if (_sessions[session].owner != address(0)) revert SessionExists(session);
@@ -34,13 +34,13 @@ contract LucidAnchors {
         emit SessionOpened(session, msg.sender, uuid, ephemeralKey, policyHash);
     }
 
-    /// @notice A head of an open session's chain of segments. Numbers are the owner's: their order is that of the blocks.
+    /// @notice Anchors a head of an open session. The owner chooses the numbers; the blocks determine the order.
     function head(bytes32 session, uint32 number, bytes32 hash) external {
         _open(session);
         emit HeadAnchored(session, number, hash);
     }
 
-    /// @notice Closes a session for ever. headCount is how many heads the manifest has, anchored or not.
+    /// @notice Closes a session permanently. headCount is the number of heads in the manifest, anchored or not.
     function close(bytes32 session, bytes32 manifestHash, bytes32 merkleRoot, uint32 chunkCount, uint32 headCount)
         external
     {
@@ -48,19 +48,19 @@ contract LucidAnchors {
         emit SessionClosed(session, manifestHash, merkleRoot, chunkCount, headCount);
     }
 
-    /// @notice The id of a session.
+    /// @notice Returns a session's ID.
     function idOf(address owner, bytes16 uuid, bytes32 ephemeralKey) public pure returns (bytes32) {
         return keccak256(abi.encodePacked(owner, uuid, ephemeralKey));
     }
 
-    /// @notice Who opened a session, when, and whether it is closed; reverts for one that nobody opened.
+    /// @notice Returns a session's owner, opening time and whether it is closed. Reverts for an unknown session.
     function sessionOf(bytes32 id) external view returns (address owner, uint64 openedAt, bool isClosed) {
         Session memory found = _sessions[id];
         if (found.owner == address(0)) revert SessionUnknown(id);
         return (found.owner, found.openedAt, found.isClosed);
     }
 
-    /// The sender's own session, while it is open.
+    /// Requires an open session that belongs to the sender.
     function _open(bytes32 id) private view returns (Session storage found) {
         found = _sessions[id];
         if (found.owner == address(0)) revert SessionUnknown(id);

@@ -4,10 +4,10 @@ pragma solidity 0.8.37;
 import {At} from "./At.sol";
 import {LucidAnchors} from "./LucidAnchors.sol";
 
-/// @notice Commitments to sealed chunks, and what others say of those: that they hold a replica, that they checked who does.
-/// What is held where is drawn by a seed that comes after the block of its commitment. The bytes themselves are with the
-/// holders: 16 MiB of them would cost 669 M gas. Storage holds how many chunks a session has committed to, so that a call that
-/// is sent again changes nothing; all else stands in events. Anybody may hold and probe: readers count whom the seed drew.
+/// @notice Commitments to sealed chunks, claims to store their replicas, and the results of storage challenges.
+/// A seed that is revealed after a commitment's block selects the storage nodes. The data itself is off chain: 16 MiB
+/// would cost 669 M gas. Storage has only each session's chunk count, so that a resent call changes nothing; all else
+/// is in events. Anyone may claim and probe, and readers count only the nodes that the seed selected.
 contract LucidChunkStore {
     error OutOfOrder(bytes32 session, uint64 expected);
     error NotOwner(bytes32 session, address owner);
@@ -31,19 +31,19 @@ contract LucidChunkStore {
         bool available
     );
 
-    /// @notice How many replicas a chunk has, numbered from 0.
+    /// @notice The number of replicas per chunk. They are numbered from 0.
     uint8 public constant REPLICAS = 3;
 
     struct Commitment {
         bytes32 chunk; // BLAKE3 of the sealed file
-        uint64 size; // its bytes
-        bytes32[3] roots; // of the replicas 0 to 2
+        uint64 size; // in bytes
+        bytes32[3] roots; // of replicas 0 to 2
     }
 
-    /// @notice How many chunks of a session are committed to.
+    /// @notice The number of committed chunks of each session.
     mapping(bytes32 session => uint64 count) public committed;
 
-    /// @notice Commits to the next chunks of a session of the sender's, closed or not: `first` is how many there were before.
+    /// @notice Commits to the next chunks of the sender's session, open or closed. `first` is the previous count.
     function commit(bytes32 session, uint64 first, Commitment[] calldata chunks) external {
         (address owner,,) = LucidAnchors(At.ANCHORS).sessionOf(session);
         if (owner != msg.sender) revert NotOwner(session, owner);
@@ -56,20 +56,20 @@ contract LucidChunkStore {
         }
     }
 
-    /// @notice The sender holds a replica of chunks of a session: of `first` + i for each bit i that is set.
+    /// @notice Claims that the sender stores a replica of chunk `first` + i of a session, for each set bit i.
     function hold(bytes32 session, uint64 first, uint256 bits, uint8 replica) external {
         if (bits == 0) revert NoChunks();
         _check(session, first, bits, replica);
         emit ChunksHeld(session, msg.sender, replica, first, bits);
     }
 
-    /// @notice The sender has asked a holder for a part of its replica of a chunk, and got it or not.
+    /// @notice Reports whether a storage node passed the sender's challenge for a part of its replica.
     function probe(bytes32 session, uint64 number, uint8 replica, address holder, bool available) external {
         _check(session, number, 1, replica);
         emit ChunkProbed(session, holder, msg.sender, number, replica, available);
     }
 
-    /// All of them are committed to, and there is such a replica.
+    /// Requires that all these chunks are committed and that the replica number exists.
     function _check(bytes32 session, uint64 first, uint256 bits, uint8 replica) private view {
         if (replica >= REPLICAS) revert NoReplica(replica);
         uint64 count = committed[session];

@@ -6,8 +6,8 @@ import {SafeCast} from "@openzeppelin/contracts/utils/math/SafeCast.sol";
 import {Checkpoints} from "@openzeppelin/contracts/utils/structs/Checkpoints.sol";
 import {At} from "./At.sol";
 
-/// @notice LUCID: minted for published slots alone, and never a vote. Balances of past blocks can be looked up, so that a
-/// month's snapshot needs no transaction.
+/// @notice The LUCID token. It is minted only for published slots and carries no vote. Past balances can be queried, so
+/// a payout period's snapshot needs no transaction.
 contract LucidToken is ERC20 {
     using Checkpoints for Checkpoints.Trace208;
 
@@ -27,19 +27,19 @@ contract LucidToken is ERC20 {
         return "LUCID";
     }
 
-    /// @notice Mints a slot's reward; only the RewardMinter does, from what it has proof of.
+    /// @notice Mints a slot's reward. Only the RewardMinter may call it, with a proven reward.
     function mint(address to, uint256 amount) external {
         if (msg.sender != At.MINTER) revert NotMinter();
         _mint(to, amount);
     }
 
-    /// @notice What an account had after a past block.
+    /// @notice Returns an account's balance after a past block.
     function balanceOfAt(address account, uint48 blockNumber) external view returns (uint256) {
         if (blockNumber >= block.number) revert FutureLookup(blockNumber);
         return _balances[account].upperLookupRecent(blockNumber);
     }
 
-    /// @notice What there was after a past block.
+    /// @notice Returns the total supply after a past block.
     function totalSupplyAt(uint48 blockNumber) external view returns (uint256) {
         if (blockNumber >= block.number) revert FutureLookup(blockNumber);
         return _supply.upperLookupRecent(blockNumber);

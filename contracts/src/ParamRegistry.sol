@@ -3,7 +3,7 @@ pragma solidity 0.8.37;
 
 import {At} from "./At.sol";
 
-/// @notice The few numbers that a vote may change, each within bounds that nobody can. All else is fixed by the genesis.
+/// @notice The few parameters that a vote can change, within fixed bounds. Everything else is fixed at genesis.
 contract ParamRegistry {
     error NotGovernance();
     error UnknownKey(bytes32 key);
@@ -17,22 +17,22 @@ contract ParamRegistry {
         uint256 high;
     }
 
-    /// Only what was changed: value + 1, so that 0 says "as usual".
+    /// Changed values only, stored as value + 1 so that 0 means the default.
     mapping(bytes32 key => uint256 stored) private _changed;
 
-    /// @notice The usual value of a key and its bounds; reverts for a key that does not exist.
+    /// @notice Returns a key's default and bounds. Reverts for an unknown key.
     function boundsOf(bytes32 key) public pure returns (uint256 usual, uint256 low, uint256 high) {
         Param memory found = _param(key);
         return (found.usual, found.low, found.high);
     }
 
-    /// @notice The value that holds now.
+    /// @notice Returns a key's current value.
     function get(bytes32 key) public view returns (uint256) {
         uint256 stored = _changed[key];
         return stored == 0 ? _param(key).usual : stored - 1;
     }
 
-    /// @notice All keys.
+    /// @notice Returns all keys.
     function keys() external pure returns (bytes32[8] memory) {
         return [
             bytes32("slotTimeoutMs"),
@@ -46,7 +46,7 @@ contract ParamRegistry {
         ];
     }
 
-    /// @notice Changes a value; only what was voted for does, after its delay.
+    /// @notice Changes a value. Only an accepted proposal can call it, after its timelock.
     function set(bytes32 key, uint256 value) external {
         if (msg.sender != At.GOVERNANCE) revert NotGovernance();
         Param memory found = _param(key);

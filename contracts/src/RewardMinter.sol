@@ -5,8 +5,8 @@ import {At} from "./At.sol";
 import {Facts} from "./Facts.sol";
 import {LucidToken} from "./LucidToken.sol";
 
-/// @notice Mints what a published slot earned, once, from what the consensus told a block about the one before. Anybody may
-/// call; nobody gains by it but the payee.
+/// @notice Mints the reward of a published slot, once, from the consensus's facts about it. Anyone may call it; only
+/// the payee gains.
 contract RewardMinter {
     error NothingToMint(uint256 slot);
     error AboveSlotMax(uint256 amount);
@@ -14,14 +14,15 @@ contract RewardMinter {
 
     event RewardMinted(uint256 indexed slot, address indexed payee, uint256 amount);
 
-    /// @notice Whole LUCID of a slot, before the first halving and ever, whatever the consensus says.
+    /// @notice The maximum reward of a slot in whole LUCID, as before the first halving, whatever the facts state.
     uint256 public constant SLOT_MAX = 50;
     uint256 private constant LUCID = 10 ** 18;
 
-    /// A bit a slot.
+    /// One bit per slot.
     mapping(uint256 word => uint256 bits) private _minted;
 
-    /// @notice Mints a slot's reward, in whole LUCID; `timestamp` is of a block that was told of it, this one among them.
+    /// @notice Mints a slot's reward in whole LUCID. `timestamp` identifies a block, possibly this one, whose facts
+    /// contain it.
     function mint(uint256 slot, address payee, uint256 amount, uint256 timestamp, bytes32[2] calldata proof) external {
         if (payee == address(0) || amount == 0) revert NothingToMint(slot);
         if (amount > SLOT_MAX) revert AboveSlotMax(amount);
@@ -32,7 +33,7 @@ contract RewardMinter {
         emit RewardMinted(slot, payee, amount);
     }
 
-    /// @notice Whether a slot's reward is minted.
+    /// @notice Returns whether a slot's reward has been minted.
     function minted(uint256 slot) public view returns (bool) {
         return _minted[slot >> 8] >> (slot & 0xff) & 1 == 1;
     }

@@ -3,7 +3,7 @@ pragma solidity 0.8.37;
 
 import {At} from "./At.sol";
 
-/// @notice Who signs payouts on TRON, two of three. The three of the genesis lie in storage; a vote rotates them.
+/// @notice The three signers of the 2-of-3 payout multisig on TRON. They are set at genesis and replaced by a vote.
 contract SignerRegistry {
     error NotGovernance();
     error NoSigner(uint256 place);
@@ -16,17 +16,17 @@ contract SignerRegistry {
     address[3] private _signers;
     uint64 public generation;
 
-    /// @notice The three of now.
+    /// @notice Returns the current signers.
     function signers() external view returns (address[3] memory) {
         return _signers;
     }
 
-    /// @notice Whether an account is one of them.
+    /// @notice Returns whether an account is a signer.
     function isSigner(address account) external view returns (bool) {
         return account != address(0) && (account == _signers[0] || account == _signers[1] || account == _signers[2]);
     }
 
-    /// @notice Puts others in their place; only what was voted for does, after its delay.
+    /// @notice Replaces the signers. Only an accepted proposal can call it, after its timelock.
     function rotate(address[3] calldata following) external {
         if (msg.sender != At.GOVERNANCE) revert NotGovernance();
         for (uint256 place; place < 3; ++place) {

@@ -5,8 +5,8 @@ import {At} from "./At.sol";
 import {EligibilityManager} from "./EligibilityManager.sol";
 import {Facts} from "./Facts.sol";
 
-/// @notice The tallies of the consensus, as proven to the chain: each HOUR's credits as the root of a list, and who may vote,
-/// entry by entry. Anybody may call.
+/// @notice The consensus's tallies, proven on chain: each epoch's work credits as the root of a list, and voting
+/// eligibility entry by entry. Anyone may call it.
 contract WorkCreditsOracle {
     error NoList();
     error CommittedAlready(uint256 hour);
@@ -18,18 +18,18 @@ contract WorkCreditsOracle {
     event VotersEnrolled(uint256 indexed era, bytes32 root, uint256 taken);
 
     struct Voter {
-        uint256 place; // in the ERA's list
+        uint256 place; // the index in the era's list
         address account;
         bool eligible;
     }
 
-    /// @notice The root over an HOUR's credits; 0 while nobody committed it.
+    /// @notice The root of each epoch's credits; 0 until it is committed.
     mapping(uint256 hour => bytes32 root) public creditsRoot;
 
-    /// @notice The first ERA of which an entry of an account is still taken: the one after its last entry's.
+    /// @notice The first era for which an account's entry is still accepted: the one after that of its last entry.
     mapping(address account => uint256 era) public takenFrom;
 
-    /// @notice Commits an HOUR's settled credits.
+    /// @notice Commits an epoch's settled credits.
     function commit(uint256 hour, bytes32 root, uint256 count, uint256 timestamp, bytes32[2] calldata proof) external {
         if (root == 0) revert NoList();
         if (creditsRoot[hour] != 0) revert CommittedAlready(hour);
@@ -38,7 +38,7 @@ contract WorkCreditsOracle {
         emit CreditsCommitted(hour, root, count);
     }
 
-    /// @notice Whether an account's credits of an HOUR were those, which are at that place of the HOUR's `count`.
+    /// @notice Verifies an account's credits at a position in an epoch's list of `count` entries.
     function hasCredits(
         uint256 hour,
         address account,
@@ -52,8 +52,8 @@ contract WorkCreditsOracle {
         return Facts.isListed(root, count, place, Facts.leaf(abi.encode(account, credits)), proof);
     }
 
-    /// @notice Makes entries of an ERA's list hold, from this block on. An account has one entry an ERA; one that has had its
-    /// entry of this ERA, or of a later one, is passed over, so that whoever sends the same entries first spoils nothing.
+    /// @notice Applies entries of an era's list from this block on. An account has one entry per era. An entry is
+    /// skipped if one of this or a later era was applied, so front-running with the same entries does no harm.
     function enrol(
         uint256 era,
         bytes32 root,
@@ -72,7 +72,7 @@ contract WorkCreditsOracle {
         emit VotersEnrolled(era, root, _take(era, entries));
     }
 
-    /// Entries that are proven, to the EligibilityManager; how many of them were new.
+    /// Passes proven entries to the EligibilityManager, and returns how many were new.
     function _take(uint256 era, Voter[] calldata entries) private returns (uint256 taken) {
         address[] memory nodes = new address[](entries.length);
         bool[] memory eligible = new bool[](entries.length);

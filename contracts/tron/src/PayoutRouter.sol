@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 pragma solidity 0.8.37;
 
-/// @notice USDT as a router calls it. Its `transfer` returns false when it succeeds, so nothing is read of what it returns.
+/// @notice USDT as a router calls it. Its `transfer` returns false on success, so the return value is ignored.
 interface IUSDT {
     function transfer(address to, uint256 amount) external;
     function balanceOf(address account) external view returns (uint256);
     function isBlackListed(address account) external view returns (bool);
 }
 
-/// @notice Pays each id once, in USDT, within caps that nobody can change. Its money goes to those who are paid, or back to
-/// the disburser. It has no owner: who disburses and who pauses are TRON accounts, whose own permissions say who signs for them.
+/// @notice Pays each ID once, in USDT, within immutable caps. Its funds go only to recipients or back to the disburser.
+/// It has no owner: the disburser and the pauser are TRON accounts, whose own permissions decide who signs for them.
 abstract contract PayoutRouter {
     error BadConstruction();
     error NotDisburser();
@@ -28,7 +28,7 @@ abstract contract PayoutRouter {
     event Unpaused();
     event Reclaimed(uint256 amount);
 
-    /// What went out on a day, counted from 1970 in UTC.
+    /// The amount paid on a day, numbered from 1970 in UTC.
     struct Spent {
         uint64 day;
         uint64 amount;
@@ -37,7 +37,7 @@ abstract contract PayoutRouter {
     IUSDT public immutable usdt;
     address public immutable disburser;
     address public immutable pauser;
-    /// The most in a payment, in a day, and to one recipient in a day, in millionths of a USDT.
+    /// The caps per payment, per day, and per recipient and day, in millionths of a USDT.
     uint64 public immutable paymentCap;
     uint64 public immutable dailyCap;
     uint64 public immutable recipientCap;
@@ -55,28 +55,28 @@ abstract contract PayoutRouter {
         (paymentCap, dailyCap, recipientCap) = (caps[0], caps[1], caps[2]);
     }
 
-    /// @notice Stops all payments.
+    /// @notice Pauses all payments.
     function pause() external {
         if (msg.sender != pauser) revert NotPauser();
         paused = true;
         emit Paused();
     }
 
-    /// @notice Lets payments go on.
+    /// @notice Resumes payments.
     function unpause() external {
         if (msg.sender != pauser) revert NotPauser();
         paused = false;
         emit Unpaused();
     }
 
-    /// @notice Takes money back to the disburser, also during a pause: else it would be lost with the pauser's keys.
+    /// @notice Returns funds to the disburser. It works while paused, so that losing the pauser's keys loses no money.
     function reclaim(uint256 amount) external {
         if (msg.sender != disburser) revert NotDisburser();
         usdt.transfer(disburser, amount);
         emit Reclaimed(amount);
     }
 
-    /// @notice What the caps still allow today: to everybody together, and to one recipient.
+    /// @notice Returns what the caps still allow today: in total, and for one recipient.
     function leftToday(address to) external view returns (uint256 toAll, uint256 toOne) {
         toAll = dailyCap - _today(_spent);
         toOne = recipientCap < dailyCap ? recipientCap - _today(_spentTo[to]) : toAll;
@@ -91,13 +91,13 @@ abstract contract PayoutRouter {
         uint256 left = dailyCap - _today(_spent);
         if (amount > left) revert AboveDailyCap(amount, left);
         _spend(_spent, amount);
-        // Counting costs energy, and a recipient cannot get more than all together.
+        // Tracking costs energy, and a recipient cannot exceed the daily total anyway.
         if (recipientCap < dailyCap) {
             left = recipientCap - _today(_spentTo[to]);
             if (amount > left) revert AboveRecipientCap(to, amount, left);
             _spend(_spentTo[to], amount);
         }
-        // Whom USDT has frozen would receive, and could never send: what he is due stays here until he names another account.
+        // A frozen account can receive but never send, so its payment stays here until it sets another address.
         if (usdt.isBlackListed(to)) revert IsFrozen(to);
         paid[id] = true;
         uint256 before = usdt.balanceOf(to);
@@ -111,7 +111,7 @@ abstract contract PayoutRouter {
         return spent.day == block.timestamp / 1 days ? spent.amount : 0;
     }
 
-    /// The sum fits: it is within a cap.
+    /// The sum cannot overflow, because it is within a cap.
     function _spend(Spent storage spent, uint256 amount) private {
         (spent.amount, spent.day) = (uint64(_today(spent) + amount), uint64(block.timestamp / 1 days));
     }

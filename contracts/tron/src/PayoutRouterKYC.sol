@@ -3,7 +3,7 @@ pragma solidity 0.8.37;
 
 import {PayoutRouter} from "./PayoutRouter.sol";
 
-/// @notice Pays only those of whom the compliance key says that it knows who they are.
+/// @notice A router that pays only recipients with a KYC attestation from the compliance key.
 contract PayoutRouterKYC is PayoutRouter {
     error AttestationExpired(uint64 expiry);
     error NotAttested();
@@ -17,7 +17,7 @@ contract PayoutRouterKYC is PayoutRouter {
         compliance = compliance_;
     }
 
-    /// @notice Pays an id with an attestation for just this payment, which holds until its expiry, in seconds.
+    /// @notice Pays an ID, given an attestation for exactly this payment. Its expiry is in Unix seconds.
     function disburseKYC(
         bytes32 id,
         address to,
@@ -30,12 +30,13 @@ contract PayoutRouterKYC is PayoutRouter {
         bytes32 s
     ) external {
         if (block.timestamp > expiry) revert AttestationExpired(expiry);
-        // The other spelling of a signature gains nobody anything: an id is paid once.
+        // Signature malleability is harmless here, because an ID is paid only once.
         if (ecrecover(attestation(id, to, amount, kycHash, expiry), v, r, s) != compliance) revert NotAttested();
         _pay(id, to, amount, reason);
     }
 
-    /// @notice What the compliance key signs, as wallets sign messages: it holds for one payment, of one router, on one chain.
+    /// @notice Returns the digest that the compliance key signs, in the signed-message format of wallets. It is valid
+    /// for one payment of one router on one chain.
     function attestation(bytes32 id, address to, uint256 amount, bytes32 kycHash, uint64 expiry)
         public
         view

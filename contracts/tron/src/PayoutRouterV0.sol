@@ -3,7 +3,7 @@ pragma solidity 0.8.37;
 
 import {PayoutRouter} from "./PayoutRouter.sol";
 
-/// @notice Pays whomever the disburser names.
+/// @notice A router that pays any recipient that the disburser names.
 contract PayoutRouterV0 is PayoutRouter {
     constructor(address usdt, address disburser, address pauser, uint64[3] memory caps)
         PayoutRouter(usdt, disburser, pauser, caps)

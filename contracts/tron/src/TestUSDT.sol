@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 pragma solidity 0.8.37;
 
-/// @notice A token without value that behaves as USDT does on TRON: `transfer` returns false when it succeeds, whoever is frozen
-/// can receive but not send, all can be paused, and a fee could be switched on.
+/// @notice A valueless token that behaves like USDT on TRON: `transfer` returns false on success, a frozen account can
+/// receive but not send, the token can be paused, and a fee can be turned on.
 contract TestUSDT {
     event Transfer(address indexed from, address indexed to, uint256 value);
     event Approval(address indexed owner, address indexed spender, uint256 value);
@@ -66,13 +66,13 @@ contract TestUSDT {
         paused = false;
     }
 
-    /// @notice The fee of transfers: hundredths of a percent, below 20, and the most in whole USDT, below 50.
+    /// @notice Sets the transfer fee: in basis points, below 20, and its maximum in whole USDT, below 50.
     function setParams(uint256 basisPoints, uint256 most) external onlyOwner {
         require(basisPoints < 20 && most < 50);
         (basisPointsRate, maximumFee) = (basisPoints, most * 10 ** decimals);
     }
 
-    /// Refusals say nothing, as those of USDT.
+    /// Reverts carry no message, like those of USDT.
     function _move(address from, address to, uint256 value) private {
         require(!paused && !isBlackListed[from] && to != address(0) && value <= balanceOf[from]);
         uint256 fee = value * basisPointsRate / 10_000;
