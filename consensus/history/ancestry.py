@@ -15,7 +15,7 @@ from consensus.ids import Digest
 RowReader: TypeAlias = Callable[[str, bytes], bytes | None]
 """Reads a stored row, given its table and key."""
 
-CACHED_BLOCKS: Final = 1_024
+CACHED_BLOCKS_MAX: Final = 1_024
 """The number of recent blocks whose height is cached in memory."""
 
 
@@ -67,7 +67,7 @@ class Ancestry:
         for block in blocks:
             self.height += 1
             self._names[self.height], self._heights[block] = block, self.height
-            old = self._names.pop(self.height - CACHED_BLOCKS, None)
+            old = self._names.pop(self.height - CACHED_BLOCKS_MAX, None)
             if old is not None:
                 del self._heights[old]
             yield Keep("chain", (key_of(self.height),), block)

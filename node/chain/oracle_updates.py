@@ -20,7 +20,7 @@ from node.chain.contract_calls import Order, VoterEntry, calldata, commit_credit
 from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.worker_protocol import number_of
 
-VOTERS_PER_SLOT: Final = 64
+VOTERS_PER_SLOT_MAX: Final = 64
 """The number of voters checked per slot. The next slot checks the next ones."""
 ENROLLED_MOST: Final = 20
 """The maximum voters per call. Each costs 82,000 of a block's 15 M gas."""
@@ -67,8 +67,8 @@ async def _outdated_voters(
 ) -> list[VoterEntry]:
     """Return those of this slot's voters whose entry for this era is unapplied and would change the contract."""
     accounts = sorted(voters)
-    first = terms.slot * VOTERS_PER_SLOT % len(accounts)
-    places = sorted({(first + at) % len(accounts) for at in range(min(VOTERS_PER_SLOT, len(accounts)))})
+    first = terms.slot * VOTERS_PER_SLOT_MAX % len(accounts)
+    places = sorted({(first + at) % len(accounts) for at in range(min(VOTERS_PER_SLOT_MAX, len(accounts)))})
     looked = [accounts[place] for place in places]
     votes = await _call_each(executor, terms, "EligibilityManager", "getVotes", looked)
     taken = await _call_each(executor, terms, "WorkCreditsOracle", "takenFrom", looked)

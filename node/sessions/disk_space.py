@@ -17,7 +17,7 @@ WARNED_S: Final = (3600, 600, 120)
 """The remaining times at which the warning is repeated."""
 POLL_S: Final = 10.0
 SAMPLES_MIN: Final = 6
-SAMPLES_KEPT: Final = 30
+SAMPLE_WINDOW: Final = 30
 """The number of samples over which the rate is averaged. A chunk is written at once, so a short window misleads."""
 FIXES: Final = {
     "disk": "free some space on this disk, or remove unneeded sessions with `lucid-node delete`",
@@ -46,7 +46,7 @@ def check_space(chunks: ChunkFiles, total: int | None = None) -> str | None:
 
 async def watch_space(chunks: ChunkFiles, warn: Callable[[str], None]) -> None:
     """Warn one hour, ten minutes and two minutes before space runs out at the recent rate. Runs until cancelled."""
-    looks = deque[tuple[float, int]](maxlen=SAMPLES_KEPT)
+    looks = deque[tuple[float, int]](maxlen=SAMPLE_WINDOW)
     said = float("inf")
     while True:
         room, why = chunks.available_space()

@@ -18,7 +18,7 @@ from pipeline.stream import Stream
 from pipeline.video.playback import Movie, RecordedStream, SeekableMovie, movie, seekable
 from pipeline.video.samples import is_timed
 
-CACHED_CHUNKS: Final = 4
+CACHED_CHUNKS_MAX: Final = 4
 """The number of decrypted chunks that are cached in memory, of up to 16 MB each."""
 
 
@@ -96,7 +96,7 @@ class Recording:
                 keys = SessionKeys(self.opening.network, self.opening.session, self.secret)
                 plain = read_chunk(self.opening, chunk, self.read, keys, self.repair)
             self._held[chunk] = plain
-            if len(self._held) > CACHED_CHUNKS:
+            if len(self._held) > CACHED_CHUNKS_MAX:
                 del self._held[next(iter(self._held))]
             return plain
 

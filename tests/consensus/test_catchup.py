@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from consensus.blocks.block import BLOCK_BYTES_MAX
 from consensus.encoding import MalformedError
-from consensus.history.ancestry import CACHED_BLOCKS, Ancestry, key_of
+from consensus.history.ancestry import CACHED_BLOCKS_MAX, Ancestry, key_of
 from consensus.history.catchup import (
     ANSWER_BLOCKS,
     ANSWER_BYTES,
@@ -145,8 +145,10 @@ def test_a_chain_that_grows_knows_every_height_and_reads_rows_of_old_ones_alone(
     made = Ancestry(OURS[0], OURS[0], 0, stored)
     kept = [*made.extend(OURS[1:])]
     assert made.height == len(OURS) - 1
-    assert [made.at(height) for height in range(len(OURS) - CACHED_BLOCKS, len(OURS))] == OURS[-CACHED_BLOCKS:]
-    assert [made.height_of(name) for name in OURS[-CACHED_BLOCKS:]] == [*range(len(OURS) - CACHED_BLOCKS, len(OURS))]
+    assert [made.at(height) for height in range(len(OURS) - CACHED_BLOCKS_MAX, len(OURS))] == OURS[-CACHED_BLOCKS_MAX:]
+    assert [made.height_of(name) for name in OURS[-CACHED_BLOCKS_MAX:]] == [
+        *range(len(OURS) - CACHED_BLOCKS_MAX, len(OURS))
+    ]
     assert (made.at(0), made.height_of(OURS[0]), asked) == (OURS[0], 0, [])
     assert (made.at(5), made.height_of(OURS[5])) == (None, None), "its rows are lost"
     rows |= {(one.table, bytes(one.key[0])): one.value or b"" for one in kept if isinstance(one.key[0], bytes)}

@@ -116,7 +116,7 @@ def test_of_many_voters_each_slot_looks_at_some(monkeypatch: pytest.MonkeyPatch)
     hall = Hall()
     hall.shown(1)
     hall.voters = {Address(named(number)[-20:]): True for number in range(1, 11)}
-    monkeypatch.setattr(oracle_updates, "VOTERS_PER_SLOT", 4)
+    monkeypatch.setattr(oracle_updates, "VOTERS_PER_SLOT_MAX", 4)
     for slot in range(2, 7):
         hall.shown(slot)
     assert [hall.asked("EligibilityManager", "getVotes", one) for one in hall.voters] == [1] * 10

@@ -16,7 +16,7 @@ import trio
 from consensus.ids import Digest, Millis
 from node.config import Home
 from node.sessions.open_home import open_store
-from node.sessions.playback import CACHED_CHUNKS
+from node.sessions.playback import CACHED_CHUNKS_MAX
 from node.sessions.records import StoreLedger
 from node.store.files import ChunkFiles
 from node.web.playback.routes import PART_BYTES_MAX, PIECE_BYTES, stream_while_allowed
@@ -89,7 +89,7 @@ async def test_ten_watch_eight_hours_each_at_a_place_of_his_own(tmp_path: Path) 
             for first in places:
                 nursery.start_soon(watch, first)
         (held,) = client.app.state.recordings._held.values()
-        assert len(held.recording._held) == CACHED_CHUNKS, "memory does not grow with who watches"
+        assert len(held.recording._held) == CACHED_CHUNKS_MAX, "memory does not grow with who watches"
         assert len((await client.get(video, headers={"range": "bytes=0-"})).content) == min(len(whole), PART_BYTES_MAX)
         assert (await client.post("/logout", data={"csrf": csrf})).status_code == 303
         assert (await client.get(video)).headers["location"] == "/login"
