@@ -41,7 +41,7 @@ from node.exits import UNAVAILABLE, UnavailableError, UsageError
 from node.overlay.feeds.entries import LogName
 from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia.queries import FindNode, FindProviders, Provide
-from node.overlay.replicas.custody import Place
+from node.overlay.replicas.host_messages import Place
 
 HELD = 0
 BROKE = 1

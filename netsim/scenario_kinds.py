@@ -25,7 +25,7 @@ from netsim.results.run import Report
 from netsim.rewards import cases, economy_report
 from node.overlay.feeds.logs import Learned
 from node.overlay.pubsub.topics import Delivered
-from node.overlay.replicas.custody import Stored
+from node.overlay.replicas.host_messages import Stored
 
 
 class Model(NamedTuple):

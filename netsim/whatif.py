@@ -16,7 +16,7 @@ from typing import Annotated, Any, Final, NamedTuple, get_type_hints
 from consensus.params import MAINNET, LeaderRule
 from consensus.replicas.placement import REPLICAS
 from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, calls_of, share_of_block
-from netsim.consensus.scenarios import LAG_HOURS
+from netsim.consensus.checks import LAG_HOURS
 from netsim.network_rules import NETWORK_FILE, epoch_ms, options_of, params_from_options, validate_options
 from netsim.replicas.census import YEAR_MS, poisson_bounds
 from netsim.replicas.durability_report import CHALLENGE_MB

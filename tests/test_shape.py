@@ -46,7 +46,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/web/pages/",
     ),
     # FFmpeg's libraries: only in the processes that may die of them
-    "av": ("pipeline/sources/screen.py", "pipeline/video/reencode.py"),
+    "av": ("pipeline/sources/grabbers.py", "pipeline/sources/screen.py", "pipeline/video/reencode.py"),
     "nacl": (
         "consensus/signing.py",
         "consensus/members/admission.py",
@@ -90,7 +90,8 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "lmdb": ("node/store/",),
     **dict.fromkeys(("bson", "pymongo"), ("node/store/mongo",)),
     "google": (
-        "node/overlay/wire.py",
+        "node/overlay/bounded_protobuf.py",
+        "node/overlay/kademlia/wire.py",
         "node/overlay/protobufs.py",
         "node/libp2p/handshake.py",
         "node/tron/messages.py",

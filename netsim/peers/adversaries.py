@@ -26,6 +26,7 @@ from consensus.signing import KeyPair
 from netsim.engine.seeds import derive
 from node.overlay.feeds.reconcile_frames import PushEntries, write_frame
 from node.overlay.kademlia.routing import place, point
+from node.overlay.kademlia.wire import KadMessage, KadPeer, KadType, decode_kad, encode_kad
 from node.overlay.machine import (
     Action,
     Channel,
@@ -44,14 +45,9 @@ from node.overlay.wire import (
     SEQNO_BYTES,
     SIGNATURE_BYTES,
     Ihave,
-    KadMessage,
-    KadPeer,
-    KadType,
     Rpc,
     Subscription,
-    decode_kad,
     decode_rpc,
-    encode_kad,
     encode_rpc,
     node_id,
     peer_id,

@@ -8,20 +8,15 @@ dropped messages. `nodes` counts the honest nodes, and Sybils are added as a per
 lists the differences: a lower message rate, no IP addresses (P6 does not apply over Tor), and Lucid's own limits and
 scores.
 
-A Sybil subscribes and GRAFTs immediately, accepts every GRAFT, retries one minute after a PRUNE, sends no IHAVE and
-ignores IWANT. Sources: Vyzovitis et al., PL-TechRep-2020-001, and their badboy.go.
+Source: Vyzovitis et al., PL-TechRep-2020-001.
 """
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple
 
-from consensus.encoding import MalformedError
-from consensus.ids import Millis, NodeId
-from consensus.reasons import Acceptance
-from consensus.signing import KeyPair
+from consensus.ids import NodeId
 from netsim.catalogue import MINUTE, Options, UnknownScenarioError, keys_of
 from netsim.engine.checks import Broken, Check, FaultsTook, Report, TimeForward
 from netsim.engine.fault_types import Slow
@@ -31,66 +26,24 @@ from netsim.engine.replay import Recipe
 from netsim.engine.seeds import derive
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import World
-from netsim.peers.flooding import Flood
-from node.overlay.blocklist import BlockLimits, Blocklist
+from netsim.peers.gossip_attack_nodes import TOPIC, WARM_UP_MS, Attack, Flooder, Router, Sybil, Timetable
 from node.overlay.machine import (
-    Action,
-    Channel,
-    Drop,
-    Event,
     Machine,
-    Noted,
-    PeerLost,
-    PeerUp,
-    Received,
-    Send,
-    SetTimer,
-    TimerFired,
-    TimerKey,
 )
-from node.overlay.pubsub.gossip import Gossip
-from node.overlay.pubsub.topics import Delivered, GossipLimits, Graylisted, Publish, Subscribe
-from node.overlay.wire import Rpc, Subscription, decode_rpc, encode_rpc
+from node.overlay.pubsub.topics import Delivered, GossipLimits
 
-TOPIC: Final = "blocks"
-WARM_UP_MS: Final = 30_000
 COOL_DOWN_MS: Final = 30_000
 LAST_WORD_MS: Final = 15_000
 """How far into the cool-down a message may still be published. A later one would have no time to arrive."""
 DIALS: Final = 20
 PUBLISHERS: Final = 10
 """One in this many honest nodes publishes."""
-BYTES: Final = 2_048
-REGRAFT_MS: Final = 60_000
-REGRAFT_SPREAD_MS: Final = 15_000
 WATCHED_MS: Final = 5_000
 WINDOW_MS: Final = 30_000
 HEALED: Final = 20
 """A network has recovered when at most one in this many honest nodes has a thin mesh."""
 THIN: Final = GossipLimits().degree_low
 """A mesh is thin if it has fewer honest peers than this."""
-JOIN: Final[TimerKey] = ("siege", "join")
-SPEAK: Final[TimerKey] = ("siege", "speak")
-HELLO: Final = encode_rpc(Rpc((Subscription(subscribe=True, topic=TOPIC),)))
-GRAFT: Final = encode_rpc(Rpc(graft=(TOPIC,)))
-
-
-@dataclass(frozen=True, slots=True)
-class Attack:
-    """An attack setup: when the Sybils join, which nodes they connect to and what they drop."""
-
-    joins_ms: int = 60_000
-    """When the Sybils join, counted from the start. Honest nodes publish from 30 s onwards."""
-    honest_ms: int = 0
-    """When the honest nodes start."""
-    turns_ms: int = 0
-    """How long a Sybil behaves correctly before it drops messages."""
-    drops: int = 1_000
-    """Messages dropped per 1,000."""
-    aims: str = "network"
-    """The targets: "network" (random honest nodes), "publishers" (all publishers) or "one" (the first publisher)."""
-    censors: bool = False
-    """Whether only the first publisher's messages are dropped."""
 
 
 ATTACKS: Final[Mapping[str, Attack]] = {
@@ -107,194 +60,6 @@ ATTACKS: Final[Mapping[str, Attack]] = {
     "gossip-dawn": Attack(joins_ms=0, honest_ms=10_000),
     "gossip-colocation": Attack(joins_ms=0),
 }
-
-
-class Timetable:
-    """An honest node's schedule for dialling and publishing, independent of how messages are routed."""
-
-    def __init__(self, rng: Random, peers: Sequence[NodeId], at: int, speaks: int) -> None:
-        """Create a schedule. `speaks` is the publishing interval in ms, or 0 for a node that does not publish."""
-        self.peers = peers
-        self._rng = rng
-        self._at = at
-        self._speaks = speaks
-        self._until = 1 << 62
-
-    def begin(self, now: Millis) -> SetTimer:
-        """Return the timer for dialling."""
-        return SetTimer(JOIN, Millis(max(now, self._at)))
-
-    def join(self, now: Millis) -> list[Action]:
-        """Dial the peers and schedule the first message."""
-        out: list[Action] = [Send(peer, Channel.GOSSIP, HELLO) for peer in self.peers]
-        if self._speaks:
-            out.append(SetTimer(SPEAK, Millis(now + WARM_UP_MS + self._rng.randrange(self._speaks))))
-        return out
-
-    def speak(self, now: Millis) -> bytes | None:
-        """Return the data to publish now, or None if publishing has ended."""
-        return None if now > self._until else self._rng.randbytes(BYTES)
-
-    def again(self, now: Millis) -> SetTimer:
-        """Return the timer for the next message."""
-        return SetTimer(SPEAK, Millis(now + self._speaks))
-
-    def hush(self, until: int) -> None:
-        """Publish at most one more message, and only if it is due by `until`."""
-        self._speaks = 1 << 40
-        self._until = until
-
-
-class Router:
-    """An honest node that runs only the daemon's gossip router and blocklist."""
-
-    def __init__(self, keys: KeyPair, rng: Random, verify: CachedVerify, timetable: Timetable) -> None:
-        self.me = NodeId(keys.public)
-        self.timetable = timetable
-        self.gossip = Gossip(self.me, keys.sign_as_is, rng, verify, {TOPIC: _any})
-        self._blocklist = Blocklist(BlockLimits())
-        self._call = 0
-
-    def start(self, now: Millis) -> Sequence[Action]:
-        """Subscribe to the topic and schedule dialling."""
-        self._call += 1
-        out = [*self.gossip.start(now), *self.gossip.on_command(now, self._call, Subscribe(TOPIC))]
-        return [*out, self.timetable.begin(now)]
-
-    def handle(self, now: Millis, event: Event) -> Sequence[Action]:
-        """Handle an event and return the resulting actions."""
-        match event:
-            case Received(peer, _, frame, exchange):
-                return self._block_graylisted(now, self.gossip.on_frame(now, peer, frame, exchange))
-            case PeerUp(peer, dialled):
-                if self._blocklist.refuses(now, peer):
-                    return [Drop(peer, "it was shut out")]
-                return self.gossip.on_peer_up(now, peer, dialled)
-            case PeerLost(peer):
-                return self.gossip.on_peer_lost(now, peer)
-            case TimerFired(("siege", "join")):
-                return self.timetable.join(now)
-            case TimerFired(("siege", "speak")):
-                data = self.timetable.speak(now)
-                if data is None:
-                    return []
-                self._call += 1
-                return [*self.gossip.on_command(now, self._call, Publish(TOPIC, data)), self.timetable.again(now)]
-            case TimerFired(key):
-                return self._block_graylisted(now, self.gossip.on_timer(now, key))
-            case _:
-                return []
-
-    def _block_graylisted(self, now: Millis, actions: list[Action]) -> list[Action]:
-        """Return the actions, and also block and drop graylisted peers as a full peer does."""
-        out = []
-        for action in actions:
-            out.append(action)
-            if type(action) is Noted and type(action.fact) is Graylisted:
-                self._blocklist.block(now, action.fact.peer)
-                out.append(Drop(action.fact.peer, "graylisted"))
-        return out
-
-
-class Flooder:
-    """An honest node that floods messages, as a baseline for the router."""
-
-    def __init__(self, keys: KeyPair, rng: Random, verify: CachedVerify, timetable: Timetable) -> None:
-        del rng
-        self.me = NodeId(keys.public)
-        self.timetable = timetable
-        self._flood = Flood(keys, verify)
-
-    def start(self, now: Millis) -> Sequence[Action]:
-        """Schedule dialling."""
-        return [self.timetable.begin(now)]
-
-    def handle(self, now: Millis, event: Event) -> Sequence[Action]:
-        """Handle an event and return the resulting actions."""
-        match event:
-            case Received():
-                return self._flood.on_frame(event)
-            case PeerUp() | PeerLost():
-                self._flood.on_peer(event)
-                return []
-            case TimerFired(("siege", "join")):
-                return self.timetable.join(now)
-            case TimerFired(("siege", "speak")):
-                data = self.timetable.speak(now)
-                return [] if data is None else [*self._flood.publish(now, TOPIC, data), self.timetable.again(now)]
-            case _:
-                return []
-
-
-class Sybil:
-    """An attacker that joins every mesh it can and drops messages as its attack specifies."""
-
-    def __init__(
-        self, me: NodeId, rng: Random, attack: Attack, peers: Sequence[NodeId], begun: int, victim: NodeId
-    ) -> None:
-        self.me = me
-        self._rng = rng
-        self._attack = attack
-        self._peers = peers
-        self._victim = victim
-        self._joins = begun + attack.joins_ms + rng.randrange(1_000)
-        self._turns = begun + attack.turns_ms
-        self._meshed: dict[NodeId, None] = {}
-        self._seen: dict[bytes, None] = {}
-        self.dropped = 0
-
-    def start(self, now: Millis) -> Sequence[Action]:
-        """Schedule joining."""
-        return [SetTimer(JOIN, Millis(max(now, self._joins)))]
-
-    def handle(self, now: Millis, event: Event) -> Sequence[Action]:
-        """Handle an event and return the resulting actions."""
-        match event:
-            case Received(peer, _, frame, _):
-                return self._heard(now, peer, frame)
-            case PeerUp(peer):
-                return [Send(peer, Channel.GOSSIP, HELLO), Send(peer, Channel.GOSSIP, GRAFT)]
-            case PeerLost(peer):
-                self._meshed.pop(peer, None)
-                return []
-            case TimerFired(("siege", "join")):
-                return [Send(peer, Channel.GOSSIP, HELLO) for peer in self._peers]
-            case TimerFired(("siege", "graft", bytes(peer))):
-                return [Send(NodeId(peer), Channel.GOSSIP, GRAFT)]
-            case _:
-                return []
-
-    def _heard(self, now: Millis, peer: NodeId, frame: bytes) -> list[Action]:
-        try:
-            rpc = decode_rpc(frame)
-        except MalformedError:
-            return []
-        out: list[Action] = []
-        if rpc.graft or rpc.subscriptions:
-            self._meshed[peer] = None
-        if rpc.prune:
-            self._meshed.pop(peer, None)
-            later = now + REGRAFT_MS + self._rng.randrange(REGRAFT_SPREAD_MS)
-            out.append(SetTimer(("siege", "graft", bytes(peer)), Millis(later)))
-        for message in rpc.publish:
-            if message.id in self._seen:
-                continue
-            self._seen[message.id] = None
-            while len(self._seen) > 4_096:
-                del self._seen[next(iter(self._seen))]
-            if self._drops(now, message.author):
-                self.dropped += 1
-                continue
-            passed = encode_rpc(Rpc(publish=(message,)))
-            out += [Send(to, Channel.GOSSIP, passed) for to in self._meshed if to not in (peer, message.author)]
-        return out
-
-    def _drops(self, now: Millis, author: NodeId) -> bool:
-        if now < self._turns:
-            return False
-        if self._attack.censors:
-            return author == self._victim
-        return self._rng.randrange(1_000) < self._attack.drops
 
 
 class MeshSample(NamedTuple):
@@ -417,11 +182,6 @@ class GossipAttackStage:
         """Return the percentage of slots in honest meshes that Sybils hold."""
         seen = self.measures.watched
         return 100 * seen[-1].sybils / seen[-1].places if seen and seen[-1].places else None
-
-
-def _any(topic: str, author: NodeId, data: bytes) -> Acceptance:
-    del topic, author, data
-    return Acceptance.ACCEPT
 
 
 def links_of(options: Options) -> LinkModel:

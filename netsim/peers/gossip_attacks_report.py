@@ -4,7 +4,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from netsim.peers.figures import attack_figures
-from netsim.peers.gossip_attacks import BYTES, THIN, GossipAttackStage, MeshSample
+from netsim.peers.gossip_attack_nodes import BYTES
+from netsim.peers.gossip_attacks import THIN, GossipAttackStage, MeshSample
 from netsim.results.chart import Figure
 from netsim.results.lines import lines_of
 from netsim.results.run import Run, common_fields, outcome

@@ -32,7 +32,8 @@ from node.overlay.machine import (
     TimerFired,
     Verify,
 )
-from node.overlay.replicas.custody import Discard, Fetched, ReadSegments, ReplicateLimits, SegmentsRead, Signs
+from node.overlay.replicas.custody import ReplicateLimits, Signs
+from node.overlay.replicas.host_messages import Discard, Fetched, ReadSegments, SegmentsRead
 from node.overlay.replicas.replicate import Replicator
 
 NEIGHBOUR: Final = NodeId(b"the rest of the overlay".ljust(32))

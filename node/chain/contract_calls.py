@@ -75,9 +75,12 @@ def enrol_voters(
     proofs: Sequence[Sequence[bytes]],
 ) -> Order:
     """Build a call that applies entries of an era's voter list. `timestamp` identifies the payload given the list."""
-    said = [tuple(entry) for entry in entries], [list(proof) for proof in proofs]
+    entry_tuples = [tuple(entry) for entry in entries]
+    proof_lists = [list(proof) for proof in proofs]
     gas = 120_000 + 130_000 * len(entries)
-    return _order("WorkCreditsOracle", "enrol", gas, *_list_fields(voters), timestamp, list(siblings), *said)
+    return _order(
+        "WorkCreditsOracle", "enrol", gas, *_list_fields(voters), timestamp, list(siblings), entry_tuples, proof_lists
+    )
 
 
 def _list_fields(one: ListCommitment) -> tuple[int, Digest, int]:

@@ -338,8 +338,9 @@ class Outbox:
             if call.gas * fee + call.value > self.wei:
                 self._set(key, CallStatus(CallState.WAITING))
                 return False
-            what = nonce, call.to, call.data, call.gas
-            data = sign(self._secret, self._chain_id, *what, value=call.value, tip=tip, fee=fee)
+            data = sign(
+                self._secret, self._chain_id, nonce, call.to, call.data, call.gas, value=call.value, tip=tip, fee=fee
+            )
             call = replace(_unsigned(call), signed=data)
             await self._save(key, call)
         self._set(key, CallStatus(CallState.SENT))

@@ -15,8 +15,8 @@ from consensus.history.proof import InvalidProofError
 from consensus.history.succession import HAND_OVERS
 from consensus.signing import verify_as_is
 from node.chain.execution.accounts import adopt, values
-from node.chain.execution.evm import ChainRows, MemoryRows
 from node.chain.execution.index import HEAD
+from node.chain.execution.rows import ChainRows, MemoryRows
 from node.commands.epochs import epoch_formatter
 from node.commands.options import CommandParser
 from node.config import Home

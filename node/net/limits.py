@@ -9,12 +9,13 @@ from typing import Final
 from node.overlay import wire
 from node.overlay.consensus import agreement, clocks, witness_frames
 from node.overlay.feeds import reconcile_frames
+from node.overlay.kademlia import wire as kad_wire
 from node.overlay.machine import Channel
 from node.overlay.replicas import replica_frames
 
 FRAME_BYTES_MAX: Final = {
     Channel.GOSSIP: wire.RPC_LIMITS.frame_bytes_max,
-    Channel.DHT: wire.KAD_LIMITS.frame_bytes_max,
+    Channel.DHT: kad_wire.KAD_LIMITS.frame_bytes_max,
     Channel.LOGS: reconcile_frames.FRAME_BYTES_MAX,
     Channel.REPLICAS: replica_frames.FRAME_BYTES_MAX,
     Channel.BLOCKS: agreement.FRAME_BYTES_MAX,

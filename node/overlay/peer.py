@@ -60,7 +60,8 @@ from node.overlay.pubsub import topics
 from node.overlay.pubsub.gossip import Gossip
 from node.overlay.pubsub.scoring import AuthorLimits, ScoreLimits
 from node.overlay.pubsub.topics import GossipLimits, Graylisted, Introduced
-from node.overlay.replicas import custody
+from node.overlay.replicas.host_messages import SegmentsRead
+from node.overlay.replicas.limits import ReplicateLimits
 from node.overlay.replicas.replicate import ORDERS, Replicator
 from node.overlay.rows import RowAccess
 
@@ -91,7 +92,7 @@ class PeerLimits:
     dht: DhtLimits = field(default_factory=DhtLimits)
     logs: LogsLimits = field(default_factory=LogsLimits)
     reconcile: ReconcileLimits = field(default_factory=ReconcileLimits)
-    replicate: custody.ReplicateLimits = field(default_factory=custody.ReplicateLimits)
+    replicate: ReplicateLimits = field(default_factory=ReplicateLimits)
 
 
 class Blocked(NamedTuple):
@@ -194,15 +195,24 @@ class Peer:
         rules = {**around.rules, DIRECTORY: self._validate_entry}
         if around.consensus is not None:
             rules |= dict.fromkeys(agreement.TOPICS, self._validate_record)
-        kinds = (limits.gossip, limits.scores, limits.authors)
-        return Gossip(self.me, keys.sign_as_is, self._rng, around.verify, rules, *kinds)
+        return Gossip(
+            self.me, keys.sign_as_is, self._rng, around.verify, rules, limits.gossip, limits.scores, limits.authors
+        )
 
     def _dht(self, rows: Mapping[Row, bytes]) -> Dht:
         around = self._around
         kept = [Persist(table, key, value) for (table, key), value in rows.items() if table == "dht"]
         namespaces = validators(around.network, around.verify)
-        ours = (self._next_exchange, around.locate, kept, tuple(self._known))
-        return Dht(self.me, self._rng, self.limits.dht, namespaces, *ours)
+        return Dht(
+            self.me,
+            self._rng,
+            self.limits.dht,
+            namespaces,
+            self._next_exchange,
+            around.locate,
+            kept,
+            tuple(self._known),
+        )
 
     def _logs(self, keys: KeyPair, rows: Mapping[Row, bytes]) -> Logs:
         around = self._around
@@ -224,10 +234,21 @@ class Peer:
     def _replicate(self, keys: KeyPair, rows: Mapping[Row, bytes]) -> Replicator:
         around = self._around
         kept = [(key, value) for (table, key), value in rows.items() if table == "replicas"]
-        ours = (keys, around.verify, around.seed_at, self._next_exchange, kept, around.is_here, around.has_room)
-        network = around.network
-        limits = self.limits.replicate
-        return Replicator(self.me, network, self._rng, limits, *ours, rows=around.rows, is_current=around.is_current)
+        return Replicator(
+            self.me,
+            around.network,
+            self._rng,
+            self.limits.replicate,
+            keys,
+            around.verify,
+            around.seed_at,
+            self._next_exchange,
+            kept,
+            around.is_here,
+            around.has_room,
+            rows=around.rows,
+            is_current=around.is_current,
+        )
 
     # ------------------------------------------------------------------ queries for hosts and checks
 
@@ -344,7 +365,7 @@ class Peer:
                 return self._to_actions(now, self.agreement.on_command(now, order))
             case Append() | ReadDirectory() | ReadLog():
                 return self._to_actions(now, self.logs.on_command(now, call, order))
-            case custody.SegmentsRead(ref) if ref < 0 and self.witnessing is not None:
+            case SegmentsRead(ref) if ref < 0 and self.witnessing is not None:
                 return self._to_actions(now, self.witnessing.on_read(order))
             case _ if isinstance(order, ORDERS):
                 return self.replicate.on_command(now, call, order)

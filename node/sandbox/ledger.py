@@ -127,8 +127,9 @@ class SandboxWorld:
         if number == 0:
             return holding.owner or PERMISSION(permission_name="owner", threshold=1, keys=own)
         if holding.owner is None and number == 2:
-            usual = {"type": 2, "id": 2, "permission_name": "active", "operations": _ACTIVE_OPERATIONS}
-            return PERMISSION(threshold=1, keys=own, **usual)
+            return PERMISSION(
+                threshold=1, keys=own, type=2, id=2, permission_name="active", operations=_ACTIVE_OPERATIONS
+            )
         return next((active for active in holding.actives if active.id == number), None)
 
     def lent(self, address: bytes, kind: int, side: int = 0) -> int:

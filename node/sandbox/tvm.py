@@ -86,10 +86,10 @@ class _StaticCall(_Priced, call.StaticCall):
 
 def _store(computation: Any) -> None:
     slot, value = computation.stack_pop_ints(2)
-    place = {"address": computation.msg.storage_address, "slot": slot}
-    is_new = value and not computation.state.get_storage(**place)
+    address = computation.msg.storage_address
+    is_new = value and not computation.state.get_storage(address=address, slot=slot)
     computation.consume_gas(STORE_NEW if is_new else STORE, reason="SSTORE")
-    computation.state.set_storage(**place, value=value)
+    computation.state.set_storage(address=address, slot=slot, value=value)
 
 
 def _zero(computation: Any) -> None:

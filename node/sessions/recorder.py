@@ -42,7 +42,8 @@ from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.sealing.chunk import Bounds
 from pipeline.session import RecordingParams, SessionStorage, Source, SourceLostError, cause, record
 from pipeline.sources import sound
-from pipeline.sources.audit import audit, line
+from pipeline.sources.audit import audit
+from pipeline.sources.audit_buffer import line
 from pipeline.sources.capture import CaptureControl, CaptureLostError, CaptureView, capture, probe, resolve
 from pipeline.sources.display import NoDisplayError
 from pipeline.sources.redaction import RedactionRules

@@ -67,8 +67,10 @@ class RdpVisit(Visit):
         self.agreed.set()
 
     async def _serve(self, stream: trio.SocketStream) -> None:
-        ends = stream.socket.getpeername(), stream.socket.getsockname()
-        if owner_of(*ends, SOCKETS.read_text()) not in {0, os.getuid()}:
+        if owner_of(stream.socket.getpeername(), stream.socket.getsockname(), SOCKETS.read_text()) not in {
+            0,
+            os.getuid(),
+        }:
             return
         client = _Client(stream)
         sentence = ""

@@ -12,14 +12,12 @@ import os
 import stat
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from functools import partial
-from io import BytesIO
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 import trio
-from blake3 import blake3
 
 from consensus.ids import NodeId
 from node.exits import reason
@@ -33,22 +31,17 @@ from node.sharing.file_transfer import (
     receive_file,
     send_file,
 )
-from node.sharing.filenames import clean, free_names
+from node.sharing.filenames import clean
 from node.sharing.guests import Guest
 from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
-from node.sharing.protocol import PIECE_BYTES, BadMessageError, SharingMessage, SharingMessageKind
-from node.sharing.x11_clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
-from pipeline import durable
+from node.sharing.protocol import BadMessageError, SharingMessage, SharingMessageKind
+from node.sharing.transfer_storage import FileDownload, ImageUpload, PartialUpload
+from node.sharing.x11_clipboard import FILES, PICTURE
 from pipeline.stores import free_bytes
 
-PNG: Final = b"\x89PNG\r\n\x1a\n"
 FILE_BYTES_MAX: Final = 64 * 10**9
 LEFT_FREE: Final = 10**9
 """Disk space that uploads must leave free, because the recording needs it too."""
-SYNC_BYTES: Final = 32 << 20
-"""An upload is synced after this many bytes, so that the final sync does not take minutes."""
-BLOCK_BYTES: Final = 1 << 20
-"""The size of one read from disk."""
 LISTED_MAX: Final = 1_000
 """Maximum files in the list for guests, which is sent again whenever it changes."""
 POLL_S: Final = 1.0
@@ -83,118 +76,6 @@ class Permission(NamedTuple):
     """Waits until a node may no longer use a right, and returns the reason."""
     file: Callable[[str, int], str] = lambda _name, _size: ""
     """Returns why a file of this name and size may not be transferred, or an empty string if it may."""
-
-
-class _PartialUpload:
-    """An upload in progress, which has no name until it is complete. All methods block."""
-
-    def __init__(self, folder: Path, name: str, size: int) -> None:
-        """Create the unnamed file. Raises OSError."""
-        self.size = size
-        self.at = 0
-        self._digest = blake3()
-        self._synced = 0
-        names = (folder / one for one in free_names(name))
-        self.place = next(place for place in names if not os.path.lexists(place))
-
-        def instead() -> Path:
-            self.place = next(names)
-            return self.place
-
-        self._stack = ExitStack()
-        mode = 0o644  # uploads are never executable
-        self._file: BinaryIO = self._stack.enter_context(durable.new(self.place, mode, size, instead))
-
-    def write(self, piece: bytes) -> None:
-        """Append a piece. Raises OSError or BadMessageError."""
-        self.at += len(piece)
-        if self.at > self.size:
-            raise BadMessageError("the upload is larger than announced")
-        self._file.write(piece)
-        self._digest.update(piece)
-        if self.at - self._synced >= SYNC_BYTES:
-            self._synced = self.at
-            self._file.flush()
-            os.fdatasync(self._file.fileno())
-
-    def digest(self) -> str:
-        """Return the hex BLAKE3 of the data received."""
-        return self._digest.hexdigest()
-
-    def finish(self) -> str:
-        """Link the file into the directory and return its final name. Raises OSError."""
-        self._stack.close()
-        return self.place.name
-
-    def discard(self) -> None:
-        """Discard the partial file."""
-        gone = FileRefusedError("upload abandoned")
-        self._stack.__exit__(FileRefusedError, gone, None)
-
-
-class _ImageUpload(_PartialUpload):
-    """An uploaded image for the clipboard, which is kept in memory and never written to a file."""
-
-    def __init__(self, size: int) -> None:
-        """Create the buffer. Raises FileRefusedError if the image is too large."""
-        if not 0 <= size <= PICTURE_BYTES_MAX:
-            raise FileRefusedError(
-                f"the clipboard accepts images of up to {PICTURE_BYTES_MAX >> 20} MiB: send it as a file"
-            )
-        self.size = size
-        self.at = 0
-        self._digest = blake3()
-        self._synced = 0
-        self._file = self.content = BytesIO()
-
-    def finish(self) -> str:
-        """Return the MIME type. Raises FileRefusedError if the data is not a PNG image."""
-        if not self.content.getvalue().startswith(PNG):
-            raise FileRefusedError("the clipboard accepts only PNG images")
-        return PICTURE
-
-    def discard(self) -> None:
-        """Discard the image."""
-        self.content.close()
-
-
-class _Download:
-    """A file that is being downloaded."""
-
-    def __init__(self, file: BinaryIO, size: int) -> None:
-        self._file = file
-        self._size = size
-        self._digest = blake3()
-        self._hashed = 0
-        self._block = b""
-        self.passed = 0
-        """The last block read, and the number of bytes acknowledged."""
-
-    async def read(self, at: int) -> bytes:
-        """Return some bytes from offset `at`. Raises FileRefusedError if the file has been truncated."""
-        if at >= self._hashed or not self._block:
-            self._block = await trio.to_thread.run_sync(self._read, at)
-        place = at - self._hashed + len(self._block)
-        return self._block[place : place + PIECE_BYTES]
-
-    def _read(self, at: int) -> bytes:
-        while self._hashed < at:  # resuming: hash the part that was already sent
-            self._piece(min(SYNC_BYTES, at - self._hashed))
-        return self._piece(min(BLOCK_BYTES, self._size - at)) if at < self._size else b""
-
-    def _piece(self, count: int) -> bytes:
-        piece = os.pread(self._file.fileno(), count, self._hashed)
-        if not piece:
-            raise FileRefusedError("the file has changed: download it again")
-        self._digest.update(piece)
-        self._hashed += len(piece)
-        return piece
-
-    def taken(self, end: int) -> None:
-        self.passed = end
-
-    def digest(self) -> str:
-        return self._digest.hexdigest()
 
 
 class _ResumableTransfer:
@@ -361,7 +242,7 @@ class SharedFiles:
         try:
             with _translate_os_errors("written"):
                 self.folder.mkdir(parents=True, exist_ok=True)
-                part = await trio.to_thread.run_sync(_PartialUpload, self.folder, name, size)
+                part = await trio.to_thread.run_sync(PartialUpload, self.folder, name, size)
             try:
                 await self._take(coming, part, fields)
             except BaseException:
@@ -371,11 +252,11 @@ class SharedFiles:
             self._promised -= size
 
     async def _receive_picture(self, coming: _ResumableTransfer, size: int, fields: dict[str, object]) -> None:
-        part = _ImageUpload(size)
+        part = ImageUpload(size)
         await self._take(coming, part, fields)
         await self._paste({PICTURE: part.content.getvalue()})
 
-    async def _take(self, coming: _ResumableTransfer, part: _PartialUpload, fields: dict[str, object]) -> None:
+    async def _take(self, coming: _ResumableTransfer, part: PartialUpload, fields: dict[str, object]) -> None:
         async def put(piece: bytes) -> None:
             with _translate_os_errors("written"):
                 await trio.to_thread.run_sync(part.write, piece)
@@ -409,7 +290,7 @@ class SharedFiles:
                 version = f"{self._copies}" if is_copied else f"{about.st_ino}-{about.st_mtime_ns}-{size}"
                 if said["version"] not in {"", version} or not 0 <= said["at"] <= size:
                     raise FileRefusedError("the file has changed: download it again")
-                kept = _Download(file, size)
+                kept = FileDownload(file, size)
                 await line.send_json(SharingMessageKind.GO, {"at": said["at"], "size": size, "version": version})
                 try:
                     fields["digest"] = (await send_file(line, kept, said["at"]))["digest"]

@@ -222,8 +222,9 @@ class WaylandInputInjector(InputInjector):
 
     def _point(self, x: int, y: int) -> None:
         width, height = self._input.size
-        place = max(0, min(x, width - 1)), max(0, min(y, height - 1))
-        self._input.pointer(1, struct.pack("=IIII", *place, width, height))
+        x = max(0, min(x, width - 1))
+        y = max(0, min(y, height - 1))
+        self._input.pointer(1, struct.pack("=IIII", x, y, width, height))
 
     def _roll(self, down: int, right: int) -> None:
         for axis, count in enumerate((down, right)):

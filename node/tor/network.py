@@ -247,8 +247,8 @@ class TorNetwork:
         return TorNode(folder, f"{self._prefix}.{host}")
 
     def _write(self, node: TorNode, torrc: str) -> None:
-        values = {"name": node.name, "folder": node.folder, "address": node.address, "owner": os.getpid()}
-        (node.folder / "torrc").write_text(self.torrc + (_NODE + torrc).format(**values))
+        own_lines = (_NODE + torrc).format(name=node.name, folder=node.folder, address=node.address, owner=os.getpid())
+        (node.folder / "torrc").write_text(self.torrc + own_lines)
 
     async def _spawn(self, node: TorNode) -> None:
         (node.folder / "control").unlink(missing_ok=True)  # a killed tor leaves a stale socket

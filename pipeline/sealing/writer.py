@@ -51,8 +51,19 @@ def listing_entry(file: Digest, key: ChunkKey, header: Header, sealed: memoryvie
     segments = header.segments(sealed)
     size = len(sealed)
     flags = int(header.flags)
-    place = (header.stream, header.index)
-    return Chunk(*place, file, key.committed, segments, size, header.plain, flags, header.gaps, _NEVER, _NEVER)
+    return Chunk(
+        header.stream,
+        header.index,
+        file,
+        key.committed,
+        segments,
+        size,
+        header.plain,
+        flags,
+        header.gaps,
+        _NEVER,
+        _NEVER,
+    )
 
 
 def seal_chunk(

@@ -20,12 +20,9 @@ Native Wayland windows are not visible to this module.
 """
 
 import contextlib
-import json
 import select
 import socket
-import threading
 import time
-from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -35,15 +32,14 @@ from Xlib.ext import record
 from Xlib.protocol import rq
 
 from consensus.ids import Millis
+from pipeline.sources.audit_buffer import WINDOW_MS, AuditBuffer, key_class
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.ownership import RedactionRules
 from pipeline.sources.properties import title as title_of
 from pipeline.sources.selection import has_identity
 from pipeline.sources.stacking import WindowTracker
-from pipeline.stream import Fragment, Gap, Piece
+from pipeline.stream import Gap, Piece
 
-WINDOW_MS: Final = 500
-LINES_MAX: Final = 1_000
 TEXT_MAX: Final = 256
 """Maximum characters recorded of a title or window class. Both are set by the application itself."""
 
@@ -61,97 +57,11 @@ _OWNER_CHANGED: Final = 7
 """XFixes event mask (three bits): owner set, its window destroyed, its client closed."""
 
 
-def line(kind: str, t: Millis, **fields: object) -> bytes:
-    """Encode one canonical audit line, including its newline."""
-    whole = {**fields, "t": t, "k": kind}
-    return json.dumps(whole, sort_keys=True, separators=(",", ":"), ensure_ascii=False).encode() + b"\n"
-
-
-def key_class(keysym: int) -> str:
-    """Classify an X keysym as char, edit, nav, enter, mod, fn or other.
-
-    Dead keys and the keypad's digits and operators count as characters. Source: X11/keysymdef.h.
-    """
-    if keysym in {0xFF0D, 0xFF8D}:
-        return "enter"
-    if keysym in {0xFF08, 0xFF09, 0xFF63, 0xFF89, 0xFF9E, 0xFF9F, 0xFFFF}:
-        return "edit"
-    if 0xFF50 <= keysym <= 0xFF58 or 0xFF95 <= keysym <= 0xFF9D:
-        return "nav"
-    if 0xFFE1 <= keysym <= 0xFFEE or 0xFE01 <= keysym <= 0xFE13 or keysym in {0xFF14, 0xFF7E, 0xFF7F}:
-        return "mod"
-    if 0xFFBE <= keysym <= 0xFFE0:
-        return "fn"
-    keypad = keysym == 0xFF80 or 0xFFAA <= keysym <= 0xFFBD
-    if 0x20 <= keysym < 0xFE00 or 0xFE50 <= keysym <= 0xFE93 or keypad or 0x01000100 <= keysym <= 0x0110FFFF:
-        return "char"
-    return "other"
-
-
 class _TitleScope(NamedTuple):
     """Determines which window titles are omitted from the audit trail."""
 
     hidden: RedactionRules
     only: str
-
-
-class AuditBuffer:
-    """A bounded, thread-safe buffer of the events seen by the watcher threads until their time window ends."""
-
-    def __init__(self, now: Callable[[], Millis], window_ms: int) -> None:
-        self._now = now
-        self._window = window_ms
-        self._lock = threading.Lock()
-        self._counts: dict[tuple[int, str], tuple[Counter[str], Counter[str]]] = {}
-        self._lines: list[tuple[int, bytes]] = []
-        self._dropped = 0
-
-    def count(self, kind: str, what: str, *, held: bool = False) -> None:
-        """Count one press of a key class or button."""
-        with self._lock:
-            t = self._now()
-            slot = (t - t % self._window, kind)
-            if slot not in self._counts and len(self._counts) >= LINES_MAX:
-                self._dropped += 1
-                return
-            presses, with_modifier = self._counts.setdefault(slot, (Counter(), Counter()))
-            presses[what] += 1
-            if held:
-                with_modifier[what] += 1
-
-    def add(self, kind: str, **fields: object) -> None:
-        """Add a separate line with the current time."""
-        with self._lock:
-            if len(self._lines) >= LINES_MAX:
-                self._dropped += 1
-                return
-            t = self._now()
-            self._lines.append((t, line(kind, t, **fields)))
-
-    def left_s(self) -> float:
-        """Return the seconds until the current time window ends."""
-        return (self._window - self._now() % self._window) / 1000
-
-    def take(self, *, everything: bool = False) -> Fragment | None:
-        """Remove and return the lines of all finished windows in time order. `everything` adds the current window."""
-        with self._lock:
-            now = self._now()
-            over = sorted(slot for slot in self._counts if everything or slot[0] + self._window <= now)
-            for slot in over:
-                presses, with_modifier = self._counts.pop(slot)
-                t, kind = slot
-                fields: dict[str, object] = {"w": self._window, "n": presses}
-                if kind == "key":
-                    fields["m"] = with_modifier
-                self._lines.append((t, line(kind, Millis(t), **fields)))
-            if self._dropped:
-                self._lines.append((now, line("dropped", now, n=self._dropped)))
-            lines = sorted(self._lines)
-            self._lines = []
-            self._dropped = 0
-        if not lines:
-            return None
-        return Fragment(b"".join(text for _, text in lines), Millis(lines[0][0]), now)
 
 
 async def audit(

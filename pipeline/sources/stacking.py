@@ -273,8 +273,9 @@ class WindowTracker:
         found = program.get_full_property(self._connection.get_atom("_NET_WM_OPAQUE_REGION"), Xatom.CARDINAL)
         four = [] if found is None else [found.value[at : at + 4] for at in range(0, len(found.value) - 3, 4)]
         at = window.translate_coords(program, 0, 0)
-        corner = int(at.x) + border, int(at.y) + border
-        return [Rect(x, y, x + width, y + height).moved(*corner) for x, y, width, height in four]
+        left = int(at.x) + border
+        top = int(at.y) + border
+        return [Rect(x, y, x + width, y + height).moved(left, top) for x, y, width, height in four]
 
 
 def _outer(shape: Any) -> Rect:

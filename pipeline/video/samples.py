@@ -12,23 +12,20 @@ import contextlib
 import struct
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from itertools import accumulate, pairwise, takewhile
-from typing import Final, NamedTuple
+from typing import Final
 
 from consensus.errors import LucidError
-from pipeline.video.boxes import BRAND, frame
+from pipeline.video.boxes import BRAND
 from pipeline.video.fmp4 import MalformedVideoError, boxes
+from pipeline.video.track_boxes import EMPTY_FRAME, SAMPLES_MAX, TrackRun, VideoSegment, read_runs, read_track_settings
 
-SAMPLES_MAX: Final = 10_000_000
-"""The capacity of one table: 46 hours at 60 frames per second. A longer recording can be read in parts."""
 MS: Final = 1000
 """The timescale of all times other than those of samples."""
 NOWHERE: Final = (1 << 64) - 1
 """The offset that marks inserted silence, which is not stored in the recording."""
-
-_CONTAINERS: Final = {b"trak", b"mdia", b"minf", b"stbl", b"mvex", b"edts", b"traf"}
 _IS_NO_KEY: Final = 0x10000
 _GAP_MS: Final = 50  # shorter gaps in the sound are ignored: the offset is invisible, but a click is audible
 _SILENCE: Final = {
@@ -37,47 +34,11 @@ _SILENCE: Final = {
     (b"Opus", 1): bytes.fromhex("f8fffe"),
     (b"Opus", 2): bytes.fromhex("fcfffe"),
 }
-_FRAME: Final = frame(1, 0, b"", key=True)
-_TIME = struct.Struct(">Q")
-_ONE = struct.Struct(">III")
 _HEAD: Final = struct.Struct(">20s4x36sQ20sIIII4s")
 """The header of a frame from pipeline.video.boxes: time, duration, size and flags, between constant fields. The
 sequence number is skipped.
 """
-_SAME: Final = _FRAME[:20], _FRAME[24:60], _FRAME[68:88], _FRAME[104:108]
-
-
-class Defaults(NamedTuple):
-    """The values that apply to a sample whose fragment does not specify them."""
-
-    duration: int
-    size: int
-    flags: int
-
-
-@dataclass(frozen=True, slots=True)
-class VideoSegment:
-    """A segment: a run of samples with the same encoder settings."""
-
-    first: int
-    """The number of its first sample."""
-    entry: bytes
-    """The sample entry: codec, frame size and decoder configuration."""
-    scale: int
-    """The timescale, in ticks per second."""
-    edit: int
-    """The start of presentation in ticks. It is positive if the encoder has priming samples or reorders samples."""
-    defaults: Defaults
-
-
-class TrackRun(NamedTuple):
-    """Contiguous samples in one fragment."""
-
-    durations: Sequence[int]
-    sizes: Sequence[int]
-    flags: Sequence[int]
-    shifts: Sequence[int]
-    """Each sample's presentation time minus its decode time. Empty if all are zero."""
+_SAME: Final = EMPTY_FRAME[:20], EMPTY_FRAME[24:60], EMPTY_FRAME[68:88], EMPTY_FRAME[104:108]
 
 
 class _PartReadError(LucidError):
@@ -384,7 +345,7 @@ def read(parts: Iterable[bytes], starts: Mapping[int, int], part: tuple[int, int
             elif name == b"mdat" and moof[1]:
                 if not samples.epochs:
                     raise MalformedVideoError("a fragment precedes the first moov box")
-                for time, run, at in _runs(moof[1], moof[0], began, samples.epochs[-1].defaults):
+                for time, run, at in read_runs(moof[1], moof[0], began, samples.epochs[-1].defaults):
                     if at < place or at + sum(run.sizes) > place + size:
                         raise MalformedVideoError("a fragment refers to bytes outside its mdat box")
                     samples.reserve(len(run.sizes))
@@ -394,7 +355,7 @@ def read(parts: Iterable[bytes], starts: Mapping[int, int], part: tuple[int, int
                 began = place
                 timed = is_timed(body)
             elif name == b"moov":
-                samples.begin(*_settings(body, len(samples.sizes)), 0 if timed else starts.get(began))
+                samples.begin(*read_track_settings(body, len(samples.sizes)), 0 if timed else starts.get(began))
     with _translate_range_errors():
         samples.finish(length)
     return samples
@@ -406,90 +367,3 @@ def _translate_range_errors() -> Iterator[None]:
         yield
     except (struct.error, IndexError, OverflowError) as error:
         raise MalformedVideoError("one of its boxes is too short or has a value out of range") from error
-
-
-def _children(data: bytes, start: int, end: int) -> Iterator[tuple[bytes, int, int]]:
-    """Yield the type, content offset and end of each box in a range."""
-    while start + 8 <= end:
-        size, name = struct.unpack_from(">I4s", data, start)
-        if size < 8 or start + size > end:
-            raise MalformedVideoError(f"a box declares {size} bytes, but {end - start} remain")
-        yield name, start + 8, start + size
-        start += size
-
-
-def _leaves(data: bytes, start: int, end: int) -> Iterator[tuple[bytes, int, int]]:
-    """Yield the leaf boxes in a range, descending into containers."""
-    for name, first, last in _children(data, start, end):
-        if name in _CONTAINERS:
-            yield from _leaves(data, first, last)
-        else:
-            yield name, first, last
-
-
-def _settings(moov: bytes, first: int) -> tuple[bytes, VideoSegment]:
-    """Return the handler type and the settings of the track in a `moov` box."""
-    tracks = sum(name == b"trak" for name, _, _ in _children(moov, 8, len(moov)))
-    found = {name: (start, end) for name, start, end in _leaves(moov, 8, len(moov))}
-    if tracks != 1 or not {b"mdhd", b"hdlr", b"stsd", b"trex"} <= found.keys():
-        raise MalformedVideoError(
-            f"it has {tracks} tracks, but only one is supported" if tracks > 1 else "it is not fragmented"
-        )
-    (mdhd, _), (hdlr, _), (stsd, end), (trex, _) = (found[name] for name in (b"mdhd", b"hdlr", b"stsd", b"trex"))
-    (scale,) = struct.unpack_from(">I", moov, mdhd + (20 if moov[mdhd] else 12))
-    (size,) = struct.unpack_from(">I", moov, stsd + 8)
-    if not 36 <= size <= end - stsd - 8 or not scale:
-        raise MalformedVideoError("its track settings are truncated")
-    edit = _edit(moov, *found[b"elst"]) if b"elst" in found else 0
-    defaults = Defaults(*_ONE.unpack_from(moov, trex + 12))
-    return moov[hdlr + 8 : hdlr + 12], VideoSegment(first, moov[stsd + 8 : stsd + 8 + size], scale, edit, defaults)
-
-
-def _edit(moov: bytes, start: int, end: int) -> int:
-    """Return the media time of the first non-empty edit."""
-    entry = struct.Struct(">QqI" if moov[start] else ">IiI")
-    times = (entry.unpack_from(moov, at)[1] for at in range(start + 8, end - entry.size + 1, entry.size))
-    return next((time for time in times if time >= 0), 0)
-
-
-def _runs(moof: bytes, place: int, began: int, defaults: Defaults) -> Iterator[tuple[int, TrackRun, int]]:
-    """Yield each run of samples in a fragment, with its time and its offset in the stream."""
-    if moof[24:60] == _FRAME[24:60] and moof[68:88] == _FRAME[68:88]:  # fast path: written by pipeline.video.boxes
-        (time,), (duration, size, flags) = _TIME.unpack_from(moof, 60), _ONE.unpack_from(moof, 88)
-        yield time, TrackRun((duration,), (size,), (flags,), ()), place + len(_FRAME)
-        return
-    base = at = place
-    time = 0
-    for name, start, _ in _leaves(moof, 8, len(moof)):
-        if name == b"tfhd":
-            (flags,) = struct.unpack_from(">I", moof, start)
-            if flags & 1:
-                base = at = began + _TIME.unpack_from(moof, start + 8)[0]
-            given = [bit for bit in range(3) if flags & (8 << bit)]
-            values = struct.unpack_from(f">{len(given)}I", moof, start + 8 + 8 * (flags & 1) + 4 * (flags >> 1 & 1))
-            defaults = Defaults(*(dict(enumerate(defaults)) | dict(zip(given, values, strict=True))).values())
-        elif name == b"tfdt":
-            (time,) = struct.unpack_from(">Q" if moof[start] else ">I", moof, start + 4)
-        elif name == b"trun":
-            offset, run = _run(moof, start, defaults)
-            at = at if offset is None else base + offset
-            yield time, run, at
-            time = time + sum(run.durations)
-            at = at + sum(run.sizes)
-
-
-def _run(moof: bytes, start: int, defaults: Defaults) -> tuple[int | None, TrackRun]:
-    """Parse a `trun` box. Return its data offset, if it has one, and its samples."""
-    flags, count = struct.unpack_from(">II", moof, start)
-    if count > SAMPLES_MAX:
-        raise MalformedVideoError(f"a fragment has too many samples ({count})")
-    head = struct.unpack_from(f">{'i' * (flags & 1)}{'I' * (flags >> 2 & 1)}", moof, start + 8)
-    given = [column for column in range(4) if flags & (0x100 << column)]
-    values = struct.unpack_from(f">{count * len(given)}I", moof, start + 8 + 4 * len(head))
-    columns = [*([default] * count for default in defaults), []]
-    for number, column in enumerate(given):
-        columns[column] = list(values[number :: len(given)])
-    if flags & 4 and count:
-        columns[2][0] = head[-1]
-    shifts = [shift - (shift >> 31 << 32) for shift in columns[3]]
-    return head[0] if flags & 1 else None, TrackRun(columns[0], columns[1], columns[2], shifts)

@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from consensus.ids import Address, Digest, session_id
-from node.chain.execution.evm import Evm, MemoryRows
+from node.chain.execution.evm import Evm
 from node.chain.execution.genesis import PLACES
+from node.chain.execution.rows import MemoryRows
 from tests.bench.measure import spread, table
 from tests.contracts.world import ACCOUNTS, LAW, encoded
 from tests.node.chain.test_evm import attributes, signed

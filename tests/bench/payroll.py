@@ -17,9 +17,9 @@ import trio
 from consensus.ids import Address, Digest, keccak256
 from node.chain.contract_calls import topic
 from node.chain.execution import index
-from node.chain.execution.evm import _Layer
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.index import EmittedLog, TransactionReceipt
+from node.chain.execution.rows import UncommittedRows
 from node.network_spec.network_file import Timing
 from node.payouts.month_close import PayrollCalculator
 from node.payouts.payroll import read_payroll
@@ -67,7 +67,7 @@ def _month() -> Hall:
     hall = Hall()
     hall.earn(1, ME, 50)
     usual = hall.head
-    layer = _Layer(hall.evm._rows)
+    layer = UncommittedRows(hall.evm._rows)
     vm: Any = hall.evm._child_vm(
         layer, usual, timestamp=LAW.began_s + LAW.slot_s * (SLOTS - 1), parent_beacon_block_root=bytes(32)
     )

@@ -26,7 +26,8 @@ from netsim.scenarios import keys_of, named, recipe
 from node.exits import USAGE
 from node.overlay.machine import Rejected
 from node.overlay.replicas import challenges
-from node.overlay.replicas.custody import HOUR_MS, Repaired, ReplicaDamaged
+from node.overlay.replicas.custody import HOUR_MS
+from node.overlay.replicas.host_messages import Repaired, ReplicaDamaged
 
 DAY_MS = 24 * HOUR_MS
 TRUE = {"liars": 0}

@@ -11,7 +11,8 @@ from netsim.__main__ import main
 from netsim.engine.faults import Plan
 from netsim.engine.replay import Recipe
 from netsim.peers import gossip_attacks, gossip_attacks_report
-from netsim.peers.gossip_attacks import ATTACKS, DIALS, THIN, GossipAttackStage, Router, Sybil, stage
+from netsim.peers.gossip_attack_nodes import Router, Sybil
+from netsim.peers.gossip_attacks import ATTACKS, DIALS, THIN, GossipAttackStage, stage
 from netsim.scenarios import SCENARIOS, UnknownScenarioError, named, recipe
 from node.overlay.pubsub.lazy_push import LazyPush
 from node.overlay.pubsub.topics import GossipLimits

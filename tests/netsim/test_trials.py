@@ -10,7 +10,8 @@ import pytest
 from consensus.machine.signatory import LocalKeys
 from netsim.__main__ import BROKE, HELD, main
 from netsim.consensus import report
-from netsim.consensus.scenarios import CONSENSUS_SCENARIOS, AgreementStage, Filled, Finalises, stage
+from netsim.consensus.checks import Filled, Finalises
+from netsim.consensus.scenarios import CONSENSUS_SCENARIOS, AgreementStage, stage
 from netsim.engine.checks import judge
 from netsim.engine.replay import Recipe
 from netsim.network_rules import epoch_ms

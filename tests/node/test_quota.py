@@ -12,7 +12,7 @@ from consensus.calendar import Timeline
 from consensus.ids import Millis
 from node.config import Home
 from node.log import EventLog
-from node.overlay.replicas.custody import KeepAtMost
+from node.overlay.replicas.host_messages import KeepAtMost
 from node.sessions.replicas.quota import POLL_S, StorageAdvertiser
 from node.store.replicas import RESERVE_BYTES
 

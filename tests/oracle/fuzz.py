@@ -7,8 +7,9 @@ from random import Random
 from typing import Any, Final
 
 from consensus.ids import Address, Digest
-from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayloadError, MemoryRows
+from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayloadError
 from node.chain.execution.genesis import GenesisAccount
+from node.chain.execution.rows import MemoryRows
 from tests.contracts.world import BEGAN, LAW, SLOT_S
 from tests.oracle.bytecode import INITCODE_BYTES_MAX, Bytecode
 from tests.oracle.calls import PLACE_LIST, Calls

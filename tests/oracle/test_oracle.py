@@ -11,8 +11,9 @@ from eth.vm.forks.prague.blocks import PragueBlock
 from eth.vm.forks.shanghai.logic import Create2EIP3860, CreateEIP3860
 
 from consensus.ids import Address
-from node.chain.execution.evm import Evm, MemoryRows, _Vm
+from node.chain.execution.evm import Evm, _Vm
 from node.chain.execution.genesis import GenesisAccount
+from node.chain.execution.rows import MemoryRows
 from tests.contracts.world import ACCOUNTS, LAW
 from tests.oracle import fuzz
 from tests.oracle.bytecode import CREATE, CREATE2, INITCODE_BYTES_MAX, creates

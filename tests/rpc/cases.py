@@ -31,8 +31,9 @@ from rlp.codec import consume_length_prefix
 from consensus.ids import Address, Digest
 from node.chain.engine import Engine
 from node.chain.execution import index
-from node.chain.execution.evm import Evm, MemoryRows, _Layer, _to_executed
+from node.chain.execution.evm import Evm, _to_executed
 from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.rows import MemoryRows, UncommittedRows
 from node.chain.execution.transactions import Transaction, read
 from node.chain.jsonrpc.server import RpcServer
 from node.chain.mempool import Mempool
@@ -122,7 +123,7 @@ class ForeignEvm(Evm):
     def rerun_transaction(self, name: Digest, at: int, watch: Any = None) -> Any:
         """By the fork of its number."""
         block = self.block(name)
-        before, chaindb = self.header(Digest(block.header.parent_hash)), ChainDB(AtomicDB(_Layer(self._rows)))
+        before, chaindb = self.header(Digest(block.header.parent_hash)), ChainDB(AtomicDB(UncommittedRows(self._rows)))
         header = block.header.copy(gas_used=0, state_root=before.state_root)
         vm = self._fork(rlp.encode(block))(header, chaindb, self._context, None)
         computation = None

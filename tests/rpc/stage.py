@@ -12,8 +12,9 @@ from consensus.blocks.block import GENESIS_PAYLOAD
 from consensus.blocks.payload import PayloadAttributes
 from consensus.ids import Address, Digest
 from node.chain.engine import Engine
-from node.chain.execution.evm import Evm, MemoryRows
+from node.chain.execution.evm import Evm
 from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import Transaction, read
 from node.chain.execution.worker_protocol import encode_terms, number_of
 from node.chain.jsonrpc.server import RpcServer

@@ -11,8 +11,9 @@ from consensus.ids import Digest
 from consensus.rewards.facts import REWARD, BlockReward, Facts, facts_proof, facts_root
 from node.chain.contract_calls import Order, calldata, mint, open_session
 from node.chain.engine import Engine
-from node.chain.execution.evm import Evm, MemoryRows
+from node.chain.execution.evm import Evm
 from node.chain.execution.genesis import PLACES, ChainLaw
+from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import hash_of, sign
 from node.chain.execution.worker_protocol import encode_terms
 from node.secp256k1 import address_of

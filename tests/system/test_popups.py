@@ -15,8 +15,8 @@ from pipeline.clock import SessionClock
 from pipeline.sources.audit import audit
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import open_display
+from pipeline.sources.grabbers import Grabber
 from pipeline.sources.redaction import RedactionRules, Redactor
-from pipeline.sources.screen import Grabber
 from pipeline.sources.viewport import Area
 from pipeline.stream import Fragment, Piece
 from tests.system import popups

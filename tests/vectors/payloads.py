@@ -16,8 +16,9 @@ from typing import Any, Final, NamedTuple
 from eth.vm.forks.prague.transactions import PragueTransactionBuilder
 
 from consensus.ids import Address, Digest, session_id
-from node.chain.execution.evm import Attributes, ChainRows, Evm, Executed, Grant, MemoryRows
+from node.chain.execution.evm import Attributes, Evm, Executed, Grant
 from node.chain.execution.genesis import CONSOLIDATIONS, PLACES, WITHDRAWALS, ChainLaw, GenesisAccount
+from node.chain.execution.rows import ChainRows, MemoryRows
 from tests.contracts.world import ACCOUNTS, BEGAN, LAW, SLOT_S, Account, encoded
 from tests.vectors.stored import FOLDER, vector
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from node.chain.execution.evm import MemoryRows
+from node.chain.execution.rows import MemoryRows
 from tests.vectors.payloads import Allotted, main, recorded
 
 

@@ -13,10 +13,10 @@ import rlp
 
 from consensus.encoding import MalformedError
 from consensus.ids import Digest, keccak256
-from node.chain.execution.evm import ChainRows
 from node.chain.execution.index import HEAD, Get, number_key
 from node.chain.execution.receipts import NUMBER, header_fields
 from node.chain.execution.rlp_limits import decode_rlp
+from node.chain.execution.rows import ChainRows
 
 STATE_ROOT: Final = 3
 NO_NODES: Final = keccak256(rlp.encode(b""))

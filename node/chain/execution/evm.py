@@ -15,11 +15,10 @@ Source: docs/architecture.md; the Engine API's payload attributes.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple
 
 import rlp
 from eth.db.atomic import AtomicDB
-from eth.db.backends.base import BaseDB
 from eth.db.chain import ChainDB
 from eth.exceptions import OutOfGas, PyEVMError
 from eth.rlp.headers import BlockHeader as OldHeader
@@ -44,6 +43,7 @@ from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES, Chain
 from node.chain.execution.index import EmittedLog, TransactionPlace, TransactionReceipt
 from node.chain.execution.receipts import on_branch
 from node.chain.execution.rlp_limits import check_depth, decode_rlp
+from node.chain.execution.rows import ChainRows, UncommittedRows
 from node.chain.execution.view import StateView
 
 TYPES: Final = frozenset({0, 1, 2})
@@ -55,16 +55,6 @@ _DECODE_ERRORS: Final = (RLPException, MalformedError, ValueError, TypeError, Ke
 
 class InvalidPayloadError(LucidError):
     """A payload is invalid. The message names the first rule it breaks."""
-
-
-class ChainRows(Protocol):
-    """The key-value store for the chain. Reads see only complete commits."""
-
-    def get(self, key: bytes) -> bytes | None:
-        """Return the value of a key, or None."""
-
-    def commit(self, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
-        """Write the rows atomically. A value of None deletes its key."""
 
 
 class Grant(NamedTuple):
@@ -102,48 +92,6 @@ def _pass(_executed: Executed) -> None:
     """Accept any execution result."""
 
 
-class MemoryRows:
-    """An in-memory `ChainRows`."""
-
-    def __init__(self) -> None:
-        self.rows: dict[bytes, bytes] = {}
-
-    def get(self, key: bytes) -> bytes | None:
-        """Return the value of a key, or None."""
-        return self.rows.get(key)
-
-    def commit(self, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
-        """Write the rows. A value of None deletes its key."""
-        for key, value in rows:
-            if value is None:
-                self.rows.pop(key, None)
-            else:
-                self.rows[key] = value
-
-
-class _Layer(BaseDB):
-    """A block's uncommitted changes, overlaid on the committed rows."""
-
-    def __init__(self, rows: ChainRows) -> None:
-        self._rows = rows
-        self.changes: dict[bytes, bytes | None] = {}
-
-    def __getitem__(self, key: bytes) -> bytes:
-        value = self.changes[key] if key in self.changes else self._rows.get(key)
-        if value is None:
-            raise KeyError(key)
-        return value
-
-    def __setitem__(self, key: bytes, value: bytes) -> None:
-        self.changes[key] = value
-
-    def __delitem__(self, key: bytes) -> None:
-        self.changes[key] = None
-
-    def _exists(self, key: bytes) -> bool:
-        return (self.changes[key] if key in self.changes else self._rows.get(key)) is not None
-
-
 class _Vm(PragueVM):
     """The Prague VM, with receipt gas corrected for EIP-7623."""
 
@@ -163,12 +111,12 @@ class Evm:
         self._rows = rows
         self._context = ChainContext(law.chain_id)
         self.genesis = self._begin(law)
-        self._built: dict[bytes, tuple[Executed, _Layer]] = {}
+        self._built: dict[bytes, tuple[Executed, UncommittedRows]] = {}
         """The last block built here, cached so that it need not be executed twice."""
 
     def _begin(self, law: ChainLaw) -> Digest:
         """Create the genesis block, store it if it is new, and return its hash."""
-        layer = _Layer(self._rows)
+        layer = UncommittedRows(self._rows)
         state = _Vm.build_state(AtomicDB(layer), _before(), self._context)
         for place, account in self._accounts(law).items():
             state.set_balance(place, account.balance)  # type: ignore[arg-type]
@@ -206,7 +154,7 @@ class Evm:
 
         The payload is not stored until it is passed to `execute`. Raises KeyError for an unknown parent.
         """
-        layer = _Layer(self._rows)
+        layer = UncommittedRows(self._rows)
         vm = self._vm(layer, parent, attributes)
         block = vm.get_block().copy(withdrawals=_withdrawals(attributes))
         vm._block = block  # as in `import_block`: the following steps read its header
@@ -303,7 +251,7 @@ class Evm:
         if block is None:
             raise KeyError(name)
         parent, says = self.attributes_of(rlp.encode(block))
-        vm = self._vm(_Layer(self._rows), parent, says)
+        vm = self._vm(UncommittedRows(self._rows), parent, says)
         vm._block = vm.get_block().copy(withdrawals=block.withdrawals)
         vm.block_preprocessing(vm.get_block())
         header = vm.get_block().header.copy(gas_used=0)
@@ -422,8 +370,8 @@ class Evm:
         except BadSignature as error:
             raise InvalidPayloadError("the transaction's signature is invalid") from error
 
-    def _import(self, block: Any, parent: Digest, attributes: Attributes) -> tuple[Executed, _Layer]:
-        layer = _Layer(self._rows)
+    def _import(self, block: Any, parent: Digest, attributes: Attributes) -> tuple[Executed, UncommittedRows]:
+        layer = UncommittedRows(self._rows)
         vm = self._vm(layer, parent, attributes)
         try:
             made = vm.import_block(block).block
@@ -436,7 +384,7 @@ class Evm:
             raise InvalidPayloadError("the payload's header does not match the result of execution")
         return _to_executed(made, made.get_receipts(vm.chaindb)), layer
 
-    def _vm(self, layer: _Layer, parent: Digest, attributes: Attributes) -> Any:
+    def _vm(self, layer: UncommittedRows, parent: Digest, attributes: Attributes) -> Any:
         return self._child_vm(
             layer,
             parent,
@@ -446,7 +394,7 @@ class Evm:
             parent_beacon_block_root=attributes.beacon_root,
         )
 
-    def _child_vm(self, layer: _Layer, parent: Digest, **says: Any) -> Any:
+    def _child_vm(self, layer: UncommittedRows, parent: Digest, **says: Any) -> Any:
         """Return a VM for a child of `parent` with the header fields `says`. Raises KeyError for an unknown parent."""
         if parent not in self:
             raise KeyError(parent)
@@ -460,14 +408,14 @@ class Evm:
 
     def at(self, name: Digest) -> StateView:
         """Return a view of the state after a block. Raises KeyError if the block is unknown."""
-        return StateView(self._child_vm(_Layer(self._rows), name))
+        return StateView(self._child_vm(UncommittedRows(self._rows), name))
 
     def vm_at(self, name: Digest, **says: Any) -> Any:
         """Return a VM with a block's header and resulting state, overriding the header fields `says`.
 
         Raises KeyError if the block is unknown.
         """
-        chaindb = ChainDB(AtomicDB(_Layer(self._rows)))
+        chaindb = ChainDB(AtomicDB(UncommittedRows(self._rows)))
         return _Vm(self.header(name).copy(**says), chaindb, self._context, None)  # type: ignore[arg-type]
 
 

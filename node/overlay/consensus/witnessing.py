@@ -63,7 +63,7 @@ from node.overlay.consensus.witness_frames import (
 )
 from node.overlay.feeds.logs import Out
 from node.overlay.machine import Channel, Noted, Rejected, Send, SetTimer, TimerKey
-from node.overlay.replicas.custody import ReadSegments, SegmentsRead, Want
+from node.overlay.replicas.host_messages import ReadSegments, SegmentsRead, Want
 from node.overlay.replicas.inventory import Inventory, ReplicaEvidence
 
 if TYPE_CHECKING:

@@ -19,7 +19,8 @@ from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.queries import ADDRESSES_MAX, put_message
 from node.overlay.kademlia.routing import Table, point
 from node.overlay.kademlia.stored_values import ProviderRecords, Values, ValueStoreResult
-from node.overlay.wire import KadMessage, KadPeer, KadRecord, KadType, encode_kad, peer_id
+from node.overlay.kademlia.wire import KadMessage, KadPeer, KadRecord, KadType, encode_kad
+from node.overlay.wire import peer_id
 
 PING_FRAME: Final = encode_kad(KadMessage(KadType.PING))
 _FIND_HEAD: Final = bytes((0x08, KadType.FIND_NODE, 0x12))  # the type, and the header of a key under 128 bytes

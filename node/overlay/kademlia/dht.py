@@ -51,8 +51,9 @@ from node.overlay.kademlia.stored_values import (
     Values,
     ValueStoreResult,
 )
+from node.overlay.kademlia.wire import KAD_LIMITS, KadMessage, KadRecord, KadType, decode_kad, encode_kad
 from node.overlay.machine import Action, Channel, Finished, Noted, Persist, Rejected, Send, SetTimer, TimerKey
-from node.overlay.wire import KAD_LIMITS, KadMessage, KadRecord, KadType, decode_kad, encode_kad, peer_id
+from node.overlay.wire import peer_id
 
 if TYPE_CHECKING:
     import random

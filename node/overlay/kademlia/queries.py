@@ -14,7 +14,8 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.lookup import Lookup
 from node.overlay.kademlia.stored_values import ValidatedValue
-from node.overlay.wire import KadMessage, KadPeer, KadRecord, KadType, encode_kad, node_id, peer_id
+from node.overlay.kademlia.wire import KadMessage, KadPeer, KadRecord, KadType, encode_kad
+from node.overlay.wire import node_id, peer_id
 
 ADDRESSES_MAX = 4
 """Addresses remembered per peer. An honest one has one, or two during rotation, but a liar may add others."""

@@ -23,9 +23,10 @@ from consensus.replicas.placement import lots, watcher
 from consensus.signing import digest
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send, SetTimer, TimerKey
 from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.custody import Challenged, ReadSegments, ReplicateLimits, SegmentsRead, Want
+from node.overlay.replicas.custody import ReplicateLimits
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.holder_health import HolderHealth
+from node.overlay.replicas.host_messages import Challenged, ReadSegments, SegmentsRead, Want
 from node.overlay.replicas.replica_frames import ITEMS_MAX, SegmentsAsked, SegmentsShown
 
 if TYPE_CHECKING:

@@ -1,8 +1,4 @@
-"""A node's record of each chunk that it owns or holds (a "custody"), and the messages between replication and its host.
-
-The host stores the bytes. The state machine sends it requests as `Noted` events (Fetch, Serve, ReadSegments, Discard)
-and receives the results as commands (Fetched, SegmentsRead), which need no `Finished`. A replica is identified by its
-root.
+"""A node's record of each chunk that it owns or holds (a "custody"), and the rows in which it is stored.
 
 Source: docs/protocol.md §4, docs/architecture.md.
 """
@@ -15,229 +11,21 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import (
     Deposit,
     Receipt,
-    Segment,
     read_deposit,
     read_receipt,
 )
 from consensus.replicas.placement import REPLICAS
 from consensus.signing import digest
 from node.overlay.machine import Persist
+from node.overlay.replicas.host_messages import Place
 from node.overlay.replicas.limits import HOUR_MS as HOUR_MS  # noqa: PLC0414 - released under this module
 from node.overlay.replicas.limits import ReplicateLimits as ReplicateLimits  # noqa: PLC0414
-from node.overlay.replicas.replica_frames import OfferAnswer, SignedReceipt
+from node.overlay.replicas.replica_frames import SignedReceipt
 
 TABLE: Final = "replicas"
 """The table for per-chunk rows: ("at", chunk) is a custody, ("in", chunk) an incoming transfer, and ("barred", chunk,
 node) a holder that served corrupt data.
 """
-
-
-class Place(NamedTuple):
-    """Owner's command: store a chunk on R holders, retrying indefinitely. The result is `Placed`.
-
-    If the chunk has to wait its turn on disk, the result is None, and it is still placed. For a known chunk only a
-    later slot and seed have any effect, and only while no node holds or is fetching it.
-    """
-
-    chunk: Digest
-    size: int
-    roots: tuple[Digest, ...]
-    opened: int
-    seed: Digest
-
-    def deposit(self, network: Network, me: NodeId) -> Deposit:
-        """Return the deposit that the owner commits to with this command."""
-        return Deposit(network, self.chunk, self.size, me, self.opened, self.seed, self.roots)
-
-
-class WithdrawChunk(NamedTuple):
-    """Owner's command: have all holders delete the chunk. It finishes once the request is stored."""
-
-    chunk: Digest
-
-
-class RejectReplica(NamedTuple):
-    """Owner's command: replace a holder that served corrupt data or none."""
-
-    chunk: Digest
-    holder: NodeId
-    is_corrupt: bool = True
-    """Whether wrong bytes arrived. Only then is the holder instructed to delete the replica."""
-
-
-class SignedCustody(NamedTuple):
-    """A holder's report to an owner about one replica: the owner's signed deposit and the holder's receipt."""
-
-    deposit: bytes
-    signature: bytes
-    receipt: SignedReceipt
-
-
-class AdoptReplicas(NamedTuple):
-    """Owner's command: track the replicas that a holder has listed. The result is the number of new ones, or None."""
-
-    holder: NodeId
-    replicas: tuple[SignedCustody, ...]
-
-
-class KeepAtMost(NamedTuple):
-    """Holder's command: store at most `size` bytes for others. The excess is handed over, which takes several epochs.
-
-    `at_once` means that the disk is full, so the remaining holders of a chunk must suffice.
-    """
-
-    size: int
-    at_once: bool = False
-
-
-class Placed(NamedTuple):
-    """The holders of replicas 0 to R − 1, each with its signed receipt."""
-
-    chunk: Digest
-    holders: tuple[NodeId, ...]
-    receipts: tuple[SignedReceipt, ...]
-
-
-class Fetch(NamedTuple):
-    """Request to the host: fetch a replica by `until`, hash it from disk, and respond with Fetched."""
-
-    ref: int
-    peer: NodeId
-    chunk: Digest
-    j: int
-    root: Digest
-    size: int
-    until: Millis
-
-
-class Fetched(NamedTuple):
-    """The root and size of the data now on the host's disk. The root is None if nothing arrived."""
-
-    ref: int
-    root: Digest | None
-    size: int
-
-
-class Serve(NamedTuple):
-    """Request to the host: let the peer fetch this replica until `until`. An owner encodes it on demand."""
-
-    peer: NodeId
-    chunk: Digest
-    j: int
-    root: Digest
-    size: int
-    until: Millis
-
-
-class Want(NamedTuple):
-    """The segments to read from one replica."""
-
-    chunk: Digest
-    root: Digest
-    indexes: tuple[int, ...]
-
-
-class ReadSegments(NamedTuple):
-    """Request to the host: read at most 512 KiB of segments with their proofs, and respond with SegmentsRead."""
-
-    ref: int
-    wants: tuple[Want, ...]
-
-
-class SegmentsRead(NamedTuple):
-    """The segments read for each Want, or None if that replica is damaged."""
-
-    ref: int
-    found: tuple[tuple[Segment, ...] | None, ...]
-
-
-class Discard(NamedTuple):
-    """Request to the host: delete this replica."""
-
-    chunk: Digest
-    root: Digest
-
-
-class Stored(NamedTuple):
-    """Event on a holder: it has signed a receipt for a replica."""
-
-    chunk: Digest
-    j: int
-    holder: NodeId
-
-
-class Challenged(NamedTuple):
-    """Event: a holder has passed or failed one of our challenges."""
-
-    chunk: Digest
-    j: int
-    holder: NodeId
-    passed: bool
-
-
-class RepairStarted(NamedTuple):
-    """Event: we are looking for a replacement holder. It repeats in each epoch until one is found."""
-
-    chunk: Digest
-    j: int
-    old: NodeId | None
-
-
-class Repaired(NamedTuple):
-    """Event: a replacement holder has signed for encoding `j`, which is a duplicate if the owner was offline."""
-
-    chunk: Digest
-    j: int
-    old: NodeId | None
-    new: NodeId
-
-
-class Unplaced(NamedTuple):
-    """Event: no node in the placement order accepted the replica. It is retried in the next epoch."""
-
-    chunk: Digest
-    j: int
-
-
-class DepositRefused(NamedTuple):
-    """Event: a candidate rejected our deposit's seed, because its clock or its view of the chain differs from ours."""
-
-    chunk: Digest
-    j: int
-    candidate: NodeId
-    answer: OfferAnswer
-
-
-class Untimely(NamedTuple):
-    """Event on the owner: the chunk has no holder, and its deposit is one that every node with our clock would reject.
-
-    The host should place it again with a current slot and seed if it has the chunk. Until then the old deposit is
-    retried in each epoch.
-    """
-
-    chunk: Digest
-
-
-class Uncounted(NamedTuple):
-    """Event: a receipt was ignored without blaming its sender, because registries and views may differ."""
-
-    chunk: Digest
-    holder: NodeId
-    teller: NodeId
-    reason: str
-
-
-class Lost(NamedTuple):
-    """Event on the owner: no holder of the chunk passes challenges any more."""
-
-    chunk: Digest
-
-
-class ReplicaDamaged(NamedTuple):
-    """Event on a holder: the host could not read a replica, so it has been released."""
-
-    chunk: Digest
-    j: int
 
 
 class Signs(Protocol):

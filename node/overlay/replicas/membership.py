@@ -13,16 +13,9 @@ from consensus.signing import domain
 from node.overlay.machine import Action, Noted, Rejected, Verify
 from node.overlay.replicas import receipt_rules
 from node.overlay.replicas.challenges import Challenger
-from node.overlay.replicas.custody import (
-    AdoptReplicas,
-    Custody,
-    HolderState,
-    Repaired,
-    ReplicateLimits,
-    SignedCustody,
-    Uncounted,
-)
+from node.overlay.replicas.custody import Custody, HolderState, ReplicateLimits
 from node.overlay.replicas.custody_table import CustodyTable
+from node.overlay.replicas.host_messages import AdoptReplicas, Repaired, SignedCustody, Uncounted
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.repair import Repairs

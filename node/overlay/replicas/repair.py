@@ -13,9 +13,10 @@ from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, lots, repairer
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send
 from node.overlay.replicas import replica_frames as frames
 from node.overlay.replicas.challenges import Challenger
-from node.overlay.replicas.custody import Custody, Discard, Lost, RejectReplica, ReplicateLimits
+from node.overlay.replicas.custody import Custody, ReplicateLimits
 from node.overlay.replicas.custody_index import is_short
 from node.overlay.replicas.custody_table import CustodyTable
+from node.overlay.replicas.host_messages import Discard, Lost, RejectReplica
 from node.overlay.replicas.placement_jobs import PlacementJobs
 from node.overlay.replicas.register import PlacementRegistry
 from node.overlay.replicas.replica_frames import OfferAnswer

@@ -37,24 +37,21 @@ from node.overlay.machine import (
 from node.overlay.replicas import receipt_rules
 from node.overlay.replicas import replica_frames as frames
 from node.overlay.replicas.challenges import ASKS, Challenger
-from node.overlay.replicas.custody import (
-    TABLE,
+from node.overlay.replicas.custody import TABLE, Custody, ReplicateLimits, Signs
+from node.overlay.replicas.custody_index import HOLDINGS
+from node.overlay.replicas.custody_table import CustodyTable
+from node.overlay.replicas.eviction import Evictor
+from node.overlay.replicas.host_messages import (
     AdoptReplicas,
-    Custody,
     Fetched,
     KeepAtMost,
     Place,
     RejectReplica,
     ReplicaDamaged,
-    ReplicateLimits,
     SegmentsRead,
-    Signs,
     Stored,
     WithdrawChunk,
 )
-from node.overlay.replicas.custody_index import HOLDINGS
-from node.overlay.replicas.custody_table import CustodyTable
-from node.overlay.replicas.eviction import Evictor
 from node.overlay.replicas.inventory import Inventory
 from node.overlay.replicas.membership import Membership
 from node.overlay.replicas.offers import OfferHandler, Transfer
@@ -111,13 +108,26 @@ class Replicator:
         watch = self._watch = Challenger(me, network, limits, custodies, self._seeds, rng)
         placing = self._placing = PlacementJobs(me, limits, custodies, register, seed_at, next_exchange)
         taking = self._taking = OfferHandler(me, network, limits, custodies, register, verify, seed_at, has_room)
-        parts = (custodies, register, watch, placing)
-        repairs = self._repairs = Repairs(me, network, limits, *parts, self._seeds, is_here)
+        repairs = self._repairs = Repairs(
+            me, network, limits, custodies, register, watch, placing, self._seeds, is_here
+        )
         self._release = repairs.release
         self._renewals = Renewals(me, keys, limits, custodies, register, repairs)
         self.withdrawals = Withdrawals(me, network, rows)
-        self._members = Membership(me, network, limits, verify, *parts, repairs, self.withdrawals, self._on_admitted)
-        self._sweep = Sweep(me, limits, *parts, repairs, self._renewals)
+        self._members = Membership(
+            me,
+            network,
+            limits,
+            verify,
+            custodies,
+            register,
+            watch,
+            placing,
+            repairs,
+            self.withdrawals,
+            self._on_admitted,
+        )
+        self._sweep = Sweep(me, limits, custodies, register, watch, placing, repairs, self._renewals)
         self._yielding = Evictor(limits, custodies, placing, taking, repairs.release)
         self.inventory = Inventory(me, network, custodies, placing, taking, register, self._renewals.current)
         self._calls: dict[Digest, int] = {}
@@ -312,11 +322,11 @@ class Replicator:
         if custody is None or (custody.reopens(order) and not self._placing.under_way(order.chunk)):
             deposit = order.deposit(self._network, self._me)
             packed = pack(deposit)
-            signed = deposit, packed, self._keys.sign("deposit", self._network, packed)
+            signature = self._keys.sign("deposit", self._network, packed)
             if custody is None:
-                custody = Custody(*signed, owned=True)
+                custody = Custody(deposit, packed, signature, owned=True)
                 self._custodies.add(custody, now)
-            custody.commit(*signed)
+            custody.commit(deposit, packed, signature)
         earlier = self._calls.get(order.chunk)
         self._calls[order.chunk] = call
         actions += [] if earlier is None else [Finished(earlier, None)]

@@ -16,7 +16,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, NodeId
 from consensus.records import pack
 from node.log import EventLog
-from node.overlay.replicas.custody import Place
+from node.overlay.replicas.host_messages import Place
 from node.overlay.replicas.index_pages import page_name
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.deletions.queries import DELETIONS

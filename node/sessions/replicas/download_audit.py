@@ -18,7 +18,7 @@ from node.log import EventLog
 from node.net.host import Host
 from node.net.swarm import PeerRejectedError, Swarm
 from node.net.transfer import Replica, fetch
-from node.overlay.replicas.custody import Challenged, RejectReplica
+from node.overlay.replicas.host_messages import Challenged, RejectReplica
 from node.overlay.replicas.inventory import Inventory
 
 CREDIT_BYTES: Final = 64 << 10

@@ -18,7 +18,8 @@ from consensus.records import Between, Most, Size, unpack
 from consensus.replicas.deposits import REPLICA_BYTES_MAX
 from consensus.replicas.placement import REPLICAS
 from node.overlay.replicas.custody import TABLE as CUSTODIES
-from node.overlay.replicas.custody import Place, live_holders
+from node.overlay.replicas.custody import live_holders
+from node.overlay.replicas.host_messages import Place
 from node.sessions.summaries import Summary
 from node.store import Key
 

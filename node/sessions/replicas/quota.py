@@ -18,7 +18,7 @@ from node.log import EventLog
 from node.net.host import Host
 from node.net.presence import Presence
 from node.overlay.feeds.advert import STORAGE_2, Advert
-from node.overlay.replicas.custody import KeepAtMost
+from node.overlay.replicas.host_messages import KeepAtMost
 from node.overlay.replicas.inventory import Inventory
 from node.store.replicas import RESERVE_BYTES, ReplicaFiles
 

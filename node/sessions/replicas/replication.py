@@ -23,7 +23,7 @@ from consensus.replicas.deposits import replica_key
 from consensus.replicas.placement import PLACING_HOURS, REPLICAS, REVEALED
 from node.net.host import Host
 from node.net.transfer import Readable
-from node.overlay.replicas.custody import Untimely
+from node.overlay.replicas.host_messages import Untimely
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.index.metadata_archive_parts import files_of
 from node.sessions.records import Row

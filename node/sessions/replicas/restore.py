@@ -22,7 +22,7 @@ from node.net.host import Host
 from node.net.striping import Source, gather
 from node.net.swarm import Swarm
 from node.net.transfer import Replica
-from node.overlay.replicas.custody import Place, RejectReplica
+from node.overlay.replicas.host_messages import Place, RejectReplica
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.index.catalog_format import FILE_PREFIX, HolderRecord, Holders
 from node.sessions.index.catalog_rows import CATALOG

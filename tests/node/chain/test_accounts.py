@@ -11,8 +11,9 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
 from node.chain.contract_calls import open_session
 from node.chain.execution.accounts import adopt, values
-from node.chain.execution.evm import Attributes, Evm, Grant, MemoryRows
+from node.chain.execution.evm import Attributes, Evm, Grant
 from node.chain.execution.genesis import PLACES, ChainLaw
+from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named

@@ -24,9 +24,10 @@ from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify_as_is
 from node.chain.contract_calls import anchor_head, close_session, open_session
 from node.chain.evidence import Anchor, AnchorEvidence, begun_at, judge, read_evidence
-from node.chain.execution.evm import Attributes, Evm, Grant, MemoryRows
+from node.chain.execution.evm import Attributes, Evm, Grant
 from node.chain.execution.genesis import ChainLaw
 from node.chain.execution.receipts import encode_receipts, kinds_of, proof
+from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.outbox_rows import OUTBOX, WantedCall
 from node.daemon.chain_retention import ChainRetention, CopiedRows

@@ -13,8 +13,9 @@ from hypothesis import strategies as st
 
 from consensus.ids import Address, Digest
 from consensus.rewards.facts import REWARD, BlockReward, Facts, ListCommitment, facts_proof, facts_root, list_root
-from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayloadError, MemoryRows
+from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayloadError
 from node.chain.execution.genesis import BASE_FEE, CONTRACTS, GAS_LIMIT, PLACES, GenesisAccount, artefact
+from node.chain.execution.rows import MemoryRows
 from tests.contracts import world
 from tests.contracts.world import ACCOUNTS, BEGAN, LAW, SLOT_S, Account, encoded
 from tests.node.chain.test_transactions import nested

@@ -4,7 +4,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.ids import Address, Digest
-from node.chain.execution.evm import MemoryRows
 from node.chain.execution.index import (
     HEAD,
     EmittedLog,
@@ -18,6 +17,7 @@ from node.chain.execution.index import (
     receipts_row,
     rows_of,
 )
+from node.chain.execution.rows import MemoryRows
 from tests.consensus.worlds import named
 
 

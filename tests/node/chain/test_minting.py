@@ -13,9 +13,10 @@ from consensus.replicas.session_events import BUSY, IDLE
 from consensus.rewards.facts import NOBODY, REWARD, BlockReward, Facts, facts_proof, facts_root
 from node.chain.contract_calls import calldata, mint, open_session
 from node.chain.engine import Engine
-from node.chain.execution.evm import Evm, InvalidPayloadError, MemoryRows
+from node.chain.execution.evm import Evm, InvalidPayloadError
 from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.index import read_receipts
+from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.execution.worker_protocol import encode_terms
 from node.secp256k1 import address_of

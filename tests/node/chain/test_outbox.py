@@ -26,8 +26,9 @@ from node.chain.contract_calls import (
     pay,
     pay_lucid,
 )
-from node.chain.execution.evm import Attributes, Evm, Grant, MemoryRows
+from node.chain.execution.evm import Attributes, Evm, Grant
 from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import FEE_WEI, Transaction, read, sign
 from node.chain.executor import TransactionAt
 from node.chain.final_calls import FinalCalls

@@ -41,8 +41,9 @@ from node.chain.contract_calls import (
     show_replica,
 )
 from node.chain.engine import Engine
-from node.chain.execution.evm import Evm, InvalidPayloadError, MemoryRows
+from node.chain.execution.evm import Evm, InvalidPayloadError
 from node.chain.execution.genesis import PLACES, ChainLaw
+from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.execution.worker_protocol import encode_terms
 from node.secp256k1 import address_of

@@ -13,7 +13,8 @@ from consensus.ids import Digest, keccak256
 from node.chain import pruning
 from node.chain.contract_calls import open_session
 from node.chain.execution.accounts import values
-from node.chain.execution.evm import Evm, Grant, MemoryRows
+from node.chain.execution.evm import Evm, Grant
+from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.chain.jsonrpc.methods import EthereumMethods
 from node.chain.jsonrpc.views import RpcError

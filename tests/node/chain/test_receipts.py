@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, SessionId
 from node.chain.contract_calls import anchor_head, open_session
-from node.chain.execution.evm import Attributes, Evm, Grant, MemoryRows
+from node.chain.execution.evm import Attributes, Evm, Grant
 from node.chain.execution.genesis import ChainLaw
 from node.chain.execution.receipts import (
     NUMBER,
@@ -23,6 +23,7 @@ from node.chain.execution.receipts import (
     root,
     verify_receipt_proof,
 )
+from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named

@@ -14,8 +14,9 @@ from node.overlay.kademlia.dht import Dht, DhtLimits
 from node.overlay.kademlia.lookup import Lookup
 from node.overlay.kademlia.routing import Table, place
 from node.overlay.kademlia.stored_values import Freshness
+from node.overlay.kademlia.wire import KadMessage, KadPeer, decode_kad, encode_kad
 from node.overlay.machine import Action, Channel, Finished, Noted, Send, SetTimer, TimerKey
-from node.overlay.wire import KadMessage, KadPeer, decode_kad, encode_kad, peer_id
+from node.overlay.wire import peer_id
 
 START = Millis(1_700_000_000_000)
 Liar = Callable[[NodeId, KadMessage], KadMessage | bytes | None]

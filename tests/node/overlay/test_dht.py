@@ -33,8 +33,9 @@ from node.overlay.kademlia.queries import (
 )
 from node.overlay.kademlia.routing import place, point
 from node.overlay.kademlia.stored_values import StoredLimits
+from node.overlay.kademlia.wire import KadMessage, KadPeer, KadRecord, KadType, decode_kad, encode_kad
 from node.overlay.machine import Action, Channel, Finished, Noted, Persist, Rejected, Send, SetTimer
-from node.overlay.wire import KadMessage, KadPeer, KadRecord, KadType, decode_kad, encode_kad, peer_id
+from node.overlay.wire import peer_id
 from tests.examples import examples
 from tests.node.overlay.kad_world import START, KadWorld, named, nodes_of, true_nearest, validate, value_of
 

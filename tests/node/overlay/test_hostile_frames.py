@@ -44,11 +44,13 @@ from node.overlay.feeds.entries import LogEntry, LogName, sign_entry
 from node.overlay.feeds.logs import Learned
 from node.overlay.feeds.reconcile_frames import FRAME_BYTES_MAX, PushEntries, TookEntries, write_frame
 from node.overlay.kademlia import values
+from node.overlay.kademlia import wire as kad_wire
 from node.overlay.machine import Action, Channel, Noted, PeerUp, Persist, Received, Rejected, Send
 from node.overlay.peer import DIRECTORY, Peer
 from node.overlay.pubsub.topics import Delivered
 from node.overlay.replicas import replica_frames
-from node.overlay.replicas.custody import HOUR_MS, Fetch
+from node.overlay.replicas.custody import HOUR_MS
+from node.overlay.replicas.host_messages import Fetch
 from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 from tests.examples import examples
 from tests.node.overlay.gossip_world import START
@@ -158,8 +160,8 @@ def gossiped(signer: KeyPair = THEIRS, data: bytes = b"") -> bytes:
 def valued(signer: KeyPair = THEIRS, sequence: int = 1) -> bytes:
     value = values.NamedValue(SENDER, b"name", sequence, Millis(START + 86_400_000), b"body")
     key = values.key_of(SENDER, b"name")
-    record = wire.KadRecord(key, values.write(signer, NO_NETWORK, value))
-    return wire.encode_kad(wire.KadMessage(wire.KadType.PUT_VALUE, key, record))
+    record = kad_wire.KadRecord(key, values.write(signer, NO_NETWORK, value))
+    return kad_wire.encode_kad(kad_wire.KadMessage(kad_wire.KadType.PUT_VALUE, key, record))
 
 
 def offered(signer: KeyPair = THEIRS) -> bytes:
@@ -184,7 +186,7 @@ class Speech(NamedTuple):
     """Frames with their exchanges that answer nothing, or stand on the wrong kind of stream."""
 
 
-ANSWER = wire.encode_kad(wire.KadMessage(wire.KadType.FIND_NODE, b"key"))
+ANSWER = kad_wire.encode_kad(kad_wire.KadMessage(kad_wire.KadType.FIND_NODE, b"key"))
 SPEECHES: Final = {
     Channel.GOSSIP: Speech(
         gossiped(),
@@ -195,7 +197,7 @@ SPEECHES: Final = {
         [(gossiped(), -9), (gossiped(), 9)],
     ),
     Channel.DHT: Speech(
-        valued(), -9, Peer, wire.KAD_LIMITS.frame_bytes_max, [valued(FORGER)], [(ANSWER, 999), (valued(), 0)]
+        valued(), -9, Peer, kad_wire.KAD_LIMITS.frame_bytes_max, [valued(FORGER)], [(ANSWER, 999), (valued(), 0)]
     ),
     Channel.LOGS: Speech(
         write_frame(PushEntries((entry(),))),

@@ -7,7 +7,7 @@ import pytest
 from consensus.replicas.placement import Registrant
 from node.overlay.machine import Finished, Noted, Rejected
 from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.custody import AdoptReplicas, Place, RejectReplica, Uncounted
+from node.overlay.replicas.host_messages import AdoptReplicas, Place, RejectReplica, Uncounted
 from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 from node.overlay.replicas.shares import allowance
 from tests.node.overlay.replica_world import FAST, Site, World, node_id

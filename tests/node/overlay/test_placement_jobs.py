@@ -22,7 +22,8 @@ from consensus.replicas.placement import (
 )
 from node.overlay.machine import Channel, Noted, Persist, Rejected, Send, SetTimer
 from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.custody import HOUR_MS, DepositRefused, Fetch, Fetched, Place, Serve, Unplaced, Untimely
+from node.overlay.replicas.custody import HOUR_MS
+from node.overlay.replicas.host_messages import DepositRefused, Fetch, Fetched, Place, Serve, Unplaced, Untimely
 from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
 from tests.node.overlay.replica_world import FAST, NETWORK, Pen, Site, World, node_id, seed_of
 from tests.node.overlay.test_replicate import (

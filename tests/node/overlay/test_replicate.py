@@ -18,10 +18,9 @@ from consensus.replicas.placement import MEMBERS_MAX, Registrant
 from node.overlay.machine import Action, Channel, Noted, Persist, Rejected, Send, SetTimer, Unreadable
 from node.overlay.replicas import replica_frames as frames
 from node.overlay.replicas.challenges import is_turn
-from node.overlay.replicas.custody import (
-    HOUR_MS,
+from node.overlay.replicas.custody import HOUR_MS, Custody, live_holders, read_incoming, read_row
+from node.overlay.replicas.host_messages import (
     Challenged,
-    Custody,
     Discard,
     Fetch,
     Fetched,
@@ -37,9 +36,6 @@ from node.overlay.replicas.custody import (
     Stored,
     Uncounted,
     Unplaced,
-    live_holders,
-    read_incoming,
-    read_row,
 )
 from node.overlay.replicas.register import ERAS_KEPT, PlacementRegistry
 from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaFrame, ReplicaOffer, SegmentsAsked, SignedReceipt

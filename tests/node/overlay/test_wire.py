@@ -12,25 +12,27 @@ from nacl.bindings import crypto_sign
 from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
-from node.overlay.wire import (
+from node.overlay.kademlia.wire import (
     KAD_LIMITS,
-    RPC_LIMITS,
-    Ihave,
     KadLimits,
     KadMessage,
     KadPeer,
     KadRecord,
     KadType,
+    decode_kad,
+    encode_kad,
+)
+from node.overlay.wire import (
+    RPC_LIMITS,
+    Ihave,
     Message,
     Prune,
     Rpc,
     RpcLimits,
     Subscription,
     compact,
-    decode_kad,
     decode_message,
     decode_rpc,
-    encode_kad,
     encode_publish,
     encode_rpc,
     node_id,

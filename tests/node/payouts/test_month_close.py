@@ -19,8 +19,9 @@ from consensus.rewards.revenue import USDT
 from node.chain.contract_calls import calldata, pay_lucid
 from node.chain.engine import Engine
 from node.chain.execution.accounts import adopt, values
-from node.chain.execution.evm import Evm, Grant, MemoryRows
+from node.chain.execution.evm import Evm, Grant
 from node.chain.execution.genesis import PLACES
+from node.chain.execution.rows import MemoryRows
 from node.chain.execution.transactions import sign
 from node.daemon.chain_retention import ChainRetention
 from node.exits import CheckFailedError, UnavailableError, UsageError

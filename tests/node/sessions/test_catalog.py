@@ -12,7 +12,7 @@ from node.cli import main
 from node.commands.status import safety
 from node.exits import UnavailableError
 from node.overlay.feeds.own_log import Append
-from node.overlay.replicas.custody import Discard, ReadSegments, SegmentsRead, Want
+from node.overlay.replicas.host_messages import Discard, ReadSegments, SegmentsRead, Want
 from node.sessions.index import annotations as annotations_module
 from node.sessions.index import catalog, index_log, metadata_archive, metadata_archive_parts
 from node.sessions.index.annotation_api import run_locally

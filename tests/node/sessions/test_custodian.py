@@ -12,7 +12,7 @@ import trio.testing
 from consensus.ids import Digest, Millis, NodeId
 from node.net.host import Host
 from node.net.swarm import Swarm
-from node.overlay.replicas.custody import Discard, Fetch, Fetched
+from node.overlay.replicas.host_messages import Discard, Fetch, Fetched
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.replicas.custodian import IDLE_TIMEOUT_S, PACE, Custodian
 from node.store.replicas import ReplicaFiles

@@ -22,7 +22,7 @@ from node.libp2p.memory import MemoryNetwork
 from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.network_spec.network_file import BootstrapNode, Carrier, Genesis, Mode, NetworkTerms, Timing
-from node.overlay.replicas.custody import Untimely
+from node.overlay.replicas.host_messages import Untimely
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.pointer import KIND
 from node.sessions.open_home import OpenHome, ensure_journal_directory, recording_lock

@@ -15,7 +15,7 @@ from consensus.ids import Digest, Millis, SessionId
 from consensus.records import pack
 from consensus.replicas.placement import REVEALED
 from consensus.replicas.storage import StoredChunk
-from node.overlay.replicas.custody import Place, Untimely
+from node.overlay.replicas.host_messages import Place, Untimely
 from node.sessions.replicas.placement import DOSSIERS, NO_SEED, Placement
 from node.sessions.replicas.replication import COMMIT_WAIT_SLOTS, Replication
 from node.store import Put

@@ -23,7 +23,8 @@ from node.sharing.file_transfer import SendWindow
 from node.sharing.guest_files import GuestFiles
 from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
 from node.sharing.protocol import PIECE_BYTES, SharingMessage, SharingMessageKind
-from node.sharing.shared_folder import FILE_BYTES_MAX, LISTED_MAX, PNG, Permission, SharedFiles, build_file_list
+from node.sharing.shared_folder import FILE_BYTES_MAX, LISTED_MAX, Permission, SharedFiles, build_file_list
+from node.sharing.transfer_storage import PNG, PartialUpload
 from node.sharing.x11_clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
 from tests.node.sharing.test_desktop import KEYS, Stage, a_desktop
 from tests.system.waiting import PATIENCE_S
@@ -149,7 +150,7 @@ async def test_a_broken_line_goes_on_where_it_stood(tmp_path: Path) -> None:
 async def test_denied_in_the_middle_it_ends_both_sides_hear_why_and_nothing_is_left(tmp_path: Path) -> None:
     async with carried(tmp_path, UPLOAD) as one:
         (tmp_path / "here").write_bytes(b"")
-        write = hosting_files._PartialUpload.write
+        write = PartialUpload.write
 
         def deny(part: Any, piece: bytes) -> None:
             write(part, piece)
@@ -157,7 +158,7 @@ async def test_denied_in_the_middle_it_ends_both_sides_hear_why_and_nothing_is_l
                 trio.from_thread.run_sync(lambda: one.stage.desk.allow(UPLOAD, yes=False))
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(hosting_files._PartialUpload, "write", deny)
+            patch.setattr(PartialUpload, "write", deny)
             told = await one.sends("a")
         assert told["error"] == "the desktop's owner has not allowed this (upload)"
         assert (await one.trail(2))[-1][0] == "refused"

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.chain.execution.evm import ChainRows, MemoryRows
+from node.chain.execution.rows import ChainRows, MemoryRows
 from node.store import chainrows
 from node.store.chainrows import open_rows
 

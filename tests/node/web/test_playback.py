@@ -23,7 +23,7 @@ from node.web.playback.routes import PART_BYTES_MAX, PIECE_BYTES, stream_while_a
 from pipeline.proofs.manifest import Head
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.writer import seal_chunk, sealing_buffer
-from pipeline.sources.audit import line
+from pipeline.sources.audit_buffer import line
 from pipeline.stream import Stream
 from pipeline.video.boxes import frame, segment_header
 from tests.node.sessions.test_records import keep
