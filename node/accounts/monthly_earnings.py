@@ -1,12 +1,28 @@
 """Earnings of the node's accounts by calendar month, queried from the daemon."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
-from node.accounts.calls import HOLDINGS, REWARDS, HoldingsArguments, MintedReward, RewardPage, RewardsArguments
+from node.accounts.calls import (
+    HOLDINGS,
+    REWARDS,
+    HoldingRow,
+    HoldingsArguments,
+    MintedReward,
+    RewardPage,
+    RewardsArguments,
+)
 from node.config import Home
 from node.control.client import ask
+
+
+class MonthTotals(HoldingRow):
+    """The earnings of one calendar month, and the holdings at its end."""
+
+    month: str
+    closed: bool
+    slots: int
+    earned_lucid: int
 
 
 def fetch_rewards(
@@ -26,7 +42,7 @@ def fetch_rewards(
         first = page["next"]
 
 
-def monthly_totals(home: Home, rewards: Sequence[Mapping[str, Any]], now: int) -> list[dict[str, Any]]:
+def monthly_totals(home: Home, rewards: Sequence[MintedReward], now: int) -> list[MonthTotals]:
     """Return the earnings and closing balance of the current month and of each month with rewards."""
     named = sorted({month_of(reward["time"]) for reward in rewards} | {month_of(now)})
     ends = [min(_end_ms(month), now) for month in named]
@@ -37,9 +53,7 @@ def monthly_totals(home: Home, rewards: Sequence[Mapping[str, Any]], now: int) -
     ]
 
 
-def _row(
-    month: str, rewards: Sequence[Mapping[str, Any]], held: Mapping[str, Any], *, is_closed: bool
-) -> dict[str, Any]:
+def _row(month: str, rewards: Sequence[MintedReward], held: HoldingRow, *, is_closed: bool) -> MonthTotals:
     earned = sum(reward["lucid"] for reward in rewards)
     return {"month": month, "closed": is_closed, "slots": len(rewards), "earned_lucid": earned, **held}
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from node import value_parsers
+from node.accounts.calls import COLLECT, SEND_COINS, CollectArguments, SendCoinsArguments
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
@@ -57,7 +58,7 @@ def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
         if facts["accounts"] and not args.dry_run:
             console.say(f"Moving the balances to 0x{facts['to']}. Each transfer waits for the next block …")
 
-    facts = ask(home.path, "collect", {"look": args.dry_run}, progress=show_progress)
+    facts = ask(home.path, COLLECT, CollectArguments(look=args.dry_run), progress=show_progress)
     if not facts["accounts"]:
         console.say("This node has no former account. Only `lucid-node keys rotate --account` creates one.")
     elif facts["block"] is not None:
@@ -76,12 +77,12 @@ def _format_amount(amount: int | str) -> str:
     return f"{int(amount) // 10**18}.{int(amount) % 10**18:018}".rstrip("0").rstrip(".")
 
 
-def _send_coins(home: Home, console: Console, to: str, amount: int, *, is_lucid: bool) -> int:
+def _send_coins(home: Home, console: Console, to: str, amount: int, *, is_lucid: bool) -> int | None:
     what = _format_amount(amount) + (" LUCID" if is_lucid else " coins")
     console.say(f"Sending {what} to 0x{to}. This usually takes until the next block …")
-    says = {"to": to, "amount": str(amount), "lucid": is_lucid, "name": os.urandom(16).hex()}
+    transfer = SendCoinsArguments(to=to, amount=str(amount), lucid=is_lucid, name=os.urandom(16).hex())
     home.check()
-    block: int = ask(home.path, "send_coins", says)["block"]
+    block = ask(home.path, SEND_COINS, transfer)["block"]
     console.say(f"Sent in block {block}.")
     return block
 

@@ -60,7 +60,8 @@ def test(_args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(f"no alert channel is configured: set a file or a webhook under [alerts] in {home.settings}")
     says = "this is a test: the node sends its alerts here"
     alert = Alert("Test", says, Severity.INFO, since=Millis(time.time_ns() // 1_000_000))
-    node = status_of(home).get("node") or ""
+    status = status_of(home)
+    node = status["node"] if status["running"] else ""
     for name, channel in channels.items():
         try:
             said = channel.send([alert], node)

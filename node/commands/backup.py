@@ -396,6 +396,7 @@ def _define_restore(parser: CommandParser) -> None:
     recordings.add_argument(
         "--no-chunks", action="store_true", help="skip the recordings, for example to fetch them from the network later"
     )
+    parser.keep_abbreviations("--no-chunks")
     recordings.add_argument(
         "--all-here",
         action="store_true",
@@ -411,6 +412,7 @@ def _define_check(parser: CommandParser) -> None:
     )
     _add_source(parser)
     parser.add_argument("--all", action="store_true", help="check every recording (default: one for each master key)")
+    parser.keep_abbreviations("--all")
 
 
 def _define_forget(parser: CommandParser) -> None:

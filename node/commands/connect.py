@@ -138,3 +138,4 @@ def define_connect(parser: CommandParser) -> None:
     parser.add_argument(
         "--no-browser", dest="browser", action="store_false", help="print the viewer's URL without opening a browser"
     )
+    parser.keep_abbreviations("--no-browser")

@@ -1,13 +1,22 @@
 """The `delete` command: show what will be deleted, ask for confirmation, and delete with or without the daemon."""
 
 import argparse
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 
 from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UsageError
+from node.sessions.calls import (
+    DELETE,
+    DELETE_UNKNOWN,
+    DELETION_PLAN,
+    DeleteArguments,
+    DeleteUnknownArguments,
+    DeletionPlanArguments,
+    OrphanSummary,
+    PlannedDeletion,
+)
 from node.sessions.local_fallback import ask_or_run_locally
 
 
@@ -17,14 +26,18 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError("name either the sessions to delete or `--unknown`: `lucid-node sessions` lists the sessions")
     if args.unknown:
         return _delete_unknown(args, home, console)
-    plans = ask_or_run_locally(home, "deletion_plan", {"sessions": args.session}, args.passphrase_file)["sessions"]
+    plans = ask_or_run_locally(home, DELETION_PLAN, DeletionPlanArguments(sessions=args.session), args.passphrase_file)[
+        "sessions"
+    ]
     new = [plan for plan in plans if plan["deletion"] is None]
     for line in _format_plans(plans):
         console.say(line)
     if new and not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
         return NO
     done = [
-        ask_or_run_locally(home, "delete", {"session": plan["session"], "reason": args.reason}, args.passphrase_file)
+        ask_or_run_locally(
+            home, DELETE, DeleteArguments(session=plan["session"], reason=args.reason), args.passphrase_file
+        )
         for plan in new
     ]
     if done:
@@ -39,7 +52,7 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _format_plans(plans: list[Mapping[str, Any]]) -> Iterator[str]:
+def _format_plans(plans: list[PlannedDeletion]) -> Iterator[str]:
     for plan in plans:
         label = f"  {plan['label']}" if plan["label"] else ""
         what = f"{format_count(plan['chunks'], 'chunk')}, {size(plan['size'])}"
@@ -54,7 +67,7 @@ def _format_plans(plans: list[Mapping[str, Any]]) -> Iterator[str]:
 
 
 def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> int:
-    found = ask_or_run_locally(home, "delete_unknown", {"look": True}, args.passphrase_file)
+    found = ask_or_run_locally(home, DELETE_UNKNOWN, DeleteUnknownArguments(look=True), args.passphrase_file)
     if found["files"]:
         console.say(
             f"No record refers to {format_count(found['files'], 'sealed file')} ({size(found['bytes'])}) of "
@@ -64,8 +77,10 @@ def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> i
         )
         if not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
             return NO
-        confirmed = {name: found[name] for name in ("files", "bytes", "sessions")}
-        found = ask_or_run_locally(home, "delete_unknown", {"confirmed": confirmed}, args.passphrase_file)
+        confirmed = OrphanSummary(files=found["files"], bytes=found["bytes"], sessions=found["sessions"])
+        found = ask_or_run_locally(
+            home, DELETE_UNKNOWN, DeleteUnknownArguments(confirmed=confirmed), args.passphrase_file
+        )
     console.say(f"Freed {size(found['bytes'])}.")
     if kept := found.get("kept"):
         console.warn(

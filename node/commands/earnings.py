@@ -2,20 +2,21 @@
 
 import argparse
 import csv
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from io import StringIO
 from pathlib import Path
-from typing import Any
 
 from node import value_parsers
-from node.accounts.monthly_earnings import fetch_rewards, month_of, monthly_totals
+from node.accounts.calls import MintedReward
+from node.accounts.monthly_earnings import MonthTotals, fetch_rewards, month_of, monthly_totals
 from node.commands.keys import write_new_file
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, CommandError
+from node.payouts.calls import PAYOUTS, PayoutRow
 from node.payouts.payroll import usdt
 
 COLUMNS = ("time", "month", "month_closed", "slot", "block", "transaction", "account", "lucid")
@@ -46,11 +47,11 @@ def earnings(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _payouts(home: Home, console: Console, since: int) -> tuple[list[Mapping[str, Any]], str | None]:
+def _payouts(home: Home, console: Console, since: int) -> tuple[list[PayoutRow], str | None]:
     """Return the payouts of periods that ended since a time, or the reason why they are unavailable."""
     progress = console.progress("Payouts")
     try:
-        found = ask(home.path, "payouts", progress=lambda said: progress.show(said["doing"]))
+        found = ask(home.path, PAYOUTS, progress=lambda said: progress.show(said["doing"]))
     except CommandError as error:
         return [], str(error)
     finally:
@@ -58,7 +59,7 @@ def _payouts(home: Home, console: Console, since: int) -> tuple[list[Mapping[str
     return [payout for payout in found["payouts"] if payout["ends"] >= since], None
 
 
-def _table(rows: Sequence[Mapping[str, Any]], begins: int) -> Iterator[str]:
+def _table(rows: Sequence[MonthTotals], begins: int) -> Iterator[str]:
     yield f"{'month':<9}{'slots':>7}{'LUCID earned':>14}{'LUCID at month end':>23}{'share':>11}"
     for row in rows:
         held = f"{int(row['lucid']) / 10**18:.2f}"
@@ -75,17 +76,17 @@ def _table(rows: Sequence[Mapping[str, Any]], begins: int) -> Iterator[str]:
         yield f"This node's chain starts at block {begins}: earlier earnings are not in the table."
 
 
-def _format_payouts(payouts: Sequence[Mapping[str, Any]], unknown: str | None) -> Iterator[str]:
+def _format_payouts(payouts: Sequence[PayoutRow], unknown: str | None) -> Iterator[str]:
     if unknown is not None:
         yield f"USDT: {unknown}."
         return
     yield f"{'period':<7}{'ended':<12}{'USDT due':>16}{'fees':>12}{'paid':>16}  "
     for payout in payouts:
-        if payout["txid"] is not None:
+        if payout["txid"] is not None and payout["time"] is not None:
             how = f"{_day(payout['time'])} in {payout['txid']}"
         else:
             how = "carried over: less than 10 USDT is due" if payout["rolls_on"] else "TRON shows no payment yet"
-        fee, paid = ("" if payout[name] is None else usdt(payout[name]) for name in ("fee", "paid"))
+        fee, paid = ("" if amount is None else usdt(amount) for amount in (payout["fee"], payout["paid"]))
         yield f"{payout['month']:<7}{_day(payout['ends']):<12}{usdt(payout['due']):>16}{fee:>12}{paid:>16}  {how}"
     if not payouts:
         yield "No payroll owes this node anything yet: `lucid-node payroll show` shows the last one."
@@ -95,7 +96,7 @@ def _day(ms: int) -> str:
     return f"{datetime.fromtimestamp(ms / 1000, UTC):%Y-%m-%d}"
 
 
-def _csv(rewards: Sequence[Mapping[str, Any]], payouts: Sequence[Mapping[str, Any]], now: int) -> str:
+def _csv(rewards: Sequence[MintedReward], payouts: Sequence[PayoutRow], now: int) -> str:
     out = StringIO()
     writer = csv.writer(out)
     writer.writerow(COLUMNS + PAID_COLUMNS)
@@ -112,7 +113,7 @@ def _csv(rewards: Sequence[Mapping[str, Any]], payouts: Sequence[Mapping[str, An
         known = reward["slot"], reward["block"], "0x" + reward["transaction"], "0x" + reward["account"], reward["lucid"]
         writer.writerow([*when(reward["time"]), *known, *[""] * len(PAID_COLUMNS)])
     for payout in payouts:
-        fee, paid = ("" if payout[name] is None else usdt(payout[name]) for name in ("fee", "paid"))
+        fee, paid = ("" if amount is None else usdt(amount) for amount in (payout["fee"], payout["paid"]))
         says = (
             payout["month"],
             usdt(payout["due"]),

@@ -1,8 +1,7 @@
 """The `explain` command: how a node's credits and its weight in leader election are calculated."""
 
 import argparse
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterator, Sequence
 
 from node.commands.epochs import EpochFormatter, joined_epoch_formatter
 from node.commands.options import CommandParser
@@ -10,20 +9,22 @@ from node.config import Home
 from node.console import Console
 from node.control.client import ask
 from node.exits import DONE, NO
+from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
 
 
 def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the daemon's explanation for a node. Exit with 1 if the node is not registered."""
     home.check()
-    facts = ask(home.path, "explain", {} if args.node is None else {"node": args.node})
+    facts = ask(home.path, EXPLAIN, None if args.node is None else ExplainArguments(node=args.node))
     for line in _format_explanation(facts, joined_epoch_formatter(home)):
         console.say(line)
     console.result(facts)
     return DONE if facts["registered"] else NO
 
 
-def _format_explanation(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[str]:
-    since = f"since {when(facts['since_hour'])}" if facts["registered"] else "not in this era"
+def _format_explanation(facts: CreditBreakdown, when: EpochFormatter) -> Iterator[str]:
+    first = facts["since_hour"]
+    since = f"since {when(first)}" if facts["registered"] and first is not None else "not in this era"
     following = "yes" if facts["registered_next"] else "not yet"
     yield f"node        {facts['node']}"
     if facts["entity"] != facts["node"]:
@@ -46,10 +47,10 @@ def _format_explanation(facts: Mapping[str, Any], when: EpochFormatter) -> Itera
     yield f"weight      {share:.2f} % in leader election, two epochs from now"
     for row in facts["hours"]:
         yield f"  {when(row['hour'])} {row['work']:>12} MB of {row['witnessed']} witnessed, uptime {row['uptime']} ‰"
-    for row in facts["not_settled"]:
+    for work in facts["not_settled"]:
         yield (
-            f"  {when(row['hour'])} {row['storage']:>12} MB stored, {row['relay']} relayed, "
-            f"uptime {row['uptime']} ‰: not settled yet"
+            f"  {when(work['hour'])} {work['storage']:>12} MB stored, {work['relay']} relayed, "
+            f"uptime {work['uptime']} ‰: not settled yet"
         )
     if not facts["hours"] and not facts["not_settled"]:
         yield "  no report about this node is on the chain, so it has no credit"

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from node import value_parsers
+from node.chain.governance_calls import GOVERN, GOVERNANCE, GovernanceOverview, GovernArguments, ProposalRow
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time
@@ -39,7 +40,7 @@ def list_all(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the proposals, the parameters and the payout signers."""
     del args
     home.check()
-    facts = ask(home.path, "governance")
+    facts = ask(home.path, GOVERNANCE)
     for line in _format_overview(facts):
         console.say(line)
     console.result(facts)
@@ -48,17 +49,18 @@ def list_all(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Propose a value for a parameter, or three payout signers."""
-    change: dict[str, Any]
+    proposal = GovernArguments(do="propose", description=args.why)
     match " ".join(args.change).replace("=", " ").replace(",", " ").split():
         case ["signers", *accounts] if len(accounts) == 3:
-            change = {"signers": [*map(_account, accounts)]}
+            proposal["signers"] = [*map(_account, accounts)]
             remark = _TREASURY
         case [parameter, value] if value.isdecimal() and len(value) <= DIGITS_MAX and parameter != "signers":
-            change = {"parameter": parameter, "value": int(value)}
+            proposal["parameter"] = parameter
+            proposal["value"] = int(value)
             remark = _NO_EFFECT
         case _:
             raise UsageError("a proposal is PARAMETER N with a whole number, or signers ACCOUNT ACCOUNT ACCOUNT")
-    return _submit(args, home, console, {"do": "propose", "description": args.why, **change}, remark)
+    return _submit(args, home, console, proposal, remark)
 
 
 def _account(text: str) -> str:
@@ -79,7 +81,7 @@ def execute(args: argparse.Namespace, home: Home, console: Console) -> int:
     return _submit(args, home, console, {"do": "execute", "proposal": args.proposal})
 
 
-def _submit(args: argparse.Namespace, home: Home, console: Console, says: Mapping[str, Any], remark: str = "") -> int:
+def _submit(args: argparse.Namespace, home: Home, console: Console, action: GovernArguments, remark: str = "") -> int:
     """Submit a governance transaction through the daemon, and print its progress until it is final."""
     home.check()
 
@@ -97,14 +99,14 @@ def _submit(args: argparse.Namespace, home: Home, console: Console, says: Mappin
 
     if remark:
         console.say(remark)
-    facts = ask(home.path, "govern", {**says, "look": args.dry_run}, progress=show_progress)
+    facts = ask(home.path, GOVERN, action | {"look": args.dry_run}, progress=show_progress)
     if args.dry_run:
         console.say("Nothing was sent.")
     console.result(facts)
     return DONE
 
 
-def _format_overview(facts: Mapping[str, Any]) -> Iterator[str]:
+def _format_overview(facts: GovernanceOverview) -> Iterator[str]:
     may = "this node's account is eligible" if facts["may_vote"] else "this node's account is not eligible yet"
     yield f"Accounts that may propose and vote: {facts['eligible']}; {may} (0x{facts['account']})."
     yield ""
@@ -125,7 +127,7 @@ def _format_overview(facts: Mapping[str, Any]) -> Iterator[str]:
     yield f"Payout signers (2-of-3 multisig): {signers}."
 
 
-def _proposal(one: Mapping[str, Any], values: Mapping[str, int]) -> Iterator[str]:
+def _proposal(one: ProposalRow, values: Mapping[str, int]) -> Iterator[str]:
     change = one["change"]
     if "signers" in change:
         what = f"change the payout signers to {', '.join(change['signers'])}"
@@ -142,7 +144,7 @@ def _proposal(one: Mapping[str, Any], values: Mapping[str, int]) -> Iterator[str
     yield f"          {given}{'; ' + own if one['state'] == 'active' else ''}"
 
 
-def _state(one: Mapping[str, Any]) -> str:
+def _state(one: ProposalRow) -> str:
     until = "" if one["until"] is None else f"block {one['until_block']}, {format_time(one['until'])} at the earliest"
     match one["state"]:
         case "active":

@@ -14,6 +14,7 @@ from node.commands.recover import now
 from node.config import Home
 from node.console import Console, format_time
 from node.exits import DONE, CheckFailedError, UsageError
+from node.sharing.calls import AGREE, AgreeArguments
 from node.sharing.invitation import Invitation
 from node.sharing.reconnect import ASK_ANOTHER, agree, redeem_agreement
 from node.sharing.reconnect_grants import CHECK_INTERVAL_S, Agreements, GuestAgreement, SignedAgreement
@@ -86,7 +87,8 @@ def _select_grant(kept: Sequence[SignedAgreement], text: str) -> SignedAgreement
 
 
 async def _sign(ask: DaemonCaller, agreement: GuestAgreement) -> bytes:
-    facts = await trio.to_thread.run_sync(ask, "agree", {"agreement": pack(agreement).hex()}, None)
+    arguments = AgreeArguments(agreement=pack(agreement).hex())
+    facts = await trio.to_thread.run_sync(ask, AGREE.name, {**arguments}, None)
     return bytes.fromhex(facts["signature"])
 
 

@@ -1,46 +1,58 @@
 """The `label`, `note` and `hold` commands. The daemon stores the annotation if it is running, else the command does."""
 
 import argparse
-from typing import Any
 
 from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
 from node.console import Console, format_count
 from node.exits import DONE
+from node.sessions.calls import (
+    HOLD,
+    LABEL,
+    NOTE,
+    RELEASE,
+    AnnotationChange,
+    HoldArguments,
+    SessionArguments,
+    SessionTextArguments,
+)
 from node.sessions.local_fallback import ask_or_run_locally
 
 
 def label(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Set or remove a session's label."""
-    facts = _annotate(args, home, "label", {"text": args.text})
+    facts = ask_or_run_locally(
+        home, LABEL, SessionTextArguments(session=args.session, text=args.text), args.passphrase_file
+    )
     words = f"is labelled {facts['label']}" if facts["label"] else "has no label"
     return _print_result(console, facts, words)
 
 
 def note(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Add a note to a session."""
-    facts = _annotate(args, home, "note", {"text": args.text})
+    facts = ask_or_run_locally(
+        home, NOTE, SessionTextArguments(session=args.session, text=args.text), args.passphrase_file
+    )
     return _print_result(console, facts, f"has {format_count(len(facts['notes']), 'note')}")
 
 
 def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Place a legal hold on a session, or with --release remove it."""
-    facts = (
-        _annotate(args, home, "release", {}) if args.release else _annotate(args, home, "hold", {"reason": args.reason})
-    )
+    if args.release:
+        facts = ask_or_run_locally(home, RELEASE, SessionArguments(session=args.session), args.passphrase_file)
+    else:
+        facts = ask_or_run_locally(
+            home, HOLD, HoldArguments(session=args.session, reason=args.reason), args.passphrase_file
+        )
     return _print_result(
         console, facts, "is on hold and cannot be deleted" if facts["legal_hold"] else "is not on hold"
     )
 
 
-def _print_result(console: Console, facts: dict[str, Any], words: str) -> int:
+def _print_result(console: Console, facts: AnnotationChange, words: str) -> int:
     console.say(f"Session {facts['session'][:12]} {words}.")
     console.result(facts)
     return DONE
-
-
-def _annotate(args: argparse.Namespace, home: Home, call: str, more: dict[str, str]) -> dict[str, Any]:
-    return ask_or_run_locally(home, call, {"session": args.session, **more}, args.passphrase_file)
 
 
 def define_label(parser: CommandParser) -> None:

@@ -2,14 +2,15 @@
 
 import argparse
 import time
-from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Iterator
+from typing import Final
 
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_count, format_time, size
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import DONE, NO
+from node.network_spec.calls import LEAVE, LeaveArguments, LeaveResult
 
 POLL_INTERVAL_S: Final = 2.0
 ABSENT_S: Final = 180.0
@@ -21,7 +22,7 @@ STUCK_S: Final = 60.0
 def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Start or cancel leaving. Exit with 0 once the node can be switched off, and with 1 before that."""
     home.check()
-    facts = ask(home.path, "leave", {"for_good": not args.stay})
+    facts = ask(home.path, LEAVE, LeaveArguments(for_good=not args.stay))
     if args.stay:
         console.say("This node stays in the network and offers storage again.")
         console.result(facts)
@@ -37,7 +38,7 @@ def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE if facts["done"] else NO
 
 
-def _wait_for_handover(facts: dict[str, Any], home: Home, console: Console) -> dict[str, Any]:
+def _wait_for_handover(facts: LeaveResult, home: Home, console: Console) -> LeaveResult:
     """Show progress until all replicas are handed over or no node accepts the rest, and return the final state."""
     moved = heard = time.monotonic()
     progress = console.progress("handed over", total=facts["replica_bytes"])
@@ -49,7 +50,7 @@ def _wait_for_handover(facts: dict[str, Any], home: Home, console: Console) -> d
             )
             time.sleep(POLL_INTERVAL_S)
             try:
-                facts = ask(home.path, "leave")
+                facts = ask(home.path, LEAVE)
                 heard = time.monotonic()
             except (
                 NoDaemonError,
@@ -68,7 +69,7 @@ def _wait_for_handover(facts: dict[str, Any], home: Home, console: Console) -> d
     return facts
 
 
-def _at_stake(facts: Mapping[str, Any]) -> Iterator[str]:
+def _at_stake(facts: LeaveResult) -> Iterator[str]:
     """Describe what other nodes would lose if this node were switched off now."""
     if facts["replicas"]:
         yield (
@@ -88,7 +89,7 @@ def _at_stake(facts: Mapping[str, Any]) -> Iterator[str]:
         )
 
 
-def _verdict(facts: Mapping[str, Any]) -> Iterator[str]:
+def _verdict(facts: LeaveResult) -> Iterator[str]:
     if not facts["leaving"]:
         yield "This node stays in the network: leaving was cancelled in the meantime."
     elif facts["done"]:
@@ -102,7 +103,7 @@ def _verdict(facts: Mapping[str, Any]) -> Iterator[str]:
             f"If you switch it off anyway, {facts['last_copies']} of these chunks will exist only on their owners' "
             "disks."
         )
-    else:
+    elif facts["not_before"] is not None:
         yield (
             f"Do not switch the node off yet, and not before {format_time(facts['not_before'])}: "
             "other nodes must first prove that they store the replicas."

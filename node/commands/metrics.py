@@ -8,13 +8,14 @@ from node.config import Home
 from node.console import Console
 from node.control.client import ask
 from node.exits import DONE
+from node.health.calls import STATUS
 from node.health.metrics import format_metrics
 
 
 def metrics(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the values of `status` in Prometheus text format."""
     home.check()
-    text = format_metrics(ask(home.path, "status"), load_health_state(home))
+    text = format_metrics(ask(home.path, STATUS), load_health_state(home))
     console.say(text.rstrip("\n"))
     console.result({"metrics": text})
     return DONE

@@ -9,6 +9,7 @@ from node.config import Home
 from node.console import Console, format_count, format_time
 from node.control.client import ask
 from node.exits import DONE, UsageError
+from node.network_spec.calls import ONION_ROTATE, OnionRotateArguments
 from node.network_spec.membership import carrier_of, joined_network
 from node.network_spec.network_file import Carrier
 from node.tor.onion import SUFFIX, onion_of
@@ -34,7 +35,7 @@ def show(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def rotate(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Rotate the onion address, and wait until the new one is reachable. This can take minutes."""
     _check(home)
-    said = ask(home.path, "onion_rotate", {"emergency": args.emergency})
+    said = ask(home.path, ONION_ROTATE, OnionRotateArguments(emergency=args.emergency))
     facts = {**_facts(home), "named": said["named"]}
     console.say(f"This node is now reachable at {facts['onion']}.")
     if (old := facts["old"]) is not None:

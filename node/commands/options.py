@@ -60,6 +60,7 @@ class CommandParser(argparse.ArgumentParser):
         self.details: Sequence[str] = ()
         self.commands: list[CommandParser] = []
         self._examples: Sequence[str] = ()
+        self._preferred_options = set[str]()
         self._definition: Callable[[CommandParser], None] | None = None
         self._command_action: argparse._SubParsersAction[CommandParser] | None = None
 
@@ -108,6 +109,21 @@ class CommandParser(argparse.ArgumentParser):
             default=unset,
             help="read the vault passphrase from the first line of this file (default: $LUCID_PASSPHRASE_FILE)",
         )
+
+    def keep_abbreviations(self, *options: str) -> None:
+        """Keep the abbreviations of released options valid when a later option starts with the same letters."""
+        self._preferred_options.update(options)
+
+    def _get_option_tuples(self, option_string: str) -> Any:
+        """Return the options that an abbreviation may mean. argparse rejects it as ambiguous if there are several."""
+        matches = super()._get_option_tuples(option_string)
+        preferred = [match for match in matches if match[1] in self._preferred_options]
+        # An option and its aliases are one candidate.
+        candidates = [*{match[0]: match for match in preferred or matches}.values()]
+        is_program = self.name == self.prog
+        if len(candidates) > 1 and self.commands and not is_program:
+            return []  # argparse also passes the subcommand's arguments here, and they may be unambiguous there
+        return candidates
 
     def _load(self) -> None:
         if (define := self._definition) is not None:

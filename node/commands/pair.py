@@ -19,11 +19,13 @@ from node.commands.network import text_of
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time
+from node.control.declaration import NoFields
 from node.exits import DONE, NO, UnavailableError, UsageError
 from node.input_files import read_input
 from node.network_spec.membership import load
 from node.network_spec.network_file import NetworkTerms, open_terms
 from node.output_files import output
+from node.sessions.calls import DEVICES
 from node.sessions.index.annotations import Annotations
 from node.sessions.local_fallback import ask_or_run_locally
 from node.sessions.open_home import open_for_writing
@@ -69,7 +71,7 @@ def _draw(text: str, console: Console) -> None:
 
 def devices(args: argparse.Namespace, home: Home, console: Console) -> int:
     """List the paired devices. Exit with 1 if two used the same offer."""
-    found = ask_or_run_locally(home, "devices", {}, args.passphrase_file)["devices"]
+    found = ask_or_run_locally(home, DEVICES, NoFields(), args.passphrase_file)["devices"]
     for row in found:
         mark = "  PAIRED WITH AN OFFER THAT WAS USED TWICE" if row["reused"] else ""
         console.say(f"{row['node'][:12]}  {format_time(row['at'])}  {row['name']}{mark}")

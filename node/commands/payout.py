@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Millis
@@ -39,6 +39,18 @@ from node.payouts.batch import (
     read_batch,
     transactions,
 )
+from node.payouts.calls import (
+    FOUND_PAYOUTS,
+    PASS_BATCH,
+    PAUSE_PAYOUTS,
+    PREPARE_BATCH,
+    REVIEW_BATCH,
+    SEND_BATCH,
+    FoundPayoutsArguments,
+    PausePayoutsArguments,
+    PrepareBatchArguments,
+    StoredBatch,
+)
 from node.payouts.inbox import list_batches
 from node.payouts.kyc import attest_payments, parse_approved
 from node.secp256k1 import sign_digest
@@ -65,15 +77,15 @@ def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise CheckFailedError(
             "payouts are already set up for this network: `lucid-node network show FILE` lists the accounts"
         )
-    asked = {
-        "usdt": args.usdt,
-        "signers": args.signer,
-        "compliance": args.compliance,
-        "caps": [args.most_payment, args.most_day],
-        "first_month": args.first_month,
-    }
+    asked = FoundPayoutsArguments(
+        usdt=args.usdt,
+        signers=args.signer,
+        compliance=args.compliance,
+        caps=[args.most_payment, args.most_day],
+        first_month=args.first_month,
+    )
     progress = console.progress("Setting up")
-    made = ask(home.path, "found_payouts", asked, progress=lambda said: progress.show(said["doing"]))
+    made = ask(home.path, FOUND_PAYOUTS, asked, progress=lambda said: progress.show(said["doing"]))
     progress.end()
     payouts = unpack(Payouts, bytes.fromhex(made["payouts"]))
     now = Millis(time.time_ns() // 1_000_000)
@@ -86,8 +98,8 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a payout period's payments to a batch file."""
     home.check()
     wishes = [read_input(one, 1_000, "payout address override").hex() for one in args.elsewhere or ()]
-    asked = {"month": args.month, "trx_price": args.trx_price, "elsewhere": wishes}
-    made = ask(home.path, "prepare_batch", asked)
+    asked = PrepareBatchArguments(month=args.month, trx_price=args.trx_price, elsewhere=wishes)
+    made = ask(home.path, PREPARE_BATCH, asked)
     file = read_batch(b64decode(made["batch"]))
     batch = file.batch
     out = args.out or f"payouts-{args.month}.batch"
@@ -112,7 +124,7 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     console.say(f"  Then two of the three signers run `lucid-node payout sign {shell_word(out)}`")
     facts = {"file": out, "month": args.month, "payments": len(batch.payments), "to_attest": workers, "fee": batch.fee}
-    console.result(facts | {name: made[name] for name in ("later", "too_large")})
+    console.result(facts | {"later": made["later"], "too_large": made["too_large"]})
     return DONE
 
 
@@ -155,7 +167,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     name = _next(args.file, home)
     file, payouts = _read_batch_file(name, home)
     with memory_file(pack(file)) as fd:  # review the bytes that will be signed, because the file could change
-        found = ask(home.path, "review_batch", fd=fd)
+        found = ask(home.path, REVIEW_BATCH, fd=fd)
     check_payable(file.batch)
     orders = transactions(file.network, payouts, file.batch)
     console.say(f"This node calculates the same payments for payout period {file.batch.month}:")
@@ -213,7 +225,7 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     progress = console.progress("Sending", "")
     with memory_file(pack(whole)) as fd:
         show_progress = lambda said: progress.show(f"{said['done']} of {said['of']} transactions finished")  # noqa: E731
-        found = ask(home.path, "send_batch", fd=fd, progress=show_progress)
+        found = ask(home.path, SEND_BATCH, fd=fd, progress=show_progress)
     progress.end()
     payments = [transaction for transaction in found["transactions"] if transaction["account"] is not None]
     for one in sorted(payments, key=lambda one: one["done"])[:SHOWN] if len(payments) > SHOWN else payments:
@@ -248,7 +260,7 @@ def set_address(args: argparse.Namespace, home: Home, console: Console) -> int:
 def pause(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Pause or resume all payouts."""
     home.check()
-    found = ask(home.path, "pause_payouts", {"pause": not args.end})
+    found = ask(home.path, PAUSE_PAYOUTS, PausePayoutsArguments(pause=not args.end))
     state = "active" if args.end else "paused until you run `lucid-node payout pause --resume`"
     console.say(f"The routers are {'now' if found['changed'] else 'already'} {state}.")
     console.result(found)
@@ -304,12 +316,12 @@ def _save_batch(name: str | None, file: BatchFile, home: Home, console: Console)
     return name
 
 
-def _distribute_batch(file: BatchFile, home: Home, console: Console) -> dict[str, Any]:
+def _distribute_batch(file: BatchFile, home: Home, console: Console) -> StoredBatch:
     """Distribute a batch to the signers' nodes through the daemon, and print which of them received it."""
     progress = console.progress("Distributing")
     with memory_file(pack(file)) as fd:
         show_progress = lambda said: progress.show(f"Sent to {said['done']} of {said['of']} nodes")  # noqa: E731
-        found = ask(home.path, "pass_batch", fd=fd, progress=show_progress)
+        found = ask(home.path, PASS_BATCH, fd=fd, progress=show_progress)
     progress.end()
     problems = [node for node in found["nodes"] if node["problem"] is not None]
     console.say(f"Sent to {len(found['nodes']) - len(problems)} of {len(found['nodes'])} participating nodes.")

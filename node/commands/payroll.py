@@ -2,10 +2,10 @@
 
 import argparse
 import csv
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from io import StringIO
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.rewards.revenue import PAYABLE_MIN, USDT
@@ -16,6 +16,7 @@ from node.console import Console, format_time
 from node.control.client import ask, memory_file
 from node.exits import DONE, NO, UsageError
 from node.input_files import read_input
+from node.payouts.calls import CHECK_PAYROLL, PAYROLL, PayrollArguments, PayrollResult
 from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, PayrollRow, payroll_hash, read_payroll, usdt
 from node.tron.addresses import format_address
 from node.value_parsers import payout_period
@@ -62,7 +63,7 @@ def check(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(f"{args.file} is not a payroll ({error}): `lucid-node payroll export` writes one") from error
     progress = console.progress("Payroll")
     with memory_file(data) as fd:
-        found = ask(home.path, "check_payroll", fd=fd, progress=lambda said: progress.show(said["doing"]))
+        found = ask(home.path, CHECK_PAYROLL, fd=fd, progress=lambda said: progress.show(said["doing"]))
     progress.end()
     if found["difference"] is None:
         console.say(
@@ -77,16 +78,18 @@ def check(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE if found["difference"] is None else NO
 
 
-def _close_period(args: argparse.Namespace, home: Home, console: Console) -> tuple[Mapping[str, Any], Payroll]:
+def _close_period(args: argparse.Namespace, home: Home, console: Console) -> tuple[PayrollResult, Payroll]:
     """Ask the daemon to close a payout period, and return its summary and the stored payroll."""
     home.check()
     progress = console.progress("Payroll")
-    facts = ask(home.path, "payroll", {"month": args.month}, progress=lambda said: progress.show(said["doing"]))
+    facts = ask(
+        home.path, PAYROLL, PayrollArguments(month=args.month), progress=lambda said: progress.show(said["doing"])
+    )
     progress.end()
     return facts, read_payroll(read_input(facts["file"], PAYROLL_BYTES_MAX, "payroll"))
 
 
-def _summary(facts: Mapping[str, Any]) -> Iterator[str]:
+def _summary(facts: PayrollResult) -> Iterator[str]:
     yield (
         f"Payout period {facts['month']}, {format_time(facts['begins'])} to {format_time(facts['ends'])}; "
         f"LUCID balances after block {facts['block']}"
@@ -97,21 +100,21 @@ def _summary(facts: Mapping[str, Any]) -> Iterator[str]:
         else "in the next period, because no account has LUCID"
     )
     goes = f"the vault then has {_format_amount(facts['vault_after'])} of {_format_amount(facts['goal'])}"
-    for what, name, remark in (
-        ("income", "income", "paid into the treasury, in USDT"),
-        ("taxes", "tax", "18 %"),
-        ("management", "management", "2 %"),
-        ("vault", "vault", f"40 %; {goes}"),
-        ("from the vault", "stimulus", "a tenth of its goal, once that is reached"),
-        ("shared", "shared", among),
-        ("due", "due", f"to {facts['paid']} accounts, including amounts carried over"),
+    for what, amount, remark in (
+        ("income", facts["income"], "paid into the treasury, in USDT"),
+        ("taxes", facts["tax"], "18 %"),
+        ("management", facts["management"], "2 %"),
+        ("vault", facts["vault"], f"40 %; {goes}"),
+        ("from the vault", facts["stimulus"], "a tenth of its goal, once that is reached"),
+        ("shared", facts["shared"], among),
+        ("due", facts["due"], f"to {facts['paid']} accounts, including amounts carried over"),
         (
             "carried over",
-            "rolled_due",
+            facts["rolled_due"],
             f"for {facts['rolled']} accounts that are due less than {PAYABLE_MIN // USDT} USDT",
         ),
     ):
-        yield f"  {what:<15}{_format_amount(facts[name]):>22}  {remark}"
+        yield f"  {what:<15}{_format_amount(amount):>22}  {remark}"
     yield f"  {'hash':<15}{facts['hash']}: the same on every node that agrees"
     if not facts["proven"]:
         yield (

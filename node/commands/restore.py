@@ -9,6 +9,7 @@ from node.config import Home
 from node.console import Console, format_count, size
 from node.control.client import ask
 from node.exits import DONE, NO, UNAVAILABLE
+from node.sessions.calls import RESTORE, RestoreArguments, RestoreResult
 from node.sessions.missing_keys import KEYS_MISSING
 
 _BACKUP: Final = "`lucid-node backup restore DIR` restores the contents of your last backup"
@@ -47,10 +48,10 @@ def fetch_session(wanted: str, home: Home, console: Console) -> None:
         console.say(f"Fetched {format_count(chunks, 'chunk')} from storage nodes.")
 
 
-def _ask(home: Home, console: Console, arguments: Mapping[str, Any]) -> dict[str, Any]:
+def _ask(home: Home, console: Console, arguments: RestoreArguments) -> RestoreResult:
     line = console.progress("restoring")
     try:
-        return ask(home.path, "restore", arguments, progress=lambda facts: line.show(_progress(facts)))
+        return ask(home.path, RESTORE, arguments, progress=lambda facts: line.show(_progress(facts)))
     finally:
         line.end()
 
@@ -66,14 +67,14 @@ def _progress(facts: Mapping[str, Any]) -> str:
     return f"looking for your recordings: {format_count(facts['holders_asked'], 'node')} asked"
 
 
-def _summary(found: Mapping[str, Any], *, with_chunks: bool) -> str:
+def _summary(found: RestoreResult, *, with_chunks: bool) -> str:
     if not found["known"]:
         return "No node in this network holds a recording for these keys."
     rest = "with all their chunks" if with_chunks else "and `lucid-node restore --all` fetches their chunks"
     return f"This node has {format_count(found['known'], 'session')}, {rest}."
 
 
-def _problems(found: Mapping[str, Any]) -> Iterator[tuple[int, str]]:
+def _problems(found: RestoreResult) -> Iterator[tuple[int, str]]:
     """Yield each reason why the restore is not complete, with its exit code."""
     later = "Run this command again when more of the network is online."
     if not found["connected"]:

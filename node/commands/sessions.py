@@ -18,6 +18,14 @@ from node.config import Home, passphrase_file
 from node.console import Console, format_count, format_time, size
 from node.control.client import PATIENCE_S, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import DONE, CommandError, UnavailableError, UsageError
+from node.sessions.calls import (
+    ANCHORS,
+    CHAIN_SESSIONS,
+    AnchorsArguments,
+    ChainSessionsArguments,
+    ChainStorage,
+    SessionAnchors,
+)
 from node.sessions.index.entry_view import INDEX
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import Selection, fold_text
@@ -133,28 +141,28 @@ def _read_index(
     return {entry.session.hex(): entry_json(entry) for entry in entries}
 
 
-def _anchors(home: Home, rows: Sequence[Mapping[str, typing.Any]]) -> Mapping[str, typing.Any]:
+def _anchors(home: Home, rows: Sequence[Mapping[str, typing.Any]]) -> Mapping[str, SessionAnchors]:
     """Return the sessions' state on the chain from the running daemon, or nothing if it is unavailable."""
-    some = {"sessions": [row["session"] for row in rows]} if len(rows) <= ASKED_MAX else {}
+    some = AnchorsArguments(sessions=[row["session"] for row in rows]) if len(rows) <= ASKED_MAX else None
     try:
-        found: Mapping[str, typing.Any] = ask(home.path, "anchors", some, patience_s=PATIENCE_S / 2)["sessions"]
+        return ask(home.path, ANCHORS, some, patience_s=PATIENCE_S / 2)["sessions"]
     except (NoDaemonError, CommandError, TimeoutError):  # includes a daemon of an earlier release
         return {}
-    return found
 
 
-def _on_chain(chain: Mapping[str, typing.Any] | None) -> str:
+def _on_chain(chain: SessionAnchors | None) -> str:
     """Format a session's state on the chain and its block numbers."""
     if chain is None:
         return ""
-    blocks = [chain["opened"]["block"], chain["last_head_block"], (chain["closed"] or {}).get("block")]
+    closed = chain["closed"]
+    blocks = [chain["opened"]["block"], chain["last_head_block"], None if closed is None else closed["block"]]
     return f"{chain['state']} {'–'.join(str(block) for block in blocks if block is not None)}".rstrip()
 
 
 def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
     """List the sessions that any node opened on the chain."""
     try:
-        answer = ask(home.path, "chain_sessions", {"hours": args.hours})
+        answer = ask(home.path, CHAIN_SESSIONS, ChainSessionsArguments(hours=args.hours))
     except NoDaemonError as error:
         raise UnavailableError(f"{error}: --chain requires a running node") from error
     rows = answer["sessions"]
@@ -162,8 +170,9 @@ def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"{'session':<14}{'owner':<14}{'state':<11}{'opened':<34}{'last seen':<34}closed")
     for row in rows:
         places = [
-            "–" if row[f"{what}_block"] is None else f"{row[f'{what}_block']} ({format_time(Millis(row[what]))})"
-            for what in ("opened", "seen", "closed")
+            _format_block(row["opened_block"], row["opened"]),
+            _format_block(row["seen_block"], row["seen"]),
+            _format_block(row["closed_block"], row["closed"]),
         ]
         console.say(
             f"{row['session'][:12]:<14}{row['owner'][:12]:<14}{row['state']:<11}{places[0]:<34}{places[1]:<34}{places[2]}"
@@ -176,7 +185,11 @@ def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
-def _format_storage(storage: Mapping[str, typing.Any]) -> str:
+def _format_block(block: int | None, time_ms: int | None) -> str:
+    return "–" if block is None or time_ms is None else f"{block} ({format_time(Millis(time_ms))})"
+
+
+def _format_storage(storage: ChainStorage) -> str:
     """Format the chain's storage record of a session."""
     said = [
         f"{storage['held']} of {format_count(storage['chunks'], 'chunk')} on three storage nodes",

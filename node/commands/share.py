@@ -25,11 +25,13 @@ from node.console import Console, clock
 from node.control.client import answers, ask, short_socket_path, start_hint
 from node.control.server import ControlServer, Request
 from node.exits import CommandError, UnavailableError, UsageError
+from node.health.calls import STATUS
 from node.log import EventLog
 from node.net.multiaddrs import encode_multiaddr
 from node.net.serving import ConnectionServer
 from node.overlay.kademlia.rendezvous import REPUBLISH_CHECK_MS
 from node.sessions.recorder import Recorder
+from node.sharing.calls import AGREE, MEET, AgreeArguments, MeetArguments
 from node.sharing.desktop import SharedDesktop
 from node.sharing.host_commands import HostCommandHandler, command_from_args
 from node.sharing.invitation import Invitation
@@ -168,7 +170,7 @@ async def _host(
     if rdp:
         desk.by_rdp, rdp.hear = rdp.admit, desk.handle_message
     desk.keep_participants = partial(save_participants, folder)
-    facts = await trio.to_thread.run_sync(ask, home.path, "status")
+    facts = await trio.to_thread.run_sync(lambda: ask(home.path, STATUS))
 
     def invitation(role: Role) -> Invitation:
         secret, expires = desk.invite(round(args.invitation_lasts * 1000), watches=role is Role.OBSERVER)
@@ -211,7 +213,9 @@ async def _host(
                 await nursery.start(OwnerView(orders, owners_display, console.say, console.warn).run)
             invite()
             orders.print_hints()
-            nursery.start_soon(_attend, orders, recorder, console, (facts.get("web") or {}).get("address") or "")
+            web = facts.get("web")
+            web_address = None if web is None else web["address"]
+            nursery.start_soon(_attend, orders, recorder, console, web_address or "")
     finally:
         recorder.show = recorder.hear = lambda _piece: None
         (folder / "display").unlink(missing_ok=True)
@@ -242,7 +246,9 @@ def _report_event(recorder: Recorder, console: Console, kind: str, **fields: Any
 
 async def _sign_grant(home: Home, agreement: GuestAgreement) -> bytes:
     """Ask the daemon to sign a reconnect grant with this node's identity."""
-    facts = await trio.to_thread.run_sync(ask, home.path, "agree", {"agreement": pack(agreement).hex()})
+    facts = await trio.to_thread.run_sync(
+        lambda: ask(home.path, AGREE, AgreeArguments(agreement=pack(agreement).hex()))
+    )
     return bytes.fromhex(facts["signature"])
 
 
@@ -253,7 +259,7 @@ async def _publish_address(home: Home, opening: Opening) -> None:
     while True:
         with suppress(CommandError):  # the daemon is down at the moment; the recording continues
             await trio.to_thread.run_sync(
-                ask, home.path, "meet", {"session": opening.session.hex()}, abandon_on_cancel=True
+                lambda: ask(home.path, MEET, MeetArguments(session=opening.session.hex())), abandon_on_cancel=True
             )
         await trio.sleep(REPUBLISH_CHECK_MS / 1000)
 

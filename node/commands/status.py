@@ -1,8 +1,8 @@
 """The `status` command: a one-screen summary of the node, read from disk if the node is not running."""
 
 import argparse
-from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Iterator
+from typing import Final
 
 from node.alerts.findings import DUPLICATE_IDENTITY
 from node.commands.epochs import EpochFormatter, epoch_number, joined_epoch_formatter
@@ -10,7 +10,9 @@ from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, UNAVAILABLE
-from node.health.status import status_of
+from node.health.calls import ChainStatus, IndexSummary
+from node.health.status import NodeStatus, RunningStatus, StoppedStatus, StoredStatus, status_of
+from node.sessions.calls import SessionRow
 from node.sessions.missing_keys import KEYS_MISSING
 from node.store.compaction import should_compact
 
@@ -25,13 +27,14 @@ LEDGER: Final = {
 def status(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the status. Exit with 3 if no daemon is running or it is not taking part in its network."""
     facts = status_of(home)
-    for line in _running_lines(facts, joined_epoch_formatter(home)) if facts["running"] else _stopped_lines(facts):
+    lines = _running_lines(facts, joined_epoch_formatter(home)) if facts["running"] else _stopped_lines(facts)
+    for line in lines:
         console.say(line)
     console.result(facts)
     return DONE if facts["running"] else UNAVAILABLE
 
 
-def _running_lines(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[str]:
+def _running_lines(facts: RunningStatus, when: EpochFormatter) -> Iterator[str]:
     yield f"node       {facts['node']}"
     yield f"network    {facts['network']} ({facts['mode']})"
     yield f"currency   {LEDGER[facts['ledger']]}"
@@ -83,7 +86,7 @@ def _running_lines(facts: Mapping[str, Any], when: EpochFormatter) -> Iterator[s
         yield f"failed     {parts}: restarted each time; see `part.failed` in the node's log for the cause"
 
 
-def _chain(chain: Mapping[str, Any], when: EpochFormatter = epoch_number) -> Iterator[str]:
+def _chain(chain: ChainStatus, when: EpochFormatter = epoch_number) -> Iterator[str]:
     yield (
         f"chain      slot {chain['slot']}, head {chain['head'][:8]} of slot {chain['head_slot']}, "
         f"height {chain['height']}"
@@ -108,7 +111,7 @@ def _chain(chain: Mapping[str, Any], when: EpochFormatter = epoch_number) -> Ite
     yield f"clock      {_clock(chain)}"
 
 
-def _clock(chain: Mapping[str, Any]) -> str:
+def _clock(chain: ChainStatus) -> str:
     offset = chain["clock_offset_ms"]
     samples = chain["clock_samples"]
     if offset is None:
@@ -122,7 +125,7 @@ def _clock(chain: Mapping[str, Any]) -> str:
     return known if chain["on_time"] else f"{known}: this node neither proposes nor votes until it is within 5 s"
 
 
-def _stopped_lines(facts: Mapping[str, Any]) -> Iterator[str]:
+def _stopped_lines(facts: StoppedStatus) -> Iterator[str]:
     yield f"node       {facts['reason']}"
     yield f"network    {facts['network'] or 'none joined yet: `lucid-node network join FILE` joins one'}"
     yield from _replica_lines(facts)
@@ -130,7 +133,7 @@ def _stopped_lines(facts: Mapping[str, Any]) -> Iterator[str]:
     yield from _attention_lines(facts)
 
 
-def _replica_lines(facts: Mapping[str, Any]) -> Iterator[str]:
+def _replica_lines(facts: NodeStatus) -> Iterator[str]:
     room = f" of {size(facts['replica_bytes_most'])}" if facts["replica_bytes_most"] else ""
     replicas = format_count(facts["replicas_held"], "replica")
     yield f"storing    {replicas} for others, {size(facts['replica_bytes'])}{room}"
@@ -140,6 +143,8 @@ def _replica_lines(facts: Mapping[str, Any]) -> Iterator[str]:
             f"disk       {size(facts['disk_free'])} free{taken}: free some space, "
             "or remove sessions with `lucid-node delete`"
         )
+    if not facts["running"]:
+        return
     if facts.get("leaving"):
         may = (
             "it no longer stores anything for others, and can be switched off"
@@ -155,7 +160,7 @@ def _replica_lines(facts: Mapping[str, Any]) -> Iterator[str]:
         )
 
 
-def _sessions(facts: Mapping[str, Any]) -> Iterator[str]:
+def _sessions(facts: NodeStatus) -> Iterator[str]:
     missing = f", {facts['sessions_missing']} not restored yet" if facts["sessions_missing"] else ""
     yield f"sessions   {facts['sessions']}, {facts['sessions_replicated']} of them replicated{missing}"
     if facts["replicas_owed"]:
@@ -168,11 +173,11 @@ def _sessions(facts: Mapping[str, Any]) -> Iterator[str]:
         yield f"  {row['session'][:12]}  {format_time(row['started'])}  {row['state']:<10}  {safety(row)}"
 
 
-def _index(facts: Mapping[str, Any]) -> Iterator[str]:
+def _index(facts: RunningStatus) -> Iterator[str]:
     """Describe the session index's replication, and warn if too few storage nodes run a version that keeps it
     findable.
     """
-    index = facts.get("index")
+    index: IndexSummary | None = facts.get("index")
     if index is None:  # a daemon that was started before an update
         return
     if index["pages"]:
@@ -192,7 +197,7 @@ def _index(facts: Mapping[str, Any]) -> Iterator[str]:
         )
 
 
-def safety(row: Mapping[str, Any]) -> str:
+def safety(row: SessionRow) -> str:
     """Summarise how well a session is replicated."""
     if row["state"] == "deleted":
         return "its records are kept"
@@ -206,7 +211,7 @@ def safety(row: Mapping[str, Any]) -> str:
     return f"{row['copies']} of {row['copies_wanted']} copies, {format_count(row['chunks'], 'chunk')}{gone}{pending}"
 
 
-def _disk_usage_lines(facts: Mapping[str, Any]) -> Iterator[str]:
+def _disk_usage_lines(facts: StoredStatus) -> Iterator[str]:
     """Describe the disk usage of the record store and the chain, which grow over the years."""
     first = facts.get("chain_first") or 1
     free = facts["store_free"]
@@ -221,7 +226,7 @@ def _disk_usage_lines(facts: Mapping[str, Any]) -> Iterator[str]:
         yield f"files      chain {size(chain)} ({since}), record store {size(facts['store_bytes'])}"
 
 
-def _attention_lines(facts: Mapping[str, Any]) -> Iterator[str]:
+def _attention_lines(facts: NodeStatus) -> Iterator[str]:
     yield from _disk_usage_lines(facts)
     if facts["alerts"]:
         yield f"alerts     {', '.join(facts['alerts'])}: `lucid-node alerts` shows details"

@@ -18,6 +18,7 @@ from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
+from node.health.calls import STATUS
 from node.input_files import read_input
 from node.transport_setup import onion_socks_endpoint
 from node.updates import systemd_units
@@ -198,7 +199,7 @@ def _socks(home: Home, source: str) -> Any:
 
 def _node(home: Home) -> bytes:
     try:
-        return bytes.fromhex(ask(home.path, "status")["node"])
+        return bytes.fromhex(ask(home.path, STATUS)["node"])
     except (CommandError, OSError):
         return b""
 
@@ -226,6 +227,7 @@ def _print_status(facts: dict[str, Any], console: Console) -> None:
 
 
 def _add_health_period(parser: CommandParser) -> None:
+    parser.keep_abbreviations("--help")
     parser.add_argument(
         "--health-period",
         "--well",

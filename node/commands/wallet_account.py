@@ -13,6 +13,7 @@ from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, NO, UsageError
+from node.payouts.calls import TRON_ACCOUNT, TRON_ORDER, TronAccountSummary, TronOrderArguments, TronOrderResult
 from node.tron.addresses import format_address, parse
 from node.value_parsers import withdrawal
 
@@ -25,14 +26,14 @@ SINGLE_NODE_WARNING: Final = (
 def wallet(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the TRON account's balances and current fees."""
     home.check()
-    facts = ask(home.path, "tron_account")
+    facts = ask(home.path, TRON_ACCOUNT)
     for line in _format_account(facts):
         console.say(line)
     console.result(facts)
     return DONE
 
 
-def _format_account(facts: Mapping[str, Any]) -> Iterator[str]:
+def _format_account(facts: TronAccountSummary) -> Iterator[str]:
     bandwidth, energy = facts["staked"]
     yield f"This node's account on TRON is {facts['address']}."
     yield f"  USDT       {_format_amount(facts['usdt'])}"
@@ -107,17 +108,21 @@ def lend(args: argparse.Namespace, home: Home, console: Console) -> int:
     return _confirm_and_send(args, home, console, does, f"The energy of {{amount}} TRX {says} {to}.", to=to)
 
 
-def _confirm_and_send(args: argparse.Namespace, home: Home, console: Console, does: str, says: str, **more: str) -> int:
+def _confirm_and_send(
+    args: argparse.Namespace, home: Home, console: Console, does: str, summary: str, to: str | None = None
+) -> int:
     """Show a transaction's effect and fee, ask for confirmation, send it, and wait until it is final."""
     home.check()
+    order = TronOrderArguments(do=does, amount=args.amount)
+    if to is not None:
+        order["to"] = to
     if args.account is not None:
-        more["from"] = format_address(parse(args.account))
-    order = {"do": does, "amount": args.amount, **more}
-    quote = ask(home.path, "tron_order", {**order, "look": True})
+        order["from"] = format_address(parse(args.account))
+    quote = ask(home.path, TRON_ORDER, order | {"look": True})
     a_day = quote["energy_a_trx"] * quote["amount"] / MICRO
     saves = _format_amount(quote["energy_price"] * a_day)
     console.say(
-        says.format(**{**quote, "amount": _format_amount(quote["amount"])}, energy_a_day=round(a_day), saves=saves)
+        summary.format(**{**quote, "amount": _format_amount(quote["amount"])}, energy_a_day=round(a_day), saves=saves)
     )
     for line in _cost(quote):
         console.say(line)
@@ -131,14 +136,14 @@ def _confirm_and_send(args: argparse.Namespace, home: Home, console: Console, do
         refused = f"; TRON has not accepted it yet ({facts['refused']})" if facts["refused"] else ""
         progress.show(f"Waiting until transaction {facts['txid'][:12]}… is final{refused}")
 
-    agreed = {
+    agreed: TronOrderArguments = {
         **order,
         "amount": quote["amount"],
         "name": os.urandom(16).hex(),
         "most": quote["sun"] + quote["sun"] // 10,
     }
     try:
-        done = ask(home.path, "tron_order", agreed, progress=show_progress)
+        done = ask(home.path, TRON_ORDER, agreed, progress=show_progress)
     finally:
         progress.end()
     console.say(
@@ -149,7 +154,7 @@ def _confirm_and_send(args: argparse.Namespace, home: Home, console: Console, do
     return DONE
 
 
-def _cost(quote: Mapping[str, Any]) -> Iterator[str]:
+def _cost(quote: TronOrderResult) -> Iterator[str]:
     spared = quote["full"] - quote["sun"]
     covered = (
         f"; another {_format_amount(spared)} TRX is covered by the account's stake or its free daily allowance"

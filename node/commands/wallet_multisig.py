@@ -20,6 +20,7 @@ from node.exits import DONE, NO, CheckFailedError, UnavailableError, UsageError,
 from node.input_files import read_input
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import payouts_of
+from node.payouts.calls import SEND_SIGNED, TREASURY_SIGNERS, SendSignedArguments
 from node.tron.addresses import format_address
 from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
 from node.value_parsers import decode_text
@@ -72,9 +73,9 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     _, signed = _read_transaction(args.file)
     _print_transaction(home, signed, console)
     progress = console.progress("Sending", "")
-    asked = {"raw": signed.raw.hex(), "signatures": [signature.hex() for signature in signed.signatures]}
+    asked = SendSignedArguments(raw=signed.raw.hex(), signatures=[signature.hex() for signature in signed.signatures])
     found = ask(
-        home.path, "send_signed", asked, progress=lambda _: progress.show("Accepted by TRON; final in about a minute")
+        home.path, SEND_SIGNED, asked, progress=lambda _: progress.show("Accepted by TRON; final in about a minute")
     )
     progress.end()
     console.say(f"The transaction is final in block {found['block']}, for a fee of {found['fee'] / 10**6:g} TRX.")
@@ -85,9 +86,10 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
 def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Compare the treasury's signers with those that the nodes voted for. Exit with 1 if they differ."""
     home.check()
-    found = ask(home.path, "treasury_signers")
+    found = ask(home.path, TREASURY_SIGNERS)
     present, voted = (
-        [format_address(Address(bytes.fromhex(one))) for one in found[name]] for name in ("present", "voted")
+        [format_address(Address(bytes.fromhex(one))) for one in accounts]
+        for accounts in (found["present"], found["voted"])
     )
     for one in present:
         console.say(f"{one}  signs for the treasury{'' if one in voted else ', and was voted out'}")
@@ -102,7 +104,7 @@ def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     elif found["raw"] is not None:
         console.say("Add --out FILE to write the change, which two of the current signers must sign.")
-    console.result(found | {"file": args.out})
+    console.result({**found, "file": args.out})
     return DONE if found["raw"] is None else NO
 
 

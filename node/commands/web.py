@@ -10,6 +10,7 @@ from node.config import Home
 from node.console import Console, format_time
 from node.control.client import ask
 from node.exits import DONE, CommandError, UsageError
+from node.health.calls import STATUS
 from node.wallet.passphrases import new_passphrase
 from node.web.accounts import LINK_S, Accounts, Scope, otpauth
 
@@ -27,8 +28,9 @@ def link(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(NOWHERE.format(home.settings))
     served = None
     with suppress(CommandError):  # a link created before the node starts is valid too
-        served = ask(home.path, "status").get("web")
-    invite(home, served["address"] if served else _address(config.web_listen), console, args.role)
+        served = ask(home.path, STATUS).get("web")
+    address = None if served is None else served["address"]
+    invite(home, address or _address(config.web_listen), console, args.role)
     return DONE
 
 

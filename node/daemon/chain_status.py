@@ -5,18 +5,22 @@ Source: docs/protocol.md §4 to §8.
 
 from consensus.blocks.checkpoint import votes_per_mille
 from consensus.blocks.state import State, weights_checkpoint
+from consensus.calendar import Timeline
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.members.tally import Credit, live_ppm, usual_work
 from consensus.params import usual_hours
 from consensus.rewards.reward import RECEIPTS, paid_slots
+from node.console import format_time
 from node.health.calls import ChainStatus
 from node.network_spec.calls import CreditBreakdown, EpochCredit
 from node.overlay.consensus.clocks import Clocks
 from node.sessions.calls import ChainStorage
 
 
-def chain_status(participant: ConsensusParticipant, now: Millis, clocks: Clocks | None = None) -> ChainStatus:
+def chain_status(
+    participant: ConsensusParticipant, calendar: Timeline, now: Millis, clocks: Clocks | None = None
+) -> ChainStatus:
     """Return this node's view of the chain: slots, head, justified and final checkpoints, voters and next leader."""
     head = participant.head()
     slot = participant.slot_at(now)
@@ -39,7 +43,7 @@ def chain_status(participant: ConsensusParticipant, now: Millis, clocks: Clocks 
         "voters": len(at.voters),
         "next_slot": following,
         "leader": drawn[0].hex() if drawn else participant.law.server.hex(),
-        "why": _explain_leader(participant, state, drawn),
+        "why": _explain_leader(participant, calendar, state, drawn),
         "doubled": participant.is_doubled,
         "silent_until_hour": None if silence is None else silence.until,
         "clock_offset_ms": None if clocks is None else clocks.offset,
@@ -48,7 +52,9 @@ def chain_status(participant: ConsensusParticipant, now: Millis, clocks: Clocks 
     }
 
 
-def _explain_leader(participant: ConsensusParticipant, state: State, drawn: tuple[bytes, ...]) -> str:
+def _explain_leader(
+    participant: ConsensusParticipant, calendar: Timeline, state: State, drawn: tuple[bytes, ...]
+) -> str:
     """Explain in one sentence how the leader of the next slot was selected."""
     if not drawn:
         return "no registered node has weight: the fallback proposer publishes"
@@ -58,7 +64,7 @@ def _explain_leader(participant: ConsensusParticipant, state: State, drawn: tupl
     rule = participant.params.leader_rule.name.lower()
     return (
         f"selected by {rule} with the seed of slot {state.slot} among {len(past.weights)}, "
-        f"with {share} ‰ of the weight in epoch {past.hour}"
+        f"with {share} ‰ of the weight as of {format_time(calendar.starts(past.hour))}"
     )
 
 

@@ -141,7 +141,7 @@ class StatusApi:
             "addresses": [format_multiaddr(address) for address in daemon.addresses],
             "chain": None
             if agreement is None
-            else chain_status(agreement.participant, daemon.host.clock.now(), daemon.peer.clocks),
+            else chain_status(agreement.participant, daemon.calendar, daemon.host.clock.now(), daemon.peer.clocks),
             "account": _account(daemon.chain),
             "transactions_waiting": 0 if daemon.chain is None else len(daemon.chain.mempool),
             "rpc": _service_addresses(daemon.rpc),
@@ -205,7 +205,11 @@ class StatusApi:
         if anchoring is None:
             return {"sessions": {}, "account": None, "wei": None}
         named = request.args.get("sessions")
-        found = anchoring.statuses(None if named is None else [bytes.fromhex(one) for one in named])
+        try:
+            sessions = None if named is None else [bytes.fromhex(session) for session in named]
+        except ValueError as error:
+            raise UsageError("the argument sessions must be a list of session IDs of 64 hex digits each") from error
+        found = anchoring.statuses(sessions)
         return {"sessions": dict(found), "account": anchoring.outbox.address.hex(), "wei": str(anchoring.outbox.wei)}
 
     async def _chain_sessions(self, request: Request[ChainSessionsArguments]) -> ChainSessionList:

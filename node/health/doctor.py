@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from typing import Any
 
 from node.alerts.findings import DUPLICATE_IDENTITY, Check, Finding
 from node.appliance import firewall
@@ -11,7 +10,7 @@ from node.control.client import PATIENCE_S, DaemonStartingError, NoDaemonError, 
 from node.exits import CommandError, reason
 from node.health import check_exposure, check_network, check_system
 from node.health import check_home as at_home
-from node.health.calls import LEAKS, STATUS
+from node.health.calls import LEAKS, STATUS, DaemonStatus, TorSummary
 from node.updates.status import updates
 
 
@@ -89,7 +88,7 @@ def _leaks(home: Home, pid: int) -> list[Finding]:
     return found
 
 
-def status_findings(facts: Mapping[str, Any]) -> Iterator[Finding]:
+def status_findings(facts: DaemonStatus) -> Iterator[Finding]:
     """Yield the problems that a daemon's status shows."""
     yield from _tor(facts.get("tor"))
     if facts.get("identity_twice"):
@@ -102,7 +101,7 @@ def _daemon_pid(home: Home) -> int:
         return peer_pid(sock)
 
 
-def _tor(facts: dict[str, Any] | None) -> Iterator[Finding]:
+def _tor(facts: TorSummary | None) -> Iterator[Finding]:
     if facts is not None and facts["state"] != "up":
         why = facts["reason"] or "it is still connecting; try again in a minute"
         yield Finding(f"tor.{facts['state']}", f"the daemon's tor is {facts['state']}: {why}")

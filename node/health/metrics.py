@@ -6,21 +6,30 @@ working: those in FORMER are exported next to their successors, although `promto
 Source: Prometheus, "Text-based format" and "Alerting rules".
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from importlib.metadata import version
-from typing import Any, Final
+from typing import Final, Literal
 
 from node.alerts.rules import GONE_MS, HOUR_MS, MINUTE_MS, RULES, AlertRule
 from node.alerts.state import HealthState
+from node.health.calls import DaemonStatus, TorSummary
+
+_ChainFigure = Literal["clock_offset_ms", "final_hour", "head_slot", "slot", "voters"]
 
 
-def _of_chain(facts: Mapping[str, Any], name: str) -> int | None:
-    return None if facts.get("chain") is None else facts["chain"][name]
+def _of_chain(facts: DaemonStatus, name: _ChainFigure) -> int | None:
+    chain = facts.get("chain")
+    return None if chain is None else chain[name]
 
 
-def _offset_s(facts: Mapping[str, Any]) -> float | None:
+def _offset_s(facts: DaemonStatus) -> float | None:
     offset = _of_chain(facts, "clock_offset_ms")
     return None if offset is None else offset / 1_000
+
+
+def _failures(facts: DaemonStatus) -> int | None:
+    failures: dict[str, int] | None = facts.get("failures")  # absent from a daemon of an earlier release
+    return None if failures is None else sum(failures.values())
 
 
 _RULES_HEADER: Final = """\
@@ -30,7 +39,7 @@ groups:
     rules:
 """
 FORMER: Final = ("lucid_clock_offset_ms",)
-_METRICS: Final = (
+_METRICS: Final[tuple[tuple[str, str, str, Callable[[DaemonStatus], float | None]], ...]] = (
     # name, type, help text, function that reads the value from a status
     ("lucid_peers", "gauge", "Connected peers.", lambda facts: len(facts["peers"])),
     ("lucid_mesh_peers", "gauge", "Peers in the gossip mesh of the peer directory.", lambda facts: facts["mesh"]),
@@ -78,7 +87,7 @@ _METRICS: Final = (
         "lucid_failures_total",
         "counter",
         "Components and requests that failed with an unexpected error.",
-        lambda facts: sum(facts["failures"].values()) if "failures" in facts else None,
+        _failures,
     ),
     ("lucid_slot", "gauge", "The current slot.", lambda facts: _of_chain(facts, "slot")),
     ("lucid_head_slot", "gauge", "The slot of the head block.", lambda facts: _of_chain(facts, "head_slot")),
@@ -101,9 +110,9 @@ _METRICS: Final = (
 )
 
 
-def format_metrics(facts: Mapping[str, Any], last: HealthState | None = None) -> str:
+def format_metrics(facts: DaemonStatus, last: HealthState | None = None) -> str:
     """Format a status and the last health check in the Prometheus text format."""
-    node = facts["node"].hex() if isinstance(facts["node"], bytes) else facts["node"]
+    node = facts["node"]
     labels = f'node="{node}",network="{_escape(facts["network"])}"'
     label = f"{{{labels}}}"
     lines = list[str]()
@@ -161,5 +170,5 @@ def _escape(text: str) -> str:
     return text.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
 
 
-def _tor_up(tor: Mapping[str, Any] | None) -> int | None:
+def _tor_up(tor: TorSummary | None) -> int | None:
     return None if tor is None else int(tor["state"] == "up")

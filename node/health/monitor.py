@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import trio
 
@@ -31,9 +31,10 @@ from node.control.client import PATIENCE_S, connect, peer_pid
 from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError
 from node.health import check_exposure, check_system, doctor
 from node.health import check_home as at_home
+from node.health.calls import ChainStatus
 from node.health.check_sessions import held_bytes, session_alerts
 from node.health.report_data import collect_report_data
-from node.health.status import status_of
+from node.health.status import NodeStatus, status_of
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
 from node.network_spec.membership import joined_network
@@ -124,22 +125,22 @@ def check_once(home: Home, now: Millis) -> HealthState:
         if text := report(collect_report_data(home, now)):
             alerts.append(Alert(WEEKLY, text, Severity.INFO))
     if lost := [alert for alert in alerts if not queue_alert(home, alert)]:
-        raise AlertWriteError(lost, (status or {}).get("node", ""))
+        raise AlertWriteError(lost, status["node"] if status is not None and status["running"] else "")
     store_health_state(home, after := HealthState(now, found, held, figures))
     return after
 
 
-def _measurements(status: Mapping[str, Any]) -> dict[str, int]:
+def _measurements(status: NodeStatus) -> dict[str, int]:
     """Return the measurements that the next check compares against."""
-    chain = status.get("chain") or {}
-    backup = status["backup"] or {}
-    figures = {"backup_made": backup.get("made", 0)}
+    backup = status["backup"]
+    figures = {"backup_made": 0 if backup is None else backup["made"]}
     if status["running"]:
-        figures |= {"failures": sum(status["failures"].values()), "final_hour": chain.get("final_hour", 0)}
+        chain = status.get("chain")
+        figures |= {"failures": sum(status["failures"].values()), "final_hour": chain["final_hour"] if chain else 0}
     return figures
 
 
-def _daemon(status: Mapping[str, Any], before: Mapping[str, int], now: Millis, home: Home) -> Iterator[Finding]:
+def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Home) -> Iterator[Finding]:
     """Yield the problems in a daemon's status, including those that only matter if they last."""
     if status["payouts_unsigned"]:
         mend = "run `lucid-node payout sign` to review and sign them"
@@ -203,7 +204,7 @@ def _knows_others(home: Home, me: str) -> bool:
     return terms is not None and any(one.node.hex() != me for one in terms.bootstrap)
 
 
-def _chain(home: Home, chain: Mapping[str, Any], hour: int, before: Mapping[str, int]) -> Iterator[Finding]:
+def _chain(home: Home, chain: ChainStatus, hour: int, before: Mapping[str, int]) -> Iterator[Finding]:
     offset = chain["clock_offset_ms"]
     if offset is not None and abs(offset) > OFFSET_MS_MAX:
         yield Finding("clock.off", f"this machine's clock differs from its peers' by {span(abs(offset))}: correct it")

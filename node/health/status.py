@@ -2,16 +2,17 @@
 
 import time
 from itertools import islice
-from typing import Any
+from typing import Literal, TypedDict, cast
 
 from consensus.ids import Millis
 from node.alerts.state import load_health_state
 from node.backup.last_run import load_backup_status, overdue_warning
 from node.config import Home
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
-from node.health.calls import STATUS
+from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts, ReplicationSummary
 from node.network_spec.membership import joined_network, ledger_mode_of
 from node.overlay.replicas import custody_index
+from node.sessions.calls import SessionRow
 from node.sessions.deletions.queries import DUE, adjust_for_deletion, deletion_of, orphan_totals
 from node.sessions.index.catalog_rows import needs_other_keys
 from node.sessions.read_home import open_for_reading
@@ -24,14 +25,77 @@ from node.store.reading import has_store
 from node.store.replicas import ReplicaFiles
 
 
-def status_of(home: Home) -> dict[str, Any]:
+class BackupSummary(TypedDict):
+    """The outcome of the latest backup and restore test."""
+
+    place: str
+    made: int
+    drilled: int
+    late: str | None
+    trouble: str
+
+
+class _WaitingPayouts(TypedDict):
+    payouts_unattested: list[int]
+    payouts_unsigned: list[int]
+
+
+class _StoreStatus(TypedDict):
+    records_behind: bool
+    keys_missing: bool
+    unknown_files: int
+    unknown_bytes: int
+    retention_due: int
+    store_bytes: int
+    store_free: int
+    chain_bytes: int
+    chain_first: int | None
+
+
+class StoredStatus(_StoreStatus, _WaitingPayouts):
+    """The status fields that always come from disk."""
+
+    ledger: str
+    backup: BackupSummary | None
+    alerts: list[str]
+
+
+class RunningStatus(DaemonStatus, StoredStatus):
+    """The status of a node whose daemon responded."""
+
+    running: Literal[True]
+
+
+class _Counts(ReplicaCounts, ReplicationSummary):
+    newest: list[SessionRow]
+
+
+class _DiskStatus(_Counts, DiskSpace):
+    network: str | None
+    network_id: bytes | None
+    replica_bytes_most: int
+    sessions_missing: int
+
+
+class StoppedStatus(_DiskStatus, StoredStatus):
+    """The status of a node whose daemon is absent, starting or frozen."""
+
+    running: Literal[False]
+    daemon: str
+    reason: str
+
+
+NodeStatus = RunningStatus | StoppedStatus
+
+
+def status_of(home: Home) -> NodeStatus:
     """Return the output of `status --json`, in which `running` says whether a daemon responded.
 
     Raises UnavailableError, UsageError or CheckFailedError.
     """
     home.check()
     try:
-        return {"running": True, **ask(home.path, STATUS), **_stored_status(home)}
+        reported = ask(home.path, STATUS)
     except (NoDaemonError, DaemonUnresponsiveError, DaemonStartingError) as error:
         state = (
             "frozen"
@@ -40,10 +104,19 @@ def status_of(home: Home) -> dict[str, Any]:
             if isinstance(error, DaemonStartingError)
             else "absent"
         )
-        return {"running": False, "daemon": state, "reason": str(error), **_on_disk(home), **_stored_status(home)}
+        stopped: StoppedStatus = {
+            "running": False,
+            "daemon": state,
+            "reason": str(error),
+            **_on_disk(home),
+            **_stored_status(home),
+        }
+        return stopped
+    running: RunningStatus = {"running": True, **reported, **_stored_status(home)}
+    return running
 
 
-def _on_disk(home: Home) -> dict[str, Any]:
+def _on_disk(home: Home) -> _DiskStatus:
     """Return the status fields that can be read without a daemon."""
     terms = joined_network(home)
     held = ReplicaFiles(home.replicas)
@@ -51,16 +124,16 @@ def _on_disk(home: Home) -> dict[str, Any]:
         "network": None if terms is None else terms.genesis.name,
         "network_id": None if terms is None else terms.network,
         "replica_bytes_most": home.config().replicas_gb * 10**9,
-        **held.disk(),
+        **cast(DiskSpace, held.disk()),
         "sessions_missing": 0,
         **_counts(home, held),
     }
 
 
-def _counts(home: Home, held: ReplicaFiles) -> dict[str, Any]:
+def _counts(home: Home, held: ReplicaFiles) -> _Counts:
     """Return the counts of sessions and stored replicas, and the newest sessions."""
     if not has_store(home.store):
-        return {**_count_files(held).holding_json(), **ReplicationTally().to_json(0), "newest": []}
+        return cast(_Counts, {**_count_files(held).holding_json(), **ReplicationTally().to_json(0), "newest": []})
     files = chunks_of(home)
     with open_for_reading(home) as reader:
         holdings = custody_index.read_totals(reader.get(custody_index.HOLDINGS, custody_index.TOTALS))
@@ -68,11 +141,10 @@ def _counts(home: Home, held: ReplicaFiles) -> dict[str, Any]:
             adjust_for_deletion(stored_replication(reader.get, one, files.has), deletion_of(reader, one.session))
             for one in islice(summaries(reader), NEWEST)
         ]
-        return {
-            **(holdings or _count_files(held)).holding_json(),
-            **read_totals(reader),
-            "newest": [{**row, "session": row["session"].hex()} for row in rows],
-        }
+        newest = [{**row, "session": row["session"].hex()} for row in rows]
+        return cast(
+            _Counts, {**(holdings or _count_files(held)).holding_json(), **read_totals(reader), "newest": newest}
+        )
 
 
 def _count_files(held: ReplicaFiles) -> custody_index.Totals:
@@ -81,7 +153,7 @@ def _count_files(held: ReplicaFiles) -> custody_index.Totals:
     return custody_index.Totals(held=len(sizes), held_bytes=sum(sizes))
 
 
-def _payouts(home: Home) -> dict[str, list[int]]:
+def _payouts(home: Home) -> _WaitingPayouts:
     """Return the payout periods whose batches are waiting for attestation or for signatures."""
     if not any(home.inbox.glob("*")):
         return {"payouts_unattested": [], "payouts_unsigned": []}
@@ -93,7 +165,7 @@ def _payouts(home: Home) -> dict[str, list[int]]:
     return {"payouts_unattested": unattested, "payouts_unsigned": unsigned}
 
 
-def _backup(home: Home) -> dict[str, Any] | None:
+def _backup(home: Home) -> BackupSummary | None:
     """Return the backup status, or None if no backup is configured and none was ever attempted."""
     account = load_backup_status(home)
     now = Millis(time.time_ns() // 1_000_000)
@@ -110,16 +182,30 @@ def _backup(home: Home) -> dict[str, Any] | None:
     }
 
 
-def _stored_status(home: Home) -> dict[str, Any]:
+def _stored_status(home: Home) -> StoredStatus:
     """Return the status fields that always come from disk, such as items that need a decision or `recover`."""
-    payouts: dict[str, Any] = {"ledger": ledger_mode_of(home), **_payouts(home), "backup": _backup(home)}
-    payouts["alerts"] = [*load_health_state(home).firing]
+    return {
+        **_store_status(home),
+        "ledger": ledger_mode_of(home),
+        **_payouts(home),
+        "backup": _backup(home),
+        "alerts": [*load_health_state(home).firing],
+    }
+
+
+def _store_status(home: Home) -> _StoreStatus:
     if not has_store(home.store):
-        behind = home.redo.exists()
-        none = dict.fromkeys(
-            ("unknown_files", "unknown_bytes", "retention_due", "store_bytes", "store_free", "chain_bytes"), 0
-        )
-        return {"records_behind": behind, "keys_missing": False, **none, "chain_first": None, **payouts}
+        return {
+            "records_behind": home.redo.exists(),
+            "keys_missing": False,
+            "unknown_files": 0,
+            "unknown_bytes": 0,
+            "retention_due": 0,
+            "store_bytes": 0,
+            "store_free": 0,
+            "chain_bytes": 0,
+            "chain_first": None,
+        }
     with open_for_reading(home) as reader:
         files, count = orphan_totals(reader)
         behind, (store, free) = is_behind(reader.get, home.redo), reader.file_usage()
@@ -134,5 +220,4 @@ def _stored_status(home: Home) -> dict[str, Any]:
             "store_free": free,
             "chain_bytes": chain.stat().st_size if chain.exists() else 0,
             "chain_first": next((int.from_bytes(key[0], "big") for key, _ in reader.scan("chain", limit=1)), None),  # type: ignore[arg-type]
-            **payouts,
         }

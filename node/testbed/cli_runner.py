@@ -3,16 +3,29 @@
 import json
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
+import trio
+
+from node.control.client import ask
+from node.control.declaration import DaemonCall
 from node.exits import DONE, UnavailableError
 
 
 def command(home: Path, words: Sequence[str], options: Sequence[str] = ()) -> list[str]:
     """Return the command line that runs a command on a data directory, with JSON output."""
     return [sys.executable, "-P", "-m", "node", *words, "--home", str(home), *options, "--json"]
+
+
+_Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
+_Result = TypeVar("_Result", bound=Mapping[str, object])
+
+
+async def ask_in_thread(home: Path, call: DaemonCall[_Arguments, _Result], args: _Arguments | None = None) -> _Result:
+    """Send a call to a node's daemon without blocking the event loop."""
+    return await trio.to_thread.run_sync(lambda: ask(home, call, args))
 
 
 def run_command(home: Path, words: Sequence[str], options: Sequence[str] = (), expected: int = DONE) -> dict[str, Any]:

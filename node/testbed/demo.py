@@ -27,12 +27,13 @@ from consensus.ids import SessionId
 from node import entrypoint as program
 from node.config import Home, demo_source, display
 from node.console import Console, clock, size
-from node.control.client import NoDaemonError, ask
+from node.control.client import NoDaemonError
 from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
 from node.network_spec.network_file import Carrier
+from node.sessions.calls import ANCHORS
 from node.sessions.records import load
 from node.store.reading import has_store, read_only
-from node.testbed.cli_runner import command, run_command
+from node.testbed.cli_runner import ask_in_thread, command, run_command
 from node.testbed.devnet import POLL_S, Devnet, devnet
 from pipeline.child import child
 from pipeline.proofs.archive import chunk_name, entries
@@ -149,7 +150,7 @@ async def _coins(stage: Demonstration) -> None:
     with trio.move_on_after(TIMEOUT_S):
         while True:
             with suppress(NoDaemonError, CommandError):
-                told = await trio.to_thread.run_sync(ask, stage.home.path, "anchors")
+                told = await ask_in_thread(stage.home.path, ANCHORS)
                 if int(told["wei"] or 0):
                     return
             await trio.sleep(POLL_S)
@@ -161,7 +162,7 @@ async def _export_when_final(stage: Demonstration, session: str, bundle: Path) -
     stage.console.say("Waiting for the session's anchors to become final …")
     with trio.move_on_after(TIMEOUT_S):
         while True:
-            told = (await trio.to_thread.run_sync(ask, stage.home.path, "anchors"))["sessions"].get(session)
+            told = (await ask_in_thread(stage.home.path, ANCHORS))["sessions"].get(session)
             is_final = told is not None and told["state"] == "final"
             if is_final and (await stage.ask("verify", session))["anchored"] == "final":
                 await stage.ask("export", session, "--with-chunks", "--anchored", "--out", str(bundle))

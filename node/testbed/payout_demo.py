@@ -11,8 +11,9 @@ import shlex
 import shutil
 import sys
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,18 +22,20 @@ import trio
 from consensus.ids import Address
 from consensus.rewards.revenue import USDT
 from node import entrypoint as program
-from node.config import Home
+from node.accounts.calls import REWARDS, RewardsArguments
 from node.console import Console, Progress, clock
 from node.control.client import ask
 from node.exits import DONE, NO, CheckFailedError, CommandError, UnavailableError
+from node.health.calls import STATUS
 from node.log import EventLog
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier, Timing, payouts_of
+from node.payouts.calls import PAYOUTS, PAYROLL, PayrollArguments
 from node.sandbox.process import RunningSandbox, sandbox
 from node.secp256k1 import address_of, sign_digest
 from node.store import Key
 from node.store.memory import MemoryStore
-from node.testbed.cli_runner import run_command
+from node.testbed.cli_runner import ask_in_thread, run_command
 from node.testbed.demo import RUN
 from node.testbed.devnet import POLL_S, Devnet, create_nodes, devnet, run_daemon
 from node.tron import routers
@@ -138,7 +141,7 @@ class Payday:
         file.unlink(missing_ok=True)
         signers = map(format_address, self.accounts[:3])
         async with run_daemon(self._homes[0]):
-            await self._retry_call(self._homes[0], "status", {})
+            await self._retry_call(partial(ask, self._homes[0].path, STATUS))
             words = ["payout", "setup", "--usdt", format_address(usdt), "--signer", *signers]
             await self._run_command(0, *words, "--compliance", format_address(self.accounts[4]), "--out", str(file))
         for at in range(NODES):
@@ -150,12 +153,12 @@ class Payday:
         await self._faucet.execute(TrxTransfer(self._faucet.address, payouts.treasury, 1_000 * TRX))
         return usdt, payouts.treasury
 
-    async def _retry_call(self, home: Home, call: str, asked: dict[str, Any], progress: Progress | None = None) -> None:
+    async def _retry_call(self, call: Callable[[], object], progress: Progress | None = None) -> None:
         """Retry a daemon call until it succeeds."""
         until = trio.current_time() + TIMEOUT_S
         while True:
             try:
-                await trio.to_thread.run_sync(ask, home.path, call, asked)
+                await trio.to_thread.run_sync(call)
             except CommandError as error:
                 if trio.current_time() > until:
                     raise
@@ -177,7 +180,7 @@ class Payday:
         month = int(net.said[0]["hour"]) // TIMING.month_hours
         progress = self._console.progress(f"payout period {month}")
         for home in self._homes:
-            await self._retry_call(home, "payroll", {"month": month}, progress)
+            await self._retry_call(partial(ask, home.path, PAYROLL, PayrollArguments(month=month)), progress)
         progress.end()
         return month
 
@@ -186,7 +189,7 @@ class Payday:
         until = trio.current_time() + TIMEOUT_S
         progress = self._console.progress("LUCID")
         for at, home in enumerate(self._homes):
-            while not (await trio.to_thread.run_sync(ask, home.path, "rewards", {"first": 0}))["rewards"]:
+            while not (await ask_in_thread(home.path, REWARDS, RewardsArguments(first=0)))["rewards"]:
                 if trio.current_time() > until:
                     raise UnavailableError(f"node {at} has earned nothing: see {home.log}")
                 progress.show(f"{at} of {NODES} nodes have published a slot")
@@ -217,7 +220,7 @@ class Payday:
         paid_ms = time.time_ns() // 1_000_000
         until = trio.current_time() + TIMEOUT_S
         for home in self._homes:
-            while (await trio.to_thread.run_sync(ask, home.path, "payouts"))["until"] < paid_ms:
+            while (await ask_in_thread(home.path, PAYOUTS))["until"] < paid_ms:
                 if trio.current_time() > until:
                     raise UnavailableError(f"a node is not scanning for its payments: see {home.log}")
                 await trio.sleep(POLL_S)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Annotated, Any, Final, TypeVar, overload
+from typing import Annotated, Any, Final, TypeVar
 
 import trio
 from fastapi import Depends, Request
@@ -25,36 +25,24 @@ class DaemonClient:
         self.home = home
         self._limit = trio.CapacityLimiter(THREADS_MAX)
 
-    @overload
-    async def __call__(self, call: DaemonCall[_Arguments, _Result], args: _Arguments | None = None, /) -> _Result: ...
+    async def __call__(self, call: DaemonCall[_Arguments, _Result], args: _Arguments | None = None, /) -> _Result:
+        """Send a call to the daemon and return its result (see docs/api.md). Raises CommandError."""
 
-    @overload
-    async def __call__(self, call: str, /, **arguments: Any) -> dict[str, Any]: ...
+        def send() -> _Result:
+            return ask(self.home.path, call, args)
 
-    async def __call__(self, call: Any, args: Any = None, /, **arguments: Any) -> Any:
-        """Send a call to the daemon and return its result (see docs/api.md). Raises CommandError.
+        return await trio.to_thread.run_sync(send, abandon_on_cancel=True, limiter=self._limit)
 
-        Pass a declaration with a dict of arguments, or the call's name with keyword arguments.
-        """
-        asked = partial(ask, self.home.path, call, arguments if args is None else args)
-        return await trio.to_thread.run_sync(asked, abandon_on_cancel=True, limiter=self._limit)
-
-    @overload
     async def with_file(
         self, data: bytes, call: DaemonCall[_Arguments, _Result], args: _Arguments | None = None, /
-    ) -> _Result: ...
-
-    @overload
-    async def with_file(self, data: bytes, call: str, /, **arguments: Any) -> dict[str, Any]: ...
-
-    async def with_file(self, data: bytes, call: Any, args: Any = None, /, **arguments: Any) -> Any:
+    ) -> _Result:
         """Send a call that takes a file descriptor, passing a file that contains `data`."""
 
-        def asked() -> Any:
+        def send() -> _Result:
             with memory_file(data) as fd:
-                return ask(self.home.path, call, arguments if args is None else args, fd=fd)
+                return ask(self.home.path, call, args, fd=fd)
 
-        return await trio.to_thread.run_sync(asked, abandon_on_cancel=True, limiter=self._limit)
+        return await trio.to_thread.run_sync(send, abandon_on_cancel=True, limiter=self._limit)
 
     async def run_in_thread(self, facts: Callable[..., _Found], *arguments: Any) -> _Found:
         """Run a blocking function of the data directory in a thread, and return its result."""

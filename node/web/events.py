@@ -20,8 +20,8 @@ from starlette.types import Receive, Scope, Send
 
 from node.exits import CommandError
 from node.health.calls import STATUS
-from node.sessions.calls import SESSIONS, SessionsArguments
-from node.sharing.calls import DESKS
+from node.sessions.calls import SESSIONS, SessionRow, SessionsArguments
+from node.sharing.calls import DESKS, DesktopRow
 from node.web.auth import RateLimitError
 from node.web.daemon_client import DaemonClient
 
@@ -129,7 +129,7 @@ class ChangeFeed:
     def _event(self, number: int, kind: str, facts: Any) -> str:
         return f"id: {self._life}-{number}\nevent: {kind}\ndata: {json.dumps(facts, ensure_ascii=False)}\n\n"
 
-    async def _unchanged(self, may: Callable[[], bool]) -> AsyncIterator[Mapping[str, Any]]:
+    async def _unchanged(self, may: Callable[[], bool]) -> AsyncIterator[SessionRow]:
         """Yield the sessions that have no change in `_latest`, newest first."""
         page: SessionsArguments = {"limit": PAGE}
         while self._oldest_new is not None and may():
@@ -188,7 +188,7 @@ class ChangeFeed:
             else:
                 self._rotated_to = rows[0]["session"]
 
-    def _note_session(self, row: Mapping[str, Any], *, is_news: bool) -> None:
+    def _note_session(self, row: SessionRow, *, is_news: bool) -> None:
         """Record a session's row if it has changed. `is_news` says whether an unknown session counts as a change."""
         name = hash(row["session"])
         now = hash(json.dumps(row))
@@ -220,7 +220,7 @@ def _node_fields(status: Mapping[str, object]) -> dict[str, object]:
     return {name: status[name] for name in NODE_FIELDS}
 
 
-def _without_volatile_fields(desk: Mapping[str, Any]) -> Mapping[str, Any]:
+def _without_volatile_fields(desk: DesktopRow) -> Mapping[str, Any]:
     """Remove a desktop's volatile fields: round guests' latency to 100 ms and drop their counts of signed frames."""
     guests = [one | {"ms": round(one["ms"], -2)} for one in desk.get("guests", ())]
     return {**desk, "guests": [{name: fact for name, fact in guest.items() if name != "signed"} for guest in guests]}

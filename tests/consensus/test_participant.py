@@ -35,6 +35,7 @@ from consensus.blocks.inclusion import Rules
 from consensus.blocks.payload import payload_attributes
 from consensus.blocks.state import State
 from consensus.blocks.transition import extend
+from consensus.calendar import Timeline
 from consensus.history import catchup
 from consensus.history.catchup import ANSWER_BLOCKS, BlockAnswer
 from consensus.history.snapshot import SNAPSHOT_HOURS
@@ -494,7 +495,7 @@ def test_a_network_that_stood_still_for_long_is_followed_in_pieces_and_goes_on(m
         steps = 0
         while me.is_behind:
             assert len(rolled) <= 2 * EMPTY_HOURS + 9
-            assert chain_status(me, town.now)["hours_behind"] > EMPTY_HOURS - 9
+            assert chain_status(me, Timeline(Millis(0), 120_000, 30, 168), town.now)["hours_behind"] > EMPTY_HOURS - 9
             assert me.on_record(town.now, Topic.VOTES, vote, STRANGER) == (Acceptance.IGNORE, [])
             assert me.wake(town.now, ("vote", slot)) == []
             rolled.clear()

@@ -9,6 +9,7 @@ from fastapi.responses import Response
 
 from consensus.ids import Millis
 from node.backup.cache import read_cached_snapshots
+from node.backup.calls import BACKUPS, BackupsArguments
 from node.backup.last_run import load_backup_status, overdue_warning
 from node.config import Home
 from node.control.client import ask
@@ -28,7 +29,7 @@ def backups(home: Home) -> dict[str, Any]:
     doing = None
     if config.backup_to:
         with suppress(CommandError, OSError):
-            doing = ask(home.path, "backups")["doing"]
+            doing = ask(home.path, BACKUPS)["doing"]
     return {
         "to": config.backup_to,
         "late": overdue_warning(account, Millis(time.time_ns() // 1_000_000)) if config.backup_to else None,
@@ -41,5 +42,5 @@ def backups(home: Home) -> dict[str, Any]:
 @router.post("/backups", dependencies=[needs(Scope.OPERATE)])
 async def start_job(ask: DaemonClientDep, sent: Form) -> Response:
     """Start a backup or a restore test."""
-    await ask("backups", do=sent["do"])
+    await ask(BACKUPS, BackupsArguments(do=sent["do"]))
     return see_other("/backups")

@@ -7,6 +7,7 @@ from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError
 from node.network_spec.membership import ledger_mode_of
+from node.payouts.calls import PAYOUTS, PAYROLL
 
 
 def earnings(home: Home) -> dict[str, Any]:
@@ -18,8 +19,8 @@ def earnings(home: Home) -> dict[str, Any]:
     facts["ledger"] = ledger_mode_of(home)
     try:
         return facts | {
-            "payouts": ask(home.path, "payouts")["payouts"][::-1],
-            "payroll": ask(home.path, "payroll"),
+            "payouts": ask(home.path, PAYOUTS)["payouts"][::-1],
+            "payroll": ask(home.path, PAYROLL),
             "unknown": "",
         }
     except CommandError as error:

@@ -5,13 +5,14 @@ from contextlib import suppress
 from typing import Any
 
 from consensus.errors import LucidError
+from node.chain.governance_calls import GOVERN, GOVERNANCE, GovernArguments
 from node.config import Home
 from node.control.client import ask
 
 
 def governance(home: Home) -> dict[str, Any]:
     """Return the parameters, signers and proposals. Blocks; raises UnavailableError in a network without a chain."""
-    facts = ask(home.path, "governance")
+    facts = ask(home.path, GOVERNANCE)
     return {**facts, "values": {parameter["name"]: parameter["value"] for parameter in facts["parameters"]}}
 
 
@@ -27,4 +28,4 @@ def vote(home: Home, proposal: str, support: str) -> None:
             raise _InBlockError
 
     with suppress(_InBlockError):
-        ask(home.path, "govern", {"do": "vote", "proposal": proposal, "support": support}, progress=tell)
+        ask(home.path, GOVERN, GovernArguments(do="vote", proposal=proposal, support=support), progress=tell)

@@ -10,6 +10,15 @@ from fastapi.responses import Response
 from node.config import Home
 from node.control.client import ask
 from node.health import check_home as at_home
+from node.health.calls import STATUS
+from node.sessions.key_calls import (
+    DRILL_KEYS,
+    EXPORT_KEYS,
+    ROTATE_KEYS,
+    DrillKeysArguments,
+    ExportKeysArguments,
+    RotateKeysArguments,
+)
 from node.sessions.key_restore_test import load_key_test
 from node.wallet.passphrases import validate_new_passphrase
 from node.web.accounts import Scope
@@ -22,7 +31,7 @@ router: Final = APIRouter()
 
 def keys(home: Home) -> dict[str, Any]:
     """Return the public keys and the findings about them, without opening the vault. Blocks."""
-    status = ask(home.path, "status")
+    status = ask(home.path, STATUS)
     return {
         "node": status["node"],
         "account": status["account"],
@@ -42,7 +51,9 @@ async def _check_repeated_passphrase(sent: Form) -> None:
 )
 async def export(ask: DaemonClientDep, sent: Form) -> Response:
     """Download the keys, encrypted with the given passphrase. They can decrypt every recording."""
-    made = await ask("export_keys", vault=sent["vault"], passphrase=sent["passphrase"], again=sent["again"])
+    made = await ask(
+        EXPORT_KEYS, ExportKeysArguments(vault=sent["vault"], passphrase=sent["passphrase"], again=sent["again"])
+    )
     name = f"lucid-keys-{time.strftime('%Y-%m-%d')}.backup"
     headers = {"content-disposition": f'attachment; filename="{name}"'}
     return Response(b64decode(made["export"]), media_type="application/octet-stream", headers=headers)
@@ -51,12 +62,14 @@ async def export(ask: DaemonClientDep, sent: Form) -> Response:
 @router.post("/keys/drill", dependencies=[needs(Scope.OPERATE)])
 async def drill(ask: DaemonClientDep, sent: Form) -> Response:
     """Test a key export against this node's recordings. Only the result is stored."""
-    await ask.with_file(sent["export"].encode("latin-1"), "drill_keys", name="uploaded", passphrase=sent["passphrase"])
+    await ask.with_file(
+        sent["export"].encode("latin-1"), DRILL_KEYS, DrillKeysArguments(name="uploaded", passphrase=sent["passphrase"])
+    )
     return see_other("/keys#drill")
 
 
 @router.post("/keys/rotate", dependencies=[needs(Scope.OPERATE), requires_totp])
 async def rotate(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Rotate the master key or the account key, given the vault's passphrase."""
-    await ask("rotate_keys", passphrase=sent["passphrase"], account=sent["what"] == "account")
+    await ask(ROTATE_KEYS, RotateKeysArguments(passphrase=sent["passphrase"], account=sent["what"] == "account"))
     return restart_page(request, "/keys")

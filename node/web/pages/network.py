@@ -8,9 +8,12 @@ from fastapi.responses import Response
 from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError, UsageError
+from node.health.calls import STATUS
+from node.network_spec.calls import EXPLAIN
 from node.network_spec.membership import carrier_of, joined_network, parse_network_file, save_network_file
 from node.network_spec.network_file import write_file
 from node.network_spec.timeline import calendar_of
+from node.sessions.calls import DEVICES
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import DaemonClientDep
@@ -21,16 +24,16 @@ router: Final = APIRouter()
 
 def network(home: Home) -> dict[str, Any]:
     """Return the data of `status` and `explain`. Blocks."""
-    status = ask(home.path, "status")
+    status = ask(home.path, STATUS)
     try:
-        work: dict[str, Any] | None = ask(home.path, "explain")
+        work = ask(home.path, EXPLAIN)
     except CommandError:  # the network has no chain
         work = None
     terms = joined_network(home)
     return {
         "facts": status,
         "work": work,
-        "devices": ask(home.path, "devices")["devices"],
+        "devices": ask(home.path, DEVICES)["devices"],
         "epoch_start": None if terms is None else calendar_of(terms).starts,
     }
 

@@ -5,7 +5,7 @@ from argparse import ArgumentTypeError
 from base64 import b64decode
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
@@ -15,10 +15,30 @@ from consensus.records import pack
 from node.config import Home
 from node.control.client import ask, memory_file
 from node.exits import CheckFailedError, CommandError, UsageError
+from node.network_spec.calls import EXPLAIN
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import payouts_of
 from node.network_spec.payout_config import ledger_mode
 from node.payouts.batch import NEEDED, BatchFile, is_ready, net
+from node.payouts.calls import (
+    ATTEST_BATCH,
+    PASS_BATCH,
+    PAUSE_PAYOUTS,
+    PAYOUT_DUTIES,
+    PAYROLL,
+    PREPARE_BATCH,
+    REVIEW_BATCH,
+    SEND_BATCH,
+    SIGN_BATCH,
+    TRON_ACCOUNT,
+    TRON_ORDER,
+    AttestBatchArguments,
+    PausePayoutsArguments,
+    PayoutDuties,
+    PrepareBatchArguments,
+    TronOrderArguments,
+    WaitArguments,
+)
 from node.payouts.inbox import batch_id, list_batches
 from node.tron.addresses import format_address
 from node.value_parsers import dollars, dollars_or_all
@@ -28,6 +48,7 @@ from node.web.daemon_client import DaemonClientDep
 from node.web.rendering import page, see_other
 
 router: Final = APIRouter(prefix="/payouts")
+_Amount = TypeVar("_Amount")
 SHOWN: Final = 500
 """The number of payments listed per batch. The total covers all of them."""
 PAYS: Final = [needs(Scope.PAY), requires_totp]
@@ -47,13 +68,13 @@ def payouts(home: Home) -> dict[str, Any]:
     if terms is None or paying is None:
         return facts
     try:
-        facts["wallet"] = ask(home.path, "tron_account")
-        facts["duties"] = ask(home.path, "payout_duties")
-        facts["is_author"] = ask(home.path, "explain")["node"] == terms.genesis.author.hex()
+        facts["wallet"] = ask(home.path, TRON_ACCOUNT)
+        facts["duties"] = ask(home.path, PAYOUT_DUTIES)
+        facts["is_author"] = ask(home.path, EXPLAIN)["node"] == terms.genesis.author.hex()
     except CommandError as error:  # usually because no TRON node is configured
         return facts | {"unknown": str(error)}
     with suppress(CommandError):  # no payout period is closed yet
-        facts["last"] = ask(home.path, "payroll")["last"]
+        facts["last"] = ask(home.path, PAYROLL)["last"]
     newest = dict[int, BatchFile]()
     for one in list_batches(home.inbox):
         newest.setdefault(one.file.batch.month, one.file)
@@ -61,7 +82,7 @@ def payouts(home: Home) -> dict[str, Any]:
     return facts
 
 
-def _describe_batch(home: Home, file: BatchFile, duties: Mapping[str, Any] | None) -> dict[str, Any]:
+def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) -> dict[str, Any]:
     """Describe a batch, including whether this node calculates the same payments."""
     batch = file.batch
     signed = {approval.signer.hex() for approval in file.approvals}
@@ -70,7 +91,7 @@ def _describe_batch(home: Home, file: BatchFile, duties: Mapping[str, Any] | Non
     sent = {}
     try:
         with memory_file(pack(file)) as fd:
-            sent = ask(home.path, "review_batch", fd=fd)["sent"]
+            sent = ask(home.path, REVIEW_BATCH, fd=fd)["sent"]
     except CommandError as error:
         trouble = str(error)
     return {
@@ -99,7 +120,7 @@ def _find_batch(home: Home, wanted: str) -> bytes:
     raise CheckFailedError("these payments are no longer pending: reload the page")
 
 
-def _read(reader: Callable[[str], int | None], text: str) -> int | None:
+def _read(reader: Callable[[str], _Amount], text: str) -> _Amount:
     try:
         return reader(text)
     except ArgumentTypeError as error:
@@ -112,44 +133,48 @@ async def prepare(ask: DaemonClientDep, sent: Form) -> Response:
     if not sent["month"].isdecimal():
         raise UsageError("enter the payout period as a number")
     price = _read(dollars, sent["price"])
-    made = await ask("prepare_batch", month=int(sent["month"]), trx_price=price, elsewhere=[])
-    await ask.with_file(b64decode(made["batch"]), "pass_batch", wait=False)
+    made = await ask(PREPARE_BATCH, PrepareBatchArguments(month=int(sent["month"]), trx_price=price, elsewhere=[]))
+    await ask.with_file(b64decode(made["batch"]), PASS_BATCH, WaitArguments(wait=False))
     return see_other("/payouts")
 
 
 @router.post("/attest", dependencies=PAYS)
 async def attest(ask: DaemonClientDep, sent: Form) -> Response:
     """Attest the recipients' identity checks (KYC) with the compliance key."""
-    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), "attest_batch", people=sent["people"])
+    await ask.with_file(
+        await ask.run_in_thread(_find_batch, sent["batch"]), ATTEST_BATCH, AttestBatchArguments(people=sent["people"])
+    )
     return see_other("/payouts")
 
 
 @router.post("/sign", dependencies=PAYS)
 async def sign(ask: DaemonClientDep, sent: Form) -> Response:
     """Sign the batch that was shown."""
-    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), "sign_batch")
+    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), SIGN_BATCH)
     return see_other("/payouts")
 
 
 @router.post("/send", dependencies=PAYS)
 async def send(ask: DaemonClientDep, sent: Form) -> Response:
     """Start sending a batch that has two signatures. The page shows the progress."""
-    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), "send_batch", wait=False)
+    await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), SEND_BATCH, WaitArguments(wait=False))
     return see_other("/payouts")
 
 
 @router.post("/pause", dependencies=PAYS)
 async def pause(ask: DaemonClientDep, sent: Form) -> Response:
     """Pause or resume all payouts."""
-    await ask("pause_payouts", pause=sent["do"] == "stop")
+    await ask(PAUSE_PAYOUTS, PausePayoutsArguments(pause=sent["do"] == "stop"))
     return see_other("/payouts")
 
 
 @router.post("/withdraw", dependencies=[needs(Scope.PAY)])
 async def preview_withdrawal(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
     """Show the fee of a withdrawal and ask for confirmation."""
-    asked = {"do": "withdraw", "amount": _read(dollars_or_all, sent["amount"] or "all"), "to": sent["to"]}
-    told = await ask("tron_order", **{key: one for key, one in asked.items() if one is not None}, look=True)
+    order = TronOrderArguments(do="withdraw", to=sent["to"], look=True)
+    if (amount := _read(dollars_or_all, sent["amount"] or "all")) is not None:
+        order["amount"] = amount
+    told = await ask(TRON_ORDER, order)
     return page(request, "withdrawal.html", told=told, name=secrets.token_hex(16), most=told["sun"] + told["sun"] // 10)
 
 
@@ -158,8 +183,10 @@ async def withdraw(ask: DaemonClientDep, sent: Form) -> Response:
     """Send a withdrawal, paying at most the fee that was shown. Resubmitting the form does not send it again."""
     if not (sent["amount"].isdecimal() and sent["most"].isdecimal() and sent["name"]):
         raise UsageError("this withdrawal form is incomplete: start again on the Payouts page")
-    order = {"do": "withdraw", "amount": int(sent["amount"]), "most": int(sent["most"])}
-    await ask.run_in_thread(_submit_order, {**order, "to": sent["to"], "name": sent["name"]})
+    order = TronOrderArguments(
+        do="withdraw", amount=int(sent["amount"]), most=int(sent["most"]), to=sent["to"], name=sent["name"]
+    )
+    await ask.run_in_thread(_submit_order, order)
     return see_other("/payouts")
 
 
@@ -167,9 +194,9 @@ class _SubmittedError(LucidError):
     """Stops waiting for a submitted transaction: the daemon completes it, and the page shows its state."""
 
 
-def _submit_order(home: Home, order: Mapping[str, Any]) -> None:
+def _submit_order(home: Home, order: TronOrderArguments) -> None:
     def tell(_facts: Mapping[str, Any]) -> None:
         raise _SubmittedError
 
     with suppress(_SubmittedError):
-        ask(home.path, "tron_order", order, progress=tell)
+        ask(home.path, TRON_ORDER, order, progress=tell)

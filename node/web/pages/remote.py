@@ -9,6 +9,7 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response, StreamingResponse
 
 from node.exits import CommandError, UsageError
+from node.sharing.calls import DESK, DESKS, DeskArguments
 from node.sharing.desktop_api import stream_live_video
 from node.web.accounts import Scope
 from node.web.auth import Form, needs, still_has_scope
@@ -22,7 +23,7 @@ FULL_ID: Final = re.compile(r"[0-9a-f]{64}")
 @router.get("/remote")
 async def remote(request: Request, ask: DaemonClientDep) -> Response:
     """Show all shared desktops."""
-    return page(request, "remote.html", **await ask("desks"), invitation="", wrong="", confirmation=None)
+    return page(request, "remote.html", **await ask(DESKS), invitation="", wrong="", confirmation=None)
 
 
 @router.get("/remote/{session}/film.mp4", dependencies=[needs(Scope.WATCH)])
@@ -51,18 +52,26 @@ async def order(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
         days = sent["days"].strip() or "30"
         if not (days.isdecimal() and len(days) < 5):
             raise UsageError(f"{days[:40]!r} is not a number of days")
-        rights = sent["right"].split()
-        arguments = {"rights": rights, "once": bool(sent["once"]), "watch": bool(sent["watch"]), "days": int(days)}
-        arguments |= {"interactive": True, "code": sent["code"]}
-        done = await ask("desk", session=sent["session"], do=sent["do"], node=sent["node"], **arguments)
+        arguments = DeskArguments(
+            session=sent["session"],
+            do=sent["do"],
+            node=sent["node"],
+            rights=sent["right"].split(),
+            once=bool(sent["once"]),
+            watch=bool(sent["watch"]),
+            days=int(days),
+            interactive=True,
+            code=sent["code"],
+        )
+        done = await ask(DESK, arguments)
         invitation = done.get("invitation", "")
         if "confirmation" in done:
-            confirmation = done["confirmation"] | {"session": sent["session"]}
+            confirmation = {**done["confirmation"], "session": sent["session"]}
     except CommandError as error:
         wrong = str(error)
     if not (invitation or wrong or confirmation):
         return see_other("/remote")
-    facts = await ask("desks")
+    facts = await ask(DESKS)
     return page(
         request,
         "remote.html",

@@ -8,6 +8,7 @@ from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
 from node.exits import UsageError
+from node.sessions.calls import HOLD, LABEL, NOTE, RELEASE, HoldArguments, SessionArguments, SessionTextArguments
 from node.web.accounts import Scope
 from node.web.auth import Form, accounts, needs, requires_totp
 from node.web.daemon_client import DaemonClientDep
@@ -43,8 +44,6 @@ PLAIN: Final = {
     "/policies": ("policies.html", policies),
 }
 """Pages that depend only on the data directory, and that every signed-in user may see."""
-ANNOTATIONS: Final = {"label": "text", "note": "text", "hold": "reason", "release": ""}
-"""The annotations of a session, each with the name of the argument that carries its text."""
 
 
 def _plain(template: str, facts: Callable[..., Mapping[str, Any]]) -> Callable[..., Any]:
@@ -76,10 +75,17 @@ async def show(request: Request, ask: DaemonClientDep, wanted: str) -> Response:
 @router.post("/sessions/{wanted}", dependencies=[needs(Scope.OPERATE)])
 async def annotate(ask: DaemonClientDep, wanted: str, sent: Form) -> Response:
     """Label a session, add a note, or place or release a legal hold."""
-    if sent["do"] not in ANNOTATIONS:
-        raise UsageError(f"the field `do` must be one of {', '.join(ANNOTATIONS)}")
-    words = ANNOTATIONS[sent["do"]]
-    await ask(sent["do"], session=wanted, **({words: sent["text"]} if words else {}))
+    match sent["do"]:
+        case "label":
+            await ask(LABEL, SessionTextArguments(session=wanted, text=sent["text"]))
+        case "note":
+            await ask(NOTE, SessionTextArguments(session=wanted, text=sent["text"]))
+        case "hold":
+            await ask(HOLD, HoldArguments(session=wanted, reason=sent["text"]))
+        case "release":
+            await ask(RELEASE, SessionArguments(session=wanted))
+        case _:
+            raise UsageError("the field `do` must be one of label, note, hold, release")
     return see_other(f"/sessions/{quote(wanted, safe='')}")
 
 

@@ -9,6 +9,7 @@ from node.config import Home
 from node.control.client import ask
 from node.overlay.replicas.custody import TABLE as CUSTODIES
 from node.overlay.replicas.custody import live_holders
+from node.sessions.calls import ANCHORS, AnchorsArguments
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
@@ -60,7 +61,7 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
         "chunk_count": len(kept.rows),
         "size": sum(chunk.size for chunk in kept.chunks),
         "said": said or {"label": "", "notes": [], "holds": []},
-        "chain": ask(home.path, "anchors", {"sessions": [name]})["sessions"].get(name),
+        "chain": ask(home.path, ANCHORS, AnchorsArguments(sessions=[name]))["sessions"].get(name),
         "deletion": None if gone is None else deletion_to_json(gone),
         "policy": _policy(kept),
         "incidents": [incident for incident in manifest.incidents if not is_policy_part(incident)] if manifest else [],

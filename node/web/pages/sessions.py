@@ -9,6 +9,7 @@ from typing import Any, Final
 from node.config import Home
 from node.control.client import ask
 from node.exits import UnavailableError
+from node.sessions.calls import ANCHORS, AnchorsArguments, SessionAnchors
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import Selection, fold_text, list_sessions
 from node.sessions.read_home import open_for_reading
@@ -48,9 +49,8 @@ def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
         last=PAGE + _SAME_TIME,
     )
 
-    def anchors(rows: Sequence[Mapping[str, Any]]) -> Mapping[str, Any]:
-        found: Mapping[str, Any] = ask(home.path, "anchors", {"sessions": [row["session"] for row in rows]})["sessions"]
-        return found
+    def anchors(rows: Sequence[Mapping[str, Any]]) -> Mapping[str, SessionAnchors]:
+        return ask(home.path, ANCHORS, AnchorsArguments(sessions=[row["session"] for row in rows]))["sessions"]
 
     rows: list[dict[str, Any]] = []
     more = False

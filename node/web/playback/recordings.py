@@ -10,6 +10,7 @@ from node.config import Home
 from node.control.client import ask
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.sessions.deletions.queries import deletion_of
+from node.sessions.key_calls import SESSION_KEY, SessionKeyArguments
 from node.sessions.playback import Recording
 from node.sessions.read_home import open_for_reading, records_of, resolve_session
 from node.sessions.records import SessionRecords
@@ -104,7 +105,9 @@ class Recordings:
             ended = None
         if not any(chunk.stream is opening.streams[0] for chunk in chunks):
             raise UnavailableError("no chunk of this session is sealed yet: try again in five minutes")
-        secret = bytes.fromhex(ask(self._home.path, "session_key", {"session": opening.session.hex()})["secret"])
+        secret = bytes.fromhex(
+            ask(self._home.path, SESSION_KEY, SessionKeyArguments(session=opening.session.hex()))["secret"]
+        )
         repair = partial(repair_session, self._home, opening.session)
         recording = Recording(
             opening, gaps, ended, chunks, kept.heads, lambda chunk: files.read(chunk.file), secret, repair

@@ -88,7 +88,7 @@ def test_the_weekly_report_reads_one_week_of_ten_years_of_rewards(home: Home, mo
     typed_here(home.path, "network", "create", "club", "--mode", "sandbox", "--out", str(network))
     typed_here(home.path, "network", "join", str(network))
 
-    def ask(_home: Path, _call: str, args: Mapping[str, int]) -> dict[str, Any]:
+    def ask(_home: Path, _call: object, args: Mapping[str, int]) -> dict[str, Any]:
         blocks = range(args["first"], min(height + 1, args["first"] + 8_000))
         read.extend(blocks)
         assert len(read) < 10_000

@@ -11,7 +11,9 @@ from typing import Any
 
 import pytest
 
-from consensus.ids import NodeId, SessionId
+from consensus.blocks.state import weights_checkpoint
+from consensus.calendar import Timeline
+from consensus.ids import Millis, NodeId, SessionId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.members.tally import Credit, EpochCredits, Tally, Work
 from consensus.params import DEVNET
@@ -29,6 +31,7 @@ from tests.consensus.towns import Town
 from tests.consensus.worlds import named
 
 HOURS = 8
+CALENDAR = Timeline(Millis(0), 120_000, 30, 168)
 STRANGER = NodeId(b"s" * 32)
 
 
@@ -45,7 +48,7 @@ def participant(town: Town) -> ConsensusParticipant:
 
 
 def test_the_standing_is_that_of_the_head_and_says_why_who_leads(town: Town, participant: ConsensusParticipant) -> None:
-    facts = json.loads(json.dumps(chain_status(participant, town.now)))
+    facts = json.loads(json.dumps(chain_status(participant, CALENDAR, town.now)))
     head = participant.head()
     assert (facts["head"], facts["head_slot"], facts["height"]) == (head.id.hex(), head.slot, head.height)
     assert facts["final_hour"] == head.final.hour >= HOURS - 3
@@ -54,6 +57,8 @@ def test_the_standing_is_that_of_the_head_and_says_why_who_leads(town: Town, par
     assert facts["leader"] in {node.hex() for node in town.village.nodes}
     assert "selected by sortition with the seed of slot" in facts["why"]
     assert "among 3" in facts["why"]
+    weighed = weights_checkpoint(participant.next()[0]).hour
+    assert facts["why"].endswith(f"of the weight as of 1970-01-01 {weighed:02}:00:00 UTC")
     first, finality, second, third, fourth = _chain(facts)
     assert f"head {head.id.hex()[:8]} of slot {head.slot}" in first
     assert f"final up to epoch {head.final.hour}," in finality
@@ -79,7 +84,7 @@ def test_the_standing_is_that_of_the_head_and_says_why_who_leads(town: Town, par
 def test_a_network_in_which_nobody_has_weight_is_led_by_its_server() -> None:
     fresh = Town(3)
     participant = fresh.up[0].participant
-    facts = chain_status(participant, fresh.now)
+    facts = chain_status(participant, CALENDAR, fresh.now)
     assert facts["head_slot"] == facts["final_hour"] == 0
     assert facts["why"]
 

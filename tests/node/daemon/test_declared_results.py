@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from node.call_catalog import CALLS
+from node.exits import UsageError
 from tests.node.control.declared import checked_call
 from tests.node.sessions.test_network import Network, record, until
 from tests.pipeline.sessions import small
@@ -36,6 +37,8 @@ async def test_the_results_of_a_running_daemon_are_as_declared(tmp_path: Path) -
         assert (await call("governance"))["parameters"]
         assert (await call("holdings", times=[made.opening.started]))["holdings"]
         await call("chain_sessions", hours=1)
+        with pytest.raises(UsageError, match="must be a list of session IDs"):
+            await call("anchors", sessions=["not hex"])
 
         await call("label", session=session, text="a label")
         await call("note", session=session, text="a note")
