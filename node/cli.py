@@ -177,13 +177,13 @@ def _is_default(home: config.Home) -> bool:
 def _resolve_last(args: argparse.Namespace, home: config.Home) -> None:
     """Replace the session name `last` with the ID of the newest session."""
     for argument in ("session", "what"):
-        said = getattr(args, argument, None)
-        names = said if isinstance(said, list) else [said]
+        value = getattr(args, argument, None)
+        names = value if isinstance(value, list) else [value]
         if value_parsers.LAST in names:
             from node.sessions.read_home import newest_session
 
             names = [newest_session(home).hex() if name == value_parsers.LAST else name for name in names]
-            setattr(args, argument, names if isinstance(said, list) else names[0])
+            setattr(args, argument, names if isinstance(value, list) else names[0])
 
 
 def _work_as_owner(home: config.Home, console: Console) -> None:

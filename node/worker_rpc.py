@@ -95,11 +95,11 @@ class MessageReader:
 class WorkerClient:
     """A client that runs one worker at a time, as `python -P -m MODULE FD ARGUMENTS …`."""
 
-    def __init__(self, module: str, words: Sequence[str], purpose: str, mend: str) -> None:
+    def __init__(self, module: str, words: Sequence[str], purpose: str, remedy: str) -> None:
         self._module = module
         self._words = words
         self._purpose = purpose
-        self._mend = mend
+        self._remedy = remedy
         self._number = 0
         self._waiting: dict[int, tuple[bytes, trio.Event]] = {}
         self._answers: dict[int, list[Any]] = {}
@@ -129,15 +129,15 @@ class WorkerClient:
             if lives >= LIVES_MAX and self._is_up and self._waiting:
                 lives = 0
                 number = next(iter(self._waiting))
-                said = (
+                reason = (
                     f"the process that {self._purpose} exited {LIVES_MAX} times while handling this request (status "
                     f"{status})"
                 )
-                self._handle_response([number, VerbFault.INVALID, said])
+                self._handle_response([number, VerbFault.INVALID, reason])
             if lives >= LIVES_MAX:
                 raise UnavailableError(
                     f"the process that {self._purpose} exited {lives} times before it was ready (status {status}): "
-                    f"{self._mend}"
+                    f"{self._remedy}"
                 )
 
     async def _run_worker(self) -> int:

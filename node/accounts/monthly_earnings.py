@@ -26,17 +26,17 @@ class MonthTotals(HoldingRow):
 
 
 def fetch_rewards(
-    home: Home, tell: Callable[[str], None] = lambda _said: None, first: int = 0
+    home: Home, progress: Callable[[str], None] = lambda _text: None, first: int = 0
 ) -> tuple[list[MintedReward], RewardPage]:
     """Return all rewards from block `first` on, oldest first, and the daemon's last response.
 
-    `tell` is called with the progress after each page.
+    `progress` is called with the progress after each page.
     """
     found = list[MintedReward]()
     while True:
         page = ask(home.path, REWARDS, RewardsArguments(first=first))
         found += page["rewards"]
-        tell(f"{page['next'] or page['height']} of {page['height']}")
+        progress(f"{page['next'] or page['height']} of {page['height']}")
         if page["next"] is None:
             return found, page
         first = page["next"]

@@ -108,15 +108,15 @@ def store_alert(one: StoredAlert) -> None:
 
 def prune_alerts(found: Sequence[StoredAlert]) -> None:
     """Delete old delivered alerts, and the oldest pending ones if there are too many. Raises OSError."""
-    done, waiting = ([one for one in found if bool(one.told) is is_told] for is_told in (True, False))
+    done, waiting = ([one for one in found if bool(one.told) is is_delivered] for is_delivered in (True, False))
     over = waiting[:-WAITING_MAX]
     if over:  # the notice takes the oldest one's place, so it is sent first and there is only one
         first = over.pop(0)
-        says = (
+        message = (
             f"more than {WAITING_MAX:,} alerts were waiting for a channel, and the oldest were dropped: "
             "`lucid-node alerts` shows what is wrong now"
         )
-        notice = Alert(DROPPED, says, since=first.alert.since)
+        notice = Alert(DROPPED, message, since=first.alert.since)
         store_alert(StoredAlert(first.file, notice, Millis(0), ()))
     for one in (*done[:-KEPT_MAX], *over):
         one.file.unlink(missing_ok=True)

@@ -63,8 +63,8 @@ def check_length(one: PastSession, before: Sequence[PastSession]) -> Alert | Non
     spread = max(SPREAD_LEAST, 1.4826 * median(abs(math.log(length / usual)) for length in lengths))
     if one.length_ms < usual * math.exp(FAR * spread) and one.length_ms < max(DAY_MS, TIMES * long):
         return None
-    says = f"a session lasted {span(one.length_ms)}, but yours usually last {span(usual)}: was it left running?"
-    return Alert("SessionLength", says, Severity.INFO, since=one.began)
+    message = f"a session lasted {span(one.length_ms)}, but yours usually last {span(usual)}: was it left running?"
+    return Alert("SessionLength", message, Severity.INFO, since=one.began)
 
 
 def check_interrupted(ended: Sequence[PastSession]) -> Alert | None:
@@ -74,11 +74,11 @@ def check_interrupted(ended: Sequence[PastSession]) -> Alert | None:
         return None
     longest = max(lost, key=lambda one: one.length_ms)
     what = format_count(len(lost), "recording was", "recordings were")
-    says = (
+    message = (
         f"{what} cut short after {span(longest.length_ms)}, for example by a crash or power failure: "
         "everything recorded until then is kept, and `lucid-node sessions` lists it as incomplete"
     )
-    return Alert("SessionCutShort", says, Severity.INFO, since=longest.began)
+    return Alert("SessionCutShort", message, Severity.INFO, since=longest.began)
 
 
 def check_aborted(sessions: Sequence[PastSession], now: Millis) -> Alert | None:
@@ -91,19 +91,19 @@ def check_aborted(sessions: Sequence[PastSession], now: Millis) -> Alert | None:
     usual = sorted(earlier)[-3]
     if today < BROKEN_LEAST + 2 * usual:
         return None
-    says = (
+    message = (
         f"{today} sessions in the last 24 hours were interrupted or lasted less than a minute: "
         "check whether a program or a guest is starting them"
     )
-    return Alert("SessionsAbandoned", says, Severity.WARNING, since=Millis(now - DAY_MS))
+    return Alert("SessionsAbandoned", message, Severity.WARNING, since=Millis(now - DAY_MS))
 
 
 class RefusedGuests:
     """Counts refused guests, and raises at most one alert a day if there are many."""
 
-    def __init__(self, now: Callable[[], Millis], tell: Callable[[Alert], object]) -> None:
+    def __init__(self, now: Callable[[], Millis], notify: Callable[[Alert], object]) -> None:
         self._now = now
-        self._tell = tell
+        self._notify = notify
         self._times = deque[Millis](maxlen=REFUSED)
         self._told = Millis(0)
 
@@ -114,9 +114,9 @@ class RefusedGuests:
         if len(self._times) < REFUSED or now - self._times[0] > HOUR_MS or now - self._told < DAY_MS:
             return
         self._told = now
-        says = (
+        message = (
             f"{REFUSED} guests were refused access to your desktop within an hour, so someone may be guessing "
             "invitations: end the session to cancel its invitations, "
             "and review standing access with `lucid-node grants`"
         )
-        self._tell(Alert("GuestsRefused", says, Severity.WARNING, since=self._times[0]))
+        self._notify(Alert("GuestsRefused", message, Severity.WARNING, since=self._times[0]))

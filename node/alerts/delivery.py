@@ -73,10 +73,10 @@ class AlertSender:
         now = Millis(time.time_ns() // 1_000_000)
         for one in waiting:
             taken = (*one.taken, *[name for name in self._channels if (one.file, name) in self._sent])
-            is_told = self._channels.keys() <= set(taken)
-            if is_told or taken != one.taken:
+            is_delivered = self._channels.keys() <= set(taken)
+            if is_delivered or taken != one.taken:
                 with suppress(OSError):
-                    store_alert(replace(one, taken=taken, told=now if is_told else Millis(0)))
+                    store_alert(replace(one, taken=taken, told=now if is_delivered else Millis(0)))
                     self._sent -= {(one.file, name) for name in taken}
         with suppress(OSError):
             prune_alerts(load_alerts(self._home) if waiting else ())

@@ -121,18 +121,18 @@ def evaluate_rules(
     """
     was_blind = not 0 <= now - looked <= BLIND_MS
     after = dict[str, HeldAlert]()
-    tells = list[Alert]()
+    alerts = list[Alert]()
     for rule in RULES:
         before = held.get(rule.alert)
         if before is not None and was_blind and not before.told:
             before = None
-        if says := "; ".join(found[code] for code in rule.codes if code in found):
+        if message := "; ".join(found[code] for code in rule.codes if code in found):
             since = Millis(now if before is None else min(before.since, now))
-            is_told = before is not None and before.told
+            is_reported = before is not None and before.told
             is_due = now - since >= rule.holds_ms
-            after[rule.alert] = HeldAlert(since, now, says, is_told or is_due)
-            if is_due and not is_told and not rule.is_event:
-                tells.append(Alert(rule.alert, says, rule.severity, since=since))
+            after[rule.alert] = HeldAlert(since, now, message, is_reported or is_due)
+            if is_due and not is_reported and not rule.is_event:
+                alerts.append(Alert(rule.alert, message, rule.severity, since=since))
         elif before is not None and before.told:
             is_unknown = rule.alert in OF_DAEMON and not has_daemon
             seen = Millis(now if is_unknown else min(before.seen, now))  # the clock may have been set back
@@ -140,5 +140,5 @@ def evaluate_rules(
                 after[rule.alert] = before._replace(seen=seen)
             elif not rule.is_event:
                 over = f"resolved: {rule.says}"
-                tells.append(Alert(rule.alert, over, rule.severity, AlertState.RESOLVED, before.since, seen))
-    return after, tells
+                alerts.append(Alert(rule.alert, over, rule.severity, AlertState.RESOLVED, before.since, seen))
+    return after, alerts

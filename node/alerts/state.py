@@ -35,7 +35,7 @@ def load_health_state(home: Home) -> HealthState:
     """Load the last result; an empty one if there is none or its file is invalid."""
     with suppress(OSError, *UNREADABLE):
         facts: Mapping[str, Any] = json.loads((home.alerts / "watched").read_bytes())
-        found = {str(code): str(says) for code, says in facts["found"].items()}
+        found = {str(code): str(message) for code, message in facts["found"].items()}
         held = {
             str(name): HeldAlert(
                 Millis(int(one["since"])), Millis(int(one["seen"])), str(one["says"]), one["told"] is True

@@ -58,19 +58,19 @@ def test(_args: argparse.Namespace, home: Home, console: Console) -> int:
     came = dict[str, dict[str, object]]()
     if not channels:
         raise UsageError(f"no alert channel is configured: set a file or a webhook under [alerts] in {home.settings}")
-    says = "this is a test: the node sends its alerts here"
-    alert = Alert("Test", says, Severity.INFO, since=Millis(time.time_ns() // 1_000_000))
+    message = "this is a test: the node sends its alerts here"
+    alert = Alert("Test", message, Severity.INFO, since=Millis(time.time_ns() // 1_000_000))
     status = status_of(home)
     node = status["node"] if status["running"] else ""
     for name, channel in channels.items():
         try:
-            said = channel.send([alert], node)
+            outcome = channel.send([alert], node)
             is_taken = True
         except CommandError as error:
-            said = str(error)
+            outcome = str(error)
             is_taken = False
-        came[name] = {"taken": is_taken, "says": said}
-        console.say(f"{name}: {'delivered to ' if is_taken else 'NOT DELIVERED, '}{said}")
+        came[name] = {"taken": is_taken, "says": outcome}
+        console.say(f"{name}: {'delivered to ' if is_taken else 'NOT DELIVERED, '}{outcome}")
     console.result({"channels": came})
     return DONE if all(one["taken"] for one in came.values()) else UNAVAILABLE
 

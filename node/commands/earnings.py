@@ -32,7 +32,7 @@ def earnings(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the rewards and payouts, and optionally write them to a CSV file."""
     home.check()
     progress = console.progress("Scanning blocks")
-    rewards, last = fetch_rewards(home, lambda said: progress.show(f"Scanning blocks: {said}"))
+    rewards, last = fetch_rewards(home, lambda update: progress.show(f"Scanning blocks: {update}"))
     progress.end()
     rewards = [reward for reward in rewards if reward["time"] >= (args.since or 0)]
     rows = monthly_totals(home, rewards, last["now"])
@@ -51,7 +51,7 @@ def _payouts(home: Home, console: Console, since: int) -> tuple[list[PayoutRow],
     """Return the payouts of periods that ended since a time, or the reason why they are unavailable."""
     progress = console.progress("Payouts")
     try:
-        found = ask(home.path, PAYOUTS, progress=lambda said: progress.show(said["doing"]))
+        found = ask(home.path, PAYOUTS, progress=lambda update: progress.show(update["doing"]))
     except CommandError as error:
         return [], str(error)
     finally:
@@ -114,7 +114,7 @@ def _csv(rewards: Sequence[MintedReward], payouts: Sequence[PayoutRow], now: int
         writer.writerow([*when(reward["time"]), *known, *[""] * len(PAID_COLUMNS)])
     for payout in payouts:
         fee, paid = ("" if amount is None else usdt(amount) for amount in (payout["fee"], payout["paid"]))
-        says = (
+        columns = (
             payout["month"],
             usdt(payout["due"]),
             fee,
@@ -122,7 +122,7 @@ def _csv(rewards: Sequence[MintedReward], payouts: Sequence[PayoutRow], now: int
             payout["txid"] or "",
             "yes" if payout["rolls_on"] else "no",
         )
-        writer.writerow([*when(payout["time"] or payout["ends"]), "", "", "", "0x" + payout["account"], 0, *says])
+        writer.writerow([*when(payout["time"] or payout["ends"]), "", "", "", "0x" + payout["account"], 0, *columns])
     return out.getvalue()
 
 

@@ -62,15 +62,15 @@ def export_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     with output(args.out) as out:
         secrets = unlock(home, args.passphrase_file)
         phrase = _export_passphrase(args, console)
-        data, lacks = export(home, secrets, phrase)
-        if lacks:
-            console.warn(lacks)
+        data, warning = export(home, secrets, phrase)
+        if warning:
+            console.warn(warning)
         out.write(data)
     console.say(
         f"Exported the keys to {args.out}. Test them with `lucid-node keys check --from {shell_word(args.out)}`."
     )
-    print_keys(home, secrets, console, {"complete": not lacks})
-    return NO if lacks else DONE
+    print_keys(home, secrets, console, {"complete": not warning})
+    return NO if warning else DONE
 
 
 def _export_passphrase(args: argparse.Namespace, console: Console) -> bytes:

@@ -35,12 +35,12 @@ def show(_args: argparse.Namespace, home: Home, console: Console) -> int:
 def rotate(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Rotate the onion address, and wait until the new one is reachable. This can take minutes."""
     _check(home)
-    said = ask(home.path, ONION_ROTATE, OnionRotateArguments(emergency=args.emergency))
-    facts = {**_facts(home), "named": said["named"]}
+    rotation = ask(home.path, ONION_ROTATE, OnionRotateArguments(emergency=args.emergency))
+    facts = {**_facts(home), "named": rotation["named"]}
     console.say(f"This node is now reachable at {facts['onion']}.")
     if (old := facts["old"]) is not None:
         console.say(f"The old onion address works until {format_time(old['until'])}.")
-    if said["named"]:
+    if rotation["named"]:
         address = f"/onion3/{facts['onion'].removesuffix(SUFFIX)}:{PORT}"
         console.say(
             "The network file lists the old address for bootstrapping. Sign a new revision while both addresses work:"

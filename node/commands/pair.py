@@ -108,8 +108,8 @@ class OpenedOffer:
         at = _now()
 
         async def say() -> None:
-            async with open_for_writing(home, home.config(), secrets) as desk:
-                await Annotations(desk.store, desk.chunks, secrets).edit(
+            async with open_for_writing(home, home.config(), secrets) as opened:
+                await Annotations(opened.store, opened.chunks, secrets).edit(
                     lambda index: index.add_device(first.origin, first.made, first.name),
                     lambda index: index.add_device(me, at, self.name, self.number),
                 )

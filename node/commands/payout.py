@@ -85,7 +85,7 @@ def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
         first_month=args.first_month,
     )
     progress = console.progress("Setting up")
-    made = ask(home.path, FOUND_PAYOUTS, asked, progress=lambda said: progress.show(said["doing"]))
+    made = ask(home.path, FOUND_PAYOUTS, asked, progress=lambda update: progress.show(update["doing"]))
     progress.end()
     payouts = unpack(Payouts, bytes.fromhex(made["payouts"]))
     now = Millis(time.time_ns() // 1_000_000)
@@ -171,8 +171,8 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     check_payable(file.batch)
     orders = transactions(file.network, payouts, file.batch)
     console.say(f"This node calculates the same payments for payout period {file.batch.month}:")
-    for said in _format_orders(payouts, file, orders):
-        console.say(f"  {said}")
+    for line in _format_orders(payouts, file, orders):
+        console.say(f"  {line}")
     if found["waiting"]:
         console.say(f"  {len(found['waiting'])} more are waiting for KYC attestation, and are not paid by this batch.")
     if args.by.startswith("ledger-blind"):
@@ -224,7 +224,7 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(str(error)) from error
     progress = console.progress("Sending", "")
     with memory_file(pack(whole)) as fd:
-        show_progress = lambda said: progress.show(f"{said['done']} of {said['of']} transactions finished")  # noqa: E731
+        show_progress = lambda update: progress.show(f"{update['done']} of {update['of']} transactions finished")  # noqa: E731
         found = ask(home.path, SEND_BATCH, fd=fd, progress=show_progress)
     progress.end()
     payments = [transaction for transaction in found["transactions"] if transaction["account"] is not None]
@@ -320,7 +320,7 @@ def _distribute_batch(file: BatchFile, home: Home, console: Console) -> StoredBa
     """Distribute a batch to the signers' nodes through the daemon, and print which of them received it."""
     progress = console.progress("Distributing")
     with memory_file(pack(file)) as fd:
-        show_progress = lambda said: progress.show(f"Sent to {said['done']} of {said['of']} nodes")  # noqa: E731
+        show_progress = lambda update: progress.show(f"Sent to {update['done']} of {update['of']} nodes")  # noqa: E731
         found = ask(home.path, PASS_BATCH, fd=fd, progress=show_progress)
     progress.end()
     problems = [node for node in found["nodes"] if node["problem"] is not None]

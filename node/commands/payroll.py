@@ -63,7 +63,7 @@ def check(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(f"{args.file} is not a payroll ({error}): `lucid-node payroll export` writes one") from error
     progress = console.progress("Payroll")
     with memory_file(data) as fd:
-        found = ask(home.path, CHECK_PAYROLL, fd=fd, progress=lambda said: progress.show(said["doing"]))
+        found = ask(home.path, CHECK_PAYROLL, fd=fd, progress=lambda update: progress.show(update["doing"]))
     progress.end()
     if found["difference"] is None:
         console.say(
@@ -83,7 +83,7 @@ def _close_period(args: argparse.Namespace, home: Home, console: Console) -> tup
     home.check()
     progress = console.progress("Payroll")
     facts = ask(
-        home.path, PAYROLL, PayrollArguments(month=args.month), progress=lambda said: progress.show(said["doing"])
+        home.path, PAYROLL, PayrollArguments(month=args.month), progress=lambda update: progress.show(update["doing"])
     )
     progress.end()
     return facts, read_payroll(read_input(facts["file"], PAYROLL_BYTES_MAX, "payroll"))
@@ -147,8 +147,8 @@ def _csv(month: int, rows: list[PayrollRow]) -> str:
     writer.writerow(COLUMNS)
     for row in rows:
         lucid = f"{row.lucid // 10**18}.{row.lucid % 10**18:018}"
-        says = ("yes" if row.is_worker else "no"), usdt(row.due), ("yes" if 0 < row.due < PAYABLE_MIN else "no")
-        writer.writerow([month, "0x" + row.account.hex(), format_address(row.account), lucid, *says])
+        columns = ("yes" if row.is_worker else "no"), usdt(row.due), ("yes" if 0 < row.due < PAYABLE_MIN else "no")
+        writer.writerow([month, "0x" + row.account.hex(), format_address(row.account), lucid, *columns])
     return out.getvalue()
 
 

@@ -57,10 +57,10 @@ async def record_with(args: argparse.Namespace, home: Home, console: Console, be
     # A running daemon owns the store and closes interrupted sessions itself. If the cluster is unreachable, this
     # session's records are spooled.
     with suppress(StoreBusyError, ClusterUnavailableError):
-        async with open_for_writing(home, config, secrets) as desk:
-            await close_interrupted(desk, wall_clock, partial(print_closed, console))
-            print_recovered(console, desk, *await reclaim(desk))
-            await apply_retention(console, desk)
+        async with open_for_writing(home, config, secrets) as opened:
+            await close_interrupted(opened, wall_clock, partial(print_closed, console))
+            print_recovered(console, opened, *await reclaim(opened))
+            await apply_retention(console, opened)
     return await _record_into(args, home, console, secrets, beside)
 
 

@@ -56,22 +56,22 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
             console.say(
                 f"The store was damaged and is being rebuilt from {home.redo}. The damaged file is kept as {aside}."
             )
-        async with open_for_writing(home, home.config(), secrets) as desk:
-            closed = await close_interrupted(desk, now, partial(print_closed, console))
-            back, left = await reclaim(desk)
-            print_recovered(console, desk, back, left)
-            applied = await apply_retention(console, desk)
+        async with open_for_writing(home, home.config(), secrets) as opened:
+            closed = await close_interrupted(opened, now, partial(print_closed, console))
+            back, left = await reclaim(opened)
+            print_recovered(console, opened, back, left)
+            applied = await apply_retention(console, opened)
             orphans = sorted({stray.session for stray in left if stray.session is not None})
-            lost = [session for session in orphans if await desk.store.get("sessions", (session,)) is None]
+            lost = [session for session in orphans if await opened.store.get("sessions", (session,)) is None]
             if lost:
                 console.say(
                     f"INCOMPLETE: the records of {format_count(len(lost), 'session are', 'sessions are')} missing: "
                     "`lucid-node restore --all` or `lucid-node backup restore DIR` may restore them."
                 )
-            elif not (closed or back or desk.restored or is_lost):
+            elif not (closed or back or opened.restored or is_lost):
                 console.say("No session was interrupted.")
             facts = {
-                "restored": desk.restored,
+                "restored": opened.restored,
                 "taken_in": back,
                 "unknown": orphans_json(left),
                 "lost": lost,
@@ -84,11 +84,11 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
     return run_guarded(main)
 
 
-def print_recovered(console: Console, desk: OpenHome, back: Sequence[SessionId], left: Sequence[OrphanFile]) -> None:
+def print_recovered(console: Console, opened: OpenHome, back: Sequence[SessionId], left: Sequence[OrphanFile]) -> None:
     """Print which records were recovered, and how many files have no record."""
-    if desk.restored:
-        sessions = desk.restored.get("sessions", 0)
-        rows = sum(desk.restored.values())
+    if opened.restored:
+        sessions = opened.restored.get("sessions", 0)
+        rows = sum(opened.restored.values())
         console.say(
             f"The store was out of date: recovered {format_count(rows, 'record')}, "
             f"including the start of {format_count(sessions, 'session')}."
@@ -99,16 +99,16 @@ def print_recovered(console: Console, desk: OpenHome, back: Sequence[SessionId],
         console.say(format_orphan_notice(len(left), sum(one.size for one in left)))
 
 
-async def apply_retention(console: Console, desk: OpenHome) -> RetentionResult:
+async def apply_retention(console: Console, opened: OpenHome) -> RetentionResult:
     """Delete the sessions that are past the retention period, and announce those that are due next."""
-    deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, desk.secrets), now)
+    deletions = SessionDeleter(opened, Annotations(opened.store, opened.chunks, opened.secrets), now)
     await deletions.finish()
-    applied = await Retention(deletions, lambda: desk.config.retention_s, now).apply()
+    applied = await Retention(deletions, lambda: opened.config.retention_s, now).apply()
     if applied.deleted:
-        console.say(f"Deleted {format_count(len(applied.deleted), 'session')} older than {desk.config.retention}.")
+        console.say(f"Deleted {format_count(len(applied.deleted), 'session')} older than {opened.config.retention}.")
     if applied.coming:
         several = (
-            f"{format_count(len(applied.coming), 'session is', 'sessions are')} older than {desk.config.retention} "
+            f"{format_count(len(applied.coming), 'session is', 'sessions are')} older than {opened.config.retention} "
             "(store.retention)"
         )
         console.say(

@@ -170,7 +170,7 @@ def _signers(args: argparse.Namespace) -> list[Any]:
 def _print_repository(folder: ReleaseRepository, console: Console, **more: Sequence[str]) -> int:
     """Print the repository's releases, keys and missing signatures."""
     releases = folder.releases()
-    lacks = folder.missing_signatures()
+    missing = folder.missing_signatures()
     until = folder.expires()
     root = folder.root
     for release in releases:
@@ -186,17 +186,17 @@ def _print_repository(folder: ReleaseRepository, console: Console, **more: Seque
             if role in until
             else f"{role:<12} {ids}"
         )
-    for role, count in lacks.items():
+    for role, count in missing.items():
         what = "the online key must sign" if role == "timestamp" else f"{count} more of the {role} keys must sign"
         console.say(f"PENDING      {what}: `lucid-node release sign {shell_word(folder.path)} --key FILE`")
-    if not lacks:
+    if not missing:
         console.say("All changes are signed and visible to nodes.")
     facts = {
         "releases": [
             {"version": release.version, "number": release.number, "published": release.published}
             for release in releases
         ],
-        "lacks": lacks,
+        "lacks": missing,
         "expires": {role: round(1000 * one.timestamp()) for role, one in until.items()},
         "keys": {role: held.keyids for role, held in root.roles.items()},
     }

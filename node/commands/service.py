@@ -57,16 +57,16 @@ def _is_closed(home: Home) -> bool:
 
 def status(_args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Print the state of the service. Exit with 1 unless it is running."""
-    said = service.state()
-    installed = said.get("LoadState") == "loaded"
-    active = said.get("ActiveState") == "active"
+    properties = service.state()
+    installed = properties.get("LoadState") == "loaded"
+    active = properties.get("ActiveState") == "active"
     facts = {
         "installed": installed,
-        "enabled": said.get("UnitFileState") == "enabled",
+        "enabled": properties.get("UnitFileState") == "enabled",
         "active": active,
-        "state": f"{said.get('ActiveState', 'unknown')} ({said.get('SubState', 'unknown')})",
-        "restarts": int(said.get("NRestarts") or 0),
-        "result": said.get("Result", ""),
+        "state": f"{properties.get('ActiveState', 'unknown')} ({properties.get('SubState', 'unknown')})",
+        "restarts": int(properties.get("NRestarts") or 0),
+        "result": properties.get("Result", ""),
     }
     if not installed:
         console.say("The lucid-node service is not installed: run `lucid-node service install`.")

@@ -109,12 +109,12 @@ def _annotations(
     try:
         return annotations_of(home, sessions)
     except (NoDaemonError, DaemonUnresponsiveError):
-        said = _read_index(args, home, reader, sessions)
-    if said is None and wanted.needs_annotations:
+        annotations = _read_index(args, home, reader, sessions)
+    if annotations is None and wanted.needs_annotations:
         raise UnavailableError(
             "labels and notes are encrypted: use --passphrase-file FILE or start the node to search them"
         )
-    return said
+    return annotations
 
 
 def _read_index(
@@ -191,13 +191,13 @@ def _format_block(block: int | None, time_ms: int | None) -> str:
 
 def _format_storage(storage: ChainStorage) -> str:
     """Format the chain's storage record of a session."""
-    said = [
+    parts = [
         f"{storage['held']} of {format_count(storage['chunks'], 'chunk')} on three storage nodes",
         "shown to a storage node" if storage["shown"] else "not shown to any storage node yet",
     ]
     if storage["paid_slot"] is not None:
-        said.append(f"slot {storage['paid_slot']} pays for it")
-    return ", ".join(said)
+        parts.append(f"slot {storage['paid_slot']} pays for it")
+    return ", ".join(parts)
 
 
 def _lines(row: Mapping[str, typing.Any]) -> Iterator[str]:

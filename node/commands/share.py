@@ -125,32 +125,32 @@ def _create_desktop(
     signed = extract_policy(recorder.notes) or b""
     now = recorder.now
     under = policy, signed, recorder.breach
-    desk = SharedDesktop(
+    desktop = SharedDesktop(
         opening, recorder.steering, hands, clipboard, fps, now, report_event, recorder.participants, *under
     )
-    recorder.show = desk.show
-    recorder.hear = desk.sound
-    recorder.notice = desk.process_audit
-    recorder.on_state = lambda: desk.set_recording_state(
+    recorder.show = desktop.show
+    recorder.hear = desktop.sound
+    recorder.notice = desktop.process_audit
+    recorder.on_state = lambda: desktop.set_recording_state(
         is_paused=bool(recorder.paused), missing=recorder.figures.missing
     )
     recorder.on_state()
 
     def crossed(kind: str, **fields: object) -> None:
         report_event(kind, **fields)
-        desk.note_use(kind)
+        desktop.note_use(kind)
 
     kept = Path(args.files) if args.files else downloads() / f"lucid-{opening.session.hex()[:12]}"
     files = SharedFiles(
         kept.absolute(),
-        Permission(desk.refusal, desk.wait_until_refused, partial(file_refusal, policy)),
+        Permission(desktop.refusal, desktop.wait_until_refused, partial(file_refusal, policy)),
         crossed,
         clipboard.offer,
     )
-    desk.streams |= {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send}
+    desktop.streams |= {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send}
     for right in args.allow or ():
-        desk.allow(right)
-    return desk, files
+        desktop.allow(right)
+    return desktop, files
 
 
 async def _host(
@@ -166,14 +166,14 @@ async def _host(
     hands = await trio.to_thread.run_sync(open_input_injector, args.display, recorder.monitor)
     clipboard = await trio.to_thread.run_sync(open_clipboard, args.display)
     report_event = partial(_report_event, recorder, console)
-    desk, files = _create_desktop(args, args.fps, recorder, opening, hands, clipboard, report_event)
+    desktop, files = _create_desktop(args, args.fps, recorder, opening, hands, clipboard, report_event)
     if rdp:
-        desk.by_rdp, rdp.hear = rdp.admit, desk.handle_message
-    desk.keep_participants = partial(save_participants, folder)
+        desktop.by_rdp, rdp.hear = rdp.admit, desktop.handle_message
+    desktop.keep_participants = partial(save_participants, folder)
     facts = await trio.to_thread.run_sync(lambda: ask(home.path, STATUS))
 
     def invitation(role: Role) -> Invitation:
-        secret, expires = desk.invite(round(args.invitation_lasts * 1000), watches=role is Role.OBSERVER)
+        secret, expires = desktop.invite(round(args.invitation_lasts * 1000), watches=role is Role.OBSERVER)
         addresses = tuple(encode_multiaddr(address) for address in facts["addresses"])
         return Invitation(opening.identity, addresses, opening.session, secret, expires)
 
@@ -191,22 +191,22 @@ async def _host(
     door = ReconnectEndpoint(
         opening, Agreements(home.agreements), partial(_sign_grant, home), invitation, recorder.now, report_event
     )
-    desk.refused_guest = door.refused_guest = RefusedGuests(recorder.now, partial(tell_owner, home)).note
-    door.reserve = desk.invitations.reserve
-    orders = HostCommandHandler(desk, door, files, recorder, invite, console.say)
-    desk.used_up = lambda right: console.say(f"`{right}` was allowed once, and has ended.")
+    desktop.refused_guest = door.refused_guest = RefusedGuests(recorder.now, partial(tell_owner, home)).note
+    door.reserve = desktop.invitations.reserve
+    orders = HostCommandHandler(desktop, door, files, recorder, invite, console.say)
+    desktop.used_up = lambda right: console.say(f"`{right}` was allowed once, and has ended.")
     try:
         async with trio.open_nursery() as nursery:
-            await nursery.start(_listen, desk.serve, folder / GUESTS)
+            await nursery.start(_listen, desktop.serve, folder / GUESTS)
             await nursery.start(_listen, door.serve, folder / AGAIN)
             await nursery.start(_serve_owner, args, home, orders, folder / OWNER)
             nursery.start_soon(_publish_address, home, opening)
-            nursery.start_soon(door.watch, desk.end)
-            nursery.start_soon(desk.monitor_guests)
-            nursery.start_soon(desk.share_clipboard, files.set_copied_image)
-            nursery.start_soon(files.announce, desk.guests)
-            nursery.start_soon(desk.enforce_time_limits)
-            nursery.start_soon(_close, desk, recorder)
+            nursery.start_soon(door.watch, desktop.end)
+            nursery.start_soon(desktop.monitor_guests)
+            nursery.start_soon(desktop.share_clipboard, files.set_copied_image)
+            nursery.start_soon(files.announce, desktop.guests)
+            nursery.start_soon(desktop.enforce_time_limits)
+            nursery.start_soon(_close, desktop, recorder)
             for older in take_over_display(home, folder, args.display, alone=args.alone):
                 console.say(f"Ending session {older.hex()[:12]}, which you shared earlier. Its recording is kept.")
             if owners_display := display() if args.fresh is not None or rdp else args.display:
@@ -264,9 +264,9 @@ async def _publish_address(home: Home, opening: Opening) -> None:
         await trio.sleep(REPUBLISH_CHECK_MS / 1000)
 
 
-async def _close(desk: SharedDesktop, recorder: Recorder) -> None:
+async def _close(desktop: SharedDesktop, recorder: Recorder) -> None:
     await recorder.stop.wait()
-    await (desk.close(f"the session is over: {recorder.breached}") if recorder.breached else desk.close())
+    await (desktop.close(f"the session is over: {recorder.breached}") if recorder.breached else desktop.close())
 
 
 async def _listen(

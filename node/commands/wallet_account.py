@@ -77,8 +77,8 @@ def withdraw(args: argparse.Namespace, home: Home, console: Console) -> int:
         coin, args.amount = withdrawal(" ".join(args.amount))
     except argparse.ArgumentTypeError as error:
         raise UsageError(str(error)) from None
-    does = "send_trx" if coin == "trx" else "withdraw"
-    return _confirm_and_send(args, home, console, does, f"{{amount}} {coin.upper()} will be sent to {to}.", to=to)
+    action = "send_trx" if coin == "trx" else "withdraw"
+    return _confirm_and_send(args, home, console, action, f"{{amount}} {coin.upper()} will be sent to {to}.", to=to)
 
 
 def stake(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -91,8 +91,8 @@ def stake(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def unstake(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Unstake TRX."""
-    says = "{amount} TRX will stop giving energy, and can be claimed in {unfreeze_days} days."
-    return _confirm_and_send(args, home, console, "unstake", says)
+    summary = "{amount} TRX will stop giving energy, and can be claimed in {unfreeze_days} days."
+    return _confirm_and_send(args, home, console, "unstake", summary)
 
 
 def claim(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -104,16 +104,16 @@ def claim(args: argparse.Namespace, home: Home, console: Console) -> int:
 def lend(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Delegate energy to another account, or end the delegation."""
     to = format_address(parse(args.to))
-    does, says = ("take_back", "will be taken back from") if args.back else ("lend", "will be lent to")
-    return _confirm_and_send(args, home, console, does, f"The energy of {{amount}} TRX {says} {to}.", to=to)
+    action, summary = ("take_back", "will be taken back from") if args.back else ("lend", "will be lent to")
+    return _confirm_and_send(args, home, console, action, f"The energy of {{amount}} TRX {summary} {to}.", to=to)
 
 
 def _confirm_and_send(
-    args: argparse.Namespace, home: Home, console: Console, does: str, summary: str, to: str | None = None
+    args: argparse.Namespace, home: Home, console: Console, action: str, summary: str, to: str | None = None
 ) -> int:
     """Show a transaction's effect and fee, ask for confirmation, send it, and wait until it is final."""
     home.check()
-    order = TronOrderArguments(do=does, amount=args.amount)
+    order = TronOrderArguments(do=action, amount=args.amount)
     if to is not None:
         order["to"] = to
     if args.account is not None:

@@ -42,7 +42,7 @@ def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Show a transaction, and add a signature to its file after confirmation."""
     home.check()
-    said, signed = _read_transaction(args.file)
+    document, signed = _read_transaction(args.file)
     _print_transaction(home, signed, console)
     if (until := read(signed.raw).expires_ms) < time.time() * 1000:
         raise UsageError(f"the transaction expired at {format_time(until)}: ask for a new one")
@@ -56,7 +56,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
         signatures = [*signed.signatures, key.sign(signed.raw)]
         address = key.address
     try:
-        durable.replace(Path(args.file), _json(said | {"signature": [signature.hex() for signature in signatures]}))
+        durable.replace(Path(args.file), _json(document | {"signature": [signature.hex() for signature in signatures]}))
     except OSError as error:
         raise UnavailableError(f"{args.file} cannot be written: {reason(error)}") from error
     console.say(
@@ -135,9 +135,9 @@ def _read_transaction(name: str) -> tuple[dict[str, Any], SignedTransaction]:
     """Return a file's JSON and its transaction. Raise UsageError if the transaction is invalid or unsupported."""
     data = read_input(name, 4 * RAW_BYTES_MAX, "transaction")
     try:
-        said = _parse_transaction(data)
-        raw = bytes.fromhex(said["raw_data_hex"])
-        signatures = [bytes.fromhex(one) for one in said.get("signature") or ()]
+        document = _parse_transaction(data)
+        raw = bytes.fromhex(document["raw_data_hex"])
+        signatures = [bytes.fromhex(one) for one in document.get("signature") or ()]
         # Some programs write v as 27 or 28.
         plain = tuple(
             [
@@ -150,7 +150,7 @@ def _read_transaction(name: str) -> tuple[dict[str, Any], SignedTransaction]:
             signer_of(raw, one)
     except (MalformedError, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise UsageError(f"{name} does not contain a supported transaction ({error}): do not sign it") from error
-    return said, SignedTransaction(raw, plain)
+    return document, SignedTransaction(raw, plain)
 
 
 def _parse_transaction(data: bytes) -> dict[str, Any]:
@@ -169,8 +169,8 @@ def _unsigned_json(raw: bytes) -> dict[str, Any]:
     return {"txID": txid(raw).hex(), "raw_data_hex": raw.hex(), "signature": []}
 
 
-def _json(said: dict[str, Any]) -> bytes:
-    return json.dumps(said, indent=1).encode() + b"\n"
+def _json(document: dict[str, Any]) -> bytes:
+    return json.dumps(document, indent=1).encode() + b"\n"
 
 
 def _add_transaction(parser: CommandParser) -> None:

@@ -165,12 +165,12 @@ def ask(
         try:
             _send(sock, json.dumps({"call": name, "args": dict(args or {})}).encode() + b"\n", fd)
             for line in _read_lines(sock, is_awake):
-                said = json.loads(line)
-                if "result" in said:
-                    return said["result"]
-                if "error" in said:
-                    raise DaemonStartingError(said["error"]) if said.get("starting") else _error_from(said)
-                progress(said["progress"])
+                response = json.loads(line)
+                if "result" in response:
+                    return response["result"]
+                if "error" in response:
+                    raise DaemonStartingError(response["error"]) if response.get("starting") else _error_from(response)
+                progress(response["progress"])
         except TimeoutError as error:
             if patience_s is not None:
                 raise
@@ -187,8 +187,8 @@ def memory_file(data: bytes) -> Iterator[int]:
         yield file.fileno()
 
 
-def _error_from(said: Mapping[str, Any]) -> Exception:
-    return CODES.get(said["code"], UnavailableError)(said["error"])
+def _error_from(response: Mapping[str, Any]) -> Exception:
+    return CODES.get(response["code"], UnavailableError)(response["error"])
 
 
 def _frozen_error(home: Path, pid: int) -> DaemonUnresponsiveError:

@@ -38,9 +38,9 @@ def permissions(home: Home) -> Iterator[Finding]:
         with suppress(FileNotFoundError):
             found = path.lstat()
             if found.st_uid != about.st_uid:
-                mend = f"run chown --reference={home.path} {path}"
+                remedy = f"run chown --reference={home.path} {path}"
                 yield Finding(
-                    "file.foreign", f"{path} has a different owner than the data directory: {mend}", stops=True
+                    "file.foreign", f"{path} has a different owner than the data directory: {remedy}", stops=True
                 )
             elif found.st_mode & 0o077:
                 yield Finding("file.open", f"other users can access {path}: run chmod 600 {path}")
@@ -49,8 +49,8 @@ def permissions(home: Home) -> Iterator[Finding]:
 def readonly(home: Home) -> Iterator[Finding]:
     """Check that the data directory is writable. The kernel remounts a disk read-only after errors."""
     if not os.access(home.path, os.W_OK):
-        mend = "check `dmesg` for disk errors, remount the disk read-write, or run chmod u+w"
-        yield Finding("home.readonly", f"{home.path} is not writable: {mend}", stops=True)
+        remedy = "check `dmesg` for disk errors, remount the disk read-write, or run chmod u+w"
+        yield Finding("home.readonly", f"{home.path} is not writable: {remedy}", stops=True)
 
 
 class IpSocket(NamedTuple):
@@ -96,22 +96,22 @@ def leaks(daemon: int) -> Iterator[Finding]:
             with suppress(FileNotFoundError, ProcessLookupError):  # exited in the meantime
                 yield from _leaks(f"the daemon's child process ({child})", sockets(child), may_connect=True)
     except OSError as error:
-        mend = "try again while it is running, or list them with `sudo ss -tuwap`"
-        yield Finding("leak.unknown", f"cannot inspect the daemon's sockets ({error.strerror}): {mend}")
+        remedy = "try again while it is running, or list them with `sudo ss -tuwap`"
+        yield Finding("leak.unknown", f"cannot inspect the daemon's sockets ({error.strerror}): {remedy}")
 
 
 def _leaks(whose: str, found: Iterable[IpSocket], *, may_connect: bool) -> Iterator[Finding]:
     for one in found:
         if one.leaves and one.listens:
-            mend = "stop the node and remove whatever opened that port"
+            remedy = "stop the node and remove whatever opened that port"
             yield Finding(
-                "leak.listening", f"{whose} listens publicly on {one.local} ({one.table}): {mend}", stops=True
+                "leak.listening", f"{whose} listens publicly on {one.local} ({one.table}): {remedy}", stops=True
             )
         elif one.leaves and not may_connect:
-            mend = "this reveals the node's IP address; stop the node and remove whatever opened that connection"
+            remedy = "this reveals the node's IP address; stop the node and remove whatever opened that connection"
             yield Finding(
                 "leak.connection",
-                f"{whose} has a connection that bypasses Tor, from {one.local} to {one.peer} ({one.table}): {mend}",
+                f"{whose} has a connection that bypasses Tor, from {one.local} to {one.peer} ({one.table}): {remedy}",
                 stops=True,
             )
 

@@ -68,11 +68,13 @@ def vault(home: Home) -> Iterator[Finding]:
         if is_missing_keys(home):
             yield Finding("vault.outdated", KEYS_MISSING)
         if not closed:
-            mend = (
+            remedy = (
                 "run `lucid-node keys export --out FILE` with a passphrase, "
                 "then `lucid-node keys import FILE --home NEW_HOME`"
             )
-            yield Finding("vault.plaintext", f"the keys are stored unencrypted, which is meant for tests only: {mend}")
+            yield Finding(
+                "vault.plaintext", f"the keys are stored unencrypted, which is meant for tests only: {remedy}"
+            )
         elif recovery.is_only_here(recovery.GENERATED):
             yield Finding(
                 "vault.unsaved",
@@ -100,17 +102,17 @@ def records(home: Home) -> Iterator[Finding]:
     if behind:
         yield Finding("store.behind", f"the record store is out of date: {RECOVER_HINT}")
     if should_compact(taken, free):
-        mend = "restart the node to compact it, which needs as much free disk space as the live records use"
-        yield Finding("store.loose", f"{size(free)} of the store's {size(taken)} is unused: {mend}")
+        remedy = "restart the node to compact it, which needs as much free disk space as the live records use"
+        yield Finding("store.loose", f"{size(free)} of the store's {size(taken)} is unused: {remedy}")
     if files:
-        mend = "run `lucid-node recover` for details, or `lucid-node delete --unknown` to free the space"
+        remedy = "run `lucid-node recover` for details, or `lucid-node delete --unknown` to free the space"
         yield Finding(
-            "store.unknown", f"found {format_count(files, 'chunk file')} ({size(count)}) of no known session: {mend}"
+            "store.unknown", f"found {format_count(files, 'chunk file')} ({size(count)}) of no known session: {remedy}"
         )
     if due:
-        mend = "keep a session with `lucid-node hold SESSION`, or change store.retention to keep all"
+        remedy = "keep a session with `lucid-node hold SESSION`, or change store.retention to keep all"
         yield Finding(
-            "retention.due", f"the retention policy will delete {format_count(due, 'session')} within a day: {mend}"
+            "retention.due", f"the retention policy will delete {format_count(due, 'session')} within a day: {remedy}"
         )
 
 
@@ -135,8 +137,8 @@ def check_restore_test(home: Home) -> Iterator[Finding]:
         return
     try:
         with open_for_reading(home) as reader:
-            youngest = islice(newest(reader), RECENT_SESSIONS)
-            openings = [reader.get("sessions", (one.session,)) for one in youngest]
+            recent = islice(newest(reader), RECENT_SESSIONS)
+            openings = [reader.get("sessions", (one.session,)) for one in recent]
             used = [open_opening(unpack(Signed, opening)).key_generation for opening in openings if opening is not None]
     except CommandError as error:
         yield Finding("store.damaged", str(error), stops=True)

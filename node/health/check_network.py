@@ -59,22 +59,22 @@ def tor(home: Home) -> Iterator[Finding]:
         yield Finding("tor.missing", "tor is not installed: apt-get install tor", stops=True)
     else:
         try:
-            said = subprocess.run(
+            response = subprocess.run(
                 ["tor", "--version"], capture_output=True, text=True, check=False, timeout=ANSWER_S
             ).stdout
         except subprocess.TimeoutExpired:
-            mend = f"check the system load and the disk that holds {shutil.which('tor')}"
-            yield Finding("tor.frozen", f"`tor --version` timed out after {ANSWER_S:g} s: {mend}", stops=True)
+            remedy = f"check the system load and the disk that holds {shutil.which('tor')}"
+            yield Finding("tor.frozen", f"`tor --version` timed out after {ANSWER_S:g} s: {remedy}", stops=True)
             return
-        yield from _check_version(home, config, said)
+        yield from _check_version(home, config, response)
         try:
             torrc_of(config.tor_bridges)
         except NoTransportError as error:
             yield Finding("tor.bridges", str(error), stops=True)
 
 
-def _check_version(home: Home, config: Config, said: str) -> Iterator[Finding]:
-    found = _VERSION.search(said)
+def _check_version(home: Home, config: Config, response: str) -> Iterator[Finding]:
+    found = _VERSION.search(response)
     private = is_private(read_extra_torrc(home))
     try:
         ensure_version(found[1] if found else "unknown", private=private, allow_outdated=config.tor_allow_outdated)
@@ -89,17 +89,17 @@ def _system(home: Home, config: Config) -> Iterator[Finding]:
         return
     yield from _check_reachable(config.tor_socks or format_endpoint(SYSTEM_SOCKS), "tor.socks")
     control = parse_endpoint(config.tor_control)
-    said = _protocol(control)
-    if not said:
-        mend = "restart it (`systemctl restart tor`)"
-        yield Finding("tor.frozen", f"tor at {format_endpoint(control)} is not responding: {mend}", stops=True)
+    response = _protocol(control)
+    if not response:
+        remedy = "restart it (`systemctl restart tor`)"
+        yield Finding("tor.frozen", f"tor at {format_endpoint(control)} is not responding: {remedy}", stops=True)
         return
-    yield from _check_version(home, config, said)
-    methods = re.search(r"METHODS=([A-Z,]+)", said)
+    yield from _check_version(home, config, response)
+    methods = re.search(r"METHODS=([A-Z,]+)", response)
     if methods is not None and "NULL" in methods[1].split(","):
-        mend = "set CookieAuthentication 1 in its torrc and reload it"
+        remedy = "set CookieAuthentication 1 in its torrc and reload it"
         yield Finding(
-            "tor.open", f"tor at {format_endpoint(control)} accepts commands from any user on this machine: {mend}"
+            "tor.open", f"tor at {format_endpoint(control)} accepts commands from any user on this machine: {remedy}"
         )
 
 
@@ -112,13 +112,13 @@ def _check_reachable(place: str, code: str) -> Iterator[Finding]:
     try:
         _connect(endpoint).close()
     except PermissionError:
-        mend = "add this user to the socket's group (Debian: `adduser NAME debian-tor`) and log in again"
-        yield Finding(code, f"this user may not access {format_endpoint(endpoint)}: {mend}", stops=True)
+        remedy = "add this user to the socket's group (Debian: `adduser NAME debian-tor`) and log in again"
+        yield Finding(code, f"this user may not access {format_endpoint(endpoint)}: {remedy}", stops=True)
     except OSError as error:
-        mend = "start tor (`systemctl start tor`), or correct the address in config.toml"
+        remedy = "start tor (`systemctl start tor`), or correct the address in config.toml"
         yield Finding(
             code,
-            f"cannot connect to tor at {format_endpoint(endpoint)} ({error.strerror or error}): {mend}",
+            f"cannot connect to tor at {format_endpoint(endpoint)} ({error.strerror or error}): {remedy}",
             stops=True,
         )
 
@@ -145,10 +145,10 @@ def _protocol(control: Endpoint) -> str:
     try:
         with _connect(control) as sock:
             sock.sendall(b"PROTOCOLINFO 1\r\nQUIT\r\n")
-            said = b""
+            response = b""
             until = time.monotonic() + ANSWER_S
-            while len(said) < _REPLY_BYTES and time.monotonic() < until and (part := sock.recv(_REPLY_BYTES)):
-                said += part
+            while len(response) < _REPLY_BYTES and time.monotonic() < until and (part := sock.recv(_REPLY_BYTES)):
+                response += part
     except OSError:
         return ""
-    return said.decode("ascii", "replace")
+    return response.decode("ascii", "replace")

@@ -97,8 +97,8 @@ def disk(home: Home) -> Iterator[Finding]:
     own = ChunkFiles(home.chunks).usage()
     most = config.quota_gb * 10**9
     if most and own >= most:
-        mend = f"raise store.quota_gb in {home.settings} to continue recording"
-        yield Finding("quota.full", f"your own chunks use {size(own)} of the {config.quota_gb} GB quota: {mend}")
+        remedy = f"raise store.quota_gb in {home.settings} to continue recording"
+        yield Finding("quota.full", f"your own chunks use {size(own)} of the {config.quota_gb} GB quota: {remedy}")
     promised = config.replicas_gb * 10**9 - (ReplicaFiles(home.replicas).usage() if home.replicas.exists() else 0)
     if promised > free:
         yield Finding(
@@ -114,11 +114,11 @@ def check_disk_errors(home: Home, system: Path = Path("/sys")) -> Iterator[Findi
     with suppress(OSError, ValueError):
         name = os.path.basename(os.readlink(system / f"dev/block/{os.major(device)}:{os.minor(device)}"))
         if count := int((system / "fs/ext4" / name / "errors_count").read_text()):
-            mend = (
+            remedy = (
                 "back up to another disk with `lucid-node backup --chunks`, "
                 "then replace this disk or repair it with `e2fsck`"
             )
-            yield Finding("disk.failing", f"the disk of {home.path} ({name}) has had errors, {count} so far: {mend}")
+            yield Finding("disk.failing", f"the disk of {home.path} ({name}) has had errors, {count} so far: {remedy}")
 
 
 def clock(home: Home) -> Iterator[Finding]:
@@ -134,8 +134,8 @@ def clock(home: Home) -> Iterator[Finding]:
             return
     if service.BOOTED.exists() and shutil.which("timedatectl"):
         command = ["timedatectl", "show", "-p", "NTPSynchronized", "--value"]
-        said = subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
-        if said == "no":
+        output = subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
+        if output == "no":
             yield Finding(
                 "clock.unsynchronised",
                 "the clock is not synchronised, and recordings carry its time: apt-get install systemd-timesyncd",
@@ -166,13 +166,13 @@ def boot(_home: Home) -> Iterator[Finding]:
     if not service.UNIT.exists() or not service.BOOTED.exists():
         return
     try:
-        said = service.state()
+        properties = service.state()
     except CommandError as error:
         yield Finding("service.unknown", str(error))
         return
-    if said.get("ActiveState") == "failed":
-        mend = "find the cause with `journalctl -u lucid-node -e`, then run `systemctl restart lucid-node`"
-        yield Finding("service.failed", f"the service has failed ({said.get('Result')}): {mend}", stops=True)
+    if properties.get("ActiveState") == "failed":
+        remedy = "find the cause with `journalctl -u lucid-node -e`, then run `systemctl restart lucid-node`"
+        yield Finding("service.failed", f"the service has failed ({properties.get('Result')}): {remedy}", stops=True)
 
 
 def encoder(_home: Home) -> Iterator[Finding]:
@@ -196,8 +196,8 @@ def screen(wanted: str | None, _home: Home) -> Iterator[Finding]:
 
     name = wanted or display()
     if name is None:
-        mend = "choose one with --display :N, or record a file with --input"
-        yield Finding("display.none", f"no display is set: {mend}")
+        remedy = "choose one with --display :N, or record a file with --input"
+        yield Finding("display.none", f"no display is set: {remedy}")
         return
     try:
         trio.run(screen_size, name)

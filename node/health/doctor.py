@@ -61,9 +61,9 @@ def check_daemon(home: Home) -> Iterator[Finding]:
         return
     except TimeoutError:
         pid = _daemon_pid(home)
-        mend = f"run `kill -KILL {pid}`, then start it again"
+        remedy = f"run `kill -KILL {pid}`, then start it again"
         yield Finding(
-            "daemon.frozen", f"the daemon (process {pid}) did not respond within {PATIENCE_S:g} s: {mend}", stops=True
+            "daemon.frozen", f"the daemon (process {pid}) did not respond within {PATIENCE_S:g} s: {remedy}", stops=True
         )
     except DaemonStartingError as error:
         pid = _daemon_pid(home)

@@ -154,10 +154,10 @@ def alerting_rules() -> str:
         labels:
           severity: {severity}
         annotations:
-          summary: "{{{{ $labels.node }}}}: {says}"
+          summary: "{{{{ $labels.node }}}}: {summary}"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
 """
-        for name, expression, holds, severity, says in rules
+        for name, expression, holds, severity, summary in rules
     )
 
 

@@ -143,19 +143,19 @@ def _measurements(status: NodeStatus) -> dict[str, int]:
 def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Home) -> Iterator[Finding]:
     """Yield the problems in a daemon's status, including those that only matter if they last."""
     if status["payouts_unsigned"]:
-        mend = "run `lucid-node payout sign` to review and sign them"
+        remedy = "run `lucid-node payout sign` to review and sign them"
         yield Finding(
             "payouts.unsigned",
             f"the payouts of {format_count(len(status['payouts_unsigned']), 'payout period')} are waiting for "
             "signatures: "
-            f"{mend}",
+            f"{remedy}",
         )
     if status["payouts_unattested"]:
-        mend = "run `lucid-node payout attest --approved FILE` with the recipients who passed the KYC check"
+        remedy = "run `lucid-node payout attest --approved FILE` with the recipients who passed the KYC check"
         yield Finding(
             "payouts.unattested",
             f"the payouts of {format_count(len(status['payouts_unattested']), 'payout period')} are waiting for "
-            f"attestation: {mend}",
+            f"attestation: {remedy}",
         )
     if status["network"] is None:
         return
@@ -166,8 +166,8 @@ def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Ho
     with connect(home.path, PATIENCE_S) as sock:
         yield from check_exposure.leaks(peer_pid(sock))
     if not status["peers"] and (status["directory"] > 1 or _knows_others(home, status["node"])):
-        mend = "check this machine's internet connection, and that `lucid-node status` shows tor as up"
-        yield Finding("peers.none", f"none of {status['directory']} known nodes is connected: {mend}")
+        remedy = "check this machine's internet connection, and that `lucid-node status` shows tor as up"
+        yield Finding("peers.none", f"none of {status['directory']} known nodes is connected: {remedy}")
     if (chain := status["chain"]) is not None:
         yield from _chain(home, chain, status["hour"], before)
         yield from check_uncredited(status["replicas_held"])
@@ -210,10 +210,10 @@ def _chain(home: Home, chain: ChainStatus, hour: int, before: Mapping[str, int])
         yield Finding("clock.off", f"this machine's clock differs from its peers' by {span(abs(offset))}: correct it")
     final = chain["final_hour"]
     if chain["voters"] and hour - final > STALLED_HOURS and before.get("final_hour") == final:
-        mend = "the network resumes automatically once two thirds of its voters are online; check that your node is"
+        remedy = "the network resumes automatically once two thirds of its voters are online; check that your node is"
         terms = joined_network(home)
         since = f"epoch {final}" if terms is None else format_time(calendar_of(terms).starts(final))
-        yield Finding("chain.stalled", f"the chain has finalised nothing since {since}: {mend}")
+        yield Finding("chain.stalled", f"the chain has finalised nothing since {since}: {remedy}")
 
 
 def check_holds(home: Home) -> Iterator[Finding]:
@@ -224,10 +224,10 @@ def check_holds(home: Home) -> Iterator[Finding]:
         count, taken = held_bytes(reader)
     room = home.config().quota_gb * 10**9 or taken + check_system.free_bytes(home)
     if taken > HELD_PART * room:
-        mend = "run `lucid-node hold SESSION --release` for holds that are no longer needed, or add disk space"
+        remedy = "run `lucid-node hold SESSION --release` for holds that are no longer needed, or add disk space"
         yield Finding(
             "hold.room",
-            f"{format_count(count, 'session')} on legal hold: {size(taken)} of {size(room)}: {mend}",
+            f"{format_count(count, 'session')} on legal hold: {size(taken)} of {size(room)}: {remedy}",
         )
 
 

@@ -55,13 +55,13 @@ def collect_report_data(home: Home, now: Millis, days: int = 7) -> NodeWeek:
     known = {code for rule in RULES for code in rule.codes}
     worst = sorted((rule for rule in RULES if rule.alert in firing), key=lambda rule: [*Severity].index(rule.severity))
     wanted = [firing[rule.alert].says for rule in worst] + [
-        says for code, says in last.found.items() if code not in known
+        message for code, message in last.found.items() if code not in known
     ]
     if sessions and status["backup"] is None:
         wanted.append(
             "set a backup destination under [backup] in config.toml: this data directory is not being backed up"
         )
-    told = [one.alert for one in load_alerts(home) if max(one.alert.since, one.alert.until) >= since]
+    alerts = [one.alert for one in load_alerts(home) if max(one.alert.since, one.alert.until) >= since]
     return NodeWeek(
         since=since,
         until=now,
@@ -73,7 +73,7 @@ def collect_report_data(home: Home, now: Millis, days: int = 7) -> NodeWeek:
         offered_bytes=status["replica_bytes_most"],
         blocks=len(rewards),
         lucid=sum(rewards),
-        told=told,
+        told=alerts,
         wanted=wanted,
     )
 

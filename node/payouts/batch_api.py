@@ -79,10 +79,10 @@ class PayoutSetupApi:
                 "two caps and a first payout period"
             ) from error
 
-        async def tell(said: str) -> None:
-            await request.progress({"doing": said})
+        async def progress(step: str) -> None:
+            await request.progress({"doing": step})
 
-        founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, tell)
+        founding = PayoutSetup(self._tron, self._outbox, self._network, self._secret, progress)
         return {"payouts": pack(await founding.run(await self._tron.genesis(), wanted)).hex()}
 
 
@@ -155,22 +155,22 @@ class BatchApi:
         """Build a batch of a payout period's outstanding payments. Nothing is signed or sent."""
         month = request.args["month"]
         price = request.args["trx_price"]
-        said = request.args["elsewhere"]
+        overrides = request.args["elsewhere"]
         if month < 0 or price < 1:
             raise UsageError(
                 "a batch requires the number of a payout period and the price of one TRX in millionths of a USDT"
             )
-        if len(said) > ELSEWHERE_MAX:
+        if len(overrides) > ELSEWHERE_MAX:
             raise UsageError(f"the argument elsewhere must be a list of at most {ELSEWHERE_MAX} records")
-        batch, later, too_large = await self._preparing.prepare(month, price, self._address_overrides(said))
+        batch, later, too_large = await self._preparing.prepare(month, price, self._address_overrides(overrides))
         file = b64encode(pack(BatchFile(self._network, batch, ()))).decode()
         return {"batch": file, "later": later, "too_large": [one.account.hex() for one in too_large]}
 
-    def _address_overrides(self, said: list[str]) -> dict[Address, PayoutAddress]:
+    def _address_overrides(self, encoded: list[str]) -> dict[Address, PayoutAddress]:
         """Return the latest payout address override of each account."""
         found = dict[Address, PayoutAddress]()
         try:
-            for one in sorted((read_address(self._network, bytes.fromhex(text)) for text in said), key=_since):
+            for one in sorted((read_address(self._network, bytes.fromhex(text)) for text in encoded), key=_since):
                 found[one.account] = one
         except (MalformedError, ValueError) as error:
             raise UsageError(
@@ -200,10 +200,10 @@ class BatchApi:
             await self._disbursing.enqueue(file)
             return {"month": file.batch.month, "transactions": []}
 
-        async def tell(done: int, of: int) -> None:
+        async def progress(done: int, of: int) -> None:
             await request.progress({"done": done, "of": of})
 
-        found = await self._disbursing.send(file, tell)
+        found = await self._disbursing.send(file, progress)
         why = {
             one.sent.txid: await self._preparing.explain_failure(one.order)
             for one in found

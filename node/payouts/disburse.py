@@ -77,7 +77,7 @@ class PayoutSender:
         self._log = log
         self._stirred = trio.Event()
 
-    async def send(self, file: BatchFile, tell: SendProgress = _ignore_progress) -> list[PayoutResult]:
+    async def send(self, file: BatchFile, progress: SendProgress = _ignore_progress) -> list[PayoutResult]:
         """Send a batch that has two signatures and wait for the outcome. Raises CheckFailedError or
         UnavailableError.
         """
@@ -85,18 +85,22 @@ class PayoutSender:
         place = self._store(file)
         try:
             return await self._send_orders(
-                file, list(zip(orders, attach_signatures(orders, approvals), strict=True)), place, tell
+                file, list(zip(orders, attach_signatures(orders, approvals), strict=True)), place, progress
             )
         except trio.Cancelled:  # the caller went away, for example with Ctrl-C; `run` sends the rest
             self._stirred.set()
             raise
 
     async def _send_orders(
-        self, file: BatchFile, orders: Sequence[tuple[PayrollOrder, SignedTransaction]], place: Path, tell: SendProgress
+        self,
+        file: BatchFile,
+        orders: Sequence[tuple[PayrollOrder, SignedTransaction]],
+        place: Path,
+        progress: SendProgress,
     ) -> list[PayoutResult]:
         posted = {self._key(file, order[0]): order for order in orders}
         funding = {key: one for key, one in posted.items() if one[0].payment is None}
-        found = await self._send_and_wait(funding, 0, len(posted), tell)
+        found = await self._send_and_wait(funding, 0, len(posted), progress)
         if lost := [one.sent for one in found if one.sent.state is not OutcomeState.SOLID]:
             place.unlink(missing_ok=True)
             raise UnavailableError(
@@ -104,7 +108,7 @@ class PayoutSender:
                 "prepare another batch"
             )
         payments = {key: one for key, one in posted.items() if key not in funding}
-        found += await self._send_and_wait(payments, len(found), len(posted), tell)
+        found += await self._send_and_wait(payments, len(found), len(posted), progress)
         place.unlink(missing_ok=True)
         return found
 
@@ -145,7 +149,7 @@ class PayoutSender:
         return PAYING, file.batch.month, order.payment.account
 
     async def _send_and_wait(
-        self, posted: dict[Key, tuple[PayrollOrder, SignedTransaction]], done: int, of: int, tell: SendProgress
+        self, posted: dict[Key, tuple[PayrollOrder, SignedTransaction]], done: int, of: int, progress: SendProgress
     ) -> list[PayoutResult]:
         """Send transactions and wait for their outcomes. An account that another batch pays or has paid is skipped."""
         rows = {key: self._outbox.status(key) for key in posted}
@@ -155,7 +159,7 @@ class PayoutSender:
         while True:
             found = [PayoutResult(order, self._row(key)) for key, (order, _) in posted.items()]
             over = sum(one.sent.state is not OutcomeState.WAITING for one in found)
-            await tell(done + over, of)
+            await progress(done + over, of)
             if over == len(found):
                 return found
             await trio.sleep(POLL_S)

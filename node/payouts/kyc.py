@@ -48,6 +48,6 @@ def attest_payments(
     for payment in file.batch.payments:
         if payment.is_worker and payment.account in seen:
             kyc = digest("kyc", file.network, payment.account + seen[payment.account].encode())
-            said = to_attest(file.network, payouts, file.batch, payment, kyc, expires_s)
-            words[payment.account] = KycAttestation(kyc, expires_s, sign_digest(key, said))
+            message = to_attest(file.network, payouts, file.batch, payment, kyc, expires_s)
+            words[payment.account] = KycAttestation(kyc, expires_s, sign_digest(key, message))
     return BatchFile(file.network, with_attestations(file.batch, words), ())

@@ -112,17 +112,17 @@ class PayrollCalculator:
         own, taken = (self._folder / f"{month}.{kind}" for kind in ("payroll", "taken"))
         return (taken, False) if taken.exists() else (own, True)
 
-    async def closed(self, month: int, tell: CloseProgress = _ignore_progress) -> Payroll:
+    async def closed(self, month: int, progress: CloseProgress = _ignore_progress) -> Payroll:
         """Return a period's payroll, calculated entirely by this node. Raises UsageError or UnavailableError."""
         self._check(month)
         async with self._one:
-            return await self._closed(month, tell)
+            return await self._closed(month, progress)
 
-    async def known(self, month: int, tell: CloseProgress = _ignore_progress) -> Payroll:
+    async def known(self, month: int, progress: CloseProgress = _ignore_progress) -> Payroll:
         """Return a period's payroll, even one that was completed from another node's."""
         self._check(month)
         async with self._one:
-            return await self._known(month, tell)
+            return await self._known(month, progress)
 
     async def catch_up(self) -> None:
         """Close all finished periods, if this node takes part in payouts. Raises UsageError or UnavailableError."""
@@ -141,7 +141,7 @@ class PayrollCalculator:
         async with self._one:
             return await find_payments(tron, payouts, file, ours, first.ends, until)
 
-    async def check(self, listed: Payroll, tell: CloseProgress = _ignore_progress) -> ListVerdict:
+    async def check(self, listed: Payroll, progress: CloseProgress = _ignore_progress) -> ListVerdict:
         """Calculate the same period and compare it with the given payroll. Raises CommandError."""
         if listed.network != self._terms.network:
             raise CheckFailedError("this is the payroll of another network")
@@ -149,7 +149,7 @@ class PayrollCalculator:
         async with self._one:
             if (kept := await self._load(listed.month, "payroll")) is not None:
                 return ListVerdict(first_difference(kept, listed), ())
-            made, unseen = await self._calculate(listed.month, tell, listed)
+            made, unseen = await self._calculate(listed.month, progress, listed)
             difference = first_difference(made, listed)
             if difference is None:
                 await self._store(made, "taken" if unseen else "payroll")
@@ -167,10 +167,10 @@ class PayrollCalculator:
 
     # ------------------------------------------------------------------ closing periods in order
 
-    async def _closed(self, month: int, tell: CloseProgress) -> Payroll:
+    async def _closed(self, month: int, progress: CloseProgress) -> Payroll:
         kept = await self._load(month, "payroll")
         if kept is None:
-            kept, unseen = await self._calculate(month, tell)
+            kept, unseen = await self._calculate(month, progress)
             if unseen:
                 raise UnavailableError(
                     f"this node's chain starts after the start of payout period {month}, "
@@ -179,33 +179,33 @@ class PayrollCalculator:
             await self._store(kept, "payroll")
         return kept
 
-    async def _before(self, month: int, tell: CloseProgress) -> Payroll | None:
+    async def _before(self, month: int, progress: CloseProgress) -> Payroll | None:
         """Return the previous period's payroll, first closing any earlier periods in order."""
         earlier = range(self.payouts.first_month, month)
         made = None
         kept = next((one for one in reversed(earlier) if self.file_of(one)[0].exists()), earlier.start)
         for one in range(kept, month):
-            made = await self._known(one, tell)
+            made = await self._known(one, progress)
         return made
 
-    async def _known(self, month: int, tell: CloseProgress) -> Payroll:
-        return await self._load(month, "taken") or await self._closed(month, tell)
+    async def _known(self, month: int, progress: CloseProgress) -> Payroll:
+        return await self._load(month, "taken") or await self._closed(month, progress)
 
     async def _calculate(
-        self, month: int, tell: CloseProgress, listed: Payroll | None = None
+        self, month: int, progress: CloseProgress, listed: Payroll | None = None
     ) -> tuple[Payroll, tuple[str, ...]]:
         """Return a period's payroll, and the inputs that this node could not verify."""
-        tron, before, span = self._asked, await self._before(month, tell), self.span(month)
-        found, unseen = await self._snapshot(span, before, tell, listed)
-        await tell(f"payout period {month}: income")
+        tron, before, span = self._asked, await self._before(month, progress), self.span(month)
+        found, unseen = await self._snapshot(span, before, progress, listed)
+        await progress(f"payout period {month}: income")
         came = await income(tron, self.payouts, span)
-        await tell(f"payout period {month}: shares")
+        await progress(f"payout period {month}: shares")
         return await trio.to_thread.run_sync(calculate_payroll, self._terms.network, span, found, came, before), unseen
 
     # ------------------------------------------------------------------ the chain
 
     async def _snapshot(
-        self, span: MonthSpan, before: Payroll | None, tell: CloseProgress, listed: Payroll | None
+        self, span: MonthSpan, before: Payroll | None, progress: CloseProgress, listed: Payroll | None
     ) -> tuple[Snapshot, tuple[str, ...]]:
         timing = self._terms.genesis.timing
         times = [
@@ -231,22 +231,22 @@ class PayrollCalculator:
                 )
         known = {one.account for one in (rows if before is None else [*rows, *before.rows()])}
         for page in _pages(max(whole, 1 if before is None else begin), begin, last):
-            await tell(f"payout period {span.month}: token holders, block {page.start} of {last}")
+            await progress(f"payout period {span.month}: token holders, block {page.start} of {last}")
             given, registered = await self._chain.executor.ask("named_in", page.start, page.stop - 1)
             known |= {*map(Address, given)}
             workers |= {*map(Address, registered)} if page.start >= begin else set()
-        balances = await self._balances(span, last, sorted(known), tell)
+        balances = await self._balances(span, last, sorted(known), progress)
         return Snapshot(last, Digest(name), balances, workers), tuple(unseen)
 
     async def _balances(
-        self, span: MonthSpan, block: int, accounts: Sequence[Address], tell: CloseProgress
+        self, span: MonthSpan, block: int, accounts: Sequence[Address], progress: CloseProgress
     ) -> Mapping[Address, int]:
         """Return the balances that share the income after a block. Raises UnavailableError if any supply is unaccounted
         for.
         """
         found = dict[Address, int]()
         for at in range(0, len(accounts), PAGE_ACCOUNTS):
-            await tell(f"payout period {span.month}: balances, {at} of {len(accounts)}")
+            await progress(f"payout period {span.month}: balances, {at} of {len(accounts)}")
             page = accounts[at : at + PAGE_ACCOUNTS]
             had = await self._chain.executor.ask("balances", self._chain.head, block, page)
             found |= {one: amount for one, word in zip(page, had, strict=True) if (amount := number_of(word))}

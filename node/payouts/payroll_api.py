@@ -61,10 +61,10 @@ class PayrollApi:
     async def _payouts(self, request: Request[NoFields]) -> PayoutList:
         """Return the amounts due to this node's accounts per closed period, in µUSDT, and the payments seen on TRON."""
         closing = self._closing
-        tell = _progress_reporter(request)
+        progress = _progress_reporter(request)
         due = list[PayoutDue]()
         for month in range(closing.payouts.first_month, closing.last + 1):
-            payroll = await closing.known(month, tell)
+            payroll = await closing.known(month, progress)
             due += [
                 {
                     "month": month,
@@ -77,7 +77,7 @@ class PayrollApi:
                 for one in payroll.rows()
                 if one.due and one.account in self._accounts
             ]
-        await tell("payments on TRON")
+        await progress("payments on TRON")
         seen = await closing.received(self._accounts)
         paid = {payment.id.hex(): payment for payment in seen.payments}
         return {"payouts": [{**one, **_receipt(one["due"], paid.get(one["id"]))} for one in due], "until": seen.until}
@@ -91,10 +91,10 @@ def _receipt(due: int, found: SeenPayment | None) -> PayoutReceipt:
 
 
 def _progress_reporter(request: Request[Any]) -> CloseProgress:
-    async def tell(said: str) -> None:
-        await request.progress({"doing": said})
+    async def progress(step: str) -> None:
+        await request.progress({"doing": step})
 
-    return tell
+    return progress
 
 
 def _read(fd: int) -> Payroll:

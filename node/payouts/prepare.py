@@ -189,9 +189,10 @@ class BatchBuilder:
 
     async def _number(self, router: Address, function: str) -> int:
         """Call a router's view function and return the first word of the result."""
-        said = [self._payouts.treasury] if function.endswith("(address)") else []
+        arguments = [self._payouts.treasury] if function.endswith("(address)") else []
         return int.from_bytes(
-            (await self._tron.view(router, routers.call(function, *said), self._payouts.treasury)).output[:32], "big"
+            (await self._tron.view(router, routers.call(function, *arguments), self._payouts.treasury)).output[:32],
+            "big",
         )
 
     async def _energy(self) -> int:
@@ -203,12 +204,12 @@ class BatchBuilder:
     async def _add_funding(self, batch: PayrollBatch, prices: Prices, energy: int) -> PayrollBatch:
         """Add the funding that the routers need. Raises UnavailableError if the treasury cannot cover it."""
         payouts = self._payouts
-        lacks = []
+        shortfalls = []
         for router, is_worker in ((payouts.router, False), (payouts.kyc_router, True)):
             wanted = sum(net(batch, payment) for payment in batch.payments if payment.is_worker is is_worker)
-            lacks.append(max(0, wanted - await balance(self._tron, payouts, router)))
+            shortfalls.append(max(0, wanted - await balance(self._tron, payouts, router)))
         treasury = await self._tron.account(payouts.treasury)
-        count = len(batch.payments) + sum(map(bool, lacks))
+        count = len(batch.payments) + sum(map(bool, shortfalls))
         sun = treasury.sun
         needs = _cost(prices, count, max(0, count * energy - treasury.energy))
         if sun < needs:
@@ -219,12 +220,12 @@ class BatchBuilder:
                 "--to ADDRESS`"
             )
         has = await balance(self._tron, payouts, payouts.treasury)
-        if has < sum(lacks):
+        if has < sum(shortfalls):
             raise UnavailableError(
-                f"the treasury has {has / USDT:.2f} USDT, but these payments need {sum(lacks) / USDT:.2f}: "
+                f"the treasury has {has / USDT:.2f} USDT, but these payments need {sum(shortfalls) / USDT:.2f}: "
                 "nobody is paid until the rest arrives"
             )
-        return replace(batch, to_router=lacks[0], to_kyc_router=lacks[1])
+        return replace(batch, to_router=shortfalls[0], to_kyc_router=shortfalls[1])
 
     async def explain_failure(self, order: PayrollOrder) -> str | None:
         """Simulate a failed payment again; return why it would still fail, or None."""

@@ -57,12 +57,17 @@ class PayoutSetup:
     """The set-up of one network's payouts by its founder."""
 
     def __init__(
-        self, tron: Tron, outbox: TronOutbox, network: Network, secret: bytes, tell: Callable[[str], Awaitable[None]]
+        self,
+        tron: Tron,
+        outbox: TronOutbox,
+        network: Network,
+        secret: bytes,
+        progress: Callable[[str], Awaitable[None]],
     ) -> None:
         self._tron = tron
         self._outbox = outbox
         self._secret = secret
-        self._tell = tell
+        self._progress = progress
         self.author = address_of(secret)
         self._first_key = expand(extract(network, secret), b"lucid/treasury/v1", 32)
         self.treasury = address_of(self._first_key)
@@ -83,16 +88,16 @@ class PayoutSetup:
                 f"this costs up to {costs // TRX} TRX, but this node's account has {author.sun / TRX:.2f}: "
                 "send it the rest"
             )
-        await self._tell("activating the treasury")
+        await self._progress("activating the treasury")
         given = TrxTransfer(self.author, self.treasury, prices.permissions + TREASURY_SPARE)
         await self._send_once("treasury", given, self._secret)
         places = []
         for name, compliance in (("router", None), ("kyc_router", wanted.compliance)):
-            await self._tell(f"creating the {name.replace('_', ' ')}")
+            await self._progress(f"creating the {name.replace('_', ' ')}")
             code = routers.router(wanted.usdt, self.treasury, self.author, wanted.caps, compliance)
             raw = await self._send_once(name, Deploy(self.author, code, name), self._secret, DEPLOY_MOST)
             places.append(deployed_at(raw, self.author))
-        await self._tell("handing the treasury to the signers")
+        await self._progress("handing the treasury to the signers")
         await self._send_once("signers", multisig_permissions(self.treasury, wanted.signers), self._first_key)
         router, kyc_router = places
         return Payouts(

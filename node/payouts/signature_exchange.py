@@ -154,17 +154,17 @@ class SignatureExchange:
                 stream = await self._swarm.open_stream(node, PROTOCOL)
                 try:
                     await stream.write(sign_digest(secret, _proof(self._network, self._me, node)))
-                    if (said := await _read(stream, 1)) == YES:
+                    if (reply := await _read(stream, 1)) == YES:
                         await stream.write(pack(kept.file))
                         await stream.close_writing()
-                        said = await _read(stream, 1)
+                        reply = await _read(stream, 1)
                     rest = await _read(stream, BATCH_BYTES_MAX + 1)
                 finally:
                     with trio.CancelScope(shield=True), trio.move_on_after(1):
                         await stream.aclose()
             except (PeerUnreachableError, PeerRejectedError) as error:
                 return f"the node is unreachable and will be retried: {error}"
-            if said != YES:
+            if reply != YES:
                 words = rest[: 4 * REASON_CHARS_MAX].decode(errors="replace")
                 return "".join(filter(str.isprintable, words))[:REASON_CHARS_MAX] or "the node closed the connection"
             _, problem = await self._merge(node, rest)

@@ -73,13 +73,13 @@ async def missing_signers(tron: Tron, signed: SignedTransaction) -> tuple[Addres
 
     Raises MalformedError or UnavailableError.
     """
-    said = read(signed.raw)
-    owner = said.operation.owner
+    transaction = read(signed.raw)
+    owner = transaction.operation.owner
     account = await tron.account(owner)
     rules = [account.owner_permission or TronPermission("owner", 1, ((owner, 1),)), None, *account.actives]
-    rule = rules[said.permission] if said.permission < len(rules) else None
+    rule = rules[transaction.permission] if transaction.permission < len(rules) else None
     if rule is None:
-        raise MalformedError(f"the account {format_address(owner)} has no permission {said.permission}")
+        raise MalformedError(f"the account {format_address(owner)} has no permission {transaction.permission}")
     signers = {signer_of(signed.raw, signature) for signature in signed.signatures}
     if sum(weight for key, weight in rule.keys if key in signers) >= rule.threshold:
         return ()

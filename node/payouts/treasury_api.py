@@ -59,9 +59,9 @@ class TreasuryApi:
     async def _send(self, request: Request[SendSignedArguments]) -> SendSignedResult:
         """Send a signed transaction once, and wait until it is final or has failed permanently."""
         tron, outbox = require_tron(self._tron, self._outbox)
-        said = request.args.get("signatures")
+        encoded = request.args.get("signatures")
         try:
-            signatures = tuple([bytes.fromhex(one) for one in said or ()])
+            signatures = tuple([bytes.fromhex(one) for one in encoded or ()])
             signed = SignedTransaction(bytes.fromhex(request.args["raw"]), signatures)
             key = (SIGNED, txid(signed.raw))
             lacking = () if outbox.status(key) else await missing_signers(tron, signed)

@@ -246,11 +246,11 @@ class TronAccountApi:
         return raw, fee_of(raw, has, prices, energy=wanted.energy, activates=wanted.activates)
 
     def _check_funds(self, wanted: _Order, has: TronAccount, fee: TronFee) -> None:
-        lacks = wanted.needs + fee.sun - has.sun
-        if lacks > 0:
+        shortfall = wanted.needs + fee.sun - has.sun
+        if shortfall > 0:
             raise UnavailableError(
                 f"this requires {_format_trx(wanted.needs + fee.sun)} TRX, but the account has {_format_trx(has.sun)}: "
-                f"send {_format_trx(-(-lacks // TRX) * TRX)} TRX to {format_address(self._me)} first"
+                f"send {_format_trx(-(-shortfall // TRX) * TRX)} TRX to {format_address(self._me)} first"
             )
 
     # ------------------------------------------------------------------ orders

@@ -117,8 +117,8 @@ async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], fl
                 answer, _ = await trio.to_thread.run_sync(recorder.communicate)
         progress.end()
     if recorder.returncode:
-        said = (stage.root / "record.log").read_text(errors="replace").strip()
-        raise UnavailableError(f"the recorder exited with code {recorder.returncode}: {said[-500:] or 'no output'}")
+        output = (stage.root / "record.log").read_text(errors="replace").strip()
+        raise UnavailableError(f"the recorder exited with code {recorder.returncode}: {output[-500:] or 'no output'}")
     return json.loads(answer.splitlines()[-1]), time.monotonic() - began
 
 
@@ -150,8 +150,8 @@ async def _coins(stage: Demonstration) -> None:
     with trio.move_on_after(TIMEOUT_S):
         while True:
             with suppress(NoDaemonError, CommandError):
-                told = await ask_in_thread(stage.home.path, ANCHORS)
-                if int(told["wei"] or 0):
+                anchors = await ask_in_thread(stage.home.path, ANCHORS)
+                if int(anchors["wei"] or 0):
                     return
             await trio.sleep(POLL_S)
     raise UnavailableError(f"the node in {stage.home.path} was not registered within {TIMEOUT_S:.0f} s: see its log")
@@ -162,8 +162,8 @@ async def _export_when_final(stage: Demonstration, session: str, bundle: Path) -
     stage.console.say("Waiting for the session's anchors to become final …")
     with trio.move_on_after(TIMEOUT_S):
         while True:
-            told = (await ask_in_thread(stage.home.path, ANCHORS))["sessions"].get(session)
-            is_final = told is not None and told["state"] == "final"
+            anchors = (await ask_in_thread(stage.home.path, ANCHORS))["sessions"].get(session)
+            is_final = anchors is not None and anchors["state"] == "final"
             if is_final and (await stage.ask("verify", session))["anchored"] == "final":
                 await stage.ask("export", session, "--with-chunks", "--anchored", "--out", str(bundle))
                 return
@@ -238,8 +238,8 @@ async def _record_and_verify(stage: Demonstration, chunks: int) -> int:
         ["play", short, "--stream", "audit", "--out", "audit.jsonl", *where],
     ):
         console.say(f"  {shlex.join([program, *words])}")
-    told = {"session": session, "chunks": recorded["chunks"], "root": recorded["root"], "video": str(video)}
-    console.result({**told, "bundle": str(bundle), "network": str(network), "anchored": verdict["anchored"]})
+    recording = {"session": session, "chunks": recorded["chunks"], "root": recorded["root"], "video": str(video)}
+    console.result({**recording, "bundle": str(bundle), "network": str(network), "anchored": verdict["anchored"]})
     return DONE
 
 
@@ -283,11 +283,11 @@ def main() -> int:
         except* NoDisplayError as group:
             raise UnavailableError(str(cause(group))) from group
 
-    def tell(sentence: str, code: int) -> None:
+    def report(sentence: str, code: int) -> None:
         console.warn(f"lucid: {sentence}")
         console.result({"error": sentence, "code": code})
 
-    return program.run(work, tell, [options.root])
+    return program.run(work, report, [options.root])
 
 
 if __name__ == "__main__":

@@ -221,8 +221,8 @@ class _Alerts(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         """Accept alerts."""
-        said = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        self._taken += said["alerts"]
+        payload = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        self._taken += payload["alerts"]
         self.send_response(HTTPStatus.OK)
         self.end_headers()
 

@@ -224,8 +224,10 @@ class Payday:
                 if trio.current_time() > until:
                     raise UnavailableError(f"a node is not scanning for its payments: see {home.log}")
                 await trio.sleep(POLL_S)
-        said = [(await self._run_command(at, "earnings"))["payouts"] for at in range(NODES)]
-        return {row["account"]: row["paid"] for rows in said for row in rows if row["month"] == month and row["txid"]}
+        earnings = [(await self._run_command(at, "earnings"))["payouts"] for at in range(NODES)]
+        return {
+            row["account"]: row["paid"] for rows in earnings for row in rows if row["month"] == month and row["txid"]
+        }
 
     async def payroll_roots(self, month: int) -> set[str]:
         """Return the Merkle roots of the payrolls that the nodes calculated independently."""
@@ -246,8 +248,8 @@ async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
             console.say(f"All {NODES} nodes calculated the same payroll.")
             payments = await day.pay(month)
             paid = {payment["account"]: payment["amount"] for payment in payments if payment["done"]}
-            if (told := await day.reported_payments(month)) != paid:
-                raise CheckFailedError(f"the volunteers' nodes report different payments than were made: {told}")
+            if (reported := await day.reported_payments(month)) != paid:
+                raise CheckFailedError(f"the volunteers' nodes report different payments than were made: {reported}")
         accounts = [format_address(account) for account in day.accounts]
         found = await _read(reader, box.url, format_address(usdt), accounts)
     for one, account in zip(day.accounts, accounts, strict=True):

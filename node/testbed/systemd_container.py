@@ -81,13 +81,13 @@ class SystemdContainer:
 
     def lucid(self, *words: str | Path, code: int = 0) -> str:
         """Run lucid-node in the container and return its last line of output."""
-        said = self.run(sys.executable, "-P", "-m", "node", *words, "--json", code=code)
-        return said.splitlines()[-1]
+        output = self.run(sys.executable, "-P", "-m", "node", *words, "--json", code=code)
+        return output.splitlines()[-1]
 
     def show(self, unit: str) -> dict[str, str]:
         """Return a unit's properties."""
-        said = self.run("systemctl", "show", unit)
-        return dict(line.partition("=")[::2] for line in said.splitlines())
+        output = self.run("systemctl", "show", unit)
+        return dict(line.partition("=")[::2] for line in output.splitlines())
 
     def until(self, holds: Callable[[], object]) -> None:
         """Wait for a condition. Raises UnavailableError after a timeout that is generous even on a busy machine."""

@@ -154,7 +154,11 @@ class ChangeFeed:
     async def _poll_desktops(self) -> None:
         with suppress(CommandError):  # the node poll reports this error
             self._note_all(
-                "desk", {desk["session"]: _without_volatile_fields(desk) for desk in (await self._ask(DESKS))["desks"]}
+                "desk",
+                {
+                    desktop["session"]: _without_volatile_fields(desktop)
+                    for desktop in (await self._ask(DESKS))["desks"]
+                },
             )
 
     async def _poll_node(self) -> None:
@@ -220,17 +224,17 @@ def _node_fields(status: Mapping[str, object]) -> dict[str, object]:
     return {name: status[name] for name in NODE_FIELDS}
 
 
-def _without_volatile_fields(desk: DesktopRow) -> Mapping[str, Any]:
+def _without_volatile_fields(desktop: DesktopRow) -> Mapping[str, Any]:
     """Remove a desktop's volatile fields: round guests' latency to 100 ms and drop their counts of signed frames."""
-    guests = [one | {"ms": round(one["ms"], -2)} for one in desk.get("guests", ())]
-    return {**desk, "guests": [{name: fact for name, fact in guest.items() if name != "signed"} for guest in guests]}
+    guests = [one | {"ms": round(one["ms"], -2)} for one in desktop.get("guests", ())]
+    return {**desktop, "guests": [{name: fact for name, fact in guest.items() if name != "signed"} for guest in guests]}
 
 
 class EventStream(StreamingResponse):
     """The event stream of one client, which counts towards the client's limit while it is open."""
 
-    def __init__(self, told: AsyncIterator[str], watching: Counter[str], whose: str) -> None:
-        super().__init__(told, media_type="text/event-stream")
+    def __init__(self, events: AsyncIterator[str], watching: Counter[str], whose: str) -> None:
+        super().__init__(events, media_type="text/event-stream")
         self._watching = watching
         self._whose = whose
 

@@ -93,9 +93,9 @@ class WebProcess:
                 ) from error
             if place != wanted:
                 self._endpoint = listener.getsockname()
-                mend = "run `lucid-node status` to see the web UI's address, or set web.listen to another port"
+                remedy = "run `lucid-node status` to see the web UI's address, or set web.listen to another port"
                 self._log.warning(
-                    "web.elsewhere", taken=format_endpoint(wanted), address=format_endpoint(self._endpoint), mend=mend
+                    "web.elsewhere", taken=format_endpoint(wanted), address=format_endpoint(self._endpoint), mend=remedy
                 )
             return listener
 

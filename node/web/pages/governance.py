@@ -23,9 +23,14 @@ class _InBlockError(LucidError):
 def vote(home: Home, proposal: str, support: str) -> None:
     """Vote on a proposal and wait until the vote is in a block. Raises CommandError."""
 
-    def tell(facts: Mapping[str, Any]) -> None:
+    def stop_when_included(facts: Mapping[str, Any]) -> None:
         if facts["block"] is not None:
             raise _InBlockError
 
     with suppress(_InBlockError):
-        ask(home.path, GOVERN, GovernArguments(do="vote", proposal=proposal, support=support), progress=tell)
+        ask(
+            home.path,
+            GOVERN,
+            GovernArguments(do="vote", proposal=proposal, support=support),
+            progress=stop_when_included,
+        )

@@ -32,11 +32,11 @@ def overview(home: Home) -> dict[str, Any]:
     lasting = [rule for rule in RULES if rule.alert in firing and not seen & {*rule.codes}]
     found += [("daemon", Finding(rule.codes[0], firing[rule.alert].says)) for rule in lasting]
     newest = [{**row, "recorder": recorder_of(home, row["session"])} for row in status.get("newest") or ()]
-    said = annotations_of(home, [row["session"] for row in status["newest"]]) if status["running"] else {}
+    annotations = annotations_of(home, [row["session"] for row in status["newest"]]) if status["running"] else {}
     return {
         "facts": {**UNKNOWN, **status, "newest": newest},
         "free_gb": max(1, min(50, free_bytes(home) // 5_000_000_000)),
         "has_accounts": bool(Accounts(home.web).all()),
         "findings": sorted(found, key=lambda one: not one[1].stops),
-        "labels": {session: one["label"] for session, one in said.items()},
+        "labels": {session: one["label"] for session, one in annotations.items()},
     }

@@ -174,8 +174,10 @@ async def preview_withdrawal(request: Request, ask: DaemonClientDep, sent: Form)
     order = TronOrderArguments(do="withdraw", to=sent["to"], look=True)
     if (amount := _read(dollars_or_all, sent["amount"] or "all")) is not None:
         order["amount"] = amount
-    told = await ask(TRON_ORDER, order)
-    return page(request, "withdrawal.html", told=told, name=secrets.token_hex(16), most=told["sun"] + told["sun"] // 10)
+    quote = await ask(TRON_ORDER, order)
+    return page(
+        request, "withdrawal.html", quote=quote, name=secrets.token_hex(16), most=quote["sun"] + quote["sun"] // 10
+    )
 
 
 @router.post("/withdraw/yes", dependencies=PAYS)
@@ -195,8 +197,8 @@ class _SubmittedError(LucidError):
 
 
 def _submit_order(home: Home, order: TronOrderArguments) -> None:
-    def tell(_facts: Mapping[str, Any]) -> None:
+    def stop_waiting(_facts: Mapping[str, Any]) -> None:
         raise _SubmittedError
 
     with suppress(_SubmittedError):
-        ask(home.path, TRON_ORDER, order, progress=tell)
+        ask(home.path, TRON_ORDER, order, progress=stop_waiting)

@@ -49,7 +49,7 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
             for chunk in kept.chunks[:CHUNKS_SHOWN]
         ]
     name = opening.session.hex()
-    said = annotations_of(home, [name]).get(name)
+    annotations = annotations_of(home, [name]).get(name)
     ended = max([opening.started + 1, *([manifest.ended] if manifest else [chunk.last for chunk in kept.chunks])])
     return {
         "row": {**safety, "session": name, "recorder": recorder_of(home, name)},
@@ -60,7 +60,7 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
         "recorded": recorded_spans(kept.chunks, (ended - opening.started) // TIME_LINE_UNITS),
         "chunk_count": len(kept.rows),
         "size": sum(chunk.size for chunk in kept.chunks),
-        "said": said or {"label": "", "notes": [], "holds": []},
+        "said": annotations or {"label": "", "notes": [], "holds": []},
         "chain": ask(home.path, ANCHORS, AnchorsArguments(sessions=[name]))["sessions"].get(name),
         "deletion": None if gone is None else deletion_to_json(gone),
         "policy": _policy(kept),

@@ -57,8 +57,8 @@ def _event(line: bytes, zero: int) -> dict[str, Any]:
     event = json.loads(line)
     at = event.pop("t")
     kind = event.pop("k")
-    said = " · ".join(f"{name} {_plain(value)}" for name, value in event.items() if name != "w")
-    return {"at": at, "second": max(0, at - zero) / 1000, "kind": kind, "said": said}
+    details = " · ".join(f"{name} {_plain(value)}" for name, value in event.items() if name != "w")
+    return {"at": at, "second": max(0, at - zero) / 1000, "kind": kind, "said": details}
 
 
 def _plain(value: Any) -> str:

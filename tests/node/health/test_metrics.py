@@ -48,7 +48,7 @@ def test_prometheus_reads_the_figures_with_their_labels() -> None:
 
 
 def test_a_node_is_labelled_by_its_id_in_hex_as_the_daemon_gives_it() -> None:
-    assert format_metrics({**FACTS, "node": bytes.fromhex("ab" * 32)}) == format_metrics(FACTS)
+    assert f'lucid_peers{{node="{"ab" * 32}",' in format_metrics(FACTS)
 
 
 def test_names_are_as_prometheus_asks_and_former_ones_are_kept_beside_them() -> None:
