@@ -22,9 +22,8 @@ from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.signing import KeyPair
 from node.config import Home
-from node.control.client import NoDaemonError
+from node.control.client import NoDaemonError, ask
 from node.exits import CommandError, UnavailableError, UsageError
-from node.health.calls import STATUS, DaemonStatus
 from node.network_spec.membership import load
 from node.network_spec.network_file import (
     TIMINGS,
@@ -37,7 +36,6 @@ from node.network_spec.network_file import (
     seal_terms,
     write_file,
 )
-from node.testbed.cli_runner import ask_in_thread
 from node.tor.network import NoTorNetworkError, tor_network
 from node.transport_setup import own_address
 from node.wallet.vault import Secrets, open_vault, seal_vault
@@ -67,7 +65,7 @@ class Devnet:
         self.folder = folder
         self.nodes = nodes
         self.began = time.monotonic()
-        self.said: dict[int, DaemonStatus] = {}
+        self.said: dict[int, dict[str, Any]] = {}
         self.connected_s: float | None = None
         """The time until every node was connected and knew every other."""
 
@@ -77,7 +75,7 @@ class Devnet:
             if node.running.process.poll() is not None:
                 raise UnavailableError(f"node {node.number} has exited: see {node.home.log}")
             try:
-                self.said[node.number] = await ask_in_thread(node.home.path, STATUS)
+                self.said[node.number] = await trio.to_thread.run_sync(ask, node.home.path, "status")
             except (NoDaemonError, CommandError):
                 self.said.pop(node.number, None)
         if self.connected_s is None and self._is_connected():
