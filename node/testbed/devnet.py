@@ -18,6 +18,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+import trio
+
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.signing import KeyPair
