@@ -105,10 +105,10 @@ def _run_and_report(
     made = kind.stage(what, (), scrutiny)
     seen = Animation(made, kind.travels, what.duration_ms) if out is not None and kind.travels is not None else None
     wall, cpu, interrupted = perform(made, what, as_lines=as_lines)
-    said = Run(what, wall, cpu, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1000, interrupted, command)
+    run_info = Run(what, wall, cpu, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1000, interrupted, command)
     if out is None:
-        return made, kind.report.result(made, said), interrupted
-    numbers = write(out, kind.report, made, said)
+        return made, kind.report.result(made, run_info), interrupted
+    numbers = write(out, kind.report, made, run_info)
     page.write(out, numbers, None if seen is None else seen.to_json())
     return made, numbers, interrupted
 
@@ -268,14 +268,14 @@ def compare(args: argparse.Namespace) -> int:
         rows = {row.name: {name: getattr(row, name) for name in names} for row in laid.rows}
         for row in rows.values():
             row |= {side: row[side]._asdict() for side in "ab"}
-        result, (said, table) = {**laid._asdict(), "rows": rows}, batch_comparison.summarize(laid)
+        result, (summary, table) = {**laid._asdict(), "rows": rows}, batch_comparison.summarize(laid)
     else:
         compared = comparison.compare(a, b)
         figures = {one.name: {"a": one.a, "b": one.b, "ratio": one.ratio} for one in compared.figures}
-        result, (said, table) = {**compared._asdict(), "figures": figures}, comparison.summarize(compared)
-    lines = format_with_table(said, table)
+        result, (summary, table) = {**compared._asdict(), "figures": figures}, comparison.summarize(compared)
+    lines = format_with_table(summary, table)
     if out is not None:
-        lines.append(f"  page: {beside.write(out, runs, (a, b), said, table)}")
+        lines.append(f"  page: {beside.write(out, runs, (a, b), summary, table)}")
     print(json.dumps(result) if args.json else "\n".join(lines))
     return HELD
 
@@ -312,7 +312,7 @@ def hunt(args: argparse.Namespace) -> int:
     spent = time.monotonic()
     _writable(out)
 
-    def tell(prey: fuzz.FuzzResult) -> None:
+    def report_result(prey: fuzz.FuzzResult) -> None:
         counts[prey.recipe.scenario] += 1
         overwrite(f"{sum(counts.values())} simulations, {time.monotonic() - spent:.0f} s")
         if prey.is_found and prey.broken is not None:
@@ -322,7 +322,7 @@ def hunt(args: argparse.Namespace) -> int:
             )
 
     worlds = None if args.world is None else [args.world]
-    found = fuzz.hunt(args.seed, worlds, args.minutes, build, tell)
+    found = fuzz.hunt(args.seed, worlds, args.minutes, build, report_result)
     tapes = []
     for prey in found:
         path, left, of = fuzz.save_failure(prey, build, out)
@@ -389,9 +389,9 @@ def what_if(args: argparse.Namespace) -> int:
     played = whatif.parts(network, whole=args.whole)
     runs: dict[str, Sequence[Mapping[str, Any]]] = {}
     for number, part in enumerate(played, 1):
-        tell = partial(_show_batch_progress, part=f"{number} of {len(played)} parts, {part.name}: ")
+        show_progress = partial(_show_batch_progress, part=f"{number} of {len(played)} parts, {part.name}: ")
         folder = None if out is None else out / part.name
-        batched = batch.play(part.words, range(1, args.seeds + 1), args.jobs or batch.cores(), folder, tell)
+        batched = batch.play(part.words, range(1, args.seeds + 1), args.jobs or batch.cores(), folder, show_progress)
         if batched.partial:
             raise KeyboardInterrupt
         runs[part.name] = batched.results
@@ -420,7 +420,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     entrypoint.open_streams()
     words = sys.argv[1:] if argv is None else argv
 
-    def tell(sentence: str, code: int) -> None:
+    def report_error(sentence: str, code: int) -> None:
         print(f"lucid-netsim: {sentence}", file=sys.stderr)
         if "--json" in words:
             print(json.dumps({"error": sentence, "code": code}))
@@ -442,7 +442,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             raise UnavailableError("interrupted before any result was available; nothing more was written") from None
         return code
 
-    return entrypoint.run(work, tell)
+    return entrypoint.run(work, report_error)
 
 
 if __name__ == "__main__":

@@ -168,7 +168,7 @@ def _faults(rng: Random, ground: FuzzTarget, nodes: int, first: int, last: int) 
 
 
 def hunt(
-    seed: int, worlds: Sequence[int] | None, minutes: float, build: Build, tell: Callable[[FuzzResult], None]
+    seed: int, worlds: Sequence[int] | None, minutes: float, build: Build, on_result: Callable[[FuzzResult], None]
 ) -> list[FuzzResult]:
     """Run the listed simulations, or as many as fit in `minutes`, and return those that failed."""
     until = time.monotonic() + 60 * minutes
@@ -179,7 +179,7 @@ def hunt(
         what = random_recipe(seed, which)
         world, broken = replay.perform(what, build)
         prey = FuzzResult(which, what, broken, world.digest())
-        tell(prey)
+        on_result(prey)
         if prey.is_found:
             found.append(prey)
         number += 1

@@ -45,11 +45,11 @@ def options_of(file: Path) -> dict[str, int]:
 
 def params_from_options(options: Mapping[str, int]) -> Params:
     """Return mainnet's parameters with the options applied. The result is not validated."""
-    said = {name: options[name] for name in RULES if name in options and name != "leader_rule"}
+    overrides = {name: options[name] for name in RULES if name in options and name != "leader_rule"}
     rule = options.get("rule", 0) or options.get("leader_rule", 0)
-    law = replace(MAINNET, **said, leader_rule=LeaderRule(rule) if rule in {*LeaderRule} else MAINNET.leader_rule)
-    if "slot_ms" in said:
-        if "vote_ms" not in said:
+    law = replace(MAINNET, **overrides, leader_rule=LeaderRule(rule) if rule in {*LeaderRule} else MAINNET.leader_rule)
+    if "slot_ms" in overrides:
+        if "vote_ms" not in overrides:
             law = replace(law, vote_ms=min(law.vote_ms, 3 * law.slot_ms // 5))
         if law.rank_ms == MAINNET.rank_ms:
             law = replace(law, rank_ms=min(law.rank_ms, (law.vote_ms - 1) // RANKS))

@@ -78,12 +78,14 @@ class NetworkDescription:
     @property
     def rules(self) -> dict[str, int]:
         """The network's consensus parameters as scenario options."""
-        said = options_of(Path(self.network)) if self.network else {}
-        said.pop("leader_rule", None)
+        file_options = options_of(Path(self.network)) if self.network else {}
+        file_options.pop("leader_rule", None)
         slot = (
-            {} if 1_000 * self.slot_s == MAINNET.slot_ms and "slot_ms" not in said else {"slot_ms": 1_000 * self.slot_s}
+            {}
+            if 1_000 * self.slot_s == MAINNET.slot_ms and "slot_ms" not in file_options
+            else {"slot_ms": 1_000 * self.slot_s}
         )
-        return {**said, **slot, "rank_ms": self.slot_timeout_ms, "rule": RULES[self.leader_rule]}
+        return {**file_options, **slot, "rank_ms": self.slot_timeout_ms, "rule": RULES[self.leader_rule]}
 
     @property
     def stored_gb(self) -> float:
@@ -126,9 +128,9 @@ def example() -> str:
     for one in fields(NetworkDescription):
         span = hints[one.name].__metadata__[0]
         value = one.default
-        said = f"{span.means} ({span.low:,} to {span.high:,})" if isinstance(span, FieldRange) else span
+        comment = f"{span.means} ({span.low:,} to {span.high:,})" if isinstance(span, FieldRange) else span
         literal = f'"{value}"' if isinstance(value, str) else str(value)
-        lines.append(f"{f'{one.name} = {literal}':<28}# {said}\n")
+        lines.append(f"{f'{one.name} = {literal}':<28}# {comment}\n")
     return EXAMPLE_HEAD + "".join(lines)
 
 

@@ -155,10 +155,10 @@ async def record(
     bench = SealingPool(terms.bounds, WORKERS)
     keys = SessionKeys(opening.network, opening.session, terms.secret)
     async with trio.open_nursery() as nursery:
-        desk = WriterContext(
+        context = WriterContext(
             keys, terms.bounds, places.journals, places.sink, places.ledger, bench, nursery, failed, kept, noted
         )
-        writers = [Writer(desk, stream, exact=exact and stream is Stream.VIDEO) for stream in sources]
+        writers = [Writer(context, stream, exact=exact and stream is Stream.VIDEO) for stream in sources]
         beat = trio.CancelScope()
         nursery.start_soon(_write_heads, beat, heads, writers, places.ledger, now, failed)
         async with trio.open_nursery() as lines:

@@ -74,7 +74,7 @@ class Prove(NamedTuple):
     difficulty: int
 
 
-class Told(NamedTuple):
+class Notify(NamedTuple):
     """Action: report an event to logs, counters and checks."""
 
     fact: object
@@ -133,4 +133,4 @@ class Silent(NamedTuple):
     """The epoch in which signing resumes. 0 means that the node has no blocks yet and resumes once it has synced."""
 
 
-ConsensusAction: TypeAlias = Spread | Wake | Keep | FetchBlocks | ExecutePayload | BuildPayload | Prove | Told
+ConsensusAction: TypeAlias = Spread | Wake | Keep | FetchBlocks | ExecutePayload | BuildPayload | Prove | Notify

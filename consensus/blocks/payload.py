@@ -77,8 +77,8 @@ def facts_of(state: State) -> Facts:
 
     Costs two Keccak hashes per node, once per epoch.
     """
-    credits_told, voters_told = _lists(_CheckpointKey(state.checkpoint))
-    return Facts(state.id, state.payout or BlockReward(0, NOBODY, 0), credits_told, voters_told)
+    credit_list, voter_list = _lists(_CheckpointKey(state.checkpoint))
+    return Facts(state.id, state.payout or BlockReward(0, NOBODY, 0), credit_list, voter_list)
 
 
 def credits_list(checkpoint: Checkpoint) -> tuple[int, dict[Address, int]]:

@@ -21,9 +21,9 @@ from consensus.blocks.actions import (
     Keep,
     NewBlock,
     NewFinal,
+    Notify,
     RecordRefused,
     Spread,
-    Told,
     Topic,
     Wake,
 )
@@ -299,7 +299,7 @@ class ConsensusParticipant:
         return self._refuse(topic, found) if isinstance(found, Reason) else (found, [])
 
     def _refuse(self, topic: Topic, reason: str) -> tuple[Acceptance, list[ConsensusAction]]:
-        return Acceptance.REJECT, [Told(RecordRefused(topic, reason))]
+        return Acceptance.REJECT, [Notify(RecordRefused(topic, reason))]
 
     def next(self) -> tuple[State, int]:
         """Return the state and slot of the next possible block. Ignore the newest votes, as a new head costs
@@ -445,7 +445,7 @@ class ConsensusParticipant:
         out: list[ConsensusAction] = [
             Keep("blocks", (state.id,), data),
             Keep("branches", (state.id,), b""),
-            Told(NewBlock(state.id, header.parent, header.slot, header.rank, header.entity)),
+            Notify(NewBlock(state.id, header.parent, header.slot, header.rank, header.entity)),
         ]
         return out if self.signatory is None else out + self.signatory.observe_block(state, block)
 
@@ -479,7 +479,7 @@ class ConsensusParticipant:
         self._orphans.forget(self.tree.parent(final.block).slot)
         self._full.difference_update(gone)
         self._bytes = {name: data for name, data in self._bytes.items() if name not in gone}
-        return [Told(NewFinal(final)), *rows]
+        return [Notify(NewFinal(final)), *rows]
 
     # Block sync
 
@@ -513,7 +513,7 @@ class ConsensusParticipant:
         except MalformedError as error:
             return self._refuse(Topic.BLOCKS, str(error))
         if read and (fact := catchup.detect_gap(peer, read[0][0].header, self.tree.__contains__, self.finalised.past)):
-            return Acceptance.ACCEPT, [Told(fact)]
+            return Acceptance.ACCEPT, [Notify(fact)]
         out: list[ConsensusAction] = []
         for block, data in read:
             acceptance, actions = self._process_block(now, block, data, None)

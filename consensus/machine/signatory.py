@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from consensus import vrf
-from consensus.blocks.actions import ConsensusAction, DoubleHeard, DutyDone, Keep, Prove, Silent, Told, Wake
+from consensus.blocks.actions import ConsensusAction, DoubleHeard, DutyDone, Keep, Notify, Prove, Silent, Wake
 from consensus.blocks.block import Block, BlockHeader, SignedHeader, body_digest, vrf_input
 from consensus.blocks.checkpoint import ConsensusConfig
 from consensus.blocks.finality import SignedVote, Vote, vote_slot, voters_root
@@ -78,7 +78,7 @@ class Signatory:
         self._proving: dict[int, Registration] = {}
         self._tried = -1
         """The epoch of the last registration attempt."""
-        self._is_silence_told = False
+        self._is_silence_reported = False
 
     def start(self) -> list[ConsensusAction]:
         """Return the rows to persist at startup: a suspension if the keys have signed before but have no journal."""
@@ -122,9 +122,9 @@ class Signatory:
         if self.is_listening(slot):
             return []
         if (silence := self.silence(state)) is not None:
-            was_reported = self._is_silence_told
-            self._is_silence_told = True
-            return [] if was_reported else [Told(silence)]
+            was_reported = self._is_silence_reported
+            self._is_silence_reported = True
+            return [] if was_reported else [Notify(silence)]
         params = self.law.params
         me = self.own.node
         ranks = [rank for rank, entity in enumerate(drawn) if entity == me]
@@ -170,7 +170,7 @@ class Signatory:
         signed = None if any(kept.slot >= slot for kept in self._journals.values()) else signer.propose(header)
         if signed is None:
             return None, []
-        return Block(signed, body), [self._journal(signer), Told(DutyDone("block", slot))]
+        return Block(signed, body), [self._journal(signer), Notify(DutyDone("block", slot))]
 
     def vote(self, state: State, head: Digest) -> tuple[SignedVote | None, list[ConsensusAction]]:
         """Sign this epoch's vote, once, from the highest justified checkpoint. `state` is the state at the current
@@ -185,7 +185,7 @@ class Signatory:
             return None, []
         successors = voters_root(at.successors, self.law.network)
         vote = signer.vote(Vote(self.own.node, hour, at.justified[hour], at.hour, at.block, successors, head))
-        return vote, [] if vote is None else [self._journal(signer), Told(DutyDone("vote", at.hour))]
+        return vote, [] if vote is None else [self._journal(signer), Notify(DutyDone("vote", at.hour))]
 
     def register(self, state: State, slot: int, call: int) -> list[ConsensusAction]:
         """Start a registration for the next era.
@@ -274,7 +274,7 @@ class Signatory:
         """
         if doubled is not None:
             self.is_doubled = True
-            return [self._abstain(doubled + 1), Told(DoubleHeard(what))]
+            return [self._abstain(doubled + 1), Notify(DoubleHeard(what))]
         if signer.row == row:
             return []
         return [self._journal(signer), self._abstain(self._since // self.law.params.hour_slots + 1)]

@@ -96,15 +96,15 @@ def encode_work(work: Work) -> bytes:
     return work.storage.to_bytes(3, "big") + work.relay.to_bytes(3, "big") + work.uptime.to_bytes(2, "big")
 
 
-def statement_signable(network: Network, node: NodeId, hour: int, following: Digest, said: bytes) -> bytes:
+def statement_signable(network: Network, node: NodeId, hour: int, following: Digest, encoded_work: bytes) -> bytes:
     """Return the bytes that a witness signs: domain ‖ node ‖ epoch u64 ‖ next epoch's root ‖ encoded values."""
-    return domain("statement", network) + node + hour.to_bytes(8, "big") + following + said
+    return domain("statement", network) + node + hour.to_bytes(8, "big") + following + encoded_work
 
 
 def sign_statement(key: KeyPair, network: Network, node: NodeId, hour: int, following: Digest, work: Work) -> bytes:
     """Return a witness's signed 72-byte statement on a node's work in an epoch."""
-    said = encode_work(work)
-    return said + key.sign_as_is(statement_signable(network, node, hour, following, said))
+    encoded_work = encode_work(work)
+    return encoded_work + key.sign_as_is(statement_signable(network, node, hour, following, encoded_work))
 
 
 def assemble(node: NodeId, hour: int, following: Digest, statements: Mapping[int, bytes]) -> HourReport:
@@ -143,9 +143,11 @@ def _statements(report: HourReport) -> list[tuple[int, Work, bytes]]:
     made = []
     places = [place for place in range(WITNESSES) if report.mask >> place & 1]
     for turn, place in enumerate(places):
-        said = report.said[turn * _STATEMENT : (turn + 1) * _STATEMENT]
-        storage, relay, uptime = (int.from_bytes(said[low:high], "big") for low, high in ((0, 3), (3, 6), (6, 8)))
-        made.append((place, Work(storage, relay, uptime), said))
+        encoded_work = report.said[turn * _STATEMENT : (turn + 1) * _STATEMENT]
+        storage, relay, uptime = (
+            int.from_bytes(encoded_work[low:high], "big") for low, high in ((0, 3), (3, 6), (6, 8))
+        )
+        made.append((place, Work(storage, relay, uptime), encoded_work))
     return made
 
 
@@ -160,11 +162,11 @@ def verify_report(
     Costs one signature check per statement, at most nine. The node's own signature is not checked.
     """
     seen = []
-    for place, work, said in _statements(report):
+    for place, work, encoded_work in _statements(report):
         if place >= len(keys):
             return Reason.STATEMENT_OF_NOBODY
-        signable = statement_signable(network, report.node, report.hour, report.next, said[:_NUMBERS])
-        if not verify(keys[place], said[_NUMBERS:], signable):
+        signable = statement_signable(network, report.node, report.hour, report.next, encoded_work[:_NUMBERS])
+        if not verify(keys[place], encoded_work[_NUMBERS:], signable):
             return Reason.STATEMENT_UNSIGNED
         seen.append(work)
     found = median(seen, len(keys))

@@ -92,8 +92,8 @@ def is_busy(payload: bytes) -> bool:
 
 def encode_payload(events: Sequence[SessionEvent], block: bytes) -> bytes:
     """Encode a payload from session events and an execution block."""
-    said = encode([_event_value(event) for event in events])
-    return WITH_EVENTS + len(said).to_bytes(LENGTH_BYTES, "big") + said + block
+    encoded = encode([_event_value(event) for event in events])
+    return WITH_EVENTS + len(encoded).to_bytes(LENGTH_BYTES, "big") + encoded + block
 
 
 def split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:

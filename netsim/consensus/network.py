@@ -100,11 +100,11 @@ class SharedConsensusSetup:
         members = at.registry.members
         drawn = witnesses(network, at.seed, hour, node, at.registry.entities, at.registry.order)
         root = Digest(bytes(32))
-        said = {
+        statements = {
             place: sign_statement(self.keys[members[one].era_key].signing, network, node, hour, root, work)
             for place, one in enumerate(drawn)
         }
-        made = assemble(node, hour, root, said)
+        made = assemble(node, hour, root, statements)
         signing = self.keys[members[node].era_key].signing
         return SignedReport(made, signing.sign_as_is(report_signable(made, network)))
 

@@ -35,9 +35,9 @@ def figures(stage: AgreementStage) -> Sequence[Figure]:
     chronicle = stage.measures
     lags = Counter(chronicle.lags)
     late = chronicle.numbers()
-    says = "No block was published"
+    caption = "No block was published"
     if chronicle.spread_ms:
-        says = f"99 % of blocks reach a node within {late['spread_ms']['p99'] / 1000:g} s"
+        caption = f"99 % of blocks reach a node within {late['spread_ms']['p99'] / 1000:g} s"
     behind = "No checkpoint was finalised"
     if lags:
         behind = (
@@ -49,7 +49,7 @@ def figures(stage: AgreementStage) -> Sequence[Figure]:
         Figure(
             "spread",
             "Block propagation time",
-            says,
+            caption,
             (
                 Panel(
                     Axis("seconds since the block first appeared", 0),

@@ -205,8 +205,8 @@ class Intruder:
             return []
         closer = tuple([KadPeer(peer_id(node)) for node in self.closer_peers(key) if node != peer])
         providers = self.providers_for(key) if kind is KadType.GET_PROVIDERS else ()
-        said = KadMessage(kind, key, closer=closer, providers=tuple([KadPeer(peer_id(node)) for node in providers]))
-        return [Send(peer, Channel.DHT, encode_kad(said), exchange)]
+        response = KadMessage(kind, key, closer=closer, providers=tuple([KadPeer(peer_id(node)) for node in providers]))
+        return [Send(peer, Channel.DHT, encode_kad(response), exchange)]
 
 
 class RandomIdEclipse(Intruder):

@@ -57,7 +57,7 @@ class _Visit:
     guest: Node
     session: SessionId
     ends: int
-    said: tuple[Any, Millis] | None = None
+    announced: tuple[Any, Millis] | None = None
     since: int = 0
     asked: int = 0
     has_come: bool = False
@@ -72,7 +72,7 @@ class _Counted:
     """The number of connections that broke while a guest was using them."""
     settled: int = 0
     """The number of lookups for hosts that had been online for a while. The next field counts the successful ones."""
-    told: int = 0
+    resolved: int = 0
     again: int = 0
     """The number of guests who returned for a later session. The next field counts those whose directory was
     current.
@@ -136,11 +136,11 @@ class Desktops:
             return
         address = self._address(host)
         now = host.now(world.now)
-        if host.up and rendezvous.is_due(visit.said, address, now):
+        if host.up and rendezvous.is_due(visit.announced, address, now):
 
             def done(call: Call) -> None:
                 if isinstance(call.result, ValuePut) and call.result.stored:
-                    visit.said = address, now
+                    visit.announced = address, now
 
             keys = self._keys_of(world.seed, host.index)
             world.command(host.index, rendezvous.publish_command(keys, NO_NETWORK, visit.session, address, now), done)
@@ -190,7 +190,7 @@ class Desktops:
             settled = asked - max(self._began[host.index], self.measures.begun) > SETTLED_MS
             if isinstance(call.result, ValueFound) and host.up and settled:
                 self.counted.settled += 1
-                self.counted.told += is_there
+                self.counted.resolved += is_there
             if is_there and not visit.met_at:
                 self._arrive(visit, by_directory=False)
 
@@ -254,5 +254,5 @@ class HostsFound(Check):
         """Compare the share of successful lookups with the minimum."""
         del world
         counted = self._desktops.counted
-        if counted.opened and (100 * counted.told < 95 * counted.settled or not counted.told):
-            report(-1, f"{counted.told} of {counted.settled} session lookups returned the host's address")
+        if counted.opened and (100 * counted.resolved < 95 * counted.settled or not counted.resolved):
+            report(-1, f"{counted.resolved} of {counted.settled} session lookups returned the host's address")

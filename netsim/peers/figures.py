@@ -32,7 +32,7 @@ def attack_figures(ledger: Any, began_s: float, delivery_ms: Mapping[str, int | 
     thin = [(one.at_s, one.thin) for one in seen]
     most = max((share for at, share in held if at >= began_s), default=0)
     last = held[-1][1] if held else 0
-    says = (
+    caption = (
         f"Sybils hold up to {most:.0f} % of the slots in honest meshes, and {last:.0f} % at the end, "
         f"when {thin[-1][1] if thin else 0} of {len(ledger.honest)} meshes are thin"
     )
@@ -53,7 +53,7 @@ def attack_figures(ledger: Any, began_s: float, delivery_ms: Mapping[str, int | 
     )
     late = f"Half of all deliveries take at most {delivery_ms['p50']} ms, and 99 % at most {delivery_ms['p99']} ms"
     return (
-        Figure("meshes", "Sybil share of honest meshes, and thin meshes", says, panels),
+        Figure("meshes", "Sybil share of honest meshes, and thin meshes", caption, panels),
         Figure(
             "delivery",
             "Message delivery time",
@@ -84,12 +84,12 @@ def _delivery(measures: OverlayMetrics) -> Figure:
         ((half, f"50 % {half:g} s"), (most, f"99 % {most:g} s")) if total else (),
         "no entry reached another node in this run",
     )
-    says = (
+    caption = (
         f"Half of all deliveries take at most {half:g} s, and 99 % at most {most:g} s"
         if total
         else "Nothing was delivered"
     )
-    return Figure("delivery", "Entry delivery time", says, (panel,))
+    return Figure("delivery", "Entry delivery time", caption, (panel,))
 
 
 def _look_ups(measures: OverlayMetrics) -> Figure:
@@ -109,12 +109,12 @@ def _look_ups(measures: OverlayMetrics) -> Figure:
         for label, found in (("found", True), ("not found", False))
     )
     found = sum(one.found for one in looked)
-    says = f"{found} of {len(looked)} lookups find their node" if looked else "No lookups were made"
+    caption = f"{found} of {len(looked)} lookups find their node" if looked else "No lookups were made"
     panels = (
         Panel(minutes(measures), Axis("% found", 0, 100), (Series("found", "bars", shares, counts),), empty=none),
         Panel(minutes(measures), Axis("seconds", is_log=True), took, empty=none),
     )
-    return Figure("look_ups", "Lookups: success rate and duration", says, panels)
+    return Figure("look_ups", "Lookups: success rate and duration", caption, panels)
 
 
 def _hops(measures: OverlayMetrics) -> Figure:
@@ -127,14 +127,14 @@ def _hops(measures: OverlayMetrics) -> Figure:
         tuple(f"{counts[number]:,}" for number in hops),
     )
     usual = max(counts, key=lambda number: counts[number], default=0)
-    says = f"{counts[usual]} of {counts.total()} successful lookups took {usual} hop{'' if usual == 1 else 's'}"
+    caption = f"{counts[usual]} of {counts.total()} successful lookups took {usual} hop{'' if usual == 1 else 's'}"
     panel = Panel(
         Axis("hops", names=tuple(map(str, hops))),
         Axis("lookups", 0),
         (bars,),
         empty="no lookup found its node in this run",
     )
-    return Figure("hops", "Lookups: hops to the target", says if counts else "No lookup found its node", (panel,))
+    return Figure("hops", "Lookups: hops to the target", caption if counts else "No lookup found its node", (panel,))
 
 
 def _replicas(measures: OverlayMetrics) -> Figure:
@@ -145,13 +145,13 @@ def _replicas(measures: OverlayMetrics) -> Figure:
         Series("nodes online", "line", [(sample.at_s / 60, sample.up) for sample in samples]),
         Series("replicas of an entry", "line", held),
     )
-    says = (
+    caption = (
         f"At the end, an entry is stored by {held[-1][1]:.4g} of {written[-1].up} online nodes"
         if held
         else "No entries were written"
     )
     panel = Panel(minutes(measures), Axis("nodes", 0), series)
-    return Figure("replicas", "Nodes online, and mean replicas per entry", says, (panel,))
+    return Figure("replicas", "Nodes online, and mean replicas per entry", caption, (panel,))
 
 
 def _network(measures: OverlayMetrics) -> Figure:
@@ -160,13 +160,13 @@ def _network(measures: OverlayMetrics) -> Figure:
         Series("contacts in the routing table", "line", [(sample.at_s / 60, sample.contacts) for sample in samples]),
         Series("connections", "line", [(sample.at_s / 60, sample.connections) for sample in samples]),
     )
-    says = "The run was too short for a sample"
+    caption = "The run was too short for a sample"
     if samples:
-        says = (
+        caption = (
             f"At the end, a node has {samples[-1].connections:.0f} connections and {samples[-1].contacts:.0f} contacts"
         )
     panel = Panel(minutes(measures), Axis("mean over nodes", 0), series)
-    return Figure("network", "Connections and contacts per node", says, (panel,))
+    return Figure("network", "Connections and contacts per node", caption, (panel,))
 
 
 def _rate(measures: OverlayMetrics, unit: str, counter: str) -> Panel:
@@ -219,5 +219,5 @@ def _load(measures: OverlayMetrics) -> Figure:
             empty="CPU time was not measured in this run",
         ),
     )
-    says = f"The busiest node receives {max(received):,.1f} bytes per second"
-    return Figure("load", "Traffic and CPU time per node, least busy first", says, panels)
+    caption = f"The busiest node receives {max(received):,.1f} bytes per second"
+    return Figure("load", "Traffic and CPU time per node, least busy first", caption, panels)

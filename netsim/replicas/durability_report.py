@@ -60,9 +60,9 @@ def _copies(census: Census) -> Figure:
     )
     last = samples[-1]
     short = last.none + last.one + last.two
-    says = f"At the end, {short:,} of {chunks:,} chunks {'has' if short == 1 else 'have'} fewer than three copies"
+    caption = f"At the end, {short:,} of {chunks:,} chunks {'has' if short == 1 else 'have'} fewer than three copies"
     panel = Panel(Axis("days", 0), Axis(f"chunks, of {chunks:,}", 0), series)
-    return Figure("copies", "Chunks without exactly three copies", says, (panel,))
+    return Figure("copies", "Chunks without exactly three copies", caption, (panel,))
 
 
 def _repaired(census: Census) -> Figure:
@@ -73,10 +73,10 @@ def _repaired(census: Census) -> Figure:
         empty="no copy was replaced in this run",
     )
     hours = census.numbers()["repair_h"]
-    says = "No copy was replaced"
+    caption = "No copy was replaced"
     if hours is not None:
-        says = f"Half of the lost copies are replaced within {hours['p50']} hours, and 99 % within {hours['p99']}"
-    return Figure("repairs", "Repair time", says, (panel,))
+        caption = f"Half of the lost copies are replaced within {hours['p50']} hours, and 99 % within {hours['p99']}"
+    return Figure("repairs", "Repair time", caption, (panel,))
 
 
 def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:

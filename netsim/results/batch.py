@@ -51,7 +51,7 @@ class Batch(NamedTuple):
 
 
 def play(
-    words: Sequence[str], seeds: Sequence[int], jobs: int, out: Path | None, tell: Callable[[float, int], None]
+    words: Sequence[str], seeds: Sequence[int], jobs: int, out: Path | None, on_progress: Callable[[float, int], None]
 ) -> Batch:
     """Call `lucid-netsim run` with the given arguments for each seed, `jobs` at a time.
 
@@ -66,7 +66,7 @@ def play(
     def reach(seed: int, share: float) -> None:
         with lock:
             shares[seed] = share
-            tell(sum(shares.values()), len(seeds))
+            on_progress(sum(shares.values()), len(seeds))
 
     def one(seed: int) -> Mapping[str, Any] | None:
         more = [] if out is None else ["--out", str(folder(out, seed))]
@@ -168,10 +168,10 @@ def merge_results(batch: Batch) -> dict[str, Any]:
 def format_summary(numbers: Mapping[str, Any]) -> list[str]:
     """Return the summary lines for the terminal: the key metrics, and where to find the others."""
     state = "partial" if numbers["partial"] else "every invariant held" if numbers["ok"] else "BROKEN"
-    said: list[SummaryItem] = [
+    summary: list[SummaryItem] = [
         f"{numbers['scenario']}, {numbers['nodes']} nodes, {len(numbers['seeds'])} seeds: {state}"
     ]
-    said += [f"seed {seed}: {check} failed" for seed, check in numbers["broken"].items()]
+    summary += [f"seed {seed}: {check} failed" for seed, check in numbers["broken"].items()]
     rows = [("", "mean", "95 % interval", "min", "max", "")]
     for name, meaning in _key_metrics(numbers):
         one = numbers["figures"][name]
@@ -181,7 +181,7 @@ def format_summary(numbers: Mapping[str, Any]) -> list[str]:
         rows.append((name, f"{one['mean']:,.5g}", interval, f"{one['least']:,.5g}", f"{one['most']:,.5g}", meaning))
     left = len(numbers["figures"]) - len(rows) + 1
     more = f"{left} more metrics: use --json to print them, or --out to write a report"
-    return lines_of([*said, SummaryTable(rows, frozenset({0, 5})), more])
+    return lines_of([*summary, SummaryTable(rows, frozenset({0, 5})), more])
 
 
 def _key_metrics(numbers: Mapping[str, Any]) -> list[tuple[str, str]]:

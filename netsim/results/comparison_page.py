@@ -23,7 +23,10 @@ from netsim.scenario_kinds import KINDS
 
 
 def page(
-    sides: Sequence[Mapping[str, Any]], figures: Sequence[Sequence[Figure]], said: Sequence[str], all_of: SummaryTable
+    sides: Sequence[Mapping[str, Any]],
+    figures: Sequence[Sequence[Figure]],
+    summary: Sequence[str],
+    all_of: SummaryTable,
 ) -> str:
     """Render the page from both results, their charts, the summary sentences and the table of all metrics."""
     names = [_named(side) for side in sides]
@@ -46,7 +49,7 @@ def page(
         [
             f"<h1>{text(title)}</h1>",
             f'<div class="figures">{"".join(heads)}</div>',
-            render_list("Compared", said),
+            render_list("Compared", summary),
             "<h2>Key metrics</h2>" + _key_metrics(sides),
             *([f"<h2>Charts</h2>{render_chart_grid(pairs)}"] if pairs else []),
             render_details("All metrics", render_table(all_of.rows[0], all_of.rows[1:], 1), is_open=not pairs),
@@ -55,13 +58,13 @@ def page(
 
 
 def write(
-    folder: Path, runs: Sequence[Path], sides: Sequence[Mapping[str, Any]], said: Sequence[str], all_of: SummaryTable
+    folder: Path, runs: Sequence[Path], sides: Sequence[Mapping[str, Any]], summary: Sequence[str], all_of: SummaryTable
 ) -> Path:
     """Write the page for two runs, given as directories or result files. Raise OSError or InvalidResultError."""
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / NAME
     figures = [_figures(run if run.is_dir() else run.parent) for run in runs]
-    path.write_text(page(sides, figures, said, all_of))
+    path.write_text(page(sides, figures, summary, all_of))
     return path
 
 

@@ -33,7 +33,7 @@ def format_with_table(sentences: Sequence[str], table: SummaryTable) -> list[str
     return [*sentences, *(f"  {line}" for line in format_table(table))]
 
 
-def lines_of(said: Sequence[SummaryItem]) -> list[str]:
+def lines_of(summary: Sequence[SummaryItem]) -> list[str]:
     """Format a summary for the terminal: its first line, then the rest indented."""
-    first, *rest = [line for one in said for line in (format_table(one) if isinstance(one, SummaryTable) else [one])]
+    first, *rest = [line for one in summary for line in (format_table(one) if isinstance(one, SummaryTable) else [one])]
     return [first, *(f"  {line}" for line in rest)]

@@ -159,10 +159,10 @@ def play_rows(made: Any, _duration_ms: int, as_lines: bool) -> None:
     """Run the simulations of a table in sequence, showing the number of slots completed."""
     lines = ProgressLines(sys.stderr)
 
-    def tell(played: int, of: int) -> None:
+    def show_progress(played: int, of: int) -> None:
         if as_lines:
             lines.report(played / of)
         else:
             overwrite(f"{played / of:6.1%}  {played:,} of {of:,} slots" if played < of else "")
 
-    made.play(tell)
+    made.play(show_progress)

@@ -94,10 +94,10 @@ def answer(numbers: Mapping[str, Any]) -> str:
     return f"Failed: {broken['check']}: {broken['sentence']}." if broken else "A target was missed: see the metrics."
 
 
-def _render_summary(said: Sequence[SummaryItem]) -> list[str]:
+def _render_summary(summary: Sequence[SummaryItem]) -> list[str]:
     """Render the terminal summary as HTML lists and tables."""
     parts = []
-    for is_table, group in groupby(said, lambda one: isinstance(one, SummaryTable)):
+    for is_table, group in groupby(summary, lambda one: isinstance(one, SummaryTable)):
         if is_table:
             parts += [
                 render_table(one.rows[0], one.rows[1:], max(one.words) + 1)

@@ -200,8 +200,10 @@ class Economy:
             if strategy is HONEST:
                 if rng.random() < shares[rig] * (1 - UNSEEN):
                     stated.append((_measure(rng, truth), fellow))
-            elif shares[rig] and (said := strategy.state(_measure(rng, truth), fellow=fellow)) is not None:
-                stated.append((Work(min(MB_MAX, said.storage), min(MB_MAX, said.relay), said.uptime), fellow))
+            elif shares[rig] and (statement := strategy.state(_measure(rng, truth), fellow=fellow)) is not None:
+                stated.append(
+                    (Work(min(MB_MAX, statement.storage), min(MB_MAX, statement.relay), statement.uptime), fellow)
+                )
         return median(self.operators[node.operator].strategy.assemble(stated, len(drawn)), len(drawn))
 
     # Slots

@@ -70,15 +70,15 @@ def figures(stage: EconomyStage) -> Sequence[Figure]:
     )
     bounds = [(100 * row.bound, place) for place, row in enumerate(rows) if row.bound is not None]
     most = max(rows, key=lambda row: row.ratio, default=None)
-    says = "No simulation finished"
+    caption = "No simulation finished"
     if most is not None:
-        says = f"“{most.strategy}” leads most for its work: {most.ratio:.2f} times its share, ± {most.error:.2f}"
+        caption = f"“{most.strategy}” leads most for its work: {most.ratio:.2f} times its share, ± {most.error:.2f}"
     panel = Panel(
         Axis("% of total", 0),
         Axis("", names=names),
         (*series, *([Series("allowed slots", "dots", bounds)] if bounds else [])),
     )
-    return (Figure("shares", "Real work, slots and LUCID of the operator under test", says, (panel,)),)
+    return (Figure("shares", "Real work, slots and LUCID of the operator under test", caption, (panel,)),)
 
 
 def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:
@@ -91,9 +91,11 @@ def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> s
     return "\n".join(text)
 
 
-def _minutes_needed(numbers: Mapping[str, Any], untold: Sequence[Mapping[str, Any]]) -> int:
+def _minutes_needed(numbers: Mapping[str, Any], inconclusive: Sequence[Mapping[str, Any]]) -> int:
     """Return the minutes needed for a proportional share of the slots to fall two standard errors below the bound."""
-    needed = max(4 * row["bound"] * (1 - row["bound"]) / (row["bound"] - row["share_work"]) ** 2 for row in untold)
+    needed = max(
+        4 * row["bound"] * (1 - row["bound"]) / (row["bound"] - row["share_work"]) ** 2 for row in inconclusive
+    )
     before = numbers["slots"] - numbers["counted_slots"]
     slots = max(before + needed, 1.5 * numbers["slots"])
     return -(-int(slots * numbers["virtual_s"] / numbers["slots"] / 60) // 100) * 100
@@ -101,12 +103,12 @@ def _minutes_needed(numbers: Mapping[str, Any], untold: Sequence[Mapping[str, An
 
 def summarize(numbers: Mapping[str, Any]) -> list[SummaryItem]:
     """Return the summary for the terminal."""
-    untold = [row for row in numbers["table"] if not row["told"]]
+    inconclusive = [row for row in numbers["table"] if not row["told"]]
     kept = "compared"
     if any(row["bound"] for row in numbers["table"]):
-        kept = "too few slots for a significant result" if untold else "within the target"
+        kept = "too few slots for a significant result" if inconclusive else "within the target"
     state = "the target is exceeded" if numbers["broken"] else outcome(numbers) if numbers["partial"] else kept
-    said: list[SummaryItem] = [f"{numbers['scenario']}, {numbers['nodes']} nodes, seed {numbers['seed']}: {state}"]
+    summary: list[SummaryItem] = [f"{numbers['scenario']}, {numbers['nodes']} nodes, seed {numbers['seed']}: {state}"]
     heads = (
         "strategy",
         "rule",
@@ -135,24 +137,26 @@ def summarize(numbers: Mapping[str, Any]) -> list[SummaryItem]:
         cells.append(
             (row["strategy"], row["rule"], f"{row['n']}", shares[0], shares[1], allowed, ratio, shares[2], *tail)
         )
-    said.append(SummaryTable(cells, frozenset({0, 1})))
-    said.append(
+    summary.append(SummaryTable(cells, frozenset({0, 1})))
+    summary.append(
         f"{numbers['slots']:,} slots per row, {numbers['counted_slots']:,} of them counted, in {numbers['wall_s']} s; "
         f"Gini of work {numbers['gini_work']:.2f}, of slots {numbers['gini_slots']:.2f}, "
         f"correlation {numbers['correlation']:.3f}"
     )
     if numbers["slots_of_the_last"] < numbers["slots"]:
-        said.append(f"the last simulation was interrupted after {numbers['slots_of_the_last']:,} slots")
+        summary.append(f"the last simulation was interrupted after {numbers['slots_of_the_last']:,} slots")
     lost = max((row["reports_lost"] / max(1, row["reports"]) for row in numbers["table"]), default=0)
     if lost >= 0.0005:
-        said.append(f"{100 * lost:.1f} % of the work reports were never included: {REPORTS_MAX} per block are too few")
-    if untold:
-        rows = ", ".join(f"{row['strategy']} {row['n']}" for row in untold)
-        said.append(
+        summary.append(
+            f"{100 * lost:.1f} % of the work reports were never included: {REPORTS_MAX} per block are too few"
+        )
+    if inconclusive:
+        rows = ", ".join(f"{row['strategy']} {row['n']}" for row in inconclusive)
+        summary.append(
             f"too few slots to separate chance from strategy: {rows}. Increase --minutes: "
-            f"about {_minutes_needed(numbers, untold):,} would confirm a share of the slots that matches the work"
+            f"about {_minutes_needed(numbers, inconclusive):,} would confirm a share of the slots that matches the work"
         )
     if numbers["broken"]:
-        said.append("the limit is 1.33 times the share of the work, plus 0.01: " + numbers["broken"]["sentence"])
-    said.append(f"trace {numbers['digest']}")
-    return said
+        summary.append("the limit is 1.33 times the share of the work, plus 0.01: " + numbers["broken"]["sentence"])
+    summary.append(f"trace {numbers['digest']}")
+    return summary

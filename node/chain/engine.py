@@ -163,14 +163,14 @@ class Engine:
             if events_of(executed) != events:
                 raise InvalidPayloadError("the payload's session events differ from those that its contracts emit")
 
-        says = attributes_of(asked, self._law)
-        self._evm.execute(self._name(asked.parent), says, block, Digest(name), judge)
+        attributes = attributes_of(asked, self._law)
+        self._evm.execute(self._name(asked.parent), attributes, block, Digest(name), judge)
 
     def _replay(self, payload: bytes) -> None:
         """Re-execute a payload that was validated earlier but is missing from the database."""
         _, block = _split(payload)
-        parent, says = self._evm.attributes_of(block)
-        self._evm.execute(parent, says, block)
+        parent, attributes = self._evm.attributes_of(block)
+        self._evm.execute(parent, attributes, block)
 
     def _rpc(self, method: str, params: str, tags: Mapping[str, bytes]) -> list[Any]:
         """Run a JSON-RPC method. Return [0, result as JSON, None], or [error code, message, data or None]."""

@@ -93,16 +93,16 @@ class Executor(WorkerClient):
         Raises PayloadRefusedError, KeyError, or OSError for a disk error. If `on_full` is set, disk errors are retried
         instead until the write succeeds.
         """
-        said = False
+        was_reported = False
         while True:
             try:
                 return await self._request_once(verb, *arguments)
             except OSError as error:
                 if self.on_full is None:
                     raise
-                if not said:
+                if not was_reported:
                     self.on_full(str(error))
-                    said = True
+                    was_reported = True
             await trio.sleep(FULL_S)
 
     async def _request_once(self, verb: str, *arguments: Any) -> Any:

@@ -74,7 +74,7 @@ class Chain:
         era.
         """
         self.mempool = Mempool()
-        self._told_empty = True
+        self._reported_empty = True
         self.balance: AccountBalance | None = None
         self._began = 0
         self.head_slot = 0
@@ -113,11 +113,11 @@ class Chain:
 
     def _log_missing_history(self, fact: BeginsLater) -> None:
         """Log that no peer still has the blocks that this node needs."""
-        mend = (
+        remedy = (
             "run `lucid-node checkpoint load FILE` with a checkpoint from another node, "
             "or connect to a node that keeps the whole chain"
         )
-        self._log.error("chain.begins_later", peer=fact.peer, slot=fact.slot, mend=mend)
+        self._log.error("chain.begins_later", peer=fact.peer, slot=fact.slot, mend=remedy)
 
     async def moved(self) -> None:
         """Wait until the head changes."""
@@ -144,8 +144,8 @@ class Chain:
                 await self.executor.validate(asked.terms, header.payload, payload)
         except KeyError:
             # An ancestor was not stored here. That is not the proposer's fault, and a restart fetches it again.
-            mend = "restart the node to fetch the missing blocks from its peers"
-            self._log.error("payload.parent_unknown", slot=header.slot, parent=header.parent, mend=mend)
+            remedy = "restart the node to fetch the missing blocks from its peers"
+            self._log.error("payload.parent_unknown", slot=header.slot, parent=header.parent, mend=remedy)
             return
         except PayloadRefusedError as error:
             self._log.warning("payload.refused", slot=header.slot, proposer=header.entity, reason=str(error))
@@ -268,8 +268,8 @@ class Chain:
     def _notify_mempool_state(self) -> None:
         """Notify the consensus when the mempool becomes empty or non-empty, so that a proposer publishes if needed."""
         is_empty = not len(self.mempool)
-        if is_empty != self._told_empty:
-            self._told_empty = is_empty
+        if is_empty != self._reported_empty:
+            self._reported_empty = is_empty
             self._host.submit(MempoolChanged(is_empty))
 
     async def _load_senders(self) -> None:

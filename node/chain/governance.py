@@ -170,9 +170,9 @@ def read_proposal(topics: Sequence[bytes], data: bytes) -> Proposal:
 async def tallies(views: ContractViews, head: Digest, voted: Sequence[Proposal], account: Address) -> list[BallotCount]:
     """Return each proposal's state and tally, and whether `account` has voted."""
     asked = [
-        calldata("Governance", function, one.name, *said)
+        calldata("Governance", function, one.name, *arguments)
         for one in voted
-        for function, said in (("state", ()), ("tallyOf", ()), ("hasVoted", (account,)))
+        for function, arguments in (("state", ()), ("tallyOf", ()), ("hasVoted", (account,)))
     ]
     found = iter(await views.calls(head, PLACES["Governance"], asked))
     made = []

@@ -97,8 +97,8 @@ class GovernanceApi:
         }
 
     async def _height(self) -> int:
-        _, said, *_ = await self._chain.rpc("eth_blockNumber", "[]")
-        return int(said.strip('"'), 16)
+        _, block_number, *_ = await self._chain.rpc("eth_blockNumber", "[]")
+        return int(block_number.strip('"'), 16)
 
     def _format_proposal(
         self, one: Proposal, count: BallotCount, height: int, eligible: int, may_vote: bool
@@ -196,14 +196,14 @@ class GovernanceApi:
             raise UsageError(_explain_refusal(*decode_revert(made)))
         return change
 
-    async def _parameter(self, said: str) -> str:
+    async def _parameter(self, text: str) -> str:
         """Find a parameter by name, ignoring case and separators. Raises UsageError."""
         names = [str(one["name"]) for one in await parameters(self._chain.executor, self._chain.head)]
-        wanted = "".join(filter(str.isalnum, said)).lower()
+        wanted = "".join(filter(str.isalnum, text)).lower()
         for name in names:
             if name.lower() == wanted:
                 return name
-        raise UsageError(f"there is no parameter {said!r}: choose one of {', '.join(names)}")
+        raise UsageError(f"there is no parameter {text!r}: choose one of {', '.join(names)}")
 
     async def _find_proposal(self, request: Request[GovernArguments]) -> Proposal:
         """Find a proposal by ID prefix. Raises UsageError."""
@@ -253,9 +253,9 @@ _MAY_NOT: Final = (
 )
 
 
-def _explain_refusal(error: str, said: Sequence[Any]) -> str:
+def _explain_refusal(error: str, arguments: Sequence[Any]) -> str:
     """Translate a contract error into a message with its cause and fix."""
-    match error, said:
+    match error, arguments:
         case "NotEligible", _:
             return _MAY_NOT
         case "OpenAlready", (other,):

@@ -226,7 +226,7 @@ async def _host(
 
 async def _attend(orders: HostCommandHandler, recorder: Recorder, console: Console, web_address: str) -> None:
     """Print the guests' permissions, and serve the owner's terminal until cancelled."""
-    grants = orders.desk.grants
+    grants = orders.desktop.grants
     rights = f"may use: {grants.describe()}" if grants.allowed else "may do nothing until you `allow` it here"
     console.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
     if web_address.startswith("http"):
@@ -306,7 +306,7 @@ async def _serve_owner(
         return await orders.execute(command_from_args(request.args))
 
     async def film(request: Request) -> Mapping[str, Any]:
-        await orders.desk.serve_owner(lambda data: request.progress({"data": b64encode(data).decode()}))
+        await orders.desktop.serve_owner(lambda data: request.progress({"data": b64encode(data).decode()}))
         return {}
 
     control = ControlServer(home.path, place=place)

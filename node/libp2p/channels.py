@@ -57,7 +57,7 @@ class Switchboard(NamedTuple):
     """The state shared by the channels of all connections."""
 
     limits: SwarmLimits
-    tell: Callable[[Event], None]
+    deliver: Callable[[Event], None]
     number: Callable[[], int]
     """Allocates numbers for inbound exchanges, starting at 1."""
 
@@ -72,7 +72,7 @@ class Channels:
         self.lost = lost
         """Closes the connection."""
         self._hearing: dict[Channel, YamuxStream] = {}
-        self._telling: dict[Channel, YamuxStream] = {}
+        self._outbound_streams: dict[Channel, YamuxStream] = {}
         self._notices: dict[YamuxStream, None] = {}
         self.asked: dict[Channel, dict[int, InboundExchanges]] = {channel: {} for channel in Channel}
         self._asking: dict[Channel, dict[int, _OutboundExchanges]] = {channel: {} for channel in Channel}
@@ -93,7 +93,7 @@ class Channels:
         elif exchange and exchange_protocol(channel) is not None:
             self._ask(channel, exchange, frame)
         elif exchange:
-            self.board.tell(Failed(self.peer, channel, exchange))
+            self.board.deliver(Failed(self.peer, channel, exchange))
         elif channel is Channel.DHT:
             self._notice(frame)
         else:
@@ -102,11 +102,11 @@ class Channels:
     # ------------------------------------------------------------------ frames
 
     def _send_frame(self, channel: Channel, frame: bytes) -> None:
-        stream = self._telling.get(channel)
+        stream = self._outbound_streams.get(channel)
         if stream is None or not stream.open:
             name = frames_protocol(channel)
             assert name is not None
-            stream = self._telling[channel] = _OutboundFrames(self, name).stream
+            stream = self._outbound_streams[channel] = _OutboundFrames(self, name).stream
         stream.write(prefix_length(frame))
         limits = self.board.limits
         while stream.waiting > limits.queue_frames or stream.queued > limits.queue_bytes:
@@ -136,7 +136,7 @@ class Channels:
         limits = self.board.limits
         queue.append((exchange, frame))
         if len(queue) > limits.asking:
-            self.board.tell(Failed(self.peer, channel, queue.popleft()[0]))
+            self.board.deliver(Failed(self.peer, channel, queue.popleft()[0]))
         self._next_question(channel)
 
     def _next_question(self, channel: Channel) -> None:
@@ -157,9 +157,9 @@ class Channels:
         if asker.stream.open and not asker.stream.ended:
             idle.append(asker)
         if answer is None:
-            self.board.tell(Failed(self.peer, channel, exchange))
+            self.board.deliver(Failed(self.peer, channel, exchange))
         else:
-            self.board.tell(Received(self.peer, channel, answer, exchange))
+            self.board.deliver(Received(self.peer, channel, answer, exchange))
         if len(idle) > self.board.limits.pooled and not self._queue[channel]:
             idle.pop(0).retire()
         self._next_question(channel)
@@ -174,7 +174,7 @@ class Channels:
         """Fail all queued requests, because the connection has closed."""
         for channel, queue in self._queue.items():
             while queue:
-                self.board.tell(Failed(self.peer, channel, queue.popleft()[0]))
+                self.board.deliver(Failed(self.peer, channel, queue.popleft()[0]))
 
 
 class DiscardingListener:
@@ -241,12 +241,12 @@ class InboundFrames(DiscardingListener):
         self._frames.feed(data)
         peer = self._channels.peer
         channel = self._channel
-        tell = self._channels.board.tell
+        deliver = self._channels.board.deliver
         try:
             for frame in self._frames:
                 if not self.stream.open:
                     break  # the previous frame's handler dropped the peer
-                tell(Received(peer, channel, frame))
+                deliver(Received(peer, channel, frame))
         except MalformedError:
             self.stream.reset()
 
@@ -388,7 +388,7 @@ class InboundExchanges(DiscardingListener):
             asked[self._exchange] = self
             if len(asked) > board.limits.asked:
                 next(iter(asked.values())).drop()
-            board.tell(Received(self._channels.peer, channel, request, self._exchange))
+            board.deliver(Received(self._channels.peer, channel, request, self._exchange))
         elif self.stream.ended:
             self.stream.finish()
 

@@ -42,7 +42,7 @@ def identify(keys: KeyPair, addresses: Sequence[bytes], protocols: Sequence[str]
     payload = record.SerializeToString()
     signature = keys.sign_as_is(b"".join(map(prefix_length, (_DOMAIN, _RECORD_TYPE, payload))))
     envelope = _ENVELOPE(key=key, type=_RECORD_TYPE, payload=payload, signature=signature)
-    said: bytes = _IDENTIFY(
+    message: bytes = _IDENTIFY(
         key=key,
         addresses=addresses,
         protocols=[protocol.encode() for protocol in protocols],
@@ -50,4 +50,4 @@ def identify(keys: KeyPair, addresses: Sequence[bytes], protocols: Sequence[str]
         agent=AGENT.encode(),
         record=envelope.SerializeToString(),
     ).SerializeToString()
-    return said
+    return message

@@ -135,7 +135,7 @@ class MemorySwarm:
         self._backoff = Backoff(limits, rng)
         self._dials: dict[NodeId, PendingDial] = {}
         self._handlers: dict[str, tuple[Handler, int]] = {}
-        self._teller = HostEventQueue()
+        self._host_events = HostEventQueue()
         self._noticed: dict[_End, None] = {}
         self._woken = trio.Event()
         self._numbers = 0
@@ -146,7 +146,7 @@ class MemorySwarm:
     async def run(self, deliver: Deliver, *, task_status: "trio.TaskStatus[tuple[bytes, ...]]") -> None:
         """Implement `Swarm.run`."""
         async with trio.open_nursery() as nursery:
-            await nursery.start(self._teller.run, deliver)
+            await nursery.start(self._host_events.run, deliver)
             self._nursery = nursery
             address = self._meeting.enter(self)
             try:
@@ -163,7 +163,7 @@ class MemorySwarm:
         """Implement `Swarm.post`."""
         if self._nursery is None:
             return
-        with self._teller:
+        with self._host_events:
             if (end := self.links.get(send.peer)) is not None:
                 self._post(end, send)
             elif send.exchange >= 0:
@@ -174,8 +174,8 @@ class MemorySwarm:
     def drop(self, peer: NodeId, reason: str) -> None:
         """Implement `Swarm.drop`."""
         del reason
-        with self._teller:
-            unheard = self._teller.discard_peer(peer)
+        with self._host_events:
+            unheard = self._host_events.discard_peer(peer)
             if (end := self.links.get(peer)) is not None:
                 end.up = end.up and not unheard
                 self.hang_up(end)
@@ -277,9 +277,9 @@ class MemorySwarm:
         for stream in end.streams:
             stream.break_off()
         for channel, exchange in end.asking:
-            self._teller.deliver(Failed(end.peer, channel, exchange))
+            self._host_events.deliver(Failed(end.peer, channel, exchange))
         if end.up:
-            self._teller.deliver(PeerLost(end.peer))
+            self._host_events.deliver(PeerLost(end.peer))
         if not end.silent:
             end.other.gone = True
             end.other.swarm.notice(end.other)
@@ -298,7 +298,7 @@ class MemorySwarm:
                 since = now - limits.exchange_ms / 1000
                 for key in [key for key, at in end.asking.items() if at <= since]:
                     del end.asking[key]
-                    self._teller.deliver(Failed(end.peer, *key))
+                    self._host_events.deliver(Failed(end.peer, *key))
                 for asked in end.asked.values():
                     for number in [number for number, (_, at) in asked.items() if at <= since]:
                         del asked[number]
@@ -307,7 +307,7 @@ class MemorySwarm:
 
     def _fail(self, send: Send) -> None:
         if send.exchange > 0:
-            self._teller.deliver(Failed(send.peer, send.channel, send.exchange))
+            self._host_events.deliver(Failed(send.peer, send.channel, send.exchange))
 
     def _post(self, end: _End, send: Send) -> None:
         _, channel, frame, exchange = send
@@ -318,7 +318,7 @@ class MemorySwarm:
             of_channel = [key for key in end.asking if key[0] is channel]
             if len(of_channel) >= self.limits.asking:
                 del end.asking[of_channel[0]]
-                self._teller.deliver(Failed(end.peer, *of_channel[0]))
+                self._host_events.deliver(Failed(end.peer, *of_channel[0]))
             end.asking[channel, exchange] = trio.current_time()
         elif exchange < 0:
             found = end.asked[channel].pop(exchange, None)
@@ -345,7 +345,7 @@ class MemorySwarm:
     def _take(self, end: _End) -> None:
         if not end.up:
             end.up = True
-            self._teller.deliver(PeerUp(end.peer, end.dialled))
+            self._host_events.deliver(PeerUp(end.peer, end.dialled))
         for channel, waiting in end.incoming.items():
             while waiting and self.links.get(end.peer) is end:
                 frame, exchange = waiting.popleft()
@@ -355,18 +355,20 @@ class MemorySwarm:
             self.hang_up(end)
 
     def _receive(self, end: _End, channel: Channel, frame: bytes | None, exchange: int) -> None:
-        tell = self._teller.deliver
+        deliver = self._host_events.deliver
         peer = end.peer
         if frame is not None and len(frame) > FRAME_BYTES_MAX[channel]:
             frame = None
         if exchange < 0:
             if end.asking.pop((channel, -exchange), None) is not None:
-                tell(Failed(peer, channel, -exchange) if frame is None else Received(peer, channel, frame, -exchange))
+                deliver(
+                    Failed(peer, channel, -exchange) if frame is None else Received(peer, channel, frame, -exchange)
+                )
         elif frame is None:
             if exchange:
                 end.refuse(channel, exchange)
         elif not exchange:
-            tell(Received(peer, channel, frame))
+            deliver(Received(peer, channel, frame))
         else:
             asked = end.asked[channel]
             self._numbers += 1
@@ -374,7 +376,7 @@ class MemorySwarm:
             if len(asked) > self.limits.asked:
                 oldest = next(iter(asked))
                 end.refuse(channel, asked.pop(oldest)[0])
-            tell(Received(peer, channel, frame, -self._numbers))
+            deliver(Received(peer, channel, frame, -self._numbers))
 
     # Streams
 

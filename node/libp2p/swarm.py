@@ -50,7 +50,7 @@ class _Link:
     channels: Channels
     serving: dict[str, int] = field(default_factory=dict)
     """The number of inbound streams being handled, per bulk protocol."""
-    said: bool = True
+    is_announced: bool = True
     """Whether PeerUp has been delivered or queued."""
 
 
@@ -73,8 +73,8 @@ class Libp2pSwarm:
         self._dials: dict[NodeId, PendingDial] = {}
         self._proving: dict[trio.CancelScope, None] = {}
         self._numbers = 0
-        self._teller = HostEventQueue()
-        self._board = Switchboard(limits, self._teller.deliver, self._number)
+        self._host_events = HostEventQueue()
+        self._board = Switchboard(limits, self._host_events.deliver, self._number)
         self._nursery: trio.Nursery | None = None
         self._identified = b""
 
@@ -83,7 +83,7 @@ class Libp2pSwarm:
     async def run(self, deliver: Deliver, *, task_status: "trio.TaskStatus[tuple[bytes, ...]]") -> None:
         """Implement `Swarm.run`."""
         async with trio.open_nursery() as nursery:
-            await nursery.start(self._teller.run, deliver)
+            await nursery.start(self._host_events.run, deliver)
             self._nursery = nursery
             try:
                 addresses = await nursery.start(self._transport.listen, self._accept)
@@ -99,7 +99,7 @@ class Libp2pSwarm:
         """Implement `Swarm.post`."""
         if self._nursery is None:
             return
-        with self._teller:
+        with self._host_events:
             link = self._links.get(send.peer)
             if link is not None:
                 link.channels.post(send)
@@ -111,10 +111,10 @@ class Libp2pSwarm:
     def drop(self, peer: NodeId, reason: str) -> None:
         """Implement `Swarm.drop`."""
         del reason
-        with self._teller:
-            unheard = self._teller.discard_peer(peer)
+        with self._host_events:
+            unheard = self._host_events.discard_peer(peer)
             if (link := self._links.get(peer)) is not None:
-                link.said = link.said and not unheard
+                link.is_announced = link.is_announced and not unheard
                 link.connection.close()
 
     async def open_stream(self, peer: NodeId, protocol: str) -> PeerStream:
@@ -150,14 +150,14 @@ class Libp2pSwarm:
 
     def _fail(self, send: Send) -> None:
         if send.exchange > 0:
-            self._teller.deliver(Failed(send.peer, send.channel, send.exchange))
+            self._host_events.deliver(Failed(send.peer, send.channel, send.exchange))
 
     async def _ensure_link(self, peer: NodeId) -> _Link:
         if self._nursery is None:
             raise PeerUnreachableError("the swarm is not running")
         await trio.lowlevel.checkpoint()
         if peer not in self._links:
-            with self._teller:
+            with self._host_events:
                 dial = self._dial(peer, self._dialler.addresses(peer))
             if dial is None:
                 raise PeerUnreachableError("a recent dial to the peer failed, or too many dials are in progress")
@@ -260,7 +260,7 @@ class Libp2pSwarm:
         )
         self._links[peer] = _Link(connection, Channels(connection.mux, peer, self._board, connection.close))
         self._backoff.succeeded(peer)
-        self._teller.deliver(PeerUp(peer, dialled))
+        self._host_events.deliver(PeerUp(peer, dialled))
         self._decide(peer)
         await connection.run()
 
@@ -269,8 +269,8 @@ class Libp2pSwarm:
         if link is not None and link.connection is connection:
             del self._links[connection.peer]
             link.channels.close()
-            if link.said:
-                self._teller.deliver(PeerLost(connection.peer))
+            if link.is_announced:
+                self._host_events.deliver(PeerLost(connection.peer))
 
     async def _check_timeouts(self) -> None:
         while True:

@@ -50,9 +50,9 @@ class AddressBook:
 
     def add_reported(self, node: NodeId, addresses: Iterable[bytes]) -> None:
         """Add addresses that a third party reported for a node."""
-        said = tuple(dict.fromkeys((*addresses, *self._heard.pop(node, ()))))[:ADDRESSES_MAX]
-        if node == self._me or not said:
+        merged = tuple(dict.fromkeys((*addresses, *self._heard.pop(node, ()))))[:ADDRESSES_MAX]
+        if node == self._me or not merged:
             return
         while len(self._heard) >= self._heard_max:
             del self._heard[next(iter(self._heard))]
-        self._heard[node] = said
+        self._heard[node] = merged

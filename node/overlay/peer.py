@@ -438,9 +438,9 @@ class Peer:
                 done.append(action)  # type: ignore[arg-type]  # mypy does not narrow by an exact type
             elif action.topic == DIRECTORY or action.topic in agreement.TOPICS:
                 self._announcing = True
-                said = self.gossip.on_command(now, 0, topics.Publish(action.topic, action.data))
+                published = self.gossip.on_command(now, 0, topics.Publish(action.topic, action.data))
                 self._announcing = False
-                done += [one for one in self._complete_gossip_actions(now, said) if type(one) is not Finished]
+                done += [one for one in self._complete_gossip_actions(now, published) if type(one) is not Finished]
             else:
                 done += self._to_actions(now, self.reconcile.nudge(now, self.me))
         return done

@@ -30,13 +30,13 @@ class EventApi:
 
     def answer(self, asked: Any) -> dict[str, Any]:
         """Handle one JSON-RPC request."""
-        told = {"jsonrpc": "2.0", "id": asked.get("id") if isinstance(asked, dict) else None}
+        envelope = {"jsonrpc": "2.0", "id": asked.get("id") if isinstance(asked, dict) else None}
         try:
-            return told | {"result": self._result(asked["method"], asked.get("params") or [])}
+            return envelope | {"result": self._result(asked["method"], asked.get("params") or [])}
         except NotImplementedError as error:
-            return told | {"error": {"code": NO_METHOD, "message": str(error)}}
+            return envelope | {"error": {"code": NO_METHOD, "message": str(error)}}
         except (KeyError, TypeError, ValueError, IndexError, AttributeError) as error:
-            return told | {"error": {"code": INVALID_PARAMS, "message": f"{error} ({type(error).__name__})"}}
+            return envelope | {"error": {"code": INVALID_PARAMS, "message": f"{error} ({type(error).__name__})"}}
 
     def _result(self, method: str, params: list[Any]) -> Any:
         match method:

@@ -200,7 +200,7 @@ def execute(world: SandboxWorld, at: BlockMoment, transaction: Any) -> tuple[San
         raise TransactionRefusedError("SIGERROR", few)
     one = _Execution(world.copy(), at, transaction)
     one.run(len(signers))
-    return one.world, one.told
+    return one.world, one.info
 
 
 class _Execution:
@@ -217,7 +217,7 @@ class _Execution:
         self._evm = world.evm(at)
         self._fee = 0
         self._receipt: dict[str, Any] = {}
-        self.told: dict[str, Any] = {"id": self._id.hex(), "contractResult": [""], "receipt": self._receipt}
+        self.info: dict[str, Any] = {"id": self._id.hex(), "contractResult": [""], "receipt": self._receipt}
 
     def run(self, signatures: int) -> None:
         """Charge the fees, then apply the operation."""
@@ -230,7 +230,7 @@ class _Execution:
         _OPERATIONS[TYPES[self._raw.contract[0].type]](self)
         self.world.commit(self._evm)
         if self._fee:
-            self.told["fee"] = self._fee
+            self.info["fee"] = self._fee
 
     # ------------------------------------------------------------------ fees
 
@@ -322,7 +322,7 @@ class _Execution:
         self._stake(kind, -sun)
         due = self._at.ms + PARAMETERS["getUnfreezeDelayDays"] * DAY_MS
         self._change(unfreezing=(*self._holding.unfreezing, (kind, sun, due)))
-        self.told["unfreeze_amount"] = sun
+        self.info["unfreeze_amount"] = sun
 
     def _collect(self) -> int:
         """Return unstaked TRX whose waiting period has ended to the balance."""
@@ -331,7 +331,7 @@ class _Execution:
         if sun:
             self._evm.delta_balance(self._owner, sun)
             self._change(unfreezing=tuple(one for one in waiting if one[2] > self._at.ms))
-            self.told["withdraw_expire_amount"] = sun
+            self.info["withdraw_expire_amount"] = sun
         return sun
 
     def _withdraw(self) -> None:
@@ -384,11 +384,11 @@ class _Execution:
             "result": ran.result,
         }
         self._receipt.update({name: one for name, one in receipt.items() if one})
-        self.told |= {"contract_address": long(to).hex(), "contractResult": [ran.output.hex()]}
+        self.info |= {"contract_address": long(to).hex(), "contractResult": [ran.output.hex()]}
         if ran.result != "SUCCESS":
-            self.told |= {"result": "FAILED", "resMessage": _failure(ran).encode().hex()}
+            self.info |= {"result": "FAILED", "resMessage": _failure(ran).encode().hex()}
         elif ran.logs:
-            self.told["log"] = log_json(ran)
+            self.info["log"] = log_json(ran)
         return ran.result == "SUCCESS"
 
     def _call(self) -> None:

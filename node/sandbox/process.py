@@ -88,7 +88,7 @@ async def sandbox(folder: Path, block_ms: int = 0, lag: int = 19, port: int = 0)
                     line += part
             if not line.endswith(b"\n"):
                 raise UnavailableError("the TRON sandbox did not start: see its output above")
-            told = json.loads(line)
+            details = json.loads(line)
             yield RunningSandbox(
-                told["url"], bytes.fromhex(told["faucet"]), Digest(bytes.fromhex(told["genesis"])), process
+                details["url"], bytes.fromhex(details["faucet"]), Digest(bytes.fromhex(details["genesis"])), process
             )

@@ -72,14 +72,14 @@ class SandboxServer:
                 self._wallet.is_deaf = fault.lost
                 if fault.status != 200:
                     status = fault.status
-                    told = {"Error": "injected fault"}
+                    response = {"Error": "injected fault"}
                 elif body is None:
                     status = 413
-                    told = {"Error": f"a request may have at most {BODY_BYTES_MAX} bytes"}
+                    response = {"Error": f"a request may have at most {BODY_BYTES_MAX} bytes"}
                 else:
-                    status, told = self._answer(path, dict(parse_qsl(target.query)), body)
-                    told = override(told, fault.change) if fault.change else told
-                if not await connection.answer(status, b"" if fault.empty else json.dumps(told).encode()):
+                    status, response = self._answer(path, dict(parse_qsl(target.query)), body)
+                    response = override(response, fault.change) if fault.change else response
+                if not await connection.answer(status, b"" if fault.empty else json.dumps(response).encode()):
                     return
 
     def _answer(self, path: str, query: Mapping[str, Any], body: bytes) -> tuple[int, Any]:
@@ -99,10 +99,14 @@ class SandboxServer:
                     does = None if name.startswith("_") else getattr(api, name.lower(), None)
                     plain = {key: truths.get(value, value) for key, value in query.items()}
                     if callable(does):
-                        told = does(plain | asked)
-                        if name.startswith("broadcast") and told.get("result") and not (self._block_ms or api.is_deaf):
+                        response = does(plain | asked)
+                        if (
+                            name.startswith("broadcast")
+                            and response.get("result")
+                            and not (self._block_ms or api.is_deaf)
+                        ):
                             self._sandbox.mine()
-                        return 200, told
+                        return 200, response
                 case ["v1", "transactions", name, "events"]:
                     return 200, self._events.of_transaction(name)
                 case ["sandbox", name]:

@@ -33,8 +33,8 @@ VIEW_ENERGY: Final = 100_000_000
 CALL_LIVES_MS: Final = 60_000
 
 
-def _without_zeros(told: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in told.items() if value}
+def _without_zeros(response: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in response.items() if value}
 
 
 def _calldata(asked: RequestFields) -> bytes:
@@ -48,8 +48,8 @@ def _format_transaction(asked: RequestFields, raw: Any) -> dict[str, Any]:
     """Format a transaction as java-tron does."""
     visible = bool(asked.get("visible"))
     data = raw.SerializeToString()
-    told = {"txID": sha256(data).hex(), "raw_data": raw_to_json(raw, visible=visible), "raw_data_hex": data.hex()}
-    return {"visible": visible, **told}
+    response = {"txID": sha256(data).hex(), "raw_data": raw_to_json(raw, visible=visible), "raw_data_hex": data.hex()}
+    return {"visible": visible, **response}
 
 
 class WalletApi:
@@ -83,10 +83,10 @@ class WalletApi:
             "version": 32,
             "timestamp": block.ms,
         }
-        told: dict[str, Any] = {"blockID": block.id.hex(), "block_header": {"raw_data": raw}}
+        response: dict[str, Any] = {"blockID": block.id.hex(), "block_header": {"raw_data": raw}}
         if block.transactions:
-            told["transactions"] = [self._transaction(asked, block, at) for at in range(len(block.transactions))]
-        return told
+            response["transactions"] = [self._transaction(asked, block, at) for at in range(len(block.transactions))]
+        return response
 
     def _transaction(self, asked: RequestFields, block: SandboxBlock, at: int) -> dict[str, Any]:
         one = block.transactions[at]
@@ -134,7 +134,7 @@ class WalletApi:
             return {}
         visible = bool(asked.get("visible"))
         active = self._world.permission(address, 2)
-        told = {
+        response = {
             "type": "Contract" if holding.is_contract else "",
             "address": self._address(asked, address),
             "balance": self._world.evm(self._sandbox.moment()).get_balance(address),
@@ -160,13 +160,13 @@ class WalletApi:
                 }
             ),
         }
-        return _without_zeros(told)
+        return _without_zeros(response)
 
     def getaccountresource(self, asked: RequestFields) -> dict[str, Any]:
         address, holding = self._holding(asked)
         if holding is None:
             return {}
-        told = {
+        response = {
             "freeNetLimit": PARAMETERS["getFreeNetLimit"],
             "TotalNetLimit": PARAMETERS["getTotalNetLimit"],
             "TotalNetWeight": self._world.staked[BANDWIDTH] // TRX,
@@ -174,9 +174,9 @@ class WalletApi:
             "TotalEnergyWeight": self._world.staked[ENERGY] // TRX,
         }
         for kind, name in ((FREE, "freeNet"), (BANDWIDTH, "Net"), (ENERGY, "Energy")):
-            told[f"{name}Used"] = used(holding, kind, self._head.ms)
-            told[f"{name}Limit"] = self._world.limit(address, kind)
-        return _without_zeros(told)
+            response[f"{name}Used"] = used(holding, kind, self._head.ms)
+            response[f"{name}Limit"] = self._world.limit(address, kind)
+        return _without_zeros(response)
 
     # ------------------------------------------------------------------ contracts
 
@@ -204,7 +204,7 @@ class WalletApi:
         result: dict[str, Any] = {"result": True}
         if is_refused := ran.result != "SUCCESS":
             result["message"] = ("REVERT opcode executed" if ran.result == "REVERT" else ran.result).encode().hex()
-        told = {
+        response = {
             "energy_used": ran.energy,
             "energy_penalty": ran.penalty,
             "constant_result": [ran.output.hex()],
@@ -212,7 +212,7 @@ class WalletApi:
         }
         return {
             "result": result,
-            **_without_zeros(told),
+            **_without_zeros(response),
             "transaction": {"ret": [{"ret": "FAILED"} if is_refused else {}]},
         }
 
@@ -241,10 +241,10 @@ class WalletApi:
     def gettransactioninfobyid(self, asked: RequestFields) -> dict[str, Any]:
         if (found := self._find_transaction(asked)) is None:
             return {}
-        told = dict(found[0].receipts[found[1]])
-        if "contract_address" in told:
-            told["contract_address"] = self._address(asked, parse(told["contract_address"]))
-        return told
+        response = dict(found[0].receipts[found[1]])
+        if "contract_address" in response:
+            response["contract_address"] = self._address(asked, parse(response["contract_address"]))
+        return response
 
     def _parse_signed(self, asked: RequestFields) -> Any:
         raw = raw_from_json(asked["raw_data"])
@@ -254,14 +254,14 @@ class WalletApi:
         one = self._parse_signed(asked)
         visible = bool(asked.get("visible"))
         inner = _format_transaction(asked, one.raw_data) | {"signature": asked.get("signature") or []}
-        told: dict[str, Any] = {
+        response: dict[str, Any] = {
             "transaction": {"result": {"result": True}, "txid": inner["txID"], "transaction": inner}
         }
         try:
             permission, weight, signers = check_signatures(self._world, one)
         except TransactionRefusedError as error:
-            return told | {"result": {"code": "PERMISSION_ERROR", "message": str(error)}}
-        return told | {
+            return response | {"result": {"code": "PERMISSION_ERROR", "message": str(error)}}
+        return response | {
             "result": {} if weight >= permission.threshold else {"code": "NOT_ENOUGH_PERMISSION"},
             "approved_list": [self._address(asked, who) for who in signers],
             "permission": to_json(permission, visible=visible),

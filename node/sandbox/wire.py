@@ -97,7 +97,7 @@ def operation(contract: Any) -> Any:
 def to_json(message: Any, *, visible: bool = False) -> dict[str, Any]:
     """Format a message as java-tron does, omitting zero and empty fields."""
     kind = message.DESCRIPTOR.name
-    told = dict[str, Any]()
+    fields = dict[str, Any]()
     for field, value in message.ListFields():
 
         def plain(one: Any, name: str = field.name) -> Any:
@@ -113,16 +113,16 @@ def to_json(message: Any, *, visible: bool = False) -> dict[str, Any]:
                 case _:
                     return to_json(one, visible=visible)
 
-        told[field.name] = [plain(one) for one in value] if _is_list(value) else plain(value)
-    return told
+        fields[field.name] = [plain(one) for one in value] if _is_list(value) else plain(value)
+    return fields
 
 
-def from_json(message: Any, told: Mapping[str, Any]) -> Any:
+def from_json(message: Any, fields: Mapping[str, Any]) -> Any:
     """Fill a message from JSON. Raises ValueError or TypeError for invalid values."""
     kind = message.DESCRIPTOR.name
     for field in message.DESCRIPTOR.fields:
         name = field.name
-        value = told.get(field.name)
+        value = fields.get(field.name)
         if value is None:
             continue
         held = getattr(message, name)
@@ -168,8 +168,8 @@ def _value(held: Any, kind: str, name: str, value: Any) -> Any:
 
 def raw_to_json(raw: Any, *, visible: bool = False) -> dict[str, Any]:
     """Format a transaction's raw_data, with its operation decoded."""
-    told = to_json(raw)
-    told["contract"] = [
+    fields = to_json(raw)
+    fields["contract"] = [
         {
             "parameter": {"value": to_json(operation(one), visible=visible), "type_url": one.parameter.type_url},
             "type": TYPES[one.type],
@@ -177,13 +177,13 @@ def raw_to_json(raw: Any, *, visible: bool = False) -> dict[str, Any]:
         }
         for one in raw.contract
     ]
-    return told
+    return fields
 
 
-def raw_from_json(told: Mapping[str, Any]) -> Any:
+def raw_from_json(fields: Mapping[str, Any]) -> Any:
     """Re-encode raw_data from JSON, as java-tron does. Raises ValueError, TypeError or KeyError."""
-    raw = from_json(RAW(), {name: value for name, value in told.items() if name != "contract"})
-    for one in told["contract"]:
+    raw = from_json(RAW(), {name: value for name, value in fields.items() if name != "contract"})
+    for one in fields["contract"]:
         kind = one["type"]
         value = from_json(_class(kind)(), one["parameter"]["value"])
         made = raw.contract.add(type=_NUMBERS[kind], Permission_id=one.get("Permission_id") or 0)

@@ -76,7 +76,7 @@ class Invitations:
 
 
 async def ask_consent(
-    node: NodeId, stream: trio.abc.Stream, said: SharingMessageReader, of: Opening, policy: bytes
+    node: NodeId, stream: trio.abc.Stream, reader: SharingMessageReader, of: Opening, policy: bytes
 ) -> bytes:
     """Send the recording notice and the signed policy, and return the guest's signature.
 
@@ -90,7 +90,7 @@ async def ask_consent(
         "signed": policy.hex(),
     }
     await stream.send_all(SharingMessage(SharingMessageKind.TERMS, json.dumps(facts).encode()).pack())
-    signature = await said.expect(SharingMessageKind.CONSENT)
+    signature = await reader.expect(SharingMessageKind.CONSENT)
     if not verify(node, signature, "consent", of.network, consent(of.session, of.policy, of.started)):
         raise GuestRefusedError("your node has not signed the recording notice, which is required of every guest")
     return signature

@@ -31,8 +31,8 @@ class Confirmation(NamedTuple):
 class Confirmations(Generic[T]):
     """Holds at most one open question per desktop, about a command of type T."""
 
-    def __init__(self, desk: SharedDesktop) -> None:
-        self._desk = desk
+    def __init__(self, desktop: SharedDesktop) -> None:
+        self._desktop = desktop
         self._lock = trio.Lock()
         self.pending: Confirmation | None = None
         self._order: T | None = None
@@ -43,16 +43,16 @@ class Confirmations(Generic[T]):
         """Suspend guests' input and ask. An earlier question counts as declined."""
         async with self._lock:
             self.pending = None
-            self._desk.suspend(is_confirming=True)
+            self._desktop.suspend(is_confirming=True)
             with trio.CancelScope(shield=True):  # input must not stay suspended without a question that times out
-                await self._desk.release()
+                await self._desktop.release()
                 await trio.sleep(DRAIN_S)
             # Each failure adds a digit, so all guesses together succeed about once in 9,000 sessions.
             digits = CODE_DIGITS + min(self._unconfirmed, 2 * CODE_DIGITS)
             self._count, self._unconfirmed = self._count + 1, self._unconfirmed + 1
             self.pending = Confirmation(self._count, text, f"{secrets.randbelow(10**digits):0{digits}}")
             self._order, self._deadline = order, trio.current_time() + ANSWER_S
-            self._desk.suspend(is_confirming=True)
+            self._desktop.suspend(is_confirming=True)
             return self.pending
 
     def answer(self, code: str) -> T | None:
@@ -61,7 +61,7 @@ class Confirmations(Generic[T]):
         self.pending = None
         if pending is None:
             return None
-        self._desk.suspend(is_confirming=False)
+        self._desktop.suspend(is_confirming=False)
         if code != pending.code:
             return None
         self._unconfirmed = 0

@@ -214,8 +214,8 @@ class SharedDesktop:
     async def end(self, node: NodeId) -> None:
         """End a guest's visit with immediate effect, and revoke the guest's invitations."""
         self.invitations.revoke(node)
-        his = [guest for guest in self.guests if guest.node == node]
-        await self._disconnect(his, "the owner of the desktop has ended your visit")
+        connections = [guest for guest in self.guests if guest.node == node]
+        await self._disconnect(connections, "the owner of the desktop has ended your visit")
 
     async def _disconnect(self, guests: Sequence[Guest], why: str) -> None:
         for guest in tuple(guests):
@@ -308,29 +308,29 @@ class SharedDesktop:
     async def serve(self, node: NodeId, stream: trio.abc.Stream) -> None:
         """Serve one stream from an authenticated node until it ends."""
         async with stream:
-            said = SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX)
+            reader = SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX)
             # These errors mean that the guest disconnected or violated the protocol.
             with suppress(BadMessageError, ValueError, trio.BrokenResourceError):
                 try:
                     with trio.fail_after(HELLO_S):
-                        first = await said.next()
+                        first = await reader.next()
                     if (serve := self.streams.get(first.kind)) is not None and self.is_guest(node):
-                        await serve(node, TransferStream(stream, said), first)
+                        await serve(node, TransferStream(stream, reader), first)
                         return
                     if first.kind is not SharingMessageKind.HELLO:
                         raise BadMessageError("expected a hello message")
                     with trio.fail_after(READ_S if self._signed else HELLO_S):
-                        guest = await self._enter(node, stream, said, first.content)
+                        guest = await self._enter(node, stream, reader, first.content)
                 except (GuestRefusedError, trio.TooSlowError) as error:
                     self.refused_guest()
                     why = str(error) or "the desktop timed out waiting for your answer: connect again"
                     await stream.send_all(SharingMessage(SharingMessageKind.NO, json.dumps(why).encode()).pack())
                     return
                 if guest is not None:
-                    await self._host(guest, said)
+                    await self._host(guest, reader)
 
     async def _enter(
-        self, node: NodeId, stream: trio.abc.Stream, said: SharingMessageReader, hello: bytes
+        self, node: NodeId, stream: trio.abc.Stream, reader: SharingMessageReader, hello: bytes
     ) -> Guest | None:
         """Admit a guest. Return None for an RDP client that must retry after a pause. Raises GuestRefusedError."""
         secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
@@ -348,7 +348,7 @@ class SharedDesktop:
                     "this recording has reached its maximum number of participants: "
                     "ask the owner to start a new session"
                 )
-            signature = await self._consent(node, stream, said)
+            signature = await self._consent(node, stream, reader)
             self._check_entry(secret, node)  # only a guest who is admitted is named in the manifest
             self.participants.append(Participant(role, node, signature))
             try:
@@ -391,7 +391,7 @@ class SharedDesktop:
             raise GuestRefusedError("this desktop is available only in a browser: run the command again without --rdp")
         return self.by_rdp
 
-    async def _consent(self, node: NodeId, stream: trio.abc.Stream, said: SharingMessageReader) -> bytes:
+    async def _consent(self, node: NodeId, stream: trio.abc.Stream, reader: SharingMessageReader) -> bytes:
         """Obtain the node's signature on the recording notice."""
         of = self.opening
         if of.policy != (policy_digest(self.policy, of.network) if self._signed else bytes(32)):
@@ -399,9 +399,9 @@ class SharedDesktop:
             raise GuestRefusedError(
                 "this desktop's policy differs from the one that the session started with, so the session is ending"
             )
-        return await ask_consent(node, stream, said, of, self._signed)
+        return await ask_consent(node, stream, reader, of, self._signed)
 
-    async def _host(self, guest: Guest, said: SharingMessageReader) -> None:
+    async def _host(self, guest: Guest, reader: SharingMessageReader) -> None:
         try:
             async with bare_nursery() as nursery:
 
@@ -410,7 +410,7 @@ class SharedDesktop:
                     nursery.cancel_scope.deadline = trio.current_time() + GOODBYE_S
 
                 nursery.start_soon(serve)
-                async for message in said:
+                async for message in reader:
                     await self.handle_message(guest, message)
                 nursery.cancel_scope.cancel()
         finally:
@@ -476,8 +476,8 @@ class SharedDesktop:
             partial(self._hands.inject, done, lambda right: self.grants.may_inject(right) and guest in self.guests)
         )
 
-    def _keep_receipt(self, guest: Guest, said: Any) -> None:
-        if (fields := verify_view_receipt(guest.node, self.opening, said)) is not None:
+    def _keep_receipt(self, guest: Guest, receipt: Any) -> None:
+        if (fields := verify_view_receipt(guest.node, self.opening, receipt)) is not None:
             guest.signed += fields["frames"]
             self._note(guest, "seen", **fields)
 

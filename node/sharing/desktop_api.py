@@ -123,8 +123,8 @@ async def _call_desktop(place: Path, call: str, args: Mapping[str, Any]) -> dict
         )
     if not answer:
         raise UsageError(OVER)
-    said = json.loads(answer)
-    if "error" in said:
-        raise CODES.get(said["code"], UnavailableError)(said["error"])
-    result: dict[str, Any] = said["result"]
+    response = json.loads(answer)
+    if "error" in response:
+        raise CODES.get(response["code"], UnavailableError)(response["error"])
+    result: dict[str, Any] = response["result"]
     return result

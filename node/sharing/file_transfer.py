@@ -119,16 +119,16 @@ def parse_fields(message: SharingMessage, **kinds: type) -> dict[str, Any]:
 class TransferStream:
     """The stream of one transfer. Either side can end it at any time, with a reason."""
 
-    def __init__(self, stream: trio.abc.Stream, said: SharingMessageReader) -> None:
+    def __init__(self, stream: trio.abc.Stream, reader: SharingMessageReader) -> None:
         self._stream = stream
-        self._said = said
-        self._telling = trio.Lock()
+        self._reader = reader
+        self._sending = trio.Lock()
 
     async def send(self, kind: SharingMessageKind, content: bytes) -> None:
         """Send a message. Raises ConnectionLostError."""
         try:
             with trio.fail_after(QUIET_S):
-                async with self._telling:
+                async with self._sending:
                     await self._stream.send_all(SharingMessage(kind, content).pack())
         except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError) as error:
             raise ConnectionLostError("the connection was lost") from error
@@ -141,7 +141,7 @@ class TransferStream:
         """Receive the next message. Raises FileRefusedError, ConnectionLostError or BadMessageError."""
         try:
             with trio.fail_after(QUIET_S):
-                message = await self._said.next()
+                message = await self._reader.next()
         except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError) as error:
             raise ConnectionLostError("the connection was lost") from error
         if message.kind is not SharingMessageKind.NO:

@@ -131,11 +131,11 @@ class GuestFiles:
     def __init__(
         self,
         way: Callable[[], AbstractAsyncContextManager[trio.SocketStream]],
-        tell: Callable[[bytes, dict[str, Any]], Awaitable[None]],
+        report: Callable[[bytes, dict[str, Any]], Awaitable[None]],
     ) -> None:
-        """Create the handler. `way` opens a new stream to the desktop, and `tell` reports progress to the page."""
+        """Create the handler. `way` opens a new stream to the desktop, and `report` reports progress to the page."""
         self._way = way
-        self._tell = tell
+        self._report = report
         self._room = trio.CapacityLimiter(TRANSFERS_MAX)
 
     async def serve(self, connection: HttpConnection, asked: HttpRequest, name: str) -> bool:
@@ -162,7 +162,7 @@ class GuestFiles:
 
         async def report() -> None:
             while True:
-                await self._tell(STATE, {"id": offer["id"], "at": body.at})
+                await self._report(STATE, {"id": offer["id"], "at": body.at})
                 await trio.sleep(REPORT_S)
 
         async with trio.open_nursery() as nursery:
@@ -172,7 +172,7 @@ class GuestFiles:
             except FileRefusedError as error:
                 became = {"id": offer["id"], "error": str(error)}
             nursery.cancel_scope.cancel()
-        await self._tell(STATE, became)
+        await self._report(STATE, became)
         # Without a response, the browser would send the whole file again.
         more = () if body.has_ended else ((b"connection", b"close"),)
         return await connection.answer(409 if "error" in became else 200, json.dumps(became).encode(), more)
@@ -195,7 +195,7 @@ class GuestFiles:
             await self._persist(attempt, lambda: page.moved)
             return await page.end()
         except FileRefusedError as error:
-            await self._tell(STATE, {"id": name, "error": str(error)})
+            await self._report(STATE, {"id": name, "error": str(error)})
             return not page.version and await connection.answer(409, f"{error}\n".encode())
 
     async def _persist(

@@ -45,7 +45,7 @@ class Guest:
         self._send = send
         self.name = ""
         """The display name, which nothing verifies."""
-        self._said = deque[SharingMessage]()
+        self._outgoing = deque[SharingMessage]()
         self._sounds = deque[bytes](maxlen=SOUNDS_MAX)
         self._pacer = FramePacer()
         self._next_keyframe = 0.0
@@ -89,13 +89,13 @@ class Guest:
 
     def enqueue(self, kind: SharingMessageKind, facts: Any) -> None:
         """Queue a JSON message ahead of all waiting frames."""
-        self._said.append(SharingMessage(kind, json.dumps(facts, ensure_ascii=False).encode()))
+        self._outgoing.append(SharingMessage(kind, json.dumps(facts, ensure_ascii=False).encode()))
         self._more.set()
 
     def expect(self, epoch: bytes) -> None:
         """Send the current segment header before the first frame, so that the viewer knows that video is pending."""
         if epoch and self.gets_frames:
-            self._said.append(SharingMessage(SharingMessageKind.EPOCH, epoch))
+            self._outgoing.append(SharingMessage(SharingMessageKind.EPOCH, epoch))
 
     def hang_up(self) -> None:
         """End the connection after the queued messages, without ending the visit."""
@@ -149,8 +149,8 @@ class Guest:
         ended = False
         while not ended:
             self._more, out, ended = trio.Event(), bytearray(), self._is_ending
-            while self._said:
-                message = self._said.popleft()
+            while self._outgoing:
+                message = self._outgoing.popleft()
                 ended |= message.kind is SharingMessageKind.NO
                 out += message.pack()
             while self._sounds:

@@ -78,7 +78,7 @@ class HostCommandHandler:
 
     def __init__(
         self,
-        desk: SharedDesktop,
+        desktop: SharedDesktop,
         door: ReconnectEndpoint,
         files: SharedFiles,
         recorder: Recorder,
@@ -86,13 +86,13 @@ class HostCommandHandler:
         say: Callable[[str], None],
     ) -> None:
         """Create the handler. `invite` creates an invitation and prints it, and `say` prints a message."""
-        self.desk = desk
+        self.desktop = desktop
         self._door = door
         self._files = files
         self._recorder = recorder
         self._invite = invite
         self._say = say
-        self.confirmations = Confirmations[HostCommand](desk)
+        self.confirmations = Confirmations[HostCommand](desktop)
 
     async def execute(self, order: HostCommand) -> dict[str, Any]:
         """Execute a command, and return any resulting invitation or confirmation.
@@ -117,7 +117,7 @@ class HostCommandHandler:
             case "invite":
                 return {"invitation": self._invite(Role.OBSERVER if order.watch else Role.CLIENT)}
             case "end":
-                await self.desk.end(self._find_guest(order.node).node)
+                await self.desktop.end(self._find_guest(order.node).node)
             case "again":
                 guest = self._reconnecting_guest(order)
                 self._door.offer(guest.node, Role.OBSERVER if guest.watches else Role.CLIENT, order.days)
@@ -132,12 +132,12 @@ class HostCommandHandler:
             seen = " Everyone who is connected can read and use it if it appears on the shared screen."
             return (
                 "Create an invitation for "
-                f"{'an observer' if order.watch else 'a guest'}?{seen * bool(self.desk.guests)}"
+                f"{'an observer' if order.watch else 'a guest'}?{seen * bool(self.desktop.guests)}"
             )
         if order.do == "again":
             return f"Let {self._reconnecting_guest(order).title} join later sessions for {order.days} days?"
         rights = order.rights or (KEYBOARD, MOUSE)
-        possible = [right for right in rights if right in self.desk.policy.rights]
+        possible = [right for right in rights if right in self.desktop.policy.rights]
         if not possible:
             raise CheckFailedError(f"the policy of this session never allows {' or '.join(rights)}")
         return f"Allow guests: {', '.join(possible)}{' (once)' if order.once else ''}?"
@@ -149,7 +149,7 @@ class HostCommandHandler:
 
     def describe_rights(self) -> str:
         """Describe the guests' rights, and whether they are suspended."""
-        grants = self.desk.grants
+        grants = self.desktop.grants
         suspended = f" Their input is blocked now: {grants.suspension}." if grants.suspension and grants.allowed else ""
         return f"Guests may use: {grants.describe()}.{suspended}"
 
@@ -158,19 +158,19 @@ class HostCommandHandler:
         refusal = ""
         for right in order.rights or ((KEYBOARD, MOUSE) if is_allowed else RIGHTS):
             try:
-                self.desk.allow(right, yes=is_allowed, once=order.once)
+                self.desktop.allow(right, yes=is_allowed, once=order.once)
             except PolicyViolationError as error:
                 refusal = str(error)
         if not is_allowed:
             self.confirmations.answer("")
-        await self.desk.release()
+        await self.desktop.release()
         self._say(self.describe_rights())
         self.print_hints()
         if refusal:
             raise CheckFailedError(refusal)
 
     def _find_guest(self, node: str) -> Guest:
-        found = [guest for guest in self.desk.guests if node and guest.node.hex().startswith(node.lower())]
+        found = [guest for guest in self.desktop.guests if node and guest.node.hex().startswith(node.lower())]
         if len(found) == 1:
             return found[0]
         raise UsageError(
@@ -181,19 +181,19 @@ class HostCommandHandler:
 
     def print_hints(self) -> None:
         """Print the hints that apply to the current rights."""
-        if SOUND in self.desk.allowed and Stream.SOUND not in self.desk.opening.streams:
+        if SOUND in self.desktop.allowed and Stream.SOUND not in self.desktop.opening.streams:
             self._say("Sound is not being recorded: end this session and run `lucid-node share --sound`.")
-        if self.desk.allowed & {UPLOAD, DOWNLOAD}:
+        if self.desktop.allowed & {UPLOAD, DOWNLOAD}:
             self._say(f"Files exchanged with guests are stored in {self._files.ready()}")
 
     def to_json(self) -> dict[str, Any]:
         """Describe the desktop for the daemon's `desks` call."""
-        of = self.desk.opening
+        of = self.desktop.opening
         return {
             "session": of.session,
             "since": of.started,
-            **self.desk.to_json(),
+            **self.desktop.to_json(),
             "sound": Stream.SOUND in of.streams,
             "files": str(self._files.folder),
-            "policy": [*describe_policy(self.desk.policy)] if any(of.policy) else [],
+            "policy": [*describe_policy(self.desktop.policy)] if any(of.policy) else [],
         }

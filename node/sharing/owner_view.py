@@ -19,7 +19,7 @@ class OwnerView:
         self, orders: HostCommandHandler, display: str, say: Callable[[str], None], warn: Callable[[str], None]
     ) -> None:
         self._orders = orders
-        self._desk = orders.desk
+        self._shared = orders.desktop
         self._say = say
         self._send, self._clicked = trio.open_memory_channel[HostCommand](inf)
         self._chosen = ""
@@ -38,15 +38,15 @@ class OwnerView:
             task_status.started()
             while True:
                 self._desktop.show(self.view())
-                await self._desk.changed.wait()
+                await self._shared.changed.wait()
 
     def view(self) -> DesktopView:
         """Describe the session as it is now."""
-        grants = self._desk.grants
+        grants = self._shared.grants
         rights = grants.labels()
         guests = tuple(
             GuestView(guest.name, guest.node.hex()[:12], () if guest.watches else rights, guest.watches)
-            for guest in self._desk.guests
+            for guest in self._shared.guests
         )
         note = (
             "paused" if grants.is_paused else "no video" if grants.missing else "input blocked" * grants.is_confirming
@@ -57,11 +57,11 @@ class OwnerView:
         """Return the open confirmation, or else the oldest request and the right that it is for."""
         if (pending := self._orders.confirmations.pending) is not None:
             return Question(pending.number, f"Confirm: {pending.text}", offers_once=False), ""
-        grants = self._desk.grants
+        grants = self._shared.grants
         if grants.is_confirming or not grants.asked:
             return None, ""
         (node, right), at = next(iter(grants.asked.items()))
-        guest = next(guest for guest in self._desk.guests if guest.node == node)
+        guest = next(guest for guest in self._shared.guests if guest.node == node)
         return Question(-at, f"{guest.title} asks for: {right}. Allow it?", offers_once=True), right
 
     def _answer(self, key: int, decision: Decision) -> None:
@@ -77,7 +77,7 @@ class OwnerView:
         elif decision == "deny":
             order = HostCommand("deny", (right,))
         else:
-            could_be_a_guest = not CONTROL.isdisjoint(self._desk.allowed)
+            could_be_a_guest = not CONTROL.isdisjoint(self._shared.allowed)
             order = HostCommand("allow", (right,), once=decision == "once", interactive=could_be_a_guest)
         self._send.send_nowait(order)
 

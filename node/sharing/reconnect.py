@@ -52,7 +52,7 @@ ENTRY: Final = "entry"
 """The signature domain in which a guest proves possession of both the phrase and the node's half of the key."""
 NONCE_BYTES: Final = 32
 ASK_ANOTHER: Final = "ask the desktop's owner for an invitation"
-ENDED: Final = f"the owner of the desktop has ended this agreement: {ASK_ANOTHER}"
+ENDED: Final = f"the owner of the desktop has revoked this grant: {ASK_ANOTHER}"
 Sign = Callable[[GuestAgreement], Awaitable[bytes]]
 """Signs an agreement to which this node is a party, with the node's key."""
 
@@ -101,43 +101,43 @@ class ReconnectEndpoint:
 
     async def serve(self, node: NodeId, stream: trio.abc.Stream) -> None:
         """Serve one stream from an authenticated node."""
-        said = SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX)
+        reader = SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX)
         async with stream:
             with suppress(BadMessageError, trio.BrokenResourceError, StopAsyncIteration):
                 try:
                     with trio.fail_after(HELLO_S):
-                        first = await anext(said)
+                        first = await anext(reader)
                         if first.kind is SharingMessageKind.ASK:
-                            await self._agree(node, first.content, said, stream)
+                            await self._agree(node, first.content, reader, stream)
                         elif first.kind is SharingMessageKind.HELLO:
-                            await self._admit(node, first.content, said, stream)
+                            await self._admit(node, first.content, reader, stream)
                 except (GuestRefusedError, trio.TooSlowError) as error:
                     self.refused_guest()
                     await stream.send_all(SharingMessage(SharingMessageKind.NO, json.dumps(str(error)).encode()).pack())
 
-    async def _agree(self, node: NodeId, entry: bytes, said: SharingMessageReader, stream: trio.abc.Stream) -> None:
+    async def _agree(self, node: NodeId, entry: bytes, reader: SharingMessageReader, stream: trio.abc.Stream) -> None:
         if len(entry) != 32 or (offer := self._offers.pop(node, None)) is None:
-            raise GuestRefusedError("the owner of the desktop has not offered you an agreement to reconnect")
+            raise GuestRefusedError("the owner of the desktop has not offered you a grant to reconnect")
         of = self._opening
         (role, until) = offer
         agreement = GuestAgreement(of.network, of.identity, node, of.session, of.policy, role, entry, until)
         ours = SignedAgreement(agreement, await self._sign(agreement), bytes(64))
         await stream.send_all(SharingMessage(SharingMessageKind.TERMS, pack(ours)).pack())
-        signature = await said.expect(SharingMessageKind.CONSENT)
+        signature = await reader.expect(SharingMessageKind.CONSENT)
         if not agreement.is_signed(node, signature):
-            raise GuestRefusedError("your node has not signed the agreement")
+            raise GuestRefusedError("your node has not signed the grant")
         self._agreements.save(replace(ours, guest=signature), self._now())
         self._audit("agreement", node=node.hex(), agreement=agreement.name.hex(), until=until)
         await stream.send_all(SharingMessage(SharingMessageKind.WELCOME, b"").pack())
 
-    async def _admit(self, node: NodeId, name: bytes, said: SharingMessageReader, stream: trio.abc.Stream) -> None:
+    async def _admit(self, node: NodeId, name: bytes, reader: SharingMessageReader, stream: trio.abc.Stream) -> None:
         kept = self._valid_agreement(node, name)
         agreement = kept.agreement
         question = self._opening.session + secrets.token_bytes(NONCE_BYTES)
         await stream.send_all(SharingMessage(SharingMessageKind.TERMS, question).pack())
-        answer = await said.expect(SharingMessageKind.CONSENT)
+        answer = await reader.expect(SharingMessageKind.CONSENT)
         if not verify(agreement.entry, answer, ENTRY, agreement.network, name + question):
-            raise GuestRefusedError("the phrase or your node's key does not match the agreement: type the phrase again")
+            raise GuestRefusedError("the phrase or your node's key does not match the grant: type the phrase again")
         kept = self._valid_agreement(node, name)  # the guest can take long to answer
         counts = count_join(kept.joined, self._opening.session, self._now())
         if isinstance(counts, int):
@@ -160,9 +160,9 @@ class ReconnectEndpoint:
             raise GuestRefusedError(ENDED)
         agreement = kept.agreement
         if self._now() > agreement.until:
-            raise GuestRefusedError(f"this agreement ended on {format_time(agreement.until)}: {ASK_ANOTHER}")
+            raise GuestRefusedError(f"this grant expired on {format_time(agreement.until)}: {ASK_ANOTHER}")
         if agreement.policy != self._opening.policy:
-            raise GuestRefusedError(f"the desktop's policy has changed since this agreement was made: {ASK_ANOTHER}")
+            raise GuestRefusedError(f"the desktop's policy has changed since this grant was issued: {ASK_ANOTHER}")
         return kept
 
 
@@ -171,17 +171,17 @@ async def agree(stream: trio.abc.Stream, host: NodeId, entry: bytes, key: bytes,
 
     Raises CheckFailedError with the host's reason for refusing, or UnavailableError.
     """
-    said = await _send_request(stream, SharingMessageKind.ASK, entry)
+    reader = await _send_request(stream, SharingMessageKind.ASK, entry)
     try:
-        offered = unpack(SignedAgreement, await _read_response(said, SharingMessageKind.TERMS))
+        offered = unpack(SignedAgreement, await _read_response(reader, SharingMessageKind.TERMS))
     except MalformedError as error:
         raise UnavailableError("the desktop runs a newer version of Lucid: update yours") from error
     agreement = offered.agreement
     if (agreement.host, agreement.entry) != (host, entry) or not agreement.is_signed(host, offered.host):
-        raise UnavailableError("the desktop's node has not signed the agreement")
+        raise UnavailableError("the desktop's node has not signed the grant")
     signature = await sign(agreement)
     await stream.send_all(SharingMessage(SharingMessageKind.CONSENT, signature).pack())
-    await _read_response(said, SharingMessageKind.WELCOME)
+    await _read_response(reader, SharingMessageKind.WELCOME)
     return replace(offered, guest=signature, key=key)
 
 
@@ -190,11 +190,11 @@ async def redeem_agreement(stream: trio.abc.Stream, agreement: GuestAgreement, p
 
     Raises CheckFailedError with the host's reason for refusing, or UnavailableError.
     """
-    said = await _send_request(stream, SharingMessageKind.HELLO, agreement.name)
-    question = await _read_response(said, SharingMessageKind.TERMS)
+    reader = await _send_request(stream, SharingMessageKind.HELLO, agreement.name)
+    question = await _read_response(reader, SharingMessageKind.TERMS)
     answer = pair.sign(ENTRY, agreement.network, agreement.name + question)
     await stream.send_all(SharingMessage(SharingMessageKind.CONSENT, answer).pack())
-    return read((await _read_response(said, SharingMessageKind.WELCOME)).decode(errors="replace"))
+    return read((await _read_response(reader, SharingMessageKind.WELCOME)).decode(errors="replace"))
 
 
 async def _send_request(stream: trio.abc.Stream, kind: SharingMessageKind, content: bytes) -> SharingMessageReader:
@@ -202,10 +202,10 @@ async def _send_request(stream: trio.abc.Stream, kind: SharingMessageKind, conte
     return SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX)
 
 
-async def _read_response(said: SharingMessageReader, kind: SharingMessageKind) -> bytes:
+async def _read_response(reader: SharingMessageReader, kind: SharingMessageKind) -> bytes:
     """Return the content of the host's response. Raises CheckFailedError for a refusal, or UnavailableError."""
     try:
-        message = await anext(said)
+        message = await anext(reader)
     except (StopAsyncIteration, BadMessageError, trio.BrokenResourceError) as error:
         raise UnavailableError("the connection to the desktop was lost: try again") from error
     with suppress(ValueError, RecursionError):

@@ -137,7 +137,7 @@ class Agreements:
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
-        """Keep `share` from writing back an agreement while `again --end` removes it."""
+        """Keep `share` from writing back an agreement while `grants --revoke` removes it."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
         fd = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:

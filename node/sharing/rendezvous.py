@@ -29,7 +29,7 @@ class Rendezvous:
         self._keys = keys
         self._network = network
         self._book = book
-        self._told = dict[SessionId, tuple[Sequence[bytes], Millis]]()
+        self._announced = dict[SessionId, tuple[Sequence[bytes], Millis]]()
         self._sought = dict[SessionId, Millis]()
 
     def register(self, control: ControlServer) -> None:
@@ -44,11 +44,11 @@ class Rendezvous:
             raise UsageError("the argument session must be 64 hex digits") from error
         now = self._host.clock.now()
         addresses = tuple(self._book.locate(NodeId(self._keys.public)))[:ADDRESSES_MAX]
-        if not rendezvous.is_due(self._told.get(session), addresses, now):
+        if not rendezvous.is_due(self._announced.get(session), addresses, now):
             return {"kept": None}
         done = await self._host.request(rendezvous.publish_command(self._keys, self._network, session, addresses, now))
         if kept := done.stored if isinstance(done, ValuePut) else 0:
-            _remember(self._told, session, (addresses, now))
+            _remember(self._announced, session, (addresses, now))
         return {"kept": kept}
 
     async def find(self, host: NodeId, session: SessionId) -> bool:

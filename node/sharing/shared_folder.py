@@ -197,10 +197,10 @@ class SharedFiles:
 
     async def receive(self, node: NodeId, line: TransferStream, first: SharingMessage) -> None:
         """Receive an upload from a guest."""
-        said = parse_fields(first, id=str, name=str, size=int)
-        key = (node, said["id"][:64])
-        size = said["size"]
-        name = clean(said["name"])
+        request = parse_fields(first, id=str, name=str, size=int)
+        key = (node, request["id"][:64])
+        size = request["size"]
+        name = clean(request["name"])
         if (coming := self._coming.get(key)) is not None:
             coming.resume(line)
             await coming.over.wait()
@@ -214,13 +214,13 @@ class SharedFiles:
         coming = self._coming[key] = _ResumableTransfer(line)
         right = UPLOAD
         run = partial(self._receive, coming, name, size)
-        if said.get("as") == PICTURE:
+        if request.get("as") == PICTURE:
             right = PASTE
             run = partial(self._receive_picture, coming, size)
         try:
             crossed = await self._account(node, right, name, size, coming, run)
             if crossed:
-                if isinstance(beside := said.get("beside"), list):
+                if isinstance(beside := request.get("beside"), list):
                     await self._paste_files(node, [*beside, crossed["name"]])
                 self._finished[key] = done = {name: crossed[name] for name in ("digest", "name")}
                 if len(self._finished) > LISTED_MAX:
@@ -277,30 +277,30 @@ class SharedFiles:
 
     async def send(self, node: NodeId, line: TransferStream, first: SharingMessage) -> None:
         """Serve a guest's download."""
-        said = parse_fields(first, name=str, at=int, version=str)
-        is_copied = said.get("as") == PICTURE
-        find = self._open_copied if is_copied else partial(self._open, said["name"])
+        request = parse_fields(first, name=str, at=int, version=str)
+        is_copied = request.get("as") == PICTURE
+        find = self._open_copied if is_copied else partial(self._open, request["name"])
 
         async def run(fields: dict[str, object]) -> None:
             with await trio.to_thread.run_sync(find) as file:
                 about = os.fstat(file.fileno())
                 fields["size"] = size = about.st_size
-                if not is_copied and (why := self._permission.file(said["name"], size)):
+                if not is_copied and (why := self._permission.file(request["name"], size)):
                     raise FileRefusedError(why)
                 version = f"{self._copies}" if is_copied else f"{about.st_ino}-{about.st_mtime_ns}-{size}"
-                if said["version"] not in {"", version} or not 0 <= said["at"] <= size:
+                if request["version"] not in {"", version} or not 0 <= request["at"] <= size:
                     raise FileRefusedError("the file has changed: download it again")
                 kept = FileDownload(file, size)
-                await line.send_json(SharingMessageKind.GO, {"at": said["at"], "size": size, "version": version})
+                await line.send_json(SharingMessageKind.GO, {"at": request["at"], "size": size, "version": version})
                 try:
-                    fields["digest"] = (await send_file(line, kept, said["at"]))["digest"]
+                    fields["digest"] = (await send_file(line, kept, request["at"]))["digest"]
                 finally:
                     fields["passed"] = kept.passed
                 if fields["digest"] != kept.digest():
                     raise BadMessageError("the guest's checksum does not match the file that was sent")
 
         await self._account(
-            node, COPY if is_copied else DOWNLOAD, clean(said["name"]), 0, _ResumableTransfer(line), run
+            node, COPY if is_copied else DOWNLOAD, clean(request["name"]), 0, _ResumableTransfer(line), run
         )
 
     async def _account(
@@ -360,6 +360,6 @@ def _translate_os_errors(what: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        lacks = error.errno in {errno.ENOENT, errno.ENOTDIR}
-        why = "it does not exist" if lacks else reason(error)
+        is_missing = error.errno in {errno.ENOENT, errno.ENOTDIR}
+        why = "it does not exist" if is_missing else reason(error)
         raise FileRefusedError(f"the owner's shared directory cannot be {what}: {why}") from error

@@ -51,13 +51,13 @@ class OwnerTerminal:
 
     async def report_pauses(self) -> None:
         """Print a message when the recording is paused or resumed from elsewhere, until cancelled."""
-        desk = self._orders.desk
+        desktop = self._orders.desktop
         was_paused = False
         while True:
-            if desk.grants.is_paused != was_paused:
-                was_paused = desk.grants.is_paused
+            if desktop.grants.is_paused != was_paused:
+                was_paused = desktop.grants.is_paused
                 self._console.say("Paused: guests see and do nothing." if was_paused else "The recording continues.")
-            await desk.changed.wait()
+            await desktop.changed.wait()
 
     async def _execute(self, line: str, *, is_interactive: bool) -> None:
         orders = self._orders
@@ -81,7 +81,7 @@ class OwnerTerminal:
         with suppress(termios.error):
             termios.tcflush(sys.stdin, termios.TCIFLUSH)  # input that was typed ahead must not count as the answer
         say = self._console.warn if self._console.as_json else self._console.say
-        if self._orders.desk.grants.had_control:
+        if self._orders.desktop.grants.had_control:
             say(f"{question.text} Guests' input is blocked. Type {question.code} to confirm, or press Enter to cancel.")
         else:
             self._accepts_yes = question.number
@@ -89,7 +89,7 @@ class OwnerTerminal:
 
     def _list_guests(self) -> None:
         self._console.say(self._status())
-        for guest in self._orders.desk.guests:
+        for guest in self._orders.desktop.guests:
             since = clock((self._now() - guest.since) / 1000)
             self._console.say(
                 f"  {guest.title}  since {since}  {guest.connection_summary}{'  observer' * guest.watches}"
@@ -125,10 +125,10 @@ def describe_event(kind: str, fields: Mapping[str, Any]) -> str:
         case "agreement":
             return (
                 f"{node} may reconnect until {format_time(int(fields['until']))}; "
-                "use `lucid-node again` to end the agreement."
+                "use `lucid-node grants` to list or revoke grants."
             )
         case "again":
-            return f"{node} is reconnecting under your agreement."
+            return f"{node} is reconnecting with a grant."
         case "upload":
             return f"{node} has uploaded {fields['name']}, {size(fields['size'])}."
         case "download":

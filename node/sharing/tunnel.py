@@ -38,14 +38,14 @@ async def open_tunnel(ask: DaemonCaller, place: Mapping[str, Any]) -> AsyncItera
                 failed.append(error)
         carried.set()
 
-    async with trio.SocketStream(trio.socket.from_stdlib_socket(ours)) as desk, bare_nursery() as nursery:
+    async with trio.SocketStream(trio.socket.from_stdlib_socket(ours)) as stream, bare_nursery() as nursery:
         nursery.start_soon(carry)
         try:
-            yield desk
+            yield stream
         finally:
             with trio.move_on_after(REASON_S) as ending:
                 ending.shield = True
-                await desk.aclose()
+                await stream.aclose()
                 await carried.wait()
             nursery.cancel_scope.cancel()
             if failed:

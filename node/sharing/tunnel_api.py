@@ -108,8 +108,8 @@ class TunnelApi:
         started = request.args["started"]
         if started < 0:
             raise UsageError("the argument started must be a time in milliseconds")
-        said = consent(SessionId(session), policy, Millis(started))
-        return {"signature": self._keys.sign("consent", Network(network), said).hex()}
+        signable = consent(SessionId(session), policy, Millis(started))
+        return {"signature": self._keys.sign("consent", Network(network), signable).hex()}
 
     async def sign_receipt(self, request: Request[SeenArguments]) -> NodeSignature:
         """Sign a receipt for frames that this node's owner has seen."""
@@ -119,17 +119,17 @@ class TunnelApi:
         frames = request.args["frames"]
         if not 0 <= first <= last:
             raise UsageError("the arguments first and last must satisfy 0 <= first <= last")
-        said = pack(SeenFrames(SessionId(session), first, last, frames, Digest(digest)))
-        return {"signature": self._keys.sign("seen", Network(network), said).hex()}
+        signable = pack(SeenFrames(SessionId(session), first, last, frames, Digest(digest)))
+        return {"signature": self._keys.sign("seen", Network(network), signable).hex()}
 
     async def agree(self, request: Request[AgreeArguments]) -> NodeSignature:
-        """Sign a standing access agreement in which this node is the host or the guest."""
+        """Sign a reconnect grant in which this node is the host or the guest."""
         try:
             agreement = unpack(GuestAgreement, bytes.fromhex(request.args["agreement"]))
         except (ValueError, MalformedError) as error:
-            raise UsageError(f"not a valid standing access agreement: {error}") from error
+            raise UsageError(f"not a valid grant: {error}") from error
         if self._keys.public not in {agreement.host, agreement.guest}:
-            raise UsageError("this node only signs agreements in which it is the host or the guest")
+            raise UsageError("this node only signs grants in which it is the host or the guest")
         return {"signature": self._keys.sign(DOMAIN, agreement.network, pack(agreement)).hex()}
 
     async def _serve_guest(self, door: str, stream: PeerStream) -> None:
@@ -145,9 +145,9 @@ class TunnelApi:
             place = max(doors, key=lambda one: one.stat().st_ctime_ns, default=place)
         try:
             with short_socket_path(place) as path:
-                async with self._room, await trio.open_unix_socket(path) as desk:
-                    await desk.send_all(stream.peer)
-                    await _relay(desk, stream)
+                async with self._room, await trio.open_unix_socket(path) as desktop:
+                    await desktop.send_all(stream.peer)
+                    await _relay(desktop, stream)
         except OSError:  # no process is listening on the socket
             with suppress(PeerUnreachableError):
                 await stream.write(SharingMessage(SharingMessageKind.NO, json.dumps(OVER[door]).encode()).pack())

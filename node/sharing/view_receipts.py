@@ -108,11 +108,11 @@ class GuestReceipt(NamedTuple):
         return verify(self.node, self.signature, "seen", network, pack(self.seen))
 
 
-def verify_view_receipt(node: NodeId, opening: Opening, said: Any) -> dict[str, Any] | None:
+def verify_view_receipt(node: NodeId, opening: Opening, fields: Any) -> dict[str, Any] | None:
     """Return the audit trail's fields for a receipt that a guest has sent, or None if its signature is wrong."""
-    digest = Digest(bytes.fromhex(said["digest"]))
-    signature = bytes.fromhex(said["signature"])
-    first, last, count = (int(said[name]) for name in ("first", "last", "frames"))
+    digest = Digest(bytes.fromhex(fields["digest"]))
+    signature = bytes.fromhex(fields["signature"])
+    first, last, count = (int(fields[name]) for name in ("first", "last", "frames"))
     seen = SeenFrames(opening.session, first, last, count, digest)
     if len(digest) != 32 or not GuestReceipt(node, seen, signature).is_signed(opening.network):
         return None

@@ -98,7 +98,7 @@ class Visit:
         self._token = secrets.token_urlsafe(16)
         self._port = 0
         self._network = ""
-        self._telling = trio.Lock()
+        self._sending = trio.Lock()
         self._page: Page | None = None
         self._files = GuestFiles(partial(open_tunnel, ask, tunnel_target(invitation)), self._send_to_page)
         self.name = ""
@@ -186,65 +186,69 @@ class Visit:
                 await self._relay(page)
         return scope.cancelled_caught
 
-    async def _from_page(self, said: bytes, page: Page, desk: trio.SocketStream, run: ShownFrames) -> SeenFrames | None:
+    async def _from_page(
+        self, data: bytes, page: Page, desktop: trio.SocketStream, run: ShownFrames
+    ) -> SeenFrames | None:
         """Handle a message of the page; return a run of visible frames that it has ended."""
-        kind = said[0]
-        content = said[1:]
+        kind = data[0]
+        content = data[1:]
         if kind == SharingMessageKind.CONSENT:
             self.agreed.set()
         elif kind == SharingMessageKind.NO:
             await self._leave(DECLINED, page)
         elif kind == SharingMessageKind.HELLO:
             self.name = content.decode(errors="replace")
-            await self._send_to_desktop(desk, SharingMessage(SharingMessageKind.HELLO, content))
+            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, content))
         elif kind == SharingMessageKind.SHOWN:
-            await self._send_to_desktop(desk, SharingMessage(SharingMessageKind.SHOWN, content[:4]))
+            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.SHOWN, content[:4]))
             return run.record_shown(int.from_bytes(content, "big")) if len(content) == 4 else run.end()
         elif kind in FROM_PAGE:
-            await self._send_to_desktop(desk, SharingMessage(SharingMessageKind(kind), content))
+            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind(kind), content))
         return None
 
     async def _relay(self, page: Page) -> None:
-        async with open_tunnel(self._ask, tunnel_target(self._invitation)) as desk, bare_nursery() as nursery:
+        async with open_tunnel(self._ask, tunnel_target(self._invitation)) as desktop, bare_nursery() as nursery:
             run = ShownFrames(self._invitation.session)
 
             async def up() -> None:
                 with suppress(trio.BrokenResourceError, ConnectionClosed):
                     while True:
-                        said = await page.get_message()
+                        data = await page.get_message()
                         ended = (
-                            await self._from_page(said, page, desk, run) if isinstance(said, bytes) and said else None
+                            await self._from_page(data, page, desktop, run)
+                            if isinstance(data, bytes) and data
+                            else None
                         )
                         if ended and self._receipts.spend(trio.current_time()):
-                            nursery.start_soon(self._sign, ended, desk)
+                            nursery.start_soon(self._sign, ended, desktop)
                 if ended := run.end():
-                    await self._sign(ended, desk)
+                    await self._sign(ended, desktop)
                 nursery.cancel_scope.cancel()
 
             async def sign() -> None:
                 while True:
                     await trio.sleep(RECEIPT_S)
                     if ended := run.end():
-                        await self._sign(ended, desk)
+                        await self._sign(ended, desktop)
 
             nursery.start_soon(up)
             nursery.start_soon(sign)
             with suppress(trio.BrokenResourceError):
                 await self._send_to_desktop(
-                    desk, SharingMessage(SharingMessageKind.HELLO, self._invitation.secret + self.way)
+                    desktop, SharingMessage(SharingMessageKind.HELLO, self._invitation.secret + self.way)
                 )
-                async for message in SharingMessageReader(desk.receive_some, PIECE_BYTES_MAX):
+                async for message in SharingMessageReader(desktop.receive_some, PIECE_BYTES_MAX):
                     if message.kind is SharingMessageKind.FRAME:
                         run.record_received(int.from_bytes(message.content[:4], "big"), message.content[4:])
                     if message.kind is SharingMessageKind.AGAIN:
                         nursery.start_soon(self._accept_reconnect_offer, page)
                     else:
-                        await self._from_desktop(message, page, desk)
+                        await self._from_desktop(message, page, desktop)
                     if message.kind is SharingMessageKind.NO and (ended := run.end()):
-                        await self._sign(ended, desk)
+                        await self._sign(ended, desktop)
             nursery.cancel_scope.cancel()
 
-    async def _from_desktop(self, message: SharingMessage, page: Page, desk: trio.SocketStream) -> None:
+    async def _from_desktop(self, message: SharingMessage, page: Page, desktop: trio.SocketStream) -> None:
         match message.kind:
             case SharingMessageKind.TERMS:
                 facts = json.loads(message.content)
@@ -260,14 +264,14 @@ class Visit:
                     self._agreed_policy = facts["policy"]
                 signed = await self._call_daemon("consent", facts)
                 await self._send_to_desktop(
-                    desk, SharingMessage(SharingMessageKind.CONSENT, bytes.fromhex(signed["signature"]))
+                    desktop, SharingMessage(SharingMessageKind.CONSENT, bytes.fromhex(signed["signature"]))
                 )
                 return
             case SharingMessageKind.WELCOME:
                 self._network = json.loads(message.content)["network"]
                 self._print("Connected. The session is recorded, and your node has signed the notice.")
                 if self.name:
-                    await self._send_to_desktop(desk, SharingMessage(SharingMessageKind.HELLO, self.name.encode()))
+                    await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, self.name.encode()))
             case SharingMessageKind.RIGHTS:
                 self._rights(json.loads(message.content))
             case SharingMessageKind.NO:
@@ -285,7 +289,9 @@ class Visit:
         try:
             sentence = await self._agree()
         except (CommandError, OSError) as error:
-            sentence = f"The desktop's owner offered to let you reconnect later, but the agreement failed: {error}"
+            sentence = (
+                f"The desktop's owner offered to let you reconnect later, but the grant could not be created: {error}"
+            )
         self._print(sentence)
         await page.send_message(bytes((SharingMessageKind.AGAIN,)) + json.dumps(sentence).encode())
 
@@ -315,18 +321,18 @@ class Visit:
             if self._page is not None:
                 await self._page.send_message(kind + json.dumps(facts).encode())
 
-    async def _send_to_desktop(self, desk: trio.SocketStream, message: SharingMessage) -> None:
-        async with self._telling:
-            await desk.send_all(message.pack())
+    async def _send_to_desktop(self, desktop: trio.SocketStream, message: SharingMessage) -> None:
+        async with self._sending:
+            await desktop.send_all(message.pack())
 
-    async def _sign(self, seen: SeenFrames, desk: trio.SocketStream) -> None:
+    async def _sign(self, seen: SeenFrames, desktop: trio.SocketStream) -> None:
         """Sign a view receipt and send it to the desktop."""
         of = {"session": seen.session.hex(), "network": self._network}
         facts = {"first": seen.first, "last": seen.last, "frames": seen.frames, "digest": seen.digest.hex()}
         signature = (await self._call_daemon("seen", of | facts))["signature"]
         receipt = SharingMessage(SharingMessageKind.RECEIPT, json.dumps(facts | {"signature": signature}).encode())
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
-            await self._send_to_desktop(desk, receipt)
+            await self._send_to_desktop(desktop, receipt)
 
     async def _call_daemon(self, call: str, args: dict[str, Any], fd: int | None = None) -> dict[str, Any]:
         return await trio.to_thread.run_sync(self._ask, call, args, fd, abandon_on_cancel=True)

@@ -114,10 +114,10 @@ class TorControl:
 
     async def infos(self, *keys: str) -> list[str]:
         """Return the GETINFO values of several keys, in order."""
-        said = (await self.command(f"GETINFO {' '.join(keys)}")).values()
-        if missing := set(keys) - set(said):
+        values = (await self.command(f"GETINFO {' '.join(keys)}")).values()
+        if missing := set(keys) - set(values):
             raise ControlProtocolError(f"tor's reply to GETINFO does not contain {', '.join(sorted(missing))}")
-        return [said[key] for key in keys]
+        return [values[key] for key in keys]
 
     async def signal(self, name: str) -> None:
         """Send a signal such as RELOAD, ACTIVE or SHUTDOWN.

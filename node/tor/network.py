@@ -265,8 +265,8 @@ class TorNetwork:
         # "ORPort 1" makes tor generate relay keys. The dummy authority stops it from contacting a real one.
         none = ["--DirAuthority", f"x 127.0.0.1:1 {'F' * 40}", "--Nickname", node.name, "--ORPort", "1"]
         command = ["tor", *OWN_TORRC_ONLY, "-f", "/nonexistent", "--quiet", "--list-fingerprint", *none]
-        said = await _output([*command, "--DataDirectory", str(node.folder)])
-        node.fingerprint = said.split(" ", 1)[1].replace(" ", "").strip()
+        output = await _output([*command, "--DataDirectory", str(node.folder)])
+        node.fingerprint = output.split(" ", 1)[1].replace(" ", "").strip()
 
     async def _certify(self) -> None:
         keys = self.authority.folder / "keys"

@@ -66,14 +66,14 @@ class TorProcess:
         """
         if self.pid is not None:
             return ""
-        said = self._last_output() if self._child is not None else ""
+        output = self._last_output() if self._child is not None else ""
         await self._end()
         self._prepare()
         command = ["tor", *OWN_TORRC_ONLY, "-f", str(self._folder / "torrc")]
         # tor reports torrc errors before it opens a log file, so its standard output serves as the log.
         with Path(self._folder / "log").open("wb") as log:
             self._child = await self._own.enter_async_context(child(command, stdout=log.fileno()))
-        return said
+        return output
 
     def kill(self) -> None:
         """Kill the process, even if it is frozen."""

@@ -164,8 +164,8 @@ class SupervisedTor:
             pause = min(2 * pause, self._limits.retry_last_s)
 
     async def _run_session(self) -> None:
-        if self._process is not None and (said := await self._process.ensure_running()):
-            self._ended = f"tor exited and was restarted; its last output was: {said}"
+        if self._process is not None and (exit_reason := await self._process.ensure_running()):
+            self._ended = f"tor exited and was restarted; its last output was: {exit_reason}"
         waiting = f"waiting for a response from tor's control port {format_endpoint(self._control_at)}"
         self._set_state(TorState.CONNECTING, self._ended or waiting)
         async with open_control(self._control_at, answer_s=3 * self._limits.answer_s) as control:

@@ -96,12 +96,12 @@ class TronNode:
                 if len(data) > ANSWER_BYTES_MAX:
                     raise BadTronResponseError(f"more than {ANSWER_BYTES_MAX} bytes")
         try:
-            said = json.loads(data)
+            document = json.loads(data)
         except (ValueError, RecursionError) as error:
             raise BadTronResponseError("not JSON" if data else "nothing") from error
-        if isinstance(said, dict) and isinstance(said.get("Error"), str):
-            raise BadTronResponseError(decode_message(said["Error"].encode().hex()))
-        return said
+        if isinstance(document, dict) and isinstance(document.get("Error"), str):
+            raise BadTronResponseError(decode_message(document["Error"].encode().hex()))
+        return document
 
     # ------------------------------------------------------------------ blocks
 
@@ -112,8 +112,8 @@ class TronNode:
     async def block(self, number: int) -> BlockAt:
         """Return the block with a number."""
 
-        def read(said: Any) -> BlockAt:
-            found = responses.block_in(said)
+        def read(response: Any) -> BlockAt:
+            found = responses.block_in(response)
             if found.ref.number != number:
                 raise BadTronResponseError(f"got block {found.ref.number} instead of {number}")
             return found
@@ -188,10 +188,10 @@ class TronNode:
         asked = {"address": "0x" + contract.hex(), "topics": wanted, "fromBlock": hex(first), "toBlock": hex(last)}
         body = {"jsonrpc": "2.0", "id": 1, "method": "eth_getLogs", "params": [asked]}
 
-        def read(said: Any) -> list[TronLog] | None:
-            if part(said, "error"):
+        def read(response: Any) -> list[TronLog] | None:
+            if part(response, "error"):
                 return None
-            logs = responses.logs_in(said.get("result"))
+            logs = responses.logs_in(response.get("result"))
             if any(log.contract != contract or not first <= log.block <= last for log in logs):
                 raise BadTronResponseError("events that were not requested")
             return logs
@@ -203,13 +203,13 @@ class TronNode:
     async def send(self, signed: SignedTransaction) -> str | None:
         """Broadcast a transaction; return why it was rejected, or None."""
 
-        def read(said: Any) -> str | None:
-            code = str(as_object(said).get("code", ""))
+        def read(response: Any) -> str | None:
+            code = str(as_object(response).get("code", ""))
             if code in BUSY:
                 raise BadTronResponseError(code)
-            if said.get("result") is True or code == "DUP_TRANSACTION_ERROR":
+            if response.get("result") is True or code == "DUP_TRANSACTION_ERROR":
                 return None
-            return f"{code}: {decode_message(said.get('message'))}"
+            return f"{code}: {decode_message(response.get('message'))}"
 
         return await self._ask("wallet/broadcasthex", {"transaction": signed.wire.hex()}, read)
 
@@ -220,7 +220,7 @@ class TronNode:
         found = await self._ask(
             "walletsolidity/gettransactioninfobyid",
             {"value": name.hex()},
-            lambda said: responses.outcome_in(said, name) if as_object(said) else None,
+            lambda response: responses.outcome_in(response, name) if as_object(response) else None,
         )
         if found is not None:
             return found

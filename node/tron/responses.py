@@ -124,29 +124,29 @@ class Outcome(NamedTuple):
     reason: str = ""
 
 
-def as_object(said: Any) -> dict[str, Any]:
+def as_object(response: Any) -> dict[str, Any]:
     """Validate that a value is a JSON object."""
-    if not isinstance(said, dict):
-        raise BadTronResponseError(f"{str(said)[:40]!r} is not an object")
-    return said
+    if not isinstance(response, dict):
+        raise BadTronResponseError(f"{str(response)[:40]!r} is not an object")
+    return response
 
 
-def number(said: Any, key: str) -> int:
+def number(response: Any, key: str) -> int:
     """Return a non-negative integer field; zero if it is missing."""
-    found = as_object(said).get(key, 0)
+    found = as_object(response).get(key, 0)
     if type(found) is not int or not 0 <= found < _MOST:
         raise BadTronResponseError(f"{key} is {str(found)[:40]!r}, not a number")
     return found
 
 
-def part(said: Any, key: str) -> dict[str, Any]:
+def part(response: Any, key: str) -> dict[str, Any]:
     """Return an object field; empty if it is missing."""
-    return as_object(as_object(said).get(key, {}))
+    return as_object(as_object(response).get(key, {}))
 
 
-def rows(said: Any, key: str) -> list[Any]:
+def rows(response: Any, key: str) -> list[Any]:
     """Return a list field; empty if it is missing."""
-    found = as_object(said).get(key, [])
+    found = as_object(response).get(key, [])
     if not isinstance(found, list):
         raise BadTronResponseError(f"{key} is not a list")
     return found
@@ -172,55 +172,55 @@ def _address(text: Any) -> Address:
     return Address(found)
 
 
-def block_in(said: Any) -> BlockAt:
+def block_in(response: Any) -> BlockAt:
     """Parse a block's number, ID and timestamp."""
-    head = part(part(said, "block_header"), "raw_data")
-    name = octets(said.get("blockID"), 32)
+    head = part(part(response, "block_header"), "raw_data")
+    name = octets(response.get("blockID"), 32)
     at = number(head, "number")
     if name[:8] != at.to_bytes(8, "big"):
         raise BadTronResponseError("the block's ID does not start with its number")
     return BlockAt(BlockRef(at, Digest(name)), Millis(number(head, "timestamp")))
 
 
-def account_in(said: Any, resources: Any) -> TronAccount:
+def account_in(response: Any, resources: Any) -> TronAccount:
     """Parse the responses of `getaccount` and `getaccountresource`."""
-    more = part(said, "account_resource")
+    more = part(response, "account_resource")
     staked = [0, 0]
-    for row in rows(said, "frozenV2"):
+    for row in rows(response, "frozenV2"):
         if (kind := str(as_object(row).get("type", "BANDWIDTH"))) in Staked.__members__:
             staked[Staked[kind]] += number(row, "amount")
     unfreezing = [
-        (number(row, "unfreeze_amount"), number(row, "unfreeze_expire_time")) for row in rows(said, "unfrozenV2")
+        (number(row, "unfreeze_amount"), number(row, "unfreeze_expire_time")) for row in rows(response, "unfrozenV2")
     ]
-    owner = part(said, "owner_permission")
+    owner = part(response, "owner_permission")
     return TronAccount(
-        bool(said),
-        number(said, "balance"),
+        bool(response),
+        number(response, "balance"),
         max(0, number(resources, "EnergyLimit") - number(resources, "EnergyUsed")),
         max(0, number(resources, "NetLimit") - number(resources, "NetUsed")),
         max(0, number(resources, "freeNetLimit") - number(resources, "freeNetUsed")),
         (staked[0], staked[1]),
         (
-            number(said, "delegated_frozenV2_balance_for_bandwidth"),
+            number(response, "delegated_frozenV2_balance_for_bandwidth"),
             number(more, "delegated_frozenV2_balance_for_energy"),
         ),
         tuple(unfreezing),
         number(resources, "TotalEnergyLimit"),
         number(resources, "TotalEnergyWeight"),
         _permission_in(owner) if owner else None,
-        tuple(map(_permission_in, rows(said, "active_permission"))),
+        tuple(map(_permission_in, rows(response, "active_permission"))),
     )
 
 
-def _permission_in(said: Any) -> TronPermission:
-    keys = tuple([(_address(as_object(key).get("address")), number(key, "weight")) for key in rows(said, "keys")])
-    name = str(as_object(said).get("permission_name", ""))
-    return TronPermission(name, number(said, "threshold"), keys, octets(said.get("operations", "")))
+def _permission_in(response: Any) -> TronPermission:
+    keys = tuple([(_address(as_object(key).get("address")), number(key, "weight")) for key in rows(response, "keys")])
+    name = str(as_object(response).get("permission_name", ""))
+    return TronPermission(name, number(response, "threshold"), keys, octets(response.get("operations", "")))
 
 
-def prices_in(said: Any) -> Prices:
+def prices_in(response: Any) -> Prices:
     """Parse the prices in the response of `getchainparameters`."""
-    known = {str(as_object(row).get("key")): number(row, "value") for row in rows(said, "chainParameter")}
+    known = {str(as_object(row).get("key")): number(row, "value") for row in rows(response, "chainParameter")}
     if not known.get("getEnergyFee") or not known.get("getTransactionFee"):
         raise BadTronResponseError("the price of energy or bandwidth is missing")
     return Prices(
@@ -234,43 +234,45 @@ def prices_in(said: Any) -> Prices:
     )
 
 
-def view_in(said: Any) -> SimulationResult:
+def view_in(response: Any) -> SimulationResult:
     """Parse the response of `triggerconstantcontract`. The energy includes the surcharge for a busy contract."""
-    result = part(said, "result")
+    result = part(response, "result")
     if not result.get("result"):
         raise BadTronResponseError(
             f"the call was not simulated: {decode_message(result.get('message')) or result.get('code')}"
         )
-    output = b"".join(map(octets, rows(said, "constant_result")[:1]))
+    output = b"".join(map(octets, rows(response, "constant_result")[:1]))
     message = decode_message(result.get("message"))
     refusal = (reason_in(output) or message or "the call reverted") if message else None
-    return SimulationResult(output, number(said, "energy_used"), refusal)
+    return SimulationResult(output, number(response, "energy_used"), refusal)
 
 
-def outcome_in(said: Any, name: Digest) -> Outcome:
+def outcome_in(response: Any, name: Digest) -> Outcome:
     """Parse the response of `gettransactioninfobyid` for a transaction that is in a block."""
-    if octets(as_object(said).get("id"), 32) != name:
+    if octets(as_object(response).get("id"), 32) != name:
         raise BadTronResponseError("it describes a different transaction than the one requested")
-    receipt = part(said, "receipt")
-    block = number(said, "blockNumber")
+    receipt = part(response, "receipt")
+    block = number(response, "blockNumber")
     result = str(receipt.get("result", "SUCCESS"))
-    is_done = said.get("result") != "FAILED" and result in {"SUCCESS", "DEFAULT"}
-    output = b"".join(map(octets, rows(said, "contractResult")[:1]))
+    is_done = response.get("result") != "FAILED" and result in {"SUCCESS", "DEFAULT"}
+    output = b"".join(map(octets, rows(response, "contractResult")[:1]))
     logs = [
         TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, block, place)
-        for place, row in enumerate(map(as_object, rows(said, "log")))
+        for place, row in enumerate(map(as_object, rows(response, "log")))
     ]
-    reason = "" if is_done else f"{result}: {reason_in(output) or decode_message(said.get('resMessage'))}".rstrip(": ")
+    reason = (
+        "" if is_done else f"{result}: {reason_in(output) or decode_message(response.get('resMessage'))}".rstrip(": ")
+    )
     state = OutcomeState.SOLID if is_done else OutcomeState.FAILED
     return Outcome(
-        state, block, number(receipt, "energy_usage_total"), number(said, "fee"), output, tuple(logs), reason
+        state, block, number(receipt, "energy_usage_total"), number(response, "fee"), output, tuple(logs), reason
     )
 
 
-def logs_in(said: Any) -> list[TronLog]:
+def logs_in(response: Any) -> list[TronLog]:
     """Parse the response of `eth_getLogs`, sorted in chain order."""
     found = []
-    for row in map(as_object, rows({"events": said}, "events")):
+    for row in map(as_object, rows({"events": response}, "events")):
         at, place = (int.from_bytes(octets(_even(row.get(key)))) for key in ("blockNumber", "logIndex"))
         name = Digest(octets(row.get("transactionHash"), 32))
         found.append(TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, at, place))
@@ -303,9 +305,9 @@ def reason_in(output: bytes) -> str:
     return decode_message(output[68 : 68 + min(size, 200)].hex())
 
 
-def permission_from(said: Sequence[Any] | None) -> TronPermission | None:
+def permission_from(response: Sequence[Any] | None) -> TronPermission | None:
     """Rebuild a permission that was received from the worker process."""
-    if said is None:
+    if response is None:
         return None
-    name, threshold, keys, operations = said
+    name, threshold, keys, operations = response
     return TronPermission(name, threshold, tuple([(Address(key), weight) for key, weight in keys]), operations)

@@ -68,10 +68,10 @@ class Attestation(NamedTuple):
 def router(usdt: Address, disburser: Address, pauser: Address, caps: Caps, compliance: Address | None = None) -> bytes:
     """Return a router's creation code: PayoutRouterKYC if there is a compliance key, else PayoutRouterV0."""
     types = ["address", "address", "address", "uint64[3]"]
-    said = [usdt, disburser, pauser, caps]
+    arguments = [usdt, disburser, pauser, caps]
     if compliance is None:
-        return _creation("PayoutRouterV0") + encode(types, said)
-    return _creation("PayoutRouterKYC") + encode([*types, "address"], [*said, compliance])
+        return _creation("PayoutRouterV0") + encode(types, arguments)
+    return _creation("PayoutRouterKYC") + encode([*types, "address"], [*arguments, compliance])
 
 
 def worthless_usdt(supply: int) -> bytes:
@@ -87,9 +87,9 @@ def _creation(contract: str) -> bytes:
 # ------------------------------------------------------------------ calls
 
 
-def call(function: str, *said: Any) -> bytes:
+def call(function: str, *arguments: Any) -> bytes:
     """Encode a call. `function` is a signature such as transfer(address,uint256)."""
-    return keccak256(function.encode())[:4] + encode(_types(function), said)
+    return keccak256(function.encode())[:4] + encode(_types(function), arguments)
 
 
 def _types(spelled: str) -> list[str]:
@@ -128,8 +128,8 @@ def chain_id(genesis: Digest) -> int:
 def attestation(genesis: Digest, router: Address, payment: Disbursement, kyc: Digest, expires_s: int) -> Digest:
     """Return the digest that the compliance key signs for a payment, in the signed-message format of wallets."""
     types = ["uint256", "address", "bytes32", "address", "uint256", "bytes32", "uint64"]
-    said = [chain_id(genesis), router, payment.id, payment.to, payment.amount, kyc, expires_s]
-    return Digest(keccak256(b"\x19TRON Signed Message:\n32" + keccak256(encode(types, said))))
+    arguments = [chain_id(genesis), router, payment.id, payment.to, payment.amount, kyc, expires_s]
+    return Digest(keccak256(b"\x19TRON Signed Message:\n32" + keccak256(encode(types, arguments))))
 
 
 # ------------------------------------------------------------------ results

@@ -221,18 +221,18 @@ def read(raw: bytes) -> Draft:
     if len(raw) > RAW_BYTES_MAX:
         raise MalformedError(f"the transaction has {len(raw)} bytes, but TRON accepts at most {RAW_BYTES_MAX}")
     try:
-        said = RAW.FromString(raw)
-        (contract,) = said.contracts
+        parsed = RAW.FromString(raw)
+        (contract,) = parsed.contracts
         kind, form = next((kind, form) for kind, form in _FORMS.items() if form.number == contract.type)
         operation = form.read(message(form.name).FromString(contract.parameter.value))
         found = Draft(
             operation,
-            said.ref_number + said.ref_hash,
-            said.now_ms,
-            said.expires_ms,
-            said.fee_limit,
+            parsed.ref_number + parsed.ref_hash,
+            parsed.now_ms,
+            parsed.expires_ms,
+            parsed.fee_limit,
             contract.permission,
-            said.memo,
+            parsed.memo,
         )
         is_ours = isinstance(operation, kind) and len(found.ref) == 10 and _bytes_of(found) == raw
     except (UNREADABLE, ValueError, StopIteration) as error:
@@ -253,30 +253,30 @@ class _Form(NamedTuple):
     read: Callable[[Any], Operation]
 
 
-def _bytes_of(said: Draft) -> bytes:
-    form = _FORMS[type(said.operation)]
-    numbers = [number for number in _numbers(said) if not 0 <= number <= _MOST]
+def _bytes_of(draft: Draft) -> bytes:
+    form = _FORMS[type(draft.operation)]
+    numbers = [number for number in _numbers(draft) if not 0 <= number <= _MOST]
     if numbers:
         raise ValueError(f"{numbers[0]} is out of range for a transaction")
-    inner = message(form.name)(owner=PREFIX + said.operation.owner, **form.write(said.operation))
+    inner = message(form.name)(owner=PREFIX + draft.operation.owner, **form.write(draft.operation))
     parameter = {"type": _URL + form.name.encode(), "value": inner.SerializeToString()}
     written = RAW(
-        ref_number=said.ref[:2],
-        ref_hash=said.ref[2:],
-        expires_ms=said.expires_ms,
-        memo=said.memo,
-        contracts=[{"type": form.number, "parameter": parameter, "permission": said.permission}],
-        now_ms=said.now_ms,
-        fee_limit=said.fee_limit,
+        ref_number=draft.ref[:2],
+        ref_hash=draft.ref[2:],
+        expires_ms=draft.expires_ms,
+        memo=draft.memo,
+        contracts=[{"type": form.number, "parameter": parameter, "permission": draft.permission}],
+        now_ms=draft.now_ms,
+        fee_limit=draft.fee_limit,
     )
     return bytes(written.SerializeToString())
 
 
-def _numbers(said: Sequence[Any]) -> list[int]:
+def _numbers(values: Sequence[Any]) -> list[int]:
     """Return all integers in a record, recursively."""
     return [
         number
-        for part in said
+        for part in values
         for number in ([part] if isinstance(part, int) else _numbers(part) if isinstance(part, tuple) else [])
     ]
 
@@ -293,9 +293,9 @@ def _write_permission(one: TronPermission, kind: int) -> dict[str, Any]:
     return {**named, "operations": one.operations, "keys": keys}
 
 
-def _read_permission(said: Any) -> TronPermission:
-    keys = tuple([(_address(key.address), key.weight) for key in said.keys])
-    return TronPermission(said.name.decode(), said.threshold, keys, said.operations)
+def _read_permission(message: Any) -> TronPermission:
+    keys = tuple([(_address(key.address), key.weight) for key in message.keys])
+    return TronPermission(message.name.decode(), message.threshold, keys, message.operations)
 
 
 def _staked(kind: type[FreezeTrx | UnfreezeTrx], number: int, name: str) -> _Form:
@@ -303,7 +303,7 @@ def _staked(kind: type[FreezeTrx | UnfreezeTrx], number: int, name: str) -> _For
         number,
         name,
         lambda one: {"sun": one.sun, "resource": one.resource},
-        lambda said: kind(_address(said.owner), said.sun, Staked(said.resource)),
+        lambda message: kind(_address(message.owner), message.sun, Staked(message.resource)),
     )
 
 
@@ -312,7 +312,7 @@ def _lent(kind: type[Delegate | Undelegate], number: int, name: str) -> _Form:
         number,
         name,
         lambda one: {"resource": one.resource, "sun": one.sun, "to": PREFIX + one.to},
-        lambda said: kind(_address(said.owner), Staked(said.resource), said.sun, _address(said.to)),
+        lambda message: kind(_address(message.owner), Staked(message.resource), message.sun, _address(message.to)),
     )
 
 
@@ -329,9 +329,9 @@ def _deployed(one: Deploy) -> dict[str, Any]:
     return {"contract": contract}
 
 
-def _read_deployed(said: Any) -> Deploy:
-    new = said.contract
-    owner = _address(said.owner)
+def _read_deployed(message: Any) -> Deploy:
+    new = message.contract
+    owner = _address(message.owner)
     name = new.name.decode()
     return Deploy(owner, new.code, name, new.value, new.caller_percent, new.owner_energy)
 

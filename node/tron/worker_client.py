@@ -153,13 +153,13 @@ class Tron(WorkerClient):
         return Outcome(OutcomeState(state), block, energy, fee, output, tuple(map(_log, logs)), reason)
 
 
-def _block(said: Sequence[Any]) -> BlockAt:
-    (number, name), time = said
+def _block(fields: Sequence[Any]) -> BlockAt:
+    (number, name), time = fields
     return BlockAt(BlockRef(number, Digest(name)), Millis(time))
 
 
-def _log(said: Sequence[Any]) -> TronLog:
-    contract, topics, data, name, block, index = said
+def _log(fields: Sequence[Any]) -> TronLog:
+    contract, topics, data, name, block, index = fields
     return TronLog(Address(contract), tuple(topics), data, Digest(name), block, index)
 
 

@@ -150,12 +150,12 @@ class Verdict:
         )
         unknown = (
             "what its policy allowed: the recorder crashed before the policy was added to the manifest",
-        ) * self._lacks_policy
+        ) * self._is_policy_missing
         person = (NO_PERSON,) if self.manifest and self.manifest.participants else ()
         return (*without, *unknown, *person, *NOT_PROVEN)
 
     @property
-    def _lacks_policy(self) -> bool:
+    def _is_policy_missing(self) -> bool:
         return self.opening is not None and any(self.opening.policy) and self.policy is None
 
 
@@ -301,8 +301,8 @@ def _check_manifest(findings: _Findings, opening: Opening, closing: Signed, mani
         if incident.damaging:
             findings.add("incident", incident.what)
     for participant in manifest.participants:
-        said = consent(opening.session, opening.policy, opening.started)
-        if not verify_signature(participant.key, participant.signature, "consent", opening.network, said):
+        signable = consent(opening.session, opening.policy, opening.started)
+        if not verify_signature(participant.key, participant.signature, "consent", opening.network, signable):
             findings.add("manifest", f"the {participant.role.name.lower()}'s signature does not match")
 
 

@@ -27,10 +27,11 @@ def load_participants(folder: Path, opening: Opening) -> tuple[Participant, ...]
         return ()
     if not isinstance(found, list):
         raise MalformedError("the participants are not an array")
-    said = consent(opening.session, opening.policy, opening.started)
+    signable = consent(opening.session, opening.policy, opening.started)
     participants = [from_value(Participant, one) for one in found]
     if not all(
-        verify(participant.key, participant.signature, "consent", opening.network, said) for participant in participants
+        verify(participant.key, participant.signature, "consent", opening.network, signable)
+        for participant in participants
     ):
         raise MalformedError("a participant did not sign")
     return tuple(participants)

@@ -159,12 +159,12 @@ class WriterContext:
 class Writer:
     """The writer of one stream. Call `run` or `run_file` once, then `finish`."""
 
-    def __init__(self, desk: WriterContext, stream: Stream, *, exact: bool) -> None:
-        self.desk = desk
+    def __init__(self, context: WriterContext, stream: Stream, *, exact: bool) -> None:
+        self.context = context
         self.stream = stream
         self.exact = exact
         """Whether the stream is unstructured data, which is cut exactly at the target size."""
-        self.cutter = Cutter(desk.bounds, desk.keys.cut_seed, stream)
+        self.cutter = Cutter(context.bounds, context.keys.cut_seed, stream)
         self.offset = 0
         self.gaps: list[GapNote] = []
         self.chunks: list[Chunk] = []
@@ -242,7 +242,7 @@ class Writer:
             opened = self._open
             if taken:
                 if opened.plain is None:
-                    opened.plain = self.desk.bench.acquire_buffer()
+                    opened.plain = self.context.bench.acquire_buffer()
                 if not opened.size:
                     opened.first, opened.since = fragment.first, trio.current_time()
                 opened.plain[opened.size : opened.size + taken] = data[:taken]
@@ -261,7 +261,7 @@ class Writer:
         note = GapNote(self.stream, self.offset, gap.first, gap.last, gap.reason[:200])
         self.gaps.append(note)
         self._open.gaps.append(note)
-        self.desk.noted(note)
+        self.context.noted(note)
 
     def _due(self) -> float:
         opened = self._open
@@ -275,12 +275,12 @@ class Writer:
         elif opened.unsynced:
             due = self._synced + SYNC_SECONDS
         if opened.size:
-            due = min(due, opened.since + self.desk.bounds.age_ms / 1000)
+            due = min(due, opened.since + self.context.bounds.age_ms / 1000)
         return due
 
     async def _tick(self) -> None:
         opened = self._open
-        if opened.size and trio.current_time() >= opened.since + self.desk.bounds.age_ms / 1000:
+        if opened.size and trio.current_time() >= opened.since + self.context.bounds.age_ms / 1000:
             await self._submit(last=False)
             return
         await self._write_journal(sync=trio.current_time() >= self._synced + SYNC_SECONDS)
@@ -291,7 +291,7 @@ class Writer:
         except OSError as error:
             # The data stays in memory and is sealed at shutdown. A journal with a hole would be useless.
             self._journalling = False
-            self.desk.failed(error)
+            self.context.failed(error)
         self._flushed = trio.current_time()
         if sync:
             self._synced = self._flushed
@@ -299,7 +299,7 @@ class Writer:
     def _flush(self, opened: _OpenChunk, sync: bool) -> None:
         """Journal the open chunk's new data. Runs in a thread while the stream's task waits."""
         if self._journal is None:
-            self._journal = Journal.create(self.desk.folder, self.desk.keys, self.stream, self.index)
+            self._journal = Journal.create(self.context.folder, self.context.keys, self.stream, self.index)
         opened.unsynced = True
         for gap in opened.gaps[opened.gaps_journalled :]:
             self._journal.append_gap(gap)
@@ -314,14 +314,14 @@ class Writer:
             self.tail = Tail(self.stream, self.index, opened.journalled, Digest(self._hasher.digest()))
 
     def _new_hasher(self) -> blake3:
-        return blake3(key=self.desk.keys.chunk(self.stream, self.index).commitment)
+        return blake3(key=self.context.keys.chunk(self.stream, self.index).commitment)
 
     async def _submit(self, *, last: bool, plain: Plaintext | None = None) -> None:
         """Pass the open chunk to the next free worker and start a new one. Give `plain` if it is not in memory."""
         if self._journal is not None and self._journalling:
             await self._write_journal(sync=True)
         self._whole = self._journal is not None and self._journalling
-        await self.desk.bench.places.acquire()
+        await self.context.bench.places.acquire()
         opened = self._open
         book = self._journal
         before = self._before
@@ -330,13 +330,13 @@ class Writer:
             plain = in_memory(memoryview(b"") if opened.plain is None else opened.plain[: opened.size])
         place = (self.stream, self.index)
         draw = book is None
-        seal = _SealJob(self.desk.keys, place, plain, last, len(self.gaps), draw, self.desk.sink)
+        seal = _SealJob(self.context.keys, place, plain, last, len(self.gaps), draw, self.context.sink)
         self.cutter.cut()
         self._open = _OpenChunk()
         self._journal = None
         self._before = done
         self._hasher = self._new_hasher()
-        self.desk.nursery.start_soon(self._store, seal, opened, book, before, done)
+        self.context.nursery.start_soon(self._store, seal, opened, book, before, done)
 
     async def _store(
         self, seal: "_SealJob", opened: _OpenChunk, book: Journal | None, before: trio.Event, done: trio.Event
@@ -346,21 +346,21 @@ class Writer:
                 chunk = await self._run_seal_job(seal, before)
             finally:
                 if opened.plain is not None:
-                    self.desk.bench.release_buffer(opened.plain)
+                    self.context.bench.release_buffer(opened.plain)
                     opened.plain = None
-                self.desk.bench.places.release()
+                self.context.bench.places.release()
             await before.wait()
             if self.unstored:  # an earlier chunk is missing: this one stays in its journal
                 self.unstored += opened.size
                 return
             chunk = replace(chunk, first=opened.first, last=opened.last)
-            await self.desk.ledger.sealed(chunk, opened.gaps)
+            await self.context.ledger.sealed(chunk, opened.gaps)
             self.chunks.append(chunk)
-            self.desk.stored(chunk)
+            self.context.stored(chunk)
             if book is not None:
                 self._discard(book)
         except (OSError, NoSpaceError, SourceShrankError) as error:
-            self.desk.failed(error)
+            self.context.failed(error)
             await before.wait()  # earlier chunks are still stored
             self.unstored += max(1, opened.size)
             if book is not None:
@@ -372,17 +372,17 @@ class Writer:
         try:
             book.discard()
         except OSError as error:  # the chunk is stored, so recovery ignores this journal
-            self.desk.failed(error)
+            self.context.failed(error)
 
     async def _run_seal_job(self, seal: "_SealJob", before: trio.Event) -> Chunk:
         try:
-            return await self.desk.bench.work(seal)
+            return await self.context.bench.work(seal)
         except NoSpaceError as error:
-            self.desk.failed(error)
+            self.context.failed(error)
             await before.wait()  # the remaining space goes to the previous chunk, without which this one is useless
             if self.unstored:
                 raise
-            return await self.desk.bench.work(replace(seal, reserve=True))
+            return await self.context.bench.work(replace(seal, reserve=True))
 
 
 @dataclass(frozen=True, slots=True)

@@ -119,10 +119,10 @@ async def probe(names: Sequence[str] | None = None) -> Encoder:
     for name in known if names is None else names:
         if (encoder := named(name)) is None:
             raise NoEncoderError(f"unknown encoder {name!r}: choose one of {', '.join(known)}")
-        status, _, said = await _run_check("--encoder", name)
+        status, _, stderr = await _run_check("--encoder", name)
         if not status:
             return encoder
-        reasons.append(f"{name}: {said}")
+        reasons.append(f"{name}: {stderr}")
     raise NoEncoderError(
         f"FFmpeg cannot encode on this machine ({'; '.join(reasons)}): choose one of {', '.join(known)}"
     )
@@ -148,11 +148,11 @@ async def resolve(display: str, view: CaptureView) -> CaptureView:
 
 async def _probe_display(display: str, view: CaptureView | None) -> tuple[int, int, str]:
     try:
-        status, output, said = await _run_check("--display", display, *_view_arguments(view))
+        status, output, stderr = await _run_check("--display", display, *_view_arguments(view))
     except NoEncoderError as error:
         raise NoDisplayError(str(error)) from error
     if status:
-        raise (NoDisplayError if status == NO_SERVER else CaptureUnavailableError)(said)
+        raise (NoDisplayError if status == NO_SERVER else CaptureUnavailableError)(stderr)
     width, height, *identity = json.loads(output)
     return width, height, identity[0] if identity else ""
 

@@ -69,19 +69,19 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
 
 async def _number(server: str, numbers: trio.lowlevel.FdStream, complaints: str) -> bytes:
     """Read the display number, which the server writes once it accepts clients."""
-    said = b""
+    output = b""
     with trio.move_on_after(START_S):
-        while not said.endswith(b"\n"):
+        while not output.endswith(b"\n"):
             more = await numbers.receive_some(32)
             if not more:
                 break
-            said += more
-    if not said.strip().isdigit():
+            output += more
+    if not output.strip().isdigit():
         with open(complaints, "rb") as log:
             lines = log.read()[-4096:].decode(errors="replace").replace("(EE)", "").split("\n")
         last = next((text.strip() for text in reversed(lines) if text.strip()), "no error output")
         raise NoDisplayError(f"{server} did not start: {last}")
-    return said.strip()
+    return output.strip()
 
 
 @contextmanager

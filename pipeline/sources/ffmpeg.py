@@ -44,10 +44,10 @@ class FfmpegEncoder:
             "-f", "flv", "-flvflags", "no_duration_filesize", "-flush_packets", "1", "pipe:1",
         ]
         # fmt: on
-        self._said = os.memfd_create("ffmpeg")
+        self._stderr = os.memfd_create("ffmpeg")
         try:
             self._process = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._said, bufsize=0
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._stderr, bufsize=0
             )
         except FileNotFoundError as error:
             raise FfmpegError("ffmpeg is not installed: apt-get install ffmpeg") from error
@@ -88,7 +88,7 @@ class FfmpegEncoder:
         """Kill the process. Frames that it still buffers are lost."""
         self._process.kill()
         self._process.communicate()
-        os.close(self._said)
+        os.close(self._stderr)
 
     def _take_frames(self) -> list[bytes]:
         """Return the complete frames received, with start codes instead of length prefixes."""
@@ -112,8 +112,8 @@ class FfmpegEncoder:
 
     def _last_error(self) -> str:
         self._process.wait()
-        said = os.pread(self._said, READ_BYTES, 0).decode(errors="replace")
-        lines = [line.strip() for line in said.splitlines() if line.strip()]
+        stderr = os.pread(self._stderr, READ_BYTES, 0).decode(errors="replace")
+        lines = [line.strip() for line in stderr.splitlines() if line.strip()]
         return lines[-1] if lines else f"FFmpeg ended with status {self._process.returncode}"
 
 

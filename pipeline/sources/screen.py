@@ -207,7 +207,7 @@ class ScreenCapture:
         self._part = part
         self._encoder = chosen
         self._wishes = wishes
-        self._tell = send
+        self._send_message = send
         self._hidden = hidden
         self._at = 0
         """The time at which the last frame was grabbed."""
@@ -286,7 +286,7 @@ class ScreenCapture:
         wanted = Flag(Flag.CHANGED * new | Flag.KEY * self._wishes.key | Flag.LAST * last)
         self._wishes.key = self._lost = False
         with self._during("the recorder did not take its pictures"):
-            reel.encode(at, wanted, self._tell)
+            reel.encode(at, wanted, self._send_message)
         self._at, self._awake, self._slowest = at, clock(time.CLOCK_MONOTONIC), (0, "")
 
     def _detect_gap(self, at: int) -> bool:
@@ -309,7 +309,7 @@ class ScreenCapture:
     def _report_gap(self, reason: str) -> None:
         self._lost = True
         self._why = reason
-        self._tell(ScreenMessage(MessageKind.LOST, clock(), reason.encode(), Flag(Flag.SEEN * bool(self._at))))
+        self._send_message(ScreenMessage(MessageKind.LOST, clock(), reason.encode(), Flag(Flag.SEEN * bool(self._at))))
 
     @contextmanager
     def _during(self, reason: str) -> Iterator[None]:

@@ -102,9 +102,9 @@ class WindowTracker:
         self.stack = Stack(alone=bool(hidden.applications))
         self._within = dict[int, int]()
         """Maps each nested window to its top-level window."""
-        self._telling = {connection.get_atom(name): _Stale.SHAPE for name in _SHAPING}
-        self._telling |= {connection.get_atom(name): _Stale.NAMES for name in DESCRIBING}
-        self._telling |= {connection.get_atom(name): _Stale.ALL for name in ("WM_CLASS", "WM_STATE")}
+        self._stale_by_atom = {connection.get_atom(name): _Stale.SHAPE for name in _SHAPING}
+        self._stale_by_atom |= {connection.get_atom(name): _Stale.NAMES for name in DESCRIBING}
+        self._stale_by_atom |= {connection.get_atom(name): _Stale.ALL for name in ("WM_CLASS", "WM_STATE")}
         self._has_shapes = connection.query_extension("SHAPE") is not None
         self._root.change_attributes(event_mask=X.SubstructureNotifyMask | root_events)
         for window in self._root.query_tree().children:
@@ -158,7 +158,7 @@ class WindowTracker:
         elif event.type in {X.MapNotify, X.UnmapNotify} and here and number in windows:
             self._show(windows[number], shown=event.type == X.MapNotify)
         elif event.type == X.PropertyNotify:
-            self._mark_stale(number, self._telling.get(event.atom, _Stale(0)))
+            self._mark_stale(number, self._stale_by_atom.get(event.atom, _Stale(0)))
         elif event.type in {X.CreateNotify, X.DestroyNotify, X.ReparentNotify} and not here:
             self._mark_stale(int(event.event.id if event.type != X.CreateNotify else event.parent.id), _Stale.ALL)
         elif (shaped := getattr(event, "affected_window", None)) is not None:

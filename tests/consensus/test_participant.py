@@ -21,10 +21,10 @@ from consensus.blocks.actions import (
     Keep,
     NewBlock,
     NewFinal,
+    Notify,
     Prove,
     RecordRefused,
     Spread,
-    Told,
     Topic,
     Wake,
 )
@@ -280,7 +280,7 @@ def test_an_answer_with_an_invalid_block_is_refused() -> None:
     wrong = pack(Block(replace(first.signed, signatures=read_block(answer.blocks[1]).signed.signatures), first.body))
     heard, doing = fresh.on_sync_response(town.now, STRANGER, pack(BlockAnswer((wrong, *answer.blocks[1:]))))
     assert heard is Acceptance.REJECT
-    assert [*map(type, doing)] == [Told]
+    assert [*map(type, doing)] == [Notify]
     for garbage in (b"", b"\x00", pack(BlockAnswer((b"x",)))):
         heard, doing = fresh.on_sync_response(town.now, STRANGER, garbage)
         assert (heard, len(doing)) == (Acceptance.REJECT, 1)
@@ -319,7 +319,7 @@ def test_an_answer_that_follows_nothing_of_ours_tells_that_its_sender_keeps_no_o
     later = read_block(blocks[2]).header
     assert me.on_sync_response(town.now, STRANGER, pack(BlockAnswer(blocks[2:]))) == (
         Acceptance.ACCEPT,
-        [Told(BeginsLater(STRANGER, later.slot))],
+        [Notify(BeginsLater(STRANGER, later.slot))],
     )
     assert len(me.tree) == 1
 
@@ -397,7 +397,7 @@ def test_a_block_with_an_invalid_payload_is_refused_once_executed_and_at_once_af
     assert heard is Acceptance.ACCEPT
     assert isinstance(wish, ExecutePayload)
     assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.IGNORE, [])  # being executed
-    refused = [Told(RecordRefused(Topic.BLOCKS, INVALID_PAYLOAD))]
+    refused = [Notify(RecordRefused(Topic.BLOCKS, INVALID_PAYLOAD))]
     assert me.on_payload_executed(town.now, wish.call, valid=False) == refused
     assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.REJECT, refused)
     assert kept(me) == before
@@ -440,7 +440,7 @@ def test_a_block_of_a_far_slot_is_not_looked_at_and_an_invalid_one_never_waits()
         town, me, Topic.BLOCKS, Block(sign_header(wrong, town.village.keys[wrong.entity], NETWORK), BlockBody())
     )
     assert heard is Acceptance.REJECT
-    assert told == [Told(RecordRefused(Topic.BLOCKS, "block has the wrong state digest"))]
+    assert told == [Notify(RecordRefused(Topic.BLOCKS, "block has the wrong state digest"))]
     assert len(me._early) == 0
 
 
@@ -782,10 +782,10 @@ def test_whatever_was_changed_on_the_way_changes_nothing(
                     continue
         heard, doing = me.on_record(town.now, topic, bytes(bad), STRANGER)
         assert heard is not Acceptance.ACCEPT
-        assert sum(isinstance(one, Told) and isinstance(one.fact, RecordRefused) for one in doing) == (
+        assert sum(isinstance(one, Notify) and isinstance(one.fact, RecordRefused) for one in doing) == (
             heard is Acceptance.REJECT
         )
-        assert {type(one) for one in doing} <= {Told, FetchBlocks, Wake}
+        assert {type(one) for one in doing} <= {Notify, FetchBlocks, Wake}
         assert kept(me) == before
     assert len(me._orphans) <= ORPHANS_MAX
     assert len(me._unplaced) <= 7 * 4
@@ -841,7 +841,7 @@ def test_orphans_are_bounded_and_the_true_block_gets_in_beside_forgeries() -> No
         assert hear(town, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
     heard, out = hear(town, me, Topic.BLOCKS, first)
     assert heard is Acceptance.ACCEPT
-    assert [one.fact.reason for one in out if isinstance(one, Told) and isinstance(one.fact, RecordRefused)] == [
+    assert [one.fact.reason for one in out if isinstance(one, Notify) and isinstance(one.fact, RecordRefused)] == [
         "block has an invalid proposer signature"
     ]
     assert me.head().id == block_name(pack(second))
@@ -936,12 +936,12 @@ def test_the_state_of_a_target_elsewhere_is_worked_out_for_voters_only() -> None
     elsewhere = replace(good.vote, target=town.village.genesis.id)
     assert hear(town, me, Topic.VOTES, sign_vote(elsewhere, key(2), NETWORK)) == (Acceptance.IGNORE, [])
     assert me._views == {}
-    refused = [Told(RecordRefused(Topic.VOTES, Reason.VOTE_UNSIGNED))]
+    refused = [Notify(RecordRefused(Topic.VOTES, Reason.VOTE_UNSIGNED))]
     assert hear(town, me, Topic.VOTES, sign_vote(good.vote, key(2), NETWORK)) == (Acceptance.REJECT, refused)
     nobody = sign_vote(replace(good.vote, voter=NodeId(key(50).public)), key(50), NETWORK)
     assert hear(town, me, Topic.VOTES, nobody) == (
         Acceptance.REJECT,
-        [Told(RecordRefused(Topic.VOTES, Reason.NO_VOTER))],
+        [Notify(RecordRefused(Topic.VOTES, Reason.NO_VOTER))],
     )
     assert hear(town, me, Topic.VOTES, sign_vote(elsewhere, key(1), NETWORK))[0] is Acceptance.ACCEPT
     assert len(me._views) == 2
@@ -970,7 +970,7 @@ def test_one_who_votes_twice_counts_no_more_and_is_expelled_on_both_sides() -> N
     assert fresh._doubles == {town.village.nodes[6]}
     fresh._doubles.clear()
     heard, told = hear(town, fresh, Topic.VOTES, again)
-    assert (heard, told) == (Acceptance.REJECT, [Told(RecordRefused(Topic.VOTES, Reason.NO_VOTER))])
+    assert (heard, told) == (Acceptance.REJECT, [Notify(RecordRefused(Topic.VOTES, Reason.NO_VOTER))])
     town.run(28)
     assert town.finals() == {5}
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.blocks.actions import ConsensusAction, DoubleHeard, DutyDone, Keep, Prove, Silent, Told, Wake
+from consensus.blocks.actions import ConsensusAction, DoubleHeard, DutyDone, Keep, Notify, Prove, Silent, Wake
 from consensus.blocks.block import Block, BlockBody, sign_header
 from consensus.blocks.finality import sign_vote
 from consensus.blocks.inclusion import Rules
@@ -103,7 +103,7 @@ def test_a_vote_is_from_the_highest_justified_checkpoint_once_and_not_due_again(
     assert (keep.table, keep.key) == ("journal", journal_key(V.nodes[1]))
     assert keep.value is not None
     assert unpack(SigningJournal, keep.value).target_hour == 1
-    assert told == Told(DutyDone("vote", 1))
+    assert told == Notify(DutyDone("vote", 1))
     assert me.vote(STATE, FIRST.id) == (None, [])
     assert not [one for one in me.schedule_duties(V.at(FIRST, 7), 7, (), Millis(0)) if isinstance(one, Wake)]
     row = {("journal", journal_key(V.nodes[1])): keep.value}
@@ -143,7 +143,7 @@ def test_nothing_is_published_where_there_is_nothing_but_by_the_server() -> None
         assert len(block.body.votes) == 3
         assert extend(TOWN.rules, FIRST, block).slot == 6
         assert isinstance(keep, Keep)
-        assert told == Told(DutyDone("block", 6))
+        assert told == Notify(DutyDone("block", 6))
     block, _ = signatory(0).propose(TOWN.rules, RecordPools(), STATE, 6, SERVER_RANK, Digest(EMPTY), b"")
     assert block is not None
     assert extend(TOWN.rules, FIRST, block).rank == SERVER_RANK
@@ -219,12 +219,12 @@ def test_a_restored_node_says_once_why_it_is_silent_and_without_a_block_of_its_c
     me = Signatory(TOWN.law, replace(TOWN.own(0), has_signed=True), {}, 4)
     me.start()
     alone = V.at(V.genesis, 40)
-    assert me.schedule_duties(alone, 40, (), Millis(0)) == [Told(Silent(0))]
+    assert me.schedule_duties(alone, 40, (), Millis(0)) == [Notify(Silent(0))]
     assert me.schedule_duties(alone, 41, (), Millis(0)) == []
     assert me.schedule_duties(V.at(FIRST, 40), 40, (), Millis(0)) != []
     again = Signatory(TOWN.law, replace(TOWN.own(0), has_signed=True), {}, 4)
     again.start()
-    assert again.schedule_duties(V.at(FIRST, 8), 8, (), Millis(0)) == [Told(Silent(3))]
+    assert again.schedule_duties(V.at(FIRST, 8), 8, (), Millis(0)) == [Notify(Silent(3))]
 
 
 def test_old_era_keys_are_retired_when_nobody_knows_them_any_more() -> None:
@@ -247,7 +247,7 @@ def test_of_votes_by_its_key_a_node_learns_the_old_and_finds_its_double_in_the_n
     doing = me.observe_vote(V.nodes[1], vote)
     if since == 0:  # it began before HOUR 1
         silence, told = doing
-        assert told == Told(DoubleHeard("vote"))
+        assert told == Notify(DoubleHeard("vote"))
         assert silent_until(silence) == 2
         assert me.is_doubled
         assert me.observe_vote(V.nodes[1], V.vote(V.at(FIRST, 9), 1)) == []
@@ -275,7 +275,7 @@ def test_blocks_show_a_node_its_own_header_and_its_own_votes() -> None:
     assert old.propose(TOWN.rules, pools_with_votes(), STATE, 6, rank, named(0), b"") == (None, [])
     assert old.vote(STATE, named(1)) == (None, [])
     silence, told = signatory(1, since=3).observe_block(after, block)
-    assert (silent_until(silence), told) == (2, Told(DoubleHeard("block")))
+    assert (silent_until(silence), told) == (2, Notify(DoubleHeard("block")))
     own_vote, _ = signatory(2, since=8).observe_block(after, block)
     assert isinstance(own_vote, Keep)
     stranger = replace(block.header, entity=bytes(32))

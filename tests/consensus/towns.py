@@ -20,9 +20,9 @@ from consensus.blocks.actions import (
     ExecutePayload,
     FetchBlocks,
     Keep,
+    Notify,
     Prove,
     Spread,
-    Told,
     Topic,
     Wake,
 )
@@ -198,7 +198,7 @@ class Town:
                     dweller.rows[table, name] = value or b""
                 case Wake(name, at):
                     dweller.timers[name] = at
-                case Told(fact):
+                case Notify(fact):
                     dweller.facts.append(fact)
                 case ExecutePayload(call, block, _):
                     valid = is_payable(block)

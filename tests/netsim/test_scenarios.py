@@ -84,7 +84,7 @@ def test_guests_find_hosts_that_moved_and_a_world_in_which_they_do_not_breaks() 
     assert (told["sessions"], told["came_again_known"]) == (30, told["came_again"])
     assert told["found"] >= 27
     assert told["found_again"] > 0
-    desktops.counted.told -= desktops.counted.settled // 10
+    desktops.counted.resolved -= desktops.counted.settled // 10
     found = judge(made.world, made.world.now, [HostsFound(desktops)])
     assert found is not None
     assert "returned the host's address" in found.sentence

@@ -65,13 +65,13 @@ async def test_a_guest_comes_again_by_what_he_wrote_down_until_the_owner_ends_it
             async with program(owner.home.path, "share", "--display", display) as sharing:
                 await sharing.until("lucid-node connect ")
                 async with program(guest.home.path, *come) as visiting, page(visiting):
-                    await sharing.until("is reconnecting under your agreement.")
+                    await sharing.until("is reconnecting with a grant.")
                     await sharing.until(f"{guest.node.hex()[:12]} has connected.")
                 await typed(owner.home.path, "again", "--end", guest.node.hex()[:8])
                 with trio.fail_after(PATIENCE_S):
                     refused = await trio.run_process(command(guest.home.path, come), capture_stderr=True, check=False)
                 assert refused.returncode == 1
-                assert b"has ended this agreement: ask the desktop's owner" in refused.stderr
+                assert b"has revoked this grant: ask the desktop's owner" in refused.stderr
 
 
 @pytest.mark.parametrize("ending", ["owner, before the page opens", "owner, during the visit", "guest"])
@@ -87,7 +87,7 @@ async def test_ending_an_agreement_ends_a_connect_that_is_already_running(ending
                 come = ("connect", "--again", "--no-browser", "--passphrase-file", str(tmp_path / "phrase"))
                 end = partial(typed, (guest if ending == "guest" else owner).home.path, "again", "--end", "1")
                 async with program(guest.home.path, *come) as visiting:
-                    await sharing.until("is reconnecting under your agreement.")
+                    await sharing.until("is reconnecting with a grant.")
                     if ending == "owner, before the page opens":
                         await end()
                     async with page(visiting) as socket:

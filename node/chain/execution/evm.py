@@ -228,14 +228,14 @@ class Evm:
         block = self._read(payload)
         header = block.header
         grants = tuple(Grant(Address(withdrawal.address), withdrawal.amount) for withdrawal in block.withdrawals)
-        says = Attributes(
+        attributes = Attributes(
             header.timestamp,
             Digest(header.mix_hash),
             Address(header.coinbase),
             Digest(header.parent_beacon_block_root),
             grants,
         )
-        return Digest(header.parent_hash), says
+        return Digest(header.parent_hash), attributes
 
     def transaction(self, encoded: bytes) -> Any:
         """Decode a pending transaction."""
@@ -250,8 +250,8 @@ class Evm:
         block = self.block(name)
         if block is None:
             raise KeyError(name)
-        parent, says = self.attributes_of(rlp.encode(block))
-        vm = self._vm(UncommittedRows(self._rows), parent, says)
+        parent, attributes = self.attributes_of(rlp.encode(block))
+        vm = self._vm(UncommittedRows(self._rows), parent, attributes)
         vm._block = vm.get_block().copy(withdrawals=block.withdrawals)
         vm.block_preprocessing(vm.get_block())
         header = vm.get_block().header.copy(gas_used=0)
@@ -394,14 +394,20 @@ class Evm:
             parent_beacon_block_root=attributes.beacon_root,
         )
 
-    def _child_vm(self, layer: UncommittedRows, parent: Digest, **says: Any) -> Any:
-        """Return a VM for a child of `parent` with the header fields `says`. Raises KeyError for an unknown parent."""
+    def _child_vm(self, layer: UncommittedRows, parent: Digest, **header_fields: Any) -> Any:
+        """Return a VM for a child of `parent` with the header fields `header_fields`. Raises KeyError for an unknown
+        parent.
+        """
         if parent not in self:
             raise KeyError(parent)
         chaindb = ChainDB(AtomicDB(layer))
         before: Any = chaindb.get_block_header_by_hash(parent)  # type: ignore[arg-type]
-        says = {"timestamp": before.timestamp + 1, "gas_limit": GAS_LIMIT, **says}  # py-evm would use the clock
-        header = _Vm.create_header_from_parent(before, **says)
+        header_fields = {
+            "timestamp": before.timestamp + 1,
+            "gas_limit": GAS_LIMIT,
+            **header_fields,
+        }  # py-evm would use the clock
+        header = _Vm.create_header_from_parent(before, **header_fields)
         return _Vm(header, chaindb, self._context, None)  # type: ignore[arg-type]
 
     # ------------------------------------------------------------------ state queries
@@ -410,13 +416,13 @@ class Evm:
         """Return a view of the state after a block. Raises KeyError if the block is unknown."""
         return StateView(self._child_vm(UncommittedRows(self._rows), name))
 
-    def vm_at(self, name: Digest, **says: Any) -> Any:
-        """Return a VM with a block's header and resulting state, overriding the header fields `says`.
+    def vm_at(self, name: Digest, **header_fields: Any) -> Any:
+        """Return a VM with a block's header and resulting state, overriding the header fields `header_fields`.
 
         Raises KeyError if the block is unknown.
         """
         chaindb = ChainDB(AtomicDB(UncommittedRows(self._rows)))
-        return _Vm(self.header(name).copy(**says), chaindb, self._context, None)  # type: ignore[arg-type]
+        return _Vm(self.header(name).copy(**header_fields), chaindb, self._context, None)  # type: ignore[arg-type]
 
 
 def _before() -> Any:

@@ -86,7 +86,7 @@ def verify_receipt_proof(named: bytes, at: int, nodes: Sequence[bytes]) -> Trans
         data = tries.get_from_proof(named, rlp.encode(at), given)
         kind = data[0] if data and data[0] < 0x7F else 0
         ok, gas, _bloom, logs = decode_rlp(data[1:] if kind else data)
-        events = tuple(EmittedLog(Address(address), tuple(topics), said) for address, topics, said in logs)
+        events = tuple(EmittedLog(Address(address), tuple(topics), log_data) for address, topics, log_data in logs)
         return TransactionReceipt(ok == b"\1", int.from_bytes(gas, "big"), events)
     except (
         BadTrieProof,

@@ -100,7 +100,9 @@ def header_of(overrides: Mapping[str, Any] | None) -> dict[str, Any]:
             raise RpcError(
                 INVALID, f"a block's {name[:40]} cannot be overridden: the supported fields are {', '.join(_HEADER)}"
             )
-    return {_HEADER[name]: _READ.get(_HEADER[name], as_quantity)(said) for name, said in (overrides or {}).items()}
+    return {
+        _HEADER[name]: _READ.get(_HEADER[name], as_quantity)(override) for name, override in (overrides or {}).items()
+    }
 
 
 class Simulation:
@@ -109,15 +111,15 @@ class Simulation:
     def __init__(self, vm: Any, overrides: Mapping[str, Any] | None = None) -> None:
         self._vm = vm
         self._state = vm.state
-        for address, said in (overrides or {}).items():
-            self._override(as_address(address), said)
+        for address, override in (overrides or {}).items():
+            self._override(as_address(address), override)
         self._state.lock_changes()  # overrides count as original values when pricing storage writes
 
-    def _override(self, who: Address, said: Mapping[str, Any]) -> None:
+    def _override(self, who: Address, override: Mapping[str, Any]) -> None:
         state = self._state
-        if "state" in said and "stateDiff" in said:
+        if "state" in override and "stateDiff" in override:
             raise RpcError(INVALID, f"account {data(who)} has both 'state' and 'stateDiff'")
-        for name, value in said.items():
+        for name, value in override.items():
             match name:
                 case "balance":
                     state.set_balance(who, as_quantity(value))

@@ -49,18 +49,18 @@ class EthLogFilter(NamedTuple):
         )
 
 
-def read_filter(said: Any) -> EthLogFilter:
+def read_filter(criteria: Any) -> EthLogFilter:
     """Parse a filter object. Raises RpcError."""
-    if not isinstance(said, Mapping):
+    if not isinstance(criteria, Mapping):
         raise RpcError(INVALID, "a filter must be an object with fromBlock, toBlock or blockHash, address and topics")
-    topics = said.get("topics") or []
+    topics = criteria.get("topics") or []
     if len(topics) > 4:
         raise RpcError(INVALID, "exceed max topics: a log has at most four")
     return EthLogFilter(
-        _alternatives(said.get("address"), as_address),
+        _alternatives(criteria.get("address"), as_address),
         tuple(_alternatives(group, as_hash) for group in topics),
-        _number(said.get("fromBlock")) or 0,
-        _number(said.get("toBlock")),
+        _number(criteria.get("fromBlock")) or 0,
+        _number(criteria.get("toBlock")),
     )
 
 
@@ -68,10 +68,10 @@ def _number(at: Any) -> int | None:
     return as_quantity(at) if isinstance(at, str) and at.startswith("0x") and len(at) < 66 else None
 
 
-def _alternatives(said: Any, read: Callable[[Any], Any]) -> frozenset[Any] | None:
-    if said is None or said == []:
+def _alternatives(value: Any, read: Callable[[Any], Any]) -> frozenset[Any] | None:
+    if value is None or value == []:
         return None
-    group = said if isinstance(said, list) else [said]
+    group = value if isinstance(value, list) else [value]
     if len(group) > ALTERNATIVES_MAX:
         raise RpcError(INVALID, f"exceed max addresses or topics per search position: {ALTERNATIVES_MAX}")
     return frozenset(map(read, group))
@@ -86,20 +86,20 @@ class ChainLogs:
         self._filters: dict[int, tuple[Any, Digest]] = {}
         """By filter ID: its criteria (None for a block filter) and the head at its last poll."""
 
-    def get_logs(self, said: Any) -> list[Any]:
+    def get_logs(self, criteria: Any) -> list[Any]:
         """Implement eth_getLogs. Raises RpcError instead of returning a partial result."""
-        wanted = read_filter(said)
-        if said.get("blockHash") is None:
-            return self._find_logs(self._range(said), wanted)
-        if said.get("fromBlock") is not None or said.get("toBlock") is not None:
+        wanted = read_filter(criteria)
+        if criteria.get("blockHash") is None:
+            return self._find_logs(self._range(criteria), wanted)
+        if criteria.get("fromBlock") is not None or criteria.get("toBlock") is not None:
             raise RpcError(INVALID, "cannot specify both BlockHash and FromBlock/ToBlock, choose one or the other")
-        name = as_hash(said["blockHash"])
+        name = as_hash(criteria["blockHash"])
         if name not in self._evm:
             raise RpcError(REFUSED, "unknown block")
         return self._find_logs([name], wanted)
 
-    def _range(self, said: Mapping[str, Any]) -> Sequence[Digest]:
-        first, last = (self._height_of(said.get(end)) for end in ("fromBlock", "toBlock"))
+    def _range(self, criteria: Mapping[str, Any]) -> Sequence[Digest]:
+        first, last = (self._height_of(criteria.get(end)) for end in ("fromBlock", "toBlock"))
         if first > last:
             raise RpcError(INVALID, "invalid block range params: fromBlock is above toBlock")
         head = self._height_of("latest")
@@ -137,10 +137,10 @@ class ChainLogs:
 
     # ------------------------------------------------------------------ filters
 
-    def since(self, before: Digest, said: Any) -> tuple[list[Any], list[Digest]]:
+    def since(self, before: Digest, criteria: Any) -> tuple[list[Any], list[Digest]]:
         """Return the logs since the head `before`, removed ones first, and the hashes of the new payloads.
 
-        If `said` is None (a block filter), no logs are returned.
+        If `criteria` is None (a block filter), no logs are returned.
         """
         gone = []
         at = before
@@ -148,9 +148,9 @@ class ChainLogs:
             gone.append(at)
             at = Digest(self._evm.header(at).parent_hash)
         come = self._numbered(number + 1, self._height_of("latest"))
-        if said is None:
+        if criteria is None:
             return [], come
-        wanted = read_filter(said)
+        wanted = read_filter(criteria)
         within = [name for name in come if self._is_within(name, wanted)]
         back = [name for name in gone if self._is_within(name, wanted)]
         return self._find_logs(back, wanted, removed=True) + self._find_logs(within, wanted), come
@@ -159,14 +159,14 @@ class ChainLogs:
         number = self._evm.header(name).block_number
         return bool(wanted.first <= number and (wanted.last is None or number <= wanted.last))
 
-    def new_filter(self, said: Any) -> str:
+    def new_filter(self, criteria: Any) -> str:
         """Install a filter and return its ID, evicting the least recently polled one if necessary. Raises RpcError."""
-        if said is not None:
-            wanted = read_filter(said)
+        if criteria is not None:
+            wanted = read_filter(criteria)
             if wanted.last is not None and wanted.first > wanted.last:
                 raise RpcError(INVALID, "invalid block range params: fromBlock is above toBlock")
         number = secrets.randbits(64)  # random, so that an ID from before a restart is not reused
-        self._filters[number] = said, self._evm.head
+        self._filters[number] = criteria, self._evm.head
         while len(self._filters) > FILTERS_MAX:
             del self._filters[next(iter(self._filters))]
         return quantity(number)
@@ -179,18 +179,18 @@ class ChainLogs:
 
     def changes(self, number: Any) -> list[Any]:
         """Implement eth_getFilterChanges. If it raises RpcError, the filter's position is unchanged."""
-        key, said, before = self._filter(number)
-        logs, come = self.since(before, said)
+        key, criteria, before = self._filter(number)
+        logs, come = self.since(before, criteria)
         del self._filters[key]
-        self._filters[key] = said, self._evm.head
-        return [data(name) for name in come] if said is None else logs
+        self._filters[key] = criteria, self._evm.head
+        return [data(name) for name in come] if criteria is None else logs
 
     def get_filter_logs(self, number: Any) -> list[Any]:
         """Implement eth_getFilterLogs. Raises RpcError."""
-        _, said, _ = self._filter(number)
-        if said is None:
+        _, criteria, _ = self._filter(number)
+        if criteria is None:
             raise RpcError(REFUSED, "filter not found: this is a block filter")
-        return self.get_logs(said)
+        return self.get_logs(criteria)
 
     def forget(self, number: Any) -> bool:
         """Implement eth_uninstallFilter, returning whether the filter existed."""

@@ -115,9 +115,11 @@ class EthereumMethods:
             "eth_getTransactionReceipt": self._receipt,
             "eth_getBlockReceipts": self._receipts,
             "debug_traceTransaction": self._trace,
-            "debug_traceBlockByNumber": lambda at, says=None: self._traces(self._require_block(at), says),
-            "debug_traceBlockByHash": lambda name, says=None: self._traces(
-                self._require_block(data(as_hash(name))), says
+            "debug_traceBlockByNumber": lambda at, tracer_options=None: self._traces(
+                self._require_block(at), tracer_options
+            ),
+            "debug_traceBlockByHash": lambda name, tracer_options=None: self._traces(
+                self._require_block(data(as_hash(name))), tracer_options
             ),
             "debug_getRawHeader": lambda at: data(rlp.encode(self._header(at))),
             "debug_getRawBlock": lambda at: data(raw_block(self._header(at), self._evm.block(self._require_block(at)))),
@@ -283,17 +285,17 @@ class EthereumMethods:
     def _all_receipts(self, name: Digest) -> list[Any]:
         return receipt_of(name, self._evm.header(name), self._transactions_in(name), self._evm.receipts(name))
 
-    def _trace(self, wanted: Any, says: Any = None) -> Any:
-        options = read_tracer(says or {})
+    def _trace(self, wanted: Any, tracer_options: Any = None) -> Any:
+        options = read_tracer(tracer_options or {})
         place = self._evm.place(as_hash(wanted))
         if place is None:
             raise RpcError(REFUSED, "transaction not found")
         return self._trace_at(place, options)
 
-    def _traces(self, name: Digest, says: Any) -> list[Any]:
+    def _traces(self, name: Digest, tracer_options: Any) -> list[Any]:
         if name == self._evm.genesis:
             raise RpcError(REFUSED, "genesis is not traceable")
-        options = read_tracer(says or {})
+        options = read_tracer(tracer_options or {})
         return [
             {"txHash": data(one.hash), "result": self._trace_at(TransactionPlace(name, at), options)}
             for at, one in enumerate(self._transactions_in(name))
@@ -349,11 +351,11 @@ class EthereumMethods:
         The base fee is zero if the call specifies no gas price.
         """
         name = self._require_block(at)
-        says = ({} if asked.price else {"base_fee_per_gas": 0}) | header_of(block)
+        header_fields = ({} if asked.price else {"base_fee_per_gas": 0}) | header_of(block)
         if at == "pending":
             header = self._evm.header(name)
-            says = {"block_number": header.block_number + 1, "timestamp": header.timestamp + 1} | says
-        return Simulation(self._evm.vm_at(name, **says), accounts)
+            header_fields = {"block_number": header.block_number + 1, "timestamp": header.timestamp + 1} | header_fields
+        return Simulation(self._evm.vm_at(name, **header_fields), accounts)
 
     def _access_list(self, call: Any, at: Any = "latest", accounts: Any = None) -> Any:
         asked = read_call(call)

@@ -38,26 +38,27 @@ class TraceOptions(NamedTuple):
     limit: int
 
 
-def read_tracer(says: Mapping[str, Any]) -> TraceOptions:
+def read_tracer(options: Mapping[str, Any]) -> TraceOptions:
     """Parse trace options. Raises RpcError for an unsupported option instead of ignoring it."""
-    config = says.get("tracerConfig") or {}
-    lacking = [name for name, value in says.items() if value and name not in {*_OPTIONS, "tracerConfig"}]
-    lacking += [f"tracerConfig.{name}" for name, value in config.items() if value and name != "onlyTopCall"]
-    if says.get("tracer") not in (None, "", "callTracer"):
-        lacking.append(f"the tracer {str(says['tracer'])[:40]!r}")
-    if lacking:
+    config = options.get("tracerConfig") or {}
+    unsupported = [name for name, value in options.items() if value and name not in {*_OPTIONS, "tracerConfig"}]
+    unsupported += [f"tracerConfig.{name}" for name, value in config.items() if value and name != "onlyTopCall"]
+    if options.get("tracer") not in (None, "", "callTracer"):
+        unsupported.append(f"the tracer {str(options['tracer'])[:40]!r}")
+    if unsupported:
         raise RpcError(
             INVALID,
-            f"{lacking[0]} is not supported: use callTracer (optionally with onlyTopCall), or no tracer to trace steps",
+            f"{unsupported[0]} is not supported: use callTracer (optionally with onlyTopCall), "
+            "or no tracer to trace steps",
         )
     return TraceOptions(
-        bool(says.get("tracer")),
+        bool(options.get("tracer")),
         bool(config.get("onlyTopCall")),
-        bool(says.get("enableMemory")),
-        not says.get("disableStack"),
-        not says.get("disableStorage"),
-        bool(says.get("enableReturnData")),
-        int(says.get("limit") or 0),
+        bool(options.get("enableMemory")),
+        not options.get("disableStack"),
+        not options.get("disableStorage"),
+        bool(options.get("enableReturnData")),
+        int(options.get("limit") or 0),
     )
 
 

@@ -20,8 +20,8 @@ from consensus.blocks.actions import (
     ExecutePayload,
     FetchBlocks,
     Keep,
+    Notify,
     Spread,
-    Told,
     Topic,
     Wake,
 )
@@ -208,9 +208,9 @@ class Agreement:
                     out.append(Persist(table, key, value))
                 case FetchBlocks(peer, question):
                     out += self._ask(peer, question)
-                case Told(BeginsLater() as fact):
+                case Notify(BeginsLater() as fact):
                     out += self._try_other_peer(fact)
-                case Told(fact):
+                case Notify(fact):
                     out.append(Noted(fact))
                 case _:  # the host handles Prove, and payloads if there is no execution layer here
                     out.append(Noted(one))

@@ -39,7 +39,10 @@ class Claims:
             match key, read_witness(row):
                 case (int(hour),), Claim() as claim:
                     self._claims[hour] = claim
-                case (int(hour), int(place)), Stated(said, where, statement) if (said, where) == (hour, place):
+                case (int(hour), int(place)), Stated(statements, where, statement) if (statements, where) == (
+                    hour,
+                    place,
+                ):
                     self._stated.setdefault(hour, {})[place] = statement
         except MalformedError:
             pass
@@ -71,9 +74,9 @@ class Claims:
 
     def take(self, hour: int, place: int, statement: bytes) -> list[Persist]:
         """Store a witness's statement. Only its first statement counts."""
-        if place in (said := self._stated.setdefault(hour, {})):
+        if place in (statements := self._stated.setdefault(hour, {})):
             return []
-        said[place] = statement
+        statements[place] = statement
         return [Persist(STATEMENTS, (hour, place), write_witness(Stated(hour, place, statement)))]
 
     def get_statements(self, hour: int) -> Mapping[int, bytes]:

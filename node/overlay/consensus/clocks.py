@@ -122,12 +122,12 @@ class Clocks:
 
     def _weigh(self) -> list[Out]:
         """Compute the offset from this round's responses."""
-        said = self._samples
+        offsets = self._samples
         server = self._participant.law.server
-        if len(said) < ENOUGH:
-            said = {node: offset for node, offset in said.items() if node == server}
-        self.samples = len(said)
-        self.offset = Millis(median_low(said.values())) if said else None
+        if len(offsets) < ENOUGH:
+            offsets = {node: offset for node, offset in offsets.items() if node == server}
+        self.samples = len(offsets)
+        self.offset = Millis(median_low(offsets.values())) if offsets else None
         self._update_participant()
         return [Noted(ClockOffset(self.offset, self.samples))]
 

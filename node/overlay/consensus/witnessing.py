@@ -381,10 +381,10 @@ class WitnessProtocol:
         registry = at.registry
         return witnesses(network, at.seed, at.hour, self.me, registry.entities, registry.order)
 
-    def _answer(self, peer: NodeId, hour: int, exchange: int, said: Callable[[int], object]) -> list[Out]:
+    def _answer(self, peer: NodeId, hour: int, exchange: int, build_response: Callable[[int], object]) -> list[Out]:
         """Respond about an epoch's claim, after fixing and storing it."""
         kept = self.claims.fix(hour)
-        return [*kept, Send(peer, Channel.WITNESS, write_witness(said(hour)), exchange)]
+        return [*kept, Send(peer, Channel.WITNESS, write_witness(build_response(hour)), exchange)]
 
     def _show(self, peer: NodeId, hour: int, names: tuple[Digest, ...], exchange: int) -> list[Out]:
         """Request the segments from the host. If a replica is gone, the witness gets no response."""
@@ -425,17 +425,17 @@ class WitnessProtocol:
     def _report(self, now: Millis) -> list[Out]:
         """Build and submit our report on the previous epoch from our witnesses' statements."""
         hour = self._hour - 1
-        said = dict(self.claims.get_statements(hour))
+        statements = dict(self.claims.get_statements(hour))
         out: list[Out] = [*self.claims.delete_statements(hour)]
         at = self._checkpoint(hour)
         key = self._key_of(hour)
         drawn = () if at is None else self._witnesses(at)
         if key is None or not drawn:
             return out
-        out.append(Noted(ReportMade(hour, len(said), len(drawn))))
-        if len(said) < quorum(len(drawn)) or self.claims.of(self._hour) is None:
+        out.append(Noted(ReportMade(hour, len(statements), len(drawn))))
+        if len(statements) < quorum(len(drawn)) or self.claims.of(self._hour) is None:
             return out
-        report = assemble(self.me, hour, self.claims.root(self._hour), said)
+        report = assemble(self.me, hour, self.claims.root(self._hour), statements)
         signed = SignedReport(report, key.sign_as_is(report_signable(report, self._participant.law.network)))
         return [*out, *self._agreement.submit(now, signed)]
 

@@ -113,7 +113,7 @@ def select_entries(logs: Logs, spans: tuple[Span, ...], haves: tuple[bytes, ...]
     size = min(size, ENTRIES_BYTES_MAX)
     entries: list[bytes] = []
     reached: list[bytes | None] = []
-    lacks: list[bytes] = []
+    bitmaps: list[bytes] = []
     for span, held in zip(spans, haves, strict=True):
         shelf = logs.shelf(span.log)
         start, end = shelf.span(span.low, span.high)
@@ -129,8 +129,8 @@ def select_entries(logs: Logs, spans: tuple[Span, ...], haves: tuple[bytes, ...]
             entries.append(item.raw)
             size -= len(item.raw)
         reached.append(stop)
-        lacks.append(_missing_bitmap(logs, span, marks))
-    return GiveEntries(tuple(reached), tuple(lacks), tuple(entries))
+        bitmaps.append(_missing_bitmap(logs, span, marks))
+    return GiveEntries(tuple(reached), tuple(bitmaps), tuple(entries))
 
 
 def remaining_spans(fetch: FetchEntries, given: GiveEntries) -> tuple[list[Span], bool]:
@@ -139,7 +139,7 @@ def remaining_spans(fetch: FetchEntries, given: GiveEntries) -> tuple[list[Span]
         raise MalformedError("the response is for other ranges")
     rest: list[Span] = []
     advanced = False
-    for span, reached, haves, bits in zip(fetch.spans, given.reached, fetch.haves, given.lacks, strict=True):
+    for span, reached, haves, bits in zip(fetch.spans, given.reached, fetch.haves, given.missing, strict=True):
         marks = len(haves) // MARK
         if len(bits) != (marks + 7) // 8 or int.from_bytes(bits, "little") >> marks:
             raise MalformedError("the response's bitmap does not match the entries we listed")
@@ -180,8 +180,8 @@ def _missing_bitmap(logs: Logs, span: Span, marks: list[bytes]) -> bytes:
     shelf = logs.shelf(span.log)
     ours = {item.digest[:MARK] for item in shelf.items(*shelf.span(span.low, span.high))}
     ours.update(logs.declined_marks(span.log, span.low, span.high))
-    lacking = sum([1 << at for at, mark in enumerate(marks) if mark not in ours])
-    return lacking.to_bytes((len(marks) + 7) // 8, "little")
+    missing = sum([1 << at for at, mark in enumerate(marks) if mark not in ours])
+    return missing.to_bytes((len(marks) + 7) // 8, "little")
 
 
 def _places(start: int, end: int) -> list[int]:

@@ -395,10 +395,10 @@ class Reconciler:
             repair.fetches += rest
         elif rest:
             repair.cut_short = True
-        for items, bits in zip(repair.haves, given.lacks, strict=True):
-            lacking = int.from_bytes(bits, "little")
+        for items, bits in zip(repair.haves, given.missing, strict=True):
+            missing = int.from_bytes(bits, "little")
             for at, item in enumerate(items):
-                if lacking >> at & 1 and find(self._logs.shelf(item.log).chain(item.author), item.seq) == item:
+                if missing >> at & 1 and find(self._logs.shelf(item.log).chain(item.author), item.seq) == item:
                     if len(repair.pushes) < self._limits.pending:
                         repair.pushes.append(item)
                     else:

@@ -79,7 +79,7 @@ class GiveEntries(NamedTuple):
     """Entries, plus for each span the bound to continue from (None if done) and a bitmap of missing marks."""
 
     reached: tuple[bytes | None, ...]
-    lacks: tuple[bytes, ...]
+    missing: tuple[bytes, ...]
     entries: tuple[bytes, ...]
 
 
@@ -108,8 +108,8 @@ def write_frame(message: Message) -> bytes:
             body = [1, [[at, list(cuts.bounds), list(cuts.counts), b"".join(cuts.marks)] for at, cuts in parts]]
         case FetchEntries(spans, haves):
             body = [2, [[*span, held] for span, held in zip(spans, haves, strict=True)]]
-        case GiveEntries(reached, lacks, entries):
-            body = [3, [list(part) for part in zip(reached, lacks, strict=True)], list(entries)]
+        case GiveEntries(reached, missing, entries):
+            body = [3, [list(part) for part in zip(reached, missing, strict=True)], list(entries)]
         case PushEntries(entries):
             body = [4, list(entries)]
         case TookEntries(taken):
@@ -197,15 +197,15 @@ def _read_give(fields: list[Value]) -> Message:
         case _:
             raise MalformedError("invalid GiveEntries message")
     reached: list[bytes | None] = []
-    lacks: list[bytes] = []
+    missing: list[bytes] = []
     for item in _items(parts, RANGES_MAX):
         match item:
             case [(bytes() | None) as bound, bytes(bits)]:
                 reached.append(None if bound is None else _bytes(bound, BOUND_MAX))
-                lacks.append(_bytes(bits, HAVES_MAX // 8))
+                missing.append(_bytes(bits, HAVES_MAX // 8))
             case _:
                 raise MalformedError("invalid response for a span")
-    return GiveEntries(tuple(reached), tuple(lacks), _read_entries(entries))
+    return GiveEntries(tuple(reached), tuple(missing), _read_entries(entries))
 
 
 def _read_push(fields: list[Value]) -> Message:

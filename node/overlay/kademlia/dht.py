@@ -423,7 +423,7 @@ class Dht:
             kept = self._values.put(now, call.key, value, self._me)
             call.stored += kept is ValueStoreResult.YES
             call.newer = self._values.get(now, call.key) if kept is ValueStoreResult.OLDER else None
-            call.told += 1
+            call.contacted += 1
         message = put_message(call.key, value)
         frame = encode_kad(message)
         call.pending = {}
@@ -431,7 +431,7 @@ class Dht:
             sent = self._send(now, node, message, frame, call)
             call.pending[sent.exchange] = None
             actions.append(sent)
-        call.told += len(nearest)
+        call.contacted += len(nearest)
         if nearest:
             self._arm(Millis(now + self._limits.timeout_ms), actions)
         self._finish_if_stored(now, call, actions)

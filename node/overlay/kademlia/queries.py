@@ -96,10 +96,10 @@ class NodesFound(NamedTuple):
 
 
 class ValuePut(NamedTuple):
-    """The result of a PUT: `stored` of the `told` peers confirmed the value."""
+    """The result of a PUT: `stored` of the `contacted` peers confirmed the value."""
 
     stored: int
-    told: int
+    contacted: int
     newer: bytes | None
     """A newer value that a peer returned instead, if any."""
     effort: Effort
@@ -120,7 +120,7 @@ class ValueFound(NamedTuple):
 class ProvisionTold(NamedTuple):
     """The number of peers that were sent a provider record. The protocol has no acknowledgement."""
 
-    told: int
+    contacted: int
     effort: Effort
 
 
@@ -168,8 +168,21 @@ class DhtCall:
     """A call in progress: its lookup and the results collected so far."""
 
     __slots__ = (
-        *("addresses", "frame", "held", "key", "lookup", "newer", "number", "order", "pending", "providers", "request"),
-        *("routine", "shown", "started", "stored", "told", "value"),
+        *(
+            "addresses",
+            "contacted",
+            "frame",
+            "held",
+            "key",
+            "lookup",
+            "newer",
+            "number",
+            "order",
+            "pending",
+            "providers",
+            "request",
+        ),
+        *("routine", "shown", "started", "stored", "value"),
     )
 
     def __init__(
@@ -191,7 +204,7 @@ class DhtCall:
         self.newer: ValidatedValue | None = None
         self.pending: dict[int, None] | None = None  # open exchanges of the second stage
         self.stored = 0
-        self.told = 0
+        self.contacted = 0
 
     def effort(self, now: Millis) -> Effort:
         """Return the cost so far."""
@@ -229,7 +242,7 @@ class DhtCall:
 
     def value_put(self, now: Millis) -> ValuePut:
         """Return the result of a PUT."""
-        return ValuePut(self.stored, self.told, self.newer.value if self.newer else None, self.effort(now))
+        return ValuePut(self.stored, self.contacted, self.newer.value if self.newer else None, self.effort(now))
 
 
 @lru_cache(maxsize=1 << 14)

@@ -46,9 +46,9 @@ def publish_command(
     return PutValue(key_of(host, name), write(keys, network, value))
 
 
-def is_due(said: tuple[Sequence[bytes], Millis] | None, addresses: Sequence[bytes], now: Millis) -> bool:
-    """Return whether to republish, given the previously published addresses and time in `said`."""
-    return said is None or said[0] != addresses or now - said[1] >= LIFE_MS // 2
+def is_due(announced: tuple[Sequence[bytes], Millis] | None, addresses: Sequence[bytes], now: Millis) -> bool:
+    """Return whether to republish, given the previously published addresses and time in `announced`."""
+    return announced is None or announced[0] != addresses or now - announced[1] >= LIFE_MS // 2
 
 
 def lookup_command(host: NodeId, session: SessionId) -> GetValue:

@@ -345,9 +345,9 @@ class Gossip:
     def _take_turns(self, now: Millis, message: Message, peers: Iterable[NodeId]) -> list[Action]:
         """Start sending a very long message to its first few recipients."""
         others = [peer for peer in peers if peer != message.author]
-        lacking = [peer for peer in others if self._lazy.wants(peer, message.id)]
-        order = self._rng.sample(lacking, len(lacking))
-        return self._pass_on(self._turns.begin(now, message, order, having=len(others) - len(lacking)))
+        wanting = [peer for peer in others if self._lazy.wants(peer, message.id)]
+        order = self._rng.sample(wanting, len(wanting))
+        return self._pass_on(self._turns.begin(now, message, order, having=len(others) - len(wanting)))
 
     @staticmethod
     def _pass_on(sent: Iterable[Turn]) -> list[Action]:

@@ -192,7 +192,7 @@ class LazyPush:
             if len(chosen) < limits.lazy:
                 chosen.extend(meshes.pick(list(mesh), limits.lazy - len(chosen)))
             if chosen:
-                frame = encode_rpc(Rpc(ihave=(Ihave(topic, tuple(ids[: limits.told_max])),)))
+                frame = encode_rpc(Rpc(ihave=(Ihave(topic, tuple(ids[: limits.advertised_max])),)))
                 out.extend([Send(peer, Channel.GOSSIP, frame) for peer in chosen])
         return out
 

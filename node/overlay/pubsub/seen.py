@@ -78,7 +78,7 @@ class Cache:
 
     def ids_to_advertise(self) -> dict[str, list[bytes]]:
         """Return the IDs to advertise in this heartbeat, by topic, newest first."""
-        oldest = self._beat - self._limits.history_told
+        oldest = self._beat - self._limits.history_advertised
         topics: dict[str, list[bytes]] = {}
         for beat, message_id in reversed(self._order):
             if beat <= oldest:

@@ -94,7 +94,7 @@ class GossipLimits:
     heartbeat_ms: int = 1_000  # a lost message is recovered in 1 beat and 3 trips: ~2.5 s on Tor, below T = 5 s
     idle_heartbeat_ms: int = 30_000  # while nothing is cached, promised or missing from a mesh
     history: int = 5  # heartbeats during which an IWANT is answered
-    history_told: int = 3  # heartbeats during which a message is advertised by IHAVE
+    history_advertised: int = 3  # heartbeats during which a message is advertised by IHAVE
     fanout_ms: int = 60_000
     prune_backoff_ms: int = 60_000
     unsubscribe_backoff_ms: int = 10_000
@@ -117,7 +117,7 @@ class GossipLimits:
     cache_bytes_max: int = 32 << 20
 
     ihaves_max: int = 10  # per peer and heartbeat
-    told_max: int = 1_000  # IDs in one of our IHAVEs
+    advertised_max: int = 1_000  # IDs in one of our IHAVEs
     asked_max: int = 1_000  # IDs requested from one peer within followup_ms
     asks_max: int = 6  # peers asked for one message at a time
     promises_max: int = 8_192

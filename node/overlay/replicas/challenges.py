@@ -63,7 +63,7 @@ class _Read(NamedTuple):
     chunks: tuple[Digest, ...]
 
 
-class Challenger:
+class ChallengeScheduler:
     """One node's challenges. `custodies` and `seeds` are shared with its parent, and are never replaced."""
 
     def __init__(

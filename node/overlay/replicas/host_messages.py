@@ -208,7 +208,7 @@ class Uncounted(NamedTuple):
 
     chunk: Digest
     holder: NodeId
-    teller: NodeId
+    sender: NodeId
     reason: str
 
 

@@ -12,7 +12,7 @@ from consensus.replicas.placement import MEMBERS_MAX, REPLICAS
 from consensus.signing import domain
 from node.overlay.machine import Action, Noted, Rejected, Verify
 from node.overlay.replicas import receipt_rules
-from node.overlay.replicas.challenges import Challenger
+from node.overlay.replicas.challenges import ChallengeScheduler
 from node.overlay.replicas.custody import Custody, HolderState, ReplicateLimits
 from node.overlay.replicas.custody_table import CustodyTable
 from node.overlay.replicas.host_messages import AdoptReplicas, Repaired, SignedCustody, Uncounted
@@ -36,7 +36,7 @@ class Membership:
         verify: Verify,
         custodies: CustodyTable,
         register: PlacementRegistry,
-        watch: Challenger,
+        watch: ChallengeScheduler,
         placing: PlacementJobs,
         repairs: Repairs,
         withdrawals: Withdrawals,
@@ -95,7 +95,7 @@ class Membership:
         key = (receipt.chunk, receipt.j)
         register = self._register
         expected = self._placing.expects(key, node)
-        teller = custody.holders.get(peer)
+        sender = custody.holders.get(peer)
         from_owner = peer == custody.deposit.owner
         veteran = receipt_rules.is_veteran(register, custody, peer, receipt)
         wrong = receipt_rules.reason_to_ignore(register, custody, self._me, receipt, veteran=veteran)
@@ -106,7 +106,7 @@ class Membership:
         if not expected and not self._make_room(custody):
             return []
         judged = veteran or register.was_placed(custody.deposit, receipt) is True
-        vouched = from_owner or (teller is not None and teller.live)
+        vouched = from_owner or (sender is not None and sender.live)
         holding = self._add(now, custody, receipt, signed, live=expected or (vouched and judged))
         holding.judged = judged
         actions = self._custodies.bar(receipt.chunk, node, barred=False) + self._repairs.revocations(custody, node)

@@ -36,7 +36,7 @@ def is_second(known: HolderState, receipt: Receipt) -> bool:
 
 
 def reason_to_reject(
-    limits: ReplicateLimits, custody: Custody, slot: int, teller: NodeId, receipt: Receipt
+    limits: ReplicateLimits, custody: Custody, slot: int, sender: NodeId, receipt: Receipt
 ) -> str | None:
     """Return why no honest node would have sent a receipt, or None. The signature is not checked.
 
@@ -50,8 +50,8 @@ def reason_to_reject(
     known = holders.get(receipt.holder)
     if known is not None:
         return "a second replica for one holder" if is_second(known, receipt) else None
-    told_by = holders.get(teller)
-    if teller not in {receipt.holder, deposit.owner} and not (told_by is not None and told_by.live):
+    sender_state = holders.get(sender)
+    if sender not in {receipt.holder, deposit.owner} and not (sender_state is not None and sender_state.live):
         return "a receipt from a node that is not a member of the chunk"
     return None
 
@@ -61,7 +61,7 @@ def select_new_receipts(
     custodies: Mapping[Digest, Custody],
     us: tuple[NodeId, Network],
     slot: int,
-    teller: NodeId,
+    sender: NodeId,
     receipts: Iterable[SignedReceipt],
 ) -> list[tuple[Custody, Receipt, SignedReceipt]]:
     """Return the receipts that add information about our custodies. Their signatures are not checked yet.
@@ -78,21 +78,21 @@ def select_new_receipts(
         known = custody.holders.get(receipt.holder)
         if known is not None and known.live and known.signed.packed == signed.packed:
             continue
-        wrong = reason_to_reject(limits, custody, slot, teller, receipt)
+        wrong = reason_to_reject(limits, custody, slot, sender, receipt)
         if wrong is not None:
             raise MalformedError(wrong)
         learned.append((custody, receipt, signed))
     return learned
 
 
-def is_veteran(register: PlacementRegistry, custody: Custody, teller: NodeId, receipt: Receipt) -> bool:
+def is_veteran(register: PlacementRegistry, custody: Custody, sender: NodeId, receipt: Receipt) -> bool:
     """Return whether to accept a holder of an aged deposit whatever its rank is today.
 
     Holders accept that from the owner only. Otherwise one of them could copy its replica to accomplices and displace
     the rest.
     """
     deposit = custody.deposit
-    return (custody.owned or teller == deposit.owner) and register.may_be_veteran(deposit, receipt.holder)
+    return (custody.owned or sender == deposit.owner) and register.may_be_veteran(deposit, receipt.holder)
 
 
 def reason_to_ignore(
@@ -163,11 +163,11 @@ def introductions(custody: Custody, me: NodeId, slot: int) -> list[Action]:
     return sends
 
 
-def notices(untold: Mapping[NodeId, Sequence[SignedReceipt]]) -> list[Action]:
+def notices(unsent: Mapping[NodeId, Sequence[SignedReceipt]]) -> list[Action]:
     """Send each node its pending receipts, in as few frames as possible."""
     return [
         Send(node, Channel.REPLICAS, encode_receipts_notice(tuple(receipts[at : at + ITEMS_MAX])))
-        for node, receipts in untold.items()
+        for node, receipts in unsent.items()
         for at in range(0, len(receipts), ITEMS_MAX)
     ]
 

@@ -12,7 +12,7 @@ from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS, lots, repairer
 from node.overlay.machine import Action, Channel, Noted, Rejected, Send
 from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.challenges import Challenger
+from node.overlay.replicas.challenges import ChallengeScheduler
 from node.overlay.replicas.custody import Custody, ReplicateLimits
 from node.overlay.replicas.custody_index import is_short
 from node.overlay.replicas.custody_table import CustodyTable
@@ -32,7 +32,7 @@ class Repairs:
         limits: ReplicateLimits,
         custodies: CustodyTable,
         register: PlacementRegistry,
-        watch: Challenger,
+        watch: ChallengeScheduler,
         placing: PlacementJobs,
         seeds: Mapping[int, Digest],
         is_here: Callable[[Digest], bool],
@@ -123,8 +123,8 @@ class Repairs:
     def on_missing(self, now: Millis, peer: NodeId, chunk: Digest, holder: NodeId, exchange: int) -> list[Action]:
         """Handle a holder's notice to the owner: repair, unless we have seen the missing holder pass ourselves."""
         custody = self._custodies.get(chunk)
-        teller = None if custody is None else custody.holders.get(peer)
-        if custody is None or not custody.owned or teller is None or not teller.live:
+        sender = None if custody is None else custody.holders.get(peer)
+        if custody is None or not custody.owned or sender is None or not sender.live:
             return [Noted(Rejected(peer, "a missing-holder notice from a node that is not a live holder"))]
         holding = custody.holders.get(holder)
         if holding is None or not holding.live:

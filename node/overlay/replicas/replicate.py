@@ -36,7 +36,7 @@ from node.overlay.machine import (
 )
 from node.overlay.replicas import receipt_rules
 from node.overlay.replicas import replica_frames as frames
-from node.overlay.replicas.challenges import ASKS, Challenger
+from node.overlay.replicas.challenges import ASKS, ChallengeScheduler
 from node.overlay.replicas.custody import TABLE, Custody, ReplicateLimits, Signs
 from node.overlay.replicas.custody_index import HOLDINGS
 from node.overlay.replicas.custody_table import CustodyTable
@@ -105,7 +105,7 @@ class Replicator:
         self._hour = 0
         custodies = self._custodies = CustodyTable(me, network, limits, rows)
         register = self._register = PlacementRegistry(network, limits, is_current)
-        watch = self._watch = Challenger(me, network, limits, custodies, self._seeds, rng)
+        watch = self._watch = ChallengeScheduler(me, network, limits, custodies, self._seeds, rng)
         placing = self._placing = PlacementJobs(me, limits, custodies, register, seed_at, next_exchange)
         taking = self._taking = OfferHandler(me, network, limits, custodies, register, verify, seed_at, has_room)
         repairs = self._repairs = Repairs(

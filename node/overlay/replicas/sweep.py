@@ -17,7 +17,7 @@ from consensus.ids import Digest, Millis, NodeId
 from consensus.replicas.deposits import read_receipt
 from consensus.replicas.placement import REPLICAS
 from node.overlay.machine import Action, SetTimer, TimerKey
-from node.overlay.replicas.challenges import Challenger
+from node.overlay.replicas.challenges import ChallengeScheduler
 from node.overlay.replicas.custody import TABLE, Custody, ReplicateLimits
 from node.overlay.replicas.custody_index import HOLDINGS, read_fields
 from node.overlay.replicas.custody_table import CustodyTable
@@ -46,7 +46,7 @@ class Sweep:
         limits: ReplicateLimits,
         custodies: CustodyTable,
         register: PlacementRegistry,
-        watch: Challenger,
+        watch: ChallengeScheduler,
         placing: PlacementJobs,
         repairs: Repairs,
         renewals: Renewals,

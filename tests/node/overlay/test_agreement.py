@@ -15,10 +15,10 @@ from consensus.blocks.actions import (
     FetchBlocks,
     Keep,
     NewBlock,
+    Notify,
     Prove,
     RecordRefused,
     Spread,
-    Told,
     Topic,
     Wake,
 )
@@ -85,7 +85,7 @@ def test_every_wish_has_one_word_in_the_overlay(town: Town) -> None:
         "wake": (Wake(("vote", 7), Millis(5)), [SetTimer(("agreement", "vote", 7), Millis(5))]),
         "keep": (Keep("blocks", (named(1),), b"x"), [Persist("blocks", (named(1),), b"x")]),
         "forget": (Keep("blocks", (named(1),), None), [Persist("blocks", (named(1),), None)]),
-        "told": (Told(DutyDone("vote", 1)), [Noted(DutyDone("vote", 1))]),
+        "told": (Notify(DutyDone("vote", 1)), [Noted(DutyDone("vote", 1))]),
         "prove": (Prove(1, named(1), 4), [Noted(Prove(1, named(1), 4))]),
         "fetch": (FetchBlocks(A, b"x"), []),  # of nobody who is connected
     }

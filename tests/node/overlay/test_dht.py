@@ -463,7 +463,7 @@ def test_a_put_is_kept_across_restarts_told_to_the_nearest_and_counts_who_echoes
     part.on_frame(START, sends[0].peer, asked(KadType.PUT_VALUE, KEY, value), sends[0].exchange)
     part.on_frame(START, sends[1].peer, asked(KadType.PUT_VALUE, KEY, newer), sends[1].exchange)
     done = part.on_failed(START, sends[2].peer, sends[2].exchange)
-    assert done[-1] == Finished(1, ValuePut(stored=2, told=4, newer=newer, effort=Effort(1, 3, 1, 0)))
+    assert done[-1] == Finished(1, ValuePut(stored=2, contacted=4, newer=newer, effort=Effort(1, 3, 1, 0)))
 
 
 @pytest.mark.parametrize(
@@ -565,8 +565,8 @@ def test_a_value_put_by_one_is_got_by_all_and_updated_everywhere() -> None:
     one, two = (value_of(n, world.now + DAY) for n in (1, 2))
     put = world.command(world.nodes[3], PutValue(KEY, one))
     assert isinstance(put, ValuePut)
-    assert (put.stored, put.newer) == (put.told, None)
-    assert put.told >= 20
+    assert (put.stored, put.newer) == (put.contacted, None)
+    assert put.contacted >= 20
     world.command(world.nodes[4], PutValue(KEY, two))
     holders = true_nearest(world.nodes, point(KEY), 20)
     stale = world.command(world.nodes[5], PutValue(KEY, one))

@@ -874,7 +874,7 @@ def test_no_honest_node_is_graylisted_however_much_of_a_third_of_all_frames_is_l
 def test_it_is_ihave_and_iwant_that_repair_losses() -> None:
     missing = []
     for told in (0, 3):
-        world = World(30, 14, 0, GossipLimits(history_told=told))
+        world = World(30, 14, 0, GossipLimits(history_advertised=told))
         world.run(20_000)
         world.loss_percent = 60
         missing.append(world.missing(talk(world, 60)))

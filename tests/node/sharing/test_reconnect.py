@@ -118,16 +118,16 @@ async def test_nobody_else_gets_in_and_everybody_hears_why(tmp_path: Path) -> No
         lambda: later.lets_in(of, both=entry(words="natag babad gutih tugad lusab"))
     )
     assert "phrase or your node's key" in await refused(lambda: later.lets_in(of, both=entry(key=b"x" * 32)))
-    assert "has ended this agreement" in await refused(lambda: later.lets_in(of, by=STRANGER))
-    assert "has ended this agreement" in await refused(lambda: later.lets_in(replace(of, until=Millis(1 << 50))))
+    assert "has revoked this grant" in await refused(lambda: later.lets_in(of, by=STRANGER))
+    assert "has revoked this grant" in await refused(lambda: later.lets_in(replace(of, until=Millis(1 << 50))))
     stricter = Hosting(tmp_path, replace(LATER, policy=b"q" * 32))
     assert "policy has changed" in await refused(lambda: stricter.lets_in(of))
     later.now = of.until + 1
-    assert "ended on 1970-01-31" in await refused(lambda: later.lets_in(of))
+    assert "expired on 1970-01-31" in await refused(lambda: later.lets_in(of))
     later.now = 1_000
     (kept,) = later.agreements.list_valid(Millis(0))
     later.agreements.end(kept)
-    assert "has ended this agreement" in await refused(lambda: later.lets_in(of))
+    assert "has revoked this grant" in await refused(lambda: later.lets_in(of))
     assert (later.trail, later.roles) == ([], [])
 
 
