@@ -4,7 +4,7 @@ import argparse
 import os
 import signal
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 import trio
 
@@ -14,11 +14,13 @@ from node.commands.options import CommandParser
 from node.config import Home, display
 from node.console import Console
 from node.control.client import NoDaemonError, answers, ask, start_hint
+from node.control.declaration import DaemonCall
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
 from node.input_files import read_input
 from node.sharing.invitation import TEXT_CHARACTERS_MAX, Invitation, read
 from node.sharing.rdp_guest import RdpVisit
 from node.sharing.reconnect_grants import GuestAgreement
+from node.sharing.tunnel import Arguments, Result
 from node.sharing.viewer import Visit, visit
 from node.value_parsers import decode_text
 from pipeline.session import cause
@@ -35,7 +37,7 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
     if not answers(home.path):
         raise UnavailableError(f"connecting requires your own node, which is not running: {start_hint(home)}")
 
-    def asked(call: str, facts: dict[str, Any], fd: int | None) -> dict[str, Any]:
+    def asked(call: DaemonCall[Arguments, Result], facts: Arguments, fd: int | None) -> Result:
         try:
             return ask(home.path, call, facts, fd=fd)
         except NoDaemonError as error:

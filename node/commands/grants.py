@@ -88,7 +88,7 @@ def _select_grant(kept: Sequence[SignedAgreement], text: str) -> SignedAgreement
 
 async def _sign(ask: DaemonCaller, agreement: GuestAgreement) -> bytes:
     arguments = AgreeArguments(agreement=pack(agreement).hex())
-    facts = await trio.to_thread.run_sync(ask, AGREE.name, {**arguments}, None)
+    facts = await trio.to_thread.run_sync(lambda: ask(AGREE, arguments, None))
     return bytes.fromhex(facts["signature"])
 
 

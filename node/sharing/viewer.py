@@ -15,18 +15,20 @@ from contextlib import suppress
 from functools import partial
 from importlib.resources import files
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 import trio
 from trio_websocket import ConnectionClosed, ConnectionRejected, HandshakeError, wrap_server_stream
 
 from consensus.encoding import MalformedError
 from consensus.ids import Network
+from node.control.declaration import DaemonCall
 from node.exits import CheckFailedError, CommandError
 from node.log import EventLog
 from node.net.http import HttpConnection, NoHttp, PrefixedStream
 from node.net.nursery import bare_nursery
 from node.net.serving import ConnectionServer
+from node.sharing.calls import CONSENT, SEEN, ConsentArguments, SeenArguments
 from node.sharing.guest_files import FILES, GuestFiles
 from node.sharing.invitation import Invitation
 from node.sharing.policy import describe_policy
@@ -37,7 +39,7 @@ from node.sharing.protocol import (
     SharingMessageKind,
     SharingMessageReader,
 )
-from node.sharing.tunnel import DaemonCaller, open_tunnel, tunnel_target
+from node.sharing.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
 from node.sharing.view_receipts import ReceiptBudget, SeenFrames, ShownFrames
 from pipeline.proofs.policy import verify_policy
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
@@ -262,7 +264,7 @@ class Visit:
                     await self.consent(words, page)
                     await self.agreed.wait()
                     self._agreed_policy = facts["policy"]
-                signed = await self._call_daemon("consent", facts)
+                signed = await self._call_daemon(CONSENT, cast(ConsentArguments, facts))
                 await self._send_to_desktop(
                     desktop, SharingMessage(SharingMessageKind.CONSENT, bytes.fromhex(signed["signature"]))
                 )
@@ -327,15 +329,22 @@ class Visit:
 
     async def _sign(self, seen: SeenFrames, desktop: trio.SocketStream) -> None:
         """Sign a view receipt and send it to the desktop."""
-        of = {"session": seen.session.hex(), "network": self._network}
+        arguments = SeenArguments(
+            session=seen.session.hex(),
+            network=self._network,
+            first=seen.first,
+            last=seen.last,
+            frames=seen.frames,
+            digest=seen.digest.hex(),
+        )
+        signature = (await self._call_daemon(SEEN, arguments))["signature"]
         facts = {"first": seen.first, "last": seen.last, "frames": seen.frames, "digest": seen.digest.hex()}
-        signature = (await self._call_daemon("seen", of | facts))["signature"]
         receipt = SharingMessage(SharingMessageKind.RECEIPT, json.dumps(facts | {"signature": signature}).encode())
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             await self._send_to_desktop(desktop, receipt)
 
-    async def _call_daemon(self, call: str, args: dict[str, Any], fd: int | None = None) -> dict[str, Any]:
-        return await trio.to_thread.run_sync(self._ask, call, args, fd, abandon_on_cancel=True)
+    async def _call_daemon(self, call: DaemonCall[Arguments, Result], args: Arguments) -> Result:
+        return await trio.to_thread.run_sync(lambda: self._ask(call, args, None), abandon_on_cancel=True)
 
 
 async def visit(one: Visit, *, browser: bool, stop: trio.Event) -> None:

@@ -32,7 +32,7 @@ class Desk:
     def __init__(self) -> None:
         self.heard = list[Any]()
 
-    def ask(self, _call: str, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
+    def ask(self, _call: object, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
         assert fd is not None
         facts = {"allowed": ["keyboard", "mouse"], "guests": 1, "since": 0, "ms": 7}
         said = (

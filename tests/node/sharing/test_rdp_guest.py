@@ -40,7 +40,7 @@ async def test_the_kernel_knows_our_own_connections() -> None:
 async def test_a_client_waits_while_the_node_is_away_and_is_carried_as_soon_as_it_is_back() -> None:
     told, heard = list[str](), list[bytes]()
 
-    def ask(_call: str, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
+    def ask(_call: object, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
         heard.append(b"")
         if len(heard) < 3:
             raise UnavailableError("no daemon runs")

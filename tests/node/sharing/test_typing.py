@@ -57,7 +57,7 @@ class Line:
         facts = {"possible": ["keyboard", "mouse", "paste", "copy"], "guests": 1, "since": 0, "ms": 7, "missing": ""}
         self.say(SharingMessageKind.RIGHTS, {"allowed": rights, **facts})
 
-    def ask(self, _call: str, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
+    def ask(self, _call: object, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
         assert fd is not None
         with socket.socket(fileno=socket.dup(fd)) as page:
             self._page = page

@@ -21,7 +21,7 @@ INVITATION = Invitation(NodeId(b"n" * 32), (b"address",), SessionId(b"s" * 32), 
 
 @asynccontextmanager
 async def visit(error: Exception | None = None) -> AsyncIterator[Visit]:
-    def ask(_call: str, _args: dict[str, Any], _fd: int | None) -> dict[str, Any]:
+    def ask(_call: object, _args: dict[str, Any], _fd: int | None) -> dict[str, Any]:
         if error is not None:
             raise error
         return {}
