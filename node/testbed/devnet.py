@@ -13,9 +13,10 @@ import socket
 import sys
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from random import SystemRandom
 from typing import Any, Final
 
 import trio
@@ -45,6 +46,8 @@ from pipeline import durable
 from pipeline.child import Child, child
 
 NODES_MAX: Final = 50
+FOUNDER_PORTS: Final = range(10_100, 11_000)
+"""Below the kernel's ephemeral ports, one of which any outgoing connection could take before the founder listens."""
 ENOUGH: Final = 3
 """The number of peers at which a node counts as connected; in a smaller network, all other nodes."""
 POLL_S: Final = 0.5
@@ -216,10 +219,12 @@ def _network(folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing
 
 
 def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
+    """Return a free port for the founder. Raises UnavailableError if there is none."""
+    for port in SystemRandom().sample(FOUNDER_PORTS, len(FOUNDER_PORTS)):
+        with suppress(OSError), socket.socket() as probe:
+            probe.bind(("127.0.0.1", port))
+            return port
+    raise UnavailableError(f"ports {FOUNDER_PORTS[0]} to {FOUNDER_PORTS[-1]} are all in use: stop some other servers")
 
 
 @asynccontextmanager
