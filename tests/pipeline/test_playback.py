@@ -264,7 +264,7 @@ def test_any_part_plays_of_a_recording_that_outgrows_the_index(monkeypatch: pyte
     takes = [RecordedStream(lambda: [video]), RecordedStream(lambda: [sound])]
     spans = [(since, since + 2_000) for since in (*range(200, 28_000, 2_000), *range(49_900, 69_000, 2_000))]
     expected = [b"".join(movie(takes, (), span).parts) for span in spans]
-    monkeypatch.setattr("pipeline.video.track_boxes.SAMPLES_MAX", 250)
+    monkeypatch.setattr("pipeline.video.samples.SAMPLES_MAX", 250)
     assert [
         span for span, one in zip(spans, expected, strict=True) if b"".join(movie(takes, (), span).parts) != one
     ] == []

@@ -289,7 +289,7 @@ async def test_a_watcher_that_dies_alone_is_replaced(monkeypatch: pytest.MonkeyP
             raise ValueError("a key that nobody expects")
         return key_class(keysym)
 
-    monkeypatch.setattr("pipeline.sources.audit_buffer.key_class", strange)
+    monkeypatch.setattr("pipeline.sources.audit.key_class", strange)
     async with trio.open_nursery() as nursery, x_server(number, tmp_path / "keys"):
         await nursery.start(trail.run, number)
         await trail.until(lambda: len(trail.gaps) == 1)
