@@ -271,7 +271,7 @@ def compare(args: argparse.Namespace) -> int:
         result, (summary, table) = {**laid._asdict(), "rows": rows}, batch_comparison.summarize(laid)
     else:
         compared = comparison.compare(a, b)
-        figures = {one.name: {"a": one.a, "b": one.b, "ratio": one.ratio} for one in compared.figures}
+        figures = {figure.name: {"a": figure.a, "b": figure.b, "ratio": figure.ratio} for figure in compared.figures}
         result, (summary, table) = {**compared._asdict(), "figures": figures}, comparison.summarize(compared)
     lines = format_with_table(summary, table)
     if out is not None:

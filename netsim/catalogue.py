@@ -161,8 +161,8 @@ _COMMON: Final = {"join_s": 60, "messages": 60, "look_ups": 200}
 _SIEGE: Final = {"sybils": 400, "links": 100, "rate": 200, "latency_ms": 25, "spread": 0, "least": 1_000, "flood": 0}
 
 SCENARIOS: Final[Mapping[str, Scenario]] = {
-    one.name: one
-    for one in (
+    scenario.name: scenario
+    for scenario in (
         Scenario(
             "bootstrap",
             "a network forms around three bootstrap nodes, then gossips, runs lookups and syncs its peer directories",

@@ -167,10 +167,10 @@ def format_description(description: Mapping[str, Any]) -> Iterator[str]:
     yield ""
     yield f"Default duration: {description['minutes']:,} virtual minutes. Options:"
     width = max((len(name) for name in description["options"]), default=0)
-    for name, one in description["options"].items():
-        yield f"  {name:<{width}} = {one['default']:<6} {one['means']}"
+    for name, option in description["options"].items():
+        yield f"  {name:<{width}} = {option['default']:<6} {option['means']}"
     if description["rules"]:
         yield ""
         yield "Consensus parameters default to mainnet. Set them with --network FILE or as options:"
-    for name, one in description["rules"].items():
-        yield f"  {name:<14} = {one['default']:<8} {one['means']}"
+    for name, rule in description["rules"].items():
+        yield f"  {name:<14} = {rule['default']:<8} {rule['means']}"

@@ -162,7 +162,7 @@ def _faults(rng: Random, ground: FuzzTarget, nodes: int, first: int, last: int) 
                 made.append(MassRestart(at, rng.randint(100, 600), span, rng.randint(0, 10_000)))
             case _:
                 side = tuple(sorted(rng.sample(range(nodes), rng.randint(1, nodes - 1))))
-                rest = tuple(one for one in range(nodes) if one not in side)
+                rest = tuple(node for node in range(nodes) if node not in side)
                 made.append(Cut(f"cut {turn}", at, side, rest, span))
     return tuple(sorted(made, key=lambda fault: fault.at))
 

@@ -125,12 +125,12 @@ def example() -> str:
     """Return a description file with every key, its default and its meaning."""
     hints = get_type_hints(NetworkDescription, include_extras=True)
     lines = []
-    for one in fields(NetworkDescription):
-        span = hints[one.name].__metadata__[0]
-        value = one.default
+    for field in fields(NetworkDescription):
+        span = hints[field.name].__metadata__[0]
+        value = field.default
         comment = f"{span.means} ({span.low:,} to {span.high:,})" if isinstance(span, FieldRange) else span
         literal = f'"{value}"' if isinstance(value, str) else str(value)
-        lines.append(f"{f'{one.name} = {literal}':<28}# {comment}\n")
+        lines.append(f"{f'{field.name} = {literal}':<28}# {comment}\n")
     return EXAMPLE_HEAD + "".join(lines)
 
 

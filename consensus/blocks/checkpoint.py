@@ -383,7 +383,7 @@ def part_digests(law: ConsensusConfig, at: Checkpoint) -> tuple[Digest, ...]:
     registry: Value = [
         [at.registry.era, at.difficulty, at.newcomers],
         [list(member) for member in at.registry.members.values()],
-        [[name, list(one.keys), *one[1:]] for name, one in at.registry.pools.items()],
+        [[name, list(pool.keys), *pool[1:]] for name, pool in at.registry.pools.items()],
     ]
     known = at.electorate
     months: list[Value] = [encode_uptimes(month) for month in known.months]

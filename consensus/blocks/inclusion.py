@@ -75,7 +75,7 @@ def check_header(rules: Rules, state: State, signed: SignedHeader, drawn: tuple[
 def check_vote(rules: Rules, state: State, signed: SignedVote) -> Reason | None:
     """Return why a vote cannot be included on this branch now, or None if it can. Costs one signature check."""
     vote = signed.vote
-    at = next((one for one in state.recent[-2:] if one.hour == vote.target_hour), None)
+    at = next((checkpoint for checkpoint in state.recent[-2:] if checkpoint.hour == vote.target_hour), None)
     if at is None or at.block != vote.target:
         return Reason.OTHER_CHECKPOINT
     if at.justified.get(vote.source_hour) != vote.source:
@@ -213,7 +213,7 @@ def _is_expelled(state: State, entity: bytes) -> bool:
 
 def era_keys(state: State, node: NodeId) -> list[bytes]:
     """Return the distinct era keys that a node had as a voter in the retained checkpoints."""
-    return [*dict.fromkeys(key for at in (state.at_final, *state.recent) for one, key in at.voters if one == node)]
+    return [*dict.fromkeys(key for at in (state.at_final, *state.recent) for voter, key in at.voters if voter == node)]
 
 
 def check_uncle(rules: Rules, state: State, signed: SignedHeader) -> Reason | None:
@@ -222,7 +222,7 @@ def check_uncle(rules: Rules, state: State, signed: SignedHeader) -> Reason | No
     `state` is the state at the slot of the including block.
     """
     header = signed.header
-    at = next((one for one in state.published if one.slot == header.slot), None)
+    at = next((entry for entry in state.published if entry.slot == header.slot), None)
     if at is None or header.rank >= at.rank or header.slot < state.slot + 1 - UNCLE_SLOTS:
         return Reason.NO_UNCLE
     if header.rank in at.uncles:

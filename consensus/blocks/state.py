@@ -157,7 +157,10 @@ def pending_state_value(state: State) -> Value:
     """
     return [
         [state.height, state.rank, state.payload, list(state.granted), list(state.payout or ()), state.minted],
-        [[one.slot, list(one.drawn), one.rank, one.busy, one.before, list(one.uncles)] for one in state.published],
+        [
+            [entry.slot, list(entry.drawn), entry.rank, entry.busy, entry.before, list(entry.uncles)]
+            for entry in state.published
+        ],
         [list(publisher) for publisher in state.publishers],
         [
             [list(source), list(target), [*map(bytes, sorted(who))]]
@@ -227,12 +230,12 @@ def weights_checkpoint(state: State) -> Checkpoint:
     This is the latest one that is at least two epochs old, or else the oldest one retained.
     """
     latest = state.checkpoint.hour - STATE_HOURS
-    return next((one for one in reversed(state.recent) if one.hour <= latest), state.recent[0])
+    return next((checkpoint for checkpoint in reversed(state.recent) if checkpoint.hour <= latest), state.recent[0])
 
 
 def checkpoint_at_epoch(state: State, hour: int) -> Checkpoint | None:
     """Return the checkpoint at the start of an epoch, or None if it is not retained."""
-    return next((one for one in reversed(state.recent) if one.hour == hour), None)
+    return next((checkpoint for checkpoint in reversed(state.recent) if checkpoint.hour == hour), None)
 
 
 class Proposer(NamedTuple):

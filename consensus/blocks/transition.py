@@ -53,7 +53,7 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
     published = _apply_uncles(rules, state, block.body)
     happened, published = _charge(happened, published, header.slot)
     busy = block.body.is_busy
-    at_final = next((one for one in state.recent if one.point == happened.final), state.at_final)
+    at_final = next((checkpoint for checkpoint in state.recent if checkpoint.point == happened.final), state.at_final)
     sessions = payable_sessions(state.storage, header.slot, law.params.hour_slots)
     payout = payout_of(state, header.slot, header.entity, law.server, sessions)
     if payout is not None:
@@ -104,7 +104,7 @@ def _apply_votes(rules: Rules, state: State, body: BlockBody) -> tuple[EpochChan
         links[source, target] = links.get((source, target), frozenset()) | {vote.voter}
         happened = replace(happened, votes={**happened.votes, (target.hour, vote.voter): source})
     for (source, target), who in links.items():
-        at = next(one for one in state.recent[-2:] if one.hour == target.hour)
+        at = next(checkpoint for checkpoint in state.recent[-2:] if checkpoint.hour == target.hour)
         if finality.is_quorum(at.voters, rules.law.server, who, active_voters(at.duties, at.voters)):
             happened = _apply_quorum(happened, source, target)
     return happened, links
@@ -167,7 +167,9 @@ def _apply_uncles(rules: Rules, state: State, body: BlockBody) -> tuple[Publishe
             raise InvalidBlockError(reason)
         slot = signed.header.slot
         rank = signed.header.rank
-        marked = [one._replace(uncles=(*one.uncles, rank)) if one.slot == slot else one for one in state.published]
+        marked = [
+            entry._replace(uncles=(*entry.uncles, rank)) if entry.slot == slot else entry for entry in state.published
+        ]
         state = replace(state, published=tuple(marked))
     return state.published
 
@@ -176,10 +178,10 @@ def _charge(
     happened: EpochChanges, published: tuple[PublishedSlot, ...], slot: int
 ) -> tuple[EpochChanges, tuple[PublishedSlot, ...]]:
     """Count led and missed slots whose uncle window has closed. Slots with nothing to publish are not counted."""
-    due = [one for one in published if one.slot < slot - UNCLE_SLOTS]
+    due = [entry for entry in published if entry.slot < slot - UNCLE_SLOTS]
     misses = dict(happened.misses)
     led = dict(happened.led)
-    for one in [one for one in due if one.busy]:
+    for one in [entry for entry in due if entry.busy]:
         for entity in one.drawn[one.rank : one.rank + 1]:  # empty if the fallback proposer published
             led[entity] = led.get(entity, 0) + 1
         for rank, entity in enumerate(one.drawn[: one.rank]):

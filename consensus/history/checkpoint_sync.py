@@ -120,13 +120,13 @@ def accept(law: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> Veri
     header = proof.headers[0]
     if header.state != state.state or header.parent != state.id or header.slot <= state.slot:
         raise InvalidProofError("the snapshot does not match the state digest in the header")
-    if all(one is not state.at_final for one in state.recent) or state.at_final.point != state.final:
+    if all(checkpoint is not state.at_final for checkpoint in state.recent) or state.at_final.point != state.final:
         raise InvalidProofError("the snapshot's last final checkpoint is older than the header's state covers")
     again = rows_of(state)
     if again.snapshot != snapshot or again.hours.keys() != rows.keys():  # a row's digest determines its bytes
         raise MalformedError("checkpoint file is not canonically encoded")
     kept = [Keep("credits", (name,), row) for name, row in rows.items()]
-    kept += [Keep(HAND_OVERS, (key_of(at),), pack(one)) for at, one in enumerate(proof.hand_overs)]
+    kept += [Keep(HAND_OVERS, (key_of(at),), pack(hand_over)) for at, hand_over in enumerate(proof.hand_overs)]
     kept += [Keep("chain", (key_of(state.height),), point.block), Keep("heights", (point.block,), key_of(state.height))]
     kept += [Keep(PROOF, (LAST,), proof_row(proof, proof.hand_overs)), Keep("snapshot", (LAST,), snapshot)]
     return VerifiedCheckpoint(state, verdict, tuple(kept), tuple(more[count:]))

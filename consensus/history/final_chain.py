@@ -64,7 +64,9 @@ class FinalChain:
     def seed_of(self, tree: BlockTree, head: State, slot: int) -> Digest | None:
         """Return a slot's seed on the head's branch, treating later slots as empty, or None if it is not retained."""
         if slot >= tree.parent(tree.root).slot:
-            start, seed = next((one.slot, one.seed) for one in tree.ancestors(head.id) if one.slot <= slot)
+            start, seed = next(
+                (ancestor.slot, ancestor.seed) for ancestor in tree.ancestors(head.id) if ancestor.slot <= slot
+            )
         elif at := bisect_right(self._seeds, slot, key=lambda one: one[0]):
             start, seed = self._seeds[at - 1]
         else:

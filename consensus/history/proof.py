@@ -230,11 +230,11 @@ def check(proof: ChainProof, trust: TrustPoint, verify: Verify) -> ChainVerdict:
     block = _check_headers(proof.headers, final, trust.network)
     shown = _Verified(read_voters(trust.voters), (trust.point,))
     counts: list[_Count] = []
-    for number, one in enumerate(proof.hand_overs, 1):
+    for number, hand_over in enumerate(proof.hand_overs, 1):
         where = f"hand-over {number}"
-        successors = _check_successors(one, shown, trust, where)
-        counts += _check_finality(one.finality, shown, trust, verify, where)
-        shown = _Verified(successors, (one.finality.point, one.finality.finalises.point))
+        successors = _check_successors(hand_over, shown, trust, where)
+        counts += _check_finality(hand_over.finality, shown, trust, verify, where)
+        shown = _Verified(successors, (hand_over.finality.point, hand_over.finality.finalises.point))
     if proof.finality is not None:
         counts += _check_finality(proof.finality, shown, trust, verify, "the final checkpoint")
     return _verdict(proof, trust, counts, final, block)
@@ -250,7 +250,7 @@ def read_voters(data: bytes) -> tuple[Voter, ...]:
     size, rest = divmod(len(data), VOTER_BYTES)
     pairs = [data[at * VOTER_BYTES :][:VOTER_BYTES] for at in range(size)]
     voters = tuple(Voter(NodeId(pair[:32]), pair[32:]) for pair in pairs)
-    if rest or not voters or any(one.node >= other.node for one, other in pairwise(voters)):
+    if rest or not voters or any(voter.node >= other.node for voter, other in pairwise(voters)):
         raise InvalidProofError("a voter list is empty, truncated or not sorted")
     return voters
 

@@ -75,14 +75,14 @@ def rows_of(state: State) -> Rows:
     }
     body: Value = [
         state.state,
-        [_of_registry(one) for one in registries],
+        [_of_registry(registry) for registry in registries],
         [
             _of_checkpoint(
                 checkpoint, next(at for at, known in enumerate(registries) if checkpoint.registry is known), months
             )
             for checkpoint in checkpoints
         ],
-        [len(state.recent), next(at for at, one in enumerate(checkpoints) if one is state.at_final)],
+        [len(state.recent), next(at for at, checkpoint in enumerate(checkpoints) if checkpoint is state.at_final)],
         pending_state_value(state),
         list[Value](months),
     ]
@@ -108,7 +108,7 @@ def _read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], 
     body: Any = decode(unwrap_row(snapshot))
     name, registries, checkpoints, (recent, at_final), rest, months = body
     (height, rank, payload, granted, payout, minted), published, publishers, links, votes, stored = rest
-    kept = [_registry(one) for one in registries]
+    kept = [_registry(registry) for registry in registries]
     sums = [decode_uptimes(month) for month in months]
     made: list[Checkpoint] = []
     for *one, (numbers, others) in checkpoints:
@@ -247,7 +247,7 @@ def _tally(
 
 def _of_registry(registry: Registry) -> Value:
     members: Value = [list(member) for member in registry.members.values()]
-    pools: Value = [[name, list(one.keys), *one[1:]] for name, one in registry.pools.items()]
+    pools: Value = [[name, list(pool.keys), *pool[1:]] for name, pool in registry.pools.items()]
     return [registry.era, members, pools]
 
 
@@ -315,7 +315,7 @@ def _checkpoint(
 
 
 def _of_included(reports: Mapping[Any, IncludedReport]) -> Value:
-    return [[node, list(one.work), one.includer] for node, one in sorted(reports.items())]
+    return [[node, list(report.work), report.includer] for node, report in sorted(reports.items())]
 
 
 def _included(value: Iterable[Any]) -> dict[Any, IncludedReport]:

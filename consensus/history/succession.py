@@ -70,9 +70,9 @@ class Succession:
             return
         new = [(block, state) for state in path[1:] if (block := read(state.id)) is not None]
         chain = [*self._unshown, *new]
-        for one in hand_overs(self._trust, chain, self._known) if is_other else ():
-            yield Keep(HAND_OVERS, (key_of(len(self._known)),), pack(one))
-            self._known = [*self._known, one]
+        for hand_over in hand_overs(self._trust, chain, self._known) if is_other else ():
+            yield Keep(HAND_OVERS, (key_of(len(self._known)),), pack(hand_over))
+            self._known = [*self._known, hand_over]
         newest = prove(self._trust, new, head.final.block, self._known)
         if newest is not None:
             yield Keep(PROOF, (NEWEST,), proof_row(newest, self._known))

@@ -374,7 +374,11 @@ class ConsensusParticipant:
         """Process a block from a peer or from this node."""
         header = block.header
         name = block_id(header, self.law.network)
-        if name in self.tree or data in self._orphans or name in {one[2].id for one in self._executing.values()}:
+        if (
+            name in self.tree
+            or data in self._orphans
+            or name in {execution[2].id for execution in self._executing.values()}
+        ):
             return Acceptance.IGNORE, []
         if name in self._unpayable:
             return self._refuse(Topic.BLOCKS, INVALID_PAYLOAD)
@@ -492,7 +496,7 @@ class ConsensusParticipant:
         branch.
         """
         return catchup.build_locator(
-            (*got, *(one.id for one in self.tree.ancestors(self.head().id))), self.finalised.past
+            (*got, *(ancestor.id for ancestor in self.tree.ancestors(self.head().id))), self.finalised.past
         )
 
     def serve_blocks(self, asked: bytes) -> bytes:

@@ -87,8 +87,8 @@ class RecordPools:
         """Return whether the head omits a report that it could have included and that had been pending for a long
         time.
         """
-        long_held = (one for key, one in self.reports.items() if self.heard_at[key] < head.slot - OMISSION_SLOTS)
-        return any(isinstance(check_report(rules, head, head.slot, one), IncludedReport) for one in long_held)
+        long_held = (report for key, report in self.reports.items() if self.heard_at[key] < head.slot - OMISSION_SLOTS)
+        return any(isinstance(check_report(rules, head, head.slot, report), IncludedReport) for report in long_held)
 
     def add_registration(self, signed: SignedRegistration) -> bool:
         """Add a validated registration and return whether it is new."""
@@ -150,23 +150,25 @@ class RecordPools:
         A registration is dropped when its checkpoint is too old or on another branch, so that its node can register
         again.
         """
-        self.headers = {key: one for key, one in self.headers.items() if key[0] >= slot - UNCLE_SLOTS}
+        self.headers = {key: header for key, header in self.headers.items() if key[0] >= slot - UNCLE_SLOTS}
         if state.checkpoint is self._tidied:
             return  # the other pools change only with the checkpoint
         self._tidied = state.checkpoint
         hour = state.checkpoint.hour
         era = state.checkpoint.registry.era
         oldest = state.recent[0].hour
-        self.votes = {key: one for key, one in self.votes.items() if key[0] > hour - VOTES_KEPT}
-        self.reports = {key: one for key, one in self.reports.items() if key[0] >= oldest}
+        self.votes = {key: vote for key, vote in self.votes.items() if key[0] > hour - VOTES_KEPT}
+        self.reports = {key: report for key, report in self.reports.items() if key[0] >= oldest}
         self.heard_at = {key: at for key, at in self.heard_at.items() if key in self.reports}
         self.registrations = {
-            key: one for key, one in self.registrations.items() if key[0] > era and _is_fresh(state, one.registration)
+            key: registration
+            for key, registration in self.registrations.items()
+            if key[0] > era and _is_fresh(state, registration.registration)
         }
-        self.pools = {key: one for key, one in self.pools.items() if key[0] > era}
+        self.pools = {key: pool for key, pool in self.pools.items() if key[0] > era}
         gone = state.checkpoint.expelled
-        self.double_votes = {node: one for node, one in self.double_votes.items() if node not in gone}
-        self.double_proposals = {node: one for node, one in self.double_proposals.items() if node not in gone}
+        self.double_votes = {node: evidence for node, evidence in self.double_votes.items() if node not in gone}
+        self.double_proposals = {node: evidence for node, evidence in self.double_proposals.items() if node not in gone}
 
 
 def _insert_new(kept: dict[Key, Waiting], key: Key, one: Waiting) -> bool:

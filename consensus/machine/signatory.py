@@ -253,7 +253,7 @@ class Signatory:
         out = [] if member is None else self.observe_header(member.era_key, block.signed)
         for signed in block.body.votes:
             if signed.vote.voter == self.own.node:
-                at = next(one for one in state.recent if one.hour == signed.vote.target_hour)
+                at = next(checkpoint for checkpoint in state.recent if checkpoint.hour == signed.vote.target_hour)
                 out += self.observe_vote(at.key_of[self.own.node], signed)
         return out
 

@@ -86,7 +86,7 @@ def next_registry(
         since = hour if known is None else known.since
         entity = _entity(node, one.pool, pools)
         members.append(Member(node, entity, one.era_key, one.vrf_key, one.address, one.capacity, since))
-    made = {name: Pool(one.keys, one.threshold, one.vrf_key, one.address) for name, one in pools.items()}
+    made = {name: Pool(pool.keys, pool.threshold, pool.vrf_key, pool.address) for name, pool in pools.items()}
     return registry_of(before.era + 1, members, made)
 
 

@@ -82,7 +82,7 @@ class EpochCredits:
     @classmethod
     def of(cls, hour: int, entries: Iterable[tuple[bytes, Credit]]) -> Self:
         """Build the credits from entries with distinct IDs, which must already be sorted."""
-        return cls(hour, b"".join(_ENTRY.pack(name, *one) for name, one in entries))
+        return cls(hour, b"".join(_ENTRY.pack(name, *credit) for name, credit in entries))
 
     @property
     def count(self) -> int:
@@ -192,8 +192,8 @@ def advance(tally: Tally, latest: EpochCredits, window_hours: int) -> Tally:
     """Return the tally with one more settled epoch, dropping epochs outside the window. The sums are copied."""
     hours = (*tally.hours, latest)
     sums = dict(tally.sums)
-    for name, one in latest.entries():
-        _add(sums, name, one, 1)
+    for name, credit in latest.entries():
+        _add(sums, name, credit, 1)
     while hours[0].hour <= latest.hour - window_hours:
         for name, one in hours[0].entries():
             _add(sums, name, one, -1)

@@ -56,7 +56,7 @@ def order(key: Digest, registry: Sequence[Registrant], size: int, first: int) ->
 
     The result does not depend on the order of `registry`. Costs one hash per registrant: about 1 ms for 1,000.
     """
-    scored = [(blake3(one.node, key=key).digest(), one.node) for one in registry if one.capacity >= size]
+    scored = [(blake3(member.node, key=key).digest(), member.node) for member in registry if member.capacity >= size]
     return tuple(node for _, node in nsmallest(first, scored))
 
 

@@ -89,7 +89,11 @@ NOTHING: Final = Storage()
 def apply_seed(storage: Storage, slot: int, seed: Digest) -> Storage:
     """Record a slot's seed as the placement seed of the chunks committed two slots earlier."""
     wanted = slot - REVEALED
-    drawing = {name: one for name, one in storage.sessions.items() if any(chunk.slot == wanted for chunk in one.chunks)}
+    drawing = {
+        name: stored
+        for name, stored in storage.sessions.items()
+        if any(chunk.slot == wanted for chunk in stored.chunks)
+    }
     if not drawing:
         return storage
     made = {
@@ -106,7 +110,7 @@ def payable_sessions(storage: Storage, slot: int, hour_slots: int) -> tuple[Clos
     closed = slot - paid_slots(hour_slots)
     if closed <= 0:
         return ()
-    found = [_closed_session(name, one) for name, one in storage.sessions.items() if one.closed == closed]
+    found = [_closed_session(name, stored) for name, stored in storage.sessions.items() if stored.closed == closed]
     return eligible_sessions(found, count_recent_sessions(storage.paid, closed, hour_slots)) if found else ()
 
 
@@ -127,12 +131,15 @@ def settle_sessions(storage: Storage, slot: int, hour_slots: int, paid: Iterable
     closed = slot - paid_slots(hour_slots)
     silent = slot - FOLLOWED_HOURS * hour_slots
     sessions = {
-        name: one
-        for name, one in storage.sessions.items()
-        if (one.closed > closed if one.closed else one.heard > silent)
+        name: stored
+        for name, stored in storage.sessions.items()
+        if (stored.closed > closed if stored.closed else stored.heard > silent)
     }
     first = closed - OWNER_HOURS * hour_slots
-    history = (*(one for one in storage.paid if one[0] > first), *((closed, one.owner) for one in paid))
+    history = (
+        *(payment for payment in storage.paid if payment[0] > first),
+        *((closed, payment.owner) for payment in paid),
+    )
     return Storage(sessions, history) if sessions or history else NOTHING
 
 
@@ -238,15 +245,15 @@ def storage_value(storage: Storage) -> Value:
     sessions: list[Value] = [
         [
             name,
-            one.closed,
-            one.heard,
-            one.owner,
-            one.passed,
-            [[*chunk[:5], [list(holder) for holder in chunk.holders]] for chunk in one.chunks],
+            stored.closed,
+            stored.heard,
+            stored.owner,
+            stored.passed,
+            [[*chunk[:5], [list(holder) for holder in chunk.holders]] for chunk in stored.chunks],
         ]
-        for name, one in sorted(storage.sessions.items())
+        for name, stored in sorted(storage.sessions.items())
     ]
-    return [sessions, [list(one) for one in storage.paid]]
+    return [sessions, [list(payment) for payment in storage.paid]]
 
 
 def read_storage(value: Any) -> Storage:

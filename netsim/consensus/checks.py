@@ -82,7 +82,7 @@ class ConsensusObserver:
 
     def canonical(self) -> list[NewBlock]:
         """Return the blocks of the branch that most honest nodes follow, newest first."""
-        heads = Counter(one.participant.head().id for one in self.honest)
+        heads = Counter(node.participant.head().id for node in self.honest)
         block = max(heads, key=lambda head: (heads[head], head), default=self.society.genesis.id)
         chain = []
         while block in self.blocks:
@@ -106,10 +106,10 @@ class ConsensusObserver:
             "blocks": len(chain),
             "filled": round(len(chain) / slots, 4),
             "forked": len(self.blocks) - len(chain),
-            "by_rank": {str(rank): count for rank, count in sorted(Counter(one.rank for one in chain).items())},
-            "server_share_blocks": round(sum(one.entity == server for one in chain) / max(1, len(chain)), 4),
-            "fallback_share": round(sum(one.rank == SERVER_RANK for one in chain) / max(1, len(chain)), 4),
-            "final_hour": min((one.participant.final.hour for one in self.honest), default=0),
+            "by_rank": {str(rank): count for rank, count in sorted(Counter(block.rank for block in chain).items())},
+            "server_share_blocks": round(sum(block.entity == server for block in chain) / max(1, len(chain)), 4),
+            "fallback_share": round(sum(block.rank == SERVER_RANK for block in chain) / max(1, len(chain)), 4),
+            "final_hour": min((node.participant.final.hour for node in self.honest), default=0),
             "final_lag_hours": {"p50": _percentile(lags, 50), "max": _percentile(lags, 100)},
             "spread_ms": {"p50": _percentile(spread, 50), "p99": _percentile(spread, 99)},
             "bytes_per_node_s": round(self.world.rate(self.begun, lambda node: node.bytes_in), 1),
@@ -152,10 +152,12 @@ class Finalises(Check):
     def end(self, world: World, report: Report) -> None:
         """Check every honest node."""
         hour = (world.now - self.chronicle.begun) // self.chronicle.hour_ms
-        for one in self.chronicle.honest:
-            if one.participant.final.hour < hour - LAG_HOURS:
-                number = self.chronicle.society.ids.index(one.me)
-                report(number, f"in epoch {hour}, its last final checkpoint is from epoch {one.participant.final.hour}")
+        for node in self.chronicle.honest:
+            if node.participant.final.hour < hour - LAG_HOURS:
+                number = self.chronicle.society.ids.index(node.me)
+                report(
+                    number, f"in epoch {hour}, its last final checkpoint is from epoch {node.participant.final.hour}"
+                )
                 return
 
 

@@ -192,14 +192,14 @@ class ConsensusOnlyNode:
     def to_actions(self, out: Iterable[Out]) -> list[Action]:
         """Convert consensus output to actions, sending each announcement to all connected peers."""
         done: list[Action] = []
-        for one in out:
-            if isinstance(one, Announce):
-                frame = bytes((TOPICS.index(Topic(one.topic)),)) + one.data
+        for action in out:
+            if isinstance(action, Announce):
+                frame = bytes((TOPICS.index(Topic(action.topic)),)) + action.data
                 done += [Send(peer, Channel.GOSSIP, frame) for peer in self._up]
                 continue
-            if isinstance(one, Persist) and one.table in READ_LATER:
-                self._write(one)
-            done.append(one)
+            if isinstance(action, Persist) and action.table in READ_LATER:
+                self._write(action)
+            done.append(action)
         return done
 
     def _write(self, row: Persist) -> None:

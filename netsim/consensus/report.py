@@ -26,7 +26,10 @@ def result(stage: AgreementStage, run: Run) -> dict[str, Any]:
 def tables(stage: AgreementStage) -> dict[str, list[dict[str, Any]]]:
     """Return the rows of each CSV file: the blocks of the canonical branch."""
     chain = reversed(stage.measures.canonical())
-    rows = [{"slot": one.slot, "rank": one.rank, "entity": one.entity.hex(), "block": one.block.hex()} for one in chain]
+    rows = [
+        {"slot": block.slot, "rank": block.rank, "entity": block.entity.hex(), "block": block.block.hex()}
+        for block in chain
+    ]
     return {"blocks.csv": rows}
 
 

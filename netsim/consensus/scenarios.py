@@ -54,14 +54,14 @@ class Equivocator(ConsensusOnlyNode):
     def to_actions(self, out: Iterable[Out]) -> list[Action]:
         """Convert consensus output to actions, sending two versions of each of this node's own votes and blocks."""
         done: list[Action] = []
-        for one in out:
-            other = self._other(one) if isinstance(one, Announce) else None
-            if other is None or not isinstance(one, Announce):
-                done += super().to_actions([one])
+        for action in out:
+            other = self._other(action) if isinstance(action, Announce) else None
+            if other is None or not isinstance(action, Announce):
+                done += super().to_actions([action])
                 continue
-            tag = bytes((TOPICS.index(Topic(one.topic)),))
+            tag = bytes((TOPICS.index(Topic(action.topic)),))
             for place, peer in enumerate(self.others):
-                done.append(Send(peer, Channel.GOSSIP, tag + (one.data if place % 2 else other)))
+                done.append(Send(peer, Channel.GOSSIP, tag + (action.data if place % 2 else other)))
         return done
 
     def _other(self, one: Announce) -> bytes | None:

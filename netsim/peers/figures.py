@@ -101,14 +101,17 @@ def _look_ups(measures: OverlayMetrics) -> Figure:
         windows.setdefault(int(one.at_s / span), []).append(one)
     ranked = sorted(windows.items())
     shares = [
-        ((number + 0.5) * span / 60, 100 * sum(one.found for one in ended) / len(ended)) for number, ended in ranked
+        ((number + 0.5) * span / 60, 100 * sum(lookup.found for lookup in ended) / len(ended))
+        for number, ended in ranked
     ]
-    counts = tuple(f"{sum(one.found for one in ended)}/{len(ended)}" for _, ended in ranked)
+    counts = tuple(f"{sum(lookup.found for lookup in ended)}/{len(ended)}" for _, ended in ranked)
     took = tuple(
-        Series(label, "dots", [(one.at_s / 60, max(one.ms, 1) / 1000) for one in looked if one.found is found])
+        Series(
+            label, "dots", [(lookup.at_s / 60, max(lookup.ms, 1) / 1000) for lookup in looked if lookup.found is found]
+        )
         for label, found in (("found", True), ("not found", False))
     )
-    found = sum(one.found for one in looked)
+    found = sum(lookup.found for lookup in looked)
     caption = f"{found} of {len(looked)} lookups find their node" if looked else "No lookups were made"
     panels = (
         Panel(minutes(measures), Axis("% found", 0, 100), (Series("found", "bars", shares, counts),), empty=none),
@@ -118,7 +121,7 @@ def _look_ups(measures: OverlayMetrics) -> Figure:
 
 
 def _hops(measures: OverlayMetrics) -> Figure:
-    counts = Counter(one.hops for one in measures.look_ups if one.found)
+    counts = Counter(lookup.hops for lookup in measures.look_ups if lookup.found)
     hops = range(max(counts, default=-1) + 1)
     bars = Series(
         "lookups",

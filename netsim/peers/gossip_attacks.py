@@ -129,10 +129,10 @@ class AttackObserver:
 
     def recovered_s(self, since_s: float) -> float | None:
         """Return the seconds from the start of the attack until almost no mesh is thin any more, or None if never."""
-        last = next((one for one in reversed(self.watched) if HEALED * one.thin > len(self.honest)), None)
+        last = next((sample for sample in reversed(self.watched) if HEALED * sample.thin > len(self.honest)), None)
         if last is None:
             return 0.0
-        later = [one.at_s for one in self.watched if one.at_s > last.at_s]
+        later = [sample.at_s for sample in self.watched if sample.at_s > last.at_s]
         return round(later[0] - since_s, 1) if later else None
 
 

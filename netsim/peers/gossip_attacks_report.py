@@ -34,7 +34,7 @@ def result(stage: GossipAttackStage, run: Run) -> dict[str, Any]:
     world = stage.world
     ledger = stage.measures
     began_s = _began_s(stage)
-    under = [one for one in ledger.watched if one.at_s >= began_s]
+    under = [sample for sample in ledger.watched if sample.at_s >= began_s]
     return {
         **common_fields(run, world, ledger.begun, stage.broken),
         "sybils": len(ledger.sybils),
@@ -44,9 +44,9 @@ def result(stage: GossipAttackStage, run: Run) -> dict[str, Any]:
         "deliveries_lost": ledger.lost,
         "delivery_ms": _spread(ledger.latencies),
         "victim_delivery_ms": _spread(ledger.of_victim),
-        "sybil_places_most": max((round(_share(one), 4) for one in under), default=0),
+        "sybil_places_most": max((round(_share(sample), 4) for sample in under), default=0),
         "sybil_places_end": round(_share(under[-1]), 4) if under else 0,
-        "thin_meshes_most": max((one.thin for one in under), default=0),
+        "thin_meshes_most": max((sample.thin for sample in under), default=0),
         "thin_meshes_end": under[-1].thin if under else 0,
         "delivery_ms_end": _spread(ledger.late[max(ledger.late)] if ledger.late else ()),
         "recovered_s": ledger.recovered_s(began_s),
@@ -78,7 +78,7 @@ def _share(one: MeshSample) -> float:
 
 def tables(stage: GossipAttackStage) -> dict[str, list[dict[str, Any]]]:
     """Return the rows of each CSV file."""
-    return {"meshes.csv": [one._asdict() for one in stage.measures.watched]}
+    return {"meshes.csv": [sample._asdict() for sample in stage.measures.watched]}
 
 
 def figures(stage: GossipAttackStage) -> Sequence[Figure]:

@@ -36,14 +36,14 @@ def result(stage: Stage, run: Run) -> dict[str, Any]:
             name: measures.percentile(share) for name, share in (("p50", 0.5), ("p90", 0.9), ("p99", 0.99))
         },
         "look_ups": len(looked),
-        "look_ups_found": sum(one.found for one in looked),
+        "look_ups_found": sum(lookup.found for lookup in looked),
         "look_ups_without_answer": measures.look_ups_lost,
         "target_look_ups": len(measures.sought),
-        "target_look_ups_found": sum(one.found for one in measures.sought),
+        "target_look_ups_found": sum(lookup.found for lookup in measures.sought),
         "adversaries": sum(isinstance(node.machine, Intruder) for node in world.nodes),
-        "look_up_hops": _median([one.hops for one in looked if one.found]),
-        "look_up_queries": _median([one.queries for one in looked]),
-        "look_up_ms": _median([one.ms for one in looked if one.found]),
+        "look_up_hops": _median([lookup.hops for lookup in looked if lookup.found]),
+        "look_up_queries": _median([lookup.queries for lookup in looked]),
+        "look_up_ms": _median([lookup.ms for lookup in looked if lookup.found]),
         **({"desktops": measures.desktops.to_json()} if measures.desktops else {}),
         "bytes_per_node_s": round(world.rate(measures.begun, lambda node: node.bytes_in), 1),
         "load": _load(measures),
@@ -82,9 +82,9 @@ def tables(stage: Stage) -> dict[str, list[dict[str, Any]]]:
     steps = sorted(measures.latencies.items())
     return {
         "samples.csv": [asdict(sample) for sample in measures.samples],
-        "look_ups.csv": [asdict(one) for one in measures.look_ups],
+        "look_ups.csv": [asdict(lookup) for lookup in measures.look_ups],
         "latencies.csv": [{"up_to_ms": (step + 1) * LATENCY_STEP_MS, "deliveries": n} for step, n in steps],
-        "nodes.csv": [{key: _short(value) for key, value in asdict(one).items()} for one in measures.loads()],
+        "nodes.csv": [{key: _short(value) for key, value in asdict(load).items()} for load in measures.loads()],
     }
 
 

@@ -187,7 +187,7 @@ class Population:
 
     def living(self) -> int:
         """Return the number of registered nodes that are reachable and could take a copy."""
-        there = (self.world.by_id[one.node].index for one in self.registry)
+        there = (self.world.by_id[member.node].index for member in self.registry)
         return sum(index in self.holders and index not in self.census.hidden for index in there)
 
     def _register(self) -> None:

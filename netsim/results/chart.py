@@ -100,8 +100,10 @@ def with_limits(panel: Panel, others: Sequence[Panel] = ()) -> Panel:
 
     def settled(which: str, place: int) -> Axis:
         axis: Axis = getattr(panel, which)
-        values = [point[place] for one in (panel, *others) for series in one.series for point in series.points]
-        ends = [getattr(one, which) for one in others]
+        values = [
+            point[place] for other_panel in (panel, *others) for series in other_panel.series for point in series.points
+        ]
+        ends = [getattr(other_panel, which) for other_panel in others]
         if axis.names:
             return replace(axis, low=-0.5, high=len(axis.names) - 0.5)
         values = [value for value in values if value > 0 or not axis.is_log] or [1.0]
@@ -155,7 +157,9 @@ def svg(figure: Figure, others: Sequence[Figure] = ()) -> str:
     boxes = []
     top = 30
     for place, panel in enumerate(panels):
-        settled = with_limits(panel, [one.panels[place] for one in others if place < len(one.panels)])
+        settled = with_limits(
+            panel, [other_panel.panels[place] for other_panel in others if place < len(other_panel.panels)]
+        )
         parts, box = _panel(settled, top)
         drawn += parts
         boxes.append({**box, "x": [settled.x.low, settled.x.high], "y": [settled.y.low, settled.y.high]})
@@ -172,14 +176,14 @@ def svg(figure: Figure, others: Sequence[Figure] = ()) -> str:
 
 def _panel(panel: Panel, top: int) -> tuple[list[str], dict[str, int]]:
     """Return the SVG elements of a panel that starts at `top`, and the bounding box of its plot."""
-    named = [one for one in panel.series if one.label]
+    named = [series for series in panel.series if series.label]
     shown = ticks(panel.y)
     left = 14 + int(LETTER * max([4, *(len(label) for _, label in shown)]))
-    above = top + 16 + 18 * (len(named) > 1) + 10 * any(one.notes for one in panel.series)
+    above = top + 16 + 18 * (len(named) > 1) + 10 * any(series.notes for series in panel.series)
     height = ROW * len(panel.y.names) if panel.y.names else PLOT
     box = {"left": left, "right": WIDTH - 16, "top": above + 8, "bottom": above + 8 + height}
     parts = [f'<text x="12" y="{top + 12}">{html.escape(panel.y.label)}</text>']
-    if not any(one.points for one in panel.series):
+    if not any(series.points for series in panel.series):
         middle = (box["top"] + box["bottom"]) // 2
         return [f'<text class="mid" x="{WIDTH // 2}" y="{middle}">{html.escape(panel.empty)}</text>'], box
 

@@ -68,7 +68,7 @@ def read(path: Path) -> dict[str, Any]:
 
 def check_same_kind(a: Mapping[str, Any], b: Mapping[str, Any]) -> None:
     """Raise UnknownScenarioError if two results are of different kinds. Unknown scenarios are accepted."""
-    kinds = [SCENARIOS[one["scenario"]].kind for one in (a, b) if one["scenario"] in SCENARIOS]
+    kinds = [SCENARIOS[side["scenario"]].kind for side in (a, b) if side["scenario"] in SCENARIOS]
     if len(set(kinds)) > 1:
         raise UnknownScenarioError(
             f"{a['scenario']} is of kind {kinds[0]} and {b['scenario']} of kind {kinds[1]}: "
@@ -155,8 +155,13 @@ def summarize(compared: Comparison) -> tuple[list[str], SummaryTable]:
     lines.append("identical traces" if compared.same_trace else "different traces")
     rows = [("", "A", "B", "B / A")]
     rows += [
-        (one.name, format_metric(one.a), format_metric(one.b), "–" if one.ratio is None else f"{one.ratio:.3f}")
-        for one in compared.figures
+        (
+            figure.name,
+            format_metric(figure.a),
+            format_metric(figure.b),
+            "–" if figure.ratio is None else f"{figure.ratio:.3f}",
+        )
+        for figure in compared.figures
     ]
     return lines, SummaryTable(rows)
 

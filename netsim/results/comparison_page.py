@@ -89,7 +89,7 @@ def _named(side: Mapping[str, Any]) -> str:
 def _key_metrics(sides: Sequence[Mapping[str, Any]]) -> str:
     """Render the table of key metrics for both sides."""
     known = [
-        {name: one["mean"] for name, one in side["figures"].items()} if "runs" in side else dict(leaves(side))
+        {name: figure["mean"] for name, figure in side["figures"].items()} if "runs" in side else dict(leaves(side))
         for side in sides
     ]
     kinds = [KINDS[SCENARIOS[side["scenario"]].kind] for side in sides if side["scenario"] in SCENARIOS]

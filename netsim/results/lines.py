@@ -35,5 +35,7 @@ def format_with_table(sentences: Sequence[str], table: SummaryTable) -> list[str
 
 def lines_of(summary: Sequence[SummaryItem]) -> list[str]:
     """Format a summary for the terminal: its first line, then the rest indented."""
-    first, *rest = [line for one in summary for line in (format_table(one) if isinstance(one, SummaryTable) else [one])]
+    first, *rest = [
+        line for item in summary for line in (format_table(item) if isinstance(item, SummaryTable) else [item])
+    ]
     return [first, *(f"  {line}" for line in rest)]

@@ -146,12 +146,12 @@ def _estimates(numbers: Mapping[str, Any]) -> str:
     rows = [
         (
             name,
-            f"{one['mean']:,.6g}",
-            f"{one['low']:,.5g} … {one['high']:,.5g}",
-            f"{one['least']:,.6g}",
-            f"{one['most']:,.6g}",
+            f"{figure['mean']:,.6g}",
+            f"{figure['low']:,.5g} … {figure['high']:,.5g}",
+            f"{figure['least']:,.6g}",
+            f"{figure['most']:,.6g}",
         )
-        for name, one in numbers["figures"].items()
+        for name, figure in numbers["figures"].items()
     ]
     return render_table(("metric", "mean", "95 % interval", "min", "max"), rows, 1)
 
@@ -209,7 +209,7 @@ def _key_metrics(numbers: Mapping[str, Any], decides: Mapping[str, str]) -> str:
     """Render the key metrics of a run under their names in result.json."""
     known = dict(leaves(numbers))
     if "runs" in numbers:
-        known = {name: one["mean"] for name, one in numbers["figures"].items()}
+        known = {name: figure["mean"] for name, figure in numbers["figures"].items()}
     cards = [
         (
             f"<div><dt>{text(name)}</dt><dd><b "

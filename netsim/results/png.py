@@ -38,7 +38,7 @@ def draw(folder: Path, figures: Sequence[Figure]) -> None:
 
 
 def _panel(axes: Any, panel: Panel) -> None:
-    if not any(one.points for one in panel.series):
+    if not any(series.points for series in panel.series):
         axes.text(0.5, 0.5, panel.empty, transform=axes.transAxes, ha="center", va="center", color="0.4")
         axes.set_axis_off()
         return

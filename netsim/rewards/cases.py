@@ -135,7 +135,7 @@ def correlation(xs: Sequence[int], ys: Sequence[int]) -> float:
     """Return Pearson's correlation coefficient, or 0 if either series is constant."""
     x = sum(xs) / len(xs)
     y = sum(ys) / len(ys)
-    spread = sqrt(sum((one - x) ** 2 for one in xs) * sum((one - y) ** 2 for one in ys))
+    spread = sqrt(sum((value - x) ** 2 for value in xs) * sum((value - y) ** 2 for value in ys))
     return sum((one - x) * (other - y) for one, other in zip(xs, ys, strict=True)) / spread if spread else 0.0
 
 
@@ -311,8 +311,8 @@ def _collude(recipe: Recipe, options: Options) -> list[Case]:
             Collude("inflate, select", times, silent=True, selects=True),
         )
         made += [
-            Case(one.name, count, percent, (*others[:-count], Operator("watched", own, count, one)))
-            for one in strategies
+            Case(strategy.name, count, percent, (*others[:-count], Operator("watched", own, count, strategy)))
+            for strategy in strategies
         ]
     return made
 
@@ -339,7 +339,7 @@ def _withhold(recipe: Recipe, options: Options) -> list[Case]:
     for n in (1, options["identities"]):
         made.append(Case("publishes", n, share, _versus(recipe, share, n)))
         strategies = (Withhold(late_header=False), Withhold(late_header=True))
-        made += [Case(one.name, n, share, _versus(recipe, share, n, one)) for one in strategies]
+        made += [Case(strategy.name, n, share, _versus(recipe, share, n, strategy)) for strategy in strategies]
     return made
 
 

@@ -164,7 +164,7 @@ class Economy:
 
     def _witness(self, hour: int) -> None:
         """Build the reports of a finished epoch from witness statements and schedule their arrival at the proposers."""
-        at = next(one for one in reversed(self.state.recent) if one.hour == hour)
+        at = next(checkpoint for checkpoint in reversed(self.state.recent) if checkpoint.hour == hour)
         rng = derive(self.seed, "witness", hour)
         size = self.params.hour_slots
         begin = hour * size

@@ -135,7 +135,7 @@ def _entry(contract: str, name: str, kind: str) -> tuple[bytes, tuple[str, ...]]
     found = artefact(contract)
     if found is None:
         raise KeyError(contract)
-    (entry,) = (one for one in found["abi"] if one.get("name") == name and one["type"] == kind)
+    (entry,) = (entry for entry in found["abi"] if entry.get("name") == name and entry["type"] == kind)
     types = tuple(map(_format_abi_type, entry["inputs"]))
     return keccak256(f"{name}({','.join(types)})".encode()), types
 

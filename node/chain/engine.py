@@ -61,9 +61,9 @@ def calls_of(block: bytes) -> list[tuple[bytes, bytes]]:
     """Return the recipient and calldata of each transaction in an RLP block. Raises InvalidPayloadError."""
     found = []
     try:
-        for one in decode_rlp(block)[_TRANSACTIONS]:
-            kind = one[0] if isinstance(one, bytes) else 0
-            fields = decode_rlp(one[1:]) if kind else one
+        for transaction in decode_rlp(block)[_TRANSACTIONS]:
+            kind = transaction[0] if isinstance(transaction, bytes) else 0
+            fields = decode_rlp(transaction[1:]) if kind else transaction
             to, _, data = fields[_TO[kind] : _TO[kind] + 3]
             found.append((to, data))
     except (MalformedError, IndexError, TypeError, KeyError, ValueError) as error:
@@ -196,7 +196,7 @@ class Engine:
     def _calls(self, name: bytes, to: bytes, datas: Sequence[bytes]) -> list[bytes | None]:
         view = self._evm.at(self._name(name))
         made = [view.call(NOBODY, Address(to), data) for data in datas]
-        return [one.output if one.ok else None for one in made]
+        return [result.output if result.ok else None for result in made]
 
     def _place(self, transaction: bytes) -> list[Any] | None:
         found = self._evm.place(transaction)
@@ -220,7 +220,7 @@ class Engine:
             if not self._evm.has_anchors(name):
                 continue
             at = [number, self._evm.header(name).timestamp]
-            for log in (log for one in self._evm.receipts(name) for log in one.logs):
+            for log in (log for receipt in self._evm.receipts(name) for log in receipt.logs):
                 match decode_anchor_event(log):
                     case SessionOpenedLog(session, owner):
                         found[session] = [session, owner, at, at, None]

@@ -200,7 +200,7 @@ def _verdict(
             "that anchored them"
         )
     # The header alone is not the limit here: the payloads' events for this session were checked too.
-    unknown = [one for one in chain.not_proven if one != HEADER_ALONE]
+    unknown = [caveat for caveat in chain.not_proven if caveat != HEADER_ALONE]
     not_proven = [
         *unknown,
         "that the chain has no other heads for this session: the exporter can omit anchors",

@@ -69,7 +69,7 @@ class Chain:
         self._log = log
         self._account = address_of(secret)
         """The account whose balance is refreshed whenever the head moves."""
-        self._keys = {address_of(one): one for one in (*former, secret)}
+        self._keys = {address_of(key): key for key in (*former, secret)}
         """Current and former keys. Minting uses the registered account, and a new one is not registered until the next
         era.
         """
@@ -289,15 +289,19 @@ class Chain:
         """
         while True:
             await trio.sleep(self.executor.law.slot_s)
-            self._submitted = {one: slots + 1 for one, slots in self._submitted.items() if one in self.mempool}
+            self._submitted = {
+                submission: slots + 1 for submission, slots in self._submitted.items() if submission in self.mempool
+            }
             due = {
-                self.mempool.get(one)
-                for one, slots in self._submitted.items()
+                self.mempool.get(submission)
+                for submission, slots in self._submitted.items()
                 if slots > 1 and (slots.bit_count() == 1 or slots % REBROADCAST_SLOTS == 0)
             }
             if not due:
                 continue
-            for data in [one for one in self.mempool.best(BASE_FEE) if one in due][:REBROADCAST_MAX]:
+            for data in [transaction for transaction in self.mempool.best(BASE_FEE) if transaction in due][
+                :REBROADCAST_MAX
+            ]:
                 self._host.submit(Publish(TOPIC, data))
 
     @property

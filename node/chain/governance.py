@@ -205,13 +205,13 @@ def _parts(one: Proposal) -> tuple[Address, bytes, Address, bytes]:
 def decode_revert(made: ContractCallResult) -> tuple[str, tuple[Any, ...]]:
     """Decode a governance contract's revert into its error name and arguments, or ("", ()) if it is unknown."""
     for contract in ("Governance", "ParamRegistry", "SignerRegistry"):
-        for one in (artefact(contract) or {"abi": ()})["abi"]:
-            types = [part["type"] for part in one.get("inputs", ())]
+        for entry in (artefact(contract) or {"abi": ()})["abi"]:
+            types = [part["type"] for part in entry.get("inputs", ())]
             if (
-                one["type"] == "error"
-                and keccak256(f"{one['name']}({','.join(types)})".encode())[:4] == made.output[:4]
+                entry["type"] == "error"
+                and keccak256(f"{entry['name']}({','.join(types)})".encode())[:4] == made.output[:4]
             ):
-                return one["name"], decode(types, made.output[4:])
+                return entry["name"], decode(types, made.output[4:])
     return "", ()
 
 

@@ -91,8 +91,10 @@ class GovernanceApi:
             "parameters": cast(list[GovernedParameter], await parameters(executor, head)),
             "signers": [signer.hex() for signer in await signers_of(executor, head)],
             "proposals": [
-                self._format_proposal(one, count, height, *await voters(executor, head, one.snapshot, account))
-                for one, count in zip(listed, counts, strict=True)
+                self._format_proposal(
+                    proposal, count, height, *await voters(executor, head, proposal.snapshot, account)
+                )
+                for proposal, count in zip(listed, counts, strict=True)
             ],
         }
 
@@ -198,7 +200,7 @@ class GovernanceApi:
 
     async def _parameter(self, text: str) -> str:
         """Find a parameter by name, ignoring case and separators. Raises UsageError."""
-        names = [str(one["name"]) for one in await parameters(self._chain.executor, self._chain.head)]
+        names = [str(parameter["name"]) for parameter in await parameters(self._chain.executor, self._chain.head)]
         wanted = "".join(filter(str.isalnum, text)).lower()
         for name in names:
             if name.lower() == wanted:

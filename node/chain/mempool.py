@@ -135,8 +135,8 @@ class Mempool:
         """Drop a known account's transactions that have a used nonce or that it cannot afford."""
         if sender in self._accounts:
             nonce, wei = self._accounts[sender]
-            for at, (one, _) in [*self._waiting.get(sender, {}).items()]:
-                if at < nonce or one.cost > wei:
+            for at, (pending, _) in [*self._waiting.get(sender, {}).items()]:
+                if at < nonce or pending.cost > wei:
                     self._drop(sender, at)
 
     def learn(self, sender: Address, nonce: int, wei: int) -> None:

@@ -153,8 +153,11 @@ class ChainPruner:
         keys = [index.number_key(number), name, index.receipts_key(name), index.anchors_key(name)]
         if payload is not None:
             yield index.payload_key(name), payload
-            sent = (one if isinstance(one, bytes) else rlp.encode(one) for one in decode_rlp(payload)[1])
-            keys += [index.places_key(keccak256(one)) for one in sent]
+            sent = (
+                transaction if isinstance(transaction, bytes) else rlp.encode(transaction)
+                for transaction in decode_rlp(payload)[1]
+            )
+            keys += [index.places_key(keccak256(transaction)) for transaction in sent]
         for key in keys:
             if (value := self._rows.get(key)) is not None:
                 yield key, value

@@ -79,10 +79,10 @@ def accounts_in(evm: Evm, first: int, last: int) -> list[list[bytes]]:
         name = evm.canonical_hash(number)
         row, payload = (None, None) if name is None else (evm.node(receipts_key(name)), evm.payload(name))
         if row is not None and transfer in row:
-            logs = [log for one in read_receipts(row) for log in one.logs]
+            logs = [log for receipt in read_receipts(row) for log in receipt.logs]
             given |= {log.topics[2][12:] for log in logs if log.address == token and log.topics[0] == transfer}
         if payload is not None and not payload.endswith(_NONE):
-            registered |= {one[_TO] for one in decode_rlp(payload)[_GRANTS]}
+            registered |= {grant[_TO] for grant in decode_rlp(payload)[_GRANTS]}
     return [sorted(given - {NOBODY}), sorted(registered)]
 
 

@@ -81,7 +81,9 @@ class Presence:
     def holder_versions(self) -> tuple[list[NodeId], list[NodeId]]:
         """Return the other nodes that offer storage: those with storage protocol 2, and those without."""
         holders = [(node, advert) for node, advert in self.adverts() if advert.capacity and node != self._peer.me]
-        return [node for node, one in holders if one.is_current], [node for node, one in holders if not one.is_current]
+        return [node for node, holder in holders if holder.is_current], [
+            node for node, holder in holders if not holder.is_current
+        ]
 
     async def run(self) -> None:
         """Run until cancelled. The host must already be running."""

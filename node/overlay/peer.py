@@ -440,7 +440,9 @@ class Peer:
                 self._announcing = True
                 published = self.gossip.on_command(now, 0, topics.Publish(action.topic, action.data))
                 self._announcing = False
-                done += [one for one in self._complete_gossip_actions(now, published) if type(one) is not Finished]
+                done += [
+                    action for action in self._complete_gossip_actions(now, published) if type(action) is not Finished
+                ]
             else:
                 done += self._to_actions(now, self.reconcile.nudge(now, self.me))
         return done

@@ -151,7 +151,7 @@ class Sandbox:
 
     def mine(self) -> SandboxBlock:
         """Mine the next block, with every valid transaction of the pool."""
-        pool = [] if self.is_held else [one.SerializeToString().hex() for one in self._pool.values()]
+        pool = [] if self.is_held else [transaction.SerializeToString().hex() for transaction in self._pool.values()]
         self._do("block", self.moment().ms, pool)
         if not self.is_held:
             self._pool = {}
@@ -167,12 +167,12 @@ class Sandbox:
         world = self.world
         taken = list[Any]()
         receipts = list[dict[str, Any]]()
-        for one in [TRANSACTION.FromString(bytes.fromhex(text)) for text in offered]:
+        for transaction in [TRANSACTION.FromString(bytes.fromhex(text)) for text in offered]:
             try:
-                world, receipt = self._execute(world, at, one)
+                world, receipt = self._execute(world, at, transaction)
             except TransactionRefusedError:
                 continue  # it has expired, or an earlier transaction invalidated it
-            taken.append(one)
+            taken.append(transaction)
             receipts.append(receipt | {"blockNumber": at.number, "blockTimeStamp": ms})
         self._worlds.append(world)
         self._seal(ms, taken, receipts)

@@ -64,7 +64,7 @@ class EventApi:
         if min(end, head) - begin > BLOCKS_MAX:
             raise ValueError(f"exceed max block range: {BLOCKS_MAX}")
         places = _options(asked.get("address"))
-        topics = [_options(one) for one in asked.get("topics") or ()]
+        topics = [_options(topic) for topic in asked.get("topics") or ()]
         found = [
             log
             for block in self._sandbox.blocks[begin : end + 1]
@@ -88,7 +88,7 @@ class EventApi:
         for log in _logs_of(block):
             place = parse(log["address"])
             for entry in self._sandbox.world.contracts[place].abi.entrys:
-                kinds = ",".join(one.type for one in entry.inputs)
+                kinds = ",".join(parameter.type for parameter in entry.inputs)
                 if entry.type != _EVENT or keccak256(f"{entry.name}({kinds})".encode()).hex() != log["topics"][0][2:]:
                     continue
                 yield {
@@ -98,7 +98,7 @@ class EventApi:
                     "event_index": int(log["logIndex"], 16),
                     "event_name": entry.name,
                     "result": _values(entry, log),
-                    "result_type": {one.name: one.type for one in entry.inputs},
+                    "result_type": {parameter.name: parameter.type for parameter in entry.inputs},
                     "transaction_id": log["transactionHash"][2:],
                 }
 
@@ -145,11 +145,17 @@ def _block(block: SandboxBlock) -> dict[str, Any]:
 
 def _values(entry: Any, log: Mapping[str, Any]) -> dict[str, str]:
     """Decode an event's arguments to strings, by name."""
-    plain = [one for one in entry.inputs if not one.indexed]
+    plain = [parameter for parameter in entry.inputs if not parameter.indexed]
     found = dict(
-        zip([one.name for one in plain], decode([one.type for one in plain], _bytes(log["data"])), strict=True)
+        zip(
+            [parameter.name for parameter in plain],
+            decode([parameter.type for parameter in plain], _bytes(log["data"])),
+            strict=True,
+        )
     )
-    for one, topic in zip([one for one in entry.inputs if one.indexed], log["topics"][1:], strict=True):
+    for one, topic in zip(
+        [parameter for parameter in entry.inputs if parameter.indexed], log["topics"][1:], strict=True
+    ):
         is_whole = one.type in {"address", "bool"} or one.type.startswith(("uint", "int", "bytes32"))
         found[one.name] = decode([one.type], _bytes(topic))[0] if is_whole else _bytes(topic)
     return {name: value.hex() if isinstance(value, bytes) else str(value) for name, value in found.items()}

@@ -36,10 +36,10 @@ class FaultList:
 
     def take(self, path: str) -> AnswerFault:
         """Return and consume the fault for the next response under a path."""
-        for at, one in enumerate(self._waiting):
-            if path.startswith(one.path):
-                self._waiting[at : at + 1] = [one._replace(times=one.times - 1)] if one.times > 1 else []
-                return one
+        for at, fault in enumerate(self._waiting):
+            if path.startswith(fault.path):
+                self._waiting[at : at + 1] = [fault._replace(times=fault.times - 1)] if fault.times > 1 else []
+                return fault
         return AnswerFault()
 
 

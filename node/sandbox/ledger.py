@@ -293,9 +293,9 @@ class _Execution:
             self._check(0 < one.threshold <= sum(key.weight for key in one.keys), "the keys do not reach the threshold")
         self._check(all(len(active.operations) == 32 for active in asked.actives), "operations are 32 bytes")
         self._pay(PARAMETERS["getUpdateAccountPermissionFee"])
-        for number, one in enumerate(asked.actives, 2):
-            one.id = number
-            one.type = 2
+        for number, permission in enumerate(asked.actives, 2):
+            permission.id = number
+            permission.type = 2
         self._change(owner=asked.owner, actives=tuple(asked.actives))
 
     # ------------------------------------------------------------------ stakes

@@ -115,7 +115,7 @@ class WalletApi:
         return found if asked.get("detail") else {name: one for name, one in found.items() if name != "transactions"}
 
     def getnodeinfo(self, _asked: RequestFields) -> dict[str, Any]:
-        head, solid = (f"Num:{one.number},ID:{one.id.hex()}" for one in (self._sandbox.head, self._sandbox.solid))
+        head, solid = (f"Num:{block.number},ID:{block.id.hex()}" for block in (self._sandbox.head, self._sandbox.solid))
         version = {"codeVersion": "lucid sandbox, no TRON node", "p2pVersion": "0"}
         return {"block": head, "solidityBlock": solid, "configNodeInfo": version}
 
@@ -140,7 +140,7 @@ class WalletApi:
             "balance": self._world.evm(self._sandbox.moment()).get_balance(address),
             "create_time": holding.created_ms,
             "owner_permission": to_json(self._world.permission(address, 0), visible=visible),
-            "active_permission": [to_json(one, visible=visible) for one in holding.actives or [active]],
+            "active_permission": [to_json(permission, visible=visible) for permission in holding.actives or [active]],
             "frozenV2": [
                 _without_zeros({"amount": holding.staked[BANDWIDTH]}),
                 _without_zeros({"type": "ENERGY", "amount": holding.staked[ENERGY]}),
@@ -248,7 +248,9 @@ class WalletApi:
 
     def _parse_signed(self, asked: RequestFields) -> Any:
         raw = raw_from_json(asked["raw_data"])
-        return TRANSACTION(raw_data=raw, signature=[bytes.fromhex(one) for one in asked.get("signature") or ()])
+        return TRANSACTION(
+            raw_data=raw, signature=[bytes.fromhex(signature) for signature in asked.get("signature") or ()]
+        )
 
     def getsignweight(self, asked: RequestFields) -> dict[str, Any]:
         one = self._parse_signed(asked)

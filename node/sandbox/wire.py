@@ -113,7 +113,7 @@ def to_json(message: Any, *, visible: bool = False) -> dict[str, Any]:
                 case _:
                     return to_json(one, visible=visible)
 
-        fields[field.name] = [plain(one) for one in value] if _is_list(value) else plain(value)
+        fields[field.name] = [plain(item) for item in value] if _is_list(value) else plain(value)
     return fields
 
 
@@ -127,11 +127,11 @@ def from_json(message: Any, fields: Mapping[str, Any]) -> Any:
             continue
         held = getattr(message, name)
         if _is_list(held):
-            for one in value:
+            for item in value:
                 if field.message_type:
-                    from_json(held.add(), one)
+                    from_json(held.add(), item)
                 else:
-                    held.append(bytes.fromhex(one))
+                    held.append(bytes.fromhex(item))
         elif field.message_type:
             held.SetInParent()
             from_json(held, value)
@@ -171,11 +171,14 @@ def raw_to_json(raw: Any, *, visible: bool = False) -> dict[str, Any]:
     fields = to_json(raw)
     fields["contract"] = [
         {
-            "parameter": {"value": to_json(operation(one), visible=visible), "type_url": one.parameter.type_url},
-            "type": TYPES[one.type],
-            **({"Permission_id": one.Permission_id} if one.Permission_id else {}),
+            "parameter": {
+                "value": to_json(operation(contract), visible=visible),
+                "type_url": contract.parameter.type_url,
+            },
+            "type": TYPES[contract.type],
+            **({"Permission_id": contract.Permission_id} if contract.Permission_id else {}),
         }
-        for one in raw.contract
+        for contract in raw.contract
     ]
     return fields
 
@@ -183,10 +186,10 @@ def raw_to_json(raw: Any, *, visible: bool = False) -> dict[str, Any]:
 def raw_from_json(fields: Mapping[str, Any]) -> Any:
     """Re-encode raw_data from JSON, as java-tron does. Raises ValueError, TypeError or KeyError."""
     raw = from_json(RAW(), {name: value for name, value in fields.items() if name != "contract"})
-    for one in fields["contract"]:
-        kind = one["type"]
-        value = from_json(_class(kind)(), one["parameter"]["value"])
-        made = raw.contract.add(type=_NUMBERS[kind], Permission_id=one.get("Permission_id") or 0)
+    for contract in fields["contract"]:
+        kind = contract["type"]
+        value = from_json(_class(kind)(), contract["parameter"]["value"])
+        made = raw.contract.add(type=_NUMBERS[kind], Permission_id=contract.get("Permission_id") or 0)
         made.parameter.type_url = f"type.googleapis.com/protocol.{kind}"
         made.parameter.value = value.SerializeToString()
     return raw

@@ -471,7 +471,9 @@ class SharedDesktop:
 
     async def _inject(self, guest: Guest, done: list[Any]) -> None:
         if self.grants.missing:
-            done = [one for one in done if isinstance(one, list) and one[:1] == ["m"]]  # wakes a blanked screen
+            done = [
+                action for action in done if isinstance(action, list) and action[:1] == ["m"]
+            ]  # wakes a blanked screen
         await self._in_input_thread(
             partial(self._hands.inject, done, lambda right: self.grants.may_inject(right) and guest in self.guests)
         )

@@ -20,7 +20,9 @@ def clean(name: str) -> str:
     name = re.split(r"[/\\]", name.rstrip("/\\ "))[-1]
     # Control characters are invisible, and direction marks can make `exe.txt` look like `txt.exe`.
     name = "".join(
-        " " if one in "\t\n\r" else one for one in name if one in "\t\n\r" or unicodedata.category(one)[0] != "C"
+        " " if character in "\t\n\r" else character
+        for character in name
+        if character in "\t\n\r" or unicodedata.category(character)[0] != "C"
     )
     name = re.sub(r'[<>:"|?*]', "_", name).strip().lstrip(".- ").rstrip(". ")
     name = _RESERVED.sub(r"\1_", name, count=1) if _RESERVED.match(name) else name

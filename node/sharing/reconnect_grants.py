@@ -70,8 +70,8 @@ def count_join(before: Sequence[JoinedSession], session: SessionId, now: Millis)
 
     A session counts for 24 hours, during which the guest may reconnect to it any number of times.
     """
-    recent = tuple(one for one in before if one.at + DAY_MS > now)
-    if any(one.session == session for one in recent):
+    recent = tuple(visit for visit in before if visit.at + DAY_MS > now)
+    if any(visit.session == session for visit in recent):
         return recent
     if len(recent) >= JOINED_MAX:
         return Millis(recent[-JOINED_MAX].at + DAY_MS)

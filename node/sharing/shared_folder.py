@@ -61,7 +61,7 @@ class ListedFile(NamedTuple):
 
 def build_file_list(listing: list[ListedFile]) -> list[dict[str, object]]:
     """Build the list for guests. If it is truncated, `more` in its last entry counts the omitted files."""
-    entries: list[dict[str, object]] = [one._asdict() for one in listing[:LISTED_MAX]]
+    entries: list[dict[str, object]] = [file._asdict() for file in listing[:LISTED_MAX]]
     if len(listing) > LISTED_MAX:
         entries[-1]["more"] = len(listing) - LISTED_MAX
     return entries
@@ -189,7 +189,7 @@ class SharedFiles:
         uris = [place.as_uri() for place in places]
         listed = "\n".join(["copy", *uris]).encode()  # the format of GNOME, Xfce and MATE file managers
         await self._paste(
-            {FILES: "".join(f"{one}\r\n" for one in uris).encode(), "x-special/gnome-copied-files": listed}
+            {FILES: "".join(f"{uri}\r\n" for uri in uris).encode(), "x-special/gnome-copied-files": listed}
         )
         self._audit(PASTE, node=node.hex(), files=len(places))
 

@@ -33,7 +33,7 @@ class PartialUpload:
         self.at = 0
         self._digest = blake3()
         self._synced = 0
-        names = (folder / one for one in free_names(name))
+        names = (folder / candidate for candidate in free_names(name))
         self.place = next(place for place in names if not os.path.lexists(place))
 
         def instead() -> Path:

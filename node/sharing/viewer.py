@@ -153,7 +153,7 @@ class Visit:
                     await self._show(PrefixedStream(stream, connection.read))
                     return
                 name = name or "index.html"
-                if name not in {one.name for one in PAGE.iterdir()}:
+                if name not in {file.name for file in PAGE.iterdir()}:
                     await connection.answer(404, b"there is no such page\n")
                     return
                 page = PAGE.joinpath(name).read_bytes()

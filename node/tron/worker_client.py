@@ -124,7 +124,7 @@ class Tron(WorkerClient):
             total,
             staked,
             permission_from(owner),
-            tuple([one for one in map(permission_from, actives) if one is not None]),
+            tuple([permission for permission in map(permission_from, actives) if permission is not None]),
         )
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:

@@ -130,7 +130,7 @@ def apply_filters(frame: av.VideoFrame, filters: str) -> av.VideoFrame:
     """Apply a chain of FFmpeg filters to a frame."""
     graph = Graph()
     source = graph.add_buffer(width=frame.width, height=frame.height, format=frame.format, time_base=Fraction(1, 1000))
-    steps: list[Any] = [graph.add(*one.split("=", 1)) for one in filters.split(",")] + [graph.add("buffersink")]
+    steps: list[Any] = [graph.add(*step.split("=", 1)) for step in filters.split(",")] + [graph.add("buffersink")]
     for step, following in pairwise([source, *steps]):
         step.link_to(following)
     graph.configure()

@@ -43,15 +43,21 @@ def is_xwayland(connection: Any) -> bool:
 def select_monitor(known: Sequence[Monitor], wanted: str, display: str) -> Monitor:
     """Select a monitor by name, by number starting at 1, or as "primary". Raises NoDisplayError with the choices."""
     if wanted == "primary" and known:
-        return next((one for one in known if one.is_primary), known[0])  # without a primary, the first has the panel
-    named = [one for one in known if one.name == wanted] or [one for one in known if one.name.lower() == wanted.lower()]
-    found = named or [one for number, one in enumerate(known, 1) if wanted == str(number)]
+        return next(
+            (monitor for monitor in known if monitor.is_primary), known[0]
+        )  # without a primary, the first has the panel
+    named = [monitor for monitor in known if monitor.name == wanted] or [
+        monitor for monitor in known if monitor.name.lower() == wanted.lower()
+    ]
+    found = named or [monitor for number, monitor in enumerate(known, 1) if wanted == str(number)]
     if len(found) == 1:
         return found[0]
     if found:
-        names = ", ".join(one.name for one in found)
+        names = ", ".join(monitor.name for monitor in found)
         raise NoDisplayError(
             f"{len(found)} monitors match “{wanted}” on {display}: {names}; give --monitor the exact name"
         )
-    there = ", ".join(f"{number} {one.name} ({one.width}×{one.height})" for number, one in enumerate(known, 1))
+    there = ", ".join(
+        f"{number} {monitor.name} ({monitor.width}×{monitor.height})" for number, monitor in enumerate(known, 1)
+    )
     raise NoDisplayError(f"{display} has no monitor “{wanted}”; available: {there or 'none'}")

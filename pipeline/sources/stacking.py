@@ -203,7 +203,7 @@ class WindowTracker:
 
         Windows that are not shown are included: a minimised window can still open a pop-up.
         """
-        doubtful = [(number, one) for number, one in self.stack.windows.items() if one.doubt]
+        doubtful = [(number, window) for number, window in self.stack.windows.items() if window.doubt]
         for number, one in doubtful:
             window = self._connection.create_resource_object("window", number)
             with suppress(error.XError):  # the window or a child has just closed; it stays marked as stale
@@ -220,12 +220,14 @@ class WindowTracker:
     def _decide(self) -> None:
         windows = self.stack.windows
         facts = {
-            number: replace(one.facts, owner=self._within.get(one.owner), opened_over=one.focus)
-            for number, one in windows.items()
+            number: replace(window.facts, owner=self._within.get(window.owner), opened_over=window.focus)
+            for number, window in windows.items()
         }
         for one in windows.values():
             one.inherited &= one.facts.role is not WindowRole.MAIN and one.facts.in_use
-        covered = covered_windows(self._hidden, facts, [number for number, one in windows.items() if one.inherited])
+        covered = covered_windows(
+            self._hidden, facts, [number for number, window in windows.items() if window.inherited]
+        )
         for number, one in windows.items():
             one.is_hidden = number in covered or bool(one.doubt)
             one.inherited |= number in covered and one.is_shown and not is_named(self._hidden, one.facts)

@@ -196,9 +196,9 @@ class Viewport:
     def _monitor(self) -> Area:
         known = monitors(self._connection)
         self._identity = self._identity or select_monitor(known, self._part.monitor, self.name).name
-        for one in known:
-            if one.name == self._identity:
-                return self._check_size(Area(one.x, one.y, one.width, one.height))
+        for monitor in known:
+            if monitor.name == self._identity:
+                return self._check_size(Area(monitor.x, monitor.y, monitor.width, monitor.height))
         raise NoDisplayError(f"the monitor {self._identity} is disconnected or switched off")
 
     def _chosen_window(self) -> Any:

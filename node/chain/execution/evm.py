@@ -256,10 +256,10 @@ class Evm:
         vm.block_preprocessing(vm.get_block())
         header = vm.get_block().header.copy(gas_used=0)
         computation = None
-        for place, one in enumerate(block.transactions[: at + 1]):
+        for place, transaction in enumerate(block.transactions[: at + 1]):
             if place == at and watch is not None:
                 watch(vm.state)
-            receipt, computation = vm.apply_transaction(header, one)
+            receipt, computation = vm.apply_transaction(header, transaction)
             header = vm.add_receipt_to_header(header, receipt)
         return computation
 
@@ -315,9 +315,9 @@ class Evm:
 
     def _read(self, payload: bytes) -> Any:
         try:
-            for one in decode_rlp(payload)[1]:
-                if isinstance(one, bytes):
-                    check_depth(one[1:])  # a typed transaction wraps more RLP
+            for transaction in decode_rlp(payload)[1]:
+                if isinstance(transaction, bytes):
+                    check_depth(transaction[1:])  # a typed transaction wraps more RLP
             block = rlp.decode(payload, PragueBlock)
             if rlp.encode(block) != payload:
                 raise InvalidPayloadError("the payload is not canonically encoded")
@@ -431,7 +431,7 @@ def _before() -> Any:
 
 def _withdrawals(attributes: Attributes) -> tuple[Any, ...]:
     made: Any = Withdrawal  # py-evm has its own type for a 20-byte address
-    return tuple(made(at, 0, one.to, one.gwei) for at, one in enumerate(attributes.grants))
+    return tuple(made(at, 0, grant.to, grant.gwei) for at, grant in enumerate(attributes.grants))
 
 
 def _to_executed(block: Any, receipts: Iterable[Any]) -> Executed:
@@ -446,8 +446,8 @@ def _to_executed(block: Any, receipts: Iterable[Any]) -> Executed:
         before = receipt.gas_used
     header = block.header
     sent = block.transactions
-    hashes = tuple(bytes(one.hash) for one in sent)
-    senders = tuple(Address(one.sender) for one in sent)
+    hashes = tuple(bytes(transaction.hash) for transaction in sent)
+    senders = tuple(Address(transaction.sender) for transaction in sent)
     return Executed(Digest(header.hash), header.block_number, header.gas_used, tuple(made), hashes, senders)
 
 

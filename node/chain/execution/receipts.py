@@ -38,10 +38,10 @@ def encode_receipts(receipts: Iterable[TransactionReceipt], kinds: Sequence[int]
     """Encode a block's receipts. `kinds` are the transaction types, with 0 for legacy (before EIP-2718)."""
     gas = 0
     made = []
-    for one, kind in zip(receipts, kinds, strict=True):
-        gas += one.gas_used
-        logs = [[log.address, list(log.topics), log.data] for log in one.logs]
-        body = rlp.encode([int(one.ok), gas, bloom_of(one.logs), logs])
+    for receipt, kind in zip(receipts, kinds, strict=True):
+        gas += receipt.gas_used
+        logs = [[log.address, list(log.topics), log.data] for log in receipt.logs]
+        body = rlp.encode([int(receipt.ok), gas, bloom_of(receipt.logs), logs])
         made.append((bytes([kind]) if kind else b"") + bytes(body))
     return made
 
@@ -57,13 +57,13 @@ def bloom_of(logs: Iterable[EmittedLog]) -> bytes:
 
 def kinds_of(block: bytes) -> list[int]:
     """Return the type of each transaction in an RLP block."""
-    return [one[0] if isinstance(one, bytes) else 0 for one in rlp.decode(block)[1]]
+    return [transaction[0] if isinstance(transaction, bytes) else 0 for transaction in rlp.decode(block)[1]]
 
 
 def _trie(receipts: Sequence[bytes]) -> Any:  # the library is untyped
     made: Any = HexaryTrie({})
-    for at, one in enumerate(receipts):
-        made[rlp.encode(at)] = one
+    for at, receipt in enumerate(receipts):
+        made[rlp.encode(at)] = receipt
     return made
 
 

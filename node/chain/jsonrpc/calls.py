@@ -87,8 +87,8 @@ def read_call(call: Any) -> SimulatedCall:
         min(as_quantity(call.get("gas") or quantity(GAS_LIMIT)), GAS_LIMIT),
         as_quantity(call.get("gasPrice") or call.get("maxFeePerGas") or "0x0"),
         [
-            (as_address(one["address"]), [int.from_bytes(as_hash(slot), "big") for slot in one["storageKeys"]])
-            for one in call.get("accessList") or ()
+            (as_address(entry["address"]), [int.from_bytes(as_hash(slot), "big") for slot in entry["storageKeys"]])
+            for entry in call.get("accessList") or ()
         ],
     )
 

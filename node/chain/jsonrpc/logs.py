@@ -127,7 +127,7 @@ class ChainLogs:
         return found
 
     def _of(self, name: Digest, row: bytes, wanted: EthLogFilter, *, removed: bool) -> list[Any]:
-        numbered = [(place, log) for place, one in enumerate(index.read_receipts(row)) for log in one.logs]
+        numbered = [(place, log) for place, receipt in enumerate(index.read_receipts(row)) for log in receipt.logs]
         taken = [(at, place, log) for at, (place, log) in enumerate(numbered) if wanted.matches(log)]
         if not taken:
             return []

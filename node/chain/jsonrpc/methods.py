@@ -271,7 +271,7 @@ class EthereumMethods:
 
     def _raw_receipts(self, at: Any) -> list[str]:
         name = self._require_block(at)
-        kinds = [getattr(one, "type_id", 0) or 0 for one in self._transactions_in(name)]
+        kinds = [getattr(transaction, "type_id", 0) or 0 for transaction in self._transactions_in(name)]
         return [*map(data, encode_receipts(self._evm.receipts(name), kinds))]
 
     def _receipt(self, wanted: Any) -> Any:
@@ -297,8 +297,8 @@ class EthereumMethods:
             raise RpcError(REFUSED, "genesis is not traceable")
         options = read_tracer(tracer_options or {})
         return [
-            {"txHash": data(one.hash), "result": self._trace_at(TransactionPlace(name, at), options)}
-            for at, one in enumerate(self._transactions_in(name))
+            {"txHash": data(transaction.hash), "result": self._trace_at(TransactionPlace(name, at), options)}
+            for at, transaction in enumerate(self._transactions_in(name))
         ]
 
     def _trace_at(self, place: TransactionPlace, options: TraceOptions) -> Any:
@@ -315,8 +315,10 @@ class EthereumMethods:
         """Format the pending transactions that the caller passed as bytes, by sender and nonce."""
         found: dict[str, Any] = {"pending": {}, "queued": {}}
         for kind, some in zip(found, (ready, queued), strict=True):
-            for one in (self._evm.transaction(as_bytes(raw)) for raw in some):
-                found[kind].setdefault(to_checksum_address(one.sender), {})[str(one.nonce)] = transaction_of(one)
+            for transaction in (self._evm.transaction(as_bytes(raw)) for raw in some):
+                found[kind].setdefault(to_checksum_address(transaction.sender), {})[str(transaction.nonce)] = (
+                    transaction_of(transaction)
+                )
         return found
 
     # ------------------------------------------------------------------ accounts and calls
@@ -368,8 +370,8 @@ class EthereumMethods:
         first = max(0, last - min(as_quantity(count) if isinstance(count, str) else int(count), HISTORY_MAX) + 1)
         names = [self._require_block(quantity(number)) for number in range(first, last + 1)]
         headers = [self._evm.header(name) for name in names]
-        wanted = [float(one) for one in percentiles or ()]
-        if wanted != sorted(wanted) or any(not 0 <= one <= 100 for one in wanted):
+        wanted = [float(percentile) for percentile in percentiles or ()]
+        if wanted != sorted(wanted) or any(not 0 <= percentile <= 100 for percentile in wanted):
             raise RpcError(REFUSED, "invalid reward percentile: the values must be ascending, from 0 to 100")
         fees = [*(header.base_fee_per_gas for header in headers), calculate_expected_base_fee_per_gas(headers[-1])]
         rewards = [

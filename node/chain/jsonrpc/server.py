@@ -157,8 +157,8 @@ class RpcServer:
             return json.dumps(_fault(None, wrong))
         answers = list[str]()
         size = 0
-        for one in asked:
-            response = await self._one(one, first if size < ANSWER_BYTES_MAX else _too_large)
+        for request in asked:
+            response = await self._one(request, first if size < ANSWER_BYTES_MAX else _too_large)
             answers += [response] if response else []
             size += len(response)
         return f"[{','.join(answers)}]" if answers else ""

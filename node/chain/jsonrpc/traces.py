@@ -119,7 +119,9 @@ class StepTracer:
                 TOO_MUCH,
                 f'the trace has more than {STEPS_MAX} steps: pass {{"limit": …}} or {{"tracer": "callTracer"}}',
             )
-        words = [one if isinstance(one, int) else int.from_bytes(one, "big") for one in computation._stack.values]
+        words = [
+            value if isinstance(value, int) else int.from_bytes(value, "big") for value in computation._stack.values
+        ]
         if options.stack:
             step["stack"] = [*map(quantity, words)]
         if options.memory and (held := bytes(computation._memory._bytes)):

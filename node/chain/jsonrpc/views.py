@@ -115,7 +115,8 @@ def block_of(name: Digest, header: Any, block: Any, *, whole: bool) -> dict[str,
         "totalDifficulty": "0x0",
         "size": quantity(len(raw_block(header, block))),
         "transactions": [
-            transaction_of(one, name, header, at) if whole else data(one.hash) for at, one in enumerate(taken)
+            transaction_of(transaction, name, header, at) if whole else data(transaction.hash)
+            for at, transaction in enumerate(taken)
         ],
         "withdrawals": [
             {
@@ -183,8 +184,8 @@ def rewards_of(
 ) -> list[str]:
     """Return a block's priority fees at the given percentiles of gas used."""
     paid = sorted(
-        (price_of(one, header) - header.base_fee_per_gas, receipt.gas_used)
-        for one, receipt in zip(taken, receipts, strict=True)
+        (price_of(transaction, header) - header.base_fee_per_gas, receipt.gas_used)
+        for transaction, receipt in zip(taken, receipts, strict=True)
     )
     used = [*accumulate(gas for _, gas in paid)]
     places = [bisect_left(used, header.gas_used * share / 100) for share in percentiles]
@@ -198,25 +199,27 @@ def receipt_of(
     found = []
     gas = 0
     logs = 0
-    for at, (one, receipt) in enumerate(zip(taken, receipts, strict=True)):
+    for at, (transaction, receipt) in enumerate(zip(taken, receipts, strict=True)):
         gas += receipt.gas_used
-        formatted = [log_of(log, name, header, one, at, logs + number) for number, log in enumerate(receipt.logs)]
+        formatted = [
+            log_of(log, name, header, transaction, at, logs + number) for number, log in enumerate(receipt.logs)
+        ]
         logs += len(formatted)
         found.append(
             {
-                "transactionHash": data(one.hash),
+                "transactionHash": data(transaction.hash),
                 "transactionIndex": quantity(at),
                 "blockHash": data(name),
                 "blockNumber": quantity(header.block_number),
-                "from": data(one.sender),
-                "to": data(one.to),
+                "from": data(transaction.sender),
+                "to": data(transaction.to),
                 "cumulativeGasUsed": quantity(gas),
                 "gasUsed": quantity(receipt.gas_used),
-                "effectiveGasPrice": quantity(price_of(one, header)),
+                "effectiveGasPrice": quantity(price_of(transaction, header)),
                 "contractAddress": None,
                 "logs": formatted,
                 "logsBloom": data(bloom_of(receipt.logs)),
-                "type": quantity(getattr(one, "type_id", 0) or 0),
+                "type": quantity(getattr(transaction, "type_id", 0) or 0),
                 "status": quantity(int(receipt.ok)),
             }
         )

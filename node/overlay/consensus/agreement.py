@@ -220,7 +220,7 @@ class Agreement:
         """Try another peer that may keep more history. If there is none, notify the host, once per peer."""
         is_known = fact.peer in self._begin_later
         self._begin_later.add(fact.peer)
-        other = next((one for one in self._up if one not in self._begin_later), None)
+        other = next((peer for peer in self._up if peer not in self._begin_later), None)
         if other is not None:
             return self._ask(other, self.participant.block_locator())
         return [] if is_known else [Noted(fact)]

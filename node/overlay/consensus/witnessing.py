@@ -286,7 +286,9 @@ class WitnessProtocol:
         if seen.claim is None or len(shown_here) != len(names):
             return []
         sizes = dict(zip(seen.claim.entries, seen.claim.sizes, strict=True))
-        if not all(self._is_there(peer, name, sizes[name], one) for name, one in zip(names, shown_here, strict=True)):
+        if not all(
+            self._is_there(peer, name, sizes[name], segment) for name, segment in zip(names, shown_here, strict=True)
+        ):
             return []
         bytes_shown = sum(len(segment.data) for one in shown_here for segment in one.segments)
         storage = min(MB_MAX, sum(seen.claim.sizes) // MB)

@@ -72,7 +72,7 @@ class Evictor:
         excess = self._taking.excess()
         if excess <= 0 or not custodies.is_partial:
             return
-        excess -= sum(one.deposit.size for one in custodies.watched.values() if one.mine >= 0)
+        excess -= sum(custody.deposit.size for custody in custodies.watched.values() if custody.mine >= 0)
         space = self._limits.watched_max * 3 // 4 - len(custodies.watched)  # the rest is for samples and new chunks
         for key, row in self._next.take(space) if excess > 0 and space > 0 else ():
             held = read_held(key, row)

@@ -145,8 +145,8 @@ class Inventory:
 
         If that is true of every watched replica, it is assumed to be true of the rest.
         """
-        held = [one for one in self._custodies.watched.values() if one.mine >= 0]
-        count = sum(len(one.ring) <= REPLICAS and not self.is_placing(one.deposit.chunk) for one in held)
+        held = [custody for custody in self._custodies.watched.values() if custody.mine >= 0]
+        count = sum(len(custody.ring) <= REPLICAS and not self.is_placing(custody.deposit.chunk) for custody in held)
         return self.totals.held if held and count == len(held) else count
 
     def is_placing(self, chunk: Digest) -> bool:

@@ -247,7 +247,7 @@ class OfferHandler:
     def on_deadline(self, now: Millis) -> list[Action]:
         """Abandon timed-out transfers. Any data that the host fetches afterwards is discarded."""
         actions: list[Action] = []
-        for chunk in [chunk for chunk, one in self._transfers.items() if one.until <= now]:
+        for chunk in [chunk for chunk, transfer in self._transfers.items() if transfer.until <= now]:
             actions += self.drop(chunk)
         return actions
 

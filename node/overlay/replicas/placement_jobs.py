@@ -273,7 +273,7 @@ class PlacementJobs:
         if silent in self._register.entities:
             self._silent[silent] = None
         behind = [one for one, job in self._jobs.items() if job.stage is _Stage.QUEUED and job.candidate == silent]
-        return [action for one in (key, *behind) for action in self._pass_over(now, one)] + self._pump(now)
+        return [action for job_key in (key, *behind) for action in self._pass_over(now, job_key)] + self._pump(now)
 
     def _pass_over(self, now: Millis, key: JobKey) -> list[Action]:
         job = self._jobs[key]

@@ -100,7 +100,7 @@ def reason_to_ignore(
 ) -> str | None:
     """Return why to ignore a receipt without blaming its sender, or None if it counts or cannot be checked yet."""
     entity = register.entity(receipt.holder)
-    others = [custody.deposit.owner, *(node for node, one in custody.holders.items() if one.live)]
+    others = [custody.deposit.owner, *(node for node, holding in custody.holders.items() if holding.live)]
     if custody.mine >= 0:
         others.append(me)
     if any(register.entity(other) == entity for other in others if other != receipt.holder):
@@ -129,7 +129,7 @@ def surplus(register: PlacementRegistry, limits: ReplicateLimits, custody: Custo
     """
     deposit = custody.deposit
     fresh = now - limits.seen_ms
-    held = {node: one.j for node, one in custody.holders.items() if one.has_passed_since(fresh)}
+    held = {node: holding.j for node, holding in custody.holders.items() if holding.has_passed_since(fresh)}
     if len(held) < REPLICAS:
         return False
     held[me] = custody.mine
@@ -152,7 +152,9 @@ def settlement(custody: Custody) -> Placed | None:
 
 def introductions(custody: Custody, me: NodeId, slot: int) -> list[Action]:
     """Send each member the receipts of all other live holders."""
-    receipts = {node: one.signed for node, one in custody.holders.items() if one.live and one.until > slot}
+    receipts = {
+        node: holding.signed for node, holding in custody.holders.items() if holding.live and holding.until > slot
+    }
     if custody.signed is not None and custody.until > slot:
         receipts[me] = custody.signed
     sends: list[Action] = []

@@ -40,14 +40,14 @@ class PlacementRegistry:
         """Store the registry of an era, in any order, and keep the newest. Return whether any node offers more than
         before.
         """
-        offered = {one.node: one.capacity for one in self._registries.get(self._era, ())}
+        offered = {member.node: member.capacity for member in self._registries.get(self._era, ())}
         registries = self._registries | {era: registry}
         eras = sorted(registries)[-ERAS_KEPT:]
         self._registries = {era: registries[era] for era in eras}
         self._era = eras[-1]
-        self._earlier = {one.node: one.entity for era in eras[:-1] for one in registries[era]}
-        self.entities = {one.node: one.entity for one in registries[self._era]}
-        return any(one.capacity > offered.get(one.node, 0) for one in registries[self._era])
+        self._earlier = {member.node: member.entity for era in eras[:-1] for member in registries[era]}
+        self.entities = {member.node: member.entity for member in registries[self._era]}
+        return any(member.capacity > offered.get(member.node, 0) for member in registries[self._era])
 
     def entity(self, node: NodeId) -> bytes:
         """Return the entity that a node belongs to, or last belonged to. An unregistered node is its own entity."""

@@ -52,7 +52,9 @@ class Renewals:
         unsent: dict[NodeId, list[SignedReceipt]] = {}
         actions: list[Action] = []
         for custody in [custody for custody in custodies if 0 < custody.until < until]:
-            for node in [node for node, one in custody.holders.items() if one.until < slot and not one.live]:
+            for node in [
+                node for node, holding in custody.holders.items() if holding.until < slot and not holding.live
+            ]:
                 self._repairs.forget_holder(custody, node)
             if self.is_surplus(now, custody):
                 actions += self._repairs.release(custody)
