@@ -28,11 +28,11 @@ class Hearing:
 
     def __init__(self) -> None:
         self.told, self.heard = trio.open_memory_channel[ProofFound](9)
-        self.ask: Callable[[Prove], None] = lambda _: None
+        self.request: Callable[[Prove], None] = lambda _: None
 
     def on_fact(self, kind: type, call: Callable[[Any], None]) -> None:
         assert kind is Prove
-        self.ask = call
+        self.request = call
 
     def submit(self, order: ProofFound) -> None:
         self.told.send_nowait(order)

@@ -130,8 +130,8 @@ SLOW = """
 import signal, sys, threading, time, trio
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # also where the tests run under nohup
 signal.signal(signal.SIGQUIT, signal.SIG_DFL)
-from node import cli, program
-from node.commands import play
+from node import cli, entrypoint
+from node.commands import extract
 from node.output_files import output
 def blocking(console):
     console.say("begun")
@@ -158,8 +158,8 @@ def slow(args, home, console):
         work(console)
 work = globals()[sys.argv.pop(1)]
 if work is stuck_in_thread:
-    program.STOP_GRACE_S = 0
-play.play = slow
+    entrypoint.STOP_GRACE_S = 0
+extract.extract = slow
 sys.exit(cli.main())
 """
 
