@@ -19,14 +19,13 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Any, Final
 
-import trio
-
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.signing import KeyPair
 from node.config import Home
-from node.control.client import NoDaemonError, ask
+from node.control.client import NoDaemonError
 from node.exits import CommandError, UnavailableError, UsageError
+from node.health.calls import STATUS, DaemonStatus
 from node.network_spec.membership import load
 from node.network_spec.network_file import (
     TIMINGS,
@@ -39,6 +38,7 @@ from node.network_spec.network_file import (
     seal_terms,
     write_file,
 )
+from node.testbed.cli_runner import ask_in_thread
 from node.tor.network import NoTorNetworkError, tor_network
 from node.transport_setup import own_address
 from node.wallet.vault import Secrets, open_vault, seal_vault
@@ -70,7 +70,7 @@ class Devnet:
         self.folder = folder
         self.nodes = nodes
         self.began = time.monotonic()
-        self.said: dict[int, dict[str, Any]] = {}
+        self.said: dict[int, DaemonStatus] = {}
         self.connected_s: float | None = None
         """The time until every node was connected and knew every other."""
 
@@ -80,7 +80,7 @@ class Devnet:
             if node.running.process.poll() is not None:
                 raise UnavailableError(f"node {node.number} has exited: see {node.home.log}")
             try:
-                self.said[node.number] = await trio.to_thread.run_sync(ask, node.home.path, "status")
+                self.said[node.number] = await ask_in_thread(node.home.path, STATUS)
             except (NoDaemonError, CommandError):
                 self.said.pop(node.number, None)
         if self.connected_s is None and self._is_connected():

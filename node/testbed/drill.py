@@ -34,6 +34,7 @@ from node.appliance.unit import NAME
 from node.console import Console, clock, size
 from node.control.client import ask
 from node.exits import DONE, CheckFailedError, CommandError, UnavailableError
+from node.health.calls import STATUS
 from node.testbed.drill_releases import DrillPublisher, build_wheels, copy_as_version
 from node.testbed.systemd_container import ROOT, USER, ContainerUnavailableError, SystemdContainer, boot_container
 from node.tor.control import TorControl, open_control
@@ -107,7 +108,7 @@ class UpkeepDrill:
 
         def is_up() -> bool:
             with suppress(CommandError, OSError):
-                facts.update(ask(home, "status"))
+                facts.update(ask(home, STATUS))
             return (facts.get("tor") or {}).get("state") == "up"
 
         self._machine.until(is_up)

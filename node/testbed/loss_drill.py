@@ -15,9 +15,10 @@ from typing import Any, Final, Literal
 import trio
 
 from node.console import Console, size
-from node.control.client import NoDaemonError, ask
+from node.control.client import NoDaemonError
 from node.exits import CommandError, UnavailableError
-from node.testbed.cli_runner import run_command
+from node.health.calls import STATUS
+from node.testbed.cli_runner import ask_in_thread, run_command
 from node.testbed.devnet import POLL_S, Devnet, run_daemon
 
 SAMPLE_BYTES: Final = 30_000_000
@@ -84,7 +85,7 @@ async def _until(home: Path, figure: Literal["sessions", "sessions_replicated"])
     with trio.move_on_after(TIMEOUT_S):
         while True:
             try:
-                if (await trio.to_thread.run_sync(ask, home, "status"))[figure]:
+                if (await ask_in_thread(home, STATUS))[figure]:
                     return
             except (NoDaemonError, CommandError):
                 pass

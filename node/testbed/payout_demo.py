@@ -26,6 +26,7 @@ from node.accounts.calls import REWARDS, RewardsArguments
 from node.console import Console, Progress, clock
 from node.control.client import ask
 from node.exits import DONE, NO, CheckFailedError, CommandError, UnavailableError
+from node.health.calls import STATUS
 from node.log import EventLog
 from node.network_spec.membership import joined_network
 from node.network_spec.network_file import Carrier, Timing, payouts_of
@@ -140,7 +141,7 @@ class Payday:
         file.unlink(missing_ok=True)
         signers = map(format_address, self.accounts[:3])
         async with run_daemon(self._homes[0]):
-            await self._retry_call(partial(ask, self._homes[0].path, "status"))
+            await self._retry_call(partial(ask, self._homes[0].path, STATUS))
             words = ["payout", "setup", "--usdt", format_address(usdt), "--signer", *signers]
             await self._run_command(0, *words, "--compliance", format_address(self.accounts[4]), "--out", str(file))
         for at in range(NODES):
