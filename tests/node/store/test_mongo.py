@@ -98,7 +98,7 @@ def test_a_stand_alone_server_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("kind", ["hosts", "passives", "arbiters"])
 def test_members_that_are_called_by_names_are_refused(kind: str) -> None:
-    with pytest.raises(InvalidClusterUrlError, match=r"called db\.example:27017.*rs\.reconfig"):
+    with pytest.raises(InvalidClusterUrlError, match=r"named db\.example:27017.*rs\.reconfig"):
         _check(
             {"setName": "rs", "hosts": ["127.0.0.1:27017"], kind: ["127.0.0.1:27018", "db.example:27017"]}, "MongoDB"
         )
