@@ -23,8 +23,8 @@ from blake3 import blake3
 
 from consensus.encoding import MalformedError
 from consensus.records import pack, unpack
+from node.backup.paths import BackupPaths
 from node.backup.repository import HomeCopy, SnapshotSeries
-from node.config import Home
 from node.objectstore.backends import ObjectStore
 from pipeline import durable
 
@@ -35,13 +35,13 @@ MACHINE_ID: Final = Path("/etc/machine-id")
 class DestinationCache:
     """The local cache for one destination."""
 
-    def __init__(self, home: Home, place: ObjectStore) -> None:
+    def __init__(self, paths: BackupPaths, place: ObjectStore) -> None:
         self._place = place
-        self._folder = _folder(home, place.title)
-        self._destinations = home.backups / "destinations"
+        self._folder = _folder(paths.state, place.title)
+        self._destinations = paths.state / "destinations"
         # A data directory that was copied to another machine or directory must not claim the snapshots of the original.
-        writer = blake3(_contents(MACHINE_ID) + os.fsencode(home.path.resolve())).hexdigest(length=8)
-        self._written = home.backups / f"written-{writer}"
+        writer = blake3(_contents(MACHINE_ID) + os.fsencode(paths.root.resolve())).hexdigest(length=8)
+        self._written = paths.state / f"written-{writer}"
 
     def marker_id(self) -> str | None:
         """Return the ID of the marker that was last seen at this location."""
@@ -125,17 +125,17 @@ class DestinationCache:
         return self._folder / name.replace("/", "-")
 
 
-def read_cached_snapshots(home: Home, title: str) -> list[HomeCopy]:
+def read_cached_snapshots(directory: Path, title: str) -> list[HomeCopy]:
     """Return the cached snapshots of a destination, newest first, without contacting it."""
     found = []
-    for file in _folder(home, title).glob(COPIES):
+    for file in _folder(directory, title).glob(COPIES):
         with suppress(OSError, MalformedError):
             found.append(unpack(HomeCopy, file.read_bytes()))
     return sorted(found, key=lambda one: one.at, reverse=True)
 
 
-def _folder(home: Home, title: str) -> Path:
-    return home.backups / "copies" / blake3(os.fsencode(title)).hexdigest(length=8)
+def _folder(directory: Path, title: str) -> Path:
+    return directory / "copies" / blake3(os.fsencode(title)).hexdigest(length=8)
 
 
 def _location(title: str) -> str:

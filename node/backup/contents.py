@@ -15,7 +15,6 @@ from typing import Final
 from zlib import crc32
 
 from consensus.encoding import MalformedError
-from node.config import Home
 from node.console import size
 from node.exits import reason
 from node.store.reading import Reader
@@ -76,18 +75,10 @@ def rows_in(piece: bytes) -> Iterator[tuple[bytes, bytes]]:
         at = middle + value
 
 
-def write_files(home: Home, pieces: PieceWriter, places: Collection[str]) -> list[str]:
-    """Write the small files of the data directory, and return a message for each one that had to be skipped.
-
-    The store, machine-specific files, data that peers hold and the paths in `places` are excluded.
-    """
+def write_files(root: Path, pieces: PieceWriter, excluded: Collection[Path]) -> list[str]:
+    """Write the small files below `root`, except `excluded`. Return a message for each one that had to be skipped."""
     faults = list[str]()
-    left = {
-        *map(Path, places),
-        *(home.store, home.redo, home.ballast, home.chunks, home.replicas, home.chain, home.drill),
-        *(home.control, home.tor, home.log, home.tpm, home.vault, home.backups, home.restoring),
-    }
-    for path in _files_below(home.path, left, faults, set()):
+    for path in _files_below(root, excluded, faults, set()):
         try:
             data = path.read_bytes() if path.stat().st_size <= FILE_BYTES_MAX else None
         except FileNotFoundError:  # a journal whose chunk has just been sealed
@@ -98,12 +89,12 @@ def write_files(home: Home, pieces: PieceWriter, places: Collection[str]) -> lis
         if data is None:
             faults.append(f"{path} is larger than {size(FILE_BYTES_MAX)}: move it out of the data directory")
         else:
-            pieces.add(file_key(home, path), data)
+            pieces.add(file_key(root, path), data)
     pieces.end()
     return faults
 
 
-def _files_below(folder: Path, left: Collection[Path], faults: list[str], links: set[str]) -> Iterator[Path]:
+def _files_below(folder: Path, excluded: Collection[Path], faults: list[str], links: set[str]) -> Iterator[Path]:
     """Yield the files of a directory tree in a fixed order, and add what cannot be read to `faults`."""
     try:
         entries = sorted(os.scandir(folder), key=lambda entry: (entry.is_dir(), entry.name))
@@ -115,17 +106,17 @@ def _files_below(folder: Path, left: Collection[Path], faults: list[str], links:
         return
     for entry in entries:
         path = folder / entry.name
-        if path in left or entry.name == "crash.txt" or (entry.name.startswith(".") and not entry.is_dir()):
+        if path in excluded or entry.name == "crash.txt" or (entry.name.startswith(".") and not entry.is_dir()):
             continue
         if entry.is_file():
             yield path
         elif entry.is_dir(follow_symlinks=False):
-            yield from _files_below(path, left, faults, links)
+            yield from _files_below(path, excluded, faults, links)
         elif entry.is_symlink() and entry.name in _LINKABLE:
             if not path.exists():
                 faults.append(f"{path} links to {os.readlink(path)}, which does not exist: mount its disk")
             elif entry.is_dir() and (target := os.path.realpath(path)) not in links:
-                yield from _files_below(path, left, faults, links | {target})
+                yield from _files_below(path, excluded, faults, links | {target})
 
 
 def records(reader: Reader, *, chain: bool) -> Iterator[tuple[bytes, bytes]]:
@@ -141,14 +132,14 @@ def records(reader: Reader, *, chain: bool) -> Iterator[tuple[bytes, bytes]]:
         yield RECORD + key, value
 
 
-def file_key(home: Home, path: Path) -> bytes:
+def file_key(root: Path, path: Path) -> bytes:
     """Return the row key of a file."""
-    return FILE + os.fsencode(path.relative_to(home.path))
+    return FILE + os.fsencode(path.relative_to(root))
 
 
-def path_from_key(home: Home, key: bytes) -> Path:
+def path_from_key(root: Path, key: bytes) -> Path:
     """Return the path for a file's row key. Raises MalformedError if it is outside the data directory."""
     path = PurePosixPath(os.fsdecode(key[len(FILE) :]))
     if path.is_absolute() or ".." in path.parts:
         raise MalformedError("a file's path is outside the data directory")
-    return home.path / path
+    return root / path

@@ -4,12 +4,10 @@ That order makes an interruption harmless: a snapshot that can be listed is comp
 removed.
 """
 
-import fcntl
-import os
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Final
 
 from consensus.ids import Millis
@@ -21,7 +19,9 @@ from node.backup.digests import DigestTable
 from node.backup.inventory import Coverage, SessionInventory
 from node.backup.last_run import load_backup_status, save_backup_status
 from node.backup.listing import cache_chunks, cached_chunks, digest_of, list_chunks
+from node.backup.local_lock import BackupRunningError, backup_lock
 from node.backup.locks import DestinationLocks, LockedError
+from node.backup.paths import BackupPaths
 from node.backup.prune import Pruner, compare_all
 from node.backup.recordings import RecordingBackup
 from node.backup.repository import HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
@@ -31,10 +31,11 @@ from node.backup.vaults import store_vault
 from node.backup.workers import ProgressCallback
 from node.config import Home
 from node.console import format_count
-from node.exits import CommandError, UnavailableError, reason
+from node.exits import CommandError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.sessions.read_home import is_outdated, open_for_reading
+from node.sessions.tiers import chunks_of
 from node.settings import Config
 from node.store.integrity import RECOVER_HINT
 from node.store.reading import Reader, has_store
@@ -77,26 +78,6 @@ class BackupResult:
     """Problems that do not make the snapshot incomplete."""
 
 
-class BackupRunningError(UnavailableError):
-    """Another backup of this data directory is running; that one records its own result."""
-
-
-@contextmanager
-def backup_lock(home: Home) -> Iterator[None]:
-    """Hold the data directory's backup lock. Raises BackupRunningError if another process holds it."""
-    with suppress(OSError):
-        home.backups.mkdir(mode=0o700, exist_ok=True)
-    # this file exists already, so the lock also works on a full or read-only disk
-    lock = os.open(home.version, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        yield
-    except BlockingIOError:
-        raise BackupRunningError(f"another backup of {home.path} is running: wait for it to finish") from None
-    finally:
-        os.close(lock)
-
-
 def back_up(
     home: Home, secrets: Secrets, place: ObjectStore, wish: BackupOptions, progress: ProgressCallback
 ) -> BackupResult:
@@ -104,12 +85,13 @@ def back_up(
 
     Raises UnavailableError, UsageError, CheckFailedError, OSError.
     """
-    known = DestinationCache(home, place)
+    paths = BackupPaths.of(home)
+    known = DestinationCache(paths, place)
     locks = DestinationLocks(place, DestinationKey.of(secrets), known, append_only=wish.append_only)
-    with backup_lock(home), ExitStack() as stack:
-        # `reading` refuses a data directory whose store is gone while its redo log can still restore it.
+    with backup_lock(paths), ExitStack() as stack:
+        # `open_for_reading` refuses a data directory whose store is gone while its redo log can still restore it.
         reader = stack.enter_context(open_for_reading(home)) if has_store(home.store) or home.redo.exists() else None
-        warnings = identify(home, secrets, place, known, init=wish.init)
+        warnings = identify(paths.state, secrets, place, known, init=wish.init)
         stack.enter_context(locks.writing())
         made = _BackupRun(home, SnapshotCatalog(place, SnapshotSeries.all_of(secrets), known), known, locks, wish).run(
             reader, stack, progress
@@ -129,6 +111,7 @@ class _BackupRun:
         wish: BackupOptions,
     ) -> None:
         self._home = home
+        self._paths = BackupPaths.of(home)
         self._catalog = catalog
         self._known = known
         self._locks = locks
@@ -142,7 +125,6 @@ class _BackupRun:
         """The series of former master keys that have been removed completely and are no longer listed."""
 
     def run(self, reader: Reader | None, stack: ExitStack, progress: ProgressCallback) -> BackupResult:
-        home = self._home
         series = self._series
         place = self._place
         catalog = self._catalog
@@ -151,10 +133,10 @@ class _BackupRun:
         damaged = self._recheck_damaged(pieces, chunks)
         formers = [one for one in catalog.series[1:] if one.name not in self._retired or catalog.names(one)]
         stored = {series: chunks} | {former: list_chunks(former, place) for former in formers}
-        uploader = PieceUploader(home, series, place, pieces, stack)
+        uploader = PieceUploader(self._paths, series, place, pieces, stack)
         inventory, recordings, inventory_pieces = self._collect(reader, uploader, stored)
         sent = self._upload(uploader, recordings, progress)
-        has_vault = store_vault(series, place, home.vault.read_bytes())
+        has_vault = store_vault(series, place, self._home.vault.read_bytes())
         copy = HomeCopy(self._at, len(inventory.sessions), recordings.present, uploader.size, tuple(uploader.digests))
         name = self._write_snapshot(copy, formers)
         pruner = Pruner(catalog, Coverage(place, inventory, series, copy, inventory_pieces), self._locks)
@@ -205,7 +187,7 @@ class _BackupRun:
         pieces = PieceWriter(uploader.add)
         inventory = SessionInventory()
         # Read journals before records, so that a chunk sealed in between appears in at least one of them.
-        self._faults += write_files(home, pieces, (self._place.title, home.config().store_chunks_to))
+        self._faults += write_files(home.path, pieces, _excluded_paths(home, self._place))
         if reader is not None:
             if is_outdated(home, reader):
                 self._faults.append(
@@ -215,7 +197,7 @@ class _BackupRun:
                 inventory.observe(key, value)
                 pieces.add(key, value)
             pieces.end()
-        recordings = RecordingBackup(home, reader, self._place, stored)
+        recordings = RecordingBackup(self._paths, chunks_of(home), home.journals, reader, self._place, stored)
         recordings.survey(inventory.sessions, wanted=wish.chunks)
         recordings.write_metadata_archives(pieces)
         if wish.chunks:
@@ -310,6 +292,19 @@ class _BackupRun:
         self._known.save_note("retired", sorted(self._retired))
 
 
+def _excluded_paths(home: Home, place: ObjectStore) -> set[Path]:
+    """Return the paths that are not copied as small files.
+
+    These are the store, machine-specific files, data that peers hold, and the destinations of backups and of offloaded
+    chunks, which may be inside the data directory.
+    """
+    return {
+        *map(Path, (place.title, home.config().store_chunks_to)),
+        *(home.store, home.redo, home.ballast, home.chunks, home.replicas, home.chain, home.drill),
+        *(home.control, home.tor, home.log, home.tpm, home.vault, home.backups, home.restoring),
+    }
+
+
 def options_from_config(config: Config, *, chunks: bool = False, chain: bool = False) -> BackupOptions:
     """Return the backup options from the settings; `chunks` and `chain` enable these parts in addition."""
     what = (chunks or config.backup_chunks, chain or config.backup_chain)
@@ -321,16 +316,16 @@ def back_up_and_record(
     home: Home, secrets: Secrets, place: ObjectStore, wish: BackupOptions, progress: ProgressCallback
 ) -> BackupResult:
     """Run `back_up` and record the outcome for `status` and `doctor`. Raises the same errors."""
-    account = replace(load_backup_status(home), tried=Millis(time.time_ns() // 1_000_000))
+    account = replace(load_backup_status(home.backups), tried=Millis(time.time_ns() // 1_000_000))
     try:
         made = back_up(home, secrets, place, wish, progress)
     except BackupRunningError:
         raise
     except (CommandError, OSError) as error:
         why = reason(error) if isinstance(error, OSError) else str(error)
-        save_backup_status(home, replace(account, trouble=why[:2000]))
+        save_backup_status(home.backups, replace(account, trouble=why[:2000]))
         raise
     at = made.copy.at
     trouble = "; ".join(made.faults[:3])[:2000]
-    save_backup_status(home, replace(account, made=at, tried=at, place=place.title[:4096], trouble=trouble))
+    save_backup_status(home.backups, replace(account, made=at, tried=at, place=place.title[:4096], trouble=trouble))
     return made

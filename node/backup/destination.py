@@ -2,12 +2,12 @@
 
 import os
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Final
 
 from node.backup.cache import DestinationCache
 from node.backup.last_run import load_backup_status
 from node.backup.repository import ObjectChangedError, SnapshotSeries, read_sealed
-from node.config import Home
 from node.exits import UnavailableError
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
@@ -55,7 +55,7 @@ class DestinationKey:
 
 
 def identify(
-    home: Home, secrets: Secrets, place: ObjectStore, known: DestinationCache, *, init: bool = False
+    status_directory: Path, secrets: Secrets, place: ObjectStore, known: DestinationCache, *, init: bool = False
 ) -> list[str]:
     """Check that a destination is one of this node's, and mark a new one. Return warnings.
 
@@ -68,7 +68,7 @@ def identify(
     cached = known.cached_snapshots()
     is_replaced = None not in (found, expected) and found != expected
     if found is None:
-        account = load_backup_status(home)
+        account = load_backup_status(status_directory)
         expects_backups = bool(cached) or expected is not None or (account.made > 0 and account.place == place.title)
     else:
         expects_backups = bool(cached) and not is_replaced

@@ -5,14 +5,14 @@ from dataclasses import dataclass
 
 from consensus.ids import Millis
 from node.backup.cache import DestinationCache
-from node.backup.create import backup_lock
 from node.backup.destination import DestinationKey, identify
 from node.backup.inventory import Coverage
+from node.backup.local_lock import backup_lock
 from node.backup.locks import DestinationLocks
+from node.backup.paths import BackupPaths
 from node.backup.prune import Pruner
 from node.backup.repository import ObjectChangedError, SnapshotSeries
 from node.backup.snapshots import SnapshotCatalog, no_snapshot, snapshot_id
-from node.config import Home
 from node.exits import UsageError
 from node.objectstore.backends import ObjectStore
 from node.wallet.vault import Secrets
@@ -28,7 +28,7 @@ class ForgetResult:
 
 
 def forget(
-    home: Home,
+    paths: BackupPaths,
     secrets: Secrets,
     place: ObjectStore,
     before: Millis | None,
@@ -41,13 +41,13 @@ def forget(
     A date alone removes no snapshot with sessions that are missing from the newest one; that requires its ID, or
     `force`. Raises UsageError, UnavailableError, and ObjectChangedError if the newest snapshot is damaged.
     """
-    known = DestinationCache(home, place)
+    known = DestinationCache(paths, place)
     series = SnapshotSeries.all_of(secrets)
     locks = DestinationLocks(place, DestinationKey.of(secrets), known)
-    with backup_lock(home):
+    with backup_lock(paths):
         if not any(one.list_snapshots(place) for one in series):
             raise no_snapshot(SnapshotCatalog(place, series))
-        identify(home, secrets, place, known)
+        identify(paths.state, secrets, place, known)
         with locks.writing():
             catalog = SnapshotCatalog(place, series)  # not from the cache: the snapshot that stays must be readable
             named = {name for wanted in ids for name in catalog.find_by_id(wanted)}

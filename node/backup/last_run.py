@@ -8,7 +8,6 @@ from typing import Annotated, ClassVar, Final
 from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
-from node.config import Home
 from node.console import format_count
 from pipeline import durable
 
@@ -32,21 +31,21 @@ class BackupAccount:
     """The time of the last snapshot that passed a restore test."""
 
 
-def load_backup_status(home: Home) -> BackupAccount:
-    """Return the stored backup status, or an empty one if it cannot be read."""
+def load_backup_status(directory: Path) -> BackupAccount:
+    """Return the backup status stored in a directory, or an empty one if it cannot be read."""
     try:
-        return unpack(BackupAccount, _file(home).read_bytes())
+        return unpack(BackupAccount, _file(directory).read_bytes())
     except (OSError, MalformedError):
         return BackupAccount()
 
 
-def save_backup_status(home: Home, account: BackupAccount) -> None:
+def save_backup_status(directory: Path, account: BackupAccount) -> None:
     """Store the backup status. Write errors are ignored, because a backup of a full or read-only disk is still
     valid.
     """
     with suppress(OSError):
-        home.backups.mkdir(mode=0o700, exist_ok=True)
-        durable.replace(_file(home), pack(account))
+        directory.mkdir(mode=0o700, exist_ok=True)
+        durable.replace(_file(directory), pack(account))
 
 
 def overdue_warning(account: BackupAccount, now: Millis) -> str | None:
@@ -70,5 +69,5 @@ def incomplete_warning(account: BackupAccount) -> str | None:
     return None
 
 
-def _file(home: Home) -> Path:
-    return home.backups / "account"
+def _file(directory: Path) -> Path:
+    return directory / "account"

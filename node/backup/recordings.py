@@ -2,30 +2,30 @@
 
 from collections.abc import Callable, Container, Iterable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from blake3 import blake3
 
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
-from consensus.ids import Digest
+from consensus.ids import Digest, SessionId
 from consensus.records import unpack
 from node import mounts
 from node.backup.contents import PieceWriter, file_key
 from node.backup.digests import DigestTable
+from node.backup.paths import BackupPaths
 from node.backup.repository import OVERHEAD, ObjectChangedError, SnapshotSeries
 from node.backup.workers import as_finished
-from node.config import Home
 from node.console import format_count
 from node.exits import reason
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import HOLDS, Row
-from node.sessions.tiers import chunks_of
 from node.store.files import ChunkFiles
 from node.store.reading import Reader
-from node.store.tiers import ChunksUnavailableError
+from node.store.tiers import ChunksUnavailableError, TieredChunks
 from pipeline.proofs.manifest import Chunk
 
 FAULTS_MAX: Final = 100
@@ -55,17 +55,26 @@ class UnreadableError(LucidError):
 
 
 class RecordingBackup:
-    """The recordings of one backup run. `stored` lists the chunk objects of each series, starting with the current
-    one.
+    """The recordings of one backup run.
+
+    `files` includes offloaded chunks, `journals` returns a session's journal directory, and `stored` lists the chunk
+    objects of each series, starting with the current one.
     """
 
     def __init__(
-        self, home: Home, reader: Reader | None, place: ObjectStore, stored: dict[SnapshotSeries, DigestTable]
+        self,
+        paths: BackupPaths,
+        files: TieredChunks,
+        journals: Callable[[SessionId], Path],
+        reader: Reader | None,
+        place: ObjectStore,
+        stored: dict[SnapshotSeries, DigestTable],
     ) -> None:
-        self._home = home
+        self._paths = paths
+        self._journals = journals
         self._reader = reader
         self._place = place
-        self._files = chunks_of(home)
+        self._files = files
         self.stored = stored
         self._series, *self._former = stored
         self._deleted = self._keys(DELETIONS) - self._keys(HOLDS)
@@ -136,12 +145,14 @@ class RecordingBackup:
         """Add the sealed files that are not chunks, so that a restored node can repair its metadata archives'
         replicas.
         """
-        files = ChunkFiles(self._home.chunks)
+        files = ChunkFiles(self._paths.chunks)
         for key, _ in () if self._reader is None else self._reader.scan("files"):
             file = Digest(bytes(key[0]))  # type: ignore[arg-type]
             if file not in self._chunk_files and files.has(file):
                 try:
-                    pieces.add(file_key(self._home, files.path(file)), _read_intact(file, [partial(files.read, file)]))
+                    pieces.add(
+                        file_key(self._paths.root, files.path(file)), _read_intact(file, [partial(files.read, file)])
+                    )
                 except UnreadableError as error:
                     self.faults.add(f"a metadata archive {error}")
         pieces.end()
@@ -182,7 +193,7 @@ class RecordingBackup:
 
     def storage_faults(self) -> list[str]:
         """Report an unmounted recordings disk, and chunks that cannot be backed up because they have no record."""
-        folder = self._home.chunks
+        folder = self._paths.chunks
         if (point := mounts.missing_mount(folder)) is not None:
             return [f"the recordings in {folder} are on a disk that is not mounted at {point}: mount it"]
         if folder.is_symlink() and not folder.exists():
@@ -203,7 +214,7 @@ class RecordingBackup:
         from node.sessions.orphans import describe
 
         stray = describe(self._files, file)
-        if stray is None or stray.session is None or is_recording(self._home.journals(stray.session)):
+        if stray is None or stray.session is None or is_recording(self._journals(stray.session)):
             return False
         return not (self._reader and self._reader.get("files", (file,)) is not None)  # its recorder may just have ended
 

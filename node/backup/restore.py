@@ -24,6 +24,7 @@ from node.backup.contents import FILE, RECORD, path_from_key, rows_in
 from node.backup.destination import DestinationKey
 from node.backup.inventory import END, WITH_RECORDINGS, fetch_piece
 from node.backup.listing import list_chunks
+from node.backup.paths import BackupPaths
 from node.backup.recordings import FaultReport
 from node.backup.repository import HomeCopy, ObjectChangedError, SnapshotSeries
 from node.backup.vaults import OpenedSeries
@@ -41,6 +42,7 @@ from node.sessions.tiers import chunks_of
 from node.store import Put
 from node.store.reading import Reader, has_store, read_only
 from node.store.rows import decode
+from node.store.tiers import TieredChunks
 from node.wallet.eras import write
 from node.wallet.vault import Secrets
 from pipeline import durable
@@ -123,13 +125,15 @@ def restore(
         if has_store(home.store):
             with read_only(home.store) as reader:
                 if chunks:
-                    result = _fetch_chunks(home, reader, found.secrets, place, records, progress, all_here=all_here)
+                    result = _fetch_chunks(
+                        chunks_of(home), reader, found.secrets, place, records, progress, all_here=all_here
+                    )
                 result = replace(result, sessions=reader.count("sessions"))
         # The settings may name this destination, and its first daily backup must not fill an empty mount point.
-        DestinationCache(home, place).save_marker_id(
+        DestinationCache(BackupPaths.of(home), place).save_marker_id(
             DestinationKey.of(found.secrets).marker_id(place) or os.urandom(16).hex()
         )
-        _sync_small_files(home)
+        _sync_small_files(home.path)
         if home.eras.exists():  # the era keys may have signed since the snapshot, so the node listens before it votes
             eras = era_keys(home, found.secrets.identity).secrets
             write(home.eras, found.secrets.identity, replace(eras, has_signed=True))
@@ -184,8 +188,8 @@ def _fill(home: Home, series: SnapshotSeries, place: ObjectStore, pieces: Iterab
                 if key.startswith(RECORD):
                     table, *rest = decode(key[len(RECORD) :])
                     yield Put(str(table), tuple(rest), value)
-                elif key.startswith(FILE) and (path := path_from_key(home, key)) != home.version:
-                    _write_small_file(home, path, value)
+                elif key.startswith(FILE) and (path := path_from_key(home.path, key)) != home.version:
+                    _write_small_file(home.path, path, value)
                 elif key.startswith(FILE):
                     version = value
                 elif key == END:
@@ -209,20 +213,20 @@ def _fill(home: Home, series: SnapshotSeries, place: ObjectStore, pieces: Iterab
     return version, with_recordings
 
 
-def _write_small_file(home: Home, path: Path, data: bytes) -> None:
+def _write_small_file(root: Path, path: Path, data: bytes) -> None:
     """Write without waiting for the disk: a resumed restore writes all of these again, and there can be a million."""
     if not path.parent.is_dir():
-        for folder in reversed(path.relative_to(home.path).parents):
-            (home.path / folder).mkdir(mode=0o700, exist_ok=True)
+        for folder in reversed(path.relative_to(root).parents):
+            (root / folder).mkdir(mode=0o700, exist_ok=True)
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600), "wb") as file:
         file.write(data)
 
 
-def _sync_small_files(home: Home) -> None:
+def _sync_small_files(root: Path) -> None:
     """Flush the data directory's filesystem once, instead of each file."""
     import ctypes  # Python has no syncfs
 
-    folder = os.open(home.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    folder = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         if ctypes.CDLL(None, use_errno=True).syncfs(folder) != 0:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
@@ -231,7 +235,7 @@ def _sync_small_files(home: Home) -> None:
 
 
 def _fetch_chunks(
-    home: Home,
+    files: TieredChunks,
     reader: Reader,
     secrets: Secrets,
     place: ObjectStore,
@@ -242,7 +246,6 @@ def _fetch_chunks(
 ) -> BackupRestoreResult:
     """Fetch the sealed chunks that are not stored locally yet."""
     locator = ChunkLocator(place, secrets)
-    files = chunks_of(home)
     faults = FaultReport()
     idle = list[mmap]()  # page-aligned buffers, from which chunks are written to disk without another copy
 

@@ -11,10 +11,12 @@ from typing import Final
 
 from consensus.ids import Digest, Millis
 from node.backup.cache import DestinationCache
-from node.backup.create import DAMAGED, backup_lock
+from node.backup.create import DAMAGED
 from node.backup.destination import DestinationKey
 from node.backup.last_run import load_backup_status, save_backup_status
+from node.backup.local_lock import backup_lock
 from node.backup.locks import DestinationLocks
+from node.backup.paths import BackupPaths
 from node.backup.recordings import FaultReport
 from node.backup.repository import ObjectChangedError, SnapshotSeries
 from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, report_missing_chunks, restore_records
@@ -72,9 +74,10 @@ class RestoreTest:
         """Restore this machine's newest snapshot, with all chunks or one of each master key. Raises UnavailableError,
         UsageError.
         """
-        known = DestinationCache(self._home, self._place)
+        paths = BackupPaths.of(self._home)
+        known = DestinationCache(paths, self._place)
         made = RestoreTestResult(Millis(0), 0, 0, 0, 0, ())
-        with backup_lock(self._home), self._locks.reading():
+        with backup_lock(paths), self._locks.reading():
             known.take_listing()
             catalog = SnapshotCatalog(self._place, SnapshotSeries.all_of(self._found.secrets))
             written = known.written_snapshots()
@@ -82,7 +85,7 @@ class RestoreTest:
                 raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` creates one")
             self._check_keys()
             self._check_choice(catalog)
-            scratch = Home(self._home.backups / "drill")
+            scratch = Home(paths.state / "drill")
             shutil.rmtree(scratch.path, ignore_errors=True)
             try:
                 records = restore_records(scratch, self._found.secrets, self._place, names[-1])
@@ -99,7 +102,7 @@ class RestoreTest:
                 shutil.rmtree(scratch.path, ignore_errors=True)
                 known.save_note(DAMAGED, sorted({*known.read_note(DAMAGED), *self._damaged}))
             if not self._faults.count:
-                save_backup_status(self._home, replace(load_backup_status(self._home), drilled=made.at))
+                save_backup_status(paths.state, replace(load_backup_status(paths.state), drilled=made.at))
         return replace(made, faults=tuple(self._faults.messages()))
 
     def _check_keys(self) -> None:

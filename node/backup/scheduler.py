@@ -22,6 +22,7 @@ import trio
 from consensus.ids import Millis
 from node.backup.create import back_up_and_record, options_from_config
 from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
+from node.backup.paths import BackupPaths
 from node.backup.repository import SnapshotSeries
 from node.backup.restore import OpenedSeries
 from node.backup.restore_test import RestoreTest
@@ -50,8 +51,8 @@ class BackupJob(StrEnum):
 class BackupScheduler:
     """The scheduler that runs a backup once a day, and jobs that the owner requests."""
 
-    def __init__(self, home: Home, secrets: Secrets, log: EventLog, now: Callable[[], Millis]) -> None:
-        self._home = home
+    def __init__(self, paths: BackupPaths, secrets: Secrets, log: EventLog, now: Callable[[], Millis]) -> None:
+        self._paths = paths
         self._secrets = secrets
         self._log = log
         self._now = now
@@ -68,7 +69,7 @@ class BackupScheduler:
     async def run(self) -> None:
         """Run due and queued jobs until cancelled."""
         while True:
-            account = load_backup_status(self._home)
+            account = load_backup_status(self._paths.state)
             now = self._now()
             # Use the absolute difference: a clock that was years ahead during one backup must not delay the next by
             # years.
@@ -89,7 +90,7 @@ class BackupScheduler:
         try:
             with open(writable, "wb") as pipe:
                 pipe.write(seal_vault(replace(self._secrets, eras=None), None))  # fits in the pipe buffer
-            command = [sys.executable, "-P", "-m", "node.backup.scheduler", str(self._home.path), str(readable), work]
+            command = [sys.executable, "-P", "-m", "node.backup.scheduler", str(self._paths.root), str(readable), work]
             with open(os.memfd_create("warnings"), "w+") as output:  # in memory, since the disk may be full
                 async with child(command, pass_fds=(readable,), stdout=output.fileno(), stderr=STDERR) as running:
                     status = await running.wait()
@@ -98,7 +99,7 @@ class BackupScheduler:
                     self._log.warning("backup.destination", reason=warning.strip())
         finally:
             os.close(readable)
-        account = load_backup_status(self._home)
+        account = load_backup_status(self._paths.state)
         if status == 0 and work is BackupJob.BACKUP and account.trouble:
             self._log.warning("backup.incomplete", place=account.place, reason=account.trouble)
         elif status == 0:
@@ -116,7 +117,7 @@ def main(folder: str, fd: str, work: str) -> int:
         secrets = open_vault(pipe.read(), None)
     home = Home(Path(folder))
     config = home.config()
-    before = load_backup_status(home)
+    before = load_backup_status(home.backups)
     socks = partial(exit_socks_endpoint, home, config)
     s3 = {"region": config.backup_region, "addressing": config.backup_addressing}
     try:
@@ -128,8 +129,10 @@ def main(folder: str, fd: str, work: str) -> int:
             else:
                 _test_restore(home, secrets, place)
     except (CommandError, OSError) as error:
-        if load_backup_status(home) == before:  # not recorded yet, for example because the destination is invalid
-            save_backup_status(home, replace(before, tried=_now(), trouble=str(error)[:2000]))
+        if (
+            load_backup_status(home.backups) == before
+        ):  # not recorded yet, for example because the destination is invalid
+            save_backup_status(home.backups, replace(before, tried=_now(), trouble=str(error)[:2000]))
         return 1
     return 0
 

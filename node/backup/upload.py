@@ -7,9 +7,9 @@ from tempfile import TemporaryFile
 from typing import BinaryIO, Final
 
 from consensus.ids import Digest
+from node.backup.paths import BackupPaths
 from node.backup.repository import OVERHEAD, SnapshotSeries
 from node.backup.workers import as_finished
-from node.config import Home
 from node.exits import UnavailableError
 from node.objectstore.backends import ObjectStore
 from pipeline.stores import free_bytes
@@ -26,15 +26,15 @@ class PieceUploader:
     """
 
     def __init__(
-        self, home: Home, series: SnapshotSeries, place: ObjectStore, stored: dict[str, int], stack: ExitStack
+        self, paths: BackupPaths, series: SnapshotSeries, place: ObjectStore, stored: dict[str, int], stack: ExitStack
     ) -> None:
-        self._home = home
+        self._root = paths.root
         self._series = series
         self._place = place
         self.stored = stored
         self._spool: BinaryIO | None = None
         with suppress(OSError):
-            self._spool = stack.enter_context(TemporaryFile(buffering=0, dir=home.backups))  # noqa: SIM115 - the stack closes it
+            self._spool = stack.enter_context(TemporaryFile(buffering=0, dir=paths.state))  # noqa: SIM115 - the stack closes it
         self._waiting = dict[str, tuple[int, int]]()
         """The offset and length of each spooled piece."""
         self.uploaded = dict[str, int]()
@@ -49,7 +49,7 @@ class PieceUploader:
         if self.stored.get(name) == len(piece) + OVERHEAD or name in self._waiting or name in self.uploaded:
             return
         with suppress(OSError):
-            if self._spool is not None and free_bytes(self._home.path) >= SPOOL_FREE_BYTES + len(piece):
+            if self._spool is not None and free_bytes(self._root) >= SPOOL_FREE_BYTES + len(piece):
                 offset = self._spool.tell()
                 if self._spool.write(piece) == len(piece):
                     self._waiting[name] = offset, len(piece)
@@ -76,5 +76,5 @@ class PieceUploader:
         offset, length = self._waiting[name]
         piece = os.pread(self._spool.fileno(), length, offset)
         if self._series.object_of(self._series.piece(piece)) != name:
-            raise UnavailableError(f"the disk of {self._home.path} returns other data than was written: check `dmesg`")
+            raise UnavailableError(f"the disk of {self._root} returns other data than was written: check `dmesg`")
         return name, self._series.put(self._place, name, piece)

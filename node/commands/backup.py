@@ -11,10 +11,12 @@ from consensus.ids import Millis
 from node import value_parsers
 from node.alerts import Alert, Severity, queue_alert
 from node.backup.cache import DestinationCache
-from node.backup.create import back_up_and_record, backup_lock, options_from_config
+from node.backup.create import back_up_and_record, options_from_config
 from node.backup.destination import DestinationKey
 from node.backup.forget import forget
+from node.backup.local_lock import backup_lock
 from node.backup.locks import DestinationLocks
+from node.backup.paths import BackupPaths
 from node.backup.repository import ObjectChangedError, SnapshotSeries
 from node.backup.snapshots import RestoreChoice, SnapshotCatalog, choose, no_snapshot, snapshot_id
 from node.backup.vaults import OpenedSeries, open_series, vault_names
@@ -84,7 +86,7 @@ def backup(args: argparse.Namespace, home: Home, console: Console, place: Object
         )
     for fault in made.faults:
         console.warn(f"not in this snapshot: {fault}")
-    warnings = [*made.warnings, *warnings_of(place), *_inside_home(home, place)]
+    warnings = [*made.warnings, *warnings_of(place), *_inside_home(home.path, place)]
     for warning in warnings:
         console.warn(warning)
     facts = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
@@ -95,11 +97,11 @@ def backup(args: argparse.Namespace, home: Home, console: Console, place: Object
     return NO if made.faults else DONE
 
 
-def _inside_home(home: Home, place: ObjectStore) -> list[str]:
+def _inside_home(root: Path, place: ObjectStore) -> list[str]:
     """Warn about a destination inside the data directory, unless it is a separately mounted disk."""
-    if not isinstance(place, DirectoryObjectStore) or not place.root.resolve().is_relative_to(home.path.resolve()):
+    if not isinstance(place, DirectoryObjectStore) or not place.root.resolve().is_relative_to(root.resolve()):
         return []
-    is_same_disk = place.root.stat().st_dev == home.path.stat().st_dev
+    is_same_disk = place.root.stat().st_dev == root.stat().st_dev
     return (
         [f"{place.title} is inside the data directory, and would be lost with it: use another disk"]
         if is_same_disk
@@ -229,7 +231,9 @@ def forget_snapshots(args: argparse.Namespace, home: Home, console: Console, pla
         )
     home.check()
     before = None if args.before is None else Millis(args.before)
-    result = forget(home, unlock(home, args.passphrase_file), place, before, args.snapshot, force=args.force)
+    result = forget(
+        BackupPaths.of(home), unlock(home, args.passphrase_file), place, before, args.snapshot, force=args.force
+    )
     console.say(f"{format_count(result.count, 'snapshot was', 'snapshots were')} removed from {place.title}.")
     for reason in result.kept:
         console.warn(reason)
@@ -242,8 +246,9 @@ def remove_locks(args: argparse.Namespace, home: Home, console: Console, place: 
     """Remove stale locks. Exit with 1 if a lock remains."""
     home.check()
     key = DestinationKey.of(unlock(home, args.passphrase_file))
-    with backup_lock(home):
-        locks = DestinationLocks(place, key, DestinationCache(home, place), append_only=args.append_only)
+    paths = BackupPaths.of(home)
+    with backup_lock(paths):
+        locks = DestinationLocks(place, key, DestinationCache(paths, place), append_only=args.append_only)
         removed, staying = locks.unlock(everything=args.all)
     console.say(f"{format_count(removed, 'lock was', 'locks were')} removed from {place.title}.")
     for holder in staying:

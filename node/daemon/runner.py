@@ -21,6 +21,7 @@ from node.alerts.channels import channels_of
 from node.alerts.delivery import AlertSender
 from node.appliance.notify import extend, extend_while_busy, ping_watchdog, send
 from node.backup.api import BackupApi
+from node.backup.paths import BackupPaths
 from node.backup.scheduler import BackupScheduler
 from node.config import Home
 from node.daemon.context import SupervisedTasks
@@ -151,7 +152,7 @@ class _RestartLoop:
 
     def _start_backups(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
         if self._config.backup_to:
-            daily = BackupScheduler(self._home, self._secrets, self._log, daemon.host.clock.now)
+            daily = BackupScheduler(BackupPaths.of(self._home), self._secrets, self._log, daemon.host.clock.now)
             BackupApi(daily).register(daemon.control)
             tasks.keep("backup", daily.run)
 

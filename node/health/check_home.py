@@ -122,7 +122,7 @@ def check_backup(home: Home) -> Iterator[Finding]:
         config = home.config()
     except CommandError:
         return  # reported by the check of the settings
-    account = load_backup_status(home)
+    account = load_backup_status(home.backups)
     if (
         wanted := overdue_warning(account, Millis(time.time_ns() // 1_000_000))
         if config.backup_to

@@ -167,7 +167,7 @@ def _payouts(home: Home) -> _WaitingPayouts:
 
 def _backup(home: Home) -> BackupSummary | None:
     """Return the backup status, or None if no backup is configured and none was ever attempted."""
-    account = load_backup_status(home)
+    account = load_backup_status(home.backups)
     now = Millis(time.time_ns() // 1_000_000)
     is_daily = bool(home.config().backup_to)
     if not account.tried and not is_daily:

@@ -24,7 +24,7 @@ router: Final = APIRouter()
 
 def backups(home: Home) -> dict[str, Any]:
     """Return the locally cached state of the backups. The destination may be slow, so it is not contacted."""
-    account = load_backup_status(home)
+    account = load_backup_status(home.backups)
     config = home.config()
     doing = None
     if config.backup_to:
@@ -34,7 +34,7 @@ def backups(home: Home) -> dict[str, Any]:
         "to": config.backup_to,
         "late": overdue_warning(account, Millis(time.time_ns() // 1_000_000)) if config.backup_to else None,
         "account": account,
-        "copies": read_cached_snapshots(home, account.place),
+        "copies": read_cached_snapshots(home.backups, account.place),
         "doing": doing,
     }
 

@@ -241,14 +241,14 @@ def test_what_cannot_be_copied_is_named_keeps_nothing_else_back_and_is_tried_aga
     assert (code, facts["chunks"], len(facts["faults"])) == (1, len(others), 3)
     for words in (f"{recorded} is damaged", f"{recorded} cannot be read", "film.mp4 is larger than 50.0 MB"):
         assert words in said
-    assert "is incomplete" in str(overdue_warning(load_backup_status(Home(home)), facts["at"]))
+    assert "is incomplete" in str(overdue_warning(load_backup_status(Home(home).backups), facts["at"]))
     unreadable.rmdir()
     changed.write_bytes(good[0])
     unreadable.write_bytes(good[1])
     (home / "film.mp4").unlink()
     code, facts, _ = typed("backup", "--to", place, "--chunks")
     assert (code, len([*place.glob("*/chunks/*/*")])) == (0, len(others) + 2)
-    assert overdue_warning(load_backup_status(Home(home)), facts["at"]) is None
+    assert overdue_warning(load_backup_status(Home(home).backups), facts["at"]) is None
 
 
 @pytest.mark.component

@@ -10,7 +10,8 @@ from unittest.mock import patch
 import pytest
 
 from node.backup import listing, recordings, upload
-from node.backup.create import backup_lock
+from node.backup.local_lock import backup_lock
+from node.backup.paths import BackupPaths
 from node.backup.repository import SnapshotSeries
 from tests.node.backup.fake_s3 import FakeS3
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
@@ -297,7 +298,7 @@ def test_doctor_reports_an_incomplete_manual_backup_but_not_one_that_had_to_wait
 
     machine.record()
     machine.backup()
-    with backup_lock(machine.home):
+    with backup_lock(BackupPaths.of(machine.home)):
         assert machine.backup().code == 3
     assert (machine.run("status").facts["backup"]["trouble"], is_reported()) == ("", False)
     shutil.rmtree(machine.home.chunks)

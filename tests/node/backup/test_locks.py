@@ -14,6 +14,7 @@ from node.backup.cache import DestinationCache
 from node.backup.create import BackupOptions, back_up
 from node.backup.destination import DestinationKey
 from node.backup.locks import DestinationLocks, LockedError, LockLostError
+from node.backup.paths import BackupPaths
 from node.exits import UnavailableError
 from node.objectstore.backends import DirectoryObjectStore
 from tests.node.backup.machines import Machine, files_in
@@ -100,7 +101,9 @@ def test_the_lock_of_a_dead_process_or_an_earlier_boot_expires_at_once(machine: 
             stack.enter_context(locks_of(machine, disk).writing())
         assert machine.backup().code == 0
     place = DirectoryObjectStore(disk)
-    earlier = DestinationLocks(place, DestinationKey.of(machine.secrets), DestinationCache(machine.home, place))
+    earlier = DestinationLocks(
+        place, DestinationKey.of(machine.secrets), DestinationCache(BackupPaths.of(machine.home), place)
+    )
     with ExitStack() as stack:
         with patch.object(locks, "_system", lambda: "the boot before the power cut"):
             stack.enter_context(earlier.writing())

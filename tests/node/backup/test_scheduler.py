@@ -8,6 +8,7 @@ import trio
 
 from consensus.ids import Millis
 from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
+from node.backup.paths import BackupPaths
 from node.backup.scheduler import BackupScheduler
 from node.config import Home
 from node.health.check_home import check_backup
@@ -25,23 +26,23 @@ async def test_a_day_after_the_last_backup_there_is_another_one(home: Path, tmp_
     place, ours = tmp_path / "place", Home(home)
     ours.write_settings({"backup_to": str(place)})
     secrets, log = open_vault((home / "vault").read_bytes(), None), EventLog("error")
-    now = load_backup_status(ours).made
+    now = load_backup_status(ours.backups).made
 
     async def looks() -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(BackupScheduler(ours, secrets, log, lambda: Millis(DAY_MS + now)).run)
-            await awaited("account", lambda: load_backup_status(ours).tried > now)
+            nursery.start_soon(BackupScheduler(BackupPaths.of(ours), secrets, log, lambda: Millis(DAY_MS + now)).run)
+            await awaited("account", lambda: load_backup_status(ours.backups).tried > now)
             nursery.cancel_scope.cancel()
 
     await looks()
-    assert "there is no directory" in load_backup_status(ours).trouble
+    assert "there is no directory" in load_backup_status(ours.backups).trouble
     (told,) = check_backup(ours)
     assert "never backed up" in told.mend
     assert "there is no directory" in told.mend
     place.mkdir()
     ahead = Millis(100_000 * DAY_MS)  # as a clock said that was wrong
-    save_backup_status(ours, replace(load_backup_status(ours), trouble="", tried=Millis(0), made=ahead))
+    save_backup_status(ours.backups, replace(load_backup_status(ours.backups), trouble="", tried=Millis(0), made=ahead))
     await looks()
-    await awaited("backup", lambda: load_backup_status(ours).made < ahead)
+    await awaited("backup", lambda: load_backup_status(ours.backups).made < ahead)
     assert list(check_backup(ours)) == []
     assert status_of(ours)["backup"]["place"] == str(place)

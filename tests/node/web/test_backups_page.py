@@ -10,6 +10,7 @@ import pytest
 from consensus.ids import Millis
 from node.backup.cache import DestinationCache
 from node.backup.last_run import BackupAccount, save_backup_status
+from node.backup.paths import BackupPaths
 from node.backup.repository import HomeCopy
 from node.config import Home
 from node.objectstore.backends import DirectoryObjectStore
@@ -27,16 +28,16 @@ async def test_the_page_tells_where_to_what_the_copies_hold_and_what_is_wrong(tm
         home.write_settings({"backup_to": place.title})
         assert "this node was never backed up" in (await client.get("/backups")).text
 
-        known = DestinationCache(home, place)
+        known = DestinationCache(BackupPaths.of(home), place)
         for at, sessions in ((5, 1111), (9, 2222)):
             known.save_snapshot(f"a/copies/{at:016x}", HomeCopy(Millis(at), sessions, 3, 4, ()))
         account = BackupAccount(made=Millis(9), place=place.title, trouble="the disk is full")
-        save_backup_status(home, account)
+        save_backup_status(home.backups, account)
         page = (await client.get("/backups")).text
         assert page.index("2,222") < page.index("1,111")
         assert all(text in page for text in ("the disk is full", "&lt;disk&gt;", "days old", 'value="drill"'))
         known.forget_others([f"a/copies/{9:016x}"])
-        save_backup_status(home, replace(account, trouble=""))
+        save_backup_status(home.backups, replace(account, trouble=""))
         page = (await client.get("/backups")).text
         assert "1,111" not in page
         assert "the disk is full" not in page
