@@ -5,6 +5,7 @@ import os
 import shutil
 import time
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -61,21 +62,21 @@ def now(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Install the newest release now. Exit with 1 if it is not running afterwards."""
     home = _service_home(home)
     home.check()
-    return _request_update(home, console, replace(load_preferences(home), now=_now()))
+    return _request_update(home, console, replace(load_preferences(home.updates), now=_now()))
 
 
 def pin(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Pin a version. Exit with 1 if it is not running afterwards."""
     home = _service_home(home)
     version = args.version or _installed_versions().running
-    return _request_update(home, console, replace(load_preferences(home), pinned=version, now=_now()))
+    return _request_update(home, console, replace(load_preferences(home.updates), pinned=version, now=_now()))
 
 
 def unpin(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Remove the pin, so that the next release is installed when it is due."""
     home = _service_home(home)
     home.check()
-    store_preferences(home, replace(load_preferences(home), pinned=""))
+    store_preferences(home.updates, replace(load_preferences(home.updates), pinned=""))
     console.say(
         "Automatic updates are enabled again. Each release is installed when its staged rollout reaches this node."
     )
@@ -135,7 +136,7 @@ def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _request_update(home: Home, console: Console, wanted: UpdatePreferences) -> int:
     """Save the owner's request, then carry it out directly if permitted, or else wait for root's update service."""
     versions = _installed_versions()
-    store_preferences(home, wanted)
+    store_preferences(home.updates, wanted)
     if os.access(versions.path, os.W_OK):
         return _run(home, versions, console)
     if not (systemd_units.UNITS / f"{systemd_units.NAME}.path").exists():
@@ -173,7 +174,7 @@ def _updater(home: Home, versions: Versions, well_s: float = HEALTHY_S) -> "Node
     from node.updates.updater import NodeUpdater
 
     served = service.BOOTED.exists() and os.geteuid() == 0 and service.state().get("UnitFileState") == "enabled"
-    judged = ServedNode(home, versions, well_s) if served else ProgramCheck(versions)
+    judged = ServedNode(partial(ask, home.path, STATUS), versions, well_s) if served else ProgramCheck(versions)
     return NodeUpdater(home, versions, judged, _socks(home, versions.state().source), lambda: _node(home))
 
 

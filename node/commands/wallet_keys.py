@@ -38,7 +38,7 @@ def _signers(home: Home, kind: str, passphrase_file: str | None) -> Iterator[tup
     if kind == "pkcs11":
         from node.wallet import pkcs11_token
 
-        found = pkcs11_token.accounts(home)
+        found = pkcs11_token.accounts(home.config())
         if not found:
             raise UnavailableError(
                 "no token has a key that is visible without its PIN: "
@@ -65,7 +65,7 @@ def new(args: argparse.Namespace, home: Home, console: Console) -> int:
     place, _, label = name.partition("/")
     if kind != "pkcs11" or not place:
         raise UsageError(f"{args.place} does not name a token: write pkcs11:TOKEN or pkcs11:TOKEN/KEY")
-    with pkcs11_token.token(home, place, writes=True) as session:
+    with pkcs11_token.token(home.config(), place, writes=True) as session:
         made = pkcs11_token.generate_key(session, label or pkcs11_token.LABEL)
     address = DeviceSigner(made.public, bytes).address
     console.say(

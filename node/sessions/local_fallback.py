@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from consensus.ids import Millis
 from node.config import Home
@@ -20,21 +20,9 @@ PATIENCE_S: Final = 30
 RETRY_S: Final = 0.2
 
 
-@overload
-def ask_or_run_locally(  # noqa: D418
+def ask_or_run_locally(
     home: Home, call: DaemonCall[_Arguments, _Result], asked: _Arguments, passphrase_file: str | None
 ) -> _Result:
-    """Call by declaration, with a typed result."""
-
-
-@overload
-def ask_or_run_locally(home: Home, call: str, asked: Mapping[str, Any], passphrase_file: str | None) -> dict[str, Any]:  # noqa: D418
-    """Call by name."""
-
-
-def ask_or_run_locally(
-    home: Home, call: str | DaemonCall[Any, Any], asked: Mapping[str, Any], passphrase_file: str | None
-) -> Any:
     """Return the result of a call, unlocking the vault if no daemon is running. Raises CommandError.
 
     A daemon that is starting holds the store but does not serve the call yet, so the call is retried.
@@ -42,12 +30,11 @@ def ask_or_run_locally(
     from node.store import StoreBusyError
 
     home.check()
-    name = call if isinstance(call, str) else call.name
     secrets = None
     until = time.monotonic() + PATIENCE_S
     while True:
         try:
-            return ask(home.path, name, asked)
+            return ask(home.path, call, asked)
         except DaemonStartingError:
             if time.monotonic() > until:
                 raise
@@ -56,7 +43,7 @@ def ask_or_run_locally(
         except NoDaemonError:
             secrets = secrets or _unlock(home, passphrase_file)
         try:
-            return _run_without_daemon(home, secrets, name, asked)
+            return cast("_Result", _run_without_daemon(home, secrets, call.name, asked))
         except StoreBusyError as error:
             if time.monotonic() > until:
                 raise UnavailableError(str(error)) from error
@@ -80,7 +67,7 @@ def _run_without_daemon(home: Home, secrets: "Secrets", call: str, asked: Mappin
     from node.sessions.open_home import open_for_writing
     from pipeline.stores import NoSpaceError
 
-    async def say() -> dict[str, Any]:
+    async def run_call() -> dict[str, Any]:
         async with open_for_writing(home, home.config(), secrets) as desk:
             annotations = Annotations(desk.store, desk.chunks, secrets)
             now = lambda: Millis(time.time_ns() // 1_000_000)  # noqa: E731
@@ -90,6 +77,6 @@ def _run_without_daemon(home: Home, secrets: "Secrets", call: str, asked: Mappin
             return await run_locally(control.calls[call], asked)
 
     try:
-        return trio.run(say)
+        return trio.run(run_call)
     except NoSpaceError as error:
         raise UnavailableError(str(error)) from error

@@ -4,15 +4,13 @@ A node that cannot reconnect could never download the release that fixes it, so 
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
 from node.appliance import service
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import NAME
-from node.config import Home
-from node.control.client import ask
 from node.exits import CommandError, UnavailableError
 from node.updates.rollback import OFFLINE, ProgramCheck
 
@@ -24,11 +22,17 @@ TOR_S: Final = 1200.0
 
 
 class ServedNode(ProgramCheck):
-    """A node that runs as a systemd service."""
+    """A node that runs as a systemd service. `status` requests the status from its daemon."""
 
-    def __init__(self, home: Home, versions: Versions, well_s: float = HEALTHY_S, tor_s: float = TOR_S) -> None:
+    def __init__(
+        self,
+        status: Callable[[], Mapping[str, Any]],
+        versions: Versions,
+        well_s: float = HEALTHY_S,
+        tor_s: float = TOR_S,
+    ) -> None:
         super().__init__(versions)
-        self._home = home
+        self._status = status
         self._well_s = well_s
         self._tor_s = tor_s
 
@@ -45,16 +49,16 @@ class ServedNode(ProgramCheck):
             service.state, self._answer, self._well_s, self._tor_s, time.monotonic, time.sleep
         )
 
-    def _answer(self) -> dict[str, Any] | None:
+    def _answer(self) -> Mapping[str, Any] | None:
         try:
-            return ask(self._home.path, "status")
+            return self._status()
         except (CommandError, OSError):
             return None
 
 
 def watch_service(
     state: Callable[[], dict[str, str]],
-    answer: Callable[[], dict[str, Any] | None],
+    answer: Callable[[], Mapping[str, Any] | None],
     well_s: float,
     tor_s: float,
     now: Callable[[], float],

@@ -3,13 +3,13 @@ them.
 """
 
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Annotated, ClassVar
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import Most, pack, unpack
 from node.appliance.release_info import NEVER
-from node.config import Home
 from node.exits import UnavailableError, reason
 from node.input_files import read_input
 from node.ownership import as_owner
@@ -27,18 +27,18 @@ class UpdatePreferences:
     """When the owner last requested an immediate update."""
 
 
-def load_preferences(home: Home) -> UpdatePreferences:
+def load_preferences(file: Path) -> UpdatePreferences:
     """Load the preferences; the defaults if they are missing or unreadable."""
     try:
-        return unpack(UpdatePreferences, read_input(home.updates, 1000, "wish"))
+        return unpack(UpdatePreferences, read_input(file, 1000, "wish"))
     except (UnavailableError, MalformedError):
         return UpdatePreferences()
 
 
-def store_preferences(home: Home, wanted: UpdatePreferences) -> None:
+def store_preferences(file: Path, wanted: UpdatePreferences) -> None:
     """Store the preferences. Raises UnavailableError."""
     try:
-        with as_owner(home.path):
-            durable.replace(home.updates, pack(wanted), 0o644)
+        with as_owner(file.parent):
+            durable.replace(file, pack(wanted), 0o644)
     except OSError as error:
-        raise UnavailableError(f"cannot write {home.updates}: {reason(error)}") from error
+        raise UnavailableError(f"cannot write {file}: {reason(error)}") from error

@@ -17,7 +17,7 @@ REPORTED_MS: Final = 14 * 24 * HOUR_MS
 def update_status(home: Home, versions: Versions) -> dict[str, Any]:
     """Return the update status, as `update status --json` prints it."""
     state = versions.state()
-    wish = load_preferences(home)
+    wish = load_preferences(home.updates)
     running = versions.running
     return {
         "follows": state.source or None,

@@ -97,7 +97,7 @@ class NodeUpdater:
         with self._record_outcome(now):
             settle(self.versions, self.node, now)
             releases = self._fetch_releases()
-            wish = load_preferences(self.home)
+            wish = load_preferences(self.home.updates)
             state = self.versions.state()
             wanted = choose(state, wish, releases, now)
             if wanted is not None:

@@ -12,8 +12,8 @@ from typing import Final
 import pkcs11
 from pkcs11 import Attribute, KeyType, Mechanism, MechanismFlag, ObjectClass, Session, SignMixin, Token, TokenFlag
 
-from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.settings import Config
 from node.wallet.passphrases import pin
 
 SECP256K1: Final = bytes.fromhex("06052b8104000a")
@@ -55,22 +55,22 @@ class TokenKey:
         return signature
 
 
-def accounts(home: Home) -> dict[str, bytes]:
+def accounts(config: Config) -> dict[str, bytes]:
     """Return the public keys in the configured library's tokens, by TOKEN/KEY name. This needs no PIN.
 
     Raises UsageError, UnavailableError.
     """
     found = dict[str, bytes]()
-    for one in _tokens(home):
+    for one in _tokens(config.wallet_pkcs11):
         with _translating_errors(one.label), one.open() as session:
             found |= {f"{one.label}/{label}": public for label, _, public in sorted(_publics(session))}
     return found
 
 
 @contextmanager
-def token(home: Home, name: str, *, writes: bool = False) -> Iterator[Session]:
+def token(config: Config, name: str, *, writes: bool = False) -> Iterator[Session]:
     """Open a session on a token. Raises UsageError if it is absent, and UnavailableError if it reports an error."""
-    there = _tokens(home)
+    there = _tokens(config.wallet_pkcs11)
     named = [one for one in there if one.label == name]
     if len(named) != 1:
         others = ", ".join(sorted(one.label for one in there)) or "none"
@@ -78,13 +78,12 @@ def token(home: Home, name: str, *, writes: bool = False) -> Iterator[Session]:
             f"found {len(named) or 'no'} tokens named {name!r} (available: {others}): plug in the right one, "
             "or name another"
         )
-    word = pin(home.config().wallet_pin_file, f"the token {name}")
+    word = pin(config.wallet_pin_file, f"the token {name}")
     with _translating_errors(name), named[0].open(rw=writes, user_pin=word) as session:
         yield session
 
 
-def _tokens(home: Home) -> list[Token]:
-    library = home.config().wallet_pkcs11
+def _tokens(library: str) -> list[Token]:
     if not os.path.isfile(library):
         missing = f"{library} does not exist" if library else "no PKCS#11 library is configured"
         raise UsageError(

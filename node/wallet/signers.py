@@ -131,7 +131,7 @@ def signer(
         from node.wallet import pkcs11_token  # load the PKCS#11 bindings only when a token is used
 
         place, _, label = name.partition("/")
-        with pkcs11_token.token(home, place) as session:
+        with pkcs11_token.token(home.config(), place) as session:
             key = pkcs11_token.key(session, label)
             yield DeviceSigner(key.public, lambda raw: key.sign(txid(raw)))
     elif kind in {"ledger", "ledger-blind"} and (name or "0").isdecimal():

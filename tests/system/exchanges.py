@@ -15,7 +15,8 @@ import trio
 
 from consensus.ids import Millis
 from node.appliance.installed_versions import UpdateState, Versions
-from node.config import Home
+from node.control.client import ask
+from node.health.calls import STATUS
 from node.testbed.drill_releases import copy_as_version
 from node.updates.build import own_wheel, version_of
 from node.updates.health_check import ServedNode, watch_service
@@ -33,7 +34,7 @@ class Judged(ServedNode):
     def __init__(
         self, home: Path, versions: Versions, begin: Callable[[], Awaitable[None]], runs: Callable[[], bool]
     ) -> None:
-        super().__init__(Home(home), versions)
+        super().__init__(lambda: ask(home, STATUS), versions)
         self._begin, self._runs = begin, runs
 
     def restart(self) -> None:

@@ -293,7 +293,7 @@ _SWITCHED = """
 from pathlib import Path
 from node.appliance import service
 from node.updates.health_check import *
-ServedNode(Home(Path("/run")), Versions(Path("/run"))).restart()
+ServedNode(dict, Versions(Path("/run"))).restart()
 print(watch_service(service.state, dict, 0, 1, time.monotonic, lambda _seconds: time.sleep(0.1)) or "well")
 """
 

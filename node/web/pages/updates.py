@@ -19,7 +19,7 @@ def updates(home: Home) -> dict[str, Any]:
 
 def set_preference(home: Home, what: str) -> None:
     """Store the owner's preference for the updater, which runs as root. Raises UsageError or UnavailableError."""
-    known = load_preferences(home)
+    known = load_preferences(home.updates)
     running = Versions.ours().running
     now = Millis(time.time_ns() // 1_000_000)
     ways = {
@@ -29,4 +29,4 @@ def set_preference(home: Home, what: str) -> None:
     }
     if what not in ways or not running:
         raise UsageError(f"the field `do` must be one of {', '.join(ways)}, and automatic updates must be on")
-    store_preferences(home, ways[what])
+    store_preferences(home.updates, ways[what])

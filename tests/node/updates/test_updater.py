@@ -217,7 +217,7 @@ def test_nothing_is_taken_before_its_turn_unless_the_owner_wants_it(by: Publishe
     assert not node.run(Millis(NOW + 24 * HOUR_MS - 1))
     assert node.run(Millis(NOW + 24 * HOUR_MS))
     assert node.versions.running == "1.1"
-    store_preferences(node.home, UpdatePreferences(now=NOW))
+    store_preferences(node.home.updates, UpdatePreferences(now=NOW))
     assert node.run(NOW)
     assert node.versions.running == "1.2"
     assert not update_status(node.home, node.versions)["asked"]
@@ -231,15 +231,15 @@ def test_an_older_version_comes_by_the_owners_wish_alone(by: Publishers, node: N
     by.folder.list_releases(lambda known: tuple(one for one in known if one.version == "1.0"))
     by.sign("t1", "t2", "online")
     assert not node.run(NOW)
-    store_preferences(node.home, UpdatePreferences(pinned="1.0"))
+    store_preferences(node.home.updates, UpdatePreferences(pinned="1.0"))
     assert node.run(NOW)
     by.release("1.2")
     assert not node.run(NOW)
     assert node.versions.running == "1.0"
-    store_preferences(node.home, UpdatePreferences(pinned="7"))
+    store_preferences(node.home.updates, UpdatePreferences(pinned="7"))
     with pytest.raises(CheckFailedError, match="there is no such release"):
         node.run(NOW)
-    store_preferences(node.home, UpdatePreferences())
+    store_preferences(node.home.updates, UpdatePreferences())
     assert node.run(NOW)
     assert node.versions.running == "1.2"
 

@@ -50,7 +50,7 @@ def home(library: None, tmp_path: Path) -> Home:
 
 
 def test_a_key_is_made_in_a_token_and_signs_there(home: Home) -> None:
-    with pkcs11_token.token(home, "club safe", writes=True) as session:
+    with pkcs11_token.token(home.config(), "club safe", writes=True) as session:
         made = pkcs11_token.generate_key(session, "payouts")
         private = made._private
         assert private[Attribute.SENSITIVE]
@@ -67,7 +67,7 @@ def test_a_key_is_made_in_a_token_and_signs_there(home: Home) -> None:
 
 
 def test_what_a_token_does_not_have_is_said_with_what_it_has(home: Home) -> None:
-    with pkcs11_token.token(home, "club safe", writes=True) as session:
+    with pkcs11_token.token(home.config(), "club safe", writes=True) as session:
         names = {one.label for one in pkcs11_token.keys(session)}
         for name in {"payouts", "spare"} - names:
             pkcs11_token.generate_key(session, name)

@@ -37,7 +37,7 @@ async def test_the_page_says_how_it_stands_and_an_update_takes_a_new_code(
         sent = {"name": "ann", "passphrase": "correct horse", "code": code_at(secret, step)}
         assert (await client.post("/login", data=sent)).status_code == 303
         csrf, code = csrf_of(await client.get("/updates")), code_at(secret, step + 1)
-        assert load_preferences(Home(tmp_path / "home")).pinned == ""
+        assert load_preferences(Home(tmp_path / "home").updates).pinned == ""
         assert (await client.post("/updates", data={"csrf": csrf, "do": "pin", "code": code})).status_code == 303
-        assert load_preferences(Home(tmp_path / "home")).pinned == "1.0"
+        assert load_preferences(Home(tmp_path / "home").updates).pinned == "1.0"
         assert "pinned to 1.0" in (await client.get("/updates")).text
