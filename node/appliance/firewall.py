@@ -136,5 +136,5 @@ def check_loaded(home: Home) -> Iterator[Finding]:
             tried.sendto(b"", ("127.0.0.1", _REFUSED))
     except OSError:
         return
-    mend = f"load it with `systemctl restart {FIREWALL}`, and find the cause with `journalctl -u {FIREWALL}`"
-    yield Finding("firewall.absent", f"the firewall that restricts the node's user to Tor is not loaded: {mend}")
+    remedy = f"load it with `systemctl restart {FIREWALL}`, and find the cause with `journalctl -u {FIREWALL}`"
+    yield Finding("firewall.absent", f"the firewall that restricts the node's user to Tor is not loaded: {remedy}")

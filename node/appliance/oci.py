@@ -79,9 +79,9 @@ def _fill(root: Path, architecture: str, package: Path, python: str) -> None:
             with tarfile.open(fileobj=made.stdout, mode="r|") as archive:
                 for entry in archive:
                     _unpack(archive, entry, root, f"python{python}")
-            said = made.stderr.read().decode(errors="replace").splitlines() if made.stderr else []
+            error_lines = made.stderr.read().decode(errors="replace").splitlines() if made.stderr else []
         if made.returncode:
-            raise UnavailableError(f"{words[0]} failed: {' '.join(said[-1:])}")
+            raise UnavailableError(f"{words[0]} failed: {' '.join(error_lines[-1:])}")
     for name, text in _ACCOUNTS.items():
         (root / name).parent.mkdir(exist_ok=True)
         (root / name).write_text(text)

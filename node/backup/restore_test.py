@@ -70,7 +70,7 @@ class RestoreTest:
         self._faults = FaultReport()
         self._damaged = set[str]()
 
-    def run(self, *, whole: bool, tell: ProgressCallback) -> RestoreTestResult:
+    def run(self, *, whole: bool, progress: ProgressCallback) -> RestoreTestResult:
         """Restore this machine's newest snapshot, with all chunks or one of each master key. Raises UnavailableError,
         UsageError.
         """
@@ -93,7 +93,7 @@ class RestoreTest:
                 scratch.config()
                 if has_store(scratch.store):
                     with read_only(scratch.store) as copied:
-                        made = self._compare(copied, records, whole=whole, tell=tell)
+                        made = self._compare(copied, records, whole=whole, progress=progress)
             except ObjectChangedError as error:
                 self._report(error, "the records")
             except NoSpaceError as error:
@@ -120,7 +120,7 @@ class RestoreTest:
                     self._faults.add(fault)
 
     def _compare(
-        self, copied: Reader, records: RestoredRecords, *, whole: bool, tell: ProgressCallback
+        self, copied: Reader, records: RestoredRecords, *, whole: bool, progress: ProgressCallback
     ) -> RestoreTestResult:
         at = records.copy.at
         locator = self._locator
@@ -145,7 +145,7 @@ class RestoreTest:
         opened = 0 if whole else tried.opened
         for data in as_finished(lambda chunk: self._read(*chunk), chunks_in(copied) if whole else ()):
             opened += data is not None
-            tell(done := done + len(data or b""), total)
+            progress(done := done + len(data or b""), total)
         since = 0
         if has_store(self._home.store):
             with open_for_reading(self._home) as ours:

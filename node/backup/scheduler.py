@@ -141,7 +141,7 @@ def _test_restore(home: Home, secrets: Secrets, place: ObjectStore) -> None:
     """Test a restore of the newest snapshot. Raises CheckFailedError if it would be incomplete."""
     found = OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, None))
     trial = RestoreTest(home, secrets, found, place, append_only=home.config().backup_append_only)
-    drill = trial.run(whole=False, tell=lambda _done, _total: None)
+    drill = trial.run(whole=False, progress=lambda _done, _total: None)
     if drill.faults:
         raise CheckFailedError(f"{'; '.join(drill.faults[:3])}: the next backup uploads what this node still has")
 

@@ -151,8 +151,8 @@ def restore_snapshot(args: argparse.Namespace, home: Home, console: Console, pla
         at = choice.snapshot.copy.at
         show_progress = _progress(console, "fetched")
         came = restore(target, found, place, name, show_progress, chunks=not args.no_chunks, all_here=args.all_here)
-    said = f"this node was restored from its backup of {format_time(at)} at {place.title}"
-    queue_alert(target, Alert("HomeRestored", said, Severity.INFO))
+    restored_message = f"this node was restored from its backup of {format_time(at)} at {place.title}"
+    queue_alert(target, Alert("HomeRestored", restored_message, Severity.INFO))
     console.say(
         f"Restored the snapshot of {format_time(at)} to {target.path}: {format_count(came.sessions, 'session')}, "
         f"{format_count(came.chunks, 'chunk')}."
@@ -199,7 +199,7 @@ def check_backup(args: argparse.Namespace, home: Home, console: Console, place: 
     home.check()
     held = unlock(home, args.passphrase_file)
     trial = RestoreTest(home, held, _open_backup(args, place, held), place, append_only=args.append_only)
-    found = trial.run(whole=args.all, tell=_progress(console, "fetched"))
+    found = trial.run(whole=args.all, progress=_progress(console, "fetched"))
     if found.faults:
         console.say(
             f"NOT SAFE: {place.title} would not restore everything. "

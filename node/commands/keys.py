@@ -248,7 +248,7 @@ def check_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     if has_store(home.store) or home.redo.exists():
         with open_for_reading(home) as reader:
             kept = (one for session in sessions(reader) if (one := load(reader, session)) is not None)
-            found = check_export(home, name, exported, held, kept, lacks_keys=needs_other_keys(reader))
+            found = check_export(home, name, exported, held, kept, is_key_missing=needs_other_keys(reader))
     else:
         found = check_export(home, name, exported, held, ())
     if found.faults:

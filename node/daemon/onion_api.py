@@ -26,7 +26,7 @@ DAY_MS: Final = 86_400_000
 class OnionRotator:
     """The task that rotates the node's onion address.
 
-    `since` returns the time at which the current address was adopted. `tell` publishes the addresses in the peer
+    `since` returns the time at which the current address was adopted. `publish` publishes the addresses in the peer
     directory, and may be called repeatedly with the same ones. `days` is the rotation interval, or 0 for never.
     `is_named` is true if the network file lists this address as a bootstrap node, which new nodes contact first.
     """
@@ -37,7 +37,7 @@ class OnionRotator:
         identity: KeyPair,
         network: Network,
         since: Callable[[], Millis],
-        tell: Callable[[tuple[Onion, ...]], None],
+        publish: Callable[[tuple[Onion, ...]], None],
         log: EventLog,
         *,
         days: int,
@@ -47,7 +47,7 @@ class OnionRotator:
         self._identity = identity
         self._network = network
         self._since = since
-        self._tell = tell
+        self._publish = publish
         self._log = log
         self._days = days
         self._is_named = is_named
@@ -67,7 +67,7 @@ class OnionRotator:
             )
         while True:
             changed = self._onion.changed
-            self._tell(self._onion.onions)
+            self._publish(self._onion.onions)
             if self._is_due():
                 try:
                     await self._rotate(emergency=False)

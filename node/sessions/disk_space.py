@@ -47,15 +47,15 @@ def check_space(chunks: ChunkFiles, total: int | None = None) -> str | None:
 async def watch_space(chunks: ChunkFiles, warn: Callable[[str], None]) -> None:
     """Warn one hour, ten minutes and two minutes before space runs out at the recent rate. Runs until cancelled."""
     looks = deque[tuple[float, int]](maxlen=SAMPLE_WINDOW)
-    said = float("inf")
+    last_warned_s = float("inf")
     while True:
         room, why = chunks.available_space()
         looks.append((trio.current_time(), room))
         (began, before), (now, _) = looks[0], looks[-1]
         used = before - room
         left = room * (now - began) / used if used > 0 and len(looks) > SAMPLES_MIN else float("inf")
-        passed = [mark for mark in WARNED_S if left <= mark < said]
+        passed = [mark for mark in WARNED_S if left <= mark < last_warned_s]
         if passed:
-            said = min(passed)
+            last_warned_s = min(passed)
             warn(f"the {why} will be full in about {clock(max(left, 0))}, which will end the recording: {FIXES[why]}")
         await trio.sleep(POLL_S)

@@ -63,8 +63,8 @@ class KeyApi:
             open_typed(vault_bytes(home), request.args["vault"])
             return export(home, secrets, phrase)
 
-        data, lacks = await trio.to_thread.run_sync(sealed, limiter=VAULT_LIMITER)
-        return {"export": b64encode(data).decode(), "lacks": lacks}
+        data, export_warning = await trio.to_thread.run_sync(sealed, limiter=VAULT_LIMITER)
+        return {"export": b64encode(data).decode(), "lacks": export_warning}
 
     async def _drill(self, request: Request[DrillKeysArguments]) -> DrillKeysResult:
         """Test a key export, sent as a file descriptor, against the recordings in this data directory."""
@@ -72,7 +72,7 @@ class KeyApi:
         fd = request.take_fd()
         name = request.args["name"]
         phrase = request.args["passphrase"]
-        lacks_keys = self._is_missing_keys()
+        is_key_missing = self._is_missing_keys()
         sessions = [SessionId(bytes(key[0])) async for key, _ in desk.store.scan("sessions")]  # type: ignore[arg-type]
 
         def kept() -> Iterator[SessionRecords]:
@@ -86,7 +86,7 @@ class KeyApi:
             if len(data) > EXPORT_BYTES_MAX:
                 raise UsageError(f"the file is too large for a key export, which has at most {EXPORT_BYTES_MAX} bytes")
             drill = check_export(
-                desk.home, name, open_typed(data, phrase)[1], desk.secrets, kept(), lacks_keys=lacks_keys
+                desk.home, name, open_typed(data, phrase)[1], desk.secrets, kept(), is_key_missing=is_key_missing
             )
             return {
                 "at": drill.at,

@@ -27,15 +27,21 @@ def export(home: Home, secrets: Secrets, phrase: bytes) -> tuple[bytes, str]:
     """Return the keys encrypted with their own passphrase, and a warning if the export is incomplete (else empty)."""
     try:
         eras = era_keys(home, secrets.identity).secrets
-        lacks = ""
+        export_warning = ""
     except CommandError as error:  # the recording keys are still worth exporting
         eras = None
-        lacks = f"the export cannot restore this node's consensus voting keys: {error}"
-    return seal_vault(replace(secrets, eras=eras), phrase), lacks
+        export_warning = f"the export cannot restore this node's consensus voting keys: {error}"
+    return seal_vault(replace(secrets, eras=eras), phrase), export_warning
 
 
 def check_export(
-    home: Home, name: str, exported: Secrets, held: Secrets, kept: Iterable[SessionRecords], *, lacks_keys: bool = False
+    home: Home,
+    name: str,
+    exported: Secrets,
+    held: Secrets,
+    kept: Iterable[SessionRecords],
+    *,
+    is_key_missing: bool = False,
 ) -> Drill:
     """Test exported keys against the local sessions, and store the result for `doctor`. Raises UnavailableError."""
     files = chunks_of(home)
@@ -54,7 +60,7 @@ def check_export(
     found = check_exported_keys(now, name, exported, held, kept, read, lambda chunk: files.has(chunk.file))
     if home.eras.exists() and not era_keys(home, held.identity).is_restorable_from(exported.eras):
         found = add_voting_key_fault(found)
-    if lacks_keys:
+    if is_key_missing:
         found = replace(found, faults=(KEYS_MISSING, *found.faults)[:FAULTS_MAX])
     try:
         save_key_test(home.drill, found)

@@ -111,13 +111,19 @@ def list_sessions(
     is_page = wanted.last is not None and wanted.last <= LOOKUP_MAX and not (wanted.needs_annotations or wanted.held)
     # A page that does not depend on labels is chosen by the index's view, and only its own entries are opened.
     by_view = reader is not None and is_page and entry_view.is_fresh(reader)
-    said = None if by_view else lookup(None)
+    annotations_by_session = None if by_view else lookup(None)
 
     def fits(session: str) -> bool:
-        return wanted.matches_annotations(session, (said or {}).get(session, _NOTHING), session in held)
+        return wanted.matches_annotations(
+            session, (annotations_by_session or {}).get(session, _NOTHING), session in held
+        )
 
     rows = list[dict[str, Any]]()
-    spoken = _from_view(reader, wanted.end) if reader is not None and by_view else _from_annotations(said or {}, fits)
+    spoken = (
+        _from_view(reader, wanted.end)
+        if reader is not None and by_view
+        else _from_annotations(annotations_by_session or {}, fits)
+    )
     for started, session, of in _candidates(reader, spoken, wanted.end, fits):
         if started < wanted.begin:
             break
@@ -127,7 +133,9 @@ def list_sessions(
             row = _row(reader, of, files)
         else:
             is_deleted = (
-                said[session]["deleted"] if said else reader is not None and entry_view.is_deleted(reader, _id(session))
+                annotations_by_session[session]["deleted"]
+                if annotations_by_session
+                else reader is not None and entry_view.is_deleted(reader, _id(session))
             )
             row = _remote_row(session, started, is_deleted=is_deleted)
         if wanted.matches_row(row):
@@ -135,15 +143,15 @@ def list_sessions(
             if len(rows) - 1 == wanted.last:
                 break
     shown = rows[: wanted.last][::-1]
-    said = lookup([row["session"] for row in shown]) if by_view else said
+    annotations_by_session = lookup([row["session"] for row in shown]) if by_view else annotations_by_session
     anchors = on_chain(shown)
     for row in shown:
-        one = _UNREADABLE if said is None else said.get(row["session"], _NOTHING)
+        one = _UNREADABLE if annotations_by_session is None else annotations_by_session.get(row["session"], _NOTHING)
         row.update({name: one[name] for name in _UNREADABLE})
         row["legal_hold"] = row["session"] in held or bool(row["holds"])
         row["chain"] = anchors.get(row["session"])
         row["recorder"] = recorder_of(home, row["session"]) if row["state"] == "open" else None
-    return SessionList(shown, len(rows) > len(shown), said is not None)
+    return SessionList(shown, len(rows) > len(shown), annotations_by_session is not None)
 
 
 def _id(session: str) -> SessionId:
@@ -154,9 +162,14 @@ def _from_view(reader: Reader, end: int | None) -> Iterator[tuple[int, str]]:
     return ((started, session.hex()) for started, session in entry_view.newest_first(reader, end))
 
 
-def _from_annotations(said: Mapping[str, Any], fits: Callable[[str], bool]) -> Iterator[tuple[int, str]]:
+def _from_annotations(
+    annotations_by_session: Mapping[str, Any], fits: Callable[[str], bool]
+) -> Iterator[tuple[int, str]]:
     return iter(
-        sorted(((one["started"] or 0, session) for session, one in said.items() if fits(session)), reverse=True)
+        sorted(
+            ((one["started"] or 0, session) for session, one in annotations_by_session.items() if fits(session)),
+            reverse=True,
+        )
     )
 
 

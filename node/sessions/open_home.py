@@ -152,14 +152,14 @@ async def close_one(desk: OpenHome, kept: SessionRecords, now: Callable[[], Mill
 
 
 async def close_interrupted(
-    desk: OpenHome, now: Callable[[], Millis], told: Callable[[Manifest], None]
+    desk: OpenHome, now: Callable[[], Millis], on_closed: Callable[[Manifest], None]
 ) -> list[Manifest]:
     """Close every session that has no manifest and no running recorder, and remove journals left by a crash."""
     closed = []
     for kept in await load_open(desk.store):
         if not is_recording(desk.home.journals(kept.opening.session)):
             manifest = await close_one(desk, kept, now)
-            told(manifest)
+            on_closed(manifest)
             closed.append(manifest)
     for folder in desk.home.journal_directories():
         if not is_recording(folder) and await desk.store.get("manifests", (bytes.fromhex(folder.name),)) is not None:

@@ -31,7 +31,7 @@ async def serve_pause_requests(recorder: Recorder, folder: Path) -> None:
     wanted = folder / "wanted"
     doing = folder / "doing"
     wanted.unlink(missing_ok=True)
-    said = ""
+    reported = ""
     try:
         while True:
             if asked := read_word(wanted):
@@ -43,9 +43,9 @@ async def serve_pause_requests(recorder: Recorder, folder: Path) -> None:
                 elif asked == END:
                     recorder.stop.set()
             does = PAUSED if recorder.is_quiet else RECORDING
-            if does != said and bool(recorder.paused) == recorder.is_quiet:
+            if does != reported and bool(recorder.paused) == recorder.is_quiet:
                 doing.write_text(does)
-                said = does
+                reported = does
             await trio.sleep(POLL_S)
     finally:
         wanted.unlink(missing_ok=True)

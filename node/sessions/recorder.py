@@ -135,7 +135,7 @@ class Recorder:
         self._breaks = PauseController(self.clock, self.stop, self._clock_set)
         self.notes: list[Incident] = []
         """Informational incidents for the manifest, which do not mark the session as damaged."""
-        self._told: Callable[[bytes], None] = lambda _line: None
+        self._append_audit_line: Callable[[bytes], None] = lambda _line: None
         """The function that appends a line to the audit trail."""
 
     # Control during the recording
@@ -198,7 +198,7 @@ class Recorder:
 
     def log_event(self, kind: str, **fields: object) -> None:
         """Append an event with the current time to the audit trail."""
-        self._told(line(kind, self.now(), **fields))
+        self._append_audit_line(line(kind, self.now(), **fields))
 
     def breach(self, what: str) -> None:
         """End the session because of a policy violation, which the manifest records as an incident."""
@@ -210,7 +210,7 @@ class Recorder:
     def _gap(self, gap: GapNote) -> None:
         self.figures.gaps += 1
         fields = {"stream": gap.stream.name.lower(), "until": gap.last, "reason": gap.reason}
-        self._told(line("gap", gap.first, **fields))
+        self._append_audit_line(line("gap", gap.first, **fields))
 
     def _sealed(self, chunk: Chunk) -> None:
         figures = self.figures
@@ -219,7 +219,7 @@ class Recorder:
         figures.taken = max(figures.taken, figures.sealed)  # reads from a file are not counted
 
     def _clock_set(self, found: ClockSet) -> None:
-        self._told(line("clock", found.at, was=found.was, shows=found.shows))
+        self._append_audit_line(line("clock", found.at, was=found.was, shows=found.shows))
         if len(self.notes) < NOTES_MAX:
             seconds = (found.shows - found.was) / 1000
             message = f"the wall clock was set {'forward' if seconds > 0 else 'back'} by {abs(seconds):.1f} s"
@@ -337,7 +337,7 @@ class Recorder:
         await emit(line("start", self.now(), display=display))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(pass_on)
-            self._told = partial(_send, lines)
+            self._append_audit_line = partial(_send, lines)
             try:
                 await self._breaks.source(watch, self._on_trail_entry)(send)
             except* NoDisplayError as errors:
@@ -351,7 +351,7 @@ class Recorder:
     async def _guests_trail(self, display: str, send: trio.MemorySendChannel[Piece]) -> None:
         """Record the guests' actions and signatures, but nothing about the display's keys, buttons and windows."""
         lines, waiting = trio.open_memory_channel[bytes](float("inf"))
-        self._told = partial(_send, lines)
+        self._append_audit_line = partial(_send, lines)
 
         async def close() -> None:
             await self.stop.wait()

@@ -77,8 +77,8 @@ def read_spool(folder: Path) -> list[SpooledRecord]:
     with suppress(FileNotFoundError):
         for line in (folder / NAME).read_bytes().splitlines():
             with suppress(ValueError, KeyError):
-                said = json.loads(line)
-                found.append(SpooledRecord(said["call"], bytes.fromhex(said["record"])))
+                fields = json.loads(line)
+                found.append(SpooledRecord(fields["call"], bytes.fromhex(fields["record"])))
     return found
 
 

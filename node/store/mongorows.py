@@ -238,14 +238,14 @@ class MongoRows:
         """
         session = self._session
         assert session is not None, "take() must be called first"
-        said = blake3(last.to_bytes(8, "big"))
+        checksum = blake3(last.to_bytes(8, "big"))
         for key, value in rows.items():
-            said.update(b"%d %d " % (len(key), -1 if value is None else len(value)) + key + (value or b""))
+            checksum.update(b"%d %d " % (len(key), -1 if value is None else len(value)) + key + (value or b""))
         head = {
             "commits": sequence,
             "before": last,
             "keys": list(rows) if len(rows) <= KEYS_MAX else None,
-            "sum": said.digest(),
+            "sum": checksum.digest(),
             "rows": total,
             "rows_at": sequence,
         }

@@ -55,7 +55,7 @@ def own_wheel(checkout: Path, into: Path) -> Path:
 
 
 def wheelhouse(
-    lock: Path, python: str, machine: str, folder: Path, tell: Callable[[int, int], None] = lambda _done, _all: None
+    lock: Path, python: str, machine: str, folder: Path, progress: Callable[[int, int], None] = lambda _done, _all: None
 ) -> list[Path]:
     """Return the wheels of all pins for a platform, cached in `folder`. Raises UnavailableError."""
     folder.mkdir(parents=True, exist_ok=True)
@@ -67,7 +67,7 @@ def wheelhouse(
     with ThreadPoolExecutor(AT_ONCE) as pool:
         fetched = pool.map(lambda pin: _fetch(pin, wanted[pin], python, machine, folder), missing)
         for done, (pin, (file, why)) in enumerate(zip(missing, fetched, strict=True), 1):
-            tell(len(found) + done, len(wanted))
+            progress(len(found) + done, len(wanted))
             if file is None:
                 refused[pin] = why
             else:
@@ -109,8 +109,10 @@ def _fetch(pin: str, hashes: frozenset[str], python: str, machine: str, folder: 
 def _pip(*words: str) -> str:
     """Run pip; return an empty string on success, else its last error line."""
     done = subprocess.run([*_PIP, *words], capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
-    said = [line for line in done.stderr.splitlines() if line.startswith("ERROR")] or done.stderr.splitlines()
-    return "" if done.returncode == 0 else (said[-1] if said else f"pip exited with code {done.returncode}")
+    error_lines = [line for line in done.stderr.splitlines() if line.startswith("ERROR")] or done.stderr.splitlines()
+    return (
+        "" if done.returncode == 0 else (error_lines[-1] if error_lines else f"pip exited with code {done.returncode}")
+    )
 
 
 def _digest(file: Path) -> str:

@@ -78,9 +78,9 @@ def watch_service(
             up = well = None  # still starting; systemd enforces the timeout
             continue
         up = up or now()
-        said = answer()
-        tor = None if said is None else said.get("tor")
-        if said is None or (tor is not None and tor["state"] != "up"):
+        response = answer()
+        tor = None if response is None else response.get("tor")
+        if response is None or (tor is not None and tor["state"] != "up"):
             well = None
             if now() - up > tor_s:
                 state_of_tor = "it does not respond" if tor is None else f"its tor is {tor['state']}"

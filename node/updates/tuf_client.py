@@ -163,11 +163,13 @@ class ReleaseSource:
         """
         return self._translate_errors(lambda: unpack(Releases, self._file(LISTED).read_bytes()).releases)
 
-    def wheels(self, names: Sequence[str], tell: Callable[[int, int], None] = lambda _done, _all: None) -> list[Path]:
+    def wheels(
+        self, names: Sequence[str], progress: Callable[[int, int], None] = lambda _done, _all: None
+    ) -> list[Path]:
         """Return the named wheels, downloading those that are not cached. Raises like `releases`."""
         found = []
         for done, name in enumerate(names):
-            tell(done, len(names))
+            progress(done, len(names))
             found.append(self._translate_errors(lambda name=name: self._file(name)))  # type: ignore[misc]
         return found
 
@@ -187,8 +189,8 @@ class ReleaseSource:
         try:
             return take()
         except RepositoryError as error:
-            said = next((words for kind, words in _TUF_MESSAGES if isinstance(error, kind)), str(error))
-            raise CheckFailedError(f"rejected the update source {self.source}: {said}") from error
+            explanation = next((words for kind, words in _TUF_MESSAGES if isinstance(error, kind)), str(error))
+            raise CheckFailedError(f"rejected the update source {self.source}: {explanation}") from error
         except MalformedError as error:
             raise CheckFailedError(
                 f"rejected the update source {self.source}: its list of releases is for another version of Lucid "

@@ -78,7 +78,7 @@ class NodeUpdater:
         with self._record_outcome(now):
             return self._fetch_releases()
 
-    def run(self, now: Millis, tell: DownloadProgress = lambda _done, _all: None) -> bool:
+    def run(self, now: Millis, progress: DownloadProgress = lambda _done, _all: None) -> bool:
         """Finish an interrupted switch, check for releases and apply the one that is due.
 
         Returns whether the version changed. Raises CommandError.
@@ -86,13 +86,13 @@ class NodeUpdater:
         before = self.versions.running
         known = self.versions.state().history
         try:
-            self._run(now, tell)
+            self._run(now, progress)
         finally:
             for one in reversed(_since(self.versions.state().history, known)):
                 queue_alert(self.home, _alert(one))
         return self.versions.running != before
 
-    def _run(self, now: Millis, tell: DownloadProgress) -> None:
+    def _run(self, now: Millis, progress: DownloadProgress) -> None:
         before = self.versions.running
         with self._record_outcome(now):
             settle(self.versions, self.node, now)
@@ -101,7 +101,7 @@ class NodeUpdater:
             state = self.versions.state()
             wanted = choose(state, wish, releases, now)
             if wanted is not None:
-                self._install(wanted, tell)
+                self._install(wanted, progress)
                 if waits := self._reason_to_wait(wanted.version, now, at_once=wish.now > state.asked):
                     self.versions.store_state(
                         replace(state, waits=waits, waits_since=min(state.waits_since or now, now))
@@ -137,14 +137,14 @@ class NodeUpdater:
         self.versions.store_state(replace(state, node=node, newest="" if newest is None else newest.version, turn=turn))
         return found
 
-    def _install(self, wanted: Release, tell: DownloadProgress) -> None:
+    def _install(self, wanted: Release, progress: DownloadProgress) -> None:
         names = wanted.wheels(current_platform())
         if not names:
             raise CheckFailedError(
                 f"{wanted.version} is not available for {current_platform()}: ask its publishers to add that platform"
             )
         if not self.versions.has(wanted.version):
-            wheels = self._source(self.versions.state()).wheels(names, tell)
+            wheels = self._source(self.versions.state()).wheels(names, progress)
             self.versions.install(wanted.version, wheels)
 
     def _reason_to_wait(self, wanted: str, now: Millis, *, at_once: bool) -> str:

@@ -43,21 +43,21 @@ class TransactionDescription(NamedTuple):
 
 def describe_transaction(raw: bytes, names: Mapping[Address, str]) -> TransactionDescription:
     """Describe a transaction's raw data, using `names` for known accounts and contracts. Raises MalformedError."""
-    said = read(raw)
+    decoded = read(raw)
     words = _Formatter(names)
-    does, danger = _operation(said.operation, words)
-    terms = [f"valid until {format_time(said.expires_ms)}"]
-    if said.permission:
-        terms.append(f"requires the signatures of the account's permission {said.permission}")
-    if said.memo:
-        terms.append(f"has the public memo: {said.memo.decode(errors='replace')}")
+    does, danger = _operation(decoded.operation, words)
+    terms = [f"valid until {format_time(decoded.expires_ms)}"]
+    if decoded.permission:
+        terms.append(f"requires the signatures of the account's permission {decoded.permission}")
+    if decoded.memo:
+        terms.append(f"has the public memo: {decoded.memo.decode(errors='replace')}")
     dangers = [danger] if danger else []
-    if isinstance(said.operation, (ContractCall, Deploy)):
-        terms.append(f"costs at most {words.trx(said.fee_limit)} for energy")
+    if isinstance(decoded.operation, (ContractCall, Deploy)):
+        terms.append(f"costs at most {words.trx(decoded.fee_limit)} for energy")
         dangers.append("if the contract call fails, the fee is still charged")
-    if isinstance(said.operation, ContractCall) and said.operation.contract not in names:
+    if isinstance(decoded.operation, ContractCall) and decoded.operation.contract not in names:
         dangers.append(
-            f"the contract {format_address(said.operation.contract)} is unknown: anyone can deploy a contract"
+            f"the contract {format_address(decoded.operation.contract)} is unknown: anyone can deploy a contract"
         )
     return TransactionDescription(does, tuple(terms), tuple(dangers))
 
@@ -170,11 +170,11 @@ def _call(one: ContractCall, words: _Formatter) -> tuple[str, str]:
         if one.data[:4] != keccak256(function.encode())[:4]:
             continue
         try:
-            said = decode(types, one.data[4:])
+            decoded = decode(types, one.data[4:])
         except DecodingError:
             break
-        if encode(types, said) == one.data[4:]:
-            return describe(words, one, said)
+        if encode(types, decoded) == one.data[4:]:
+            return describe(words, one, decoded)
     does = f"{owner} calls an unknown function ({one.data[:4].hex()}) of the contract {contract}"
     return (
         does,
@@ -193,8 +193,8 @@ def _pays(words: _Formatter, one: ContractCall, to: str, amount: int) -> str:
     return f"{words.who(one.owner)} pays {words.token(one.contract, amount)} to {words.who(_address(to))}"
 
 
-def _routes(words: _Formatter, one: ContractCall, said: Sequence[Any]) -> tuple[str, str]:
-    name, to, amount = said[:3]
+def _routes(words: _Formatter, one: ContractCall, decoded: Sequence[Any]) -> tuple[str, str]:
+    name, to, amount = decoded[:3]
     does = (
         f"{words.who(one.owner)} instructs the router {words.who(one.contract)} to pay {_millions(amount)} USDT to "
         f"{words.who(_address(to))}"
@@ -206,15 +206,18 @@ def _routes(words: _Formatter, one: ContractCall, said: Sequence[Any]) -> tuple[
 
 
 _CALLS: Final[Mapping[str, Callable[[_Formatter, ContractCall, Sequence[Any]], tuple[str, str]]]] = {
-    "transfer(address,uint256)": lambda words, one, said: (_pays(words, one, *said), _PAID),
-    "approve(address,uint256)": lambda words, one, said: (
-        f"{words.who(one.owner)} allows {words.who(_address(said[0]))} to spend {words.token(one.contract, said[1])}",
+    "transfer(address,uint256)": lambda words, one, decoded: (_pays(words, one, *decoded), _PAID),
+    "approve(address,uint256)": lambda words, one, decoded: (
+        (
+            f"{words.who(one.owner)} allows {words.who(_address(decoded[0]))} to spend "
+            f"{words.token(one.contract, decoded[1])}"
+        ),
         "the spender can take that amount at any time from now on",
     ),
     "disburse(bytes32,address,uint256,uint16)": _routes,
     "disburseKYC(bytes32,address,uint256,uint16,bytes32,uint64,uint8,bytes32,bytes32)": _routes,
-    "reclaim(uint256)": lambda words, one, said: (
-        f"{words.who(one.owner)} takes {_millions(said[0])} USDT back from the router {words.who(one.contract)}",
+    "reclaim(uint256)": lambda words, one, decoded: (
+        f"{words.who(one.owner)} takes {_millions(decoded[0])} USDT back from the router {words.who(one.contract)}",
         "",
     ),
     "pause()": lambda words, one, _: (

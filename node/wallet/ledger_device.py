@@ -82,8 +82,8 @@ class LedgerDevice:
         """
         parts = [self._path]
         answer = b""
-        said = RAW.FromString(raw)
-        for field in [RAW(**{kind.name: value}).SerializeToString() for kind, value in said.ListFields()]:
+        decoded = RAW.FromString(raw)
+        for field in [RAW(**{kind.name: value}).SerializeToString() for kind, value in decoded.ListFields()]:
             if len(field) > DATA_BYTES_MAX:
                 raise UnavailableError(
                     f"a Ledger accepts at most {DATA_BYTES_MAX} bytes of a call, and this one has {len(field)}: "

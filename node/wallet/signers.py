@@ -71,12 +71,12 @@ class DeviceSigner:
 
     def sign(self, raw: bytes) -> bytes:
         """Sign on the device and normalise the signature for TRON. Raises UnavailableError if it does not verify."""
-        said = self.ask(raw)
-        s = int.from_bytes(said[32:64], "big")
+        device_signature = self.ask(raw)
+        s = int.from_bytes(device_signature[32:64], "big")
         low = min(s, 2 * HALF_ORDER + 1 - s)
         for v in (0, 1):
             with suppress(MalformedError, OverflowError):
-                signature = said[:32] + low.to_bytes(32, "big") + bytes([v])
+                signature = device_signature[:32] + low.to_bytes(32, "big") + bytes([v])
                 if signer_of(raw, signature) == self.address:
                     return signature
         raise UnavailableError("the device signed different data or used another key: its signature was discarded")

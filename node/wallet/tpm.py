@@ -119,8 +119,11 @@ def _tool(folder: Path, name: str, *words: str, typed: bytes = b"") -> bytes:
     except subprocess.TimeoutExpired as error:
         raise UnavailableError("the TPM does not respond: restart the machine, or give the passphrase") from error
     if ran.returncode:
-        said = ran.stderr.decode(errors="replace").strip()
-        known = next((words for part, words in _ERROR_MESSAGES.items() if part in said), None)
-        why = next((line for line in said.splitlines() if " - tpm:" in line), said[-200:] or str(ran.returncode))
+        error_output = ran.stderr.decode(errors="replace").strip()
+        known = next((words for part, words in _ERROR_MESSAGES.items() if part in error_output), None)
+        why = next(
+            (line for line in error_output.splitlines() if " - tpm:" in line),
+            error_output[-200:] or str(ran.returncode),
+        )
         raise UnavailableError(known or f"the TPM refused tpm2_{name} ({why}): {_AGAIN}")
     return ran.stdout

@@ -75,8 +75,8 @@ class SessionDeleter:
             if is_recording(self.desk.home.journals(session)):
                 raise UnavailableError(f"session {session.hex()[:12]} is being recorded: stop its recorder first")
         here = [chunk.size for chunk in kept.chunks if self.desk.chunks.has(chunk.file)]
-        told = None if done is None else read_deletion(done)
-        return DeletionPlan(session, kept.opening.started, entry.label, len(kept.chunks), sum(here), told)
+        earlier_deletion = None if done is None else read_deletion(done)
+        return DeletionPlan(session, kept.opening.started, entry.label, len(kept.chunks), sum(here), earlier_deletion)
 
     async def _refuse_held(self, entry: IndexEntry) -> None:
         if entry.holds or await self.desk.store.get(HOLDS, (entry.session,)) is not None:

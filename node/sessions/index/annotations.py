@@ -90,11 +90,11 @@ class Annotations:
     async def find_by_prefix(self, digits: str) -> list[SessionId]:
         """Return the sessions, on this disk or in the index, whose ids start with the hex digits."""
         await self.prepare()
-        here, said = (
+        here, from_index = (
             await find_by_prefix(self._store, "sessions", (), digits),
             await find_by_prefix(self._store, VIEW, ("entry",), digits),
         )
-        return list(dict.fromkeys([*here, *said]))
+        return list(dict.fromkeys([*here, *from_index]))
 
     async def deleted_sessions(self) -> AsyncIterator[SessionId]:
         """Iterate over the sessions that any device has deleted."""

@@ -45,7 +45,7 @@ class AnchorLevel:
         """Return the fields for machine-readable output. Byte strings are not converted."""
         at = self.verdict
         none: dict[str, Any] = dict.fromkeys(("trust_point", "opened", "closed", "heads_anchored", "longest_stretch_s"))
-        told = (
+        anchor_fields = (
             none
             if at is None
             else {
@@ -56,7 +56,12 @@ class AnchorLevel:
                 "longest_stretch_s": at.stretch_s,
             }
         )
-        return {"anchored": self.level, "anchored_why": self.why, "trust": "none" if at is None else at.trust, **told}
+        return {
+            "anchored": self.level,
+            "anchored_why": self.why,
+            "trust": "none" if at is None else at.trust,
+            **anchor_fields,
+        }
 
 
 def anchors_of(home: Home, session: SessionId, rows: RowSource) -> tuple[bytes | None, str]:

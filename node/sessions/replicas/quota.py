@@ -56,13 +56,13 @@ class StorageAdvertiser:
         self._calendar = calendar
         self._log = log
         self._stirred = trio.Event()
-        self._told = -1
+        self._announced_bytes = -1
         self.addresses: tuple[bytes, ...] = ()
         self.is_leaving = home.leaving.exists()
 
     async def run(self) -> None:
         """Run until cancelled. The host must be running already."""
-        self._told = -1
+        self._announced_bytes = -1
         while True:
             self._stirred = trio.Event()
             spare = await trio.to_thread.run_sync(self._files.spare)
@@ -74,10 +74,10 @@ class StorageAdvertiser:
                 await self._stirred.wait()
 
     def _advertise(self, room: int) -> None:
-        if abs(room - self._told) <= self._told // 8:
+        if abs(room - self._announced_bytes) <= self._announced_bytes // 8:
             return
         self._presence.advertise(Advert(self.addresses, room, program_name()))
-        self._told = room
+        self._announced_bytes = room
         if self.is_leaving:
             self._log.info("node.leaving", left=room, mend="`lucid-node leave` shows when the node can be switched off")
         elif room < self._capacity:
