@@ -129,9 +129,8 @@ def main(folder: str, fd: str, work: str) -> int:
             else:
                 _test_restore(home, secrets, place)
     except (CommandError, OSError) as error:
-        if (
-            load_backup_status(home.backups) == before
-        ):  # not recorded yet, for example because the destination is invalid
+        # The failure may not be recorded yet, for example because the destination is invalid.
+        if load_backup_status(home.backups) == before:
             save_backup_status(home.backups, replace(before, tried=_now(), trouble=str(error)[:2000]))
         return 1
     return 0
