@@ -298,10 +298,8 @@ def list_scenarios(args: argparse.Namespace) -> int:
     wide = max(map(len, SCENARIOS)) + 2
     for scenario in SCENARIOS.values():
         print(f"{scenario.name:<{wide}}{scenario.shows}")
-        print(
-            f"{'':<{wide}}{scenario.minutes} min; "
-            + ", ".join(f"{key}={value}" for key, value in scenario.options.items())
-        )
+        options = ", ".join(f"{key}={value}" for key, value in scenario.options.items())
+        print(f"{'':<{wide}}{scenario.minutes} min" + (f"; {options}" if options else ""))
     return HELD
 
 

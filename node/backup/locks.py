@@ -1,7 +1,7 @@
 """Locks between the machines that share a destination, built like restic's from put, list, get and delete.
 
     locks/‹owner›/‹id›-write-‹n›      held by `backup` and `backup forget`; there is one writer at a time
-    locks/‹owner›/‹id›-read-‹n›       held by `backup restore` and `backup drill`; a writer deletes nothing meanwhile
+    locks/‹owner›/‹id›-read-‹n›       held by `backup restore` and `backup check`; a writer deletes nothing meanwhile
     locks/‹owner›/‹id›-released       ends a lock where deleting is not allowed
 
 A process stores its lock and then lists the others, so of two that start together at least one sees the other. No
@@ -128,7 +128,7 @@ class DestinationLocks:
             if any(abs(now - then) > TRUSTED_S for now, then in zip(_clocks(), self._confirmed, strict=True)):
                 self.confirm()
             if self._has_readers:
-                raise LockedError("a restore or a restore test is reading it")
+                raise LockedError("a restore or a restore test is reading the backup")
 
     def unlock(self, *, everything: bool) -> tuple[int, list[str]]:
         """Remove the stale locks, or all. Return how many were removed, and a description of each that stays."""

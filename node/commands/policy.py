@@ -80,6 +80,6 @@ def define_policy(parser: CommandParser) -> None:
 
 def _define_check(parser: CommandParser) -> None:
     parser.describe(
-        check, "Each error is reported with its line number.", examples=["lucid-node policy check support.toml"]
+        check, "Each error is reported with its line number.", examples=["lucid-node policy check office.policy"]
     )
     parser.add_argument("file", metavar="FILE", help="the policy file")

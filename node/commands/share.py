@@ -326,7 +326,7 @@ def define_share(parser: CommandParser) -> None:
         examples=[
             "lucid-node share",
             "lucid-node share --fresh 1920x1080 --duration 1h",
-            "lucid-node share --policy support.toml --visit-lasts 30m",
+            "lucid-node share --policy office.policy --visit-lasts 30m",
         ],
     )
     source = parser.add_mutually_exclusive_group()

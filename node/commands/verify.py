@@ -104,7 +104,7 @@ def _session(args: argparse.Namespace, home: Home, console: Console) -> SessionI
 def _unmet(found: VerificationResult) -> str:
     match found.required:
         case "signer":
-            return "Required: a trusted signer. The signer is not the one that --signer names."
+            return "Required: a trusted signer. Either --signer is missing, or it names another key."
         case "chunks":
             where = "This bundle does not contain them" if found.verdict.deletion is None else "They were deleted"
             return f"Required: the sealed chunks. {where}."

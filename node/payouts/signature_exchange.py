@@ -1,6 +1,6 @@
 """The exchange of payout batches between the signers' nodes, until every node has all signatures.
 
-    payout pass, attest, sign ─→ inbox ══ /lucid/payouts/1 ══→ inbox of another signer's node
+    distribute, attest, sign ──→ inbox ══ /lucid/payouts/1 ══→ inbox of another signer's node
 
 1. The sender proves its account (65 bytes).
 2. The receiver accepts, or gives a reason for refusing.

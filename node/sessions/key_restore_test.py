@@ -1,4 +1,4 @@
-"""The key restore test (`keys drill`): which local recordings a key export can decrypt, and when it was last tested.
+"""The key restore test (`keys check`): which local recordings a key export can decrypt, and when it was last tested.
 
 The key commitments of every session are compared, which reads no chunk. For each master key generation, one chunk of
 the newest session with a local chunk is decrypted completely. The result is stored in the file `drill` for `doctor`.
@@ -131,7 +131,7 @@ def key_test_advice(found: Drill | None, generations: Iterable[int], now: Millis
     `generations` lists the master key generations under which sessions were recorded.
     """
     used = max(generations, default=None)
-    again = "run `lucid-node keys export --out FILE`, then `lucid-node keys drill --from FILE`"
+    again = "run `lucid-node keys export --out FILE`, then `lucid-node keys check --from FILE`"
     if used is None and not (found and found.faults):
         return None
     if found is None:
@@ -141,5 +141,5 @@ def key_test_advice(found: Drill | None, generations: Iterable[int], now: Millis
     if used is not None and used >= found.generations:
         return f"sessions were recorded under a newer key than the tested export holds: {again}"
     if now - found.at > AGE_MS_MAX:
-        return "the last test of a key export is over a year old: run `lucid-node keys drill --from FILE`"
+        return "the last test of a key export is over a year old: run `lucid-node keys check --from FILE`"
     return None

@@ -157,7 +157,7 @@ def read_only(path: Path) -> Iterator[Reader]:
     if not has_store(path):
         raise FileNotFoundError(f"there is no store in {path}: nothing was recorded in this data directory yet")
     if not (path / DATA).stat().st_size:
-        raise OSError(errno.EBADMSG, f"the store in {path} was emptied")
+        raise OSError(errno.EBADMSG, f"the data file of the store in {path} is empty, so its records are lost")
     try:
         env = lmdb.open(str(path), readonly=True, create=False)
     except lmdb.Error as error:

@@ -70,7 +70,9 @@ async def _prove(owner: Path, root: Path, console: Console) -> int:
     if done.returncode == DONE:
         checked = _command_line(owner, "verify", str(bundle), "--seen", "--passphrase-file", str(passphrase))
         done = await trio.run_process(checked, check=False)
-        console.say(f"To get the video, run `lucid-node play {bundle} --passphrase-file {passphrase} --out visit.mp4`")
+        console.say(
+            f"To get the video, run `lucid-node extract {bundle} --passphrase-file {passphrase} --out visit.mp4`"
+        )
     return done.returncode
 
 

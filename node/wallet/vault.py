@@ -216,7 +216,8 @@ def _parse(data: bytes) -> _Vault:
         vault = unpack(_Vault, data)
     except MalformedError as error:
         raise UsageError(
-            f"this is not a key vault that this program reads ({error}); restore it from an export"
+            f"this is not a key vault or key export, or it is damaged ({error}): check that it is the right file, "
+            "or use an intact copy made with `lucid-node keys export --out FILE`"
         ) from error
     known = {PLAINTEXT: (0, 0), ARGON2ID: (16, 24)}
     if vault.kdf not in known or known[vault.kdf] != (len(vault.salt), len(vault.nonce)):

@@ -131,7 +131,7 @@ def _tracks(takes: Sequence[RecordedStream], span: tuple[int, int] | None) -> "l
         zero = min(samples.origin for samples, _ in held)
         held = [(samples, _cut(samples, take, (zero + span[0], zero + span[1]))) for samples, take in held]
     if not any(samples.sizes for samples, _ in held):
-        raise MalformedVideoError("it ends before the requested part")
+        raise MalformedVideoError("the video ends before the requested part")
     return [_Track(samples, take) for samples, take in held if samples.sizes]
 
 

@@ -196,7 +196,7 @@ class Samples:
         if len(self.sizes) + count > SAMPLES_MAX:
             raise MalformedVideoError(
                 f"it has more than {SAMPLES_MAX:,} frames, the most that one index holds; "
-                "`lucid-node play` with --from and --to writes any shorter part"
+                "`lucid-node extract` with --from and --to writes any shorter part"
             )
 
     def _drop_before(self, first: int) -> None:
@@ -284,7 +284,7 @@ class Samples:
         self.begins, self._last = self.begins + ticks, self._last + ticks
 
     def prepend(self, head: "Samples", length: int, span: tuple[int, int]) -> None:
-        """Insert samples that fill a span in ms before these. Their stream, of `length` bytes, precedes this one."""
+        """Prepend samples that cover a time span in ms. Their data, `length` bytes, precedes the existing data."""
         count = len(head.sizes)
         offsets = accumulate(head.durations[:-1], initial=0)
         times = [(span[0] + rescale(offset, head.scale, MS)) * self.scale // MS for offset in offsets]

@@ -31,7 +31,7 @@ COMPUTED_VALUES: Final = ("ab" * 32, "ab" * 20, TRON_ACCOUNT, "1")
 NOT_HINTS: Final = {
     ("node/updates/systemd_units.py", "lucid-node update follow"): "says which command wrote a file",
     ("node/testbed/cli_runner.py", f"lucid-node {COMPUTED}"): "quotes a command that failed",
-    ("pipeline/video/samples.py", "lucid-node play"): "its options follow in the same sentence",
+    ("pipeline/video/samples.py", "lucid-node extract"): "its options follow in the same sentence",
 }
 PARSER: Final = parser()
 

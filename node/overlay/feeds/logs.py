@@ -301,7 +301,7 @@ class Logs:
     # Admission
 
     def check(self, now: Millis, data: bytes) -> EntryCheck:
-        """Validate a signed entry without side effects. The signature is checked last, and only if it matters."""
+        """Validate a signed entry without side effects. The signature is checked last, because that is slow."""
         try:
             alone = self._open(data)
         except MalformedError as error:

@@ -144,7 +144,7 @@ def read(data: bytes) -> ReplicaFrame:
         raise MalformedError(f"a frame of {len(data)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
     value = decode(data)
     if not isinstance(value, list) or len(value) < 2 or type(value[0]) is not int or type(value[1]) is not int:
-        raise MalformedError("not a versioned frame")
+        raise MalformedError("a peer sent a replica frame without a version")
     version, kind, *fields = value
     if version != VERSION:
         raise MalformedError("unsupported frame version")

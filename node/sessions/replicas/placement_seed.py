@@ -1,7 +1,7 @@
 """The slot and seed that select a chunk's storage nodes.
 
-    committed in a block of slot c ──→ c, and the seed of slot c + 2
-    not committed in time ──→ the slot in which it was sealed
+A chunk that is committed on chain in slot c is placed by slot c and the seed of slot c + 2. A chunk that is not
+committed in time is placed by the slot in which it was sealed.
 
 If a chunk is committed before its seed is known, no one can choose its storage nodes. Only such chunks earn rewards.
 See docs/protocol.md §4 and §8.

@@ -118,7 +118,7 @@ class Recordings:
             raise CheckFailedError(f"this recording cannot be played: {error}") from error
         if not is_video:
             raise CheckFailedError(
-                "this session contains raw data, not video: write it to a file with `lucid-node play SESSION --out "
+                "this session contains raw data, not video: write it to a file with `lucid-node extract SESSION --out "
                 "FILE`"
             )
         return PlayableRecording(recording, part)

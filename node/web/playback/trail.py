@@ -18,12 +18,12 @@ class TrailPage(NamedTuple):
 
     @property
     def earlier(self) -> int | None:
-        """The `first` of the previous page, if there is one."""
+        """The index of the first event on the previous page, if there is such a page."""
         return max(0, min(self.first, self.matching) - PAGE_EVENTS) if self.first else None
 
     @property
     def later(self) -> int | None:
-        """The `first` of the next page, if there is one."""
+        """The index of the first event on the next page, if there is such a page."""
         after = self.first + PAGE_EVENTS
         return after if after < self.matching else None
 
