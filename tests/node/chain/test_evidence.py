@@ -262,7 +262,7 @@ def test_a_block_that_the_proof_does_not_lead_through_shows_nothing(told: Told) 
     chain = told.evidence.chain
     with pytest.raises(MalformedError, match="does not cover"):
         told.judged(replace(told.evidence, chain=replace(chain, headers=chain.headers[1:])))
-    with pytest.raises(InvalidProofError, match="another point"):
+    with pytest.raises(InvalidProofError, match="does not start at the trust point"):
         told.judged(trust=replace(told.trust, block=named(1)))
 
 

@@ -35,7 +35,7 @@ async def test_they_pay_stake_and_sign_together_and_see_the_same(tmp_path: Path)
         receipt = {"net_usage": 345, "energy_fee": 2_878_800, "energy_usage_total": 28_788, "result": "SUCCESS"}
         assert seen["paid"]["receipt"] == receipt, name
         assert (seen["balance"], seen["energy"]) == (5_000_000, 9_473), name
-        assert "permission 2 asks for 2" in seen["refused"], name
+        assert "permission 2 requires 2" in seen["refused"], name
         together = seen["together"]["receipt"]
         assert together["net_fee"] == 414_000, name  # a permission's number, and 67 bytes a signature
         assert seen["together"]["fee"] == 414_000 + together["energy_fee"] + 1_000_000, name
