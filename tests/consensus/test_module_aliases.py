@@ -21,3 +21,10 @@ def test_by_an_old_name_a_program_imports_and_runs_the_module_that_bears_the_new
     assert import_module(OLD) is deposits
     assert deposits.__spec__ is not None
     assert deposits.__spec__.name == deposits.__name__ == "consensus.replicas.deposits"
+
+
+def test_a_removed_package_is_empty_and_its_modules_are_loaded_only_once() -> None:
+    assert list(import_module("node.terms").__path__) == []
+    assert import_module("node.terms.network_file") is import_module("node.network_spec.network_file")
+    with pytest.raises(ModuleNotFoundError):
+        import_module("node.terms.no_such_module")

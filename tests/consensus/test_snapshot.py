@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from consensus.blocks.state import State, at_slot
-from consensus.encoding import MalformedError
-from consensus.history.snapshot import Rows, credits_row, read, rows_of
+from consensus.encoding import MalformedError, encode
+from consensus.history.snapshot import Rows, _wrap_row, credits_row, read, rows_of
 from consensus.ids import Digest, Network
 from consensus.members.tally import EpochCredits, Tally
 from consensus.params import DEVNET
@@ -104,3 +104,9 @@ def test_a_snapshot_of_another_law_is_told(town: Town) -> None:
     other = replace(town.law, network=Network(bytes(32)))
     with pytest.raises(MalformedError, match="does not match its state digest"):
         read(other, rows.snapshot, row_of(rows).get)
+
+
+@pytest.mark.parametrize("body", [7, [], [0] * 6])
+def test_an_intact_row_of_the_wrong_shape_is_malformed(town: Town, body: int | list[int]) -> None:
+    with pytest.raises(MalformedError, match="does not encode a state"):
+        read(town.law, _wrap_row(encode(body)), lambda _name: None)
