@@ -19,7 +19,7 @@ import sys
 from pathlib import Path
 import trio
 from node.sharing.virtual_desktop import fresh_desktop
-from node.sharing.x11_input import Hands
+from node.sharing.x11_input import InputInjector
 from pipeline.sources.desktop import virtual_display, virtual_speaker
 async def main():
     async with (
@@ -27,9 +27,9 @@ async def main():
         virtual_display(640, 400) as display,
         fresh_desktop(display, Path(sys.argv[1]), sys.exit),
     ):
-        hands = Hands(display)
+        hands = InputInjector(display)
         while True:  # the first lines come before the terminal
-            hands.play([["t", sys.argv[2] + "\\n"]], lambda right: True)
+            hands.inject([["t", sys.argv[2] + "\\n"]], lambda right: True)
             await trio.sleep(0.5)
 trio.run(main)
 """
