@@ -113,7 +113,8 @@ def plan(tiers: Sequence[Tier], directory: Path) -> list[Job]:
     if SYSTEM in tiers:
         jobs.append(Job("system", SYSTEM, SYSTEM.marks, [*gate, f"-n{2 * cores + 1}", "--no-loadscope-reorder"]))
     if COMPONENT in tiers:
-        jobs.append(Job("component", COMPONENT, f"{COMPONENT.marks} and not traced", [*gate, f"-n{cores + 1}"]))
+        workers = [f"-n{2 * cores}", "--no-loadscope-reorder"]
+        jobs.append(Job("component", COMPONENT, f"{COMPONENT.marks} and not traced", [*gate, *workers]))
         command = [*COVERAGE, "run", f"--data-file={directory / 'branches'}", "-m", "pytest"]
         examples = {"LUCID_EXAMPLES": COVERED_EXAMPLES}
         jobs.append(Job("coverage", COMPONENT, "traced and not long", [*gate, *COVERED], command, examples))

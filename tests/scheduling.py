@@ -34,10 +34,32 @@ TURN_S: Final = 15
 TOR_TESTS: Final = ("tests/node/tor/", "tests/system/test_onion.py", "tests/system/test_torfaults.py")
 """Within a tier these tests share one worker, and thereby one private Tor network, which takes 15 s to start."""
 SLOWEST: Final = (
-    *("torfaults", "peerfaults", "intent", "record", "checkpoints", "service", "mistakes", "pages", "popups", "manual"),
-    *("chain", "anchors", "leaving", "desk", "again", "devnet", "pairing", "repair", "deleting", "remote", "liar"),
+    "tests/node/sharing/test_typing.py",
+    "tests/node/sharing/test_x11_input.py",
+    "tests/node/sessions/test_catalog.py",
+    "tests/system/test_peerfaults.py",
+    "tests/system/test_torfaults.py",
+    "tests/system/test_intent.py",
+    "tests/system/test_manual.py",
+    "tests/system/test_checkpoints.py",
+    "tests/system/test_service.py",
+    "tests/system/test_mistakes.py",
+    "tests/system/test_record.py",
+    "tests/system/test_leaving.py",
+    "tests/system/test_pages.py",
+    "tests/system/test_chain.py",
+    "tests/system/test_devnet.py",
+    "tests/system/test_deleting.py",
+    "tests/system/test_repair.py",
+    "tests/system/test_again.py",
+    "tests/system/test_popups.py",
+    "tests/system/test_anchors.py",
+    "tests/system/test_desk.py",
+    "tests/system/test_pairing.py",
+    "tests/system/test_remote.py",
+    "tests/system/test_liar.py",
 )
-"""The system test files that start first, so that the run does not end with one long wait."""
+"""The test files that start first within their tier, so that the run does not end with one long wait."""
 
 
 def idle_seconds() -> float:
@@ -152,7 +174,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    places = {f"tests/system/test_{name}.py": place for place, name in enumerate(SLOWEST)}
+    places = {file: place for place, file in enumerate(SLOWEST)}
     items.sort(key=lambda item: places.get(item.nodeid.partition("::")[0], len(SLOWEST)))
 
 

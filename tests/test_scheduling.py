@@ -69,7 +69,7 @@ def test_idle_time_admits_more_workers_than_cores(tmp_path, monkeypatch):
 
 def test_the_tables_name_existing_tests():
     for name in SLOWEST:
-        assert (ROOT / "tests" / "system" / f"test_{name}.py").exists(), name
+        assert (ROOT / name).exists(), name
     for entry in UNTRACED:
         file, _, test = entry.partition("::")
         assert f"def {test.partition('[')[0]}" in (ROOT / file).read_text(), entry
