@@ -182,7 +182,7 @@ async def test_values_put_on_either_side_are_got_on_the_other(company: Company) 
     value = second.value(second.keys, b"written by ours")
     key = key_of(second.id, b"name")
     kept: ValuePut = await second.host.request(PutValue(key, value))
-    assert (kept.stored, kept.told, kept.newer) == (4, 4, None), "all four keep it, the js node among them"
+    assert (kept.stored, kept.contacted, kept.newer) == (4, 4, None), "all four keep it, the js node among them"
     got = await js.asks("get", name=key.hex())
     assert {each["value"] for each in got} == {value.hex()}
 
