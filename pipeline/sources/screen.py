@@ -42,6 +42,9 @@ MISSING_MS: Final = 2 * STILL_MS
 DARK_MS: Final = 30_000
 """A screen that stays black for this long is treated as a gap."""
 TRIAL_FRAMES: Final = 8
+TRIAL_FPS: Final = 15
+TRIAL_FRAMES_MAX: Final = 10 * TRIAL_FPS
+"""How many frames an encoder gets before its first keyframe. FFmpeg 7 accepts dozens while it is still starting."""
 DOUBT_MS: Final = 5_000
 """How long every frame is compared after a change that the server did not report."""
 BACKOFF_S: Final = (0.1, 2.0)
@@ -368,12 +371,17 @@ def _probe_display(display: str, part: CaptureTarget, hidden: RedactionRules) ->
 def _test_encoder(chosen: Encoder) -> None:
     """Test an encoder on a few blank frames, and raise or exit if it fails."""
     side = 320
-    encoded = list[bytes]()
-    with closing((FfmpegEncoder if chosen.program else LibraryEncoder)(chosen, side, side, 15)) as encoding:
-        for number in range(TRIAL_FRAMES):
+    has_keyframe = False
+    with closing((FfmpegEncoder if chosen.program else LibraryEncoder)(chosen, side, side, TRIAL_FPS)) as encoding:
+        for number in range(TRIAL_FRAMES_MAX):
+            if number >= TRIAL_FRAMES:
+                if has_keyframe:
+                    return
+                time.sleep(1 / TRIAL_FPS)
             picture = av.VideoFrame(side, side, "yuv420p")
-            encoded += [stream for _, stream in encoding.encode(picture, number * 66, key=not number)]
-    if not any(split_access_unit(stream)[2] for stream in encoded):
+            encoded = encoding.encode(picture, number * 1000 // TRIAL_FPS, key=not number)
+            has_keyframe |= any(split_access_unit(stream)[2] for _, stream in encoded)
+    if not has_keyframe:
         sys.exit("the encoder produced no keyframe")
 
 
