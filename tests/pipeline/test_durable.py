@@ -25,10 +25,10 @@ def disk(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str
     def refuse(*_: object, **__: object) -> None:
         raise PermissionError(errno.EPERM, "Operation not permitted")
 
-    def opened(path: Any, flags: int, *mode: int) -> int:
+    def opened(path: Any, flags: int, *mode: int, dir_fd: int | None = None) -> int:
         if flags & os.O_TMPFILE == os.O_TMPFILE:
             raise OSError(errno.ENOTSUP, "Operation not supported")
-        return REAL_OPEN(path, flags, *mode)
+        return REAL_OPEN(path, flags, *mode, dir_fd=dir_fd)
 
     name: str = request.param
     if name != "ext4":

@@ -213,7 +213,7 @@ def test_recordings_of_two_sizes_and_speeds_play_as_one(tmp_path: Path) -> None:
     times, lasts = probed(file)
     assert times["h264"] == pytest.approx([n / 10 for n in range(20)] + [6.5 + n / 15 for n in range(45)], abs=0.001)
     assert lasts == pytest.approx(9.5, abs=0.001)
-    frames = decoded(file, "-autoscale", "0", "-vf", "showinfo")
+    frames = decoded(file, "-noautoscale", "-vf", "showinfo")
     assert (frames.count(" s:64x48 "), frames.count(" s:160x120 ")) == (20, 45)
 
 

@@ -12,7 +12,9 @@ import inspect
 import subprocess
 import sys
 from collections.abc import Iterator
+from enum import EnumType
 from pathlib import Path
+from typing import NewType
 
 import pytest
 
@@ -71,6 +73,9 @@ def incompatibility(line: str) -> str:
     thing = getattr(importlib.import_module(module), name, None)
     if thing is None:
         return "gone"
+    # The standard library defines these two signatures, and reports them differently in each Python version.
+    if (isinstance(thing, NewType) and not then) or (isinstance(thing, EnumType) and then[:2] == ["value", "names="]):
+        return ""
     try:
         found = inspect.signature(thing).parameters
     except (TypeError, ValueError):  # a constant, or a class with a built-in constructor

@@ -97,7 +97,7 @@ async def login(day: Day, width: int, height: int) -> AsyncIterator[int]:
     # fmt: off
     command = [
         "Xvnc", day.display, "-geometry", f"{width}x{height}", "-depth", "24",
-        "-rfbport", "-1", "-SecurityTypes", "None",
+        "-rfbport", "-1", "-rfbunixpath", str(day.folder / "vnc"), "-SecurityTypes", "None",
         "-nolisten", "tcp", "-auth", str(day.folder / "xauthority"),
     ]
     # fmt: on

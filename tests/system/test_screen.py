@@ -6,7 +6,8 @@ import shutil
 import signal
 import struct
 import subprocess
-from collections.abc import AsyncIterator, Awaitable, Callable
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, closing
 from functools import partial
 from itertools import pairwise
@@ -147,19 +148,22 @@ def _ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def resizable(size: str, number: str = "", depth: int = 24) -> AsyncIterator[str]:
+async def resizable(size: str, number: str = "", depth: int = 24, options: Sequence[str] = ()) -> AsyncIterator[str]:
     """A display that takes any size, as a laptop's does that is docked; `number` is a reserved display."""
     reading, writing = os.pipe()
     which = [*([number] if number else []), "-displayfd", str(writing)]
     # fmt: off
-    command = ["Xvnc", *which, "-geometry", size, "-depth", str(depth)]
+    command = ["Xvnc", *which, "-geometry", size, "-depth", str(depth), *options]
     command += ["-rfbport", "-1", "-SecurityTypes", "None", "-nolisten", "tcp"]
     # fmt: on
-    async with child(command, pass_fds=(writing,), ending=signal.SIGTERM):
-        os.close(writing)
-        with open(reading, "rb") as numbers:
-            number = f":{(await trio.to_thread.run_sync(numbers.readline)).decode().strip()}"
-        yield number
+    with tempfile.TemporaryDirectory() as folder:
+        command += ["-rfbunixpath", f"{folder}/vnc"]  # TigerVNC 1.15 exits if it has nothing to listen on
+        async with child(command, pass_fds=(writing,), ending=signal.SIGTERM):
+            os.close(writing)
+            with open(reading, "rb") as numbers:
+                reported = (await trio.to_thread.run_sync(numbers.readline)).decode().strip()
+            assert reported, "Xvnc exited during start-up"
+            yield f":{reported}"
 
 
 async def xrandr(display: str, *words: str) -> None:
@@ -379,7 +383,8 @@ async def test_a_window_is_recorded_without_what_is_in_front_of_it_until_it_is_c
 
 
 async def test_servers_that_number_their_extensions_otherwise_are_open_side_by_side() -> None:
-    async with virtual_display(*SCREEN) as one, resizable("640x360") as other:
+    # Without an early extension, the later ones get different numbers.
+    async with resizable("640x360") as one, resizable("640x360", options=("-extension", "MIT-SHM")) as other:
         for names in ((one, other), (other, one)):
             with closing(open_display(names[0])) as first, closing(open_display(names[1])) as second:
                 numbers = [

@@ -98,7 +98,8 @@ def _valid(file: Path, user: dict[str, Any]) -> None:
     if not CLOUD_INIT.exists():
         pytest.skip("cloud-init is not installed")
     said = subprocess.run(["cloud-init", "schema", "--config-file", file], capture_output=True, text=True, check=False)
-    assert (said.returncode, said.stdout) == (0, f"Valid cloud-config: {file}\n"), said.stderr
+    assert said.returncode == 0, said.stderr
+    assert said.stdout in {f"Valid cloud-config: {file}\n", f"Valid schema {file}\n"}  # Debian 12 and Debian 13
     modules = json.loads(CLOUD_INIT.read_text())["$defs"].values()
     assert {*user} <= {name for module in modules for name in module.get("properties", ())}
 

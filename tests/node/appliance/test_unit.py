@@ -118,7 +118,8 @@ def dumped(folder: Path) -> dict[str, list[str]]:
     # The colon at the end: the machine's own units as well, of which any unit needs some.
     environment = {"PATH": os.environ["PATH"], "SYSTEMD_UNIT_PATH": f"{folder}:"}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-    _, _, rest = done.stdout.partition(f"-> Unit {NAME}:\n")
+    dump = done.stdout.replace("\t→ ", "\t-> ")  # systemd 257 prints an arrow character
+    _, _, rest = dump.partition(f"-> Unit {NAME}:\n")
     lines = rest.partition("\n\t-> Unit ")[0].splitlines()
     found: dict[str, list[str]] = {}
     for line in lines:

@@ -14,8 +14,11 @@ from typing import Any
 from node.wallet.rotation import rotate
 from node.wallet.vault import Secrets, open_vault
 
-WATCHED = ("rotation.py", "durable.py", "pathlib.py")
-"""Files whose calls into C are kill points; between two of them nothing reaches the disk."""
+WATCHED = ("rotation.py", "durable.py", "pathlib.py", "_local.py", "_abc.py")
+"""Files whose calls into C are kill points; between two of them nothing reaches the disk.
+
+In Python 3.13, pathlib is a package that consists of the last two.
+"""
 
 
 def killed_before(call: int, vault: Path) -> bool:
