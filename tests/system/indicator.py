@@ -50,7 +50,8 @@ def _describe(window: Any, is_on_top: bool) -> Indicator:
         name, inner = (button.get_wm_name() or "").removeprefix("lucid-indicator-"), button.get_geometry()
         buttons[name] = Box(outer.x + inner.x, outer.y + inner.y, inner.width, inner.height)
         corner = 4 * (inner.y * outer.width + inner.x)
-        if int.from_bytes(pixels[corner : corner + 3], "little") == DISABLED:
+        is_drawn = corner < len(pixels)  # not if the window grew after its pixels were read
+        if not is_drawn or int.from_bytes(pixels[corner : corner + 3], "little") == DISABLED:
             disabled.add(name)
     return Indicator(window.id, Box(outer.x, outer.y, outer.width, outer.height), buttons, disabled, pixels, is_on_top)
 
