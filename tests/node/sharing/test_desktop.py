@@ -1,4 +1,4 @@
-"""Who comes to a desktop, what he sees, and what he may do there: the rules, without a network and without a screen."""
+"""Admission, video and permissions of a shared desktop, tested without a network or a display."""
 
 import json
 import random
@@ -50,7 +50,7 @@ OPENING = Opening(
 
 @pytest.fixture
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No threads: a clock that jumps does not wait for them."""
+    """Run input actions inline, because the mock clock does not wait for threads."""
 
     async def by_hand(_desk: SharedDesktop, act: Callable[[], Any]) -> Any:
         await trio.lowlevel.checkpoint()
@@ -60,7 +60,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Noted:
-    """Hands that note what they are given, and a capture that notes what it is asked."""
+    """A fake input injector, clipboard and capture that records its calls."""
 
     copies, owner_is_active, lost_keys = 0, False, LostKeys()
 
@@ -90,7 +90,7 @@ class Noted:
 
 
 class Stage:
-    """A desktop with its visitors' streams."""
+    """A shared desktop under test, with in-memory streams for its guests."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self.noted, self.trail, self.now = Noted(), list[tuple[str, dict[str, Any]]](), 5_000
@@ -130,7 +130,7 @@ class Visitor:
         await self.stream.send_all(SharingMessage(kind, data).pack())
 
     async def hears(self, kind: SharingMessageKind) -> bytes:
-        """The next message of a kind."""
+        """Return the content of the next message of the given kind."""
         with trio.fail_after(PATIENCE_S):
             async for message in self._said:
                 if message.kind is kind:
@@ -138,7 +138,7 @@ class Visitor:
         raise AssertionError(f"the stream ended before {kind.name}")
 
     async def enters(self, secret: bytes, *, signs: bool = True) -> Any:
-        """What the owner welcomes him with."""
+        """Perform the handshake and return the owner's welcome message."""
         await self.says(SharingMessageKind.HELLO, secret)
         await self.hears(SharingMessageKind.TERMS)
         said = consent(OPENING.session, OPENING.policy, OPENING.started if signs else Millis(1))
@@ -157,21 +157,21 @@ async def a_desktop() -> AsyncIterator[Stage]:
         nursery.cancel_scope.cancel()
 
 
-async def test_a_guest_sees_the_frames_from_a_keyframe_on_and_signs_before_the_first() -> None:
+async def test_guest_signs_consent_then_receives_frames_from_a_keyframe() -> None:
     async with a_desktop() as stage:
         stage.shows(1, key=True)
         guest = stage.comes(KEYS[0])
         welcome = await guest.enters(stage.desk.invite(1_000)[0])
         assert (welcome["watches"], stage.noted.keys) == (False, 1)
         assert [(one.role, one.key) for one in stage.participants] == [(Role.CLIENT, KEYS[0].public)]
-        stage.shows(2)  # nobody can show it who lacks the one before
+        stage.shows(2)  # cannot be decoded without the previous frame
         third, fourth = stage.shows(3, key=True), stage.shows(4)
         assert await guest.hears(SharingMessageKind.EPOCH) == EPOCH
         assert await guest.hears(SharingMessageKind.FRAME) == (3).to_bytes(4, "big") + third
         assert await guest.hears(SharingMessageKind.FRAME) == (4).to_bytes(4, "big") + fourth
 
 
-async def test_what_a_guest_does_counts_while_it_is_allowed() -> None:
+async def test_guest_input_is_injected_only_while_allowed() -> None:
     async with a_desktop() as stage:
         guest = stage.comes(KEYS[0])
         await guest.enters(stage.desk.invite(1_000)[0])
@@ -192,7 +192,7 @@ async def test_what_a_guest_does_counts_while_it_is_allowed() -> None:
         assert [kind for kind, _ in stage.trail] == ["guest", "ask", "allow", "deny", "left"]
 
 
-async def test_text_passes_each_way_while_that_way_is_allowed() -> None:
+async def test_clipboard_text_is_transferred_only_while_allowed() -> None:
     async with a_desktop() as stage:
         guest, observer = stage.comes(KEYS[0]), stage.comes(KEYS[1])
         await guest.enters(stage.desk.invite(1_000)[0])
@@ -215,7 +215,7 @@ async def test_text_passes_each_way_while_that_way_is_allowed() -> None:
         assert stage.trail[-1][1] == {"node": KEYS[0].public.hex(), "characters": 8}
 
 
-async def test_sound_is_heard_while_it_is_allowed_and_waits_for_nobody() -> None:
+async def test_audio_is_sent_only_while_allowed_and_never_blocks() -> None:
     async with a_desktop() as stage:
         guest = stage.comes(KEYS[0])
         await guest.enters(stage.desk.invite(1_000)[0])
@@ -231,7 +231,7 @@ async def test_sound_is_heard_while_it_is_allowed_and_waits_for_nobody() -> None
         ]
 
 
-async def test_an_invitation_is_his_who_comes_first_and_in_time() -> None:
+async def test_invitation_expires_and_is_bound_to_its_first_guest() -> None:
     async with a_desktop() as stage:
         secret, expires = stage.desk.invite(1_000)
         late, _ = stage.desk.invite(10)
@@ -251,7 +251,7 @@ async def test_an_invitation_is_his_who_comes_first_and_in_time() -> None:
         assert len(stage.desk.guests) == len(stage.participants) == 1
 
 
-async def test_an_rdp_client_is_told_where_there_is_nothing_for_it_and_its_owner_may_still_come_by_browser() -> None:
+async def test_rdp_guest_is_refused_without_rdp_but_can_join_by_browser() -> None:
     async with a_desktop() as stage:
         secret, _ = stage.desk.invite(1_000)
         assert "run the command again without --rdp" in await stage.comes(KEYS[0]).refused(secret + b"rdp")
@@ -259,7 +259,7 @@ async def test_an_rdp_client_is_told_where_there_is_nothing_for_it_and_its_owner
         await stage.comes(KEYS[0]).enters(secret)
 
 
-async def test_who_does_not_sign_is_not_let_in() -> None:
+async def test_guest_without_valid_consent_is_refused() -> None:
     async with a_desktop() as stage:
         secret, _ = stage.desk.invite(1_000)
         guest = stage.comes(KEYS[0])
@@ -268,7 +268,7 @@ async def test_who_does_not_sign_is_not_let_in() -> None:
         assert (stage.participants, stage.trail) == ([], [])
 
 
-async def test_an_observer_does_nothing_and_slows_nobody() -> None:
+async def test_observer_input_and_requests_are_ignored() -> None:
     async with a_desktop() as stage:
         stage.desk.allow("keyboard")
         guest = stage.comes(KEYS[0])
@@ -284,7 +284,7 @@ async def test_an_observer_does_nothing_and_slows_nobody() -> None:
         assert "ask" not in [kind for kind, _ in stage.trail]
 
 
-async def test_its_owner_looks_on_from_a_keyframe_on_and_nobody_is_told() -> None:
+async def test_owner_preview_starts_at_keyframe_and_is_not_a_guest() -> None:
     async with a_desktop() as stage:
         sent, shown = bytearray(), trio.Event()
 
@@ -308,7 +308,7 @@ async def test_its_owner_looks_on_from_a_keyframe_on_and_nobody_is_told() -> Non
             nursery.cancel_scope.cancel()
 
 
-async def test_as_many_come_as_there_is_room_and_one_who_is_sent_away_stays_away() -> None:
+async def test_guest_limit_is_enforced_and_removed_guest_cannot_return() -> None:
     async with a_desktop() as stage:
         secrets = [stage.desk.invite(1_000)[0] for _ in range(GUESTS_MAX + 1)]
         guests = [stage.comes(keys) for keys in KEYS[: GUESTS_MAX + 1]]
@@ -328,7 +328,7 @@ async def test_as_many_come_as_there_is_room_and_one_who_is_sent_away_stays_away
 
 
 @pytest.mark.parametrize("nonsense", [b"GET / HTTP/1.1\r\n\r\n", b"H\xff\xff\xff\xff", b"I\0\0\0\2[]", b""])
-async def test_who_speaks_another_language_is_left_alone(nonsense: bytes) -> None:
+async def test_connection_with_another_protocol_is_closed_silently(nonsense: bytes) -> None:
     async with a_desktop() as stage:
         guest = stage.comes(KEYS[0])
         if nonsense:
@@ -339,7 +339,7 @@ async def test_who_speaks_another_language_is_left_alone(nonsense: bytes) -> Non
             assert await guest.stream.receive_some() == b""
 
 
-async def test_a_guest_who_does_more_than_a_person_is_sent_away_and_fills_no_disk() -> None:
+async def test_flooding_guest_is_disconnected_and_audit_trail_is_bounded() -> None:
     async with a_desktop() as stage:
         guest = stage.comes(KEYS[0])
         await guest.enters(stage.desk.invite(1_000)[0])
@@ -352,7 +352,7 @@ async def test_a_guest_who_does_more_than_a_person_is_sent_away_and_fills_no_dis
         assert NOTES_BURST <= len(stage.trail) <= NOTES_BURST + 5
 
 
-async def test_a_slow_line_has_fewer_frames_taken_and_one_that_is_silent_slows_nobody(
+async def test_slow_guest_lowers_frame_rate_but_silent_guest_does_not(
     at_once: None, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with a_desktop() as stage, trio.open_nursery() as nursery:
@@ -382,10 +382,10 @@ async def test_a_slow_line_has_fewer_frames_taken_and_one_that_is_silent_slows_n
 
 
 @pytest.mark.parametrize(("delay", "jitter"), [(0.3, 0.0), (0.7, 0.0), (0.3, 0.4)], ids=["near", "far", "as over Tor"])
-async def test_a_page_that_scrolls_is_seen_at_its_pace_from_the_first_second(
+async def test_scrolling_page_keeps_its_frame_rate_from_the_start(
     delay: float, jitter: float, at_once: None, autojump_clock: trio.testing.MockClock
 ) -> None:
-    """Over 150 kB a second, with a keyframe of 170 kB every 12 s that holds up the frames of 5 kB behind it."""
+    """The link carries 150 kB/s. Every 12 s, a 170 kB keyframe delays the 5 kB frames behind it."""
     async with a_desktop() as stage, trio.open_nursery() as nursery:
         nursery.start_soon(stage.desk.monitor_guests)
         guest = stage.comes(KEYS[0])
@@ -415,7 +415,7 @@ async def test_a_page_that_scrolls_is_seen_at_its_pace_from_the_first_second(
         nursery.cancel_scope.cancel()
 
 
-def test_lag_is_the_way_to_the_screen_and_back() -> None:
+def test_lag_is_round_trip_time_to_guest_screen() -> None:
     async def main() -> None:
         sent = list[bytes]()
 

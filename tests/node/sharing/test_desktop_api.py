@@ -1,4 +1,4 @@
-"""What the daemon says of the desktops that are shared: those whose programs answer, and a sentence for each other."""
+"""The daemon's API for shared desktops: status from responsive processes, and an error message for the others."""
 
 import json
 import socket
@@ -28,7 +28,7 @@ def place(home: Home, session: str) -> Path:
     return folder / OWNER
 
 
-async def test_each_shared_desktop_answers_by_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_each_shared_desktop_is_queried_independently(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(desktop_api, "ANSWER_S", 0.2)
     home, daemon = Home(tmp_path), ControlServer(tmp_path)
     desktop_api.DesktopApi(home).register(daemon)
@@ -59,7 +59,7 @@ async def test_each_shared_desktop_answers_by_itself(tmp_path: Path, monkeypatch
         async with trio.open_nursery() as nursery:
             for control in (daemon, one(SESSIONS[0], 5), one(SESSIONS[1], 7)):
                 await nursery.start(control.serve)
-            daemon.starting = True  # they need the home alone
+            daemon.starting = True  # these calls need only the data directory
             assert await asked("desks") == {
                 "desks": [
                     {"session": SESSIONS[1], "since": 7, "answers": True},
@@ -80,7 +80,7 @@ async def test_each_shared_desktop_answers_by_itself(tmp_path: Path, monkeypatch
             nursery.cancel_scope.cancel()
 
 
-async def test_a_real_desktop_is_described_as_declared(tmp_path: Path) -> None:
+async def test_real_desktop_status_matches_declared_schema(tmp_path: Path) -> None:
     async with a_desktop() as stage:
         owner, guest = Owner(stage, tmp_path), stage.comes(KEYS[0])
         await guest.enters(stage.desk.invite(1_000)[0])

@@ -1,4 +1,4 @@
-"""Names of files that others send: one clean component, whatever they are."""
+"""Sanitising received file names: any input becomes one safe path component."""
 
 from itertools import islice
 
@@ -11,7 +11,7 @@ from node.sharing.filenames import NAME_BYTES_MAX, NAMELESS, clean, free_names
 
 @given(st.text(alphabet=st.characters(), max_size=300) | st.text(alphabet="a./\\ \0\u202econ-ü€😀", max_size=300))
 @example("😀" * 100 + ". .a")
-def test_a_clean_name_is_one_component_that_fits_and_stays_as_it_is(name: str) -> None:
+def test_clean_name_is_one_bounded_component_and_idempotent(name: str) -> None:
     found = clean(name)
     assert 0 < len(found.encode()) <= NAME_BYTES_MAX
     assert not {*found} & {*'/\\\0\n\r\t<>:"|?*\u202e'}
@@ -42,10 +42,10 @@ def test_a_clean_name_is_one_component_that_fits_and_stays_as_it_is(name: str) -
         ("\udcff", "_"),
     ],
 )
-def test_names_that_people_and_others_give(name: str, cleaned: str) -> None:
+def test_ordinary_and_hostile_names_are_cleaned(name: str, cleaned: str) -> None:
     assert clean(name) == cleaned
 
 
-def test_a_name_that_is_taken_gets_a_number() -> None:
+def test_name_in_use_gets_a_number() -> None:
     assert [*islice(free_names("a.txt"), 3)] == ["a.txt", "a (1).txt", "a (2).txt"]
     assert [*islice(free_names("README"), 2)] == ["README", "README (1)"]

@@ -1,4 +1,4 @@
-"""One private Tor network for all tests of a run, in a process of its own, made when the first of them asks for it."""
+"""A private Tor network shared by all tests of a run. It starts on first use, in a separate process."""
 
 import json
 import os
@@ -15,7 +15,7 @@ import pytest
 
 @dataclass(frozen=True, slots=True)
 class PrivateTor:
-    """What `python -m node.tor.network` says of itself: the lines for more clients, and the clients that it runs."""
+    """The description printed by `python -m node.tor.network`: a torrc for more clients, and the running clients."""
 
     folder: Path
     torrc: str
@@ -36,9 +36,9 @@ def told(folder: Path, said: str) -> PrivateTor:
 
 @pytest.fixture(scope="session")
 def private_tor() -> Iterator[PrivateTor]:
-    """A network of four relays and three clients: some 15 s for the first test, nothing for the others.
+    """A network of four relays and three clients. Starting it costs the first test about 15 s.
 
-    Where RUNNING names one, as for tests without interfaces, it is that.
+    If the environment variable RUNNING describes a network, as it does for tests without interfaces, that one is used.
     """
     if RUNNING in os.environ:
         yield told(Path(os.environ["TMPDIR"]), os.environ[RUNNING])

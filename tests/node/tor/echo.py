@@ -1,4 +1,4 @@
-"""A backend for onions: it sends back what it gets."""
+"""An echo server to use as the target of an onion service."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -12,7 +12,7 @@ from tests.system.waiting import PATIENCE_S
 
 @asynccontextmanager
 async def echo_at(path: Path) -> AsyncIterator[Path]:
-    """Listens at that path while the context lasts."""
+    """Run an echo server on the Unix socket `path` for the duration of the context."""
 
     async def serve(stream: trio.SocketStream) -> None:
         async with stream:
@@ -33,7 +33,7 @@ async def echo_at(path: Path) -> AsyncIterator[Path]:
 
 
 async def echoed(stream: trio.abc.Stream) -> bytes:
-    """What comes back of five bytes."""
+    """Send five bytes and return the reply."""
     with trio.fail_after(PATIENCE_S):
         await stream.send_all(b"hello")
         return bytes(await stream.receive_some(5))

@@ -1,4 +1,4 @@
-"""A control port without a tor: a unix socket that speaks the protocol as a test tells it to."""
+"""A fake tor control port: a Unix socket with scripted replies."""
 
 import hmac
 from collections.abc import AsyncIterator, Callable
@@ -14,11 +14,11 @@ COOKIE: Final = bytes(range(32))
 NONCE: Final = bytes(range(100, 132))
 
 Answer = Callable[[str], bytes | None]
-"""What tor says to a command line; None for silence."""
+"""Maps a command line to tor's reply, or to None for no reply."""
 
 
 class FakeTor:
-    """Answers authentication itself, and everything else as `answer` says; keeps the lines that it was sent."""
+    """A control port that handles authentication, passes other commands to `answer` and records every line."""
 
     def __init__(self, folder: Path) -> None:
         self.control = folder / "control"
@@ -77,7 +77,7 @@ class FakeTor:
 
 @asynccontextmanager
 async def fake_tor(folder: Path) -> AsyncIterator[FakeTor]:
-    """A FakeTor whose sockets lie in that folder."""
+    """Run a FakeTor with its socket in `folder`."""
     tor = FakeTor(folder)
     listening = trio.socket.socket(trio.socket.AF_UNIX)
     await listening.bind(str(tor.control))

@@ -1,8 +1,7 @@
-"""The way of a tor to its network, which can be torn: what went over it then stays open and silent, as when a machine
-moves.
+"""A proxy between tor and its network that simulates a network change.
 
-A laptop that changes its network or wakes from sleep leaves its connections behind. Nobody closes them, and nothing of
-them is ever answered. `torrc` has a tor make all its connections through here; `leave` is the move.
+When a laptop changes networks or wakes from sleep, its old connections stay open but never receive data again. `torrc`
+routes all of a tor's connections through the proxy, and `leave` simulates the change.
 """
 
 import socket
@@ -15,25 +14,23 @@ import trio
 
 @pytest.fixture
 def no_network() -> Iterator[str]:
-    """Yield a torrc with which every connection fails, as when the cable is out: its proxy is a port that does not
-    listen.
-    """
+    """A torrc that makes every connection fail, as if the cable were unplugged: its proxy port is not listening."""
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         yield f"HTTPSProxy 127.0.0.1:{closed.getsockname()[1]}\n"
 
 
 class Road:
-    """An HTTP proxy on loopback that takes CONNECT alone."""
+    """An HTTP proxy on loopback that supports only CONNECT."""
 
     def __init__(self, port: int) -> None:
         self.torrc = f"HTTPSProxy 127.0.0.1:{port}\n"
         self.open = True
-        """Else new connections wait, as on a machine without a network."""
+        """If false, new connections hang, as on a machine without a network."""
         self._torn = trio.Event()
 
     def leave(self) -> None:
-        """From now on nothing passes on the connections that there are; new ones are as good as ever."""
+        """Stop forwarding on all existing connections. New connections work normally."""
         self._torn.set()
         self._torn = trio.Event()
 
@@ -69,7 +66,7 @@ class Road:
 
 @asynccontextmanager
 async def road() -> AsyncIterator[Road]:
-    """A road with a port of its own."""
+    """Run the proxy on a free port."""
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     one = Road(listener.socket.getsockname()[1])
     async with trio.open_nursery() as nursery:

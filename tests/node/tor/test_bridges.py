@@ -1,4 +1,4 @@
-"""Bridges from the settings: what people paste is understood, and a node that has some reaches nothing but them."""
+"""Bridge settings: pasted bridge lines are parsed, and a node with bridges connects only to them."""
 
 import re
 import shutil
@@ -30,7 +30,7 @@ def bridges_of(folder: Path, setting: str) -> str:
     return Home(folder).config().tor_bridges
 
 
-def test_bridges_are_taken_as_web_pages_and_torrcs_have_them(tmp_path: Path) -> None:
+def test_bridge_lines_are_parsed_in_web_page_and_torrc_formats(tmp_path: Path) -> None:
     plain = f"192.0.2.8:9001\n[2001:db8::1]:443 {'0a' * 20}"
     assert bridges_of(tmp_path, f'bridges = "{OBFS4}"') == OBFS4
     assert bridges_of(tmp_path, f"bridges = {OBFS4}") == OBFS4
@@ -45,7 +45,7 @@ def test_bridges_are_taken_as_web_pages_and_torrcs_have_them(tmp_path: Path) -> 
         bridges_of(tmp_path, f'mode = "system"\ncontrol = "/c"\nbridges = "{OBFS4}"')
 
 
-def test_a_transport_takes_its_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pluggable_transport_requires_its_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     assert torrc_of("") == ""
     assert torrc_of("192.0.2.8:1\n[::1]:2") == "UseBridges 1\nBridge 192.0.2.8:1\nBridge [::1]:2\n"
@@ -58,7 +58,7 @@ def test_a_transport_takes_its_program(tmp_path: Path, monkeypatch: pytest.Monke
     assert torrc_of(OBFS4) == f"UseBridges 1\nClientTransportPlugin obfs4 exec {program}\nBridge {OBFS4}\n"
 
 
-def test_another_way_into_the_public_network_is_no_other_network(private_tor_torrc: str) -> None:
+def test_bridges_do_not_make_a_network_private(private_tor_torrc: str) -> None:
     assert is_private(private_tor_torrc)
     assert is_private("  alternateDirAuthority a 127.0.0.1:1 F")
     assert not is_private(f"UseBridges 1\nBridge {OBFS4}\n# DirAuthority a\nUpdateBridgesFromAuthority 0\n")
@@ -72,7 +72,7 @@ def private_tor_torrc() -> str:
 
 @asynccontextmanager
 async def bridge(net: PrivateTor, folder: Path) -> AsyncIterator[tuple[str, dict[str, str]]]:
-    """A bridge of the private network; yields its fingerprint, and its lines by transport."""
+    """Run a bridge on the private network. Yield its fingerprint and its bridge lines, keyed by transport."""
     port = free_port()
     hidden = free_port()
     (folder / "torrc").write_text(
@@ -96,7 +96,7 @@ async def bridge(net: PrivateTor, folder: Path) -> AsyncIterator[tuple[str, dict
 
 @pytest.mark.component
 @pytest.mark.parametrize("transport", ["", "obfs4"])
-async def test_a_node_with_a_bridge_is_in_the_network_through_it_alone(private_tor: PrivateTor, transport: str) -> None:
+async def test_node_with_bridge_connects_only_to_the_bridge(private_tor: PrivateTor, transport: str) -> None:
     with tempfile.TemporaryDirectory(prefix="br") as place:
         folder = Path(place)
         async with bridge(private_tor, folder) as (fingerprint, lines):

@@ -1,6 +1,4 @@
-"""The transport that a home's settings ask for: tors that are not ours, by unix sockets alone, and settings that are
-none.
-"""
+"""Opening the configured transport: system and external tors, Unix sockets and invalid settings."""
 
 import secrets
 import tempfile
@@ -42,7 +40,7 @@ TERMS = NetworkTerms(MADE, 1, Millis(0), ())
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="tc") as place:  # short: sockets have 107 bytes
+    with tempfile.TemporaryDirectory(prefix="tc") as place:  # socket paths are limited to 107 bytes
         yield Path(place)
 
 
@@ -72,7 +70,7 @@ async def dialled(carried: OpenTransport, address: bytes) -> bytes:
 
 @pytest.mark.component
 @pytest.mark.parametrize("unix", [True, False])
-async def test_homes_of_a_systems_tor_and_of_an_external_onion_meet(
+async def test_system_tor_and_external_onion_nodes_reach_each_other(
     private_tor: PrivateTor, folder: Path, unix: bool
 ) -> None:
     seed = secrets.token_bytes(32)
@@ -106,7 +104,7 @@ async def test_homes_of_a_systems_tor_and_of_an_external_onion_meet(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_home_that_tor_cannot_name_is_told_before_anything_runs(folder: Path) -> None:
+async def test_data_directory_with_a_space_is_rejected_at_startup(folder: Path) -> None:
     home = home_of(folder, "my node", "")
     with pytest.raises(UnavailableError, match=r"my node.* contains a space, .* use another directory"):
         async with open_transport(home, home.config(), TERMS, EventLog()):
@@ -128,7 +126,7 @@ async def test_a_home_that_tor_cannot_name_is_told_before_anything_runs(folder: 
         ),
     ],
 )
-async def test_settings_that_lead_nowhere_are_told_with_their_name(folder: Path, settings: str, mend: str) -> None:
+async def test_invalid_tor_setting_is_reported_by_name(folder: Path, settings: str, mend: str) -> None:
     home = home_of(folder, "home", f"[tor]\n{settings}\n")
     with pytest.raises(UsageError, match=mend):
         async with open_transport(home, home.config(), TERMS, EventLog()):

@@ -1,4 +1,4 @@
-"""The control client against a fake control port: replies in step, no injection, errors bare and with their mend."""
+"""The control client against a fake control port: reply ordering, command injection and error reporting."""
 
 import getpass
 import grp
@@ -34,11 +34,11 @@ SEED = bytes(32)
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="ct") as place:  # short: sockets have 107 bytes
+    with tempfile.TemporaryDirectory(prefix="ct") as place:  # socket paths are limited to 107 bytes
         yield Path(place)
 
 
-async def test_it_proves_the_cookie_and_answers_stay_in_step(folder: Path) -> None:
+async def test_authenticates_and_matches_concurrent_replies_to_commands(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control) as control, trio.open_nursery() as nursery:
         tor.answer = lambda line: f"250-{line.split()[1]}=<{line.split()[1]}>\r\n250 OK\r\n".encode()
         answers: dict[str, str] = {}
@@ -52,7 +52,7 @@ async def test_it_proves_the_cookie_and_answers_stay_in_step(folder: Path) -> No
     assert answers == {f"k{number}": f"<k{number}>" for number in range(50)}
 
 
-async def test_a_cancelled_caller_leaves_the_others_in_step(folder: Path) -> None:
+async def test_cancelled_command_does_not_shift_later_replies(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
         tor.answer = lambda line: None
         async with trio.open_nursery() as nursery:
@@ -65,7 +65,7 @@ async def test_a_cancelled_caller_leaves_the_others_in_step(folder: Path) -> Non
         assert await control.info("b") == "2"
 
 
-async def test_a_command_is_one_line_or_nothing_at_all(folder: Path) -> None:
+async def test_command_injection_is_rejected_before_sending(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
         before = list(tor.lines)
         for bad in ("GETINFO x\r\nSIGNAL HALT", "SIGNAL\nHALT", "a\0b"):
@@ -76,7 +76,7 @@ async def test_a_command_is_one_line_or_nothing_at_all(folder: Path) -> None:
         assert tor.lines == before
 
 
-async def test_events_reach_every_listener_and_a_full_channel_loses_the_newest(folder: Path) -> None:
+async def test_events_reach_all_listeners_and_full_channel_drops_newest(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
         async with control.events("HS_DESC", "STATUS_CLIENT") as both, control.events("HS_DESC", most=1) as one:
             assert [line for line in tor.lines if "SETEVENTS" in line] == ["SETEVENTS HS_DESC STATUS_CLIENT"]
@@ -91,7 +91,7 @@ async def test_events_reach_every_listener_and_a_full_channel_loses_the_newest(f
         assert "control connection" in await control.wait_closed()
 
 
-async def test_the_end_of_tor_ends_every_caller_with_a_bare_error(folder: Path) -> None:
+async def test_tor_exit_raises_unwrapped_error_in_callers(folder: Path) -> None:
     async with fake_tor(folder) as tor:
         tor.answer = lambda line: None
         with pytest.raises(TorClosedError):
@@ -109,7 +109,7 @@ async def tor_dies(tor: FakeTor) -> None:
     await tor.hang_up()
 
 
-async def test_what_is_not_tor_ends_the_connection(folder: Path) -> None:
+async def test_unsolicited_reply_closes_connection(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
         await tor.say(b"250 nobody asked\r\n")
         assert "unsolicited reply" in await control.wait_closed()
@@ -117,15 +117,15 @@ async def test_what_is_not_tor_ends_the_connection(folder: Path) -> None:
             await control.version()
 
 
-async def test_a_silent_tor_is_told_from_a_dead_one(folder: Path) -> None:
+async def test_unresponsive_tor_raises_its_own_error(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control, answer_s=0.01) as control:
         tor.answer = lambda line: None
         with pytest.raises(TorUnresponsiveError, match="GETINFO within"):
             await control.info("version")
 
 
-async def test_a_port_that_takes_no_more_connections_holds_nobody_up() -> None:
-    """As of a frozen tor, once as many wait for it as the system lets in."""
+async def test_connecting_to_port_with_full_backlog_times_out() -> None:
+    """A frozen tor behaves like this once its listen backlog is full."""
     with socket.create_server(("127.0.0.1", 0), backlog=0) as port, ExitStack() as waiting:
         place = port.getsockname()
         with suppress(TimeoutError):
@@ -143,7 +143,7 @@ async def test_a_port_that_takes_no_more_connections_holds_nobody_up() -> None:
             assert "connection timed out" in status.reason
 
 
-async def test_proof_of_work_is_asked_for_and_left_out_where_it_is_not_known(folder: Path) -> None:
+async def test_add_onion_omits_proof_of_work_if_unsupported(folder: Path) -> None:
     onion, reader = onion_of(SEED), reader_key(SEED)
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
 
@@ -166,7 +166,7 @@ async def test_proof_of_work_is_asked_for_and_left_out_where_it_is_not_known(fol
         ]
 
 
-async def test_a_collision_is_no_reason_to_try_without_proof_of_work(folder: Path) -> None:
+async def test_collision_is_not_retried_without_proof_of_work(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
         tor.answer = lambda line: b"550 Onion address collision\r\n"
         with pytest.raises(TorCommandError) as refused:
@@ -180,7 +180,7 @@ async def test_a_collision_is_no_reason_to_try_without_proof_of_work(folder: Pat
             await control.add_onion(SEED, {80: folder / "b"})
 
 
-async def test_nothing_at_the_port_says_which_port_and_how_to_have_one(folder: Path) -> None:
+async def test_unreachable_control_port_error_names_port_and_fix(folder: Path) -> None:
     with pytest.raises(TorUnreachableError, match=f"unix:{folder}/control.*ControlSocket"):
         async with open_control(folder / "control"):
             pass
@@ -189,7 +189,7 @@ async def test_nothing_at_the_port_says_which_port_and_how_to_have_one(folder: P
             pass
 
 
-async def test_authentication_that_fails_names_the_method_the_path_and_the_mend(folder: Path) -> None:
+async def test_authentication_error_names_method_path_and_fix(folder: Path) -> None:
     async with fake_tor(folder) as tor:
         tor.methods = "HASHEDPASSWORD"
         with pytest.raises(
@@ -214,7 +214,7 @@ async def test_authentication_that_fails_names_the_method_the_path_and_the_mend(
             assert (await control.command("GETINFO x")).ok
 
 
-async def test_a_missing_permission_names_the_group(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_permission_error_names_the_required_group(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     group = grp.getgrgid(os.stat(folder).st_gid).gr_name
 
     async def refuse(_path: Path) -> trio.SocketStream:

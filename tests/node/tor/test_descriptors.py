@@ -1,4 +1,4 @@
-"""What the directories have of an onion, asked through a tor that asks none of them twice by itself."""
+"""Looking up onion service descriptors through a tor that queries no directory twice unless it is named."""
 
 import secrets
 import tempfile
@@ -22,9 +22,7 @@ ONION = onion_of(bytes(32))
 
 
 class Shelves:
-    """Six directories, some with the onion's descriptor; asked by tor's own choice once each, and by name whenever
-    named.
-    """
+    """Six fake directories, some of which hold the descriptor. tor picks each once; a named one is always queried."""
 
     def __init__(self, *having: str) -> None:
         self.having = set(having)
@@ -59,7 +57,7 @@ async def asking(shelves: Shelves) -> AsyncIterator[tuple[TorControl, FakeTor]]:
             yield control, fake
 
 
-async def test_a_directory_is_asked_again_by_its_name_when_tor_asks_nobody(
+async def test_directories_are_queried_by_name_once_tor_has_used_all(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     shelves = Shelves(*"ABCDEF")
@@ -69,7 +67,7 @@ async def test_a_directory_is_asked_again_by_its_name_when_tor_asks_nobody(
     assert "".join(shelves.asked) == "ABCDEFABC"
 
 
-async def test_an_onion_is_found_where_one_directory_has_it_and_missing_when_none_has(
+async def test_descriptor_is_found_if_any_directory_has_it(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with asking(shelves := Shelves("D")) as (control, _):
@@ -82,7 +80,7 @@ async def test_an_onion_is_found_where_one_directory_has_it_and_missing_when_non
         assert "".join(shelves.asked) == "ABCDEF" * 2
 
 
-async def test_what_nobody_was_asked_or_answered_in_time_is_not_known(autojump_clock: trio.testing.MockClock) -> None:
+async def test_result_is_unknown_without_query_or_timely_response(autojump_clock: trio.testing.MockClock) -> None:
     async with asking(shelves := Shelves()) as (control, fake):
         shelves.fresh = []
         assert await DescriptorSearch(10).fetch(control, ONION, 10) is None
@@ -92,14 +90,14 @@ async def test_what_nobody_was_asked_or_answered_in_time_is_not_known(autojump_c
         assert trio.current_time() - began == 10
 
 
-async def test_directories_that_are_busy_say_nothing_of_an_onion(autojump_clock: trio.testing.MockClock) -> None:
+async def test_result_is_unknown_if_directories_are_busy(autojump_clock: trio.testing.MockClock) -> None:
     async with asking(shelves := Shelves()) as (control, _):
         shelves.reason = "UNEXPECTED"
         assert await DescriptorSearch(10).fetch(control, ONION, 10) is None
         assert "".join(shelves.asked) == "ABCDEF"
 
 
-async def test_a_directory_that_left_the_network_is_passed_over(autojump_clock: trio.testing.MockClock) -> None:
+async def test_directory_that_left_the_network_is_skipped(autojump_clock: trio.testing.MockClock) -> None:
     shelves = Shelves(*"ABCDEF")
     directories = DescriptorSearch(10)
     async with asking(shelves) as (control, _):
@@ -110,7 +108,7 @@ async def test_a_directory_that_left_the_network_is_passed_over(autojump_clock: 
     assert shelves.asked[-1] == "B"
 
 
-async def test_uploads_of_our_own_are_no_answers(autojump_clock: trio.testing.MockClock) -> None:
+async def test_own_upload_events_are_ignored(autojump_clock: trio.testing.MockClock) -> None:
     async with asking(Shelves()) as (control, fake):
         told = f"650 HS_DESC FAILED {ONION} UNKNOWN $A~a REASON=UPLOAD_REJECTED\r\n"
         fake.answer = lambda line: f"250 OK\r\n{told}".encode()
@@ -118,14 +116,14 @@ async def test_uploads_of_our_own_are_no_answers(autojump_clock: trio.testing.Mo
 
 
 @pytest.mark.component
-async def test_a_real_tor_finds_an_onion_more_often_than_it_has_directories(private_tor: PrivateTor) -> None:
+async def test_real_tor_fetches_more_often_than_it_has_directories(private_tor: PrivateTor) -> None:
     seed = secrets.token_bytes(32)
     directories = DescriptorSearch(10)
     async with open_control(private_tor.controls[0]) as service, open_control(private_tor.controls[1]) as control:
         async with service.events("HS_DESC") as events:
             onion = await service.add_onion(seed, {80: Path("/nonexistent/backend")})
             await uploaded(events, onion, 4)
-        for _ in range(8):  # the network has five
+        for _ in range(8):  # the network has five directories
             assert await directories.fetch(control, onion, 60) is True
         assert await directories.fetch(control, onion_of(secrets.token_bytes(32)), 60) is False
 

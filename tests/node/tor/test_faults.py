@@ -1,4 +1,4 @@
-"""What a real tor does when it is killed, frozen, misconfigured or not ours, on the private network."""
+"""A real tor on the private network that is killed, frozen, misconfigured or externally managed."""
 
 import os
 import secrets
@@ -44,7 +44,7 @@ LIMITS = TorLimits(dial_s=30, heartbeat_s=0.5, answer_s=0.5, silences=6)
 
 @asynccontextmanager
 async def ours(net: PrivateTor, torrc: str = "", limits: TorLimits = LIMITS) -> AsyncIterator[tuple[Tor, Path]]:
-    """A managed tor, and the folder of its sockets."""
+    """Run a managed tor. Yield it and the directory of its sockets."""
     with tempfile.TemporaryDirectory(prefix="mt") as place:
         folder = Path(place, "t")
         async with open_tor(ManagedTor(folder, net.torrc + torrc), limits) as tor:
@@ -53,7 +53,7 @@ async def ours(net: PrivateTor, torrc: str = "", limits: TorLimits = LIMITS) -> 
 
 @asynccontextmanager
 async def peer(net: PrivateTor, limits: TorLimits = LIMITS) -> AsyncIterator[Tor]:
-    """Another node's tor."""
+    """Yield the tor of another node."""
     async with open_tor(SystemTor(net.controls[1], net.socks[1], private=True), limits) as tor:
         yield tor
 
@@ -67,7 +67,7 @@ async def until(tor: Tor, holds: Callable[[TorStatus], bool]) -> TorStatus:
 
 
 async def answers(tor: Tor, onion: Onion) -> None:
-    """Dials until the onion's echo comes back, as whoever dials has to."""
+    """Dial until the onion service echoes, retrying as any caller must."""
     with trio.fail_after(PATIENCE_S):
         while True:
             try:
@@ -84,7 +84,7 @@ async def pid_of(folder: Path) -> int:
         return int(await control.info("process/pid"))
 
 
-async def test_a_killed_tor_is_started_again_and_the_onion_is_published_again(private_tor: PrivateTor) -> None:
+async def test_killed_tor_is_restarted_and_onion_is_republished(private_tor: PrivateTor) -> None:
     async with (
         echo_at(private_tor.folder / "f1") as target,
         ours(private_tor) as (tor, folder),
@@ -102,7 +102,7 @@ async def test_a_killed_tor_is_started_again_and_the_onion_is_published_again(pr
         await answers(client, onion)
 
 
-async def test_a_frozen_tor_is_degraded_and_thaws_or_is_killed(private_tor: PrivateTor) -> None:
+async def test_frozen_tor_is_degraded_then_recovers_or_is_killed(private_tor: PrivateTor) -> None:
     async with (
         echo_at(private_tor.folder / "f2") as target,
         ours(private_tor, limits=TorLimits(dial_s=30, heartbeat_s=0.2, answer_s=0.5, silences=10)) as (tor, folder),
@@ -125,7 +125,7 @@ async def test_a_frozen_tor_is_degraded_and_thaws_or_is_killed(private_tor: Priv
         await answers(client, onion)
 
 
-async def test_who_moved_to_another_network_is_reached_again_though_nothing_told_its_tor(
+async def test_onion_is_reachable_again_after_silent_network_change(
     private_tor: PrivateTor,
 ) -> None:
     limits = TorLimits(dial_s=60, slow_s=3, heartbeat_s=2, quiet_s=2, relay_s=3)
@@ -142,14 +142,14 @@ async def test_who_moved_to_another_network_is_reached_again_though_nothing_told
             await answers(client, onion)
 
 
-async def test_a_tor_that_ends_at_once_is_told_with_its_own_words(private_tor: PrivateTor) -> None:
+async def test_tor_startup_failure_is_reported_with_its_output(private_tor: PrivateTor) -> None:
     async with ours(private_tor, "NoSuchOption 1\n") as (tor, _):
         status = await until(tor, lambda status: "NoSuchOption" in status.reason)
         assert status.state is TorState.CONNECTING
         assert "tor exited and was restarted" in status.reason
 
 
-async def test_an_onion_of_somebody_elses_torrc_is_served_without_a_control_port(private_tor: PrivateTor) -> None:
+async def test_external_onion_is_served_without_control_port(private_tor: PrivateTor) -> None:
     seed, backend = secrets.token_bytes(32), private_tor.folder / "f3"
     limits = TorLimits(dial_s=30, probe_s=0.2, reprobe_s=0.2)
     mode = ExternalOnion(onion_of(seed), backend, 80, private_tor.socks[0])
@@ -186,8 +186,8 @@ os.execv(sys.executable, [sys.executable, *sys.argv[1:]])
 """
 
 
-def test_a_node_without_any_interface_serves_and_dials(private_tor: PrivateTor) -> None:
-    """A network namespace of its own with loopback down: whatever is not a unix socket fails there."""
+def test_node_without_network_interfaces_serves_and_dials(private_tor: PrivateTor) -> None:
+    """Run in a new network namespace with loopback down, where only Unix sockets work."""
     mapped = [] if os.getuid() == 0 else ["--map-root-user"]
     tests = [f"tests/node/tor/{name}[system]" for name in WITHOUT_INTERFACES]
     done = subprocess.run(

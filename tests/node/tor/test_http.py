@@ -1,6 +1,4 @@
-"""The HTTP client: only through the SOCKS port or to loopback, whatever the environment says, and never half a
-response.
-"""
+"""The HTTP client connects only via SOCKS or to loopback, ignores proxy variables and rejects partial responses."""
 
 import socket
 import tempfile
@@ -31,7 +29,7 @@ def short() -> Iterator[Path]:
         yield Path(folder)
 
 
-def test_with_a_socks_port_every_host_goes_through_it_by_name(server: FakeS3, short: Path) -> None:
+def test_all_hosts_are_passed_to_socks_port_by_name(server: FakeS3, short: Path) -> None:
     hosts = ["storage.example", "localhost", "127.0.0.1"]
     with socks_to(server.port, short) as (socks, asked), closing(HttpClient(socks, "test", 60)) as client:
         for host in hosts * 2:
@@ -40,7 +38,7 @@ def test_with_a_socks_port_every_host_goes_through_it_by_name(server: FakeS3, sh
     assert server.requests[3][:3] == ("GET", "/a?b=c", {"host": "storage.example", "accept-encoding": "identity"})
 
 
-def test_without_a_socks_port_only_loopback_is_reached_and_no_name_is_resolved(
+def test_without_socks_only_loopback_is_allowed_and_no_dns_is_used(
     server: FakeS3, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     resolved, resolve = list[str](), socket.getaddrinfo
@@ -48,11 +46,11 @@ def test_without_a_socks_port_only_loopback_is_reached_and_no_name_is_resolved(
     with closing(HttpClient(None, "test", 60)) as client:
         assert client.request("GET", f"http://localhost:{server.port}", {}, max_bytes=4).status == 200
         with pytest.raises(HttpError, match="only be reached through tor") as caught:
-            client.request("GET", f"http://127.1:{server.port}/", {}, max_bytes=4)  # only a resolver knows this
+            client.request("GET", f"http://127.1:{server.port}/", {}, max_bytes=4)  # needs a resolver
     assert (resolved, caught.value.retry) == (["127.0.0.1"], False)
 
 
-def test_proxy_variables_are_ignored_and_redirects_are_left_to_the_caller(
+def test_proxy_variables_are_ignored_and_redirects_are_not_followed(
     server: FakeS3, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with fake_s3() as other, closing(HttpClient(None, "test", 60)) as client:
@@ -65,7 +63,7 @@ def test_proxy_variables_are_ignored_and_redirects_are_left_to_the_caller(
         assert other.requests == []
 
 
-def test_a_response_that_is_cut_short_or_too_large_is_an_error(server: FakeS3) -> None:
+def test_truncated_or_oversized_response_is_an_error(server: FakeS3) -> None:
     with closing(HttpClient(None, "test", 60)) as client:
         server.script = [Reply(200, b"bo", {"content-length": "4"})]
         with pytest.raises(HttpError, match="without sending complete message body"):
@@ -75,7 +73,7 @@ def test_a_response_that_is_cut_short_or_too_large_is_an_error(server: FakeS3) -
         assert client.request("GET", server.url, {}, max_bytes=4).body == b"body"
 
 
-def test_tls_checks_the_authority_and_the_host_name(short: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tls_verifies_issuer_and_host_name(short: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     tls = server_context(short / "pem", "storage.example")
     with fake_s3(tls) as server, socks_to(server.port, short) as (socks, _):
         server.intercept = lambda request: Reply(200, request.body)

@@ -1,4 +1,4 @@
-"""What every Tor does: sockets of this machine, a tor of ours and the system's, on the private network."""
+"""The contract of the Tor interface, checked for the loopback, managed and system implementations."""
 
 import secrets
 import tempfile
@@ -93,7 +93,7 @@ async def open_service(server: Tor, client: Tor, target: Path) -> None:
         await server.withdraw(onion)
         await server.withdraw(onion)
         assert server.status().onions == ()
-        assert await echoed(stream) == b"hello"  # what is open stays
+        assert await echoed(stream) == b"hello"  # open streams survive
 
 
 async def replaced_service(server: Tor, client: Tor, target: Path) -> None:
@@ -123,7 +123,7 @@ async def service_with_readers(server: Tor, client: Tor, target: Path, ours: byt
 
 
 async def dialled(tor: Tor, onion: Onion, isolation: str) -> trio.abc.Stream:
-    """A stream, tried until it works, as whoever dials has to."""
+    """Return a stream to the onion service, retrying as any caller must."""
     while True:
         try:
             return await tor.dial(onion, 80, isolation)
@@ -146,7 +146,7 @@ async def dialled(tor: Tor, onion: Onion, isolation: str) -> trio.abc.Stream:
         ("a new one", False, True, False),
     ],
 )
-def test_a_tor_in_which_others_can_pose_as_an_onion_is_refused(
+def test_tor_version_vulnerable_to_onion_impersonation_is_rejected(
     version: str, private: bool, allowed: bool, fine: bool
 ) -> None:
     if fine:

@@ -1,4 +1,4 @@
-"""The private network with real tors: onions are published, found and dialled, and nothing outlives its owner."""
+"""The private network with real tors: publishing and dialling onion services, and process cleanup."""
 
 import json
 import re
@@ -42,9 +42,7 @@ async def published(control: TorControl, target: Path, *, readers: Sequence[str]
 
 
 async def reached(socks: Path, onion: Onion, isolation: str) -> trio.SocketStream:
-    """A stream, dialled again while what was published a moment ago is not found: the tors of a busy machine are
-    late.
-    """
+    """Return a stream, retrying while a new descriptor is not found: tor can be slow on a busy machine."""
     with trio.fail_after(PATIENCE_S):
         while True:
             try:
@@ -55,7 +53,7 @@ async def reached(socks: Path, onion: Onion, isolation: str) -> trio.SocketStrea
             await trio.sleep(1)
 
 
-async def test_an_onion_is_published_and_dialled_and_its_bytes_come_back(private_tor: PrivateTor) -> None:
+async def test_published_onion_can_be_dialled_and_echoes(private_tor: PrivateTor) -> None:
     async with echo_at(private_tor.folder / "b1") as target, open_control(private_tor.controls[0]) as control:
         async with published(control, target) as onion:
             async with await reached(private_tor.socks[1], onion, "a") as stream:
@@ -67,7 +65,7 @@ async def test_an_onion_is_published_and_dialled_and_its_bytes_come_back(private
                 assert failed.value.code == 5
 
 
-async def test_an_onion_with_readers_opens_for_their_key_alone(private_tor: PrivateTor) -> None:
+async def test_onion_with_client_authorisation_requires_the_key(private_tor: PrivateTor) -> None:
     ours, others = secrets.token_bytes(32), secrets.token_bytes(32)
     async with (
         echo_at(private_tor.folder / "b2") as target,
@@ -87,7 +85,7 @@ async def test_an_onion_with_readers_opens_for_their_key_alone(private_tor: Priv
             assert await echoed(stream) == b"hello"
 
 
-async def test_an_onion_is_tied_to_its_connection(private_tor: PrivateTor) -> None:
+async def test_onion_belongs_to_its_control_connection(private_tor: PrivateTor) -> None:
     seed, target = secrets.token_bytes(32), private_tor.folder / "b3"
     async with open_control(private_tor.controls[0]) as first, open_control(private_tor.controls[0]) as second:
         onion = await first.add_onion(seed, {80: target})
@@ -103,7 +101,7 @@ async def test_an_onion_is_tied_to_its_connection(private_tor: PrivateTor) -> No
         assert await third.add_onion(seed, {80: target}) == onion
 
 
-async def test_what_is_no_onion_never_leaves_tor(private_tor: PrivateTor) -> None:
+async def test_non_onion_address_is_rejected_by_tor(private_tor: PrivateTor) -> None:
     stranger = Onion("example.com.onion.of.nobody")
     with pytest.raises(DialFailedError) as failed:
         await dial_onion(private_tor.socks[0], stranger, 80, "x")
@@ -111,7 +109,7 @@ async def test_what_is_no_onion_never_leaves_tor(private_tor: PrivateTor) -> Non
 
 
 def tors_of(folder: Path) -> list[int]:
-    """The pids of the tors whose torrc lies in that folder."""
+    """Return the PIDs of the tors whose torrc is in `folder`."""
     found = []
     for entry in Path("/proc").glob("[0-9]*"):
         try:
@@ -123,7 +121,7 @@ def tors_of(folder: Path) -> list[int]:
     return found
 
 
-async def test_no_tor_outlives_the_process_that_made_it_and_the_network_is_the_same_again() -> None:
+async def test_tors_exit_with_parent_and_network_restarts_unchanged() -> None:
     with tempfile.TemporaryDirectory(prefix="tn") as place:
         folder = Path(place)
         command = [sys.executable, "-P", "-m", "node.tor.network", place, "--relays", "3"]
@@ -132,13 +130,13 @@ async def test_no_tor_outlives_the_process_that_made_it_and_the_network_is_the_s
         said = json.loads(await trio.to_thread.run_sync(running.stdout.readline))
         running.stdout.close()
         assert is_private(said["torrc"])
-        assert "Testing" not in said["torrc"]  # which moves introduction points every thirty seconds
+        assert "Testing" not in said["torrc"]  # test mode rotates introduction points every 30 s
         assert len(tors_of(folder)) == 4
         running.kill()
         await trio.to_thread.run_sync(running.wait)
         with trio.fail_after(PATIENCE_S):
             while tors_of(folder):
-                await trio.sleep(0.02)  # nothing tells of the end of another's children
+                await trio.sleep(0.02)  # another process's children can only be polled
         assert await torrc_of(folder) == said["torrc"]
         assert not tors_of(folder)
 
@@ -155,7 +153,7 @@ async def torrc_of(folder: Path) -> str:
         return net.torrc
 
 
-async def test_a_missed_vote_begins_anew_with_keys_alone_and_more_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_missed_vote_restarts_with_only_keys_and_longer_lead_time(monkeypatch: pytest.MonkeyPatch) -> None:
     leads: list[float] = []
 
     async def begin(net: TorNetwork) -> None:
@@ -178,10 +176,10 @@ async def test_a_missed_vote_begins_anew_with_keys_alone_and_more_time(monkeypat
                 pass
 
 
-async def test_a_network_whose_consensus_no_client_takes_is_made_anew_with_its_keys(
+async def test_network_with_unusable_consensus_is_rebuilt_from_its_keys(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """As those are that were made while clients ran in tor's test mode."""
+    """This applies to networks that were created when clients ran in tor's test mode."""
     found: list[set[str]] = []
 
     async def begin(net: TorNetwork) -> None:
@@ -199,9 +197,7 @@ async def test_a_network_whose_consensus_no_client_takes_is_made_anew_with_its_k
     assert found == [{"keys"}, {"keys", "cached-consensus", "torrc"}]
 
 
-async def test_a_folder_too_deep_for_sockets_and_a_missing_tor_are_told_at_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_overlong_path_and_missing_tor_fail_immediately(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(NoTorNetworkError, match="shorter"):
         async with tor_network(tmp_path / ("a" * 90)):
             pass
@@ -211,7 +207,7 @@ async def test_a_folder_too_deep_for_sockets_and_a_missing_tor_are_told_at_once(
             pass
 
 
-async def test_descriptors_get_another_key_as_often_as_their_revisions_begin_anew(private_tor: PrivateTor) -> None:
+async def test_descriptor_key_period_matches_revision_counter_period(private_tor: PrivateTor) -> None:
     async with open_control(private_tor.controls[0]) as control:
         consensus = await control.info("dir/status-vote/current/consensus-microdesc")
     begins, ends = map(datetime.fromisoformat, re.findall(r"(?:valid-after|fresh-until) (.{19})", consensus))

@@ -1,4 +1,4 @@
-"""Onion addresses and the records about them: what is accepted, and that nothing else is."""
+"""Validation of onion addresses and rotation records."""
 
 import base64
 import hashlib
@@ -30,7 +30,7 @@ SPELLED = vector("onion_v1")
 
 
 @pytest.mark.parametrize("entry", SPELLED["addresses"], ids=lambda entry: entry["address"][:6])
-def test_the_addresses_of_the_specification_and_of_tor_are_read_and_written(entry: dict[str, str]) -> None:
+def test_addresses_from_specification_and_tor_round_trip(entry: dict[str, str]) -> None:
     onion = parse_onion(entry["address"] + ".onion")
     assert onion == entry["address"] == parse_onion(entry["address"])
     assert key_of(onion).hex() == entry["key"]
@@ -38,7 +38,7 @@ def test_the_addresses_of_the_specification_and_of_tor_are_read_and_written(entr
 
 
 @given(st.binary(min_size=32, max_size=32))
-def test_every_seed_has_an_address_and_the_expanded_key_of_rfc_8032(seed: bytes) -> None:
+def test_seed_yields_address_and_rfc_8032_expanded_key(seed: bytes) -> None:
     onion = onion_of(seed)
     assert parse_onion(onion) == onion
     assert key_of(onion) == KeyPair.from_seed(seed).public
@@ -49,7 +49,7 @@ def test_every_seed_has_an_address_and_the_expanded_key_of_rfc_8032(seed: bytes)
 
 
 @given(st.integers(0, 55), st.sampled_from("abcdefghijklmnopqrstuvwxyz234567"))
-def test_no_other_address_is_one_character_away(place: int, character: str) -> None:
+def test_changing_one_character_invalidates_address(place: int, character: str) -> None:
     good = onion_of(bytes(32))
     changed = good[:place] + character + good[place + 1 :]
     if changed != good:
@@ -82,18 +82,18 @@ NON_CANONICAL = bytes.fromhex("ee" + "ff" * 30 + "7f")
         (spelled(NON_CANONICAL), "not a point"),
     ],
 )
-def test_what_is_no_v3_address_is_refused_with_the_reason(text: str, why: str) -> None:
+def test_invalid_v3_address_is_rejected_with_reason(text: str, why: str) -> None:
     with pytest.raises(BadOnionError, match=why):
         parse_onion(text)
 
 
-def test_a_reader_s_key_is_the_x25519_one_of_rfc_7748() -> None:
+def test_client_authorisation_key_matches_rfc_7748_vector() -> None:
     alice = bytes.fromhex("77076d0a7318a57d3c16c17251b26645df4c2f87ebc0992ab177fba51db92c2a")
     public = bytes.fromhex("8520f0098930a754748b7ddcb43ef75a0dbf3a0d26381af4eba4a98eaa9b4e6a")
     assert base64.b32decode(reader_key(alice) + "====") == public
 
 
-def test_the_records_of_version_1_are_read_and_written_for_ever() -> None:
+def test_version_1_records_match_golden_vectors() -> None:
     rotation, emergency = (bytes.fromhex(SPELLED[name]) for name in ("rotation", "emergency"))
     assert verified_rotation(rotation, ROTATION.identity, NETWORK) == ROTATION
     assert sign_rotation(ROTATION, IDENTITY, NETWORK, old=OLD, new=NEW) == rotation
@@ -102,7 +102,7 @@ def test_the_records_of_version_1_are_read_and_written_for_ever() -> None:
 
 
 @given(st.data())
-def test_no_byte_of_a_record_can_be_changed(data: st.DataObject) -> None:
+def test_changing_any_byte_invalidates_record(data: st.DataObject) -> None:
     whole = data.draw(st.sampled_from([bytes.fromhex(SPELLED[name]) for name in ("rotation", "emergency")]))
     place = data.draw(st.integers(0, len(whole) - 1))
     changed = bytearray(whole)
@@ -111,7 +111,7 @@ def test_no_byte_of_a_record_can_be_changed(data: st.DataObject) -> None:
         verified_rotation(bytes(changed), ROTATION.identity, NETWORK)
 
 
-def test_nobody_signs_a_rotation_with_keys_that_it_does_not_name() -> None:
+def test_signing_rotation_requires_the_keys_it_names() -> None:
     strange = KeyPair.from_seed(bytes(32))
     for old, new in ((None, NEW), (OLD, None), (strange, NEW), (OLD, strange)):
         with pytest.raises(ValueError, match="the keys it names"):
@@ -120,7 +120,7 @@ def test_nobody_signs_a_rotation_with_keys_that_it_does_not_name() -> None:
         sign_rotation(replace(ROTATION, emergency=True), IDENTITY, NETWORK, old=OLD, new=NEW)
 
 
-def test_records_of_one_network_are_nothing_on_another() -> None:
+def test_record_is_invalid_on_another_network() -> None:
     data = sign_rotation(ROTATION, IDENTITY, Network(bytes(32)), old=OLD, new=NEW)
     with pytest.raises(MalformedError, match="signature is invalid"):
         verified_rotation(data, ROTATION.identity, NETWORK)

@@ -1,4 +1,4 @@
-"""TRON and buckets asked through real tors, by the SOCKS port of a managed tor that leads outside."""
+"""TRON and S3 requests over real tors, through a managed tor's SOCKS port for outside traffic."""
 
 import secrets
 import tempfile
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.component
 LIMITS = TorLimits(dial_s=30)
 
 
-async def test_a_tron_node_is_asked_at_its_onion(private_tor: PrivateTor, tmp_path: Path) -> None:
+async def test_tron_node_is_queried_at_its_onion_address(private_tor: PrivateTor, tmp_path: Path) -> None:
     theirs = SystemTor(private_tor.controls[0], private_tor.socks[0], private=True)
     with tempfile.TemporaryDirectory(prefix="mt") as folder:
         ours = ManagedTor(Path(folder, "tor"), private_tor.torrc)
@@ -37,9 +37,7 @@ async def test_a_tron_node_is_asked_at_its_onion(private_tor: PrivateTor, tmp_pa
                     assert (await asked.prices()).energy == 100
 
 
-async def test_a_machine_without_a_node_has_its_home_back_from_a_bucket_behind_tor(
-    private_tor: PrivateTor, tmp_path: Path
-) -> None:
+async def test_backup_is_restored_over_tor_without_a_running_node(private_tor: PrivateTor, tmp_path: Path) -> None:
     theirs = SystemTor(private_tor.controls[0], private_tor.socks[0], private=True)
     lost, bare, new, phrase, keys = (tmp_path / name for name in ("lost", "bare", "new", "phrase", "keys"))
     phrase.write_text("correct horse battery\n")
@@ -58,7 +56,7 @@ async def test_a_machine_without_a_node_has_its_home_back_from_a_bucket_behind_t
     assert (await typed(new, "verify", made["session"]))["complete"]
 
 
-def test_a_command_whose_tor_cannot_start_is_told_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_command_reports_why_tor_cannot_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     with (
         pytest.raises(UnavailableError, match="apt-get install tor"),

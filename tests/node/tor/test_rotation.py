@@ -1,4 +1,4 @@
-"""Rotation: old and new onion both answer for a while, and whatever moment a crash chooses, nobody is led astray."""
+"""Onion address rotation: both addresses work during the overlap, and no crash makes the node unreachable."""
 
 import secrets
 import tempfile
@@ -30,11 +30,11 @@ NETWORK = Network(bytes(32))
 
 
 class Crash(Exception):
-    """The power went."""
+    """A simulated power failure."""
 
 
 class Disk:
-    """What survives: the last keys that were saved. It can fail at a given save, before or after it is on the disk."""
+    """Storage for the most recently saved keys. It can crash at a given save, before or after the write."""
 
     def __init__(self, keys: OnionKeys) -> None:
         self.data = pack(keys)
@@ -113,15 +113,15 @@ async def test_old_and_new_onion_answer_during_the_overlap(pair: Pair, request: 
                         await server.changed(server.status())
                     assert await reachable(client, node.onion)
                     assert not await reachable(client, old)
-                    assert await echoed(stream) == b"hello"  # what was open stays
+                    assert await echoed(stream) == b"hello"  # open streams survive
                     await stream.aclose()
-            assert disk.keys == OnionKeys(disk.keys.current, 1, record=record)  # the old seed is gone
+            assert disk.keys == OnionKeys(disk.keys.current, 1, record=record)  # the old seed is deleted
             await server.withdraw(node.onion)
 
 
 @pytest.mark.parametrize("emergency", [False, True])
 @pytest.mark.parametrize("written", [False, True])
-async def test_a_crash_at_any_save_leaves_a_node_that_is_met_and_can_go_on(emergency: bool, written: bool) -> None:
+async def test_node_is_reachable_and_can_rotate_after_crash_at_any_save(emergency: bool, written: bool) -> None:
     with tempfile.TemporaryDirectory(prefix="ro") as place:
         async with echo_at(Path(place, "b")) as target:
             for crash_at in count(1):
@@ -132,11 +132,11 @@ async def test_a_crash_at_any_save_leaves_a_node_that_is_met_and_can_go_on(emerg
                 await met_after(disk, target, first)
                 if not crashed:
                     break
-            assert crash_at == 4  # three saves: the seed, the move, the end of the old one
+            assert crash_at == 4  # three saves: the new seed, the switch and the removal of the old seed
 
 
 async def lived_through(disk: Disk, target: Path, *, emergency: bool) -> bool:
-    """Whether a life that rotates and waits for the end of the overlap crashed."""
+    """Rotate and wait for the end of the overlap. Return whether the node crashed."""
     onions = LoopbackOnions()
     try:
         async with running(disk.rotating(onions.tor()), target) as node:
@@ -150,7 +150,7 @@ async def lived_through(disk: Disk, target: Path, *, emergency: bool) -> bool:
 
 
 async def met_after(disk: Disk, target: Path, first: Onion) -> None:
-    """The next life: whoever has what was ever told finds the node, or the record that leads there."""
+    """Restart the node and check that any address it announced leads to it, directly or by a rotation record."""
     onions = LoopbackOnions()
     disk.crash_at = None
     async with running(disk.rotating(onions.tor()), target) as node:
@@ -168,10 +168,10 @@ async def met_after(disk: Disk, target: Path, first: Onion) -> None:
         await node.rotate(IDENTITY, NETWORK)
         assert await reachable(peer, served)
         assert await reachable(peer, node.onion)
-        assert begun in {None, node.keys.current}  # what was begun was gone on with
+        assert begun in {None, node.keys.current}  # an interrupted rotation is resumed
 
 
-async def test_one_rotation_at_a_time_and_an_emergency_ends_the_old_onion_at_once() -> None:
+async def test_rotations_do_not_overlap_and_emergency_drops_old_onion() -> None:
     with tempfile.TemporaryDirectory(prefix="ro") as place:
         async with echo_at(Path(place, "b")) as target:
             onions, disk = LoopbackOnions(), Disk(fresh())
@@ -190,7 +190,7 @@ async def test_one_rotation_at_a_time_and_an_emergency_ends_the_old_onion_at_onc
                 assert disk.keys.old is None
 
 
-async def test_an_onion_that_cannot_be_dialled_is_told_to_nobody(autojump_clock: trio.testing.MockClock) -> None:
+async def test_unreachable_new_onion_is_not_announced(autojump_clock: trio.testing.MockClock) -> None:
     onions, disk = LoopbackOnions(), Disk(fresh())
     first = onion_of(disk.keys.current)
     with tempfile.TemporaryDirectory(prefix="ro") as place:
@@ -205,6 +205,6 @@ async def test_an_onion_that_cannot_be_dialled_is_told_to_nobody(autojump_clock:
             assert node.keys.current == begun
 
 
-def test_secrets_are_in_no_text_of_the_keys() -> None:
+def test_repr_of_keys_contains_no_secrets() -> None:
     keys = OnionKeys(b"\x11" * 32, 0, b"\x22" * 32, b"\x33" * 32)
     assert not any(str(part) in repr(keys) for part in (keys.current, keys.next, keys.old))

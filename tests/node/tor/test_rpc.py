@@ -1,4 +1,4 @@
-"""The JSON-RPC by an onion: for who holds the reader's key, over any tor, and for nobody else."""
+"""JSON-RPC over an onion service: only the holder of the client authorisation key has access, with any tor."""
 
 import json
 import secrets
@@ -21,7 +21,7 @@ from tests.rpc.stage import LAW, Served
 
 
 async def asked(tor: Tor, address: str, host: str) -> tuple[int, str]:
-    """The status and the body of what is answered to a call, over a stream to an onion."""
+    """Make an RPC call to an onion address and return the HTTP status and body."""
     body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "eth_chainId", "params": []}).encode()
     head = (
         f"POST / HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\nContent-Length: "
@@ -37,7 +37,7 @@ async def asked(tor: Tor, address: str, host: str) -> tuple[int, str]:
 
 
 @every_tor
-async def test_its_reader_asks_by_way_of_an_onion_and_nobody_else(
+async def test_rpc_onion_requires_client_authorisation_key(
     pair: Pair, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     secret = secrets.token_bytes(32)
@@ -61,7 +61,7 @@ async def test_its_reader_asks_by_way_of_an_onion_and_nobody_else(
 
 
 @pytest.mark.parametrize(("reader", "has_tor"), [("", True), ("A" * 52, False)])
-async def test_without_a_reader_or_a_tor_there_is_no_onion(reader: str, has_tor: bool, tmp_path: Path) -> None:
+async def test_rpc_onion_is_not_published_without_client_key_or_tor(reader: str, has_tor: bool, tmp_path: Path) -> None:
     rpc = RpcServer(Served(), 0)
     rpc.address = "127.0.0.1:1"
     desk = SimpleNamespace(config=SimpleNamespace(rpc_reader=reader), home=Home(tmp_path))

@@ -1,4 +1,4 @@
-"""The SOCKS dialler against a fake SOCKS port: what it says, in how many writes, and what each refusal means."""
+"""The SOCKS dialler against a fake SOCKS port: the bytes and writes of the handshake, and the error codes."""
 
 import tempfile
 from collections.abc import AsyncIterator, Callable, Coroutine
@@ -45,7 +45,7 @@ def answering(*answers: bytes, heard: list[bytes] | None = None) -> Serve:
     return serve
 
 
-async def test_method_and_password_go_out_apart_and_what_follows_the_answer_is_the_peers() -> None:
+async def test_handshake_takes_two_writes_and_preserves_early_peer_data() -> None:
     heard: list[bytes] = []
     serve = answering(b"\x05\x02", b"\x01\x00" + GRANTED + b"the peer speaks first", heard=heard)
     async with socks_port(serve) as socks:
@@ -60,7 +60,7 @@ async def test_method_and_password_go_out_apart_and_what_follows_the_answer_is_t
 
 
 @pytest.mark.parametrize("code", [1, 2, 3, 4, 5, 6, 7, 8, 0xF0, 0xF1, 0xF2, 0xF3, 0xF4, 0xF5, 0xF6, 0xF7, 0x42])
-async def test_each_refusal_says_what_it_is_and_whether_to_try_again(code: int) -> None:
+async def test_socks_error_has_code_and_retry_flag(code: int) -> None:
     answer = bytearray(GRANTED)
     answer[1] = code
     async with socks_port(answering(b"\x05\x02", b"\x01\x00" + answer)) as socks:
@@ -68,7 +68,7 @@ async def test_each_refusal_says_what_it_is_and_whether_to_try_again(code: int) 
             await dial_onion(socks, ONION, 80, "p")
     assert failed.value.code == code
     assert failed.value.retry == (code in {1, 3, 4, 6, 0xF0, 0xF2, 0xF3, 0xF7, 0x42})
-    assert ONION not in str(failed.value)  # whoever reads a log shall not learn whom we know
+    assert ONION not in str(failed.value)  # logs must not reveal our peers
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ async def test_each_refusal_says_what_it_is_and_whether_to_try_again(code: int) 
         [b"\x05\x02", b"\x01\x00\x05\x00\x00\x03\x10abc"],
     ],
 )
-async def test_what_is_not_socks_fails_and_may_be_tried_again(answers: list[bytes]) -> None:
+async def test_malformed_socks_reply_is_a_retryable_error(answers: list[bytes]) -> None:
     async with socks_port(answering(*answers)) as socks:
         with pytest.raises(DialFailedError) as failed:
             await dial_onion(socks, ONION, 80, "p")
@@ -91,7 +91,7 @@ async def test_what_is_not_socks_fails_and_may_be_tried_again(answers: list[byte
     assert failed.value.retry
 
 
-async def test_a_dial_that_hangs_ends_by_its_own_deadline_and_closes_its_connection(
+async def test_hanging_dial_times_out_and_closes_connection(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     ended = trio.Event()
@@ -109,7 +109,7 @@ async def test_a_dial_that_hangs_ends_by_its_own_deadline_and_closes_its_connect
     assert failed.value.retry
 
 
-async def test_without_a_socks_port_the_sentence_names_it() -> None:
+async def test_missing_socks_port_is_named_in_error() -> None:
     with pytest.raises(DialFailedError, match=r"unix:/nowhere/socks.*tor running"):
         await dial_onion(Path("/nowhere/socks"), ONION, 80, "p")
     for isolation in ("", "x" * 256):
@@ -126,7 +126,7 @@ async def test_without_a_socks_port_the_sentence_names_it() -> None:
         ("[::1]:1", ("::1", 1)),
     ],
 )
-def test_endpoints_are_read(text: str, endpoint: Path | tuple[str, int]) -> None:
+def test_endpoints_round_trip(text: str, endpoint: Path | tuple[str, int]) -> None:
     assert parse_endpoint(text) == endpoint
     assert parse_endpoint(format_endpoint(endpoint)) == endpoint
 
@@ -145,13 +145,13 @@ def test_endpoints_are_read(text: str, endpoint: Path | tuple[str, int]) -> None
         "/" + "a" * 107,
     ],
 )
-def test_endpoints_that_are_not_of_this_machine_are_refused(text: str) -> None:
+def test_invalid_or_remote_endpoints_are_rejected(text: str) -> None:
     with pytest.raises(BadEndpointError):
         parse_endpoint(text)
 
 
 @given(st.ip_addresses())
-def test_no_address_off_loopback_is_an_endpoint(address: object) -> None:
+def test_non_loopback_addresses_are_rejected(address: object) -> None:
     if not getattr(address, "is_loopback"):  # noqa: B009 - typed as object
         with pytest.raises(BadEndpointError):
             check_endpoint((str(address), 80))

@@ -1,6 +1,4 @@
-"""Our control client beside stem on one real tor: what it says, what it makes of keys, what it tells by itself, how it
-quotes.
-"""
+"""The control client compared with stem on one real tor: GETINFO, keys, events and quoting."""
 
 import base64
 import secrets
@@ -44,26 +42,26 @@ KEYS: Final = (
 
 
 @pytest.mark.component
-async def test_stem_reads_of_tor_what_our_client_reads(private_tor: PrivateTor) -> None:
+async def test_getinfo_results_match_stem(private_tor: PrivateTor) -> None:
     path = private_tor.controls[2]
     seed = secrets.token_bytes(32)
     async with open_control(path) as control:
         onion = await control.add_onion(seed, {80: private_tor.folder / "nobody"})
         mine = {key: await control.info(key) for key in KEYS}
         theirs = await trio.to_thread.run_sync(said_to_stem, path)
-        # stem takes whitespace off the ends; the others' connection holds none of this one's onions.
+        # stem strips surrounding whitespace. Its connection does not see the onion services of ours.
         assert mine.pop("onions/current") == onion
         assert theirs.pop("onions/current") == ""
         stable = set(mine) - {"circuit-status"}
         assert {key: mine[key].strip() for key in stable} == {key: theirs[key].strip() for key in stable}
-        # A relay that came up late is in the next consensus alone; three make a circuit.
+        # A relay that started late appears only in the next consensus. Three are enough for a circuit.
         assert mine["ns/all"].count("\nw Bandwidth=") >= 3
         await agree_on_circuits(control, path)
 
 
 @contextmanager
 def controlled(path: Path) -> Iterator[Any]:
-    """stem's connection to a tor, for a thread."""
+    """Yield an authenticated stem controller. It blocks, so use it in a thread."""
     with stem.control.Controller.from_socket_file(str(path)) as controller:
         controller.authenticate()
         yield controller
@@ -88,7 +86,7 @@ async def agree_on_circuits(control: TorControl, path: Path) -> None:
 
 
 @pytest.mark.component
-async def test_keys_make_the_onions_that_they_make_for_stem(private_tor: PrivateTor) -> None:
+async def test_keys_yield_same_onion_addresses_as_with_stem(private_tor: PrivateTor) -> None:
     path, nobody = private_tor.controls[2], private_tor.folder / "nobody"
     seed, reader = secrets.token_bytes(32), reader_key(secrets.token_bytes(32))
 
@@ -120,8 +118,8 @@ async def test_keys_make_the_onions_that_they_make_for_stem(private_tor: Private
 
 
 @pytest.mark.component
-async def test_events_and_quoted_strings_are_read_as_stem_reads_them(private_tor: PrivateTor) -> None:
-    """Both listen while an onion that nobody publishes is dialled, by a name that tor has to quote."""
+async def test_events_and_quoted_strings_are_parsed_like_stem(private_tor: PrivateTor) -> None:
+    """Both clients listen while an unpublished address is dialled with an isolation name that tor must quote."""
     path, onion, name = private_tor.controls[2], onion_of(secrets.token_bytes(32)), 'a = b, "jürgen\'s" \\ \t'
     kinds = [stem.control.EventType.HS_DESC, stem.control.EventType.STREAM]
     send, theirs = trio.open_memory_channel[Any](1000)
@@ -153,7 +151,7 @@ async def test_events_and_quoted_strings_are_read_as_stem_reads_them(private_tor
 
 
 async def about(onion: str, events: AsyncIterator[Any]) -> AsyncIterator[Any]:
-    """The events that name an onion, until a stream to it is closed."""
+    """Yield the events that mention `onion`, until a stream to it closes."""
     async for event in events:
         text = str(event) if isinstance(event, stem.response.events.Event) else f"{event.name} {event.text}"
         if onion in text:
@@ -163,16 +161,16 @@ async def about(onion: str, events: AsyncIterator[Any]) -> AsyncIterator[Any]:
 
 
 def quoted_by_tor(text: str) -> str:
-    """esc_for_log of tor's lib/string/escape.c."""
+    """Quote `text` like esc_for_log in tor's lib/string/escape.c."""
     names = {'"': '\\"', "\\": "\\\\", "'": "\\'", "\n": "\\n", "\t": "\\t", "\r": "\\r"}
     plain = (names.get(chr(byte)) or (chr(byte) if 32 <= byte < 127 else f"\\{byte:03o}") for byte in text.encode())
     return f'"{"".join(plain)}"'
 
 
 @given(st.text(), st.text("ab\\\"'01\n"))
-def test_what_tor_quotes_is_read_back(one: str, other: str) -> None:
+def test_strings_quoted_by_tor_round_trip(one: str, other: str) -> None:
     line = f"A={quoted_by_tor(one)} B={quoted_by_tor(other)} C=c"
     assert pairs(line) == {"A": one, "B": other, "C": "c"}
-    # stem takes the quote after an escaped backslash for an escaped quote, and a value's own "=" for the key's.
+    # stem mistakes a quote after an escaped backslash for an escaped quote, and "=" in a value for the separator.
     if '\\"' not in one + '"' and "=" not in one:
         assert stem.response.ControlLine(line).pop_mapping(quoted=True, escaped=True) == ("A", one)

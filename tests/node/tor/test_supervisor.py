@@ -1,6 +1,4 @@
-"""The supervisor against a control port that says what a test wants: every state has its reason, and what ends is begun
-anew.
-"""
+"""The tor supervisor against a scripted control port: states, their reasons, and recovery from failures."""
 
 import base64
 import secrets
@@ -33,7 +31,7 @@ NOWHERE = Path("/nonexistent/backend")
 
 
 class Script:
-    """A tor that is in the network, takes every onion and tells of four uploads, unless a test changes it."""
+    """A scripted tor. By default it is bootstrapped, accepts every onion service and reports four uploads."""
 
     def __init__(self, seeds: list[bytes]) -> None:
         self.version = "0.4.9.11"
@@ -103,9 +101,9 @@ async def scripted(
 
 
 async def until(tor: Tor, holds: Callable[[TorStatus], bool]) -> TorStatus:
-    """The first status of that kind, the present one included."""
+    """Return the first status that satisfies `holds`, starting with the current one."""
     status = tor.status()
-    with trio.fail_after(10_000):  # of the test's own clock
+    with trio.fail_after(10_000):  # simulated seconds
         while not holds(status):
             status = await tor.changed(status)
     return status
@@ -116,7 +114,7 @@ def sent(fake: FakeTor, verb: str) -> int:
 
 
 @pytest.mark.parametrize("allowed", [False, True])
-async def test_a_public_network_is_refused_with_an_old_tor_unless_that_is_allowed(
+async def test_outdated_tor_is_rejected_on_public_network_unless_allowed(
     allowed: bool, autojump_clock: trio.testing.MockClock
 ) -> None:
     def old(script: Script) -> None:
@@ -133,7 +131,7 @@ async def test_a_public_network_is_refused_with_an_old_tor_unless_that_is_allowe
     assert sent(fake, "ADD_ONION") == 0
 
 
-async def test_the_way_into_the_network_is_told_with_what_tor_warns_of(autojump_clock: trio.testing.MockClock) -> None:
+async def test_bootstrap_progress_is_reported_with_tor_warnings(autojump_clock: trio.testing.MockClock) -> None:
     def lost(script: Script) -> None:
         script.phase = 'NOTICE BOOTSTRAP PROGRESS=10 TAG=conn_done SUMMARY="Connected to a relay"'
 
@@ -154,13 +152,13 @@ async def test_the_way_into_the_network_is_told_with_what_tor_warns_of(autojump_
         assert status.onions == (onion_of(seed),)
 
 
-async def test_a_lost_control_connection_is_down_until_the_next_has_published_again(
+async def test_state_is_down_from_lost_connection_until_republished(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     seed = secrets.token_bytes(32)
     async with scripted([seed]) as (tor, fake, script):
         onion = await tor.serve(OnionService(seed, {80: NOWHERE}))
-        script.frozen = True  # so that the next session stays where it is
+        script.frozen = True  # keeps the next connection from making progress
         await fake.hang_up()
         status = await until(tor, lambda status: status.state is TorState.DOWN)
         assert (status.onions, status.reason) == ((), "tor closed the control connection")
@@ -170,7 +168,7 @@ async def test_a_lost_control_connection_is_down_until_the_next_has_published_ag
         assert sent(fake, "ADD_ONION") == 2
 
 
-async def test_a_frozen_tor_is_degraded_and_recovers_when_it_answers(autojump_clock: trio.testing.MockClock) -> None:
+async def test_frozen_tor_is_degraded_until_it_responds(autojump_clock: trio.testing.MockClock) -> None:
     seed = secrets.token_bytes(32)
     async with scripted([seed], TorLimits(silences=2)) as (tor, fake, script):
         onion = await tor.serve(OnionService(seed, {80: NOWHERE}))
@@ -178,7 +176,7 @@ async def test_a_frozen_tor_is_degraded_and_recovers_when_it_answers(autojump_cl
         status = await until(tor, lambda status: status.state is TorState.DEGRADED)
         assert "tor is not responding" in status.reason
         assert status.onions == (onion,)
-        await trio.sleep(1000)  # not ours to kill
+        await trio.sleep(1000)  # a system tor must not be killed
         assert tor.status() == status
         script.frozen = False
         for line in script.owed:
@@ -187,14 +185,14 @@ async def test_a_frozen_tor_is_degraded_and_recovers_when_it_answers(autojump_cl
         assert sent(fake, "ADD_ONION") == 1
 
 
-async def test_a_tor_that_no_relay_answers_is_told_and_its_onions_are_published_anew_when_one_does(
+async def test_relay_outage_is_reported_and_onions_are_republished_after(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     seed = secrets.token_bytes(32)
     async with scripted([seed]) as (tor, fake, script):
         await tor.serve(OnionService(seed, {80: NOWHERE}))
         await trio.sleep(100)
-        assert sent(fake, "EXTENDCIRCUIT") == 0  # there is padding enough
+        assert sent(fake, "EXTENDCIRCUIT") == 0  # padding traffic shows that tor is connected
         script.heard = False
         await trio.sleep(100)
         assert sent(fake, "EXTENDCIRCUIT") == sent(fake, "CLOSECIRCUIT") > 0
@@ -206,10 +204,10 @@ async def test_a_tor_that_no_relay_answers_is_told_and_its_onions_are_published_
         script.relays, script.heard = {"$B"}, True
         await until(tor, lambda status: status.state is TorState.UP)
         await trio.sleep(1)
-        assert (sent(fake, "ADD_ONION"), sent(fake, "SETCONF")) == (2, 0)  # that tor is others', too
+        assert (sent(fake, "ADD_ONION"), sent(fake, "SETCONF")) == (2, 0)  # a system tor is shared, so no SETCONF
 
 
-async def test_what_we_send_is_not_taken_for_an_answer(autojump_clock: trio.testing.MockClock) -> None:
+async def test_outgoing_traffic_does_not_count_as_relay_response(autojump_clock: trio.testing.MockClock) -> None:
     seed = secrets.token_bytes(32)
     async with scripted([seed]) as (tor, fake, script):
         await tor.serve(OnionService(seed, {80: NOWHERE}))
@@ -233,7 +231,7 @@ async def test_what_we_send_is_not_taken_for_an_answer(autojump_clock: trio.test
 
 
 @pytest.mark.parametrize("skew", [7_200, -90_000, -400])
-async def test_a_clock_that_is_wrong_is_told_until_it_is_set_right(
+async def test_clock_skew_is_reported_until_corrected(
     skew: int, autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     set_by = 0
@@ -243,14 +241,14 @@ async def test_a_clock_that_is_wrong_is_told_until_it_is_set_right(
         await fake.say(f"650 STATUS_GENERAL WARN CLOCK_SKEW SKEW={skew} SOURCE=CONSENSUS\r\n".encode())
         status = await until(tor, lambda status: status.state is TorState.DEGRADED)
         assert f"clock is {skew} s off" in status.reason
-        set_by = skew  # the wrong way
+        set_by = skew  # adjusted in the wrong direction
         await trio.sleep(100)
         assert tor.status() == status
         set_by = -skew
         await until(tor, lambda status: status.state is TorState.UP)
 
 
-async def test_a_tor_that_was_frozen_from_the_start_is_named(autojump_clock: trio.testing.MockClock) -> None:
+async def test_tor_frozen_at_startup_is_reported(autojump_clock: trio.testing.MockClock) -> None:
     with tempfile.TemporaryDirectory(prefix="sv") as place:
         async with fake_tor(Path(place)) as fake:
             fake.reply = lambda line: None  # type: ignore[method-assign]
@@ -261,7 +259,7 @@ async def test_a_tor_that_was_frozen_from_the_start_is_named(autojump_clock: tri
                 assert "did not reply to PROTOCOLINFO within 30 s: if this persists, restart tor" in status.reason
 
 
-async def test_no_more_than_ten_onions_are_published_at_a_time(autojump_clock: trio.testing.MockClock) -> None:
+async def test_at_most_ten_onions_are_published_concurrently(autojump_clock: trio.testing.MockClock) -> None:
     seeds = [secrets.token_bytes(32) for _ in range(25)]
 
     def silent(script: Script) -> None:
@@ -280,7 +278,7 @@ async def test_no_more_than_ten_onions_are_published_at_a_time(autojump_clock: t
         nursery.cancel_scope.cancel()
 
 
-async def test_one_upload_is_enough_after_a_while_and_none_is_told_and_tried_again(
+async def test_failed_publication_is_retried_and_one_upload_suffices(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     seed = secrets.token_bytes(32)
@@ -296,14 +294,14 @@ async def test_one_upload_is_enough_after_a_while_and_none_is_told_and_tried_aga
         await fake.say(f"650 HS_DESC FAILED {onion_of(seed)} UNKNOWN $A~a REASON=UPLOAD_REJECTED\r\n".encode())
         status = await until(tor, lambda status: status.state is TorState.DEGRADED)
         assert "not published within 60 s: an onion service directory rejected it (UPLOAD_REJECTED)" in status.reason
-        script.uploads, script.collisions = 1, 1  # the first attempt's onion is in the way
+        script.uploads, script.collisions = 1, 1  # collides with the service from the first attempt
         before = trio.current_time()
         status = await until(tor, lambda status: status.state is TorState.UP)
         assert (status.onions, sent(fake, "DEL_ONION")) == ((onion_of(seed),), 1)
         assert 7 <= trio.current_time() - before < 8
 
 
-async def test_an_onion_is_served_when_each_upload_is_answered(autojump_clock: trio.testing.MockClock) -> None:
+async def test_onion_is_served_once_all_uploads_have_finished(autojump_clock: trio.testing.MockClock) -> None:
     seed = secrets.token_bytes(32)
     begun, done, failed = (
         f"650 HS_DESC {what} {onion_of(seed)} UNKNOWN $A~a{more}\r\n".encode() for what, more in WORDS
@@ -317,7 +315,7 @@ async def test_an_onion_is_served_when_each_upload_is_answered(autojump_clock: t
         await trio.sleep(1)
         await fake.say(6 * begun + 4 * done + failed)
         await trio.sleep(1)
-        assert tor.status().onions == ()  # the sixth could be the one that matters
+        assert tor.status().onions == ()  # the sixth upload may be the one that clients need
         await fake.say(done)
         await trio.sleep(1)
         assert tor.status().onions == (onion_of(seed),)
@@ -326,7 +324,7 @@ async def test_an_onion_is_served_when_each_upload_is_answered(autojump_clock: t
 WORDS = (("UPLOAD", " id HSDIR_INDEX=00"), ("UPLOADED", ""), ("FAILED", " REASON=UPLOAD_REJECTED"))
 
 
-async def test_an_onion_out_of_reach_is_published_anew_and_then_tor_is_begun_anew(
+async def test_unreachable_onion_is_republished_then_tor_is_reconnected(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     seed = secrets.token_bytes(32)
@@ -345,10 +343,10 @@ async def test_an_onion_out_of_reach_is_published_anew_and_then_tor_is_begun_ane
         assert (sent(fake, "ADD_ONION"), len(fake.streams)) == (3, 2)
 
 
-async def test_an_onion_that_newcomers_do_not_find_is_told_and_published_anew_at_once(
+async def test_missing_descriptor_is_reported_and_republished_immediately(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    """Our own tor reaches it all the while, by the descriptor that it remembers."""
+    """Our own tor can reach the service throughout, using its cached descriptor."""
     seed = secrets.token_bytes(32)
     async with scripted([seed], TorLimits(probe_s=600, reprobe_s=60)) as (tor, fake, script):
         async with socks_at(fake.control.with_name("no socks"), [b"\x00"] * 9):
@@ -366,7 +364,7 @@ async def test_an_onion_that_newcomers_do_not_find_is_told_and_published_anew_at
             assert trio.current_time() - before <= 60
 
 
-async def test_directories_are_given_the_time_that_the_real_network_takes(
+async def test_descriptor_check_waits_for_slow_directories(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     seed = secrets.token_bytes(32)
@@ -380,7 +378,7 @@ async def test_directories_are_given_the_time_that_the_real_network_takes(
             assert "new peers cannot find it" in status.reason
 
 
-async def test_who_is_dialled_again_is_dialled_with_a_newer_descriptor_whatever_became_of_the_first_dial(
+async def test_every_redial_fetches_a_fresh_descriptor(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     peers = [onion_of(secrets.token_bytes(32)) for _ in range(2)]
@@ -395,9 +393,7 @@ async def test_who_is_dialled_again_is_dialled_with_a_newer_descriptor_whatever_
 
 @asynccontextmanager
 async def socks_at(path: Path, answers: Sequence[bytes | None]) -> AsyncIterator[list[bytes]]:
-    """A SOCKS port that gives each connection the next answer, None being silence; yields the isolations it was asked
-    for.
-    """
+    """Run a SOCKS port that gives each connection the next answer (None: no reply). Yield the isolation keys seen."""
     asked: list[bytes] = []
 
     async def serve(stream: trio.SocketStream) -> None:
@@ -422,7 +418,7 @@ async def socks_at(path: Path, answers: Sequence[bytes | None]) -> AsyncIterator
             nursery.cancel_scope.cancel()
 
 
-async def test_a_slow_dial_is_raced_by_others_with_the_descriptor_renewed(
+async def test_slow_dial_is_raced_by_new_attempts_with_fresh_descriptor(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     peer = onion_of(secrets.token_bytes(32))
@@ -438,16 +434,16 @@ async def test_a_slow_dial_is_raced_by_others_with_the_descriptor_renewed(
             started = trio.current_time()
             with pytest.raises(
                 DialFailedError, match="introduction"
-            ):  # the second's answer, which is the first to come
+            ):  # the error of the second attempt, which arrives first
                 await tor.dial(peer, 80, "a")
-            assert (trio.current_time() - started, len(asked)) == (45, 6)  # after 0, 10, 20 and 30 s
+            assert (trio.current_time() - started, len(asked)) == (45, 6)  # attempts at 0, 10, 20 and 30 s
             with trio.move_on_after(5):
                 await tor.dial(peer, 80, "a")
             assert len(asked) == 7
 
 
-async def test_no_dial_goes_over_the_circuits_of_the_one_before(autojump_clock: trio.testing.MockClock) -> None:
-    """Of a peer that is gone without a word they stay open, and whoever dials it again would wait there."""
+async def test_dial_does_not_reuse_circuits_of_previous_dial(autojump_clock: trio.testing.MockClock) -> None:
+    """Circuits to a peer that vanished stay open, so a new dial over them would hang."""
     peer = onion_of(secrets.token_bytes(32))
     async with scripted([]) as (tor, fake, _):
         await until(tor, lambda status: status.state is TorState.UP)
@@ -457,7 +453,7 @@ async def test_no_dial_goes_over_the_circuits_of_the_one_before(autojump_clock: 
             assert len(set(asked)) == 3
 
 
-async def test_an_answer_in_time_is_raced_by_nobody(autojump_clock: trio.testing.MockClock) -> None:
+async def test_prompt_reply_starts_no_further_attempt(autojump_clock: trio.testing.MockClock) -> None:
     peer = onion_of(secrets.token_bytes(32))
     async with scripted([]) as (tor, fake, _):
         await until(tor, lambda status: status.state is TorState.UP)
@@ -468,7 +464,7 @@ async def test_an_answer_in_time_is_raced_by_nobody(autojump_clock: trio.testing
             assert (failed.value.code, len(asked), sent(fake, "HSFETCH")) == (0xF4, 2, 1)
 
 
-async def test_an_onion_withdrawn_while_it_is_published_lets_go_who_waits_and_stays_away(
+async def test_withdrawal_during_publication_unblocks_caller_and_is_final(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     seed = secrets.token_bytes(32)
@@ -488,7 +484,7 @@ async def test_an_onion_withdrawn_while_it_is_published_lets_go_who_waits_and_st
         assert (tor.status().state, sent(fake, "ADD_ONION")) == (TorState.UP, 1)
 
 
-async def test_a_reader_secret_that_is_none_is_refused_before_tor_could_trip_over_it(
+async def test_client_key_is_validated_and_resent_after_reconnect(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with scripted([]) as (tor, fake, _):
@@ -501,10 +497,10 @@ async def test_a_reader_secret_that_is_none_is_refused_before_tor_could_trip_ove
         await until(tor, lambda status: status.state is TorState.DOWN)
         await until(tor, lambda status: status.state is TorState.UP)
         line = f"ONION_CLIENT_AUTH_ADD {reader} x25519:{base64.b64encode(secret).decode()}"
-        assert fake.lines.count(line) == 2  # tor forgets it with its process
+        assert fake.lines.count(line) == 2  # tor loses the key when it exits
 
 
-async def test_without_a_tor_the_sentence_says_how_to_have_one(
+async def test_missing_tor_is_reported_with_fix(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.testing.MockClock
 ) -> None:
     monkeypatch.setenv("PATH", "/nonexistent")

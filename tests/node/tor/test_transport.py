@@ -1,4 +1,4 @@
-"""Onions as a transport: addresses to the byte, over sockets of this machine and over real tors."""
+"""The onion transport: address encoding, and connections over loopback and over real tors."""
 
 import secrets
 import socket
@@ -30,7 +30,7 @@ seeds, ports = st.binary(min_size=32, max_size=32), st.integers(1, 65535)
 
 
 @given(seeds, ports)
-def test_an_address_is_spelled_as_multiaddr_spells_it_and_read_back(seed: bytes, port: int) -> None:
+def test_address_encoding_matches_multiaddr_and_round_trips(seed: bytes, port: int) -> None:
     onion = onion_of(seed)
     address = multiaddr(onion, port)
     assert address == Multiaddr(f"/onion3/{onion}:{port}").to_bytes()
@@ -38,18 +38,18 @@ def test_an_address_is_spelled_as_multiaddr_spells_it_and_read_back(seed: bytes,
 
 
 @given(seeds, ports, st.integers(0, 36), st.integers(1, 255))
-def test_an_address_with_one_byte_changed_is_none(seed: bytes, port: int, place: int, change: int) -> None:
+def test_changing_one_byte_invalidates_address(seed: bytes, port: int, place: int, change: int) -> None:
     address = bytearray(multiaddr(onion_of(seed), port))
     address[place] ^= change
     assert parse_multiaddr(bytes(address)) is None
 
 
 @given(st.binary(max_size=50))
-def test_no_other_bytes_are_an_address(data: bytes) -> None:
+def test_random_bytes_are_not_an_address(data: bytes) -> None:
     assert parse_multiaddr(data) is None
 
 
-def test_port_0_and_what_follows_an_address_are_refused() -> None:
+def test_port_0_and_trailing_bytes_are_rejected() -> None:
     address = multiaddr(onion_of(bytes(32)), 1)
     assert parse_multiaddr(address[:-1] + b"\0") is None
     assert parse_multiaddr(address + b"\0") is None
@@ -66,11 +66,11 @@ async def read(stream: trio.abc.Stream) -> bytes:
 
 
 @pytest.mark.parametrize("unix", [False, True])
-async def test_an_onion_is_served_while_it_listens_and_withdrawn_after(unix: bool) -> None:
+async def test_onion_is_served_while_listening_and_withdrawn_afterwards(unix: bool) -> None:
     known = LoopbackOnions()
     with tempfile.TemporaryDirectory(prefix="o") as folder:
         path = Path(folder, "backend")
-        with socket.socket(socket.AF_UNIX) as left:  # by a life that ended suddenly
+        with socket.socket(socket.AF_UNIX) as left:  # a stale socket left by a crash
             left.bind(str(path))
         ours = OnionTransport(known.tor(), bytes(32), path if unix else ("127.0.0.1", 0), port=77)
         other = OnionTransport(known.tor(), bytes(31) + b"\1", ("127.0.0.1", 0))
@@ -90,7 +90,7 @@ async def test_an_onion_is_served_while_it_listens_and_withdrawn_after(unix: boo
     assert known.known == {}
 
 
-async def test_a_file_where_the_socket_would_be_is_kept(tmp_path: Path) -> None:
+async def test_regular_file_at_socket_path_is_not_deleted(tmp_path: Path) -> None:
     (tmp_path / "b").write_text("mine")
     onions = OnionTransport(LoopbackOnions().tor(), bytes(32), tmp_path / "b")
     async with trio.open_nursery() as nursery:
@@ -100,7 +100,7 @@ async def test_a_file_where_the_socket_would_be_is_kept(tmp_path: Path) -> None:
 
 
 class Recording:
-    """A Tor that is only asked."""
+    """A fake Tor that records dials."""
 
     def __init__(self) -> None:
         self.asked: list[tuple[Onion, int, str]] = []
@@ -110,7 +110,7 @@ class Recording:
         return trio.testing.memory_stream_pair()[0]
 
 
-async def test_each_peer_has_an_isolation_of_its_own() -> None:
+async def test_each_peer_gets_its_own_isolation_key() -> None:
     tor = Recording()
     transport = OnionTransport(tor, bytes(32), ("127.0.0.1", 0))  # type: ignore[arg-type]
     onion = onion_of(bytes(32))
@@ -120,7 +120,7 @@ async def test_each_peer_has_an_isolation_of_its_own() -> None:
 
 
 @pytest.mark.component
-async def test_two_swarms_meet_through_real_tors(private_tor: PrivateTor) -> None:
+async def test_two_swarms_communicate_over_real_tors(private_tor: PrivateTor) -> None:
     known: dict[NodeId, tuple[bytes, ...]] = {}
     served = []
 
@@ -146,7 +146,7 @@ async def test_two_swarms_meet_through_real_tors(private_tor: PrivateTor) -> Non
                 status = tor.status()
                 while status.state is not TorState.UP or not status.onions:
                     status = await tor.changed(status)
-            while not b.frames(Channel.DHT):  # the first dial of an onion that was published a moment ago may fail
+            while not b.frames(Channel.DHT):  # the first dial of a newly published onion service may fail
                 a.events.clear()
                 a.post(b, b"question", 1, Channel.DHT)
                 await until(lambda: b.frames(Channel.DHT) or a.of(Failed))

@@ -1,4 +1,4 @@
-"""Replies of the control protocol: read whole whatever the packets, and refused when they are none."""
+"""Parsing of control protocol replies: arbitrary packet boundaries and malformed input."""
 
 import pytest
 from hypothesis import given
@@ -21,7 +21,7 @@ def written(code: int, lines: list[tuple[str, list[str] | None]], last: str) -> 
 
 
 @given(st.lists(st.tuples(CODES, LINES, TEXT), max_size=3), st.integers(1, 50))
-def test_replies_are_the_same_in_whatever_pieces_they_come(
+def test_parsing_is_independent_of_packet_boundaries(
     replies: list[tuple[int, list[tuple[str, list[str] | None]], str]], piece: int
 ) -> None:
     data = b"".join(written(*reply) for reply in replies)
@@ -37,7 +37,7 @@ def test_replies_are_the_same_in_whatever_pieces_they_come(
 @given(
     st.lists(st.binary(max_size=40) | st.sampled_from([b"250 OK\r\n", b"250+a\r\n", b".\r\n", b"650-"]), max_size=20)
 )
-def test_whatever_comes_is_replies_or_not_tor(pieces: list[bytes]) -> None:
+def test_arbitrary_input_yields_replies_or_protocol_error(pieces: list[bytes]) -> None:
     parser = ReplyParser()
     try:
         for piece in pieces:
@@ -51,12 +51,12 @@ def test_whatever_comes_is_replies_or_not_tor(pieces: list[bytes]) -> None:
 @pytest.mark.parametrize(
     "data", [b"SSH-2.0-x\r\n", b"HTTP/1.1 400 Bad\r\n", b"\r\n", b"250?OK\r\n", b"250-a\r\n251 b\r\n"]
 )
-def test_another_protocol_is_not_tor(data: bytes) -> None:
+def test_other_protocols_are_rejected(data: bytes) -> None:
     with pytest.raises(ControlProtocolError):
         ReplyParser().feed(data)
 
 
-def test_a_reply_without_end_is_refused_in_bounded_memory() -> None:
+def test_endless_reply_is_rejected_in_bounded_memory() -> None:
     parser, line = ReplyParser(), b"250-" + b"x" * 65_530 + b"\r\n"
     with pytest.raises(ControlProtocolError, match="over"):
         for _ in range(REPLY_BYTES_MAX // len(line) + 2):
@@ -68,12 +68,12 @@ def test_a_reply_without_end_is_refused_in_bounded_memory() -> None:
 
 
 @pytest.mark.parametrize("text", ["GETINFO a\r\nSIGNAL HALT", "a\nb", "a\rb", "a\0b"])
-def test_one_command_is_never_two(text: str) -> None:
+def test_command_with_line_break_or_nul_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="not contain a line break"):
         line_of(text)
 
 
-def test_quoted_values_lose_their_quotes_and_escapes() -> None:
+def test_quoted_values_are_unquoted_and_unescaped() -> None:
     (reply,) = ReplyParser().feed(
         b'650 STATUS_CLIENT NOTICE BOOTSTRAP PROGRESS=45 TAG=a SUMMARY="Asking \\"x\\" \\\\ y"\r\n'
     )
