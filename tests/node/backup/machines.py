@@ -1,4 +1,4 @@
-"""Homes that share a backup destination, driven through the command line."""
+"""Data directories that share a backup destination, driven through the command line."""
 
 import json
 import shutil
@@ -25,9 +25,7 @@ class Outcome(NamedTuple):
 
 @dataclass(frozen=True)
 class Machine:
-    """A home whose keys have no passphrase, which keeps the tests quick. `to` holds the options that name its
-    destination.
-    """
+    """A data directory with no key passphrase, which keeps the tests fast. `to` holds its destination options."""
 
     path: Path
     to: tuple[str | Path, ...]
@@ -61,7 +59,7 @@ class Machine:
         return [row["id"] for row in self.backup("list", "--keys", self.home.vault).facts["copies"]]
 
     def restore(self, name: str, *words: str | Path) -> tuple[Outcome, "Machine"]:
-        """Restore into a sibling directory, with this home's keys unless `words` name others."""
+        """Restore into a sibling directory, with this machine's keys unless `words` specify others."""
         target = self.at(name)
         return self.backup("restore", target.path, "--keys", self.home.vault, *words), target
 
@@ -100,7 +98,7 @@ def disk(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def machine(tmp_path: Path, disk: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Machine:
-    """A new home that backs up to `disk`."""
+    """A new data directory that backs up to `disk`."""
     monkeypatch.delenv("LUCID_PASSPHRASE_FILE", raising=False)
     monkeypatch.delenv("DISPLAY", raising=False)
     made = Machine(tmp_path / "home", ("--to", disk), capsys)
@@ -116,6 +114,6 @@ def server() -> Iterator[FakeS3]:
 
 @pytest.fixture
 def cloud(machine: Machine, server: FakeS3, tmp_path: Path) -> Machine:
-    """The same home, backing up to `server`."""
+    """The same data directory, backing up to `server`."""
     (tmp_path / "bucket.keys").write_text(f"{KEYS.access}\n{KEYS.secret}\n")
     return replace(machine, to=("--to", server.url, "--keys-file", tmp_path / "bucket.keys"))

@@ -1,4 +1,4 @@
-"""Servers of S3 on this machine: rclone's, a cluster of SeaweedFS, and one behind a SOCKS port, as tor has it."""
+"""Local S3 servers: rclone, a SeaweedFS cluster, and a SOCKS relay that stands in for tor."""
 
 import json
 import socket
@@ -19,7 +19,7 @@ from tests.system.waiting import wait_blocking
 
 KEYS = BucketKeys("ACCESSKEY", "SECRETKEY")
 WRITER_KEYS = BucketKeys("WRITERKEY", "blue:horse42=")
-"""At SeaweedFS these may list, read and write, but not delete."""
+"""SeaweedFS credentials that may list, read and write, but not delete."""
 PATIENCE_S = 60
 
 
@@ -44,7 +44,7 @@ def configure(port: int, path: str, body: bytes = b"", **headers: str) -> None:
 
 @contextmanager
 def program(name: str, *words: str | int | Path) -> Iterator["subprocess.Popen[bytes]"]:
-    """A program of this environment, which ends with the block, or with us."""
+    """Run a program from this environment. It is killed when the block or the test process ends."""
     command = ["setpriv", "--pdeathsig", "KILL", "--", str(Path(sys.executable).with_name(name)), *map(str, words)]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as running:
         try:
@@ -67,7 +67,7 @@ def until_it_answers(port: int, path: str = "/") -> bytes:
 
 @contextmanager
 def rclone(folder: Path) -> Iterator[int]:
-    """The port of rclone's server, which has an empty bucket."""
+    """Run rclone's S3 server with an empty bucket, and yield its port."""
     port = free_port()
     (folder / "bucket").mkdir(parents=True)
     keys = f"{KEYS.access},{KEYS.secret}"
@@ -78,7 +78,7 @@ def rclone(folder: Path) -> Iterator[int]:
 
 @contextmanager
 def seaweedfs(folder: Path, volumes: int = 3) -> Iterator[tuple[int, list["subprocess.Popen[bytes]"]]]:
-    """The port of a cluster that keeps each object on two of its volume servers, and those; its bucket is there."""
+    """Run a cluster with a bucket that stores each object on two volume servers. Yield its port and those servers."""
     ports = [free_port(10_000) for _ in range(volumes + 2)]
     master, filer, s3 = ports[0], ports[1], free_port(10_000)
     identity = {
@@ -121,11 +121,11 @@ def seaweedfs(folder: Path, volumes: int = 3) -> Iterator[tuple[int, list["subpr
 
 
 class _Relay(socketserver.StreamRequestHandler):
-    """A SOCKS5 port that leads to one server of this machine, whatever it is asked for, and keeps what that was."""
+    """A SOCKS5 proxy that connects every request to one local server and records the requested host names."""
 
     asked: list[str]
     port: int
-    rbufsize = 0  # what follows the greeting is the server's
+    rbufsize = 0  # unbuffered: the bytes after the handshake are for the server
 
     def handle(self) -> None:
         self.rfile.read(3)
@@ -155,7 +155,7 @@ class _Relay(socketserver.StreamRequestHandler):
 
 @contextmanager
 def socks_to(port: int, folder: Path) -> Iterator[tuple[Endpoint, list[str]]]:
-    """A SOCKS port before a server, and the names that it is asked for."""
+    """Run a SOCKS proxy in front of a server. Yield its endpoint and the list of requested host names."""
     asked: list[str] = []
     relay: Any = type("Relay", (_Relay,), {"asked": asked, "port": port})
     with socketserver.ThreadingUnixStreamServer(str(folder / "socks"), relay) as server:

@@ -1,6 +1,4 @@
-"""Backups by their commands: what a lost disk costs, what is sent again, what goes with its session, what is found
-damaged.
-"""
+"""Backup commands: recovery from a lost disk, incremental uploads, deleted sessions and damage detection."""
 
 import os
 import shutil
@@ -40,13 +38,13 @@ def place(tmp_path: Path) -> Path:
 
 
 def restored(tmp_path: Path, place: Path, passphrase: Path, *more: str) -> int:
-    """Restore on a machine that has the exported keys and nothing else."""
+    """Restore on a machine that has only the exported keys."""
     words = ["--home", str(tmp_path / "none"), "--passphrase-file", str(passphrase), "backup", "restore"]
     return main([*words, str(tmp_path / "new"), "--to", str(place), "--keys", str(tmp_path / "keys"), *more])
 
 
 @pytest.mark.component
-def test_a_lost_home_comes_back_with_all_that_it_had(
+def test_lost_data_directory_is_fully_restored(
     recorded: str, typed: Typed, home: Path, place: Path, passphrase: Path, tmp_path: Path
 ) -> None:
     typed("label", recorded, "Monday")
@@ -67,7 +65,7 @@ def test_a_lost_home_comes_back_with_all_that_it_had(
     assert restored(tmp_path, place, passphrase) == 0
     shutil.move(tmp_path / "new", home)
     assert open_vault((home / "vault").read_bytes(), passphrase.read_bytes().strip()) == secrets
-    (home / "vault").write_bytes(seal_vault(secrets, None))  # which opens quicker
+    (home / "vault").write_bytes(seal_vault(secrets, None))  # opens faster without a passphrase
     assert typed("verify", recorded)[1]["complete"]
     assert typed("play", recorded, "--out", tmp_path / "out")[0] == 0
     assert (tmp_path / "out").read_bytes() == (tmp_path / "input").read_bytes()
@@ -77,9 +75,7 @@ def test_a_lost_home_comes_back_with_all_that_it_had(
 
 
 @pytest.mark.component
-def test_a_byte_that_changes_at_the_place_is_named_and_the_next_backup_mends_it(
-    recorded: str, typed: Typed, place: Path
-) -> None:
+def test_corrupt_object_is_reported_and_repaired_by_the_next_backup(recorded: str, typed: Typed, place: Path) -> None:
     assert typed("backup", "--to", place, "--chunks")[0] == 0
     code, facts, _ = typed("backup", "drill", "--to", place, "--all")
     assert (code, facts["ok"], facts["sessions"], facts["since"], facts["absent"]) == (0, True, 1, 0, 0)
@@ -96,7 +92,7 @@ def test_a_byte_that_changes_at_the_place_is_named_and_the_next_backup_mends_it(
 
 
 @pytest.mark.component
-def test_what_its_owner_deletes_leaves_the_backups_and_a_rotation_begins_them_anew(
+def test_deleted_sessions_are_pruned_and_key_rotation_starts_a_new_series(
     recorded: str, typed: Typed, home: Path, place: Path, tmp_path: Path
 ) -> None:
     second = typed("record", "--input", tmp_path / "input", "--chunk-bytes", "65536:131072")[1]["session"]
@@ -108,7 +104,7 @@ def test_what_its_owner_deletes_leaves_the_backups_and_a_rotation_begins_them_an
     assert left < whole
 
     series = {path.name for path in place.iterdir()}
-    for file in (home / "chunks").rglob("*"):  # as if the quota had taken them: the backup has the only ones
+    for file in (home / "chunks").rglob("*"):  # as if evicted by the quota: only the backup has them
         if file.is_file():
             file.unlink()
     typed("keys", "rotate")
@@ -125,7 +121,7 @@ def test_what_its_owner_deletes_leaves_the_backups_and_a_rotation_begins_them_an
 
 
 class Deadly(DirectoryObjectStore):
-    """Kills its process at a certain change, or at a certain object that it is asked for."""
+    """An object store that kills its process after `left` changes."""
 
     left = 0
 
@@ -144,7 +140,7 @@ class Deadly(DirectoryObjectStore):
 
 
 class DeadlyToRestore(Deadly):
-    """Kills who fetches from it."""
+    """An object store that also counts reads before it kills its process."""
 
     def get(self, name: str) -> bytes:
         self._change()
@@ -153,9 +149,9 @@ class DeadlyToRestore(Deadly):
 
 @pytest.mark.filterwarnings(
     "ignore:.*multi-threaded:DeprecationWarning"
-)  # of Python 3.12; the threads left here are idle
+)  # raised by Python 3.12; the remaining threads are idle
 @pytest.mark.component
-def test_a_backup_that_is_killed_at_any_change_leaves_whole_copies_and_the_next_goes_on(
+def test_killed_backup_leaves_complete_snapshots_and_next_run_resumes(
     recorded: str, typed: Typed, home: Path, place: Path, tmp_path: Path
 ) -> None:
     secrets = open_vault((home / "vault").read_bytes(), None)
@@ -164,7 +160,7 @@ def test_a_backup_that_is_killed_at_any_change_leaves_whole_copies_and_the_next_
     found, kills = OpenedSeries(series, secrets, seal_vault(secrets, None)), 0
     while True:
         deadly = Deadly(place)
-        deadly.left = kills % 4 + kills // 8  # with fewer than are sent at once, none may ever be there whole
+        deadly.left = kills % 4 + kills // 8  # must grow past the number of parallel uploads, or none may ever complete
         if (child := os.fork()) == 0:
             back_up(Home(home), secrets, deadly, BackupOptions(chunks=True, days=1, weeks=0, months=0), lambda *_: None)
             os._exit(0)
@@ -201,7 +197,7 @@ def chunk_files(home: Path) -> list[Path]:
 
 @pytest.fixture
 def restores(typed: Typed, place: Path, passphrase: Path, tmp_path: Path) -> Callable[..., Home]:
-    """Exports the keys of now, and makes a home of the backup."""
+    """A function that exports the current keys and restores the backup into a new data directory."""
 
     def made(*more: str) -> Home:
         assert typed("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", passphrase)[0] == 0
@@ -212,7 +208,7 @@ def restores(typed: Typed, place: Path, passphrase: Path, tmp_path: Path) -> Cal
 
 
 @pytest.mark.component
-def test_what_a_failing_disk_has_damaged_never_takes_the_place_of_a_good_copy(
+def test_locally_damaged_chunk_never_replaces_a_good_copy(
     recorded: str, typed: Typed, home: Path, place: Path, restores: Callable[..., Home]
 ) -> None:
     good = [file.read_bytes() for file in chunk_files(home)]
@@ -221,13 +217,13 @@ def test_what_a_failing_disk_has_damaged_never_takes_the_place_of_a_good_copy(
     cut.write_bytes(good[0][:100])
     changed.write_bytes(bytes(len(good[1])))
     assert typed("backup", "--to", place, "--chunks")[1]["sent"] == 0
-    typed("keys", "rotate")  # all is sent anew, and the former copies go
+    typed("keys", "rotate")  # everything is uploaded again and the old snapshots are removed
     assert typed("backup", "--to", place, "--chunks")[0] == 0
     assert [file.read_bytes() for file in chunk_files(restores().path)] == good
 
 
 @pytest.mark.component
-def test_what_cannot_be_copied_is_named_keeps_nothing_else_back_and_is_tried_again(
+def test_uncopyable_files_are_reported_skipped_and_retried(
     recorded: str, typed: Typed, home: Path, place: Path
 ) -> None:
     changed, unreadable, *others = chunk_files(home)
@@ -252,7 +248,7 @@ def test_what_cannot_be_copied_is_named_keeps_nothing_else_back_and_is_tried_aga
 
 
 @pytest.mark.component
-def test_dossiers_come_back_with_the_records(
+def test_metadata_archives_are_restored_with_the_records(
     recorded: str, typed: Typed, home: Path, place: Path, restores: Callable[..., Home]
 ) -> None:
     name = metadata_archive.name(b"sealed records")
@@ -269,14 +265,14 @@ def test_dossiers_come_back_with_the_records(
 
 
 @pytest.mark.component
-def test_a_place_within_the_home_is_not_copied_into_itself(recorded: str, typed: Typed, home: Path) -> None:
+def test_destination_inside_data_directory_is_not_copied_into_itself(recorded: str, typed: Typed, home: Path) -> None:
     (home / "stick").mkdir()
     typed("backup", "--to", home / "stick", "--chunks")
     assert typed("backup", "--to", home / "stick", "--chunks")[1]["sent"] == 0
 
 
 @pytest.mark.component
-def test_the_copy_that_was_made_last_is_the_newest_whatever_the_clock_said_before(
+def test_latest_snapshot_is_newest_even_after_clock_was_ahead(
     recorded: str, typed: Typed, home: Path, place: Path, restores: Callable[..., Home]
 ) -> None:
     with patch("time.time_ns", return_value=time.time_ns() + 4_000 * DAY * 1_000_000):
@@ -287,7 +283,7 @@ def test_the_copy_that_was_made_last_is_the_newest_whatever_the_clock_said_befor
 
 
 @pytest.mark.component
-def test_a_damaged_copy_hinders_neither_a_restore_of_the_one_before_nor_the_next_backup(
+def test_damaged_snapshot_blocks_neither_older_restore_nor_next_backup(
     recorded: str, typed: Typed, place: Path, restores: Callable[..., Home], capsys: pytest.CaptureFixture[str]
 ) -> None:
     typed("backup", "--to", place, "--chunks")
@@ -299,7 +295,7 @@ def test_a_damaged_copy_hinders_neither_a_restore_of_the_one_before_nor_the_next
     assert (typed("backup", "--to", place)[0], damaged.exists()) == (0, False)
 
 
-def test_the_newest_copies_of_days_weeks_and_months_stay() -> None:
+def test_retention_keeps_newest_daily_weekly_and_monthly_snapshots() -> None:
     times = [Millis(1_800_000_000_000 + half * DAY // 2) for half in range(800)]
     copies = {f"series/copies/{at:016x}": HomeCopy(at, 1, 0, 0, ()) for at in times}
     kept = select_retained(copies, 7, 4, 12)

@@ -1,6 +1,4 @@
-"""A destination is recognised, and is usable as people leave it. Exit code 0 means that a backup or restore is
-complete.
-"""
+"""Destinations are recognised and stay usable in everyday states. Exit code 0 means a complete backup or restore."""
 
 import shutil
 from dataclasses import replace
@@ -37,7 +35,7 @@ def test_an_emptied_mount_point_is_refused_until_init(machine: Machine, disk: Pa
     assert machine.restore("new")[1].plays(session)
 
 
-def test_a_bucket_that_lost_its_snapshots_is_refused_with_or_without_its_marker(cloud: Machine, server: FakeS3) -> None:
+def test_bucket_that_lost_its_snapshots_is_refused_with_or_without_marker(cloud: Machine, server: FakeS3) -> None:
     cloud.backup()
     server.objects = {name: data for name, data in server.objects.items() if name.startswith("destination-")}
     assert (len(server.objects), cloud.backup().code) == (1, 3)
@@ -45,7 +43,7 @@ def test_a_bucket_that_lost_its_snapshots_is_refused_with_or_without_its_marker(
     assert (cloud.backup().code, server.objects) == (3, {})
 
 
-def test_a_restored_home_knows_its_destination(machine: Machine, disk: Path) -> None:
+def test_restored_node_recognises_its_destination(machine: Machine, disk: Path) -> None:
     machine.backup()
     _, restored = machine.restore("new")
     disk.rename(disk.with_name("unplugged"))
@@ -53,7 +51,7 @@ def test_a_restored_home_knows_its_destination(machine: Machine, disk: Path) -> 
     assert (restored.backup().code, list(disk.iterdir())) == (3, [])
 
 
-def test_two_disks_can_take_turns_at_one_mount_point(machine: Machine, disk: Path) -> None:
+def test_two_disks_can_alternate_at_one_mount_point(machine: Machine, disk: Path) -> None:
     def swap() -> None:
         disk.rename(disk.with_name("hand"))
         disk.with_name("shelf").rename(disk)
@@ -70,7 +68,7 @@ def test_two_disks_can_take_turns_at_one_mount_point(machine: Machine, disk: Pat
     assert machine.restore("new")[1].plays(session)
 
 
-def test_foreign_files_are_neither_in_the_way_nor_deleted(machine: Machine, disk: Path) -> None:
+def test_foreign_files_are_ignored_and_preserved(machine: Machine, disk: Path) -> None:
     session = machine.record()
     machine.backup("--chunks")
     for path in [path for path in disk.rglob("*") if path.is_file()]:
@@ -116,7 +114,7 @@ def test_a_missing_recording_is_a_fault_unless_the_backup_has_it(
 
 
 @pytest.mark.parametrize("name", ["chunks", "policies"])
-def test_a_directory_on_a_disk_that_is_not_mounted_is_a_fault(machine: Machine, tmp_path: Path, name: str) -> None:
+def test_directory_on_an_unmounted_disk_is_a_fault(machine: Machine, tmp_path: Path, name: str) -> None:
     machine.record()
     machine.home.policies.mkdir()
     (machine.home.policies / "office").write_text("view only\n")
@@ -129,7 +127,7 @@ def test_a_directory_on_a_disk_that_is_not_mounted_is_a_fault(machine: Machine, 
     assert (code, "mount its disk" in stderr) == (1, True)
 
 
-def test_records_that_are_gone_or_outdated_do_not_pass_for_a_home(
+def test_missing_or_outdated_records_fail_the_backup(
     machine: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine.record()
@@ -147,7 +145,7 @@ def test_records_that_are_gone_or_outdated_do_not_pass_for_a_home(
 
 
 @pytest.mark.parametrize("kind", ["chunks", "pieces"])
-def test_an_object_that_vanished_fails_restore_and_drill_and_is_uploaded_again(
+def test_missing_object_fails_restore_and_check_and_is_uploaded_again(
     cloud: Machine, server: FakeS3, kind: str
 ) -> None:
     session = cloud.record()
@@ -175,7 +173,7 @@ def test_a_damaged_chunk_without_an_intact_source_stays_a_fault(machine: Machine
     assert (machine.backup("--chunks").code, machine.backup("drill").code) == (0, 0)
 
 
-def test_a_large_bucket_is_listed_again_only_when_its_cached_listing_is_in_doubt(
+def test_large_bucket_is_relisted_only_when_the_cache_may_be_stale(
     cloud: Machine, server: FakeS3, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def lists_everything() -> bool:
@@ -199,7 +197,7 @@ def test_a_large_bucket_is_listed_again_only_when_its_cached_listing_is_in_doubt
     assert lists_everything()
 
 
-def test_records_are_uploaded_directly_when_the_home_has_no_space_for_them(
+def test_records_are_uploaded_directly_without_space_to_spool(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     session = machine.record()
@@ -208,7 +206,7 @@ def test_records_are_uploaded_directly_when_the_home_has_no_space_for_them(
     assert machine.restore("new")[1].plays(session)
 
 
-def test_a_restore_never_overwrites_a_home_in_which_its_marker_was_left(machine: Machine, disk: Path) -> None:
+def test_leftover_restore_marker_does_not_allow_overwriting(machine: Machine, disk: Path) -> None:
     machine.backup()
     _, restored = machine.restore("new")
     (snapshot,) = disk.glob("*/copies/*")
@@ -218,7 +216,7 @@ def test_a_restore_never_overwrites_a_home_in_which_its_marker_was_left(machine:
 
 
 @pytest.mark.parametrize("rotations", [1, 3])
-def test_keys_exported_after_rotations_restore_the_backup_made_before(machine: Machine, rotations: int) -> None:
+def test_keys_exported_after_rotation_restore_an_earlier_backup(machine: Machine, rotations: int) -> None:
     session = machine.record()
     machine.backup("--chunks")
     for _ in range(rotations):
@@ -228,7 +226,7 @@ def test_keys_exported_after_rotations_restore_the_backup_made_before(machine: M
     assert machine.backup("drill", "--all").facts["chunks"] == 1
 
 
-def test_keys_from_before_a_rotation_do_not_pass_an_old_snapshot_off_as_the_newest(machine: Machine) -> None:
+def test_restore_with_outdated_keys_warns_of_newer_snapshots(machine: Machine) -> None:
     machine.record()
     machine.backup("--chunks")
     old = machine.clone("old")
@@ -239,7 +237,7 @@ def test_keys_from_before_a_rotation_do_not_pass_an_old_snapshot_off_as_the_newe
     assert (outcome.code, outcome.facts["sessions"], "newer master key" in outcome.stderr) == (1, 1, True)
 
 
-def test_the_passphrase_opens_the_newest_keys_whatever_else_was_stored(
+def test_passphrase_restore_selects_the_newest_stored_keys(
     machine: Machine, disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.wallet.vault.MEMORY_BYTES", 1 << 16)
@@ -262,7 +260,7 @@ def test_the_passphrase_opens_the_newest_keys_whatever_else_was_stored(
     assert (shown["generations"], shown["account"], machine.at("new").plays(session)) == (2, account, True)
 
 
-def test_every_command_in_a_half_restored_home_says_how_to_finish(machine: Machine) -> None:
+def test_commands_after_interrupted_restore_explain_how_to_finish(machine: Machine) -> None:
     session = machine.record()
     machine.backup("--chunks")
     with patch("node.backup.restore._fetch_chunks", side_effect=KeyboardInterrupt):
@@ -274,7 +272,7 @@ def test_every_command_in_a_half_restored_home_says_how_to_finish(machine: Machi
     assert machine.restore("new")[1].plays(session)
 
 
-def test_a_drill_reports_the_sessions_of_a_second_home_as_a_restore_does(machine: Machine) -> None:
+def test_check_and_restore_report_a_second_nodes_sessions_alike(machine: Machine) -> None:
     twin = machine.clone("twin")
     for one in (twin, machine):
         one.record()
@@ -283,7 +281,7 @@ def test_a_drill_reports_the_sessions_of_a_second_home_as_a_restore_does(machine
     assert (code, facts["faults"]) == (1, machine.restore("new")[0].facts["faults"])
 
 
-def test_a_backup_that_does_not_protect_the_recordings_comes_with_a_warning(machine: Machine) -> None:
+def test_backup_that_does_not_protect_recordings_warns(machine: Machine) -> None:
     machine.record()
     machine.backup()
     code, _, stderr = machine.backup("drill")
@@ -292,7 +290,7 @@ def test_a_backup_that_does_not_protect_the_recordings_comes_with_a_warning(mach
     assert "inside the data directory" in machine.run("backup", "--to", inside).facts["warnings"][0]
 
 
-def test_doctor_reports_an_incomplete_manual_backup_but_not_one_that_had_to_wait(machine: Machine) -> None:
+def test_doctor_reports_incomplete_backup_but_not_a_lock_conflict(machine: Machine) -> None:
     def is_reported() -> bool:
         return "backup.late" in [one["code"] for one in machine.run("doctor").facts["findings"]]
 

@@ -1,4 +1,4 @@
-"""Machines that share a destination take turns, whatever their clocks say and however their runs end."""
+"""Machines that share a destination exclude each other, despite clock skew and aborted runs."""
 
 import subprocess
 import time
@@ -35,7 +35,7 @@ def locks_of(machine: Machine, disk: Path, *, append_only: bool = False) -> Dest
 
 @contextmanager
 def locked_elsewhere(machine: Machine, disk: Path, minutes: int = 0) -> Iterator[DestinationLocks]:
-    """Hold the write lock as another machine whose clock is off by so many minutes."""
+    """Hold the write lock as another machine whose clock is off by `minutes`."""
     theirs = locks_of(machine, disk)
     with ExitStack() as stack:
         with clock_off_by(minutes), patch.object(locks, "_system", lambda: "another machine"):
@@ -43,7 +43,7 @@ def locked_elsewhere(machine: Machine, disk: Path, minutes: int = 0) -> Iterator
         yield theirs
 
 
-def test_a_second_machine_is_refused_also_after_a_rotation(machine: Machine, disk: Path) -> None:
+def test_second_machine_is_locked_out_even_after_key_rotation(machine: Machine, disk: Path) -> None:
     machine.backup()
     with locked_elsewhere(machine, disk):
         machine.run("keys", "rotate")
@@ -58,7 +58,7 @@ def test_a_second_machine_is_refused_also_after_a_rotation(machine: Machine, dis
 
 @pytest.mark.parametrize("option", ["--append-only", "--no-append-only"])
 @pytest.mark.parametrize("how", ["expired", "unlocked"])
-def test_a_holder_whose_lock_was_removed_can_neither_go_on_nor_renew(
+def test_process_whose_lock_was_removed_cannot_continue_or_renew(
     machine: Machine, disk: Path, how: str, option: str
 ) -> None:
     with locked_elsewhere(machine, disk, -31 if how == "expired" else 0) as theirs:
@@ -84,7 +84,7 @@ def test_a_renewed_lock_does_not_expire(machine: Machine, disk: Path, append_onl
 
 
 @pytest.mark.parametrize("fault", ["from the future", "unreadable"])
-def test_a_lock_without_a_usable_time_expires_when_it_is_not_renewed(machine: Machine, disk: Path, fault: str) -> None:
+def test_lock_without_a_usable_time_expires_unless_renewed(machine: Machine, disk: Path, fault: str) -> None:
     with locked_elsewhere(machine, disk, 10_000_000):
         if fault == "unreadable":
             next(disk.glob("locks/*/*")).write_bytes(b"")
@@ -110,7 +110,7 @@ def test_the_lock_of_a_dead_process_or_an_earlier_boot_expires_at_once(machine: 
         assert machine.backup().code == 0
 
 
-def test_of_two_that_start_together_only_one_gets_the_lock(
+def test_only_one_of_two_concurrent_runs_gets_the_lock(
     machine: Machine, disk: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("time.sleep", lambda _seconds: None)
@@ -134,7 +134,7 @@ def test_nothing_is_deleted_while_a_restore_reads(machine: Machine, disk: Path) 
     assert (machine.backup().code, len(machine.snapshots())) == (0, 1)
 
 
-def test_a_laptop_that_sleeps_through_another_backup_writes_no_broken_snapshot(machine: Machine, disk: Path) -> None:
+def test_backup_suspended_during_another_writes_no_broken_snapshot(machine: Machine, disk: Path) -> None:
     twin = machine.clone("twin")
     machine.home.torrc.write_text("# in a piece that the twin takes for a leftover\n")
 
@@ -149,9 +149,7 @@ def test_a_laptop_that_sleeps_through_another_backup_writes_no_broken_snapshot(m
     assert (machine.backup().code, machine.backup("drill").code, twin.backup("drill").code) == (0, 0, 0)
 
 
-def test_a_disk_that_is_unplugged_during_a_backup_gets_no_snapshot_in_its_mount_point(
-    machine: Machine, disk: Path
-) -> None:
+def test_disk_unplugged_during_backup_leaves_no_snapshot_in_mount_point(machine: Machine, disk: Path) -> None:
     machine.record()
     machine.backup()
 

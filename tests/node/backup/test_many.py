@@ -1,4 +1,4 @@
-"""A home whose snapshot takes many pieces and whose chunks are listed shard by shard."""
+"""Backup of a data directory whose snapshot has many pieces and whose chunks are listed shard by shard."""
 
 from pathlib import Path
 
@@ -37,9 +37,7 @@ class Recorded(DirectoryObjectStore):
         return found
 
 
-def test_a_backup_reads_only_the_changed_part_of_an_inventory_and_everything_comes_back(
-    machine: Machine, disk: Path
-) -> None:
+def test_backup_reads_only_changed_inventory_pieces_and_restores_fully(machine: Machine, disk: Path) -> None:
     trio.run(grow, machine.home, range(SESSIONS))
     assert machine.backup("--chunks").facts["chunks"] == SESSIONS * CHUNKS_EACH
     for new in (0, 1):
@@ -60,6 +58,6 @@ def test_a_snapshot_with_a_damaged_inventory_is_compared_by_its_records(machine:
     made = back_up(machine.home, machine.secrets, DirectoryObjectStore(disk), BackupOptions(), lambda *_: None)
     flip_a_bit(next(disk.glob(f"*/pieces/*/{made.copy.pieces[0].hex()}")))
     machine.lose_records()
-    trio.run(grow, machine.home, range(1))  # the first session of before
+    trio.run(grow, machine.home, range(1))  # recreates the first session
     code, _, stderr = machine.backup()
     assert (code, f"{SESSIONS - 1} sessions of snapshot" in stderr, len(machine.snapshots())) == (1, True, 2)

@@ -1,4 +1,4 @@
-"""Nothing leaves a backup before it is proved to be unwanted, or stored in a snapshot that stays."""
+"""Pruning deletes only data that is proven to be unwanted or to be stored in a retained snapshot."""
 
 import shutil
 import time
@@ -14,13 +14,11 @@ from tests.node.backup.machines import Machine, files_in, flip_a_bit
 pytestmark = pytest.mark.component
 DAY_NS = 86_400 * 10**9
 GARBLED = Reply(200, bytes(100), etag(bytes(100)))
-"""A response that the S3 client cannot tell from an object."""
+"""A response that the S3 client cannot distinguish from a real object."""
 
 
 @pytest.mark.parametrize(("rotations", "recorded_since"), [(0, 0), (0, 1), (1, 0), (2, 2)])
-def test_a_home_that_lost_its_records_keeps_the_snapshot_that_has_them(
-    machine: Machine, rotations: int, recorded_since: int
-) -> None:
+def test_snapshot_with_locally_lost_records_is_retained(machine: Machine, rotations: int, recorded_since: int) -> None:
     lost = machine.record()
     good = machine.backup("--chunks").facts["snapshot"]
     machine.lose_records()
@@ -41,7 +39,7 @@ def test_a_home_that_lost_its_records_keeps_the_snapshot_that_has_them(
     assert (outcome.code, restored.plays(lost)) == (0, True)
 
 
-def test_a_date_alone_does_not_forget_the_only_record_of_a_session(machine: Machine) -> None:
+def test_forget_by_date_keeps_the_only_record_of_a_session(machine: Machine) -> None:
     machine.record()
     good = machine.backup().facts["snapshot"]
     machine.lose_records()
@@ -54,7 +52,7 @@ def test_a_date_alone_does_not_forget_the_only_record_of_a_session(machine: Mach
     assert machine.backup().code == 0
 
 
-def test_forget_removes_nothing_while_the_newest_snapshot_lacks_a_piece(machine: Machine, disk: Path) -> None:
+def test_forget_removes_nothing_while_newest_snapshot_is_incomplete(machine: Machine, disk: Path) -> None:
     with patch("time.time_ns", return_value=time.time_ns() - DAY_NS):
         machine.backup()
     before = files_in(disk).keys()
@@ -96,7 +94,7 @@ def test_snapshots_of_a_lost_machine_stay_until_they_are_forgotten(machine: Mach
     assert (files_in(former), successor.restore("again")[1].plays(session)) == ({}, True)
 
 
-def test_a_former_backup_stays_until_every_chunk_was_read_back_from_the_new_one(cloud: Machine, server: FakeS3) -> None:
+def test_old_series_stays_until_every_new_chunk_is_read_back(cloud: Machine, server: FakeS3) -> None:
     session = cloud.record()
     cloud.backup("--chunks")
     former = {name for name in server.objects if name.startswith(SnapshotSeries.of(cloud.secrets).name)}
@@ -133,7 +131,7 @@ def test_garbled_reads_delete_nothing(cloud: Machine, server: FakeS3, kind: str,
     assert (code, facts["sent"], cloud.restore("new")[1].plays(session)) == (0, 0, True)
 
 
-def test_a_snapshot_that_only_reads_badly_keeps_its_pieces(cloud: Machine, server: FakeS3) -> None:
+def test_temporarily_unreadable_snapshot_keeps_its_pieces(cloud: Machine, server: FakeS3) -> None:
     twin = cloud.clone("twin")
     twin.home.torrc.write_text("# the twin's\n")
     twin.backup()
@@ -146,9 +144,7 @@ def test_a_snapshot_that_only_reads_badly_keeps_its_pieces(cloud: Machine, serve
 
 
 @pytest.mark.parametrize("fate", [flip_a_bit, Path.unlink])
-def test_records_without_an_intact_snapshot_stay_if_they_have_other_sessions(
-    machine: Machine, disk: Path, fate
-) -> None:
+def test_records_of_other_sessions_stay_without_an_intact_snapshot(machine: Machine, disk: Path, fate) -> None:
     twin = machine.clone("twin")
     session = twin.record()
     theirs = twin.backup("--chunks").facts["snapshot"]
@@ -165,7 +161,7 @@ def test_records_without_an_intact_snapshot_stay_if_they_have_other_sessions(
 
 
 @pytest.mark.parametrize("how", ["option", "setting", "unannounced"])
-def test_credentials_that_may_not_delete_make_complete_backups(cloud: Machine, server: FakeS3, how: str) -> None:
+def test_backups_are_complete_without_delete_permission(cloud: Machine, server: FakeS3, how: str) -> None:
     def write_once(request: Request) -> Reply | None:
         is_refused = request.method == "DELETE" or (request.method == "PUT" and request.key in server.objects)
         return error(403, "AccessDenied") if is_refused else None

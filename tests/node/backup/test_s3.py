@@ -1,4 +1,4 @@
-"""Backups in real servers of S3: the same contract as a folder, odd prefixes, Object Lock, and one behind tor."""
+"""Backups to real S3 servers: the object store contract, unusual prefixes, Object Lock and access through tor."""
 
 import os
 import tempfile
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.component
 
 
 def keeps_the_contract(place: ObjectStore) -> None:
-    """What every place does."""
+    """Check the contract that every object store must meet."""
     assert place.names("a/") == {}
     contents = {f"a/b/{number:04x}": os.urandom(number) for number in (0, 1, 100_000)}
     for name, data in contents.items():
@@ -44,7 +44,7 @@ def keeps_the_contract(place: ObjectStore) -> None:
 
 
 def goes_there_and_back(home: Path, place: ObjectStore, new: Path) -> None:
-    """A home with its recordings, restored from a place."""
+    """Back up a data directory with its recordings, then restore it."""
     secrets = open_vault((home / "vault").read_bytes(), None)
     series = SnapshotSeries.of(secrets)
     made = back_up(Home(home), secrets, place, BackupOptions(chunks=True), lambda *_: None)
@@ -55,13 +55,13 @@ def goes_there_and_back(home: Path, place: ObjectStore, new: Path) -> None:
     assert came.chunks == made.copy.chunks > 2
 
 
-def test_a_folder_keeps_the_contract(tmp_path: Path) -> None:
+def test_directory_meets_the_contract(tmp_path: Path) -> None:
     keeps_the_contract(DirectoryObjectStore(tmp_path))
     with pytest.raises(UnavailableError, match="there is no directory"):
         DirectoryObjectStore(tmp_path / "none").names("")
 
 
-def test_rclones_server_keeps_it_and_is_reached_through_tor_by_its_name(
+def test_rclone_meets_the_contract_and_is_reached_through_tor_by_name(
     recorded: str, home: Path, tmp_path: Path
 ) -> None:
     onion = f"{onion_of(bytes(32))}.onion"
@@ -82,9 +82,7 @@ def test_rclones_server_keeps_it_and_is_reached_through_tor_by_its_name(
             none.names("")
 
 
-def test_a_cluster_that_loses_a_server_gives_everything_back_and_takes_the_next_backup(
-    recorded: str, home: Path, tmp_path: Path
-) -> None:
+def test_backup_and_restore_survive_the_loss_of_a_cluster_server(recorded: str, home: Path, tmp_path: Path) -> None:
     with seaweedfs(tmp_path / "weed") as (port, servers), closing(bucket(port)) as place:
         keeps_the_contract(place)
         goes_there_and_back(home, place, tmp_path / "new")
@@ -93,7 +91,7 @@ def test_a_cluster_that_loses_a_server_gives_everything_back_and_takes_the_next_
 
 
 def handles_odd_prefixes(port: int) -> None:
-    """Objects below a prefix with empty segments, or with characters that need encoding, are listed and read."""
+    """Check listing and reading under prefixes with empty segments or characters that need encoding."""
     for prefix in ("/one", "two//levels/", "./three", "a b+c/ü&<>=~"):
         with closing(Bucket(f"http://127.0.0.1:{port}/bucket/{prefix}", KEYS, None)) as place:
             place.put("a/name", prefix.encode())
@@ -111,7 +109,7 @@ def test_rclone_lists_odd_prefixes_and_more_than_one_page(tmp_path: Path) -> Non
         assert place.warnings() == []
 
 
-def test_seaweedfs_with_odd_prefixes_object_lock_and_keys_that_may_not_delete(tmp_path: Path) -> None:
+def test_seaweedfs_with_odd_prefixes_object_lock_and_no_delete_permission(tmp_path: Path) -> None:
     rule = b"<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
     lock = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>%s</ObjectLockConfiguration>" % rule
     with seaweedfs(tmp_path / "weed", volumes=2) as (port, _):
@@ -142,7 +140,7 @@ def test_seaweedfs_with_odd_prefixes_object_lock_and_keys_that_may_not_delete(tm
         ("https://example.com/bucket/../other", "contains '..'"),
     ],
 )
-def test_a_place_that_would_tell_others_or_is_none_is_refused_unasked(url: str, sentence: str, tmp_path: Path) -> None:
+def test_insecure_or_invalid_url_is_rejected_without_a_request(url: str, sentence: str, tmp_path: Path) -> None:
     (tmp_path / "keys").write_text("ACCESSKEY\nSECRETKEY\n")
 
     def none() -> Path:

@@ -1,4 +1,4 @@
-"""Key files as providers hand them out and as people save them."""
+"""Credential files in the formats that providers issue and users save."""
 
 from pathlib import Path
 
@@ -107,9 +107,7 @@ def test_a_session_token_is_read(form: str, tmp_path: Path) -> None:
         ("АККЕСС\nhunter2\n", "non-ASCII"),
     ],
 )
-def test_a_file_that_is_incomplete_or_ambiguous_is_refused_without_quoting_it(
-    text: str, cause: str, tmp_path: Path
-) -> None:
+def test_incomplete_or_ambiguous_file_is_rejected_without_quoting_it(text: str, cause: str, tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=cause) as caught:
         read(tmp_path, text.encode())
     assert "hunter2" not in str(caught.value)

@@ -1,4 +1,4 @@
-"""The S3 client against a server that fails, redirects and lies in the ways that S3 and the proxies before it do."""
+"""The S3 client against the failures, redirects and misleading responses of S3 and of proxies in front of it."""
 
 import tempfile
 from collections.abc import Callable, Iterator
@@ -47,9 +47,7 @@ def place(s3: FakeS3) -> Iterator[Bucket]:
 
 @pytest.fixture
 def remote(monkeypatch: pytest.MonkeyPatch) -> Iterator[Remote]:
-    """A fake with TLS behind a SOCKS port that leads every name to it; a way to open it; the names that were
-    dialled.
-    """
+    """A fake TLS server behind a SOCKS proxy that routes every name to it, a bucket factory, and the names dialled."""
     with tempfile.TemporaryDirectory(prefix="sk") as folder:
         monkeypatch.setenv("SSL_CERT_FILE", f"{folder}/pem")
         tls = server_context(Path(folder, "pem"), *HOSTS)
@@ -61,7 +59,7 @@ def listing(inner: str) -> Reply:
     return Reply(200, f"<ListBucketResult>{inner}</ListBucketResult>".encode())
 
 
-def test_an_upload_has_the_checksum_that_object_lock_requires_and_takes_one_request(s3: FakeS3, place: Bucket) -> None:
+def test_upload_sends_object_lock_checksum_in_a_single_request(s3: FakeS3, place: Bucket) -> None:
     s3.requires_checksum = True
     place.put("name", b"data")
     assert (s3.objects, len(s3.requests)) == ({"name": b"data"}, 1)
@@ -88,9 +86,7 @@ def test_an_upload_has_the_checksum_that_object_lock_requires_and_takes_one_requ
         Reply(200, b"da", {"content-length": ""}),
     ],
 )
-def test_a_transient_or_foreign_response_is_retried_and_never_taken_for_a_result(
-    reply: Reply, s3: FakeS3, place: Bucket
-) -> None:
+def test_transient_or_foreign_response_is_retried_and_never_accepted(reply: Reply, s3: FakeS3, place: Bucket) -> None:
     for call, expected in zip(CALLS.values(), (None, b"data", {"name": 4}, None), strict=True):
         s3.script = [reply] * 3
         with pytest.raises(UnavailableError, match="failed 3 times"):
@@ -109,7 +105,7 @@ def test_retry_after_is_honoured_up_to_a_limit(s3: FakeS3, place: Bucket, monkey
 
 
 @pytest.mark.parametrize("headers", [{}, etag(b"other")])
-def test_an_upload_that_no_etag_confirms_is_read_back(headers: dict[str, str], s3: FakeS3, place: Bucket) -> None:
+def test_upload_without_matching_etag_is_read_back(headers: dict[str, str], s3: FakeS3, place: Bucket) -> None:
     s3.intercept = lambda request: Reply(200, b"", headers) if request.method == "PUT" else None
     for s3.objects in ({}, {"name": b"older"}):
         with pytest.raises(UnavailableError, match="an upload that it has not stored"):
@@ -167,7 +163,7 @@ def test_an_object_that_looks_like_a_page_or_an_error_is_returned(data: bytes, p
         ("put", error(501, "NotImplemented"), UnavailableError, "NotImplemented"),
     ],
 )
-def test_a_final_error_names_its_cause_and_is_not_retried(
+def test_permanent_error_names_its_cause_and_is_not_retried(
     call: str, reply: Reply, kind: type[Exception], cause: str, s3: FakeS3, place: Bucket
 ) -> None:
     s3.script = [reply]
@@ -216,7 +212,7 @@ def test_objects_stored_below_a_prefix_with_a_double_slash_stay_reachable(s3: Fa
     assert "new/copies/name" in s3.objects
 
 
-def test_a_session_token_is_signed_and_read_again_when_it_expires(s3: FakeS3, tmp_path: Path) -> None:
+def test_session_token_is_signed_and_reloaded_on_expiry(s3: FakeS3, tmp_path: Path) -> None:
     s3.keys, file = KEYS._replace(token="first/+="), tmp_path / "keys"
     file.write_text("\n".join(s3.keys))
     with closing(bucket_at(s3.url, str(file), Path)) as place:
@@ -290,7 +286,7 @@ def test_a_redirect_to_the_buckets_region_is_followed_through_tor(
         "/maintenance.html",
     ],
 )
-def test_a_redirect_to_another_server_or_bucket_or_to_http_gets_no_request(location: str, remote: Remote) -> None:
+def test_redirect_to_another_server_bucket_or_http_is_not_followed(location: str, remote: Remote) -> None:
     s3, open_bucket, dialled = remote
     s3.script = [Reply(307, b"", {"location": location})]
     with closing(open_bucket(f"https://{AWS}/bucket")) as place, pytest.raises(UnavailableError, match="redirects to"):
@@ -298,7 +294,7 @@ def test_a_redirect_to_another_server_or_bucket_or_to_http_gets_no_request(locat
     assert (dialled, len(s3.requests)) == ([AWS], 1)
 
 
-def test_endless_redirects_end(s3: FakeS3, place: Bucket) -> None:
+def test_redirect_loops_are_limited(s3: FakeS3, place: Bucket) -> None:
     def elsewhere(_request: Request) -> Reply:
         return error(301, "PermanentRedirect", {"x-amz-bucket-region": f"region-{len(s3.requests)}"})
 
@@ -322,7 +318,7 @@ def test_virtual_hosted_addressing_puts_the_bucket_in_the_host_name(remote: Remo
         place_at("s3://bucket", "", Path)
 
 
-def test_versioning_is_noticed_without_the_permission_to_ask_for_it(s3: FakeS3) -> None:
+def test_versioning_is_detected_without_permission_to_query_it(s3: FakeS3) -> None:
     s3.intercept = lambda request: error(403, "AccessDenied") if "versioning" in request.target else None
     for s3.is_versioned in (False, True):
         with closing(bucket(s3.port)) as place:

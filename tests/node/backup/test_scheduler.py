@@ -1,4 +1,4 @@
-"""A node that has a place for backups makes one a day, in a process of its own, and tells when none comes about."""
+"""A node with a backup destination backs up daily in a separate process and reports failures."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -22,7 +22,7 @@ __all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 
 
-async def test_a_day_after_the_last_backup_there_is_another_one(home: Path, tmp_path: Path) -> None:
+async def test_next_backup_runs_a_day_after_the_last(home: Path, tmp_path: Path) -> None:
     place, ours = tmp_path / "place", Home(home)
     ours.write_settings({"backup_to": str(place)})
     secrets, log = open_vault((home / "vault").read_bytes(), None), EventLog("error")
@@ -40,7 +40,7 @@ async def test_a_day_after_the_last_backup_there_is_another_one(home: Path, tmp_
     assert "never backed up" in told.mend
     assert "there is no directory" in told.mend
     place.mkdir()
-    ahead = Millis(100_000 * DAY_MS)  # as a clock said that was wrong
+    ahead = Millis(100_000 * DAY_MS)  # recorded by a wrong clock
     save_backup_status(ours.backups, replace(load_backup_status(ours.backups), trouble="", tried=Millis(0), made=ahead))
     await looks()
     await awaited("backup", lambda: load_backup_status(ours.backups).made < ahead)

@@ -1,4 +1,4 @@
-"""What a daemon says of the chain, and how status and explain put it, from replicas that have run for some HOURs."""
+"""The daemon's chain status and its output in `status` and `explain`, using replicas that ran for several epochs."""
 
 import argparse
 import json
@@ -37,7 +37,7 @@ STRANGER = NodeId(b"s" * 32)
 
 @pytest.fixture(scope="module")
 def town() -> Town:
-    made = Town(3, DEVNET, work=Work(100, 40, 900))  # whose usual HOUR is known after two
+    made = Town(3, DEVNET, work=Work(100, 40, 900))  # its usual work per epoch is known after two epochs
     made.run(HOURS * DEVNET.hour_slots)
     return made
 
@@ -47,7 +47,7 @@ def participant(town: Town) -> ConsensusParticipant:
     return town.up[1].participant
 
 
-def test_the_standing_is_that_of_the_head_and_says_why_who_leads(town: Town, participant: ConsensusParticipant) -> None:
+def test_status_reflects_the_head_and_explains_leader_election(town: Town, participant: ConsensusParticipant) -> None:
     facts = json.loads(json.dumps(chain_status(participant, CALENDAR, town.now)))
     head = participant.head()
     assert (facts["head"], facts["head_slot"], facts["height"]) == (head.id.hex(), head.slot, head.height)
@@ -81,7 +81,7 @@ def test_the_standing_is_that_of_the_head_and_says_why_who_leads(town: Town, par
     assert [line for line in _chain({**facts, "silent_until_hour": 0}) if "not reached a peer with the chain" in line]
 
 
-def test_a_network_in_which_nobody_has_weight_is_led_by_its_server() -> None:
+def test_fallback_proposer_leads_a_network_without_weight() -> None:
     fresh = Town(3)
     participant = fresh.up[0].participant
     facts = chain_status(participant, CALENDAR, fresh.now)
@@ -89,7 +89,7 @@ def test_a_network_in_which_nobody_has_weight_is_led_by_its_server() -> None:
     assert facts["why"]
 
 
-def test_an_account_adds_up(town: Town, participant: ConsensusParticipant) -> None:
+def test_credit_breakdown_is_consistent(town: Town, participant: ConsensusParticipant) -> None:
     facts = json.loads(json.dumps(credit_breakdown(participant, town.village.nodes[2])))
     assert facts["registered"]
     assert facts["voter"]
@@ -101,7 +101,7 @@ def test_an_account_adds_up(town: Town, participant: ConsensusParticipant) -> No
     assert facts["live_ppm"] == 1_000_000 if len(facts["misses"]) < 2 else facts["live_ppm"] < 1_000_000
 
 
-def test_who_was_away_for_days_is_told_of_its_last_24_hours(
+def test_node_offline_for_days_shows_its_last_24_credited_epochs(
     town: Town, participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, (state, slot) = town.village.nodes[2], participant.next()
@@ -112,7 +112,7 @@ def test_who_was_away_for_days_is_told_of_its_last_24_hours(
     assert [row["hour"] for row in credit_breakdown(participant, node)["hours"]] == [*range(6, 30)]
 
 
-def test_of_a_node_that_nobody_knows_there_is_nothing_to_tell(participant: ConsensusParticipant) -> None:
+def test_unknown_node_has_an_empty_breakdown(participant: ConsensusParticipant) -> None:
     facts = credit_breakdown(participant, STRANGER)
     assert not facts["registered"]
     assert not facts["voter"]
@@ -121,14 +121,14 @@ def test_of_a_node_that_nobody_knows_there_is_nothing_to_tell(participant: Conse
 
 
 def explained(facts: Mapping[str, Any], monkeypatch: pytest.MonkeyPatch) -> tuple[int, str]:
-    """What the command ends with, and says."""
+    """Run `explain` and return its exit code and output."""
     monkeypatch.setattr(explain, "ask", lambda *_: facts)
     monkeypatch.setattr(Home, "check", lambda _: None)
     out = StringIO()
     return explain.explain(argparse.Namespace(node=None), Home(Path("nowhere")), Console(out=out)), out.getvalue()
 
 
-def test_explain_says_where_the_weight_is_from(
+def test_explain_shows_the_sources_of_weight(
     town: Town, participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     facts = credit_breakdown(participant, town.village.nodes[2])
@@ -148,7 +148,9 @@ def test_explain_says_where_the_weight_is_from(
     assert "missed (epoch 1, epoch 2)" in said
 
 
-def test_explain_of_a_stranger_ends_with_no(participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_explain_of_unknown_node_exits_with_1(
+    participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
+) -> None:
     code, said = explained(credit_breakdown(participant, STRANGER), monkeypatch)
     assert code == NO
     assert "not in this era" in said
@@ -156,11 +158,11 @@ def test_explain_of_a_stranger_ends_with_no(participant: ConsensusParticipant, m
     assert "0.00 % in leader election" in said
 
 
-async def test_the_call_names_a_node_by_64_digits_or_means_our_own(
+async def test_explain_call_takes_64_hex_digits_or_defaults_to_own_node(
     town: Town, participant: ConsensusParticipant
 ) -> None:
     async def told(_facts: Mapping[str, Any]) -> None:
-        """Nothing is told before the end."""
+        """Ignore progress events; the call sends none."""
 
     me = town.village.nodes[1]
     daemon: Any = SimpleNamespace(me=me, peer=SimpleNamespace(agreement=SimpleNamespace(participant=participant)))
@@ -175,7 +177,7 @@ async def test_the_call_names_a_node_by_64_digits_or_means_our_own(
         await calls._explain(Request({}, None, told))
 
 
-def test_of_a_session_that_is_followed_it_says_how_far_it_is_stored_and_which_slot_pays() -> None:
+def test_session_storage_shows_replication_progress_and_payment_slot() -> None:
     chunks = tuple(
         StoredChunk(
             named(number), 5, named(0), 9, named(1), tuple((NodeId(named(who)), named(who)) for who in range(held))

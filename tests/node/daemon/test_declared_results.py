@@ -17,7 +17,7 @@ pytestmark = pytest.mark.component
 async def test_the_results_of_a_running_daemon_are_as_declared(tmp_path: Path) -> None:
     network = Network(tmp_path)
     async with network.node(network.server) as daemon:
-        daemon.addresses = ()  # those of a swarm in memory have no text form
+        daemon.addresses = ()  # in-memory swarm addresses have no text form
         assert daemon.control.calls.keys() <= CALLS.keys()
 
         async def call(call_name: str, **args: Any) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""A node moves to a new onion under its peers' eyes: whole daemons over a Tor that is sockets of this machine."""
+"""Onion address rotation as peers see it, with full daemons and a fake Tor made of local sockets."""
 
 import json
 import random
@@ -39,7 +39,7 @@ DAY_MS = 86_400_000
 
 
 class Met(Network):
-    """A network whose nodes meet by onions, and a clock of its own for these."""
+    """A network whose nodes connect through onion services, with a separate clock for rotation."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
@@ -75,7 +75,7 @@ class Met(Network):
 
 @pytest.fixture
 def network() -> Iterator[Met]:
-    with tempfile.TemporaryDirectory(prefix="mv") as folder:  # short: sockets have names of 107 bytes
+    with tempfile.TemporaryDirectory(prefix="mv") as folder:  # short, because socket paths are limited to 107 bytes
         yield Met(Path(folder))
 
 
@@ -84,7 +84,7 @@ async def typed(home: Home, *words: str, capfd: pytest.CaptureFixture[str]) -> t
     return code, json.loads(capfd.readouterr().out.splitlines()[-1])
 
 
-async def test_peers_learn_both_onions_and_then_the_new_one_alone(
+async def test_peers_learn_both_addresses_then_only_the_new_one(
     network: Met, capfd: pytest.CaptureFixture[str]
 ) -> None:
     secrets = Secrets.generate()
@@ -112,11 +112,12 @@ async def test_peers_learn_both_onions_and_then_the_new_one_alone(
     assert onion_keys(home).old is None
 
 
-async def test_a_node_moves_by_its_schedule_and_one_that_the_networks_file_names_does_not(network: Met) -> None:
+async def test_scheduled_rotation_skips_nodes_listed_in_the_network_file(network: Met) -> None:
     secrets = Secrets.generate()
     async with network.met(network.server, days=30) as (_, named), network.met(secrets, days=30) as (daemon, onion):
         first, stays = onion.onion, named.onion
-        for days, moves in ((29, 0), (31, 1), (44, 1), (46, 1), (62, 2)):  # a move waits for the end of the old onion
+        # rotation waits for the old address to expire
+        for days, moves in ((29, 0), (31, 1), (44, 1), (46, 1), (62, 2)):
             network.later_ms = days * DAY_MS
             named.recheck()
             onion.recheck()
@@ -126,13 +127,13 @@ async def test_a_node_moves_by_its_schedule_and_one_that_the_networks_file_names
         assert named.onion == stays
 
 
-def test_a_home_that_never_moved_keeps_its_seed_alone_and_its_age(tmp_path: Path) -> None:
+def test_node_that_never_rotated_stores_only_its_seed_and_keeps_its_age(tmp_path: Path) -> None:
     home = Home(tmp_path / "h")
     home.create()
     keys = onion_keys(home)
     assert home.onion.read_bytes() == keys.current
     made = onion_since(home, keys)
-    save_onion_keys(home, replace(keys, next=bytes(32)))  # a move that was begun, and not finished
+    save_onion_keys(home, replace(keys, next=bytes(32)))  # an unfinished rotation
     assert onion_keys(home) == replace(keys, next=bytes(32))
     assert onion_since(home, onion_keys(home)) == made
     assert home.onion.stat().st_mode & 0o777 == 0o600

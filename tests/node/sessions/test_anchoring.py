@@ -1,4 +1,4 @@
-"""What of a session is wanted on the chain, and when: opened at once, a head every five slots, closed, committed to."""
+"""The calls that anchor a session, and their timing: open at once, a head every five slots, close and commit."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -26,7 +26,7 @@ ROOTS = tuple(Digest(bytes([number]) * 32) for number in (1, 2, 3))
 
 
 class Wanting:
-    """An outbox that writes down what is wanted of it, and how far it is."""
+    """A fake outbox that records the queued calls and holds their statuses."""
 
     def __init__(self, address: Address) -> None:
         self.address = address
@@ -51,7 +51,7 @@ class Wanting:
 
 
 class Placed:
-    """A replication that knows the replicas of some files."""
+    """A fake replication service that has placements for the given files."""
 
     def __init__(self) -> None:
         self.files: set[Digest] = set()
@@ -63,7 +63,7 @@ class Placed:
 
 
 class Watch:
-    """A clock that a test sets."""
+    """A manually set clock."""
 
     def __init__(self) -> None:
         self.ms = 0
@@ -84,13 +84,13 @@ class Scene:
         return SessionAnchorer(self.store, None, [self.outbox], self.placed, calendar, self.network, self.clock)  # type: ignore[arg-type]
 
     async def wanted_in_another_life(self) -> set[SessionId]:
-        """The sessions that a start looks at one by one."""
+        """Return the sessions that a restarted anchorer checks individually."""
         begun = self.begun()
         await begun._find_unfinished()
         return begun._new
 
     async def look(self, slots: int = 0) -> list[tuple[Any, ...]]:
-        """What is wanted after so many slots more, without the session."""
+        """Advance by `slots`, run a check, and return the keys of the queued calls without the session ID."""
         self.clock.ms += slots * SLOT_MS
         await self.anchoring._check(MADE.opening.session)
         return [key[1:] for key in self.outbox.orders]
@@ -101,7 +101,7 @@ def played(made: Made = MADE) -> tuple[Signed, list[Signed]]:
     return sign(made.opening, made.terms.identity, NETWORK), [sign(head, key, NETWORK) for head in made.heads]
 
 
-def test_a_session_is_opened_at_once_followed_every_five_slots_and_closed() -> None:
+def test_session_is_opened_at_once_anchored_every_five_slots_and_closed() -> None:
     async def main() -> None:
         scene, (opening, heads) = Scene(), played()
         assert await scene.look() == []
@@ -112,7 +112,7 @@ def test_a_session_is_opened_at_once_followed_every_five_slots_and_closed() -> N
         await scene.ledger.headed(heads[0])
         assert await scene.look(HEAD_SLOTS - 1) == [("open", 0)]
         await scene.ledger.headed(heads[1])
-        assert await scene.look(1) == [("open", 0), ("head", 1)]  # the newest; the one before is a part of it
+        assert await scene.look(1) == [("open", 0), ("head", 1)]  # the newest head covers the earlier one
         assert scene.outbox.orders[session, "head", 1] == anchor_head(session, 1, identity(MADE.heads[1], NETWORK))
         assert await scene.look(1) == [("open", 0), ("head", 1)]
         for chunk in MADE.chunks:
@@ -136,19 +136,19 @@ def test_a_session_is_opened_at_once_followed_every_five_slots_and_closed() -> N
     trio.run(main)
 
 
-def test_what_is_sealed_is_committed_to_while_the_session_goes_on_once_a_slot_and_in_its_order() -> None:
+def test_chunks_of_open_session_are_committed_once_per_slot_in_order() -> None:
     async def main() -> None:
         scene, (opening, _) = Scene(), played()
         session, files = MADE.opening.session, [chunk.file for chunk in MADE.chunks]
         await scene.ledger.opened(opening)
-        await scene.ledger.sealed(MADE.chunks[-1], [])  # of the last stream: later chunks come before it in the records
-        assert await scene.look() == [("open", 0)]  # the roots of its replicas are not known yet
+        await scene.ledger.sealed(MADE.chunks[-1], [])  # last stream: later chunks sort before it in the records
+        assert await scene.look() == [("open", 0)]  # its replica roots are not known yet
         scene.placed.files = {*files}
         assert (await scene.look())[1:] == [("commit", 0)]
         await scene.ledger.sealed(MADE.chunks[0], [])
-        assert (await scene.look())[1:] == [("commit", 0)]  # the slot has its call
+        assert (await scene.look())[1:] == [("commit", 0)]  # only one commit call per slot
         assert (await scene.look(1))[1:] == [("commit", 0), ("commit", 1)]
-        scene.anchoring = scene.begun()  # another life
+        scene.anchoring = scene.begun()  # restart
         for chunk in MADE.chunks[1:-1]:
             await scene.ledger.sealed(chunk, [])
         await scene.ledger.closed(unpack(Signed, MADE.signed_manifest()))
@@ -162,7 +162,7 @@ def test_what_is_sealed_is_committed_to_while_the_session_goes_on_once_a_slot_an
     trio.run(main)
 
 
-def test_a_call_that_was_numbered_and_not_wanted_is_wanted_by_the_next_life() -> None:
+def test_numbered_but_unqueued_call_is_queued_after_restart() -> None:
     async def main() -> None:
         scene, (opening, _) = Scene(), played()
         await scene.ledger.opened(opening)
@@ -177,7 +177,7 @@ def test_a_call_that_was_numbered_and_not_wanted_is_wanted_by_the_next_life() ->
     trio.run(main)
 
 
-def test_another_accounts_or_networks_sessions_are_left_alone() -> None:
+def test_sessions_of_other_accounts_or_networks_are_ignored() -> None:
     async def main() -> None:
         for scene in (Scene(address=Address(bytes(20))), Scene(network=b"\1" * 32)):
             await scene.ledger.opened(played()[0])
@@ -187,7 +187,7 @@ def test_another_accounts_or_networks_sessions_are_left_alone() -> None:
     trio.run(main)
 
 
-def test_its_state_on_the_chain_follows_from_its_calls() -> None:
+def test_on_chain_state_is_derived_from_call_statuses() -> None:
     scene, session = Scene(), MADE.opening.session
 
     def state(**calls: CallStatus) -> Any:
@@ -215,7 +215,7 @@ def test_its_state_on_the_chain_follows_from_its_calls() -> None:
     }
 
 
-def test_who_opened_and_was_not_heard_of_for_a_day_of_hours_gave_it_up() -> None:
+def test_open_session_without_activity_for_a_day_is_abandoned() -> None:
     session, owner = SessionId(bytes(32)), Address(bytes(20))
     running = AnchoredSession(session, owner, PayloadAt(3, 1_000), PayloadAt(9, 1_060), None)
     assert anchored_session_json(running, 1_160, 100)["state"] == "open"
@@ -225,7 +225,7 @@ def test_who_opened_and_was_not_heard_of_for_a_day_of_hours_gave_it_up() -> None
     assert (closed["state"], closed["closed_block"], closed["closed"]) == ("closed", 12, 1_070_000)
 
 
-def test_what_a_former_account_opened_it_still_closes() -> None:
+def test_former_account_closes_the_sessions_it_opened() -> None:
     async def main() -> None:
         scene, (opening, _) = Scene(address=Address(b"\7" * 20)), played()
         former = Wanting(OWNER)
@@ -243,7 +243,7 @@ def test_what_a_former_account_opened_it_still_closes() -> None:
     trio.run(main)
 
 
-async def test_a_slot_that_ends_cuts_off_no_look(autojump_clock: trio.testing.MockClock) -> None:
+async def test_end_of_slot_does_not_cancel_a_running_check(autojump_clock: trio.testing.MockClock) -> None:
     scene, (opening, _) = Scene(), played()
     await scene.ledger.opened(opening)
     for chunk in MADE.chunks:

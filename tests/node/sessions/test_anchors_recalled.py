@@ -1,4 +1,4 @@
-"""A home that has its records back, and not its calls, finds those on a real chain, and makes none of them again."""
+"""A node restored with its records but not its outbox finds its calls on a real chain and does not resend them."""
 
 from dataclasses import replace
 
@@ -32,7 +32,7 @@ DAY_MS = 86_400_000
 
 
 class Life:
-    """A node from its start on, so long after the session began."""
+    """One run of a node, started `after_ms` after the session began."""
 
     def __init__(self, hall: Hall, after_ms: int, store: MemoryStore | None = None) -> None:
         self.hall, self.store, self.clock, placed = hall, store or MemoryStore(), Watch(), Placed()
@@ -51,7 +51,7 @@ class Life:
             await self.outbox.settle()
 
     async def has(self, made: Made = MADE, *, slowly: bool = False) -> "Life":
-        """Its records come: at once, or as a recorder gives them, the last stream first."""
+        """Store the session's records, last stream first: at once, or `slowly` at a recorder's pace."""
         opening, heads = played(made)
         await self.ledger.opened(opening)
         for head in heads:
@@ -79,7 +79,7 @@ async def lost() -> Life:
     return life
 
 
-async def test_a_restored_home_waits_for_the_chain_and_then_knows_what_the_lost_one_did(lost: Life) -> None:
+async def test_restored_node_waits_for_chain_sync_then_recovers_call_state(lost: Life) -> None:
     new = await Life(lost.hall, DAY_MS).has()
     slot, new.hall.head_slot = new.hall.head_slot, 0
     await new.blocks()
@@ -89,13 +89,13 @@ async def test_a_restored_home_waits_for_the_chain_and_then_knows_what_the_lost_
     assert (await new.knows(), new.sent) == (await lost.knows(), 6)
 
 
-async def test_calls_that_were_made_again_are_found_once_they_are_refused(lost: Life) -> None:
-    new = await Life(lost.hall, 0).has()  # by its clock the session is a new one
+async def test_resent_calls_are_found_on_chain_after_rejection(lost: Life) -> None:
+    new = await Life(lost.hall, 0).has()  # by this node's clock the session is new
     await new.blocks(4)
     assert (await new.knows(), new.sent) == (await lost.knows(), 6 + 2 * 3)
 
 
-async def test_calls_that_were_refused_for_good_are_found_at_the_next_start(lost: Life) -> None:
+async def test_permanently_rejected_calls_are_found_on_next_start(lost: Life) -> None:
     new = await Life(lost.hall, 0).has()
     new.outbox.on_refused = lambda _key: None
     await new.blocks(TRIES + 1)
@@ -108,14 +108,14 @@ async def test_calls_that_were_refused_for_good_are_found_at_the_next_start(lost
     assert await again.knows() == await lost.knows()
 
 
-async def test_the_close_of_another_manifest_is_not_taken_for_that_of_these_records(lost: Life) -> None:
+async def test_close_call_of_a_different_manifest_is_not_adopted(lost: Life) -> None:
     new = await Life(lost.hall, DAY_MS).has(retold(MADE, complete=False, reason="its recorder died"))
     await new.blocks(TRIES + 1)
     status = new.anchoring.status(SESSION)
     assert (status["opened"]["state"], status["closed"]["state"]) == ("final", "failed")
 
 
-async def test_nothing_is_sent_for_a_session_that_was_closed_before_this_nodes_chain_begins(lost: Life) -> None:
+async def test_nothing_is_sent_for_session_closed_before_local_chain_start(lost: Life) -> None:
     await lost.blocks(2)
     lost.hall.executor = later(lost.hall, lost.hall.final_number - 1).executor
     new = await Life(lost.hall, DAY_MS).has()

@@ -1,6 +1,4 @@
-"""A home's annotations: whatever is kept adds up again, strangers' words change nothing, and a failed commit said
-nothing.
-"""
+"""Annotations: stored edits converge, foreign entries are ignored, and a failed commit has no effect."""
 
 from collections.abc import Sequence
 
@@ -37,7 +35,7 @@ async def rows(store: Store, table: str = TABLE) -> list[tuple[Key, bytes]]:
 
 
 class Full(MemoryStore):
-    """A store whose disk may be full."""
+    """A store that can simulate a full disk."""
 
     full = False
 
@@ -49,8 +47,10 @@ class Full(MemoryStore):
 
 @settings(max_examples=examples(50))
 @given(st.lists(st.tuples(st.booleans(), EDITS), max_size=12), st.randoms())
-def test_what_two_disks_say_adds_up_on_both_and_after_a_restart(edits: list[tuple[bool, Edit]], rng: object) -> None:
-    """Each edits apart; both take what the other owes its log, in any order and twice, together with rubbish."""
+def test_edits_on_two_stores_converge_and_survive_restart(edits: list[tuple[bool, Edit]], rng: object) -> None:
+    """Edit two stores independently, then merge each one's pending entries into the other: shuffled, duplicated and
+    mixed with garbage.
+    """
 
     async def check() -> None:
         stores = MemoryStore(), MemoryStore()
@@ -73,7 +73,7 @@ def test_what_two_disks_say_adds_up_on_both_and_after_a_restart(edits: list[tupl
 
 
 @given(st.binary(max_size=80), st.booleans())
-def test_rubbish_and_strangers_bodies_change_no_row(junk: bytes, kind: bool) -> None:
+def test_garbage_and_foreign_entries_change_no_row(junk: bytes, kind: bool) -> None:
     async def check() -> None:
         store = MemoryStore()
         annotations = on(store)
@@ -90,7 +90,7 @@ def test_rubbish_and_strangers_bodies_change_no_row(junk: bytes, kind: bool) -> 
     trio.run(check)
 
 
-async def test_an_edit_that_the_disk_refuses_was_never_said() -> None:
+async def test_edit_that_fails_to_commit_has_no_effect() -> None:
     store = Full()
     annotations = on(store)
     await annotations.edit(lambda index: index.label(ONE, "kept"))
@@ -106,7 +106,7 @@ async def test_an_edit_that_the_disk_refuses_was_never_said() -> None:
     assert await on(store).entries() == await annotations.entries(), "nothing waits for what was never said"
 
 
-async def test_the_log_is_owed_what_was_said_here_until_it_has_it() -> None:
+async def test_local_edits_stay_pending_until_logged() -> None:
     store, other = MemoryStore(), MemoryStore()
     annotations = on(store)
     stirred = annotations.stirred
@@ -122,7 +122,7 @@ async def test_the_log_is_owed_what_was_said_here_until_it_has_it() -> None:
     assert (await on(store).entries())[ONE].label == "a"
 
 
-async def test_a_log_folds_into_one_body_beside_what_is_not_the_indexs() -> None:
+async def test_fold_merges_own_entries_and_keeps_unrelated_ones() -> None:
     annotations, other = on(MemoryStore()), on(MemoryStore())
     for number in range(20):
         await annotations.edit(lambda index, text=str(number): index.label(ONE, text))  # type: ignore[misc]
@@ -135,7 +135,7 @@ async def test_a_log_folds_into_one_body_beside_what_is_not_the_indexs() -> None
     assert on(MemoryStore()).fold(bodies) == bodies, "who has merged nothing drops nothing"
 
 
-async def test_many_bodies_are_kept_as_one() -> None:
+async def test_many_entries_are_compacted_into_one_row() -> None:
     store = MemoryStore()
     writer = on(store)
     for number in range(ROWS_MAX + 1):
@@ -149,14 +149,14 @@ async def test_many_bodies_are_kept_as_one() -> None:
     assert (await on(store).entries())[ONE].legal_hold
 
 
-async def test_a_hold_that_the_keys_cannot_read_stays_one() -> None:
+async def test_legal_hold_survives_keys_that_cannot_read_it() -> None:
     store = MemoryStore()
     await on(store).edit(lambda index: index.hold(ONE, NOW, ""))
     await on(store, STRANGER).edit(lambda index: index.label(ONE, "x"), lambda index: index.release(ONE))
     assert await held_sessions(store) == {ONE}
 
 
-async def test_a_held_session_keeps_its_chunks_and_those_that_come() -> None:
+async def test_legal_hold_protects_existing_and_later_chunks() -> None:
     store, chunks, made = MemoryStore(), MemoryChunks(), small()
     for chunk in made.chunks:
         chunks.put(chunk.file, memoryview(made.files[chunk.file]))

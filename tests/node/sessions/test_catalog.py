@@ -1,4 +1,4 @@
-"""The catalog and the restore that uses it, on whole nodes over swarms in memory."""
+"""The catalog and catalog-based restore, tested on full nodes with in-memory swarms."""
 
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
@@ -44,7 +44,7 @@ async def club(folder, holders=3):
 
 
 async def call(daemon, name, **arguments):
-    daemon.addresses = ()  # those of a swarm in memory have no text form
+    daemon.addresses = ()  # in-memory swarm addresses have no text form
     return await run_locally(daemon.control.calls[name], arguments)
 
 
@@ -55,7 +55,7 @@ async def exit_code_of_restore(daemon):
 
 
 async def settled(owner, sessions):
-    """Wait until so many sessions are replicated, and the index is too."""
+    """Wait until the given number of sessions and the index are replicated."""
     with trio.fail_after(240):
         while True:
             status = await call(owner, "status")
@@ -72,7 +72,7 @@ def held(holders):
     return [one.peer.replicate.inventory.totals for one in holders]
 
 
-async def test_pages_are_merged_and_the_holders_keep_only_the_last(tmp_path):
+async def test_pages_are_merged_and_storage_nodes_keep_only_the_latest(tmp_path):
     async with club(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
         for number in range(2):
             await record(owner, small(str(number)))
@@ -84,7 +84,7 @@ async def test_pages_are_merged_and_the_holders_keep_only_the_last(tmp_path):
         assert (await call(holders[0], "status"))["replicas_held"] == 2 * (len(small().chunks) + 1)
 
 
-async def test_an_export_from_before_a_rotation_restores_its_sessions_and_says_what_it_cannot_read(tmp_path):
+async def test_keys_from_before_rotation_restore_sessions_and_report_unreadable(tmp_path):
     before, made = Secrets.generate(), small()
     rotated = replace(before, masters=(*before.masters, b"r" * 32))
     async with club(tmp_path) as (network, _):
@@ -102,7 +102,7 @@ async def test_an_export_from_before_a_rotation_restores_its_sessions_and_says_w
             assert (await with_newer_keys.annotations.entry(made.opening.session)).started == made.opening.started
 
 
-def test_a_pointer_under_a_key_that_was_rotated_elsewhere_counts_as_unreadable():
+def test_pointer_under_key_rotated_elsewhere_counts_as_unreadable():
     before = Secrets.generate()
     ours, theirs = (replace(before, masters=(*before.masters, key * 32)) for key in (b"a", b"b"))
     body = write_pointer(Placement(SessionId(b"s" * 32), 1, b"c" * 32, 1, 1, b"c" * 32, ()), theirs)
@@ -113,7 +113,7 @@ def test_a_pointer_under_a_key_that_was_rotated_elsewhere_counts_as_unreadable()
     assert kinds == ["unreadable", "unrestored", "unreadable"]
 
 
-async def test_a_pointer_to_a_page_that_was_merged_long_ago_does_not_fail_a_restore(tmp_path):
+async def test_stale_pointer_to_merged_page_does_not_fail_restore(tmp_path):
     secrets = Secrets.generate()
     async with club(tmp_path) as (network, _):
         async with network.node(secrets) as owner:
@@ -132,7 +132,7 @@ async def test_a_pointer_to_a_page_that_was_merged_long_ago_does_not_fail_a_rest
             assert (reader.lost_pages(survey.has_listed_recently), reader.lost_pages(lambda _node: False)) == (1, 0)
 
 
-async def test_restore_replaces_a_damaged_chunk_and_fails_for_one_that_nobody_has(tmp_path):
+async def test_restore_replaces_damaged_chunk_and_fails_for_unavailable_one(tmp_path):
     made = small()
     session, first, second = made.opening.session.hex(), made.chunks[0].file, made.chunks[1].file
     async with club(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
@@ -154,11 +154,12 @@ async def test_restore_replaces_a_damaged_chunk_and_fails_for_one_that_nobody_ha
         assert await exit_code_of_restore(owner) == 3
 
 
-async def test_chunks_that_no_index_names_are_reported(tmp_path):
+async def test_unindexed_chunks_are_reported(tmp_path):
     secrets, made = Secrets.generate(), small()
     async with club(tmp_path) as (network, _):
         async with network.node(secrets) as owner:
-            owner.sessions._file = lambda _session: trio.lowlevel.checkpoint()  # the disk dies before that
+            # the disk fails before the archive is made
+            owner.sessions._file = lambda _session: trio.lowlevel.checkpoint()
             await record(owner, made)
             await until(lambda: all(owner.replication.copies(chunk.file) == 3 for chunk in made.chunks))
             (row,) = (await call(owner, "status"))["newest"]
@@ -169,7 +170,7 @@ async def test_chunks_that_no_index_names_are_reported(tmp_path):
             assert await exit_code_of_restore(again) == 1
 
 
-async def test_a_superseded_dossier_leaves_its_holders_once_the_new_one_is_safe(tmp_path):
+async def test_superseded_archive_is_released_once_new_one_is_replicated(tmp_path):
     made = small()
     session, files = made.opening.session, len(made.chunks) + 1
     async with club(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
@@ -190,7 +191,7 @@ async def test_a_superseded_dossier_leaves_its_holders_once_the_new_one_is_safe(
         assert [one.held - one.held_pages for one in held(holders)] == [files] * 3
 
 
-async def test_dossiers_that_an_earlier_release_left_are_found_and_no_chunk_is_taken_for_one():
+async def test_archives_of_earlier_release_are_distinguished_from_chunks():
     store, session = MemoryStore(), SessionId(b"s" * 32)
     names = [bytes([number]) * 32 for number in range(3)]
     rows = [Put(PLACEMENTS, (name,), pack(Placement(session, 0, name, 1, 1, name, ()))) for name in names]
@@ -198,7 +199,7 @@ async def test_dossiers_that_an_earlier_release_left_are_found_and_no_chunk_is_t
     assert await editions_of(store, session, names[:1]) == names[1:]
 
 
-async def test_a_dossier_larger_than_a_replica_comes_back_in_parts(tmp_path, monkeypatch):
+async def test_archive_larger_than_a_replica_is_restored_from_parts(tmp_path, monkeypatch):
     monkeypatch.setattr(metadata_archive, "BYTES_MAX", 2000)
     secrets, made = Secrets.generate(), small()
     session = made.opening.session
@@ -216,7 +217,7 @@ async def test_a_dossier_larger_than_a_replica_comes_back_in_parts(tmp_path, mon
             assert metadata_archive_parts.files_of(again.desk.store, parts[0].chunk) == [part.chunk for part in parts]
 
 
-async def test_a_holder_that_passes_challenges_and_serves_corrupt_data_is_replaced(tmp_path):
+async def test_storage_node_passing_challenges_but_serving_bad_data_is_replaced(tmp_path):
     made = small()
     async with club(tmp_path, holders=4) as (network, holders), network.node(Secrets.generate()) as owner:
         await record(owner, made)
@@ -237,7 +238,7 @@ async def test_a_holder_that_passes_challenges_and_serves_corrupt_data_is_replac
         assert owner.peer.replicate._register.unreliable.keys() == {liar.me}
 
 
-async def test_a_holder_deletes_no_replica_for_a_failed_read_or_a_strangers_transfer(tmp_path):
+async def test_failed_read_or_foreign_transfer_deletes_no_replica(tmp_path):
     made = small()
     async with club(tmp_path, holders=1) as (network, (holder,)), network.node(Secrets.generate()) as owner:
         await record(owner, made)
@@ -253,7 +254,7 @@ async def test_a_holder_deletes_no_replica_for_a_failed_read_or_a_strangers_tran
         assert SegmentsRead(10**6, ((),)) in answers
 
 
-async def test_a_second_device_reads_labels_that_have_left_the_log(tmp_path, monkeypatch):
+async def test_second_device_reads_labels_compacted_out_of_the_log(tmp_path, monkeypatch):
     for module, name, value in (
         (index_log, "SNAPSHOT_BYTES", 6000),
         (index_log, "RELAXED_BYTES", 6000),
@@ -279,7 +280,7 @@ async def test_a_second_device_reads_labels_that_have_left_the_log(tmp_path, mon
                 assert second.desk.store.peek_rows(CATALOG, ("unrestored",), None, 1) == []
 
 
-async def test_the_log_is_renewed_while_nothing_is_recorded(tmp_path):
+async def test_idle_log_is_renewed(tmp_path):
     async with club(tmp_path) as (network, _), network.node(Secrets.generate()) as owner:
         await record(owner, small())
         await settled(owner, 1)

@@ -1,4 +1,4 @@
-"""What the replication machine asks of its host, at the edges of the custodian's life."""
+"""The custodian's handling of requests from the replication state machine: fetch timeouts and shutdown."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -21,7 +21,7 @@ ROOT = Digest(bytes(32))
 
 
 class Told:
-    """A host that keeps what it is told, with a clock that the test's is."""
+    """A fake host that records submitted orders and uses trio's clock."""
 
     def __init__(self) -> None:
         self.facts: dict[type, Any] = {}
@@ -36,7 +36,7 @@ class Told:
 async def fetched(
     monkeypatch: pytest.MonkeyPatch, folder: Path, pauses: list[tuple[float, int]]
 ) -> tuple[float, Fetched]:
-    """When the host of a fetch from a peer that lets so many seconds pass before so many bytes was told, and what."""
+    """Fetch from a peer that follows `pauses`, as (seconds to wait, bytes to send). Return the duration and result."""
 
     async def fetch(*args: Any) -> None:
         put, at = args[-1], 0
@@ -50,7 +50,7 @@ async def fetched(
         return work(*args)
 
     monkeypatch.setattr("node.sessions.replicas.custodian.fetch", fetch)
-    monkeypatch.setattr(trio.to_thread, "run_sync", at_once)  # the clock jumps while a thread works
+    monkeypatch.setattr(trio.to_thread, "run_sync", at_once)  # the mock clock would jump while a thread runs
     host, began = Told(), trio.current_time()
     swarm = cast("Swarm", SimpleNamespace(serve_streams=lambda *_: None))
     files = ReplicaFiles(folder)
@@ -70,15 +70,15 @@ async def fetched(
 @pytest.mark.parametrize(
     ("pauses", "least", "most"),
     [
-        ([(7000, 1)], IDLE_TIMEOUT_S, IDLE_TIMEOUT_S + 1),  # it says nothing
-        ([(0, 1 << 20), (7000, 1)], IDLE_TIMEOUT_S, IDLE_TIMEOUT_S + 1),  # it was quick, and says nothing more
-        ([(60, 100)] * 1000, IDLE_TIMEOUT_S, IDLE_TIMEOUT_S + 2),  # it drips, which earns next to nothing
-        ([(30, 2048 * 30)] * 120, 3600, 3601),  # a slow onion
-        ([(290, 300 * PACE)] * 12, 3480, 3481),  # an onion that comes and goes
-        ([(290, 300 * PACE)] * 30, 7200, 7201),  # the end of its time
+        ([(7000, 1)], IDLE_TIMEOUT_S, IDLE_TIMEOUT_S + 1),  # sends nothing
+        ([(0, 1 << 20), (7000, 1)], IDLE_TIMEOUT_S, IDLE_TIMEOUT_S + 1),  # starts fast, then stalls
+        ([(60, 100)] * 1000, IDLE_TIMEOUT_S, IDLE_TIMEOUT_S + 2),  # trickles, which earns almost no extra time
+        ([(30, 2048 * 30)] * 120, 3600, 3601),  # a slow onion service
+        ([(290, 300 * PACE)] * 12, 3480, 3481),  # an intermittent onion service
+        ([(290, 300 * PACE)] * 30, 7200, 7201),  # reaches the deadline
     ],
 )
-async def test_a_peer_that_offered_and_does_not_serve_keeps_its_place_for_minutes_and_a_slow_one_for_its_time(
+async def test_stalled_fetch_times_out_early_and_slow_fetch_runs_to_deadline(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
     autojump_clock: trio.testing.MockClock,
@@ -91,7 +91,7 @@ async def test_a_peer_that_offered_and_does_not_serve_keeps_its_place_for_minute
     assert answer.ref == 1
 
 
-async def test_an_order_released_by_the_last_commit_is_let_go_and_left_to_the_sweep(tmp_path: Path) -> None:
+async def test_discard_after_shutdown_is_ignored_and_left_to_the_sweep(tmp_path: Path) -> None:
     facts: dict[type, Any] = {}
     host = cast("Host", SimpleNamespace(on_fact=facts.__setitem__))
     swarm = cast("Swarm", SimpleNamespace(serve_streams=lambda *_: None))

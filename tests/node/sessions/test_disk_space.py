@@ -1,4 +1,4 @@
-"""What a recorder says of the room that is left: at its start, and while it is used up."""
+"""The recorder's disk space warnings, at start and while the disk fills."""
 
 from pathlib import Path
 from typing import cast
@@ -13,7 +13,7 @@ from node.store.files import ChunkFiles
 
 
 class Filling:
-    """A disk that so many bytes a second are written to."""
+    """A disk that fills at `rate` bytes per second."""
 
     def __init__(self, room: int, rate: int, which: str = "disk") -> None:
         self.at_start, self.rate, self.which = room, rate, which
@@ -30,7 +30,7 @@ def disk(room: int, which: str = "disk") -> ChunkFiles:
     return cast("ChunkFiles", Still(room, 0, which))
 
 
-def test_a_start_without_any_room_is_refused_with_the_mend() -> None:
+def test_start_without_free_space_is_refused_with_a_fix() -> None:
     for room in (0, -5):
         with pytest.raises(UnavailableError, match=r"the disk is full: free some space on this disk"):
             check_space(disk(room))
@@ -38,7 +38,7 @@ def test_a_start_without_any_room_is_refused_with_the_mend() -> None:
         check_space(disk(0, "quota"))
 
 
-def test_little_room_is_told_with_how_long_it_lasts() -> None:
+def test_low_space_warning_includes_remaining_time() -> None:
     assert check_space(disk(TYPICAL_RATE * 86_401)) is None
     said = check_space(disk(TYPICAL_RATE * 7_384))
     assert said is not None
@@ -47,8 +47,8 @@ def test_little_room_is_told_with_how_long_it_lasts() -> None:
     assert "The input is 2.0 kB, but the quota has only 1.0 kB free" in (check_space(disk(1_000, "quota"), 2_000) or "")
 
 
-async def test_the_end_is_told_three_times_before_it_comes(autojump_clock: MockClock) -> None:
-    """At 1 MB a second 7,200 MB last two hours."""
+async def test_three_warnings_precede_a_full_disk(autojump_clock: MockClock) -> None:
+    """At 1 MB per second, 7,200 MB last two hours."""
     said: list[tuple[float, str]] = []
     filling = cast("ChunkFiles", Filling(7_200_000_000, 1_000_000))
     with trio.move_on_after(7_200):
@@ -57,14 +57,14 @@ async def test_the_end_is_told_three_times_before_it_comes(autojump_clock: MockC
     assert "the disk will be full in about 1:00:00" in said[0][1]
 
 
-async def test_a_disk_that_nobody_fills_says_nothing(autojump_clock: MockClock) -> None:
+async def test_idle_disk_causes_no_warning(autojump_clock: MockClock) -> None:
     said: list[str] = []
     with trio.move_on_after(7_200):
         await watch_space(cast("ChunkFiles", Filling(50_000_000, 0)), said.append)
     assert said == []
 
 
-def test_quota_and_disk_are_told_apart(tmp_path: Path) -> None:
+def test_available_space_distinguishes_quota_from_disk(tmp_path: Path) -> None:
     files = ChunkFiles(tmp_path / "chunks", quota_bytes=1000)
     assert files.available_space() == (1000, "quota")
     assert ChunkFiles(tmp_path / "chunks").available_space()[1] == "disk"

@@ -1,4 +1,4 @@
-"""Keys over the control socket: whoever can open it takes none without the vault's passphrase."""
+"""Key export over the control socket: access to the socket is not enough without the vault passphrase."""
 
 from base64 import b64decode
 from pathlib import Path
@@ -16,7 +16,7 @@ from tests.node.control.declared import checked_call, control_of
 HELD = Secrets(b"i" * 32, b"a" * 32, (b"m" * 32,))
 
 
-async def test_an_export_takes_the_passphrase_of_the_vault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_export_requires_the_vault_passphrase(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
     home = Home(tmp_path)
     home.vault.write_bytes(seal_vault(HELD, b"of the vault"))

@@ -1,4 +1,4 @@
-"""What the daemon does about a new record reads nothing of the sessions that are old."""
+"""The daemon handles a new record without reading old sessions."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.component
 
 
 class Watched(MemoryStore):
-    """Notes what is read of the sessions that it is told of."""
+    """A store that records reads of the sessions listed in `old`."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -41,7 +41,7 @@ class Watched(MemoryStore):
         return rows
 
 
-async def test_a_new_record_has_nothing_old_read(tmp_path: Path) -> None:
+async def test_new_record_reads_no_old_session(tmp_path: Path) -> None:
     network, owner, store = Network(tmp_path), Secrets.generate(), Watched()
     for number in range(20):
         await store.commit(list(rows_of(owner, owner.address, number)))
@@ -51,7 +51,7 @@ async def test_a_new_record_has_nothing_old_read(tmp_path: Path) -> None:
         await record(daemon, first)
         await until(lambda: all(daemon.replication.seeded_placement(chunk.file) for chunk in first.chunks))
         await daemon.storage.review.totals()
-        store.old = old  # it has looked at all of them, once
+        store.old = old  # the initial scan of all sessions is done
         await record(daemon, second)
         await until(lambda: all(daemon.replication.seeded_placement(chunk.file) for chunk in second.chunks))
         await daemon.storage.review.totals()

@@ -1,6 +1,4 @@
-"""What lies with strangers: it comes back whole to who has the keys, and to nobody else, and no changed byte goes
-unseen.
-"""
+"""Metadata stored on untrusted nodes: only the key owner can restore it, and every modified byte is detected."""
 
 import pytest
 from hypothesis import given
@@ -33,7 +31,7 @@ async def kept() -> tuple[SessionRecords, SessionId]:
     return found, made.opening.session
 
 
-async def test_a_dossier_gives_another_store_all_records_of_a_session() -> None:
+async def test_archive_restores_all_session_records_into_another_store() -> None:
     records, session = await kept()
     data = metadata_archive.seal(records, (PLACED,), session, b"k" * 32)
     assert metadata_archive.seal(records, (PLACED,), session, b"k" * 32) == data, "the same records seal the same way"
@@ -44,7 +42,7 @@ async def test_a_dossier_gives_another_store_all_records_of_a_session() -> None:
     assert [key async for key, _ in store.scan("placements")] == [(PLACED.chunk,)]
 
 
-async def test_a_dossier_opens_for_its_session_and_its_key_alone() -> None:
+async def test_archive_opens_only_with_its_session_and_key() -> None:
     records, session = await kept()
     data = metadata_archive.seal(records, (), session, b"k" * 32)
     key = b"k" * 32
@@ -56,25 +54,25 @@ async def test_a_dossier_opens_for_its_session_and_its_key_alone() -> None:
 
 
 @given(st.integers(0, 400), st.integers(1, 255))
-def test_a_pointer_is_read_by_its_owner_alone_and_every_changed_byte_is_seen(at: int, change: int) -> None:
+def test_pointer_is_readable_only_by_owner_and_detects_tampering(at: int, change: int) -> None:
     body = bytearray(write_pointer(PLACED, SECRETS))
     assert read_pointer(bytes(body), SECRETS) == PLACED
     with pytest.raises(MalformedError):
         read_pointer(bytes(body), Secrets(bytes(32), bytes(32), (b"x" * 32, b"y" * 32)))
     body[at % len(body)] ^= change
     try:
-        assert read_pointer(bytes(body), SECRETS) is None  # now of another kind, or of a key that is not here
+        assert read_pointer(bytes(body), SECRETS) is None  # the change hit the kind or the key generation
         assert at % len(body) < 5
     except MalformedError:
         pass
 
 
-def test_a_pointer_under_a_newer_key_than_this_vault_holds_is_left_alone() -> None:
+def test_pointer_under_unknown_newer_key_is_ignored() -> None:
     assert read_pointer(write_pointer(PLACED, SECRETS), Secrets(bytes(32), bytes(range(32)), (b"a" * 32,))) is None
 
 
 @given(st.lists(st.binary(min_size=1, max_size=8)))
-def test_a_snapshot_is_taken_apart_into_what_went_in(bodies: list[bytes]) -> None:
+def test_snapshot_expands_to_its_original_entries(bodies: list[bytes]) -> None:
     assert expand_snapshot(SNAPSHOT + encode(list(bodies))) == bodies
     assert expand_snapshot(SNAPSHOT + b"\xff") == []
     assert expand_snapshot(b"\x01rest") == [b"\x01rest"]

@@ -1,6 +1,7 @@
-"""Whole nodes, over swarms in memory: a session outlives the machine that recorded it.
+"""Full nodes on in-memory swarms: a session survives the loss of the machine that recorded it.
 
-Everything is the daemon's but its process, its disk engine and its sockets. Times are real and short: HOURs of 3 s.
+Everything is the daemon's real code except the process, the storage engine and the sockets. Time is real, with epochs
+of 3 s.
 """
 
 import random
@@ -42,11 +43,11 @@ from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.component
 FIRST = bytes((0x89, 0x06)) + (1).to_bytes(8, "big")
-"""Where the first swarm of a Meeting is met."""
+"""Address of the first swarm in a MemoryNetwork."""
 
 
 class Network:
-    """A devnet whose nodes meet in memory."""
+    """A devnet whose nodes connect in memory."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.meeting = folder, MemoryNetwork()
@@ -70,7 +71,7 @@ class Network:
     async def node(
         self, secrets: Secrets, *, replicas_gb: int = 1, store: MemoryStore | None = None
     ) -> AsyncIterator[Daemon]:
-        """A node with these keys and an empty disk, or this one."""
+        """Run a node with these keys, on `store` or on an empty store."""
         self.made += 1
         home = Home(self.folder / str(self.made))
         home.path.mkdir()
@@ -87,12 +88,12 @@ class Network:
 
 
 async def until(what: Callable[[], bool]) -> None:
-    """Wait for something that many exchanges bring; generously, for busy machines."""
+    """Wait for a condition that takes many exchanges, with a timeout long enough for busy machines."""
     await awaited("expected state", what, 240)
 
 
 async def record(daemon: Daemon, made: Made) -> None:
-    """Keep a closed session as its recorder would, beside the daemon."""
+    """Store a closed session as a recorder running beside the daemon would."""
     for chunk in made.chunks:
         daemon.desk.chunks.put(chunk.file, memoryview(made.files[chunk.file]))
     store = daemon.desk.store
@@ -103,7 +104,7 @@ async def record(daemon: Daemon, made: Made) -> None:
 
 
 class Frozen:
-    """A store's rows as they are now, read without trio."""
+    """A snapshot of a store's rows that can be read without trio."""
 
     def __init__(self, rows: dict[tuple[str, Key], bytes]) -> None:
         self._rows = rows
@@ -127,7 +128,7 @@ async def fetched(daemon: Daemon, session: SessionId) -> int:
     return progress.chunks
 
 
-async def test_a_session_outlives_the_machine_that_recorded_it(tmp_path: Path) -> None:
+async def test_session_survives_loss_of_the_recording_machine(tmp_path: Path) -> None:
     network, owner, made = Network(tmp_path), Secrets.generate(), small()
     session, files = made.opening.session, [chunk.file for chunk in made.chunks]
     async with (
@@ -157,14 +158,14 @@ async def test_a_session_outlives_the_machine_that_recorded_it(tmp_path: Path) -
                 return KIND in [body[:1] for body in bodies]
 
             with trio.fail_after(240):
-                while not await told():  # strangers keep the owner's index
+                while not await told():  # other nodes store the owner's index
                     await trio.sleep(0.05)
         assert before is not None
         assert (
             stored_replication((await Frozen.of(first.desk.store)).get, before.summary(), first.desk.chunks.has) == live
         ), "the rows say the same"
 
-        # The disk is lost: the same keys, and nothing else.
+        # The disk is lost: only the keys remain.
         async with network.node(owner) as again:
             with trio.fail_after(240):
                 while (after := await load_one(again.desk.store, session)) is None:
@@ -175,11 +176,11 @@ async def test_a_session_outlives_the_machine_that_recorded_it(tmp_path: Path) -
             read = lambda chunk: memoryview(again.desk.chunks.read(chunk.file))  # noqa: E731
             assert verify(after.evidence(read)).valid
             assert await fetched(again, session) == 0
-            # It is the owner again: its chunks are watched over, and nobody was asked to hold them twice.
+            # The node owns its chunks again: it monitors them and has not replicated them a second time.
             await until(lambda: copies(again, files) == REPLICAS)
 
 
-async def test_a_home_with_nobody_around_waits_with_its_index(tmp_path: Path) -> None:
+async def test_node_without_peers_defers_its_index(tmp_path: Path) -> None:
     network, made = Network(tmp_path), small()
     async with network.node(network.server) as alone:
         await record(alone, made)
@@ -191,7 +192,7 @@ async def test_a_home_with_nobody_around_waits_with_its_index(tmp_path: Path) ->
 
 
 async def agree(first: Daemon, second: Daemon) -> None:
-    """Wait until two devices of an owner know the same, and have said all of it."""
+    """Wait until two devices of one owner have the same annotations and no pending edits."""
     with trio.fail_after(240):
         while (
             not (known := await first.annotations.entries())
@@ -205,10 +206,8 @@ async def agree(first: Daemon, second: Daemon) -> None:
 ONE, AT = SessionId(b"1" * 32), Millis(1_700_000_000_000)
 
 
-async def test_what_two_devices_said_apart_is_the_same_on_both_after_they_met(tmp_path: Path) -> None:
-    """Each is edited without a network, as the commands do it where no daemon runs; a third disk is lost and starts
-    empty.
-    """
+async def test_offline_edits_of_two_devices_converge_after_connecting(tmp_path: Path) -> None:
+    """Edit both offline, as the commands do without a daemon. Later, one device loses its disk and starts empty."""
     network, owner = Network(tmp_path), Secrets.generate()
     fresh = Secrets.generate()
     other = Secrets(fresh.identity_seed, fresh.account_key, owner.masters)
@@ -229,12 +228,12 @@ async def test_what_two_devices_said_apart_is_the_same_on_both_after_they_met(tm
             assert entry.label in {"by the desk", "by the laptop"}
             assert [note.text for note in entry.notes] == ["seen on the way"]
             assert [hold.text for hold in entry.holds] == ["case 7"], "the release did not know of it"
-            # And with both up, through the daemon's own edit.
+            # Edit through the daemon while both are online.
             await second.annotations.edit(lambda index: index.label(ONE, "agreed"))
             await agree(first, second)
             assert (await first.annotations.entries())[ONE].label == "agreed"
             kept = dict[NodeId, list[bytes]]()
-            with trio.fail_after(240):  # strangers keep both logs
+            with trio.fail_after(240):  # other nodes store both logs
                 while len(kept) < 2 or not all(kept.values()):
                     await trio.sleep(0.05)
                     nodes = [NodeId(secrets.identity.public) for secrets in (owner, other)]
@@ -251,7 +250,7 @@ async def test_what_two_devices_said_apart_is_the_same_on_both_after_they_met(tm
             assert len(words) <= 2, "a new log starts with the earlier words joined; the note may follow"
 
 
-async def test_what_nobody_took_in_time_is_placed_anew_and_its_dossier_filed_anew(tmp_path: Path) -> None:
+async def test_expired_placement_is_redone_and_its_archive_rebuilt(tmp_path: Path) -> None:
     network, made = Network(tmp_path), small()
     file, session = made.chunks[0].file, made.opening.session
     async with network.node(network.server) as alone:
@@ -282,9 +281,9 @@ async def test_what_nobody_took_in_time_is_placed_anew_and_its_dossier_filed_ane
         assert alone.replication.placement(file) == later, "it may be held after all"
 
 
-async def test_damaged_records_of_one_session_keep_no_other_from_its_holders(tmp_path: Path) -> None:
+async def test_damaged_session_does_not_block_replication_of_others(tmp_path: Path) -> None:
     network, made, store = Network(tmp_path), small(), MemoryStore()
-    for number in range(3):  # beginning before and after the sound one in every order that there is
+    for number in range(3):  # IDs that sort before and after the intact session
         for table in ("sessions", "manifests"):
             await store.commit([Put(table, (bytes([127 * number]) * 32,), b"rot")])
     await summarise(store)

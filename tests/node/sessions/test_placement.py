@@ -1,4 +1,4 @@
-"""How safe a session is, by what is known of each of its sealed files."""
+"""A session's replication state, derived from the replica count of each sealed file."""
 
 from typing import Any
 
@@ -35,13 +35,13 @@ def told(
         ({A: 3, B: 3, C: 3}, None, "open"),
     ],
 )
-def test_a_session_is_replicated_when_it_is_closed_and_all_its_chunks_and_its_dossier_are(
+def test_replicated_requires_close_and_replicas_of_chunks_and_archive(
     held: dict[Digest, int], complete: bool | None, state: str
 ) -> None:
     assert told(held, complete=complete)["state"] == state
 
 
-def test_holders_past_r_count_for_nothing_and_the_worst_chunk_speaks_for_all() -> None:
+def test_surplus_replicas_are_ignored_and_worst_chunk_sets_the_count() -> None:
     row = told({A: 7, B: 1})
     assert (row["chunks"], row["replicated"], row["copies"], row["copies_wanted"], row["owed"]) == (
         2,
@@ -55,6 +55,6 @@ def test_holders_past_r_count_for_nothing_and_the_worst_chunk_speaks_for_all() -
     assert counted == ReplicationTally(sessions=1, sessions_replicated=0, chunks_owed=1, replicas_owed=2)
 
 
-def test_a_session_without_chunks_is_as_safe_as_its_dossier() -> None:
+def test_session_without_chunks_takes_the_state_of_its_archive() -> None:
     row = told({C: 3}, files=())
     assert (row["state"], row["copies"], row["owed"]) == ("replicated", 0, 0)

@@ -1,4 +1,4 @@
-"""A session while it is recorded: what it notes about itself, and its figures."""
+"""A session being recorded: its incident notes and metrics."""
 
 import time
 from functools import partial
@@ -14,7 +14,7 @@ from pipeline.stream import Fragment, Piece, Stream
 from tests.pipeline.sessions import STARTED, Disk, inline, terms
 
 
-async def test_a_wall_clock_that_is_set_is_noted_and_moves_no_time(
+async def test_wall_clock_change_is_noted_and_does_not_shift_session_time(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
     ahead = [0.0]
@@ -26,7 +26,7 @@ async def test_a_wall_clock_that_is_set_is_noted_and_moves_no_time(
     begun = list[int]()
 
     async def source(send: trio.MemorySendChannel[Piece]) -> None:
-        await trio.sleep(0.5)  # between two looks at the clocks
+        await trio.sleep(0.5)  # between two clock checks
         for number in range(40):
             at = recorder.now()
             await send.send(Fragment(b"%3d" % number, at, at))
@@ -59,7 +59,7 @@ async def test_a_wall_clock_that_is_set_is_noted_and_moves_no_time(
     assert (figures.sealed, figures.chunks) == (120, 1)
 
 
-def test_the_manifest_says_when_it_stops_listing_clock_changes() -> None:
+def test_manifest_notes_when_clock_change_list_is_truncated() -> None:
     recorder = Recorder()
     for _ in range(NOTES_MAX + 9):
         recorder._clock_set(ClockSet(STARTED, STARTED, STARTED + 5_000))

@@ -1,4 +1,4 @@
-"""A recorder beside the daemon: what it tells over the socket is kept as if it had the store in its own hands."""
+"""A recorder beside the daemon: records sent over the socket are stored as if written directly to the store."""
 
 import os
 import signal
@@ -46,7 +46,7 @@ async def daemon(home: Path, store: Store, told: list[SessionId]) -> AsyncIterat
 
 
 async def keep(ledger: HomeLedger, made: Made, *, times: int = 1) -> None:
-    """Tell a session as its recorder does, each record so often."""
+    """Send a session's records as its recorder does, each one `times` times."""
     network = made.opening.network
     for _ in range(times):
         await ledger.opened(sign(made.opening, made.terms.identity, network))
@@ -60,7 +60,7 @@ async def keep(ledger: HomeLedger, made: Made, *, times: int = 1) -> None:
         await ledger.closed(unpack(Signed, made.signed_manifest()))
 
 
-async def test_a_session_told_over_the_socket_verifies_from_the_daemons_store(tmp_path: Path) -> None:
+async def test_session_sent_over_the_socket_verifies_from_the_daemons_store(tmp_path: Path) -> None:
     store, made, told = MemoryStore(), small(), list[SessionId]()
     async with daemon(tmp_path, store, told):
         await keep(HomeLedger(Home(tmp_path), made.opening.session), made)
@@ -71,7 +71,7 @@ async def test_a_session_told_over_the_socket_verifies_from_the_daemons_store(tm
     assert told == [made.opening.session] * (len(made.chunks) + len(made.heads) + 2)
 
 
-async def test_what_was_kept_and_not_confirmed_is_kept_once(tmp_path: Path) -> None:
+async def test_resent_records_are_stored_once(tmp_path: Path) -> None:
     store, made = MemoryStore(), small()
     async with daemon(tmp_path, store, []):
         await keep(HomeLedger(Home(tmp_path), made.opening.session), made, times=2)
@@ -81,7 +81,7 @@ async def test_what_was_kept_and_not_confirmed_is_kept_once(tmp_path: Path) -> N
     assert verify(kept.evidence(made.read)).valid
 
 
-async def test_another_record_in_its_place_is_refused(tmp_path: Path) -> None:
+async def test_conflicting_record_is_rejected(tmp_path: Path) -> None:
     store, made = MemoryStore(), small()
     await store.commit([Put("sessions", (made.opening.session,), b"another")])
     async with daemon(tmp_path, store, []):
@@ -90,7 +90,7 @@ async def test_another_record_in_its_place_is_refused(tmp_path: Path) -> None:
     assert await store.get("sessions", (made.opening.session,)) == b"another"
 
 
-async def test_without_a_daemon_the_store_is_open_for_each_record_alone(tmp_path: Path) -> None:
+async def test_without_daemon_the_store_is_opened_per_record(tmp_path: Path) -> None:
     made, home = small(), Home(tmp_path)
     await keep(HomeLedger(home, made.opening.session), made, times=2)
     other = sign(replace(made.manifest, complete=False), made.terms.ephemeral, made.opening.network)
@@ -102,10 +102,10 @@ async def test_without_a_daemon_the_store_is_open_for_each_record_alone(tmp_path
     assert kept.evidence(made.read) == made.evidence(read=made.read)
 
 
-async def test_a_daemon_may_start_and_stop_between_any_two_records(
+async def test_daemon_may_start_and_stop_between_any_two_records(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It has the store for a while before it answers, and after: the recorder waits, and goes on where it was."""
+    """The daemon locks the store before and after it serves requests. The recorder waits, then resumes."""
     made, home, told = small(), Home(tmp_path), list[SessionId]()
     ledger, network = HomeLedger(home, made.opening.session), made.opening.network
     monkeypatch.setattr(remote, "RETRY_S", 0.01)
@@ -147,7 +147,7 @@ async def test_a_daemon_may_start_and_stop_between_any_two_records(
 
 
 @pytest.mark.parametrize("ends", ["the recorder gives them away itself", "whoever opens the home next takes them in"])
-async def test_while_nobody_takes_them_records_wait_beside_the_journals(
+async def test_records_are_spooled_while_the_store_is_unavailable(
     ends: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made, home, said = small(), Home(tmp_path), list[str]()
@@ -162,7 +162,7 @@ async def test_while_nobody_takes_them_records_wait_beside_the_journals(
         assert len(said) == 1, "it is said once"
         assert str(folder) in said[0]
         with (folder / "waiting").open("ab") as file:
-            file.write(b'{"call": "keep_ch')  # a recorder was killed
+            file.write(b'{"call": "keep_ch')  # partial line from a killed recorder
     if ends.startswith("the recorder"):
         await ledger.closed(manifest)
         assert len(said) == 2
@@ -176,13 +176,14 @@ async def test_while_nobody_takes_them_records_wait_beside_the_journals(
     assert kept.evidence(made.read) == made.evidence(read=made.read)
 
 
-async def test_records_that_wait_are_offered_once_each_and_in_order(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_spooled_records_are_sent_once_and_in_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     made = small()
 
     async def taken(name: str, answers: Iterator[bool], recorders: int = 1) -> list[str]:
-        """What a daemon has that answers or is frozen by turns; the last recorder closes the session once more."""
+        """Return the records received by a daemon that responds or hangs according to `answers`.
+
+        Each additional recorder closes the session again.
+        """
         found = list[str]()
 
         def asked(_home: Path, _call: str, args: dict[str, str], _patience_s: float | None) -> None:
@@ -205,7 +206,7 @@ async def test_records_that_wait_are_offered_once_each_and_in_order(
     assert await taken("frozen", chain([False] * 10, repeat(True)), recorders=2) == [*records, records[-1]]
 
 
-async def test_a_record_is_kept_as_the_bytes_that_came(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_record_is_stored_byte_for_byte(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     made, store = small(), MemoryStore()
     session, sent = made.opening.session, list[tuple[str, bytes]]()
 
@@ -223,7 +224,7 @@ async def test_a_record_is_kept_as_the_bytes_that_came(tmp_path: Path, monkeypat
         assert kept == {record for said, record in sent if said == call}
 
 
-async def test_records_that_wait_may_be_taken_in_twice_and_by_halves(tmp_path: Path) -> None:
+async def test_spool_import_tolerates_partial_and_repeated_runs(tmp_path: Path) -> None:
     made, home = small(), Home(tmp_path)
     folder, store = ensure_journal_directory(home, made.opening.session), MemoryStore()
     async with LmdbStore.open(home.store, stays=True):
@@ -242,7 +243,7 @@ async def test_records_that_wait_may_be_taken_in_twice_and_by_halves(tmp_path: P
     assert not folder.exists()
 
 
-def test_a_folder_is_being_recorded_as_long_as_its_recorder_lives(tmp_path: Path) -> None:
+def test_recording_lock_lasts_as_long_as_the_recorder_process(tmp_path: Path) -> None:
     folder = ensure_journal_directory(Home(tmp_path), SessionId(bytes(32)))
     assert not is_recording(folder)
     reader, writer = os.pipe()
@@ -261,7 +262,7 @@ def test_a_folder_is_being_recorded_as_long_as_its_recorder_lives(tmp_path: Path
     assert list(folder.iterdir()) == []
 
 
-async def test_a_session_with_the_most_gaps_is_closed_beside_a_daemon(tmp_path: Path) -> None:
+async def test_session_with_maximum_gaps_closes_through_the_daemon(tmp_path: Path) -> None:
     store, made = MemoryStore(), small()
     gap = GapNote(Stream.VIDEO, 0, made.opening.started, made.opening.started, "the screen is locked")
     manifest = replace(made.manifest, gaps=(gap,) * GAPS_MAX)

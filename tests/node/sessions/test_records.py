@@ -1,6 +1,4 @@
-"""Sessions in a store: what is kept is what comes back, a second time is refused, and damage is told and goes no
-further.
-"""
+"""Stored session records: they round-trip, duplicates are rejected, and damage is reported and contained."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -21,7 +19,7 @@ from tests.pipeline.sessions import STARTED, Made, seal, small, terms
 
 
 class Rows:
-    """The reading half of a store as it is now."""
+    """A read-only snapshot of a store."""
 
     def __init__(self, rows: dict[str, list[tuple[Key, bytes]]]) -> None:
         self.rows = rows
@@ -47,7 +45,7 @@ async def reading(store: MemoryStore) -> Rows:
 
 
 async def keep(store: MemoryStore, made: Made, *, close: bool = True) -> None:
-    """Keep a session as its recorder does."""
+    """Store a session as its recorder does."""
     ledger, network = StoreLedger(store, made.opening.session), made.opening.network
     await ledger.opened(sign(made.opening, made.terms.identity, network))
     for chunk in made.chunks:
@@ -69,7 +67,7 @@ async def kept(store: MemoryStore, made: Made) -> SessionRecords:
     return found
 
 
-async def test_a_session_comes_back_as_the_same_evidence() -> None:
+async def test_stored_session_loads_as_the_same_evidence() -> None:
     store, one, two = MemoryStore(), small(), small("two")
     await keep(store, one)
     await keep(store, two)
@@ -92,7 +90,7 @@ async def test_many_chunks_and_heads_keep_their_order() -> None:
     assert [head.body for head in (await kept(store, many)).heads] == list(map(pack, many.heads))
 
 
-async def test_nothing_is_kept_twice() -> None:
+async def test_duplicate_records_are_rejected() -> None:
     store, made = MemoryStore(), small()
     await keep(store, made)
     ledger, network = StoreLedger(store, made.opening.session), made.opening.network
@@ -108,7 +106,7 @@ async def test_nothing_is_kept_twice() -> None:
     assert await kept(store, made) == before
 
 
-async def test_open_sessions_are_those_without_a_manifest_and_recovery_gets_all_of_them() -> None:
+async def test_load_open_returns_sessions_without_manifest_for_recovery() -> None:
     store, done, left = MemoryStore(), small(), small("two")
     await keep(store, done)
     await keep(store, left, close=False)
@@ -123,7 +121,7 @@ async def test_open_sessions_are_those_without_a_manifest_and_recovery_gets_all_
         found.evidence(None)
 
 
-async def test_sessions_are_listed_by_their_time() -> None:
+async def test_sessions_are_listed_by_start_time() -> None:
     store = MemoryStore()
     times = {}
     for number, name in enumerate(("c", "a", "b")):
@@ -135,7 +133,7 @@ async def test_sessions_are_listed_by_their_time() -> None:
     assert [times[session] for session in listed] == [STARTED - 2, STARTED - 1, STARTED]
 
 
-async def test_a_damaged_opening_hides_no_session_and_is_a_fault_of_its_own() -> None:
+async def test_damaged_opening_is_a_fault_and_hides_no_session() -> None:
     store, hurt, sound = MemoryStore(), small(), small("two")
     await keep(store, hurt)
     await keep(store, sound)
@@ -149,7 +147,7 @@ async def test_a_damaged_opening_hides_no_session_and_is_a_fault_of_its_own() ->
 
 @pytest.mark.parametrize("table", ["sessions", "chunks", "heads", "manifests"])
 async def test_every_flipped_byte_of_a_stored_record_is_malformed_or_a_fault(table: str) -> None:
-    """But for a chunk's copy of its gaps, which the manifest has as well: recovery alone reads it."""
+    """The exception is a chunk's copy of its gaps: the manifest has them too, and only recovery reads the copy."""
     store, both = MemoryStore(), {Stream.VIDEO: [b"frame"], Stream.AUDIT: [b"line"]}
     made = seal(terms(), both, {(Stream.AUDIT, 0): 1})
     await keep(store, made)
@@ -169,12 +167,12 @@ async def test_every_flipped_byte_of_a_stored_record_is_malformed_or_a_fault(tab
 
 
 def pack_of_gaps(row: bytes) -> range:
-    """Where the row of a chunk has its gaps."""
+    """Return the byte range of the gaps in a chunk row."""
     return range(row.index(b"\x64gaps\x81") + 6, row.index(b"\x65chunk"))
 
 
 @pytest.mark.parametrize("table", ["chunks", "heads"])
-async def test_a_row_that_is_gone_moved_or_anothers_is_a_fault(table: str) -> None:
+async def test_missing_moved_or_foreign_row_is_a_fault(table: str) -> None:
     store, made, other = MemoryStore(), small(), small("two")
     await keep(store, made)
     await keep(store, other)

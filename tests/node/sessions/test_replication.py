@@ -1,6 +1,4 @@
-"""When a sealed chunk is placed, and by which slot and seed: after its commitment if that comes in time, else
-without.
-"""
+"""Timing, slot and seed of a chunk's placement: based on its commitment if that arrives in time, otherwise without."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -35,7 +33,7 @@ CHUNK: Final = Digest(blake3(DATA).digest())
 
 
 class Scene:
-    """A chain that tells what a test wants, a host that writes down what it is told, and a disk with one chunk."""
+    """A scripted chain, a host that records orders, and a disk with one chunk."""
 
     def __init__(self, folder: Path) -> None:
         self.slot, self.follows_us = NOW, True
@@ -82,7 +80,7 @@ class Scene:
         self.chain[CHUNK] = StoredChunk(CHUNK, len(DATA), named(0), slot, seed, ())
 
     async def draw(self, slot: int) -> list[tuple[int, Digest]]:
-        """What was placed, once it is that slot."""
+        """Advance to `slot` and return the placements made so far."""
         self.slot = slot
         for chunk in [*self.replication._undrawn]:
             await self.replication._assign_seed(chunk)
@@ -104,9 +102,9 @@ async def placed(scene: Scene, patience: int = COMMIT_WAIT_SLOTS) -> None:
     await scene.replication.place(SESSION, 0, CHUNK, patience)
 
 
-async def test_a_chunk_is_placed_by_the_slot_of_its_commitment_once_the_seed_after_it_is_settled(scene: Scene) -> None:
+async def test_chunk_is_placed_by_commitment_slot_once_its_seed_is_settled(scene: Scene) -> None:
     await placed(scene)
-    assert scene.rooted == [SESSION]  # so that it can be committed to
+    assert scene.rooted == [SESSION]  # so that it can be committed
     assert (scene.placement.has_seed, scene.replication.seeded_placement(CHUNK), len(scene.placement.roots)) == (
         False,
         None,
@@ -115,27 +113,27 @@ async def test_a_chunk_is_placed_by_the_slot_of_its_commitment_once_the_seed_aft
     scene.commit(NOW + 2)
     assert await scene.draw(NOW + 4) == []
     scene.commit(NOW + 2, named(55))
-    assert await scene.draw(NOW + 2 + REVEALED) == []  # it may still become another block
+    assert await scene.draw(NOW + 2 + REVEALED) == []  # the block may still be replaced
     assert await scene.draw(NOW + 3 + REVEALED) == [(NOW + 2, named(55))]
     assert scene.replication.seeded_placement(CHUNK) == scene.placement
     assert await scene.draw(NOW + 30) == [(NOW + 2, named(55))]
 
 
-async def test_one_that_is_not_committed_to_is_placed_when_it_has_waited_long_enough(scene: Scene) -> None:
+async def test_uncommitted_chunk_is_placed_after_a_timeout(scene: Scene) -> None:
     await placed(scene)
     assert await scene.draw(NOW + COMMIT_WAIT_SLOTS - 1) == []
     assert await scene.draw(NOW + COMMIT_WAIT_SLOTS) == [(NOW, named(NOW + REVEALED))]
 
 
 @pytest.mark.parametrize("patience", [0, COMMIT_WAIT_SLOTS])
-async def test_what_will_not_be_followed_waits_for_its_seed_alone(scene: Scene, patience: int) -> None:
+async def test_chunk_expecting_no_commitment_waits_only_for_its_seed(scene: Scene, patience: int) -> None:
     scene.follows_us = patience == 0
     await placed(scene, patience)
     assert await scene.draw(NOW + REVEALED) == []
     assert await scene.draw(NOW + REVEALED + 1) == [(NOW, named(NOW + REVEALED))]
 
 
-async def test_a_seed_that_is_forgotten_has_the_chunk_wait_for_another_one(scene: Scene) -> None:
+async def test_chunk_waits_for_a_new_seed_if_its_seed_was_pruned(scene: Scene) -> None:
     await placed(scene, 0)
     scene.forgotten = {NOW + REVEALED}
     assert await scene.draw(NOW + 50) == []
@@ -143,7 +141,7 @@ async def test_a_seed_that_is_forgotten_has_the_chunk_wait_for_another_one(scene
     assert await scene.draw(NOW + 51 + REVEALED) == [(NOW + 50, named(NOW + 50 + REVEALED))]
 
 
-async def test_a_restart_goes_on_waiting_and_tells_of_what_was_drawn(scene: Scene) -> None:
+async def test_restart_resumes_waiting_and_resubmits_seeded_placements(scene: Scene) -> None:
     await placed(scene)
     scene.replication = scene.begun()
     scene.replication.resume(SESSION, [CHUNK])
@@ -159,7 +157,7 @@ async def test_a_restart_goes_on_waiting_and_tells_of_what_was_drawn(scene: Scen
     assert scene.replication._undrawn == {}
 
 
-async def test_what_nobody_took_is_drawn_anew_and_its_old_commitment_draws_nothing(scene: Scene) -> None:
+async def test_reopened_placement_gets_new_seed_and_ignores_old_commitment(scene: Scene) -> None:
     await placed(scene)
     scene.commit(NOW + 1, named(7))
     await scene.draw(NOW + 9)
@@ -174,13 +172,13 @@ async def test_what_nobody_took_is_drawn_anew_and_its_old_commitment_draws_nothi
     assert scene.placement.has_seed, "it may be held after all"
 
 
-async def test_a_file_that_is_not_here_is_not_placed(scene: Scene) -> None:
+async def test_missing_file_is_not_placed(scene: Scene) -> None:
     await scene.replication.place(SESSION, 0, Digest(named(5)))
     assert scene.replication.placement(Digest(named(5))) is None
     assert scene.rooted == []
 
 
-async def test_it_looks_again_each_slot_while_something_waits(scene: Scene) -> None:
+async def test_pending_placements_are_rechecked_every_slot(scene: Scene) -> None:
     await placed(scene, 0)
     scene.slot = NOW + 9
     with trio.fail_after(30):

@@ -1,6 +1,4 @@
-"""What a node says on the chain of what it holds and was shown: what counts, once, by the account that is
-registered.
-"""
+"""On-chain claims about stored replicas and passed challenges: only valid ones, once, from the registered account."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -36,7 +34,7 @@ def chunk(number: int, *holders: NodeId, **changes: Any) -> StoredChunk:
 
 
 class Scene:
-    """A head that a test sets, an inventory and an outbox that write down."""
+    """A scripted chain head, with a fake inventory and a recording outbox."""
 
     def __init__(self) -> None:
         self.members = [Member(node, bytes(node), b"", b"", account, 1 << 40, 0) for node, account in ACCOUNTS.items()]
@@ -102,7 +100,7 @@ def scene() -> Scene:
     return made
 
 
-async def test_what_is_held_is_said_in_one_call_for_each_replica_and_once(scene: Scene) -> None:
+async def test_stored_chunks_are_claimed_once_with_one_call_per_replica(scene: Scene) -> None:
     scene.chunks = tuple(chunk(number) for number in range(4))
     scene.hold(1, 0)
     scene.hold(2, 2)
@@ -119,7 +117,7 @@ async def test_what_is_held_is_said_in_one_call_for_each_replica_and_once(scene:
     assert scene.orders == {**wanted, (SESSION, HOLD, 0): hold_chunks(SESSION, 0, 1, 0)}
 
 
-async def test_chunks_that_are_far_apart_take_two_calls(scene: Scene) -> None:
+async def test_distant_chunks_need_two_calls(scene: Scene) -> None:
     scene.chunks = tuple(chunk(number) for number in range(SPAN + 2))
     for number in (1, SPAN, SPAN + 1):
         scene.hold(number, 1)
@@ -131,25 +129,23 @@ async def test_chunks_that_are_far_apart_take_two_calls(scene: Scene) -> None:
 @pytest.mark.parametrize(
     "of",
     [
-        chunk(0, seed=b""),  # drawn by nothing yet
-        chunk(0, size=0),  # which counts for nothing
-        chunk(0, ME),  # for which we are named already
+        chunk(0, seed=b""),  # no seed yet
+        chunk(0, size=0),  # earns no credit
+        chunk(0, ME),  # already claimed by this node
         chunk(0, size=501),
         chunk(0, seed=named(61)),
         chunk(0, roots=roots_digest(ROOTS[::-1])),
-        chunk(1),  # which we do not have
+        chunk(1),  # not stored here
     ],
 )
-async def test_nothing_is_said_of_what_would_not_count_or_is_not_what_was_committed_to(
-    scene: Scene, of: StoredChunk
-) -> None:
+async def test_ineligible_or_mismatching_chunks_are_not_claimed(scene: Scene, of: StoredChunk) -> None:
     scene.chunks = (of,)
     scene.hold(0, 0)
     await scene.vouching.queue_claims()
     assert scene.orders == {}
 
 
-async def test_a_holder_that_passed_our_challenge_is_shown_once_and_only_while_nobody_was(scene: Scene) -> None:
+async def test_passed_challenge_is_attested_once_and_only_if_none_was_yet(scene: Scene) -> None:
     scene.chunks = (chunk(0, ME, OTHER), chunk(1, ME, THIRD))
     scene.hold(0, 0)
     scene.hold(1, 0)
@@ -168,7 +164,7 @@ async def test_a_holder_that_passed_our_challenge_is_shown_once_and_only_while_n
 
 
 @pytest.mark.parametrize(("holders", "knows_replica"), [((OTHER,), True), ((ME,), True), ((ME, OTHER), False)])
-async def test_only_holders_that_both_count_show_each_other(
+async def test_attestation_requires_both_nodes_to_be_credited_storage_nodes(
     scene: Scene, holders: tuple[NodeId, ...], knows_replica: bool
 ) -> None:
     scene.chunks = (chunk(0, *holders),)
@@ -181,7 +177,7 @@ async def test_only_holders_that_both_count_show_each_other(
     assert not any(key[1] == PROBE for key in scene.orders)
 
 
-async def test_two_nodes_of_one_entity_do_not_show_each_other(scene: Scene) -> None:
+async def test_nodes_of_one_entity_do_not_attest_each_other(scene: Scene) -> None:
     scene.chunks = (chunk(0, holders=((ME, b"pool"), (OTHER, b"pool"))),)
     scene.hold(0, 1)
     scene.theirs[scene.chunks[0].chunk, OTHER] = 0
@@ -190,7 +186,7 @@ async def test_two_nodes_of_one_entity_do_not_show_each_other(scene: Scene) -> N
     assert scene.orders == {}
 
 
-async def test_who_is_not_registered_or_has_another_account_says_nothing(scene: Scene) -> None:
+async def test_unregistered_node_or_different_account_claims_nothing(scene: Scene) -> None:
     scene.chunks = (chunk(0),)
     scene.hold(0, 0)
     scene.members[0] = scene.members[0]._replace(address=Address(b"\x77" * 20))
@@ -200,7 +196,7 @@ async def test_who_is_not_registered_or_has_another_account_says_nothing(scene: 
     assert scene.orders == {}
 
 
-async def test_who_left_the_registry_is_not_shown(scene: Scene) -> None:
+async def test_node_that_left_the_registry_is_not_attested(scene: Scene) -> None:
     scene.chunks = (chunk(0, ME, OTHER),)
     scene.hold(0, 1)
     scene.theirs[scene.chunks[0].chunk, OTHER] = 0
@@ -210,7 +206,7 @@ async def test_who_left_the_registry_is_not_shown(scene: Scene) -> None:
     assert scene.orders == {}
 
 
-async def test_sessions_that_are_followed_no_more_are_let_go_of(scene: Scene) -> None:
+async def test_state_of_untracked_sessions_is_dropped(scene: Scene) -> None:
     scene.chunks = (chunk(0),)
     scene.hold(0, 0)
     await scene.vouching.queue_claims()

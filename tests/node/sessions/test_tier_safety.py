@@ -33,7 +33,7 @@ SEED = bytes(32)
 
 
 class Owner:
-    """A home with sessions of one small chunk each, and its daemon's task."""
+    """A data directory with sessions of one small chunk each, and the daemon's offload task."""
 
     def __init__(self, path: Path, destination: str | Path, store: MemoryStore | None = None) -> None:
         self.home, self.store = Home(path), store or MemoryStore()
@@ -123,7 +123,7 @@ def mount(disk: Path) -> None:
         for_chunks("GET", lambda _request: error(403, "AccessDenied")),
     ],
 )
-def test_a_chunk_stays_here_until_the_bucket_returns_it(intercept: Any, s3: FakeS3, tmp_path: Path) -> None:
+def test_chunk_stays_local_until_read_back_from_the_bucket(intercept: Any, s3: FakeS3, tmp_path: Path) -> None:
     owner = Owner(tmp_path / "a", s3.url)
     digest, s3.intercept = owner.record(1), intercept
     with pytest.raises(ChunksUnavailableError):
@@ -146,7 +146,9 @@ def test_an_unverified_upload_is_removed_with_its_chunk(s3: FakeS3, tmp_path: Pa
 
 
 @pytest.mark.parametrize("reply", [PROXY_404, PAGE, Reply(200, b"Back soon"), error(404, "NoSuchKey")])
-def test_a_server_that_answers_everything_alike_has_lost_nothing(reply: Reply, s3: FakeS3, tmp_path: Path) -> None:
+def test_server_with_one_response_for_everything_is_not_reported_as_loss(
+    reply: Reply, s3: FakeS3, tmp_path: Path
+) -> None:
     owner = Owner(tmp_path / "a", s3.url)
     digest = owner.record(1)
     owner.once()
@@ -156,7 +158,7 @@ def test_a_server_that_answers_everything_alike_has_lost_nothing(reply: Reply, s
     assert ([*owner.chunks.scrub()], owner.chunks.unreached) == ([], 1)
 
 
-def test_a_garbled_read_is_repeated_and_only_a_consistent_one_is_damage(s3: FakeS3, tmp_path: Path) -> None:
+def test_garbled_read_is_retried_and_only_a_consistent_one_is_damage(s3: FakeS3, tmp_path: Path) -> None:
     owner = Owner(tmp_path / "a", s3.url)
     digest = owner.record(1)
     owner.once()
@@ -175,7 +177,7 @@ def test_a_garbled_read_is_repeated_and_only_a_consistent_one_is_damage(s3: Fake
 
 
 @pytest.mark.parametrize("method", ["DELETE", "GET"])
-def test_credentials_that_may_not_delete_or_list_still_move_and_read(method: str, s3: FakeS3, tmp_path: Path) -> None:
+def test_offload_and_read_work_without_delete_or_list_permission(method: str, s3: FakeS3, tmp_path: Path) -> None:
     owner = Owner(tmp_path / "a", s3.url)
     first = owner.record(1)
     owner.once()
@@ -194,7 +196,7 @@ def test_credentials_that_may_not_delete_or_list_still_move_and_read(method: str
 
 
 @pytest.mark.parametrize("is_legacy", [False, True])
-def test_an_empty_mount_point_gets_nothing_and_has_lost_nothing(is_legacy: bool, disk: Path, tmp_path: Path) -> None:
+def test_empty_mount_point_is_not_written_or_reported_as_loss(is_legacy: bool, disk: Path, tmp_path: Path) -> None:
     owner = Owner(tmp_path / "a", disk)
     kept, deleted = owner.record(1), owner.record(2)
     for digest in (kept, deleted) if is_legacy else ():
@@ -213,9 +215,7 @@ def test_an_empty_mount_point_gets_nothing_and_has_lost_nothing(is_legacy: bool,
     assert (owner.once(), objects(disk)) == (1, {content(1), content(3)})
 
 
-def test_a_disk_that_is_unmounted_during_a_round_takes_no_chunk_with_it(
-    disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unmount_during_offload_loses_no_chunk(disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     owner, put = Owner(tmp_path / "a", disk), DirectoryObjectStore.put
     owner.record(1)
     second = owner.record(2)
@@ -231,7 +231,7 @@ def test_a_disk_that_is_unmounted_during_a_round_takes_no_chunk_with_it(
     assert (owner.chunks.is_local(second), owner.chunks.offload_note(second)) == (True, None)
 
 
-def test_the_object_its_folders_and_the_note_are_synced_before_the_chunk_is_deleted(
+def test_object_directories_and_note_are_synced_before_local_delete(
     disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     owner, synced, fsync = Owner(tmp_path / "a", disk), set[int](), os.fsync
@@ -249,7 +249,7 @@ def test_the_object_its_folders_and_the_note_are_synced_before_the_chunk_is_dele
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EIO])
-def test_a_disk_that_fails_to_sync_frees_nothing_here_and_still_serves_reads(
+def test_failed_sync_keeps_local_chunk_and_reads_still_work(
     code: int, disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     owner, fsync = Owner(tmp_path / "a", disk), os.fsync
@@ -268,7 +268,7 @@ def test_a_disk_that_fails_to_sync_frees_nothing_here_and_still_serves_reads(
     assert (owner.chunks.is_local(second), owner.chunks.read(first)) == (True, content(1))
 
 
-def test_a_destination_is_changed_by_copying_it_and_not_by_naming_an_empty_one(disk: Path, tmp_path: Path) -> None:
+def test_new_destination_must_be_a_copy_of_the_old_one(disk: Path, tmp_path: Path) -> None:
     owner, other = Owner(tmp_path / "a", disk), tmp_path / "other"
     owner.record(1)
     owner.once()
@@ -282,7 +282,7 @@ def test_a_destination_is_changed_by_copying_it_and_not_by_naming_an_empty_one(d
     assert "same file system" in destination_warnings(owner.chunks)[0]
 
 
-def test_the_home_itself_is_no_destination(tmp_path: Path) -> None:
+def test_data_directory_is_rejected_as_destination(tmp_path: Path) -> None:
     owner = Owner(tmp_path / "a", tmp_path / "a")
     digest = owner.record(1)
     with pytest.raises(ChunksUnavailableError, match="name a directory on another disk"):
@@ -290,7 +290,7 @@ def test_the_home_itself_is_no_destination(tmp_path: Path) -> None:
     assert [*owner.chunks.digests()] == [digest]
 
 
-def test_two_homes_with_the_same_keys_and_chunks_keep_their_own_objects(disk: Path, tmp_path: Path) -> None:
+def test_two_nodes_with_same_keys_and_chunks_keep_separate_objects(disk: Path, tmp_path: Path) -> None:
     first = Owner(tmp_path / "a", disk)
     digest = first.record(1)
     second = first.copy(tmp_path / "b")
@@ -301,7 +301,7 @@ def test_two_homes_with_the_same_keys_and_chunks_keep_their_own_objects(disk: Pa
 
 
 @pytest.mark.parametrize("is_legacy", [False, True])
-def test_a_home_and_its_copy_remove_no_shared_object_until_one_claims_them(
+def test_cloned_node_removes_no_shared_object_until_it_is_claimed(
     is_legacy: bool, disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fanout, "SETTLED_NS", 0)
@@ -341,7 +341,7 @@ def test_an_unreadable_marker_or_an_incomplete_listing_removes_nothing(s3: FakeS
     assert content(1) not in s3.objects.values()
 
 
-def test_a_damaged_note_removes_no_other_object_and_stops_no_other_chunk(disk: Path, tmp_path: Path) -> None:
+def test_damaged_note_affects_no_other_object_or_chunk(disk: Path, tmp_path: Path) -> None:
     owner = Owner(tmp_path / "a", disk)
     kept, swapped, garbled, rotten = (owner.record(number) for number in range(4))
     owner.chunks.path(rotten).write_bytes(b"rot")
@@ -356,7 +356,7 @@ def test_a_damaged_note_removes_no_other_object_and_stops_no_other_chunk(disk: P
     assert (owner.once(), owner.chunks.deferred_removals(), len(objects(disk))) == (1, 2, 4)
 
 
-def test_a_chunk_that_was_deleted_restored_and_moved_again_keeps_its_object(disk: Path, tmp_path: Path) -> None:
+def test_deleted_restored_and_reoffloaded_chunk_keeps_its_object(disk: Path, tmp_path: Path) -> None:
     chunks, digest = (
         TieredChunks(tmp_path / "c", tmp_path / "m", lambda: DirectoryObjectStore(disk)),
         blake3(b"x").digest(),
@@ -382,14 +382,15 @@ def test_a_lost_destination_is_replaced_only_on_request(recorded: str, typed: Ty
     assert typed("store", "status")[1]["chunks_to_remove"] == count
 
 
-def test_rounds_do_not_look_at_old_sessions_again_and_still_find_every_chunk(
+def test_rounds_skip_old_sessions_and_still_find_every_chunk(
     disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(offload, "PAGE_SESSIONS", 4)
     monkeypatch.setattr(offload, "RESCAN_BYTES_PER_SESSION", 10)
     monkeypatch.setattr(fanout, "SETTLED_NS", 0)
     owner = Owner(tmp_path / "a", disk)
-    owner.chunks.put(Digest(blake3(b"dossier").digest()), memoryview(b"dossier"))  # never moves, so too much is here
+    # never offloaded, so usage stays over the limit
+    owner.chunks.put(Digest(blake3(b"dossier").digest()), memoryview(b"dossier"))
     still_open = owner.record(5, is_closed=False)
     for number in range(10, 50):
         owner.record(number)
@@ -402,5 +403,5 @@ def test_rounds_do_not_look_at_old_sessions_again_and_still_find_every_chunk(
     new = owner.record(50)
     owner.summarise(5, (still_open,))
     assert (owner.once(), set(asked)) == (2, {new, still_open})
-    owner.record(1, size=1_000)  # restored from its holders, before the saved position
+    owner.record(1, size=1_000)  # restored from storage nodes, before the saved position
     assert owner.once() == 1

@@ -1,6 +1,4 @@
-"""Recordings of which a bucket has the older part: everything works as before, and while it is away what is here
-does.
-"""
+"""Recordings partly offloaded to a bucket: all commands still work, and local data stays usable during an outage."""
 
 import shutil
 from contextlib import closing
@@ -27,12 +25,12 @@ pytestmark = pytest.mark.component
 
 
 async def moved(home: Home) -> int:
-    """Have everything moved that may be."""
+    """Offload every eligible chunk and return the count."""
     async with open_store(home) as store:
         return await ChunkOffloader(home, bytes(32), store, chunks_of(home)).run_once()
 
 
-def test_a_recording_that_went_to_a_bucket_is_used_as_before(
+def test_recording_offloaded_to_a_bucket_works_with_all_commands(
     recorded: str, typed: Typed, home: Path, tmp_path: Path
 ) -> None:
     made, keys = Home(home), tmp_path / "s3"
@@ -61,7 +59,9 @@ def test_a_recording_that_went_to_a_bucket_is_used_as_before(
             assert place.names("chunks/") == {}
 
 
-def test_while_the_place_is_away_nothing_is_at_fault(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
+def test_unreachable_destination_is_not_reported_as_damage(
+    recorded: str, typed: Typed, home: Path, tmp_path: Path
+) -> None:
     made, place = Home(home), tmp_path / "disk"
     made.write_settings({"store_chunks_to": str(place), "store_chunks_here_gb": 0})
     with pytest.raises(ChunksUnavailableError, match="there is no directory"):
@@ -85,7 +85,7 @@ def test_while_the_place_is_away_nothing_is_at_fault(recorded: str, typed: Typed
     assert typed("verify", recorded)[0] == 1
 
 
-def test_what_the_place_has_lost_comes_back_from_a_backup_and_goes_there_again(
+def test_lost_objects_are_restored_from_backup_and_offloaded_again(
     recorded: str, typed: Typed, home: Path, passphrase: Path, tmp_path: Path
 ) -> None:
     place, copies, new = tmp_path / "disk", tmp_path / "copies", Home(tmp_path / "new")
@@ -101,7 +101,7 @@ def test_what_the_place_has_lost_comes_back_from_a_backup_and_goes_there_again(
     assert main(["--home", str(new.path), "verify", recorded]) == 0
 
 
-def test_a_chunk_that_is_deleted_on_its_way_does_not_stay_there(tmp_path: Path) -> None:
+def test_chunk_deleted_during_upload_is_removed_from_the_destination(tmp_path: Path) -> None:
     digest = Digest(blake3(b"sealed").digest())
 
     class Slow(DirectoryObjectStore):

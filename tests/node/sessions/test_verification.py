@@ -1,6 +1,4 @@
-"""What a page or a program learns of a bundle without the command line: how far it is on the chain, and whether that is
-enough.
-"""
+"""Bundle verification as the web UI and API use it: the anchoring level, and whether it meets the requirement."""
 
 import tarfile
 from pathlib import Path
@@ -20,7 +18,7 @@ NOBODY = Home(Path("/nonexistent"))
 
 @pytest.fixture(scope="module")
 def released() -> tuple[bytes, NetworkTerms]:
-    """A bundle with its anchors, and the network on whose chain they are."""
+    """An anchored bundle and the network whose chain holds its anchors."""
     found = dict[str, bytes]()
     with RELEASED.open("rb") as packed, zstandard.ZstdDecompressor().stream_reader(packed) as plain:
         with tarfile.open(fileobj=plain, mode="r|") as whole:
@@ -32,7 +30,7 @@ def released() -> tuple[bytes, NetworkTerms]:
     return found["anchored.tar"], open_terms(read_file(found["devnet.network"].decode()))
 
 
-def test_what_is_required_of_a_session_holds_or_not(released: tuple[bytes, NetworkTerms]) -> None:
+def test_required_level_and_signer_are_enforced(released: tuple[bytes, NetworkTerms]) -> None:
     bundle, network = released
     signer = str(verify_session_or_bundle(memoryview(bundle), NOBODY).to_json()["signer"])
     for known, named, good in (
@@ -46,7 +44,7 @@ def test_what_is_required_of_a_session_holds_or_not(released: tuple[bytes, Netwo
             assert found.is_good is (required in good), (named, required)
 
 
-def test_anchors_that_were_changed_are_a_fault_to_whoever_can_check_them(released: tuple[bytes, NetworkTerms]) -> None:
+def test_modified_anchors_are_a_fault_when_the_network_is_known(released: tuple[bytes, NetworkTerms]) -> None:
     bundle, network = released
     (anchors,) = (bytes(entry.data) for entry in entries(memoryview(bundle)) if entry.name == ANCHORS)
     changed = bytearray(bundle)

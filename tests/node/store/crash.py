@@ -1,10 +1,10 @@
-"""A writer killed at random points: nothing it was told is kept may be missing, and nothing visible may be corrupt.
+"""Kill a writer at random points: no acknowledged commit may be missing, and nothing visible may be corrupt.
 
-The child commits numbered rows, each with a chunk file that it put before, from several tasks at once, and writes the
-number of a row to a pipe once its commit has returned. The parent kills it after some of them, at whatever point its
-threads and tasks then are, and reads what is left. `python -m tests.node.store.crash ROUNDS [SEED]` runs it by hand.
+The child commits numbered rows from several tasks at once, each after storing a chunk file, and writes the row number
+to a pipe once the commit has returned. The parent kills it after some acknowledgements, wherever its threads and tasks
+are, and checks what is left. To run it manually: `python -m tests.node.store.crash ROUNDS [SEED]`.
 
-SIGKILL leaves the page cache alone, so this does not show what a power cut does.
+SIGKILL does not affect the page cache, so this does not simulate a power cut.
 """
 
 import os
@@ -29,12 +29,12 @@ ROOT = Path(__file__).parents[3]
 WRITERS = 4
 ACKS_MAX = 40
 FRESH_EVERY = 10
-"""Rounds after which a new home is begun, so that checking a round does not grow with the rounds before it."""
+"""Rounds per data directory. Starting a new one keeps the cost of a check from growing with earlier rounds."""
 
 
 @dataclass(slots=True)
 class Tally:
-    """What the rounds saw; `wrong` has a sentence for each promise that was broken."""
+    """Totals over all rounds. `wrong` has a message for each violated guarantee."""
 
     rounds: int = 0
     acked: int = 0
@@ -44,13 +44,13 @@ class Tally:
 
 
 def content(number: int) -> bytes:
-    """What row `number` refers to: from nothing to 150 kB, seldom a whole number of blocks."""
+    """Return the chunk for row `number`: 0 to 150 kB, rarely a whole number of blocks."""
     rng = random.Random(number)
     return rng.randbytes(rng.choice((0, 1, 4095, 4096, 4097, rng.randrange(150_000))))
 
 
 async def write(home: Path, first: int) -> None:
-    """Commits rows from `first` on until killed."""
+    """Commit rows starting at `first` until killed."""
     chunks = ChunkFiles(home / "chunks", reserve_bytes=0)
     async with LmdbStore.open(home / "store", map_bytes=1 << 17) as store, trio.open_nursery() as nursery:
 
@@ -68,9 +68,9 @@ async def write(home: Path, first: int) -> None:
 
 
 def killed(home: Path, first: int, acks: int) -> set[int]:
-    """Rows that a child reported as kept before it was killed, which happens after so many of them.
+    """Kill a writer after `acks` acknowledgements and return all rows that it acknowledged.
 
-    Raises RuntimeError when it ended by itself: then nothing was tried.
+    Raises RuntimeError if the writer exited on its own, because then nothing was tested.
     """
     command = [sys.executable, "-m", "tests.node.store.crash", "write", str(home), str(first)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, cwd=ROOT) as child:
@@ -84,7 +84,7 @@ def killed(home: Path, first: int, acks: int) -> set[int]:
 
 
 def check(home: Path, acked: set[int], tally: Tally) -> int:
-    """Adds what is wrong with what the child left; the next row's number."""
+    """Check the data left by the writer, add violations to `tally`, and return the next row number."""
     chunks = ChunkFiles(home / "chunks")
     with read_only(home / "store") as store:
         rows = {number: Digest(value) for (number,), value in store.scan("rows") if isinstance(number, int)}
@@ -104,7 +104,7 @@ def check(home: Path, acked: set[int], tally: Tally) -> int:
 
 
 def crash_rounds(rounds: int, seed: int, where: Path | None = None) -> Tally:
-    """Kills a writer so many times, reopening what it left each time; see the module."""
+    """Kill a writer `rounds` times, reopening and checking its data each time."""
     rng = random.Random(seed)
     tally = Tally()
     while tally.rounds < rounds and not tally.wrong:
@@ -119,11 +119,11 @@ def crash_rounds(rounds: int, seed: int, where: Path | None = None) -> Tally:
 
 
 def main() -> int:
-    """Runs the rounds and prints the tally; 1 when a promise was broken."""
+    """Run the rounds and print the totals. Return 1 if a guarantee was violated."""
     match sys.argv[1:]:
         case ["write", home, first]:
             trio.run(write, Path(home), int(first))
-            return 2  # it ends by being killed
+            return 2  # not reached: the writer runs until killed
         case [rounds, *seed]:
             tally = crash_rounds(int(rounds), int(seed[0]) if seed else 1)
             print(

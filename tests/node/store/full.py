@@ -1,6 +1,6 @@
-"""Fills a small filesystem: `python -m tests.node.store.full FOLDER`, FOLDER being one that nothing else uses.
+"""Fill a small file system: `python -m tests.node.store.full FOLDER`, where nothing else uses FOLDER.
 
-Prints a line for each claim that held and ends with an AssertionError at the first that did not.
+Prints a line for each passed check and raises AssertionError at the first failure.
 """
 
 import os
@@ -60,7 +60,7 @@ def fill_chunks(folder: Path) -> None:
     put = {first}
     with pytest.raises(NoSpaceError, match="free some space"):
         while True:
-            data[0] = len(put)  # 0 is the first's; the disk holds fewer than 256
+            data[0] = len(put)  # 0 is the first chunk; fewer than 256 fit on the disk
             digest = Digest(blake3(data).digest())
             chunks.put(digest, data)
             put.add(digest)
@@ -69,7 +69,7 @@ def fill_chunks(folder: Path) -> None:
     assert chunks.usage() == len(put) * 300_001
     print(f"after {len(put)} chunks the disk is full")
     _use_up(folder)
-    # Neither reserve nor quota stands before the disk now: the write itself fails.
+    # With no reserve or quota to stop it first, the write itself fails.
     with pytest.raises(NoSpaceError, match="is full"):
         Unaware(folder / "chunks").put(digest, data)
     assert not list((folder / "chunks").glob(".*"))
@@ -78,7 +78,7 @@ def fill_chunks(folder: Path) -> None:
 
 
 class Unaware(ChunkFiles):
-    """Is told that there is room, as someone is whose room another process takes while they write."""
+    """A chunk store whose space check always passes, as when another process fills the disk during a write."""
 
     def __init__(self, root: Path) -> None:
         super().__init__(root, reserve_bytes=-(1 << 40))

@@ -1,4 +1,4 @@
-"""Rows of the chain: the same from memory and from a disk, whole or not at all, and there after a kill."""
+"""Chain rows behave the same in memory and on disk, commit atomically, and survive a kill."""
 
 import os
 import signal
@@ -32,9 +32,7 @@ def rows(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
 
 
 @given(COMMITS)
-def test_what_was_committed_is_there_and_nothing_else(
-    rows: ChainRows, commits: list[dict[bytes, bytes | None]]
-) -> None:
+def test_rows_match_exactly_what_was_committed(rows: ChainRows, commits: list[dict[bytes, bytes | None]]) -> None:
     known: dict[bytes, bytes | None] = {}
     for commit in commits:
         rows.commit(commit.items())
@@ -44,7 +42,7 @@ def test_what_was_committed_is_there_and_nothing_else(
     assert all(rows.get(key) is None for key in known)
 
 
-def test_a_commit_that_does_not_fit_leaves_everything_as_it_was(tmp_path: Path) -> None:
+def test_commit_that_does_not_fit_changes_nothing(tmp_path: Path) -> None:
     with open_rows(tmp_path, map_bytes=1 << 18) as rows:
         rows.commit([(b"kept", b"as it was")])
         with pytest.raises(OSError, match="MDB_MAP_FULL"):
@@ -64,7 +62,7 @@ with read_rows(Path(sys.argv[1])) as rows:
 """
 
 
-def test_who_reads_sees_what_comes_meanwhile_however_much_it_is(tmp_path: Path) -> None:
+def test_reader_sees_concurrent_commits_of_any_size(tmp_path: Path) -> None:
     with open_rows(tmp_path, map_bytes=1 << 28) as rows:
         rows.commit([(b"first", b"1")])
         words = [sys.executable, "-P", "-c", READER, str(tmp_path)]
@@ -91,9 +89,7 @@ with open_rows(Path(sys.argv[1]), map_bytes=1 << 26) as rows:
 
 
 @pytest.mark.parametrize("told", [1, 7, 30])
-def test_a_writer_that_is_killed_leaves_a_whole_commit_and_none_that_it_told_of_is_lost(
-    tmp_path: Path, told: int
-) -> None:
+def test_killed_writer_leaves_atomic_state_with_all_acknowledged_commits(tmp_path: Path, told: int) -> None:
     writer = subprocess.Popen([sys.executable, "-P", "-c", WRITER, str(tmp_path)], stdout=subprocess.PIPE, text=True)
     assert writer.stdout is not None
     last = 0
@@ -112,7 +108,7 @@ def test_a_writer_that_is_killed_leaves_a_whole_commit_and_none_that_it_told_of_
         assert {rows.get(b"part %d" % part) for part in range(64)} == {head}
 
 
-def test_the_rows_outgrow_the_map_and_are_opened_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rows_can_outgrow_the_map_and_be_reopened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     keys = [bytes([number]) for number in range(40)]
     for some in (keys[:20], keys[20:]):
         with open_rows(tmp_path, map_bytes=1 << 18) as rows:

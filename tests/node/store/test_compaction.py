@@ -1,4 +1,4 @@
-"""A store gives back what it freed, whole at any death, and never under somebody who reads it."""
+"""Compaction reclaims freed space, is crash-safe, and never runs while another process reads the store."""
 
 import fcntl
 import subprocess
@@ -20,7 +20,7 @@ READER = "import lmdb, sys; env = lmdb.open(sys.argv[1], readonly=True); print('
 
 @pytest.fixture
 async def freed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A store of which most was deleted."""
+    """A store with most of its rows deleted."""
     monkeypatch.setattr(module, "WORTH_BYTES", 1 << 20)
     folder = tmp_path / "store"
     async with LmdbStore.open(folder) as store:
@@ -31,7 +31,7 @@ async def freed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 async def look(folder: Path, *, stays: bool = True) -> int:
-    """Open the store as a daemon does; it has all its rows, and takes more. The bytes that it took before."""
+    """Open the store as a daemon does, check its rows and write one more. Return the file size before the write."""
     async with LmdbStore.open(folder, stays=stays) as store:
         size = (folder / "data.mdb").stat().st_size
         assert {key: value async for key, value in store.scan("stay")} == ROWS
@@ -41,15 +41,13 @@ async def look(folder: Path, *, stays: bool = True) -> int:
     return size
 
 
-async def test_who_stays_gives_the_room_back_and_who_opens_for_a_moment_does_not(freed: Path) -> None:
+async def test_only_a_long_lived_open_compacts_the_store(freed: Path) -> None:
     assert await look(freed, stays=False) > 5_000_000
     assert await look(freed) < 500_000
     assert sorted(path.name for path in freed.iterdir()) == ["data.mdb", "lock.mdb", "owner"]
 
 
-async def test_while_somebody_reads_it_and_on_a_full_disk_it_stays(
-    freed: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_compaction_is_skipped_with_a_reader_or_a_full_disk(freed: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with subprocess.Popen([sys.executable, "-c", READER, str(freed)], stdin=-1, stdout=-1) as reader:
         assert reader.stdout is not None
         assert reader.stdout.readline()
@@ -62,7 +60,7 @@ async def test_while_somebody_reads_it_and_on_a_full_disk_it_stays(
 
 
 @pytest.mark.parametrize("steps", range(5))
-async def test_a_death_at_any_step_loses_nothing(freed: Path, monkeypatch: pytest.MonkeyPatch, steps: int) -> None:
+async def test_crash_at_any_step_loses_nothing(freed: Path, monkeypatch: pytest.MonkeyPatch, steps: int) -> None:
     left = [steps]
 
     def dying(step: Callable[..., Any]) -> Callable[..., Any]:

@@ -1,4 +1,4 @@
-"""What every Store and every Chunks does, engine by engine: the fakes are held to what the real ones are."""
+"""The Store and Chunks contracts, run against every engine so that the fakes match the real ones."""
 
 import os
 import tempfile
@@ -48,14 +48,14 @@ async def memory(path: Path) -> AsyncIterator[Store]:
 
 @asynccontextmanager
 async def logged(path: Path) -> AsyncIterator[Store]:
-    """The tables that the tests change are all written into the file as well."""
+    """Open a store that also writes the tables used by the tests to the redo log."""
     async with LmdbStore.open(path, map_bytes=1 << 24) as store:
         yield await LoggedStore.open(store, path.with_name(f"{path.name}.redo"), frozenset({"t", "t\0"}))
 
 
 @asynccontextmanager
 async def mongo(path: Path) -> AsyncIterator[Store]:
-    """An empty database for each store that is begun."""
+    """Open a MongoDB store, with an empty database if the store is new."""
     with closing(MongoRows.at(mongod.shared().format(f"contract{os.getpid()}"))) as rows:
         if not path.exists():
             rows.clear()
@@ -68,7 +68,7 @@ async def mongo(path: Path) -> AsyncIterator[Store]:
 
 in_cluster = pytest.param(mongo, marks=pytest.mark.component)
 every_engine = pytest.mark.parametrize("engine", [lmdb, memory, logged, in_cluster])
-every_reader = pytest.mark.parametrize("engine", [lmdb, memory, logged])  # whose records are in MongoDB reads by LMDB
+every_reader = pytest.mark.parametrize("engine", [lmdb, memory, logged])  # the MongoDB store reads through LMDB
 
 
 async def rows(found: AsyncIterator[tuple[Key, bytes]]) -> list[tuple[Key, bytes]]:
@@ -88,7 +88,7 @@ SCANS = st.tuples(TABLES, st.just(()) | KEYS, st.none() | KEYS, st.booleans(), s
 def stated(
     model: dict[tuple[str, Key], bytes], table: str, prefix: Key, start: Key | None, reverse: bool, limit: int | None
 ) -> list[tuple[Key, bytes]]:
-    """What Store.scan promises of these rows."""
+    """Return the rows that Store.scan must yield for this model."""
     found = sorted((row for row in model.items() if row[0][0] == table), key=lambda row: encode(row[0][1]))
     if reverse:
         found.reverse()
@@ -102,7 +102,7 @@ def stated(
 @every_engine
 @settings(max_examples=examples(60), deadline=None)
 @given(COMMITS, st.lists(SCANS, min_size=10, max_size=20))
-async def test_a_store_is_a_sorted_table_whose_commits_are_whole(
+async def test_store_is_a_sorted_table_with_atomic_commits(
     engine: Engine,
     commits: list[list[Put | Delete]],
     scans: list[tuple[str, Key, Key | None, bool, int | None]],
@@ -160,9 +160,7 @@ async def test_a_scan_longer_than_a_page_misses_nothing_in_either_direction(engi
 
 
 def many_rows(count: int) -> dict[tuple[str, Key], bytes]:
-    """Rows in several tables, with keys of all kinds and of 15 to over 400 bytes, so that no two orders of keys
-    agree.
-    """
+    """Return rows in several tables, with keys of all types and of 15 to over 400 bytes, so that key orders differ."""
     random = Random(31)
     found = dict[tuple[str, Key], bytes]()
     for number in range(count):
@@ -212,7 +210,7 @@ async def test_the_contract_holds_for_100_000_rows_with_keys_of_mixed_lengths(en
 
 
 @every_reader
-async def test_a_scan_may_be_left_and_the_rows_changed_under_it(engine: Engine, tmp_path: Path) -> None:
+async def test_scan_may_be_abandoned_or_overlap_with_writes(engine: Engine, tmp_path: Path) -> None:
     async with engine(tmp_path / "store") as store:
         await store.commit([Put("t", (i,), b"") for i in range(3 * PAGE_ROWS)])
         async for _ in store.scan("t"):
@@ -227,7 +225,7 @@ async def test_a_scan_may_be_left_and_the_rows_changed_under_it(engine: Engine, 
 
 
 @every_engine
-async def test_of_many_who_expect_absence_one_wins(engine: Engine, tmp_path: Path) -> None:
+async def test_only_one_concurrent_put_expecting_absence_succeeds(engine: Engine, tmp_path: Path) -> None:
     won: list[int] = []
     lost: list[tuple[str, Key]] = []
     async with engine(tmp_path / "store") as store:
@@ -256,8 +254,8 @@ async def test_a_commit_cannot_change_a_row_twice(engine: Engine, tmp_path: Path
             await store.commit([Put("t", (1,), b""), Delete("t", (1,))])
 
 
-@pytest.mark.parametrize("engine", [lmdb, memory])  # of the third the copy is the first's
-async def test_a_backup_is_a_store_of_one_moment(engine: Engine, tmp_path: Path) -> None:
+@pytest.mark.parametrize("engine", [lmdb, memory])  # the logged store's backup is the LMDB one
+async def test_backup_is_a_point_in_time_copy(engine: Engine, tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     async with engine(tmp_path / "store") as store:
         await store.commit([Put("t", (i,), b"%d" % i) for i in range(100)])
@@ -272,7 +270,7 @@ async def test_a_backup_is_a_store_of_one_moment(engine: Engine, tmp_path: Path)
 
 
 @every_engine
-async def test_a_closed_store_says_so(engine: Engine, tmp_path: Path) -> None:
+async def test_closed_store_raises_on_every_operation(engine: Engine, tmp_path: Path) -> None:
     async with engine(tmp_path / "store") as store:
         await store.commit([Put("t", (1,), b"")])
         await store.aclose()
@@ -303,7 +301,7 @@ def named(data: bytes) -> tuple[Digest, memoryview]:
     return Digest(blake3(data).digest()), memoryview(data)
 
 
-def test_chunks_come_back_as_they_were_put(chunks: Callable[[int], Chunks]) -> None:
+def test_chunks_round_trip(chunks: Callable[[int], Chunks]) -> None:
     kept = chunks(0)
     absent, _ = named(b"absent")
     assert list(kept.digests()) == []
@@ -323,7 +321,7 @@ def test_chunks_come_back_as_they_were_put(chunks: Callable[[int], Chunks]) -> N
             call(absent)
 
 
-def test_a_deleted_chunk_is_gone_and_frees_its_room(chunks: Callable[[int], Chunks]) -> None:
+def test_deleting_a_chunk_frees_its_space(chunks: Callable[[int], Chunks]) -> None:
     kept = chunks(1000)
     first, data = named(b"1" * 600)
     second, other = named(b"2" * 600)
@@ -331,7 +329,7 @@ def test_a_deleted_chunk_is_gone_and_frees_its_room(chunks: Callable[[int], Chun
     with pytest.raises(NoSpaceError, match="600 of 1000 bytes: raise the quota"):
         kept.put(second, other)
     assert list(kept.digests()) == [first]
-    kept.put(first, data)  # needs no more room than it has
+    kept.put(first, data)  # needs no additional space
     last, end = named(b"3" * 600)
     kept.put(last, end, reserve=True)
     assert kept.usage() == 1200
@@ -343,7 +341,7 @@ def test_a_deleted_chunk_is_gone_and_frees_its_room(chunks: Callable[[int], Chun
     assert kept.usage() == 600
 
 
-def test_a_held_chunk_is_not_deleted_until_it_is_held_no_more(chunks: Callable[[int], Chunks]) -> None:
+def test_held_chunk_cannot_be_deleted_until_released(chunks: Callable[[int], Chunks]) -> None:
     kept = chunks(0)
     (held, data), (free, other) = named(b"held"), named(b"free")
     kept.put(held, data)

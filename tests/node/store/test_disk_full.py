@@ -1,4 +1,4 @@
-"""A disk that runs full: the reserve goes first, then a daemon waits and whoever has to be told is told."""
+"""A full disk: the ballast is released first; after that the daemon waits and reports the condition."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -15,7 +15,7 @@ from pipeline.stores import NoSpaceError, free_bytes
 
 
 class Small(MemoryStore):
-    """Full until the ballast is gone, and then for so many commits more."""
+    """A store that is full until the ballast is deleted, and then for `refuses` more commits."""
 
     def __init__(self, ballast: Path) -> None:
         super().__init__()
@@ -36,7 +36,7 @@ async def made(folder: Path, said: list[str] | None) -> tuple[Small, BallastStor
     return store, patient
 
 
-async def test_the_reserve_is_given_up_before_anybody_is_refused(tmp_path: Path) -> None:
+async def test_ballast_is_released_before_a_commit_fails(tmp_path: Path) -> None:
     store, patient = await made(tmp_path, None)
     assert (tmp_path / "ballast").stat().st_blocks * 512 >= BALLAST_BYTES
     await patient.commit([Put("sessions", (1,), b"")])
@@ -47,7 +47,7 @@ async def test_the_reserve_is_given_up_before_anybody_is_refused(tmp_path: Path)
     assert [key async for key, _ in patient.scan("sessions")] == [(1,)]
 
 
-async def test_a_daemon_waits_for_room_and_says_so_once(tmp_path: Path, autojump_clock: MockClock) -> None:
+async def test_daemon_waits_for_space_and_reports_it_once(tmp_path: Path, autojump_clock: MockClock) -> None:
     said: list[str] = []
     store, patient = await made(tmp_path, said)
     (tmp_path / "ballast").unlink()
@@ -58,7 +58,7 @@ async def test_a_daemon_waits_for_room_and_says_so_once(tmp_path: Path, autojump
     assert said == ["full", "full"]
 
 
-async def test_it_opens_on_a_full_disk(tmp_path: Path) -> None:
+async def test_store_opens_on_a_full_disk(tmp_path: Path) -> None:
     (tmp_path / "ballast").write_bytes(b"")
     store = Small(tmp_path / "ballast")
     store.is_small = True
@@ -66,7 +66,7 @@ async def test_it_opens_on_a_full_disk(tmp_path: Path) -> None:
     assert store.peek("redo", ()) is not None
 
 
-def test_no_reserve_is_taken_where_room_is_scarce(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_ballast_is_created_when_space_is_low(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert free_bytes(tmp_path / "not" / "there") > 0
     monkeypatch.setattr(module, "LEAST_BYTES", 1 << 60)
     create_ballast(tmp_path / "ballast")

@@ -21,7 +21,7 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         path.parent.mkdir(exist_ok=True)
         path.write_bytes(b"%02d" % number)
     for folder in tmp_path.iterdir():
-        os.utime(folder, (1, 1))  # the next change then shows, however coarse the clock is
+        os.utime(folder, (1, 1))  # makes the next change visible even with coarse timestamps
     return tmp_path
 
 
@@ -32,7 +32,7 @@ def counted(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     return folders
 
 
-def test_only_changed_folders_are_counted_again(
+def test_only_changed_directories_are_recounted(
     root: Path, counted: list[Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fanout, "SETTLED_NS", 0)
@@ -48,7 +48,7 @@ def test_only_changed_folders_are_counted_again(
     assert ([*chunks.scrub()], chunks.sweep(), len([*chunks.digests()])) == ([], 0, COUNT)
 
 
-def test_a_folder_that_changed_a_moment_ago_is_not_cached(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recently_changed_directory_is_not_cached(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fanout, "SETTLED_NS", 10**18)
     assert ChunkFiles(root).usage() == 2 * COUNT
     next(root.glob("??/*")).write_bytes(b"")

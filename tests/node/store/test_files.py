@@ -18,7 +18,7 @@ LENGTHS = [0, 1, 4095, 4096, 4097, 8191, 8192, 12_000_000, 12 * 1024 * 1024]
 
 
 def page_aligned(data: bytes) -> memoryview:
-    """The bytes in a buffer of its own that begins at a page, as the sealer's buffers do."""
+    """Copy `data` into a page-aligned buffer, like the sealer's buffers."""
     pages = mmap.mmap(-1, max(len(data), 1))
     pages[: len(data)] = data
     return memoryview(pages)[: len(data)]
@@ -35,7 +35,7 @@ def put(chunks: ChunkFiles, data: bytes) -> Digest:
 
 
 class Kernel:
-    """Stands before os.write: notes how each write went, and may take less or refuse, as filesystems do."""
+    """A wrapper for os.write that records each write and can simulate short or refused writes."""
 
     def __init__(self, *, most: int | None = None, refuse_direct: bool = False) -> None:
         self.direct: list[int] = []
@@ -49,7 +49,7 @@ class Kernel:
         if direct and self._refuse_direct:
             raise OSError(errno.EINVAL, "Invalid argument")
         if direct and self._most is not None and self._most % 4096:
-            # As a filesystem would that can do this; ours may not, so the cache lends a hand.
+            # Simulate an unaligned direct write through the page cache, since our file system may not support one.
             fcntl.fcntl(descriptor, fcntl.F_SETFL, 0)
             count = self._write(descriptor, data[: self._most])
             fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_DIRECT)
@@ -61,7 +61,7 @@ class Kernel:
 
 @pytest.fixture
 def direct_io(tmp_path: Path) -> None:
-    """Skips where files cannot be written past the page cache; the fallback is tested everywhere."""
+    """Skip the test if direct I/O is unsupported. The fallback is tested everywhere."""
     descriptor = os.open(tmp_path / "probe", os.O_CREAT | os.O_WRONLY)
     try:
         fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_DIRECT)
@@ -89,7 +89,7 @@ def test_direct_writes_keep_every_byte_and_cache_only_the_tail(
 
 
 @pytest.mark.usefixtures("direct_io")
-def test_a_write_that_stops_inside_a_block_is_carried_on_through_the_cache(
+def test_short_unaligned_write_continues_through_the_page_cache(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kernel = Kernel(most=5000)
@@ -104,7 +104,7 @@ def test_a_write_that_stops_inside_a_block_is_carried_on_through_the_cache(
 
 @pytest.mark.parametrize("length", LENGTHS)
 @pytest.mark.parametrize("how", ["unaligned buffer", "refused write", "refused flag"])
-def test_what_cannot_go_directly_goes_through_the_cache_and_is_the_same(
+def test_buffered_fallback_writes_the_same_bytes(
     length: int, how: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data = os.urandom(length)
@@ -112,7 +112,7 @@ def test_what_cannot_go_directly_goes_through_the_cache_and_is_the_same(
     monkeypatch.setattr(os, "write", kernel.write)
     if how == "refused flag":
         monkeypatch.setattr(os, "O_DIRECT", 0)
-    # One byte into a page: kernels that insist on alignment refuse it, others take it; both must be right.
+    # One byte past a page boundary: some kernels refuse it and others accept it. Both cases must work.
     buffer = page_aligned(b"x" + data)[1:] if how == "unaligned buffer" else page_aligned(data)
     chunks = ChunkFiles(tmp_path / "chunks")
     chunks.put(digest_of(data), buffer)
@@ -122,7 +122,7 @@ def test_what_cannot_go_directly_goes_through_the_cache_and_is_the_same(
         assert sum(kernel.buffered) == length
 
 
-def test_a_folder_that_was_removed_under_it_is_made_again(tmp_path: Path) -> None:
+def test_removed_directory_is_recreated(tmp_path: Path) -> None:
     chunks = ChunkFiles(tmp_path / "chunks")
     name = put(chunks, b"sealed")
     shutil.rmtree(tmp_path / "chunks")
@@ -130,7 +130,7 @@ def test_a_folder_that_was_removed_under_it_is_made_again(tmp_path: Path) -> Non
     assert chunks.read(name) == b"sealed"
 
 
-def test_a_write_that_fails_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_write_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def failing(_: int) -> None:
         raise OSError(errno.EIO, "Input/output error")
 
@@ -145,9 +145,7 @@ def test_a_write_that_fails_leaves_nothing(tmp_path: Path, monkeypatch: pytest.M
     assert chunks.sweep() == 0
 
 
-def test_a_chunk_is_synced_before_it_is_named_and_its_folder_after(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_chunk_is_synced_before_rename_and_directory_after(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     told: list[str] = []
     sync, rename, datasync = os.fsync, os.rename, os.fdatasync
 
@@ -172,9 +170,9 @@ def test_a_chunk_is_synced_before_it_is_named_and_its_folder_after(
     assert told == ["sync data", "rename", f"sync {folder}", "sync chunks", f"sync {tmp_path.name}"]
     told.clear()
     put(chunks, b"data")
-    assert told == [f"sync {folder}"]  # it is there, but nobody has told us that its name is durable
+    assert told == [f"sync {folder}"]  # the file exists, but its name is not known to be durable
     told.clear()
-    shutil.rmtree(chunks.path(digest).parent)  # somebody removes it under us
+    shutil.rmtree(chunks.path(digest).parent)  # removed externally
     put(chunks, b"data")
     assert told == ["sync data", "rename", f"sync {folder}", "sync chunks", f"sync {tmp_path.name}"]
 
@@ -186,7 +184,7 @@ def test_only_the_owner_can_read_chunks(tmp_path: Path) -> None:
     assert [each.stat().st_mode & 0o777 for each in (path, path.parent, path.parent.parent)] == [0o600, 0o700, 0o700]
 
 
-def test_a_chunk_that_is_there_is_rewritten_only_if_its_length_is_wrong(tmp_path: Path) -> None:
+def test_existing_chunk_is_rewritten_only_if_its_length_is_wrong(tmp_path: Path) -> None:
     chunks = ChunkFiles(tmp_path / "chunks")
     digest = put(chunks, b"0123456789")
     path = chunks.path(digest)
@@ -199,7 +197,7 @@ def test_a_chunk_that_is_there_is_rewritten_only_if_its_length_is_wrong(tmp_path
     assert chunks.usage() == 10
 
 
-def test_a_new_process_counts_what_is_there_against_the_quota(tmp_path: Path) -> None:
+def test_new_process_counts_existing_chunks_against_the_quota(tmp_path: Path) -> None:
     put(ChunkFiles(tmp_path / "chunks"), b"x" * 1000)
     chunks = ChunkFiles(tmp_path / "chunks", quota_bytes=1500)
     assert chunks.usage() == 1000
@@ -218,7 +216,7 @@ def test_sweeping_removes_half_written_files_and_nothing_else(tmp_path: Path) ->
     assert sorted(path.name for path in (tmp_path / "chunks").iterdir() if path.is_file()) == ["notes", "notes.tmp"]
 
 
-def test_scrubbing_finds_bit_rot_wrong_names_and_what_cannot_be_read(tmp_path: Path) -> None:
+def test_scrub_finds_bit_rot_wrong_names_and_unreadable_files(tmp_path: Path) -> None:
     chunks = ChunkFiles(tmp_path / "chunks")
     for i in range(5):
         put(chunks, bytes([i]) * 600_000)
@@ -256,7 +254,7 @@ def test_scrubbing_finds_bit_rot_wrong_names_and_what_cannot_be_read(tmp_path: P
     assert progress[-1][0] == 600_000 + 599_999 + 600_000
 
 
-def test_a_chunk_deleted_while_scrubbing_is_no_fault(tmp_path: Path) -> None:
+def test_chunk_deleted_during_scrub_is_not_a_fault(tmp_path: Path) -> None:
     chunks = ChunkFiles(tmp_path / "chunks")
     one, other = put(chunks, b"1"), put(chunks, b"2")
     folders = {one: other, other: one}
@@ -277,7 +275,7 @@ def test_files_can_be_used_without_trio() -> None:
 
 @pytest.fixture
 def small_disk(tmp_path: Path) -> list[str]:
-    """A command that runs another with an 8 MB filesystem on `disk`, in a mount namespace of its own."""
+    """A command prefix that mounts an 8 MB file system on `disk` in a private mount namespace."""
     disk = tmp_path / "disk"
     disk.mkdir()
     mount = f"mount -t tmpfs -o size=8m tmpfs '{disk}' && exec \"$@\""
