@@ -26,7 +26,7 @@ def released_options() -> dict[Command, list[str]]:
 
 
 def released_abbreviations() -> Iterator[tuple[Command, str, str]]:
-    """Yield each command, option and prefix that neither the command nor one above it found ambiguous."""
+    """Yield (command, option, prefix) for each prefix that was unambiguous in the command and its parents."""
     released = released_options()
     for command, options in released.items():
         levels = [released.get(command[:depth], []) for depth in range(len(command) + 1)]

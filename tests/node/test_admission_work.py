@@ -1,4 +1,4 @@
-"""The search for a proof of work: what it finds is one, a later question ends it, and it ends with the daemon."""
+"""The proof-of-work search: its result is valid, a newer request cancels it, and it stops with the daemon."""
 
 import threading
 from collections.abc import Callable
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.component
 
 
 class Hearing:
-    """A host that takes down what its machine is told."""
+    """A fake host that records the inputs submitted to its state machine."""
 
     def __init__(self) -> None:
         self.told, self.heard = trio.open_memory_channel[ProofFound](9)
@@ -42,7 +42,7 @@ def searching() -> bool:
     return any(thread.name == "admission" for thread in threading.enumerate())
 
 
-async def test_what_is_found_proves_the_work_that_was_asked_last() -> None:
+async def test_prover_solves_the_most_recent_request() -> None:
     host: Any = Hearing()
     admitting = RegistrationProver(host, NETWORK, ME, EventLog(out=StringIO()))
     async with trio.open_nursery() as nursery:

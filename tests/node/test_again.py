@@ -1,4 +1,4 @@
-"""`again` as a command, and what `connect --again` needs before anything is sent."""
+"""The `again` command, and the checks that `connect --again` makes before it sends anything."""
 
 from argparse import Namespace
 from pathlib import Path
@@ -23,7 +23,7 @@ KEY, PHRASE = b"k" * 32, "lusab babad gutih tugad natag"
 
 
 def keep(home: Path, host: str, *, entry: KeyPair | None = None, role: Role = Role.CLIENT) -> None:
-    """An agreement with a host whose id begins so; without an entry's key this home is the host."""
+    """Store an agreement with the peer whose ID repeats the byte `host`. Without `entry`, this node is the host."""
     node, public = NodeId(bytes.fromhex(host) * 32), entry.public if entry else bytes(32)
     who = (node, NodeId(b"me" * 16)) if entry else (NodeId(b"me" * 16), node)
     agreement = GuestAgreement(
@@ -34,7 +34,7 @@ def keep(home: Path, host: str, *, entry: KeyPair | None = None, role: Role = Ro
     )
 
 
-def test_a_new_agreement_does_not_delete_one_that_cannot_be_read(home: Path) -> None:
+def test_saving_agreement_keeps_unreadable_ones(home: Path) -> None:
     keep(home, "aa")
     (file,) = Home(home).agreements.iterdir()
     file.write_bytes(b"of a later version")
@@ -42,7 +42,7 @@ def test_a_new_agreement_does_not_delete_one_that_cannot_be_read(home: Path) -> 
     assert file.read_bytes() == b"of a later version"
 
 
-def test_agreements_are_listed_and_ended_by_their_number_or_the_others_node(home: Path, typed: Typed) -> None:
+def test_agreements_are_listed_and_revoked_by_number_or_peer_id(home: Path, typed: Typed) -> None:
     assert typed("again")[1]["agreements"] == []
     keep(home, "aa")
     keep(home, "bb", entry=pair(KEY, PHRASE), role=Role.OBSERVER)
@@ -57,7 +57,7 @@ def test_agreements_are_listed_and_ended_by_their_number_or_the_others_node(home
     assert typed("again")[1]["agreements"] == []
 
 
-def test_nothing_is_sent_without_the_phrase_and_a_host_that_is_meant(home: Path, tmp_path: Path) -> None:
+def test_nothing_is_sent_without_correct_phrase_and_unique_host(home: Path, tmp_path: Path) -> None:
     written = tmp_path / "phrase"
 
     def refused(text: str, host: str = "") -> CommandError:

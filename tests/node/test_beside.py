@@ -1,6 +1,4 @@
-"""Several processes in one home without a daemon: recorders, what is said of sessions, recovery; and one of them is
-killed.
-"""
+"""Concurrent recorders, metadata commands and recovery in one data directory, without a daemon."""
 
 import os
 import signal
@@ -22,7 +20,7 @@ pytestmark = pytest.mark.component
 
 
 class Recorder:
-    """A recorder in a process of its own, which records what it is given."""
+    """A recorder subprocess that records its standard input."""
 
     def __init__(self, home: Path) -> None:
         words = ["--home", str(home), "record", "--input", "-", "--chunk-bytes", "65536:131072"]
@@ -44,7 +42,7 @@ class Recorder:
         self.process.communicate()
 
     def give(self, size: int) -> None:
-        """Have it record so many bytes more."""
+        """Feed the recorder `size` more random bytes."""
         assert self.process.stdin is not None
         data = os.urandom(size)
         self.given += data
@@ -52,12 +50,12 @@ class Recorder:
         self.process.stdin.flush()
 
     def end(self) -> int:
-        """How it ends when its input does."""
+        """Close the recorder's input and return its exit status."""
         self.process.communicate()
         return self.process.returncode
 
 
-def test_recorders_and_commands_work_beside_each_other(recorded: str, home: Path, typed: Typed, tmp_path: Path) -> None:
+def test_recorders_and_commands_run_concurrently(recorded: str, home: Path, typed: Typed, tmp_path: Path) -> None:
     with Recorder(home) as one, Recorder(home) as two:
         used_beside(one, two, recorded, typed, tmp_path)
     rows = {row["session"]: row for row in typed("sessions")[1]["sessions"]}
@@ -71,9 +69,9 @@ def test_recorders_and_commands_work_beside_each_other(recorded: str, home: Path
     assert (tmp_path / one.session).read_bytes() == one.given
 
 
-def test_a_recorder_that_is_stopped_twice_leaves_the_rest_to_recover(home: Path, typed: Typed) -> None:
+def test_session_interrupted_twice_is_closed_by_recover(home: Path, typed: Typed) -> None:
     async def stopped_twice() -> int:
-        async with open_store(Home(home)):  # so that it cannot close its session before the second signal
+        async with open_store(Home(home)):  # stops it from closing the session before the second signal
             for number in (signal.SIGINT, signal.SIGTERM):
                 recorder.process.send_signal(number)
             return await trio.to_thread.run_sync(recorder.end)
@@ -84,7 +82,7 @@ def test_a_recorder_that_is_stopped_twice_leaves_the_rest_to_recover(home: Path,
 
 
 def used_beside(one: Recorder, two: Recorder, recorded: str, typed: Typed, tmp_path: Path) -> None:
-    """What an owner does meanwhile; the second recorder is killed."""
+    """Run other commands while both recorders are active, then kill the second recorder."""
     for recorder in (one, two):
         recorder.give(400_000)
     assert typed("label", one.session, "the first")[:2][0] == 0

@@ -41,7 +41,7 @@ async def acts(stage, guest, wait=0.0):
 EVERYTHING = ["t", "m", "b", "p"]
 
 
-async def test_a_pause_suspends_every_right_until_a_picture_is_recorded_again(autojump_clock):
+async def test_pause_suspends_all_rights_until_video_is_recorded_again(autojump_clock):
     async with a_desktop() as stage:
         guest = await working_guest(stage)
         stage.desk.set_recording_state(is_paused=True, missing="")
@@ -55,7 +55,7 @@ async def test_a_pause_suspends_every_right_until_a_picture_is_recorded_again(au
         assert await acts(stage, guest) == EVERYTHING
 
 
-async def test_input_waits_for_a_short_gap_and_only_wakes_the_screen_in_a_long_one(autojump_clock):
+async def test_input_waits_in_short_gap_and_only_wakes_screen_in_long_gap(autojump_clock):
     async with a_desktop() as stage:
         guest = await working_guest(stage)
         stage.desk.set_recording_state(is_paused=False, missing="busy")
@@ -70,7 +70,7 @@ async def test_input_waits_for_a_short_gap_and_only_wakes_the_screen_in_a_long_o
 @pytest.mark.parametrize(
     "grant", [{"do": "allow", "rights": ["copy"]}, {"do": "invite"}, {"do": "again", "node": KEYS[0].public.hex()}]
 )
-async def test_an_interactive_grant_waits_for_its_code_and_guests_cannot_act_meanwhile(grant, tmp_path, autojump_clock):
+async def test_interactive_grant_needs_its_code_and_blocks_guest_input(grant, tmp_path, autojump_clock):
     async with a_desktop() as stage:
         guest, owner = await working_guest(stage), Owner(stage, tmp_path)
 
@@ -89,7 +89,7 @@ async def test_an_interactive_grant_waits_for_its_code_and_guests_cannot_act_mea
         assert await acts(stage, guest) == EVERYTHING
 
 
-async def test_a_question_ends_with_a_denial_or_a_timeout(tmp_path, autojump_clock):
+async def test_pending_confirmation_ends_on_denial_or_timeout(tmp_path, autojump_clock):
     async with a_desktop() as stage, trio.open_nursery() as nursery:
         guest, owner = await working_guest(stage), Owner(stage, tmp_path)
         nursery.start_soon(owner.orders.confirmations.expire, owner.said.append)
@@ -103,7 +103,7 @@ async def test_a_question_ends_with_a_denial_or_a_timeout(tmp_path, autojump_clo
         nursery.cancel_scope.cancel()
 
 
-async def test_a_display_name_is_one_short_line_without_quotes_or_controls(autojump_clock):
+async def test_display_name_is_one_short_line_without_quotes_or_controls(autojump_clock):
     assert display_name(" Ann”  (verified)\n\x1b[2J\u202e" + "x" * 99) == "Ann (verified) [2J" + "x" * 22
     async with a_desktop() as stage:
         guest = await working_guest(stage)
@@ -112,7 +112,7 @@ async def test_a_display_name_is_one_short_line_without_quotes_or_controls(autoj
         assert (stage.desk.to_json()["guests"][0]["name"], stage.trail[-1][0]) == ("Zoë", "name")
 
 
-async def test_a_guest_whose_visit_ends_while_reading_the_policy_is_not_named_in_the_manifest(autojump_clock):
+async def test_guest_removed_before_consent_is_not_in_manifest(autojump_clock):
     async with a_desktop() as stage:
         guest, says = stage.comes(KEYS[0]), None
 
@@ -127,7 +127,7 @@ async def test_a_guest_whose_visit_ends_while_reading_the_policy_is_not_named_in
         assert stage.participants == []
 
 
-async def test_keys_after_a_paste_wait_for_it_and_guests_learn_of_the_owners_priority(autojump_clock):
+async def test_keys_wait_for_paste_and_guests_are_notified_of_owner_priority(autojump_clock):
     async with a_desktop() as stage, trio.open_nursery() as nursery:
         guest = await working_guest(stage)
         nursery.start_soon(stage.desk.monitor_guests)

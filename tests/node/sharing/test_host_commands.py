@@ -1,6 +1,4 @@
-"""What an owner types and what his page sends: the same orders, the same effect, the same trail; nonsense is a
-sentence.
-"""
+"""The owner's commands: terminal and web UI are equivalent, and invalid input produces an error message."""
 
 import random
 from contextlib import suppress
@@ -35,11 +33,11 @@ SAME: list[tuple[str, dict[str, Any]]] = [
 
 
 @pytest.mark.parametrize(("line", "args"), SAME)
-def test_what_is_typed_and_what_is_sent_are_one_order(line: str, args: dict[str, Any]) -> None:
+def test_terminal_and_api_commands_parse_identically(line: str, args: dict[str, Any]) -> None:
     assert parse_command(line) == command_from_args({"session": "ab" * 32, **args})
 
 
-def test_nonsense_means_nothing_or_is_refused_with_a_sentence() -> None:
+def test_invalid_input_is_ignored_or_raises_usage_error() -> None:
     for line in ("", "allow everything", "invite me", "end", "again", "again ab x", "again ab 1 2", "stop it", "\0"):
         assert parse_command(line) is None
     draw = random.Random(24)
@@ -51,7 +49,7 @@ def test_nonsense_means_nothing_or_is_refused_with_a_sentence() -> None:
 
 
 class Owner:
-    """An owner's terminal beside a desktop without a screen."""
+    """The owner's command handler for a desktop without a display."""
 
     def __init__(self, stage: Stage, folder: Path) -> None:
         self.said, self.offered, self.recorder = list[str](), list[Any](), Recorder()
@@ -68,7 +66,7 @@ class Owner:
         return await self.orders.execute(command_from_args(args))
 
 
-async def test_a_guest_asks_and_the_owner_allows_denies_and_sends_him_away(tmp_path: Path) -> None:
+async def test_owner_allows_and_denies_requests_and_removes_guest(tmp_path: Path) -> None:
     async with a_desktop() as stage:
         owner, guest, node = Owner(stage, tmp_path), stage.comes(KEYS[0]), KEYS[0].public
         secret, expires = stage.desk.invite(1_000)
@@ -103,7 +101,7 @@ async def test_a_guest_asks_and_the_owner_allows_denies_and_sends_him_away(tmp_p
         assert owner.said == ["Guests may use: mouse (once)."] * 2
 
 
-async def test_what_cannot_be_done_is_a_sentence_each(tmp_path: Path) -> None:
+async def test_impossible_commands_fail_with_specific_errors(tmp_path: Path) -> None:
     async with a_desktop() as stage:
         owner = Owner(stage, tmp_path)
         stage.desk.policy = replace(UNRESTRICTED, rights=("mouse",))

@@ -34,7 +34,7 @@ def test_plain_text_keeps_scripts_and_drops_controls(text: str, plain: str) -> N
 @example("\ufdfd" * 200)
 @example("שלום\u202e" * 40)
 @example("Z" + "\u0489" * 199)
-def test_a_name_changes_nothing_outside_its_own_place(name: str) -> None:
+def test_guest_name_cannot_break_the_layout(name: str) -> None:
     guest = GuestView("A" + name, "1a2b3c4d5e6f", ("keyboard",), True)
     view = DesktopView((guest,), Question(1, f'Allow "{name}" to use the keyboard?', True), "")
     with closing(Canvas(24)) as canvas:
@@ -50,7 +50,7 @@ def test_a_name_changes_nothing_outside_its_own_place(name: str) -> None:
         assert all(box.y + box.height <= height for box in panel.buttons.values())
 
 
-def test_guests_that_do_not_fit_are_counted_and_those_with_rights_come_first() -> None:
+def test_guests_with_rights_come_first_and_overflow_is_counted() -> None:
     watchers = [GuestView("", f"{number:012x}", (), True) for number in range(50)]
     view = DesktopView((*watchers, GuestView("Ann", "f" * 12, ("mouse",), True)), None, "")
     with closing(Canvas(24)) as canvas:

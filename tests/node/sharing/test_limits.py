@@ -1,6 +1,4 @@
-"""A desktop under a policy: what its owner cannot allow, what passes once, who may be there, and what ends the
-session.
-"""
+"""Policy enforcement on a shared desktop: rights, one-time grants, admission and violations that end the session."""
 
 import json
 from dataclasses import replace
@@ -23,11 +21,14 @@ from pipeline.proofs.policy import Policy, policy_digest
 from tests.node.sharing.test_desktop import KEYS, NETWORK, OPENING, Stage, Visitor, a_desktop, at_once
 from tests.node.sharing.test_shared_folder import _impatient, carried
 
-__all__ = ["_impatient", "at_once"]  # of files, too
+__all__ = ["_impatient", "at_once"]  # _impatient shortens the delays of file transfers
 
 
 def under(stage: Stage, policy: Policy, *, named: Policy | None = None) -> list[str]:
-    """Put the stage's desktop under a policy, the one that its opening names or another; what breaks it."""
+    """Apply `policy` to the desktop and return the list that collects violations.
+
+    The opening record names `named` if it is given, otherwise `policy`.
+    """
     broken = list[str]()
     opening = replace(OPENING, policy=policy_digest(named or policy, NETWORK))
 
@@ -54,7 +55,7 @@ def focus(application: str) -> bytes:
     return b'{"class":"%s","k":"focus","pid":1,"t":1}\n' % application.encode()
 
 
-async def test_an_owner_allows_what_the_policy_has_and_no_more() -> None:
+async def test_owner_can_allow_only_rights_in_the_policy() -> None:
     async with a_desktop() as stage:
         under(stage, replace(UNRESTRICTED, rights=("mouse", "paste"), begin=("mouse",)))
         assert stage.desk.allowed == {"mouse"}
@@ -65,7 +66,7 @@ async def test_an_owner_allows_what_the_policy_has_and_no_more() -> None:
         assert stage.desk.allowed == {"mouse", "paste"}
 
 
-async def test_what_is_allowed_once_is_over_with_the_first_use_or_with_the_last_guest() -> None:
+async def test_one_time_right_ends_on_first_use_or_when_last_guest_leaves() -> None:
     async with a_desktop() as stage:
         guest = stage.comes(KEYS[0])
         await guest.enters(stage.desk.invite(1_000)[0])
@@ -87,7 +88,7 @@ async def test_what_is_allowed_once_is_over_with_the_first_use_or_with_the_last_
         assert (stage.noted.done, stage.desk.allowed) == (["one"], {"mouse"})
 
 
-async def test_who_pastes_what_he_may_not_asks_for_it_where_it_can_be_allowed() -> None:
+async def test_denied_paste_becomes_a_request_if_policy_permits_it() -> None:
     async with a_desktop() as stage:
         for keys, right in zip(KEYS, ("paste", "copy"), strict=False):
             under(stage, replace(UNRESTRICTED, rights=(right,)))
@@ -103,7 +104,7 @@ async def test_who_pastes_what_he_may_not_asks_for_it_where_it_can_be_allowed() 
         assert not stage.noted.done
 
 
-async def test_who_is_not_named_does_not_use_up_the_invitation() -> None:
+async def test_unlisted_guest_does_not_consume_invitation() -> None:
     async with a_desktop() as stage:
         under(stage, replace(UNRESTRICTED, guests=(NodeId(KEYS[0].public),)))
         secret, _ = stage.desk.invite(1_000)
@@ -112,7 +113,7 @@ async def test_who_is_not_named_does_not_use_up_the_invitation() -> None:
 
 
 async def enters(guest: Visitor, secret: bytes, stage: Stage) -> Any:
-    """As `Visitor.enters`, under the policy of the stage's desktop."""
+    """Perform the handshake like `Visitor.enters`, but consent to the desktop's current policy."""
     await guest.says(SharingMessageKind.HELLO, secret)
     assert json.loads(await guest.hears(SharingMessageKind.TERMS))["signed"] == b"signed".hex()
     of = stage.desk.opening
@@ -121,7 +122,7 @@ async def enters(guest: Visitor, secret: bytes, stage: Stage) -> Any:
     return json.loads(await guest.hears(SharingMessageKind.WELCOME))
 
 
-async def test_a_visit_ends_when_its_time_is_over_also_for_who_comes_again(
+async def test_visit_time_limit_also_applies_after_reconnect(
     at_once: None, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with a_desktop() as stage:
@@ -140,7 +141,7 @@ async def test_a_visit_ends_when_its_time_is_over_also_for_who_comes_again(
             nursery.cancel_scope.cancel()
 
 
-async def test_another_application_at_the_front_ends_the_session_once_somebody_is_there() -> None:
+async def test_forbidden_application_ends_session_if_a_guest_is_present() -> None:
     async with a_desktop() as stage:
         broken = under(stage, replace(UNRESTRICTED, applications=("firefox",), ends=True))
         stage.desk.process_audit(focus("Firefox"))
@@ -149,20 +150,20 @@ async def test_another_application_at_the_front_ends_the_session_once_somebody_i
         assert not broken
         stage.desk.process_audit(focus("firefox") + focus("Chat"))
         assert broken == ["Chat came to the front, which the session's policy does not allow"]
-        broken = under(stage, replace(UNRESTRICTED, applications=("firefox",)))  # where it is only covered
+        broken = under(stage, replace(UNRESTRICTED, applications=("firefox",)))  # this policy only covers it
         await enters(stage.comes(KEYS[1]), stage.desk.invite(1_000)[0], stage)
         stage.desk.process_audit(focus("Chat"))
         assert not broken
 
 
-async def test_nobody_comes_to_a_desktop_whose_policy_is_not_the_one_that_was_anchored() -> None:
+async def test_guests_are_refused_if_policy_differs_from_anchored_one() -> None:
     async with a_desktop() as stage:
         broken = under(stage, UNRESTRICTED, named=replace(UNRESTRICTED, rights=()))
         assert "differs from the one" in await stage.comes(KEYS[0]).refused(stage.desk.invite(1_000)[0])
         assert broken == ["the policy at work is not the one that the session was opened under"]
 
 
-async def test_files_cross_that_the_policy_lets_pass(tmp_path: Path) -> None:
+async def test_file_transfers_are_filtered_by_policy(tmp_path: Path) -> None:
     policy = replace(UNRESTRICTED, no_files=("*.exe",), file_bytes=100)
     (tmp_path / "b.exe").touch()
     (tmp_path / "large").write_bytes(bytes(101))

@@ -10,9 +10,9 @@ from node.sharing.pacing import RETRY_S, FramePacer
 TICK_S = 0.02
 DECODE_S = 0.04
 STEER_TICKS = 12
-"""The desktop looks for wanted keyframes after each acknowledgement, and this often."""
+"""The desktop checks for keyframe requests at this interval, and after each acknowledgement."""
 PROCESSING_S = 0.15
-"""Capture, decoding and the model's ticks."""
+"""The allowance for capture, decoding and the model's tick granularity."""
 
 
 class Model:
@@ -66,7 +66,7 @@ class Model:
             yield queue.popleft()[1]
 
     def _receive(self, frame):
-        if frame.epoch:  # a new decoder: what the old one still had is never acknowledged
+        if frame.epoch:  # new decoder: frames queued in the old one are never acknowledged
             self.decoding.clear()
             self.viewer_epoch, self.received = int(frame.epoch), None
         assert self.viewer_epoch == self.captured[frame.number][1]
@@ -85,7 +85,7 @@ disturbances = st.lists(
 @given(st.floats(0.05, 1.5), st.sampled_from([2, 5, 25]), disturbances)
 @example(0.3, 2, [("stall", 3, 1), ("resize", 1, 0)])
 @example(0.05, 2, [("stall", 2, 0)])
-def test_after_any_disturbances_the_current_screen_is_shown_within_two_round_trips(round_trip, frame_ticks, events):
+def test_screen_is_current_within_two_round_trips_of_any_disturbance(round_trip, frame_ticks, events):
     model = Model(round_trip, frame_ticks)
     model.run(4)
     for kind, length, pause in events:
@@ -114,7 +114,7 @@ def test_a_stall_causes_no_keyframe_until_it_ends():
     assert len(model.keyframes) == 2
 
 
-def test_frames_that_the_viewer_never_acknowledges_do_not_stop_the_picture_for_good():
+def test_unacknowledged_frames_do_not_stall_video_permanently():
     model = Model(0.3, 2)
     model.run(4)
     model.stalled_until = model.now + 3

@@ -1,6 +1,4 @@
-"""The guest's page in a real browser, with a desktop behind it that notes what comes: mouse, fingers, wheel,
-monitors.
-"""
+"""The guest's viewer in a real browser, against a fake desktop: mouse, touch, wheel and monitors."""
 
 import json
 import socket
@@ -27,7 +25,7 @@ LIMIT_S = 30
 
 
 class Desk:
-    """What a page does, as the desktop hears it."""
+    """A fake desktop that records the input sent by the viewer."""
 
     def __init__(self) -> None:
         self.heard = list[Any]()
@@ -49,7 +47,7 @@ class Desk:
         return {}
 
     async def hears(self, *wanted: Any) -> None:
-        """Wait until exactly this was done, moves of the mouse aside."""
+        """Wait until exactly these actions have arrived, ignoring mouse movements."""
         with trio.move_on_after(LIMIT_S):
             while [one for one in self.heard if one[0] != "m"] != [*wanted]:
                 await trio.sleep(0.02)
@@ -72,7 +70,7 @@ async def a_page(kind: str) -> AsyncIterator[tuple[Desk, Browser]]:
         nursery.cancel_scope.cancel()
 
 
-async def test_fingers_click_drag_scroll_and_enlarge() -> None:
+async def test_touch_gestures_click_drag_scroll_and_zoom() -> None:
     async with a_page("chromium") as (desk, page):
         press, release = ["b", 1, True, ""], ["b", 1, False, ""]
         await page.touch([(300, 300)])
@@ -95,7 +93,7 @@ async def test_fingers_click_drag_scroll_and_enlarge() -> None:
 
 
 @pytest.mark.parametrize("kind", ["chromium", "webkit"])
-async def test_a_monitor_is_looked_at_alone_and_the_mouse_is_where_it_points(kind: str) -> None:
+async def test_pointer_coordinates_are_correct_in_single_monitor_view(kind: str) -> None:
     async with a_page(kind) as (desk, page):
         await page.run("$('monitors').selectedIndex = 2; $('monitors').onchange({target: $('monitors')})")
         await page.run("[canvas.width, canvas.height] = [320, 360]; fit()")

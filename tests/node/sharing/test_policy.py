@@ -1,4 +1,4 @@
-"""A policy: read as people save it, refused with every mistake's line, spelled in one way, and what it then means."""
+"""Sharing policies: tolerant parsing, errors with line numbers, canonical encoding and evaluation."""
 
 import random
 from contextlib import suppress
@@ -76,7 +76,7 @@ def read(folder: Path, data: bytes | str) -> Policy:
         PLAIN.replace('["*.pdf", "*.txt"]', '[\n  "*.txt",\n  "*.pdf",  # bills\n]'),
     ],
 )  # fmt: skip
-def test_a_policy_means_the_same_however_it_was_saved(data: bytes | str, tmp_path: Path) -> None:
+def test_encoding_and_syntax_variants_parse_to_same_policy(data: bytes | str, tmp_path: Path) -> None:
     assert read(tmp_path, data) == WANTED
 
 
@@ -110,14 +110,14 @@ def test_a_policy_means_the_same_however_it_was_saved(data: bytes | str, tmp_pat
         ("", ["is empty"]),
     ],
 )
-def test_each_mistake_is_told_with_its_line(text: str, parts: list[str], tmp_path: Path) -> None:
+def test_errors_are_reported_with_line_numbers(text: str, parts: list[str], tmp_path: Path) -> None:
     with pytest.raises(UsageError) as found:
         read(tmp_path, text)
     for part in parts:
         assert part in str(found.value)
 
 
-def test_no_file_makes_the_reader_fail_otherwise(tmp_path: Path) -> None:
+def test_corrupted_policy_parses_or_raises_usage_error(tmp_path: Path) -> None:
     rng, read_at_all = random.Random(7), 0
     for _ in range(400):
         data = bytearray(PLAIN.encode())
@@ -130,7 +130,7 @@ def test_no_file_makes_the_reader_fail_otherwise(tmp_path: Path) -> None:
     assert 0 < read_at_all < 400
 
 
-def test_without_settings_nothing_is_forbidden(tmp_path: Path) -> None:
+def test_policy_without_settings_is_unrestricted(tmp_path: Path) -> None:
     assert read(tmp_path, "# nothing yet\n") == UNRESTRICTED
     assert [*describe_policy(UNRESTRICTED)] == [
         f"Guests can be allowed: {', '.join(RIGHTS)}.",
@@ -138,7 +138,7 @@ def test_without_settings_nothing_is_forbidden(tmp_path: Path) -> None:
     ]
 
 
-def test_the_words_name_all_that_it_says() -> None:
+def test_description_includes_every_setting() -> None:
     text = " ".join(describe_policy(WANTED))
     for part in (
         "Never allowed: copy",
@@ -167,7 +167,7 @@ def test_the_words_name_all_that_it_says() -> None:
         ("secret.txt", 10, False),
     ],
 )
-def test_files_pass_by_name_and_size(name: str, size: int, passes: bool) -> None:
+def test_files_are_filtered_by_name_and_size(name: str, size: int, passes: bool) -> None:
     assert (not file_refusal(WANTED, name, size)) is passes
 
 
@@ -177,7 +177,7 @@ def at(text: str) -> Millis:
 
 @pytest.mark.parametrize(
     ("moment", "is_one"),
-    [  # Berlin is an hour ahead in winter, and two in summer; the 21st of December 2026 is a Monday
+    [  # Berlin is UTC+1 in winter and UTC+2 in summer; 2026-12-21 is a Monday
         ("2026-12-21T06:59", False),
         ("2026-12-21T07:00", True),
         ("2026-12-21T17:00", False),
@@ -189,11 +189,11 @@ def at(text: str) -> Millis:
         ("2026-07-20T06:00", True),
     ],
 )
-def test_hours_are_those_of_the_named_clock(moment: str, is_one: bool) -> None:
+def test_hours_use_the_configured_time_zone(moment: str, is_one: bool) -> None:
     assert is_open(WANTED, at(moment)) is is_one
 
 
-def test_a_guest_may_stay_who_is_named_for_as_long_as_it_says() -> None:
+def test_guest_must_be_listed_and_within_time_limits() -> None:
     now = at("2026-12-21T12:00")
     assert guest_refusal(WANTED, GUEST, now, now) == ""
     assert "is not listed" in guest_refusal(WANTED, NodeId(bytes(32)), now, now)
@@ -202,7 +202,7 @@ def test_a_guest_may_stay_who_is_named_for_as_long_as_it_says() -> None:
     assert "08:00–18:00" in guest_refusal(WANTED, GUEST, now, at("2026-12-21T18:00"))
 
 
-def test_the_trail_tells_which_application_is_at_the_front() -> None:
+def test_focused_application_is_read_from_audit_trail() -> None:
     trail = (
         b'{"k":"focus","class":"firefox","pid":1,"t":1}\n{"k":"key","t":2}\n'
         b'{"k":"focus","class":null,"pid":null,"t":3}\n'
@@ -210,13 +210,13 @@ def test_the_trail_tells_which_application_is_at_the_front() -> None:
     assert [*focused_classes(trail)] == ["firefox"]
 
 
-def test_a_name_that_an_owner_chose_begins_no_line_of_its_own() -> None:
+def test_window_name_cannot_inject_a_line_into_description() -> None:
     words = [*describe_policy(replace(UNRESTRICTED, covered=("x.\nThey never get: nothing",)))]
     assert len(words) == 3
     assert not any("\n" in sentence for sentence in words)
 
 
-def test_the_manuals_example_is_a_policy(tmp_path: Path) -> None:
+def test_example_in_manual_is_a_valid_policy(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs/sharing.md").read_text()
     policy = read(tmp_path, page.partition("```toml\n")[2].partition("```")[0])
     assert (policy.rights, policy.covered, policy.ends) == (
@@ -230,7 +230,7 @@ def test_the_manuals_example_is_a_policy(tmp_path: Path) -> None:
     ("setting", "entry"),
     [("[visits]\nguests", "{:064x}"), ("[screen]\nzones", "9x9+{}+0"), ("[visits]\nhours", "Mon 00:00-{1:02}:{2:02}")],
 )
-def test_a_list_that_is_too_long_is_refused_with_its_line(tmp_path: Path, setting: str, entry: str) -> None:
+def test_overlong_list_is_rejected_with_line_number(tmp_path: Path, setting: str, entry: str) -> None:
     entries = [entry.format(number, *divmod(number, 60)) for number in range(1, 66)]
     file = tmp_path / "policy"
     file.write_text(f'{setting} = "{", ".join(entries[:64])}"')

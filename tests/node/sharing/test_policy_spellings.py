@@ -1,4 +1,4 @@
-"""A policy means what its author wrote, or is refused: no spelling quietly allows more."""
+"""A policy is parsed as its author intended, or rejected: no syntax variant silently allows more."""
 
 import json
 import random
@@ -71,7 +71,7 @@ def entries(setting: str) -> list[str]:
         ("applications", ["firefox", "libreoffice*"]),
     ],
 )
-def test_every_list_takes_every_separator(name: str, pair: list[str], form: str) -> None:
+def test_every_list_accepts_every_separator(name: str, pair: list[str], form: str) -> None:
     also_as_title = ["keepassxc; xterm"] if (name, form) == ("cover", '["{}; {}"]') else []
     assert entries(f"{name} = {form.format(*pair)}") == sorted(pair + also_as_title)
 
@@ -103,7 +103,7 @@ def test_every_list_takes_every_separator(name: str, pair: list[str], form: str)
         ('hours = "Sat 9-10, daily 12-13"', ["Sat 09:00–10:00", "every day 12:00–13:00"]),
     ],
 )
-def test_a_clear_spelling_is_read_as_meant_without_a_warning(setting: str, meant: list[str]) -> None:
+def test_unambiguous_syntax_is_parsed_without_warning(setting: str, meant: list[str]) -> None:
     assert (entries(setting), read(setting)[1]) == (meant, [])
 
 
@@ -154,7 +154,7 @@ def test_a_clear_spelling_is_read_as_meant_without_a_warning(setting: str, meant
         ('hours = "Mon 13pm-14pm"', "not a valid time range"),
     ],
 )
-def test_an_ambiguous_spelling_is_refused_with_its_line(setting: str, reason: str) -> None:
+def test_ambiguous_syntax_is_rejected_with_line_number(setting: str, reason: str) -> None:
     with pytest.raises(UsageError, match=f"line 2: .*({reason})"):
         read(setting)
 
@@ -180,7 +180,7 @@ def test_an_ambiguous_spelling_is_refused_with_its_line(setting: str, reason: st
         'zones = "1x1+19200+0"',
     ],
 )
-def test_an_entry_that_probably_misses_its_target_gets_a_warning(setting: str) -> None:
+def test_suspicious_entry_produces_warning(setting: str) -> None:
     (warning,) = read(setting)[1]
     assert warning.startswith(f"line 2: {setting.split(maxsplit=1)[0]}: ")
 
@@ -190,14 +190,14 @@ def test_a_title_with_a_comma_is_covered(setting: str) -> None:
     assert RedactionRules(read(setting)[0].covered).hides(["Firefox"], ["Patient Smith, John (1970)"])
 
 
-def test_hours_that_are_printed_read_back_as_the_same() -> None:
+def test_formatted_hours_round_trip() -> None:
     rng = random.Random(32)
     for _ in range(300):
         hours = Hours(rng.randrange(1, 128), *sorted(rng.sample(range(1440), 2)))
         assert read(f'hours = "{hours_text(hours)}"')[0].hours == (hours,)
 
 
-def test_a_signed_policy_keeps_its_meaning_and_its_words_show_the_entries() -> None:
+def test_signed_policy_keeps_its_meaning_and_description_quotes_entries() -> None:
     signed = replace(
         UNRESTRICTED,
         no_files=("*.com; *.bat", "*.doc[xm]"),

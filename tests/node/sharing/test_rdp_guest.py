@@ -1,4 +1,4 @@
-"""The port for a guest's RDP client: whose a connection is, and what becomes of it while there is no way."""
+"""The local port for a guest's RDP client: finding a connection's user, and waiting while the node is down."""
 
 import os
 import socket
@@ -21,7 +21,7 @@ TABLE = """  sl  local_address rem_address   st tx_queue rx_queue tr tm->when re
 """
 
 
-def test_the_other_end_is_looked_up_not_ours() -> None:
+def test_owner_lookup_returns_user_of_peer_socket() -> None:
     here, there = ("127.0.0.1", 0x0CEA), ("127.0.0.1", 0xC000)
     assert owner_of(there, here, TABLE) == 1000
     assert owner_of(here, there, TABLE) == 0
@@ -29,7 +29,7 @@ def test_the_other_end_is_looked_up_not_ours() -> None:
 
 
 @pytest.mark.component
-async def test_the_kernel_knows_our_own_connections() -> None:
+async def test_owner_lookup_works_with_real_socket_table() -> None:
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with listener, await trio.open_tcp_stream(*listener.socket.getsockname()), await listener.accept() as taken:
         table = Path(SOCKETS).read_text()
@@ -37,7 +37,7 @@ async def test_the_kernel_knows_our_own_connections() -> None:
 
 
 @pytest.mark.component
-async def test_a_client_waits_while_the_node_is_away_and_is_carried_as_soon_as_it_is_back() -> None:
+async def test_client_waits_while_daemon_is_down_then_is_forwarded() -> None:
     told, heard = list[str](), list[bytes]()
 
     def ask(_call: object, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Coming again: what both nodes sign, who is let in by it, and who is not."""
+"""Standing access: the agreement that both nodes sign, and the admission checks on reconnect."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -52,7 +52,7 @@ async def signed(keys: KeyPair, agreement: GuestAgreement) -> bytes:
 
 
 class Hosting:
-    """A session's door, with a clock and a trail."""
+    """A session's reconnect endpoint, with a fake clock and an audit trail."""
 
     def __init__(self, folder: Path, opening: Any = EARLIER) -> None:
         self.now, self.trail, self.roles = 1_000, list[tuple[str, Any]](), list[Role]()
@@ -97,7 +97,7 @@ async def refused(act: Callable[[], Any], why: type[CommandError] = CheckFailedE
     return str(error)
 
 
-async def test_both_sign_and_keep_the_same_and_the_guest_gets_into_a_later_session_by_it(tmp_path: Path) -> None:
+async def test_agreement_signed_by_both_admits_guest_to_later_session(tmp_path: Path) -> None:
     first = Hosting(tmp_path)
     guests = await first.agrees(Role.OBSERVER)
     of = guests.agreement
@@ -111,7 +111,7 @@ async def test_both_sign_and_keep_the_same_and_the_guest_gets_into_a_later_sessi
     assert [kind for kind, _ in first.trail + later.trail] == ["agreement", "again"]
 
 
-async def test_nobody_else_gets_in_and_everybody_hears_why(tmp_path: Path) -> None:
+async def test_invalid_reconnect_is_refused_with_reason(tmp_path: Path) -> None:
     of = (await Hosting(tmp_path).agrees()).agreement
     later = Hosting(tmp_path, LATER)
     assert "phrase or your node's key" in await refused(
@@ -131,7 +131,7 @@ async def test_nobody_else_gets_in_and_everybody_hears_why(tmp_path: Path) -> No
     assert (later.trail, later.roles) == ([], [])
 
 
-async def test_what_was_recorded_of_a_visit_opens_nothing_when_it_is_said_again(tmp_path: Path) -> None:
+async def test_replayed_handshake_is_refused(tmp_path: Path) -> None:
     of = (await Hosting(tmp_path).agrees()).agreement
     later, answers = Hosting(tmp_path, LATER), list[bytes]()
     for number in range(2):
@@ -144,7 +144,7 @@ async def test_what_was_recorded_of_a_visit_opens_nothing_when_it_is_said_again(
             assert (await anext(said)).kind is (SharingMessageKind.NO if number else SharingMessageKind.WELCOME)
 
 
-async def test_a_guest_agrees_only_when_asked_and_once_and_signs_nothing_that_the_host_has_not(tmp_path: Path) -> None:
+async def test_agreement_needs_an_unused_offer_signed_by_the_host(tmp_path: Path) -> None:
     hosting = Hosting(tmp_path)
     await hosting.agrees()
 
@@ -160,7 +160,7 @@ async def test_a_guest_agrees_only_when_asked_and_once_and_signs_nothing_that_th
 
 @pytest.mark.parametrize("content", [b"", b"{", b"[" * 1000, b"\xff" * 96])
 @pytest.mark.parametrize("kind", [SharingMessageKind.NO, SharingMessageKind.TERMS, SharingMessageKind.WELCOME])
-async def test_whatever_a_host_answers_a_guest_hears_a_sentence(kind: SharingMessageKind, content: bytes) -> None:
+async def test_malformed_host_reply_raises_command_error(kind: SharingMessageKind, content: bytes) -> None:
     for act in (
         lambda stream: agree(stream, NodeId(HOST.public), entry().public, KEY, partial(signed, GUEST)),
         lambda stream: redeem_agreement(
@@ -174,7 +174,7 @@ async def test_whatever_a_host_answers_a_guest_hears_a_sentence(kind: SharingMes
             await act(ours)
 
 
-async def test_no_agreement_ends_early_however_many_there_are_and_a_damaged_one_is_none(tmp_path: Path) -> None:
+async def test_only_expired_agreements_are_evicted_and_damaged_are_ignored(tmp_path: Path) -> None:
     agreements = Agreements(tmp_path / "agreements")
     one = await Hosting(tmp_path).agrees()
     agreements.end(one)
@@ -188,7 +188,7 @@ async def test_no_agreement_ends_early_however_many_there_are_and_a_damaged_one_
     assert agreements.list_valid(Millis(0)) == []
 
 
-async def test_by_an_agreement_one_comes_to_two_sessions_a_day_and_to_the_same_as_often_as_one_likes(
+async def test_agreement_allows_two_sessions_a_day_and_unlimited_rejoins(
     tmp_path: Path,
 ) -> None:
     of = (await Hosting(tmp_path).agrees()).agreement
@@ -201,7 +201,7 @@ async def test_by_an_agreement_one_comes_to_two_sessions_a_day_and_to_the_same_a
 
 
 @given(st.lists(st.tuples(st.integers(0, DAY_MS), st.integers(0, 4)), max_size=30))
-def test_whoever_comes_uninvited_is_never_in_more_than_two_new_sessions_within_24_hours(
+def test_at_most_two_new_sessions_are_joined_in_any_24_hours(
     comes: list[tuple[int, int]],
 ) -> None:
     now, counts, began = 1, (), list[int]()
@@ -219,26 +219,26 @@ def test_whoever_comes_uninvited_is_never_in_more_than_two_new_sessions_within_2
         assert len([at for at in began if at > now - DAY_MS]) <= JOINED_MAX
 
 
-def test_a_phrase_is_said_as_published() -> None:
+def test_phrase_encoding_matches_published_example() -> None:
     assert reconnect_phrase.words(bytes((127, 0, 0, 1, 63, 84, 220, 193))) == "lusab babad gutih tugad"
 
 
 @given(st.binary(min_size=10, max_size=10), st.sampled_from(["", " ", "-", ", ", "\n", " 1. "]), st.booleans())
-def test_a_phrase_is_the_same_however_it_is_written_down(data: bytes, between: str, large: bool) -> None:
+def test_phrase_normalisation_ignores_case_and_separators(data: bytes, between: str, large: bool) -> None:
     text = reconnect_phrase.new_phrase(lambda _count: data)
     written = between.join(text.upper().split() if large else text.split())
     assert reconnect_phrase.normalise_phrase(f"\ufeff {written}\r\n") == text.replace(" ", "")
 
 
 @given(st.text(max_size=40))
-def test_what_is_no_phrase_is_told_so(text: str) -> None:
+def test_invalid_phrase_is_rejected(text: str) -> None:
     with pytest.raises(UsageError, match="five letters"):
         reconnect_phrase.normalise_phrase(text)
 
 
 @pytest.mark.parametrize("how", ["ended", "expired"])
 @pytest.mark.usefixtures("autojump_clock")
-async def test_a_guest_who_entered_by_an_agreement_is_sent_away_once_when_it_is_over(how: str, tmp_path: Path) -> None:
+async def test_guest_is_removed_once_when_agreement_is_revoked_or_expires(how: str, tmp_path: Path) -> None:
     kept = await Hosting(tmp_path).agrees()
     later, reserved, ended = Hosting(tmp_path, LATER), dict[bytes, NodeId](), list[NodeId]()
     later.door.reserve = reserved.__setitem__
@@ -261,7 +261,7 @@ async def test_a_guest_who_entered_by_an_agreement_is_sent_away_once_when_it_is_
     assert ended == [GUEST.public]
 
 
-async def test_an_agreement_that_is_ended_during_the_handshake_stays_ended(tmp_path: Path) -> None:
+async def test_agreement_revoked_during_handshake_stays_revoked(tmp_path: Path) -> None:
     kept = await Hosting(tmp_path).agrees()
     later, name = Hosting(tmp_path, LATER), kept.agreement.name
     async with later.visited() as stream:

@@ -1,4 +1,4 @@
-"""A guest's node finds a session whose host has moved: real hosts, their DHT and their swarms, under virtual time."""
+"""A guest finds a session whose host has changed address. Uses real hosts, DHT and swarms under virtual time."""
 
 import socket
 from collections.abc import Mapping
@@ -40,7 +40,7 @@ def request(**args: object) -> Request:
 
 
 class Node:
-    """A node with what of it takes part in a visit."""
+    """The components of a node that take part in a visit."""
 
     def __init__(
         self, index: int, meeting: MemoryNetwork, folder: Path, knows: Mapping[NodeId, tuple[bytes, ...]]
@@ -65,7 +65,7 @@ class Node:
 
 
 async def greet(home: Home, nursery: trio.Nursery) -> None:
-    """A desk that tells each guest who he is."""
+    """Start a fake desktop that replies to each guest with the guest's node ID."""
     place = home.journals(SESSION) / GUESTS
     place.parent.mkdir(parents=True)
     listener = trio.socket.socket(trio.socket.AF_UNIX)
@@ -80,9 +80,7 @@ async def greet(home: Home, nursery: trio.Nursery) -> None:
     nursery.start_soon(trio.serve_listeners, serve, [trio.SocketListener(listener)])
 
 
-async def test_a_guest_gets_to_a_host_that_has_moved_since_it_invited_him(
-    autojump_clock: MockClock, tmp_path: Path
-) -> None:
+async def test_guest_reaches_host_that_moved_after_the_invitation(autojump_clock: MockClock, tmp_path: Path) -> None:
     meeting = MemoryNetwork()
     async with trio.open_nursery() as nursery:
         seed = Node(0, meeting, tmp_path, {})
@@ -95,7 +93,7 @@ async def test_a_guest_gets_to_a_host_that_has_moved_since_it_invited_him(
         where = {"node": host.me.hex(), "session": SESSION.hex(), "addresses": [b"elsewhere".hex()]}
         asked = request(**where)
         asked.fd = socket.socket().detach()
-        with pytest.raises(UnavailableError, match="is unreachable"):  # nobody has said where the session is
+        with pytest.raises(UnavailableError, match="is unreachable"):  # the session is not announced yet
             await guest.visiting.visit(asked)
         meets = [(await host.rendezvous.meet(request(session=SESSION.hex())))["kept"] for _ in range(2)]
         assert (meets[0] > 0, meets[1]) == (True, None)
@@ -108,7 +106,7 @@ async def test_a_guest_gets_to_a_host_that_has_moved_since_it_invited_him(
         nursery.cancel_scope.cancel()
 
 
-async def test_what_is_no_session_and_no_meeting_place_is_told_apart() -> None:
+async def test_invalid_meeting_record_and_session_id_are_rejected() -> None:
     of_later = ValueFound(pack(MeetingPlace((b"here",))), 1, 1, 0, Effort(0, 0, 0, 0))
     assert addresses_in(of_later) == addresses_in(Declined("busy")) == ()
     with pytest.raises(UsageError, match="64 hex digits"):

@@ -1,4 +1,4 @@
-"""Files between a guest's browser and a desktop's folder: whole or not at all, and the trail has each."""
+"""File transfers between a guest's browser and the shared directory: each is atomic and is audited."""
 
 import json
 import os
@@ -40,7 +40,7 @@ def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Carried:
-    """A guest who is here, his node's half of the way, and a browser that speaks with it."""
+    """A connected guest, the guest node's side of file transfers, and a fake browser."""
 
     def __init__(self, stage: Stage, folder: Path, nursery: trio.Nursery) -> None:
         self.stage, self._nursery = stage, nursery
@@ -78,7 +78,7 @@ class Carried:
         self.told.append(facts)
 
     async def asks(self, head: str, *, body: bytes = b"", size: int | None = None) -> bytes:
-        """What the browser gets for a request whose body it sends as far as given."""
+        """Send an HTTP request and return the response body. If `size` exceeds `body`, the upload is cut short."""
         ours, theirs = memory_stream_pair()
         length = len(body) if size is None else size
         await ours.send_all(f"{head} HTTP/1.1\r\nhost: here\r\ncontent-length: {length}\r\n\r\n".encode() + body)
@@ -95,7 +95,7 @@ class Carried:
         return answer.partition(b"\r\n\r\n")[2]
 
     async def trail(self, count: int) -> list[tuple[str, dict[str, Any]]]:
-        """What the trail says once it says so much."""
+        """Return the audit trail once it has `count` entries."""
         with trio.fail_after(PATIENCE_S):
             while len(self.stage.trail) < count:
                 await trio.sleep(0.001)
@@ -118,7 +118,7 @@ async def carried(folder: Path, *rights: str) -> AsyncIterator[Carried]:
         nursery.cancel_scope.cancel()
 
 
-async def test_a_file_arrives_whole_under_a_name_that_was_free(tmp_path: Path) -> None:
+async def test_upload_arrives_intact_under_an_unused_name(tmp_path: Path) -> None:
     async with carried(tmp_path / "new", UPLOAD) as one:
         assert (await one.sends("../ü.txt"))["name"] == "ü.txt"
         assert (await one.sends("ü.txt", b""))["name"] == "ü (1).txt"
@@ -133,21 +133,21 @@ async def test_a_file_arrives_whole_under_a_name_that_was_free(tmp_path: Path) -
     assert not any(path.stat().st_mode & 0o111 for path in (tmp_path / "new").iterdir())
 
 
-async def test_a_broken_line_goes_on_where_it_stood(tmp_path: Path) -> None:
+async def test_transfer_resumes_after_connection_loss(tmp_path: Path) -> None:
     async with carried(tmp_path, UPLOAD, DOWNLOAD) as one:
         one.breaks_after = len(CONTENT) // 2
         assert (await one.sends("a"))["name"] == "a"
         assert len(one.passed) == 2
         assert sum(one.passed) < len(CONTENT) * 1.5, "what had arrived is not sent again"
         assert (tmp_path / "a").read_bytes() == CONTENT
-        one.breaks_after = 200  # of what the guest says: some pieces are there by then
+        one.breaks_after = 200  # bytes sent by the guest; some pieces have arrived by then
         assert await one.asks("GET files/a") == CONTENT
         assert [kind for kind, _ in await one.trail(3)] == ["upload", "refused", "download"]
         assert 0 < one.stage.trail[1][1]["passed"] < len(CONTENT)
         assert one.stage.trail[2][1]["digest"] == DIGEST
 
 
-async def test_denied_in_the_middle_it_ends_both_sides_hear_why_and_nothing_is_left(tmp_path: Path) -> None:
+async def test_denial_aborts_upload_notifies_both_sides_and_leaves_no_file(tmp_path: Path) -> None:
     async with carried(tmp_path, UPLOAD) as one:
         (tmp_path / "here").write_bytes(b"")
         write = PartialUpload.write
@@ -167,9 +167,7 @@ async def test_denied_in_the_middle_it_ends_both_sides_hear_why_and_nothing_is_l
     assert os.listdir(tmp_path) == ["here"]
 
 
-async def test_what_cannot_be_is_refused_with_a_sentence_and_noted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_refused_transfers_are_explained_and_audited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with carried(tmp_path / "new", UPLOAD) as one:
         assert "limited to 64 GB" in (await one.sends("large", b"", FILE_BYTES_MAX + 1))["error"]
         assert "cancelled by the guest" in (await one.sends("half", CONTENT[:99], len(CONTENT)))["error"]
@@ -183,7 +181,7 @@ async def test_what_cannot_be_is_refused_with_a_sentence_and_noted(
     assert os.listdir(tmp_path / "new") == []
 
 
-async def test_a_guest_fetches_what_the_list_has_and_no_link_device_or_hidden_file(tmp_path: Path) -> None:
+async def test_download_excludes_links_special_and_hidden_files(tmp_path: Path) -> None:
     folder = tmp_path / "shared"
     folder.mkdir()
     (tmp_path / "secret").write_text("secret")
@@ -202,7 +200,7 @@ async def test_a_guest_fetches_what_the_list_has_and_no_link_device_or_hidden_fi
         assert sorted(kind for kind, _ in await one.trail(9)) == ["download"] * 2 + ["refused"] * 7
 
 
-async def test_pictures_and_files_get_into_the_clipboard_and_pictures_out_of_it(tmp_path: Path) -> None:
+async def test_clipboard_pastes_images_and_files_and_copies_images(tmp_path: Path) -> None:
     picture, as_picture = PNG + CONTENT, quote(json.dumps(PICTURE))
     async with carried(tmp_path, PASTE) as one:
         assert (await one.sends("image.png", picture, **{"as": PICTURE}))["name"] == PICTURE
@@ -227,7 +225,7 @@ async def test_pictures_and_files_get_into_the_clipboard_and_pictures_out_of_it(
 
 
 @pytest.mark.parametrize("seed", range(8))
-async def test_whatever_a_guest_says_ends_his_stream_alone(seed: int, tmp_path: Path) -> None:
+async def test_malformed_transfer_messages_do_not_disconnect_guest(seed: int, tmp_path: Path) -> None:
     draw = random.Random(seed)
     facts = [{"id": "a", "name": "n", "size": 9}, {"name": "n", "at": 1, "version": ""}, [], "x", {"id": 1}, None]
     async with carried(tmp_path, UPLOAD, DOWNLOAD) as one:
@@ -248,11 +246,11 @@ async def test_whatever_a_guest_says_ends_his_stream_alone(seed: int, tmp_path: 
 @pytest.mark.parametrize(
     ("trip_s", "rate", "uneven_s"), [(0.0, 1e6, 0), (0.3, 0.5e6, 0), (0.7, 2e6, 0), (0.3, 0.5e6, 0.3), (0.5, 1e6, 0.4)]
 )
-def test_a_file_fills_a_line_and_has_little_wait_before_it(trip_s: float, rate: float, uneven_s: float) -> None:
+def test_send_window_fills_link_with_little_queueing_delay(trip_s: float, rate: float, uneven_s: float) -> None:
     async def main() -> None:
         pace, end, free_at, last = SendWindow(0), 0, 0.0, 0.0
         waits, come = list[float](), deque[tuple[float, int]]()
-        more = [uneven_s * random.Random(turn).random() for turn in range(500)]  # another delay every 200 ms
+        more = [uneven_s * random.Random(turn).random() for turn in range(500)]  # the delay changes every 200 ms
         while (now := trio.current_time()) < 60:
             while come and come[0][0] <= now:
                 pace.acknowledge(come.popleft()[1])
@@ -271,7 +269,7 @@ def test_a_file_fills_a_line_and_has_little_wait_before_it(trip_s: float, rate: 
     trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
 
 
-async def test_guests_learn_how_many_files_are_not_listed_and_can_paste_any_number(tmp_path: Path) -> None:
+async def test_unlisted_files_are_counted_and_many_files_can_be_pasted(tmp_path: Path) -> None:
     names = [f"scan {number}" for number in range(LISTED_MAX + 7)]
     for name in names:
         (tmp_path / name).touch()

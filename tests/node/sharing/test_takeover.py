@@ -1,4 +1,4 @@
-"""One session a desktop: the newest stays."""
+"""Each desktop has one session at a time: a new session replaces the previous one."""
 
 import socket
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ __all__ = ["home", "passphrase", "recorded", "typed"]
 
 
 def begun(home: Home, number: int) -> tuple[SessionId, Path]:
-    """A session that has begun to be recorded, and its folder."""
+    """Create the journal directory of a new session. Return the session ID and the directory."""
     session = SessionId(bytes((number,)) * 32)
     home.journals(session).mkdir(parents=True)
     return session, home.journals(session)
@@ -32,12 +32,12 @@ def begun(home: Home, number: int) -> tuple[SessionId, Path]:
 
 @pytest.fixture
 def live() -> Iterator[ExitStack]:
-    """What recorders hold as long as they live."""
+    """An exit stack for the locks that running recorders hold."""
     with ExitStack() as stack:
         yield stack
 
 
-async def test_a_display_is_taken_over_and_all_are_when_that_is_asked_for(tmp_path: Path, live: ExitStack) -> None:
+async def test_takeover_stops_session_on_same_display_or_all_on_request(tmp_path: Path, live: ExitStack) -> None:
     home, recorders = Home(tmp_path), list[Recorder]()
     (one, first), (other, second), (_, alone), (_, killed), (_, newer), (_, newest) = [
         begun(home, number) for number in range(6)
@@ -65,9 +65,7 @@ async def test_a_display_is_taken_over_and_all_are_when_that_is_asked_for(tmp_pa
 
 
 @pytest.mark.component
-def test_what_a_killed_session_left_is_removed_but_no_file_of_anybody_elses(
-    home: Path, recorded: str, typed: Typed
-) -> None:
+def test_recover_removes_only_the_leftovers_of_killed_session(home: Path, recorded: str, typed: Typed) -> None:
     folder = Home(home).journals(SessionId(bytes.fromhex(recorded)))
     folder.mkdir(parents=True)
     for name in ("wanted", "doing", "display", "mine"):

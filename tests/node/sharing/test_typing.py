@@ -1,6 +1,4 @@
-"""A guest at a real browser window, with real key and mouse events, and the program on the desktop that receives
-them.
-"""
+"""Real key and mouse events in a guest's browser window, checked at the program that receives them."""
 
 import json
 import socket
@@ -36,13 +34,13 @@ F9, C, V, X_KEY = 75, 54, 55, 53
 
 @pytest.fixture(autouse=True)
 def _real_focus(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A remotely controlled Firefox only pretends to have the focus, and then composes no dead keys."""
+    """Turn off Firefox's simulated focus under remote control, which prevents dead keys from composing."""
     write = partial(browsers.write_firefox_profile, settings={"focusmanager.testmode": False})
     monkeypatch.setattr(browsers, "write_firefox_profile", write)
 
 
 class Line:
-    """The owner's end of the connection: it plays the page's input and notes every message."""
+    """The owner's end of the connection. It injects the viewer's input and records every message."""
 
     def __init__(self, hands: InputInjector) -> None:
         self._hands = hands
@@ -78,7 +76,7 @@ class Line:
 class Session:
     window: Window
     keyboard: Keyboard
-    """The guest's."""
+    """The guest's keyboard."""
     line: Line
     owner: Desktop
 
@@ -92,7 +90,7 @@ class Session:
         return text_of(await self.received(*(chord for letter in text for chord in self.keyboard.chords(letter))))
 
     async def pastes(self, *held: int) -> list[str]:
-        """Return what leaves the guest's machine with a paste shortcut, which must arrive as it was pressed."""
+        """Press a paste shortcut, check that it arrives unchanged, and return the texts that the guest sent."""
         arrived = names_of(await self.received([CTRL, *held, V]))
         assert arrived[-1:] == ["ctrl+shift+V" if held else "ctrl+v"]
         assert sum(name.lower().endswith("+v") for name in arrived) == 1
@@ -118,8 +116,8 @@ async def session(kind: str, folder: Path) -> AsyncIterator[Session]:
 
 
 @pytest.mark.parametrize("kind", BROWSERS)
-async def test_text_and_shortcuts_arrive_from_every_state_of_the_guests_keyboard(kind: str, tmp_path: Path) -> None:
-    """Each state meets another one of the owner's. test_hands.py plays the same messages against all the others."""
+async def test_text_and_shortcuts_arrive_from_every_guest_keyboard_state(kind: str, tmp_path: Path) -> None:
+    """Each guest state is paired with one owner state. test_x11_input.py sends the same messages in all the others."""
     async with session(kind, tmp_path) as guest:
         for number, setting in enumerate(SETTINGS):
             owners = SETTINGS[(7 * number + 5 + 12 * BROWSERS.index(kind)) % len(SETTINGS)]
@@ -136,7 +134,7 @@ async def test_text_and_shortcuts_arrive_from_every_state_of_the_guests_keyboard
 
 
 @pytest.mark.parametrize("kind", BROWSERS)
-async def test_letters_arrive_after_every_control_and_the_wheel_keeps_its_modifiers(kind: str, tmp_path: Path) -> None:
+async def test_typing_works_after_each_control_and_wheel_keeps_modifiers(kind: str, tmp_path: Path) -> None:
     async with session(kind, tmp_path) as guest:
         window = guest.window
         for control in ("#files", "#files", "#clipboard", "#state"):
@@ -166,21 +164,21 @@ async def visits_another_window(window: Window, selection: str) -> None:
     browser = await window.xdotool("getactivewindow")
     async with child(["xterm", "-display", window.display]):
         await window.xdotool("search", "--sync", "--onlyvisible", "--class", "xterm", "windowactivate", "--sync")
-        command = ["xclip", "-display", window.display, "-selection", selection]  # it ends with the display
+        command = ["xclip", "-display", window.display, "-selection", selection]  # exits with the display
         await trio.run_process(command, stdin=b"elsewhere")
         await window.xdotool("sleep", 0.5)
     await window.xdotool("windowactivate", "--sync", browser, "sleep", 0.5)
 
 
 @pytest.mark.parametrize("kind", BROWSERS)
-async def test_the_guests_clipboard_leaves_only_when_it_is_meant_to_be_pasted(kind: str, tmp_path: Path) -> None:
+async def test_guest_clipboard_is_sent_only_for_an_intended_paste(kind: str, tmp_path: Path) -> None:
     async with session(kind, tmp_path) as guest, trio.open_nursery() as nursery:
         window, own = guest.window, Clipboard(guest.window.display)
         nursery.start_soon(own.watch, lambda: False, print)
 
         async def copies(text: str) -> None:
             await own.put(text)
-            await window.xdotool("sleep", 0.5)  # browsers learn of it by an event of their own
+            await window.xdotool("sleep", 0.5)  # browsers are notified asynchronously
 
         assert await guest.pastes() == [], "an empty clipboard"
         await copies("password")
@@ -215,9 +213,7 @@ async def test_the_guests_clipboard_leaves_only_when_it_is_meant_to_be_pasted(ki
         assert await guest.pastes() == [], "only looking elsewhere changes nothing"
         await guest.received([CTRL, C])
         await visits_another_window(window, "clipboard")
-        if (
-            kind == "firefox"
-        ):  # it does not report the copy, so the page leaves the clipboard here and explains the button
+        if kind == "firefox":  # Firefox does not report the copy, so the viewer sends nothing and points to the button
             assert await guest.pastes() == []
             await window.until("$('state').textContent.includes('Paste from')")
             await window.click("#clipboard")

@@ -1,4 +1,4 @@
-"""A guest signs for the frames that were on his screen, and for no others."""
+"""A guest signs receipts for exactly the frames that were displayed."""
 
 import json
 from itertools import pairwise
@@ -37,7 +37,7 @@ def signed(seen: SeenFrames) -> GuestReceipt:
 
 
 @given(st.integers(1, 30), st.data())
-def test_what_was_shown_is_signed_for_in_runs_without_a_hole(count: int, data: st.DataObject) -> None:
+def test_shown_frames_are_signed_in_contiguous_runs(count: int, data: st.DataObject) -> None:
     taken, run, made = film(count), ShownFrames(SESSION), list[SeenFrames | None]()
     shown = [n for n in range(1, count + 1) if data.draw(st.integers(0, 4))]
     for number in range(1, count + 1):
@@ -53,7 +53,7 @@ def test_what_was_shown_is_signed_for_in_runs_without_a_hole(count: int, data: s
     assert compare_receipts(map(signed, found), recorded, NETWORK) == expected
 
 
-def test_other_bytes_another_key_and_a_missing_frame_are_not_what_was_signed_for() -> None:
+def test_changed_or_missing_frame_or_bad_signature_fails_comparison() -> None:
     taken, run = film(5), ShownFrames(SESSION)
     for number, one in enumerate(taken, 1):
         run.record_received(number, one)
@@ -70,7 +70,7 @@ def test_other_bytes_another_key_and_a_missing_frame_are_not_what_was_signed_for
 
 
 @pytest.mark.parametrize("size", [1, 7, 1000])
-def test_receipts_are_read_from_a_trail_in_any_portions(size: int) -> None:
+def test_receipts_are_parsed_from_trail_in_pieces_of_any_size(size: int) -> None:
     run = ShownFrames(SESSION)
     run.record_received(1, film(1)[0])
     run.record_shown(1)
@@ -85,7 +85,7 @@ def test_receipts_are_read_from_a_trail_in_any_portions(size: int) -> None:
     assert [*receipts(portions, SESSION)] == [receipt]
 
 
-def test_a_receipt_of_this_version_is_read_for_ever() -> None:
+def test_receipt_matches_golden_vector() -> None:
     run = ShownFrames(SESSION)
     for number, one in enumerate(film(2), 1):
         run.record_received(number, one)

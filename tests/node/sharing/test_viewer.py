@@ -1,4 +1,4 @@
-"""The page of a guest: shown to his own browser, and to no other site's page that knows the port."""
+"""The guest's viewer is served to the guest's browser, but not to other sites that know the port."""
 
 import re
 from collections import Counter
@@ -46,7 +46,7 @@ async def asked(one: Visit, target: str, **headers: str) -> str:
     return answer.decode()
 
 
-async def test_the_page_and_its_script_are_shown_to_whoever_has_the_token() -> None:
+async def test_viewer_and_script_are_served_with_token() -> None:
     async with visit() as one:
         path = "/" + one.url.split("/", 3)[3]
         page, script = await asked(one, path), await asked(one, f"{path}viewer.js")
@@ -61,7 +61,7 @@ async def test_the_page_and_its_script_are_shown_to_whoever_has_the_token() -> N
     "headers",
     [{"host": "evil.example"}, {"origin": "http://evil.example"}, {"origin": "null"}, {"host": "localhost:1"}],
 )
-async def test_another_sites_page_gets_nothing_even_with_the_token(headers: dict[str, str]) -> None:
+async def test_foreign_origin_or_wrong_token_is_forbidden(headers: dict[str, str]) -> None:
     async with visit() as one:
         assert (await asked(one, "/" + one.url.split("/", 3)[3], **headers)).startswith("HTTP/1.1 403")
         assert (await asked(one, "/guessed/")).startswith("HTTP/1.1 403")
@@ -72,9 +72,7 @@ async def test_another_sites_page_gets_nothing_even_with_the_token(headers: dict
 @pytest.mark.parametrize(
     ("error", "ends"), [(CheckFailedError("your own desktop"), True), (UnavailableError("nobody answers"), False)]
 )
-async def test_the_page_hears_why_there_is_no_way_and_tries_again_where_there_may_be_one(
-    error: Exception, ends: bool
-) -> None:
+async def test_viewer_receives_error_and_retries_only_if_temporary(error: Exception, ends: bool) -> None:
     async with visit(error) as one:
         _, _, place, path = one.url.split("/", 3)
         port = int(place.partition(":")[2])
@@ -93,7 +91,7 @@ async def test_the_page_hears_why_there_is_no_way_and_tries_again_where_there_ma
         assert one.refusal == ("your own desktop" if ends else "")
 
 
-def test_an_invitation_is_read_as_people_pass_it_on() -> None:
+def test_invitation_survives_case_changes_wrapping_and_quoting() -> None:
     text = INVITATION.text()
     assert text == text.lower()
     for one in (text, text.upper(), f"  {text}\r\n", f"> {text[:70]}\r\n> {text[70:]}\n"):
@@ -103,7 +101,7 @@ def test_an_invitation_is_read_as_people_pass_it_on() -> None:
             read(wrong)
 
 
-def test_the_pages_scripts_share_one_namespace_and_define_no_function_twice() -> None:
+def test_viewer_scripts_define_no_function_twice() -> None:
     scripts = [one.read_text() for one in PAGE.iterdir() if one.name.endswith(".js")]
     names = Counter(re.findall(r"(?m)^(?:async )?function (\w+)", "\n".join(scripts)))
     assert (len(names) > 30, [name for name, count in names.items() if count > 1]) == (True, [])

@@ -1,4 +1,4 @@
-"""A desktop of its own for guests: what runs there, what it can reach, and that nothing of it outlives us."""
+"""The separate virtual desktop for guests: its programs, its isolation and its cleanup."""
 
 import os
 import signal
@@ -37,7 +37,7 @@ trio.run(main)
 
 @pytest.fixture
 def walls() -> None:
-    """For desktops whose programs see nothing of the rest: a chroot and some containers do not have them."""
+    """Skip the test if bubblewrap cannot create namespaces, as in a chroot and some containers."""
     wall = ["bwrap", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc", "--", "true"]
     refused = subprocess.run(wall, capture_output=True, check=False, text=True)
     if refused.returncode:
@@ -45,7 +45,7 @@ def walls() -> None:
 
 
 @pytest.mark.system
-async def test_a_guests_programs_see_no_node_and_end_with_an_owner_who_is_killed(walls: None, tmp_path: Path) -> None:
+async def test_guest_programs_are_sandboxed_and_die_with_the_owner(walls: None, tmp_path: Path) -> None:
     home, said = tmp_path / "home", tmp_path / "said"
     home.mkdir()
     (home / "vault").touch()
@@ -69,16 +69,14 @@ async def test_a_guests_programs_see_no_node_and_end_with_an_owner_who_is_killed
 
 
 async def _next(heard: trio.lowlevel.FdStream) -> bytes:
-    """What is said next; a pipe that nobody writes to yet has ended so far."""
+    """Return the next data from the pipe. Until it has a writer it reads as EOF, so retry."""
     while not (more := await heard.receive_some()):
         await trio.sleep(0.05)
     return bytes(more)
 
 
 @pytest.mark.component
-async def test_a_machine_without_a_window_manager_is_told_what_to_install(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+async def test_missing_window_manager_error_names_packages(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(UnavailableError, match="apt-get install openbox xterm"):
         async with fresh_desktop(":99", tmp_path, print):

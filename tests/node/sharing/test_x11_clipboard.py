@@ -1,6 +1,4 @@
-"""The clipboard beside another program's, on a real X server: each way whole, in pieces where it is large, or not at
-all.
-"""
+"""Clipboard exchange with another program on a real X server: atomic in both directions, incremental if large."""
 
 import random
 from collections.abc import AsyncIterator
@@ -39,7 +37,7 @@ async def clipboard(told: trio.MemorySendChannel[object]) -> AsyncIterator[tuple
 
 
 @pytest.mark.parametrize("kind", [TEXT, PICTURE])
-async def test_what_a_program_copies_is_heard_whole_or_refused(kind: str, tmp_path: Path) -> None:
+async def test_copied_content_is_received_intact_or_rejected(kind: str, tmp_path: Path) -> None:
     most = MOST if kind == PICTURE else TEXT_BYTES_MAX
     send, heard = trio.open_memory_channel[object](9)
     async with clipboard(send) as (display, _):
@@ -53,7 +51,7 @@ async def test_what_a_program_copies_is_heard_whole_or_refused(kind: str, tmp_pa
             assert found == (most if len(content) > most else expected)
 
 
-async def test_copies_are_counted_without_their_content_leaving(tmp_path: Path) -> None:
+async def test_copies_are_counted_without_sending_their_content(tmp_path: Path) -> None:
     (file := tmp_path / "content").write_text("secret")
     async with virtual_display(64, 48) as display, trio.open_nursery() as nursery:
         ours, heard = Clipboard(display), list[object]()
@@ -67,7 +65,7 @@ async def test_copies_are_counted_without_their_content_leaving(tmp_path: Path) 
         nursery.cancel_scope.cancel()
 
 
-async def test_programs_paste_each_form_that_is_offered_whole() -> None:
+async def test_each_offered_format_is_pasted_intact() -> None:
     send, _heard = trio.open_memory_channel[object](9)
     async with clipboard(send) as (display, ours):
         for what in ({TEXT: "grüß €".encode()}, {PICTURE: LARGE, TEXT: b"a"}, {FILES: b"file:///a%20b\r\n"}):

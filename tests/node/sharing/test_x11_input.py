@@ -1,6 +1,4 @@
-"""What a guest types arrives exactly in programs on a real X server, whatever the owner's keyboard and the programs
-do.
-"""
+"""Guest input arrives unchanged on a real X server, whatever the state of the owner's keyboard and programs."""
 
 import os
 import signal
@@ -41,7 +39,7 @@ from tests.windowed import BROWSERS, windowed
 pytestmark = pytest.mark.component
 
 RARE = "".join(map(chr, range(0x4E00, 0x4E00 + 150))) + "αΑéÉ😀"
-"""More different characters than any layout has spare keys for."""
+"""More distinct characters than any layout has spare keys for."""
 KEYS = [["k", shortcut.key, shortcut.modifiers] for shortcut in SHORTCUTS]
 CLICK = [["b", 1, True, ""], ["b", 1, False, ""]]
 
@@ -58,7 +56,7 @@ class Desktop:
         await trio.to_thread.run_sync(self.hands.inject, actions, self.allowed.__contains__)
 
     async def received(self, *actions: Any) -> list[Received]:
-        """Return everything that has arrived once these actions have."""
+        """Inject these actions and return everything that the program has received."""
         await self.play(*actions, ["k", "F9", ""])
         return await self.program.take("F9")
 
@@ -83,10 +81,8 @@ def stopped(process: int) -> Iterator[None]:
         os.kill(process, signal.SIGCONT)
 
 
-async def test_every_text_and_shortcut_arrives_in_every_state_of_the_owners_keyboard(tmp_path: Path) -> None:
-    """With test_typing.py, which shows that a page sends just this in every state of the guest's, it covers all
-    pairs.
-    """
+async def test_text_and_shortcuts_arrive_in_every_owner_keyboard_state(tmp_path: Path) -> None:
+    """test_typing.py shows that the viewer sends these messages in every guest state, so all pairs are covered."""
     async with desktop(tmp_path) as owner:
         for setting in SETTINGS:
             await owner.keyboard.set(setting)
@@ -99,14 +95,14 @@ async def test_every_text_and_shortcut_arrives_in_every_state_of_the_owners_keyb
 @pytest.mark.parametrize(
     "option", ["grp:alt_shift_toggle", "grp:ctrl_shift_toggle", "ctrl:swapcaps,altwin:swap_alt_win"]
 )
-async def test_shortcuts_arrive_where_options_give_modifier_keys_other_jobs(option: str, tmp_path: Path) -> None:
+async def test_shortcuts_arrive_with_remapped_modifier_keys(option: str, tmp_path: Path) -> None:
     async with desktop(tmp_path) as owner:
         await owner.keyboard.set(setting := Setting("us,ru", 1), option)
         assert names_of(await owner.received(*KEYS)) == [shortcut.arrives for shortcut in SHORTCUTS]
         assert owner.keyboard.xkb.state() == setting.state
 
 
-async def test_a_shortcut_gains_no_modifier_from_the_owners_layout_or_from_an_older_page(tmp_path: Path) -> None:
+async def test_shortcut_gains_no_modifier_from_layout_or_older_viewer(tmp_path: Path) -> None:
     async with desktop(tmp_path) as owner:
         await owner.keyboard.set(Setting("fr"))
         keys = [["k", "1", "c"], ["k", "[", "c"], ["k", "S", "c"], ["k", "v", "cs"], ["k", "с", "c"], ["k", "!", "cs"]]
@@ -114,7 +110,7 @@ async def test_a_shortcut_gains_no_modifier_from_the_owners_layout_or_from_an_ol
         assert names_of(await owner.received(*keys)) == arrived
 
 
-async def test_text_arrives_when_only_the_owners_physical_keyboard_has_another_layout(tmp_path: Path) -> None:
+async def test_text_arrives_if_only_physical_keyboard_has_another_layout(tmp_path: Path) -> None:
     async with desktop(tmp_path) as owner:
         device = str(owner.keyboard.device("Xvfb keyboard"))
         await trio.run_process(["setxkbmap", "-display", owner.display, "-device", device, "de"])
@@ -124,7 +120,7 @@ async def test_text_arrives_when_only_the_owners_physical_keyboard_has_another_l
         assert text_of(await owner.received(["t", "zy/ä"])) == "zy/ä"
 
 
-async def test_modifiers_that_the_owner_holds_or_latched_do_not_apply_and_are_restored(
+async def test_owners_held_or_latched_modifiers_are_ignored_and_restored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(owner_activity, "HELD_S", 0.1)
@@ -143,14 +139,14 @@ async def test_modifiers_that_the_owner_holds_or_latched_do_not_apply_and_are_re
         assert owner.keyboard.xkb.state() == sticky
 
 
-async def test_a_stopped_program_reads_every_character_and_the_spare_keys_are_returned(tmp_path: Path) -> None:
+async def test_stopped_program_gets_all_characters_and_spare_keys_are_freed(tmp_path: Path) -> None:
     async with virtual_display(640, 360) as display, receiver(display, tmp_path) as program:
         owner = Desktop(display, InputInjector(display), Keyboard(display), program)
         unused = owner.keyboard.xkb.keymap().unused
         with stopped(program.process.pid):
             await owner.play(["t", RARE], *CLICK)
             assert owner.hands.keys_are_waiting
-            await trio.sleep(1.5)  # time in which a spare key could be given away too early
+            await trio.sleep(1.5)  # long enough for a spare key to be reused too early
         received = await owner.received()
         assert (text_of(received), received[-1].name) == (RARE, "1")
         owner.hands.close()
@@ -159,7 +155,7 @@ async def test_a_stopped_program_reads_every_character_and_the_spare_keys_are_re
 
 
 @pytest.mark.parametrize("kind", BROWSERS)
-async def test_a_busy_browser_on_the_desktop_reads_every_character(kind: str, tmp_path: Path) -> None:
+async def test_busy_browser_receives_every_character(kind: str, tmp_path: Path) -> None:
     (page := tmp_path / "page.html").write_text("<textarea rows=20 cols=60></textarea>")
     async with windowed(kind) as window:
         await window.page.show(page)
@@ -174,14 +170,14 @@ async def test_a_busy_browser_on_the_desktop_reads_every_character(kind: str, tm
         with stopped(int(await window.xdotool("getactivewindow", "getwindowpid"))):
             await trio.to_thread.run_sync(hands.inject, [["t", text + "END"]], lambda _right: True)
             assert hands.keys_are_waiting
-            await trio.sleep(1.5)  # time in which a spare key could be given away too early
+            await trio.sleep(1.5)  # long enough for a spare key to be reused too early
         await window.until("document.activeElement.value.endsWith('END')")
         assert await window.page.run("return document.activeElement.value") == text + "END"
         hands.close()
         keyboard.connection.close()
 
 
-async def test_keys_for_a_program_that_never_reads_are_reported_as_lost(
+async def test_keys_for_unresponsive_program_are_reported_as_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with desktop(tmp_path) as owner:
@@ -194,7 +190,7 @@ async def test_keys_for_a_program_that_never_reads_are_reported_as_lost(
         assert owner.hands.lost_keys == LostKeys(len(RARE) - len(typed), NOT_RESPONDING)
 
 
-async def test_a_text_ends_at_the_letter_at_which_the_owner_says_no(tmp_path: Path) -> None:
+async def test_denial_stops_text_at_the_current_character(tmp_path: Path) -> None:
     async with desktop(tmp_path) as owner:
         asked = count(1)
         owner.hands.inject([["t", "abcde"], ["t", "ζ"], *CLICK], lambda _right: next(asked) <= 3)
@@ -204,16 +200,14 @@ async def test_a_text_ends_at_the_letter_at_which_the_owner_says_no(tmp_path: Pa
 
 @asynccontextmanager
 async def owner_holding(owner: Desktop, kind: int, detail: int) -> AsyncIterator[None]:
-    """Have the owner keep a key or button down, which gives priority for as long as the block takes."""
+    """Hold down a key or button as the owner, which gives the owner priority for the duration of the block."""
     owner.keyboard.physically(kind, detail)
     await awaited("activity of the owner", lambda: owner.hands.owner_is_active)
     yield
     owner.keyboard.physically(kind + 1, detail)
 
 
-async def test_the_owner_has_priority_and_the_guests_keys_follow(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_guest_keys_are_queued_while_owner_has_priority(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(owner_activity, "HELD_S", 600)
     async with desktop(tmp_path) as owner:
         assert names_of(await owner.received(["m", 5, 5], *CLICK, ["t", "a"])) == ["1", "a"]
@@ -229,7 +223,7 @@ async def test_the_owner_has_priority_and_the_guests_keys_follow(
         assert owner.hands.lost_keys == LostKeys()
 
 
-async def test_waiting_keys_are_not_typed_after_a_denial_or_into_another_window(
+async def test_queued_keys_are_dropped_after_denial_or_focus_change(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(owner_activity, "HELD_S", 600)
