@@ -1,4 +1,4 @@
-"""What honest nodes keep while a fifth of the network means ill: their look-ups, their directory, their memory."""
+"""Lookups, peer directories and memory use of honest nodes when a fifth of the network is malicious."""
 
 from collections import Counter
 from dataclasses import dataclass, field
@@ -26,7 +26,7 @@ NODES, MINUTES = 25, 14
 
 @dataclass
 class Siege:
-    """A run with adversaries, and what was seen of it."""
+    """A simulation with adversaries and the observations collected from it."""
 
     stage: Stage
     graylisted: Counter[NodeId] = field(default_factory=Counter)
@@ -35,11 +35,11 @@ class Siege:
     delivered: Counter[tuple[int, bytes]] = field(default_factory=Counter)
     blocked: Counter[tuple[int, NodeId]] = field(default_factory=Counter)
     looks: list[float] = field(default_factory=list)
-    """Every ten seconds: of all pairs of an honest node and an adversary, the share that is connected."""
+    """Share of (honest node, adversary) pairs that are connected, sampled every ten seconds."""
 
     def look(self) -> None:
         peers, crew = self.peers(), [one.me for one in self.intruders()]
-        if len(peers) == NODES - NODES // 5 and crew:  # everybody has joined
+        if len(peers) == NODES - NODES // 5 and crew:  # all nodes have joined
             self.looks.append(sum(node in peer.connected for peer in peers for node in crew) / len(peers) / len(crew))
 
     def peers(self) -> list[Peer]:
@@ -51,7 +51,7 @@ class Siege:
 
 @cache
 def besiege(name: str, share: int = 200) -> Siege:
-    """One run of a scenario for all tests that look at it; they change nothing."""
+    """Run a scenario once and cache it. Tests must not modify the result."""
     settings = {"adversaries": str(share), "join_s": "20", "look_ups": "100", "messages": "40"}
     what = recipe(named(name), NODES, 3, MINUTES, settings, Plan())
     seen = Siege(stage(what))
@@ -67,7 +67,7 @@ def besiege(name: str, share: int = 200) -> Siege:
 
 
 def weigh(value: Any, seen: set[int]) -> int:
-    """Items in all containers below a part of a peer, and a unit for each 100 bytes in them."""
+    """Estimate memory use: one unit per item in nested containers and one per 100 bytes of data."""
     if isinstance(value, bytes | str):
         return len(value) // 100
     if id(value) in seen or isinstance(value, type):
@@ -88,7 +88,7 @@ def weigh(value: Any, seen: set[int]) -> int:
 
 @pytest.mark.component
 @pytest.mark.parametrize("name", ["eclipse", "sybil-flood", "content-eclipse", "spam", "replay"])
-def test_a_fifth_of_adversaries_costs_honest_nodes_no_entry_and_few_look_ups(name: str) -> None:
+def test_20_percent_adversaries_cause_no_entry_loss_and_few_failed_lookups(name: str) -> None:
     siege = besiege(name)
     measures = siege.stage.measures
     assert siege.stage.broken is None
@@ -104,8 +104,8 @@ def test_a_fifth_of_adversaries_costs_honest_nodes_no_entry_and_few_look_ups(nam
 
 @pytest.mark.component
 @pytest.mark.parametrize("name", ["eclipse", "sybil-flood", "content-eclipse", "spam", "replay"])
-def test_honest_nodes_never_pay_for_what_adversaries_do(name: str) -> None:
-    """No honest node shuns another, and none passes on what another has to refuse."""
+def test_honest_nodes_are_not_penalised_for_adversaries(name: str) -> None:
+    """No honest node graylists another or forwards a message that another must reject."""
     siege = besiege(name)
     honest = {peer.me for peer in siege.peers()}
     assert not honest & set(siege.graylisted)
@@ -113,7 +113,7 @@ def test_honest_nodes_never_pay_for_what_adversaries_do(name: str) -> None:
 
 
 @pytest.mark.component
-def test_adversaries_are_in_every_honest_table_and_still_find_no_way_to_close_the_circle() -> None:
+def test_eclipse_fails_with_adversaries_in_every_routing_table() -> None:
     siege = besiege("eclipse")
     crew = [one.me for one in siege.intruders()]
     assert all(sum(node in peer.dht.table for node in crew) >= len(crew) // 2 for peer in siege.peers())
@@ -122,39 +122,39 @@ def test_adversaries_are_in_every_honest_table_and_still_find_no_way_to_close_th
 
 
 @pytest.mark.component
-def test_who_is_hidden_from_look_ups_is_in_every_directory() -> None:
+def test_node_hidden_from_lookups_is_still_in_every_directory() -> None:
     siege = besiege("sybil-flood")
     crew = siege.intruders()[0].crew
     aim = place(crew.target)
     nearest = sorted((place(node.id) ^ aim, node.id) for node in siege.stage.world.nodes if node.id != crew.target)
     assert sum(node in crew.members for _, node in nearest[: len(crew.members)]) >= len(crew.members) - 1
-    assert len(siege.stage.measures.sought) == 40  # found or not: nothing that matters needs it
+    assert len(siege.stage.measures.sought) == 40  # the outcome is irrelevant: nothing critical depends on it
     newest = [peer.logs.directory.chain(crew.target) for peer in siege.peers()]
     assert len(newest) == len(siege.peers())
     assert all(chain and chain[0].digest == newest[0][0].digest for chain in newest)
 
 
 @pytest.mark.component
-def test_a_content_is_forgotten_as_published_once_all_who_keep_its_providers_are_sybils() -> None:
-    few = besiege("content-eclipse")  # five of the twenty that keep a key's providers
+def test_provider_lookup_fails_when_all_closest_nodes_are_sybils() -> None:
+    few = besiege("content-eclipse")  # five of the twenty nodes that store the key's provider records
     assert sum(one.found for one in few.stage.measures.sought) == 40
     settings = {"adversaries": "400", "join_s": "20", "look_ups": "20", "messages": "12"}
     many = stage(recipe(named("content-eclipse"), 60, 3, MINUTES, settings, Plan()))
     assert judge(many.world, many.world.now + MINUTES * 60_000, many.checks) is None
     assert len(many.measures.sought) == 40
-    assert sum(one.found for one in many.measures.sought) < 4  # nothing that matters asks for providers
+    assert sum(one.found for one in many.measures.sought) < 4  # nothing critical depends on provider lookups
     assert many.measures.missing() == []
 
 
 @pytest.mark.component
-def test_spammers_are_off_the_network_within_minutes_and_come_back_for_moments() -> None:
+def test_spammers_are_blocked_within_minutes_and_return_only_briefly() -> None:
     siege = besiege("spam")
     crew = [one.me for one in siege.intruders()]
     assert sum(isinstance(one, MeshSpam) and one.is_forger for one in siege.intruders()) == 2
     assert len(siege.blocked) == len(siege.peers()) * len(crew), "each honest node has shut each of them out"
     assert max(siege.blocked.values()) == 2, "in 14 minutes there is room for one block of 10 and one of 20"
     assert max(siege.looks[:12]) > 0.5, "they were connected"
-    gone = siege.looks[18:60]  # from the third minute to the tenth, when the first blocks end
+    gone = siege.looks[18:60]  # from minute 3 to minute 10, when the first blocks expire
     assert max(gone) == 0
     assert sum(siege.looks[60:]) / len(siege.looks[60:]) < 0.1
     for peer in siege.peers():
@@ -163,7 +163,7 @@ def test_spammers_are_off_the_network_within_minutes_and_come_back_for_moments()
 
 
 @pytest.mark.component
-def test_spam_makes_nobody_keep_much_more_than_without_it() -> None:
+def test_spam_less_than_doubles_memory_use() -> None:
     attacked, calm = besiege("spam"), besiege("spam", 0)
     usual = max(weigh(peer, set()) for peer in calm.peers())
     assert usual > 300
@@ -171,7 +171,7 @@ def test_spam_makes_nobody_keep_much_more_than_without_it() -> None:
 
 
 @pytest.mark.component
-def test_what_was_heard_once_counts_once() -> None:
+def test_replayed_messages_are_processed_once() -> None:
     siege = besiege("replay")
     assert sum(one.done for one in siege.intruders()) > 1000
     assert set(siege.learned.values()) == {1}
@@ -180,13 +180,13 @@ def test_what_was_heard_once_counts_once() -> None:
 
 @pytest.mark.component
 @pytest.mark.parametrize("name", ["eclipse", "spam", "replay"])
-def test_adversaries_keep_no_more_than_their_bounds(name: str) -> None:
+def test_adversary_state_is_bounded(name: str) -> None:
     for one in besiege(name).intruders():
         assert 0 < len(one.known) <= KNOWN_MAX
         assert not isinstance(one, Replayer) or 0 < len(one.hoard) <= HOARD_MAX
 
 
-def test_ground_ids_lie_beside_their_target_and_are_the_same_again() -> None:
+def test_ground_ids_are_close_to_target_and_deterministic() -> None:
     target = NodeId(keys_of(1, SEEDS).public)
     aim, nodes, count = place(target), 60, 8
     made = [NodeId(pair.public) for pair in grind_keys(1, aim, count, nodes)]
@@ -196,6 +196,6 @@ def test_ground_ids_lie_beside_their_target_and_are_the_same_again() -> None:
     assert made == [NodeId(pair.public) for pair in grind_keys(1, aim, count, nodes)]
 
 
-def test_grinding_ends_however_large_the_network_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_grinding_terminates_for_any_network_size(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(adversaries, "GRIND_MAX", 50)
     assert len(grind_keys(1, place(NodeId(keys_of(1, SEEDS).public)), 3, 10**9)) == 3

@@ -1,4 +1,4 @@
-"""What a page plays of a run is what happened in it, also where some of it is left out."""
+"""The report's animation matches the run, even when it is downsampled."""
 
 from typing import Any
 
@@ -33,7 +33,7 @@ def played() -> tuple[Animation, Any]:
     return seen, made
 
 
-def test_everybody_has_it_from_somebody_who_had_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_hop_comes_from_a_node_that_had_the_message(monkeypatch: pytest.MonkeyPatch) -> None:
     seen, made = played()
     assert len(seen.hops) == made.world.facts[Learned]
     had: dict[tuple[int, int], int] = {}
@@ -51,7 +51,7 @@ def test_everybody_has_it_from_somebody_who_had_it(monkeypatch: pytest.MonkeyPat
         (8 * MINUTE + 9_000, UP),
     ]
     assert seen.to_json()["thinned"] == ""
-    # With less room every other message is left out, and then every other node.
+    # Lower limits drop every other message, then every other node.
     monkeypatch.setattr(animation, "HOPS_MAX", 40)
     monkeypatch.setattr(animation, "CHANGES_MAX", 9)
     fewer, again = played()

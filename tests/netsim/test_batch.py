@@ -1,6 +1,4 @@
-"""Several seeds at once: the numbers are those of one by one, what fails is told, and differences are told from
-luck.
-"""
+"""Multi-seed batches: equivalence to single runs, failure reporting and significance of differences."""
 
 import json
 import os
@@ -25,7 +23,7 @@ WORDS = ["bootstrap", *QUICK]
 
 
 def plain(numbers: Any) -> Any:
-    """Without what is the machine's."""
+    """Strip the metrics that depend on the host."""
     if isinstance(numbers, dict):
         left = {key: plain(value) for key, value in numbers.items() if key not in {*MACHINE, "command", "load"}}
         return {key: value for key, value in left.items() if not key.startswith("load.")}
@@ -33,7 +31,7 @@ def plain(numbers: Any) -> Any:
 
 
 @pytest.mark.component
-def test_seeds_side_by_side_are_what_they_are_one_by_one(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_parallel_seeds_match_individual_runs(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", *WORDS, "--seed", "3", "--seeds", "3", "--jobs", "3", "--out", str(tmp_path), "--json"]) == 0
     together = json.loads(capsys.readouterr().out)
     assert together == json.loads((tmp_path / FILE).read_text())
@@ -49,14 +47,12 @@ def test_seeds_side_by_side_are_what_they_are_one_by_one(tmp_path: Path, capsys:
     said = capsys.readouterr().out
     assert "2 seeds: every invariant held" in said
     rows = [line.split()[0] for line in said.splitlines()[2:-1]]
-    assert rows == [*KINDS["overlay"].decides]  # the few that decide, and where the others are
+    assert rows == [*KINDS["overlay"].decides]  # only the key metrics, plus a pointer to the rest
     assert "more metrics: use --json to print them" in said
 
 
 @pytest.mark.component
-def test_a_seed_that_breaks_is_named_and_its_tape_is_in_its_folder(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_failing_seed_is_reported_with_its_replay_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     from tests.netsim.test_cli import CUT_OFF
 
     (tmp_path / "mine.toml").write_text(CUT_OFF)
@@ -69,14 +65,14 @@ def test_a_seed_that_breaks_is_named_and_its_tape_is_in_its_folder(
     assert len([*(tmp_path / "out").glob("seed-*/*.tape")]) == 2
 
 
-def test_a_run_without_a_result_fails_the_batch_with_what_it_said() -> None:
+def test_run_without_result_fails_batch_with_its_error_output() -> None:
     with pytest.raises(SeedFailedError, match=r"seed 1 exited with code 2: .*no scenario"):
         play(["nothing-like-it"], [1], 1, None, lambda _done, _of: None)
     assert main(["run", "bootstrap", "--seeds", "1", "--option", "what=1"]) in {2, 3}
 
 
 @pytest.mark.component
-def test_ctrl_c_keeps_what_was_finished(tmp_path: Path) -> None:
+def test_ctrl_c_keeps_completed_seeds(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "netsim", "run", "bootstrap", "--nodes", "40", "--seeds", "40", "--jobs", "1"]
     quick = ["--minutes", "14", "--option", "join_s=10", "--option", "messages=10", "--option", "look_ups=10"]
     running = subprocess.Popen(
@@ -95,7 +91,7 @@ def test_ctrl_c_keeps_what_was_finished(tmp_path: Path) -> None:
 
 
 def runs(*values: float, name: str = "hops", **more: Any) -> dict[str, Any]:
-    """A batch of runs with one figure."""
+    """Build a batch result with one run per value of a single metric."""
     base = {"scenario": "s", "nodes": 5, "options": {}, "virtual_s": 60.0, "ok": True, "broken": None, "partial": False}
     made = [
         {**base, "seed": seed, name: value, "same": 1, "wall_s": value, **more} for seed, value in enumerate(values)
@@ -103,7 +99,7 @@ def runs(*values: float, name: str = "hops", **more: Any) -> dict[str, Any]:
     return merge_results(Batch(tuple(made), partial=False))
 
 
-def test_a_difference_is_told_from_luck_seed_by_seed() -> None:
+def test_paired_seeds_detect_significant_difference() -> None:
     a = runs(*[10.0 + number % 3 for number in range(12)])
     b = runs(*[11.0 + number % 3 for number in range(12)])
     found = compare_batches(a, b)
@@ -112,11 +108,11 @@ def test_a_difference_is_told_from_luck_seed_by_seed() -> None:
     assert rows["hops"].differs
     assert rows["hops"].ratio == pytest.approx(12 / 11)
     assert rows["same"].chance is None
-    assert rows["wall_s"].chance is None  # the machine's
+    assert rows["wall_s"].chance is None  # host-dependent
     assert any(line.startswith("  hops") and line.endswith("differs") for line in format_lines(found))
 
 
-def test_few_seeds_say_how_many_it_takes_and_luck_is_no_difference() -> None:
+def test_required_seed_count_is_reported_and_noise_is_not_significant() -> None:
     found = compare_batches(runs(1.0, 2.0, 3.0), runs(1.5, 2.5, 3.5))
     assert found.needed == 6
     assert "both sides need at least 6" in "\n".join(format_lines(found))
@@ -124,7 +120,7 @@ def test_few_seeds_say_how_many_it_takes_and_luck_is_no_difference() -> None:
     assert not any(one.differs for one in scattered.rows)
 
 
-def test_what_was_run_differently_is_told() -> None:
+def test_configuration_differences_are_reported() -> None:
     a, b = runs(1.0), runs(2.0, 3.0, scenario="t", options={"x": 1}, virtual_s=90.0, broken={"check": "C"})
     found = compare_batches(a, b)
     assert found.differ == [
@@ -139,7 +135,7 @@ def test_what_was_run_differently_is_told() -> None:
     assert "seeds are not paired" in format_lines(found)
 
 
-def test_one_run_is_laid_beside_several(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_single_run_can_be_compared_with_batch(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     several = runs(1.0, 2.0)
     (tmp_path / "a").mkdir()
     (tmp_path / "a" / FILE).write_text(json.dumps(several))
@@ -151,7 +147,7 @@ def test_one_run_is_laid_beside_several(tmp_path: Path, capsys: pytest.CaptureFi
     assert "seeds are not paired" in capsys.readouterr().out
 
 
-def test_figures_are_those_that_all_runs_have_and_counters_that_lack_are_nothing() -> None:
+def test_only_common_metrics_are_kept_and_missing_counters_are_zero() -> None:
     a = {"seed": 1, "x": 2, "network": {"dials": 3}, "only": 5}
     b = {"seed": 2, "x": 4, "network": {"losses": 1}}
     assert figures([a, b]) == {"x": [2.0, 4.0], "network.dials": [3.0, 0.0], "network.losses": [0.0, 1.0]}
@@ -159,7 +155,7 @@ def test_figures_are_those_that_all_runs_have_and_counters_that_lack_are_nothing
 
 
 @pytest.mark.component
-def test_who_waits_hears_how_far_all_seeds_are() -> None:
+def test_progress_callback_covers_all_seeds() -> None:
     heard: list[tuple[float, int]] = []
     words = [
         "durability",
@@ -180,7 +176,7 @@ def test_who_waits_hears_how_far_all_seeds_are() -> None:
 
 
 @pytest.mark.component
-def test_the_figures_that_decide_are_figures_of_their_kind(capsys: pytest.CaptureFixture[str]) -> None:
+def test_key_metrics_exist_for_each_scenario_kind(capsys: pytest.CaptureFixture[str]) -> None:
     for words in (
         ["bootstrap", "--nodes", "4", "--minutes", "14"],
         ["durability", "--nodes", "8", "--minutes", "4320", "--option", "chunks=3", "--option", "liars=0"],
@@ -191,4 +187,4 @@ def test_the_figures_that_decide_are_figures_of_their_kind(capsys: pytest.Captur
         main(["run", *words, "--json"])
         found = dict(leaves(json.loads(capsys.readouterr().out)))
         missing = {*kind_of(words[0]).decides} - {*found}
-        assert missing <= {"repair_h.mean"}, words  # which there is once something was repaired
+        assert missing <= {"repair_h.mean"}, words  # present only after a repair

@@ -1,6 +1,4 @@
-"""What is reckoned of the chain is what its own engine writes for blocks that mint, and for sessions from their opening
-to their end.
-"""
+"""The chain size estimates match what the real engine writes for minting blocks and complete sessions."""
 
 from pathlib import Path
 
@@ -35,7 +33,7 @@ STRANGERS = [address_of((1_000 + number).to_bytes(32, "big")) for number in rang
 
 
 def calls_by_slot(sessions: int) -> dict[int, list[tuple[int, Order]]]:
-    """The calls of sessions that follow each other, each of five chunks and of some thirteen slots."""
+    """Return the calls of consecutive sessions, each with five chunks and about thirteen slots long."""
     found: dict[int, list[tuple[int, Order]]] = {}
     for number in range(sessions):
         begin, owner, uuid = FIRST + 1 + 8 * number, number % 2, number.to_bytes(16, "big")
@@ -56,7 +54,7 @@ def calls_by_slot(sessions: int) -> dict[int, list[tuple[int, Order]]]:
 
 
 def written(folder: Path, sessions: int) -> tuple[int, int, int]:
-    """Bytes of rows and of payloads that blocks took, and how many calls were in them."""
+    """Return the row bytes, payload bytes and number of calls of the built blocks."""
     calls, payloads, before = calls_by_slot(sessions), 0, 0
     law = ChainLaw(LAW.chain_id, LAW.began_s, [*ACCOUNTS, *STRANGERS], LAW.slot_s)
     with open_rows(folder) as rows:
@@ -72,7 +70,7 @@ def written(folder: Path, sessions: int) -> tuple[int, int, int]:
         return rows.size() - before, payloads, sum(map(len, calls.values()))
 
 
-def test_blocks_and_the_calls_of_sessions_take_what_is_reckoned(tmp_path: Path) -> None:
+def test_block_and_call_sizes_match_estimates(tmp_path: Path) -> None:
     idle_rows, idle_payloads, _ = written(tmp_path / "idle", 0)
     rows, payloads, calls = written(tmp_path / "busy", SESSIONS)
     assert calls == SESSIONS * sum(calls_of(CHUNKS, 120).values())
@@ -81,7 +79,7 @@ def test_blocks_and_the_calls_of_sessions_take_what_is_reckoned(tmp_path: Path) 
     assert (payloads - idle_payloads) / calls == pytest.approx(PAYLOAD_BYTES, rel=0.15)
 
 
-def test_a_session_of_an_hour_asks_for_its_heads_chunks_and_holders() -> None:
+def test_call_counts_and_gas_of_one_hour_session() -> None:
     calls = calls_of(12, 120)
     assert calls == {
         "LucidAnchors.open": 1,

@@ -1,4 +1,4 @@
-"""Each check says so when its invariant is broken, and says nothing when it is not."""
+"""Each check reports a failure if and only if its invariant is violated."""
 
 from collections.abc import Callable, Sequence
 
@@ -14,7 +14,7 @@ from node.overlay.machine import Action, Event
 from tests.netsim.toys import Converges, Puppet, Stage
 
 
-def test_time_that_goes_back_is_told_but_not_when_a_node_was_restarted() -> None:
+def test_time_going_backwards_is_reported_except_after_restart() -> None:
     stage = Stage(1)
     stage.world.at(50, lambda: step_clock(stage.world, 0, -60_000))
     assert judge(stage.world, 100, [TimeForward(10)]) is None
@@ -34,7 +34,7 @@ def test_time_that_goes_back_is_told_but_not_when_a_node_was_restarted() -> None
     assert (broken.check, broken.now, broken.node) == ("TimeForward", 350, 0)
 
 
-def test_a_planned_fault_that_never_happened_is_told() -> None:
+def test_planned_fault_that_never_happened_is_reported() -> None:
     plan = Plan((Crash(0, 500),))
     for until, happened in ((499, False), (500, True)):
         stage = Stage(2)
@@ -44,7 +44,7 @@ def test_a_planned_fault_that_never_happened_is_told() -> None:
         assert broken is None or broken.sentence == "crashes were planned, but none happened"
 
 
-def test_a_cut_that_nothing_met_is_told() -> None:
+def test_partition_that_affected_no_traffic_is_reported() -> None:
     plan = Plan((Cut("x", 100, (0,), (1,)),))
     for talk in (False, True):
         stage = Stage(2)
@@ -63,10 +63,10 @@ def test_a_cut_that_nothing_met_is_told() -> None:
         (lambda now: now >= 2001, 3000, "the goal was not reached 1000 ms after the last fault"),
         (lambda now: now < 1500, 3000, "the goal held from 1000, but no longer holds"),
         (lambda now: now < 1500, 1400, "the run ended 600 ms before the goal was due"),
-        (lambda now: now < 500 or now >= 1800, 3000, None),  # what holds during the faults is nobody's business
+        (lambda now: now < 500 or now >= 1800, 3000, None),  # the state during the faults is ignored
     ],
 )
-def test_a_goal_is_due_a_bound_after_the_faults_and_must_be_kept(
+def test_goal_must_be_reached_by_deadline_and_keep_holding(
     reached: Callable[[int], bool], until: int, sentence: str | None
 ) -> None:
     check = Converges("the goal", lambda world: reached(world.now), after=1000, within_ms=1000, every_ms=100)
@@ -74,7 +74,7 @@ def test_a_goal_is_due_a_bound_after_the_faults_and_must_be_kept(
     assert (broken and broken.sentence) == sentence
 
 
-def test_an_exception_out_of_a_machine_is_always_broken() -> None:
+def test_state_machine_exception_always_fails_run() -> None:
     class Faulty(Puppet):
         def handle(self, now: Millis, event: Event) -> Sequence[Action]:
             raise ZeroDivisionError
@@ -86,7 +86,7 @@ def test_an_exception_out_of_a_machine_is_always_broken() -> None:
     assert (broken.check, broken.now, broken.node) == ("MachineRaised", 70, 1)
 
 
-def test_the_first_broken_invariant_ends_the_run_with_its_millisecond() -> None:
+def test_first_violation_stops_run_at_its_timestamp() -> None:
     class Told(Check):
         def __init__(self, at: int) -> None:
             self.at = at
@@ -103,7 +103,7 @@ def test_the_first_broken_invariant_ends_the_run_with_its_millisecond() -> None:
     assert stage.world.now == 200
 
 
-def test_running_nodes_are_those_that_are_up() -> None:
+def test_running_excludes_crashed_nodes() -> None:
     stage = Stage(3)
     crash(stage.world, 1)
     assert [node.index for node in running(stage.world)] == [0, 2]

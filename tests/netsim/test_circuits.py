@@ -1,4 +1,4 @@
-"""Connections: dialled, reliable and in order while they live, and lost in every way there is."""
+"""Simulated connections: dialling, reliable in-order delivery and every form of connection loss."""
 
 from dataclasses import replace
 from itertools import pairwise
@@ -17,7 +17,7 @@ ZERO, ONE, TWO = map(node_id, range(3))
 GOSSIP = Channel.GOSSIP
 
 
-def test_a_frame_to_a_stranger_dials_and_nothing_comes_before_peer_up() -> None:
+def test_send_to_unconnected_peer_dials_and_peer_up_comes_first() -> None:
     stage = Stage(2)
     for number in range(3):
         stage.send(0, 1, bytes([number]))
@@ -31,9 +31,7 @@ def test_a_frame_to_a_stranger_dials_and_nothing_comes_before_peer_up() -> None:
 
 
 @given(st.lists(st.integers(0, 200_000), min_size=1, max_size=30), st.integers(0, 2**32), st.integers(0, 2000))
-def test_a_stream_delivers_all_in_order_and_no_faster_than_its_bandwidth(
-    sizes: list[int], seed: int, jitter: int
-) -> None:
+def test_stream_delivers_in_order_within_bandwidth(sizes: list[int], seed: int, jitter: int) -> None:
     links = replace(STEADY, jitter=jitter, bytes_per_s=100_000, outbox_wait_ms=10**9)
     stage = Stage(2, links, seed)
     stage.connect(0, 1)
@@ -51,7 +49,7 @@ def test_a_stream_delivers_all_in_order_and_no_faster_than_its_bandwidth(
         assert now - begin >= sent // 100
 
 
-def test_the_outbox_of_a_dial_is_bounded_and_drops_the_oldest() -> None:
+def test_dial_outbox_is_bounded_and_drops_oldest() -> None:
     stage = Stage(2)
     stage.send(0, 1, b"asks", exchange=7)
     for number in range(STEADY.outbox_frames + 2):
@@ -62,7 +60,7 @@ def test_the_outbox_of_a_dial_is_bounded_and_drops_the_oldest() -> None:
     assert stage.world.counts["frames dropped from an outbox"] == 3
 
 
-def test_a_frame_that_would_wait_too_long_is_dropped_and_its_exchange_fails() -> None:
+def test_frame_exceeding_queue_delay_is_dropped_and_exchange_fails() -> None:
     stage = Stage(2, replace(STEADY, bytes_per_s=1000, outbox_wait_ms=5000))
     stage.connect(0, 1)
     for number in range(5):
@@ -72,7 +70,7 @@ def test_a_frame_that_would_wait_too_long_is_dropped_and_its_exchange_fails() ->
     assert stage.puppet(0).events() == [Failed(ONE, GOSSIP, 4), Failed(ONE, GOSSIP, 5)]
 
 
-def test_an_exchange_is_numbered_for_each_side_and_answered_once() -> None:
+def test_exchange_ids_are_per_side_and_answered_once() -> None:
     stage = Stage(3)
     for asker in (0, 1):
         stage.connect(asker, 2)
@@ -98,7 +96,7 @@ def test_an_exchange_is_numbered_for_each_side_and_answered_once() -> None:
     assert stage.puppet(2).frames()[-1] == b"the number is free again"
 
 
-def test_using_the_number_of_an_open_exchange_is_a_bug_of_the_machine() -> None:
+def test_reusing_open_exchange_id_raises() -> None:
     stage = Stage(2)
     stage.connect(0, 1)
     stage.send(0, 1, b"", 1)
@@ -107,7 +105,7 @@ def test_using_the_number_of_an_open_exchange_is_a_bug_of_the_machine() -> None:
         stage.after(1)
 
 
-def test_open_exchanges_are_bounded_and_the_oldest_is_broken_off() -> None:
+def test_open_exchanges_are_bounded_and_oldest_is_aborted() -> None:
     stage = Stage(2, replace(STEADY, exchanges=2))
     stage.connect(0, 1)
     for number in (1, 2, 3):
@@ -121,7 +119,7 @@ def test_open_exchanges_are_bounded_and_the_oldest_is_broken_off() -> None:
     assert stage.puppet(0).frames() == [b"\x02", b"\x03"]
 
 
-def test_a_protocol_that_is_refused_fails_after_a_round_trip() -> None:
+def test_refused_protocol_fails_after_one_round_trip() -> None:
     stage = Stage(2)
     stage.connect(0, 1)
     stage.world.nodes[1].refused = frozenset({Channel.DHT})
@@ -133,7 +131,7 @@ def test_a_protocol_that_is_refused_fails_after_a_round_trip() -> None:
 
 
 @pytest.mark.parametrize("silent", [0, 1000])
-def test_every_open_exchange_fails_before_peer_lost_however_the_peer_goes(silent: int) -> None:
+def test_open_exchanges_fail_before_peer_lost(silent: int) -> None:
     stage = Stage(2, replace(STEADY, silent=silent))
     stage.connect(0, 1)
     stage.send(0, 1, b"", 1)
@@ -151,7 +149,7 @@ def test_every_open_exchange_fails_before_peer_lost_however_the_peer_goes(silent
 
 
 @pytest.mark.parametrize("why", ["nobody has that id", "the peer is down", "the peer is frozen", "a cut", "chance"])
-def test_a_dial_that_fails_fails_its_exchanges_and_tells_nothing_else(why: str) -> None:
+def test_failed_dial_only_fails_its_exchanges(why: str) -> None:
     stage = Stage(2, replace(STEADY, dial_failures=1000 if why == "chance" else 0))
     match why:
         case "the peer is down":
@@ -170,7 +168,7 @@ def test_a_dial_that_fails_fails_its_exchanges_and_tells_nothing_else(why: str) 
     assert stage.world.nodes[0].dialling == {}
 
 
-def test_what_was_sent_before_a_drop_still_arrives_and_then_the_end() -> None:
+def test_frames_sent_before_drop_arrive_before_peer_lost() -> None:
     stage = Stage(2)
     stage.connect(0, 1)
     begin = stage.world.now
@@ -186,7 +184,7 @@ def test_what_was_sent_before_a_drop_still_arrives_and_then_the_end() -> None:
 
 
 @given(st.integers(0, 1200))
-def test_two_that_dial_each_other_share_one_connection(apart: int) -> None:
+def test_simultaneous_dials_share_one_connection(apart: int) -> None:
     stage = Stage(2)
     stage.send(0, 1, b"from 0")
     stage.after(apart)
@@ -199,7 +197,7 @@ def test_two_that_dial_each_other_share_one_connection(apart: int) -> None:
     assert stage.world.counts["connections"] == 1
 
 
-def test_a_connection_that_is_dead_and_not_yet_noticed_is_replaced() -> None:
+def test_undetected_dead_connection_is_replaced() -> None:
     stage = Stage(2, replace(STEADY, silent=1000))
     stage.connect(0, 1)
     crash(stage.world, 1)
@@ -208,10 +206,10 @@ def test_a_connection_that_is_dead_and_not_yet_noticed_is_replaced() -> None:
     stage.after(2000)
     assert stage.puppet(0).events() == [PeerLost(ONE), PeerUp(ONE, dialled=False), Received(ONE, GOSSIP, b"back again")]
     stage.after(60_000)
-    assert len(stage.puppet(0).events()) == 3  # the keepalive of the old one says nothing about the new
+    assert len(stage.puppet(0).events()) == 3  # the old connection's keepalive does not affect the new one
 
 
-def test_a_circuit_breaks_for_both_sides_and_can_be_dialled_again() -> None:
+def test_circuit_breaks_for_both_sides_and_can_be_redialled() -> None:
     stage = Stage(2, replace(STEADY, life_ms=60_000, silent=500))
     for number in range(200):
         stage.send(number % 2, 1 - number % 2, bytes([number]))
@@ -223,7 +221,7 @@ def test_a_circuit_breaks_for_both_sides_and_can_be_dialled_again() -> None:
     assert stage.world.counts["circuits broken"] > 10
 
 
-def test_a_cut_stops_one_direction_at_once_and_ends_the_connection_for_both() -> None:
+def test_one_way_partition_blocks_at_once_and_disconnects_both_sides() -> None:
     stage = Stage(3)
     stage.connect(0, 1)
     stage.connect(0, 2)
@@ -246,7 +244,7 @@ def test_a_cut_stops_one_direction_at_once_and_ends_the_connection_for_both() ->
     assert stage.puppet(1).frames()[-1] == b"whole again"
 
 
-def test_datagrams_pass_a_cut_in_the_other_direction_and_again_when_it_heals() -> None:
+def test_datagrams_cross_partition_in_reverse_and_after_healing() -> None:
     stage = Stage(2, replace(STEADY, lossy=True))
     stage.connect(0, 1)
     cut(stage.world, "c", [0], [1])
@@ -262,7 +260,7 @@ def test_datagrams_pass_a_cut_in_the_other_direction_and_again_when_it_heals() -
     assert PeerLost(ONE) not in stage.puppet(0).events()
 
 
-def test_lossy_links_lose_double_and_reorder_about_as_often_as_they_should() -> None:
+def test_lossy_link_loss_duplication_and_reorder_rates() -> None:
     links = LinkModel(**{
         **{name: getattr(STEADY, name) for name in STEADY.__dataclass_fields__},
         "lossy": True, "loss": 200, "doubled": 100, "overtaken": 500, "jitter": 500,
@@ -280,7 +278,7 @@ def test_lossy_links_lose_double_and_reorder_about_as_often_as_they_should() -> 
     assert sum(a > b for a, b in pairwise(frames)) > 100
 
 
-def test_a_node_that_talks_to_itself_is_not_connected() -> None:
+def test_send_to_self_opens_no_connection() -> None:
     stage = Stage(1)
     stage.send(0, 0, b"me")
     stage.after(60_000)
@@ -288,7 +286,7 @@ def test_a_node_that_talks_to_itself_is_not_connected() -> None:
     assert stage.world.counts["frames to itself"] == 1
 
 
-def test_the_tor_model_keeps_a_pair_talking_for_a_day() -> None:
+def test_tor_model_keeps_pair_connected_for_a_day() -> None:
     stage = Stage(2, TOR)
     for _ in range(24 * 60):
         stage.send(0, 1, b"tick")

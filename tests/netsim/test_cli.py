@@ -1,4 +1,4 @@
-"""The command line: exit codes, one sentence for each refusal, tapes that run again, Ctrl-C, and silence in a pipe."""
+"""The command line: exit codes, one-line errors, replay files, Ctrl-C and no progress output in a pipe."""
 
 import json
 import os
@@ -58,7 +58,7 @@ def mine(tmp_path: Path) -> Path:
     return path
 
 
-def test_the_list_names_every_scenario_with_its_options(capsys: pytest.CaptureFixture[str]) -> None:
+def test_list_shows_every_scenario_with_options(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["list", "--json"]) == 0
     rows = {row["name"]: row for row in json.loads(capsys.readouterr().out)["scenarios"]}
     assert {"bootstrap", "churn", "partition", "burst", "bootstrap-gone", "eclipse", "sybil-flood", "spam"} <= set(rows)
@@ -69,7 +69,7 @@ def test_the_list_names_every_scenario_with_its_options(capsys: pytest.CaptureFi
 
 
 @pytest.mark.component
-def test_a_run_that_holds_says_so_and_shows_no_progress_in_a_pipe(capsys: pytest.CaptureFixture[str]) -> None:
+def test_successful_run_prints_summary_and_no_progress_in_pipe(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "bootstrap", *QUICK]) == 0
     out, err = capsys.readouterr()
     assert err == ""
@@ -95,7 +95,7 @@ def test_a_run_that_holds_says_so_and_shows_no_progress_in_a_pipe(capsys: pytest
         (["replay", "nowhere.tape"], 3, "nowhere.tape cannot be read: no such file or directory"),
     ],
 )
-def test_what_cannot_be_run_is_one_sentence_on_stderr(
+def test_invalid_input_prints_one_line_on_stderr(
     words: list[str], code: int, sentence: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(ROOT)
@@ -116,14 +116,14 @@ def test_what_cannot_be_run_is_one_sentence_on_stderr(
         ["fly"],
     ],
 )
-def test_a_command_line_that_is_none_is_refused(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_malformed_command_line_is_rejected(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as refused:
         main(words)
     assert refused.value.code == 2
     assert capsys.readouterr().err.splitlines()[-1].startswith("lucid-netsim")
 
 
-def test_run_needs_a_scenario_and_its_example_does_not(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_run_requires_scenario_except_with_example(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run"]) == 2
     assert "choose one from `lucid-netsim list`" in capsys.readouterr().err
     assert main(["run", "--example"]) == 0
@@ -131,7 +131,7 @@ def test_run_needs_a_scenario_and_its_example_does_not(tmp_path: Path, capsys: p
     assert from_file(tmp_path / "mine.toml")[0] == named("bootstrap")
 
 
-def test_a_plan_that_contradicts_itself_is_never_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_contradictory_fault_plan_is_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "heal.toml"
     path.write_text(
         '[[faults.heal]]\nname = "x"\nat = 5\n[[faults.cut]]\nname = "x"\nat = 9\nsources=[0]\ntargets=[1]\n'
@@ -140,7 +140,7 @@ def test_a_plan_that_contradicts_itself_is_never_run(tmp_path: Path, capsys: pyt
     assert capsys.readouterr().err == "lucid-netsim: Heal at 5 ms: there is no cut x to heal at that time\n"
 
 
-def test_where_nothing_can_be_written_nothing_is_run(
+def test_unwritable_output_directory_fails_before_run(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def run(*_: object) -> None:
@@ -156,7 +156,7 @@ def test_where_nothing_can_be_written_nothing_is_run(
 
 
 @pytest.mark.component
-def test_what_broke_is_kept_shrunk_and_breaks_again_exactly(
+def test_failure_is_shrunk_saved_and_replays_exactly(
     mine: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     out = tmp_path / "report"
@@ -179,7 +179,7 @@ def test_what_broke_is_kept_shrunk_and_breaks_again_exactly(
 
 
 @pytest.mark.component
-def test_without_shrinking_the_tape_is_the_run_itself(
+def test_unshrunk_replay_file_reproduces_original_run(
     mine: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -209,8 +209,8 @@ def test_without_shrinking_the_tape_is_the_run_itself(
 
 
 @pytest.mark.component
-def test_ctrl_c_leaves_a_report_that_says_it_is_partial(tmp_path: Path) -> None:
-    """Its progress, which it shows on a terminal alone, tells when it has begun."""
+def test_ctrl_c_writes_report_marked_partial(tmp_path: Path) -> None:
+    """The test uses a terminal because the progress output signals that the run has started."""
     ours, theirs = pty.openpty()
     words = [sys.executable, "-m", "netsim", "run", "bootstrap", "--nodes", "30", "--minutes", "6000", "--json"]
     with subprocess.Popen([*words, "--out", str(tmp_path)], cwd=ROOT, stdout=subprocess.PIPE, stderr=theirs) as run:
@@ -232,7 +232,7 @@ def test_ctrl_c_leaves_a_report_that_says_it_is_partial(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("command", HANDLERS)
-def test_the_help_of_each_command_shows_examples_that_parse(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_examples_parse(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         parser(HANDLERS).parse_args([command, "--help"])
     examples = capsys.readouterr().out.partition("examples:\n")[2].splitlines()

@@ -1,4 +1,4 @@
-"""The clock of one node: forward, exact, and right again after a step."""
+"""A simulated node's clock is monotonic, exact and converges after a step."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -27,13 +27,13 @@ def turned(turns: list[tuple[int, str, int]]) -> tuple[Clock, int, list[int]]:
 
 
 @given(TURNS)
-def test_it_never_goes_back_whatever_is_done_to_it(turns: list[tuple[int, str, int]]) -> None:
+def test_clock_is_monotonic_under_any_adjustment(turns: list[tuple[int, str, int]]) -> None:
     _, _, shown = turned(turns)
     assert shown == sorted(shown)
 
 
 @given(TURNS, st.integers(0, 1_000_000))
-def test_when_is_the_first_moment_that_shows_a_time(turns: list[tuple[int, str, int]], ahead: int) -> None:
+def test_when_returns_first_moment_clock_reaches_time(turns: list[tuple[int, str, int]], ahead: int) -> None:
     clock, now, _ = turned(turns)
     at = clock.read(now) + ahead
     moment = clock.when(at)
@@ -41,10 +41,10 @@ def test_when_is_the_first_moment_that_shows_a_time(turns: list[tuple[int, str, 
 
 
 @given(st.integers(-100_000, 100_000), st.lists(st.integers(1, 50_000), max_size=5))
-def test_a_step_is_made_up_for_completely(delta: int, looks: list[int]) -> None:
+def test_step_is_fully_applied_by_slewing(delta: int, looks: list[int]) -> None:
     clock, now = Clock(0), 5000
     left = clock.step(now, delta)
-    for look in looks:  # somebody else turns the clock meanwhile
+    for look in looks:  # extra calls to settle() during the slew
         if look < left:
             now += look
             left = clock.settle(now)
@@ -55,7 +55,7 @@ def test_a_step_is_made_up_for_completely(delta: int, looks: list[int]) -> None:
     assert clock.ppm == 0
 
 
-def test_a_restarted_process_begins_with_the_wall_clock() -> None:
+def test_restarted_process_starts_at_wall_clock() -> None:
     clock = Clock(0)
     clock.step(1000, -60_000)
     assert clock.read(2000) == 1900  # slewed by a tenth

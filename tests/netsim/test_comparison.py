@@ -1,4 +1,4 @@
-"""Two runs side by side: every number of either, ratios that mean something, and what was run differently."""
+"""Comparison of two runs: metrics from either side, ratios and configuration differences."""
 
 import json
 from pathlib import Path
@@ -28,7 +28,7 @@ A: dict[str, Any] = {
 }
 
 
-def test_faults_of_one_side_alone_are_a_difference() -> None:
+def test_fault_plan_differences_are_reported() -> None:
     cut, freeze = "cut: at = 100000", "freeze: at = 5"
     assert compare(A | {"faults": [cut]}, A | {"faults": [cut, freeze]}).differ == [f"fault only in B: {freeze}"]
     assert compare(A | {"faults": [cut]}, A).differ == [f"fault only in A: {cut}"]
@@ -41,7 +41,7 @@ def test_faults_of_one_side_alone_are_a_difference() -> None:
     ]
 
 
-def test_the_same_run_twice_differs_in_nothing() -> None:
+def test_identical_runs_have_no_differences() -> None:
     compared = compare(A, A)
     assert (compared.differ, compared.same_trace) == ([], True)
     assert compared.figures == [
@@ -54,7 +54,7 @@ def test_the_same_run_twice_differs_in_nothing() -> None:
     assert format_lines(compared)[:2] == ["the same settings", "identical traces"]
 
 
-def test_figures_of_one_side_are_absent_on_the_other_and_counters_are_nothing() -> None:
+def test_missing_metric_is_none_and_missing_counter_is_zero() -> None:
     b = {**A, "digest": "bb", "events": 1500, "delivery_ms": {"p50": None, "p99": 9}, "network": {"restarts": 2}}
     b["cpu_s"] = 2.5
     figures = compare(A, b).figures
@@ -69,7 +69,7 @@ def test_figures_of_one_side_are_absent_on_the_other_and_counters_are_nothing() 
     ]
 
 
-def test_what_was_run_differently_is_said() -> None:
+def test_configuration_differences_are_reported() -> None:
     broken = {"check": "LookUps", "sentence": "…", "now": 1, "node": -1}
     other: dict[str, Any] = {
         "scenario": "churn",
@@ -92,7 +92,7 @@ def test_what_was_run_differently_is_said() -> None:
 
 
 @given(st.dictionaries(st.text(max_size=8), st.integers(-(10**9), 10**9) | st.floats(allow_nan=False)))
-def test_swapping_the_sides_swaps_the_figures(numbers: dict[str, float]) -> None:
+def test_swapping_sides_swaps_metrics(numbers: dict[str, float]) -> None:
     b = {**A, "facts": numbers}
     forth, back = compare(A, b).figures, compare(b, A).figures
     assert {(one.name, one.a, one.b) for one in forth} == {(one.name, one.b, one.a) for one in back}
@@ -101,13 +101,13 @@ def test_swapping_the_sides_swaps_the_figures(numbers: dict[str, float]) -> None
 
 
 @pytest.mark.parametrize("text", ["[]", "{}", '{"scenario": "bootstrap", "seed": 1}', "no JSON", "\x00"])
-def test_what_is_no_result_is_refused(text: str, tmp_path: Path) -> None:
+def test_invalid_result_file_is_rejected(text: str, tmp_path: Path) -> None:
     (tmp_path / "result.json").write_text(text)
     with pytest.raises(InvalidResultError, match=r"result\.json is not"):
         read(tmp_path)
 
 
-def test_the_command_takes_folders_and_files(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_compare_accepts_directories_and_files(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "result.json").write_text(json.dumps(A))
     (tmp_path / "b.json").write_text(json.dumps({**A, "seed": 8, "digest": "bb", "events": 500}))
     assert main(["compare", str(tmp_path), str(tmp_path / "b.json"), "--json"]) == 0

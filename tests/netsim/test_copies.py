@@ -1,6 +1,4 @@
-"""A copy counts while somebody can read it: what is on nodes that are gone, away or cut off, or on disks that failed,
-does not.
-"""
+"""Only readable replicas count: not those on departed, offline or partitioned nodes, or on failed disks."""
 
 import json
 from functools import cache
@@ -30,7 +28,7 @@ MOST = tuple(range(NODES - 1))
 
 
 def ran(days: int, *faults: Fault, **options: int) -> DurabilityStage:
-    """A world of 20 holders and 20 chunks that has met its faults; nobody departs or lies but by these."""
+    """Simulate 20 storage nodes and 20 chunks. By default the given faults are the only departures or failures."""
     usual = {"departures": 0, "liars": 0, "chunks": 20, "target_ppm": 0, **options}
     what = recipe(
         named("durability"), NODES, 1, days * 24 * 60, {key: str(value) for key, value in usual.items()}, Plan(faults)
@@ -42,7 +40,7 @@ def ran(days: int, *faults: Fault, **options: int) -> DurabilityStage:
 
 @cache
 def kept_by_the_last() -> int:
-    """How many chunks the one node that stays holds when the others leave."""
+    """Return the number of chunks on the only node that remains when the others leave."""
     return len(ran(3).measures.held[NODES - 1])
 
 
@@ -63,7 +61,7 @@ def adds_up(census: Census) -> bool:
     ],
     ids=["gone", "crashed", "disks lost", "disks damaged"],
 )
-def test_what_nobody_can_read_any_more_is_lost(faults: tuple[Fault, ...]) -> None:
+def test_chunks_without_readable_replica_are_lost(faults: tuple[Fault, ...]) -> None:
     stays = kept_by_the_last()
     assert 0 < stays < 20
     done = ran(3, *faults)
@@ -74,7 +72,7 @@ def test_what_nobody_can_read_any_more_is_lost(faults: tuple[Fault, ...]) -> Non
     assert adds_up(done.measures)
 
 
-def test_holders_that_come_back_have_kept_their_copies_and_were_not_there_meanwhile() -> None:
+def test_offline_nodes_keep_replicas_but_count_as_unavailable() -> None:
     away = [Crash(node, 4 * DAY_MS, 6 * HOUR_MS) for node in MOST[1:]]
     done = ran(6, *away, Crash(0, 4 * DAY_MS), Restart(0, 4 * DAY_MS + 6 * HOUR_MS))
     numbers = done.measures.numbers()
@@ -84,7 +82,7 @@ def test_holders_that_come_back_have_kept_their_copies_and_were_not_there_meanwh
     assert numbers["readable_share"] == pytest.approx(1 - unread, abs=1e-6)
 
 
-def test_who_leaves_for_good_while_it_is_away_does_not_come_back() -> None:
+def test_node_that_departs_while_offline_does_not_return() -> None:
     away = [Churn(3 * DAY_MS, 5 * DAY_MS, HOUR_MS, HOUR_MS, (3,))]
     assert ran(6, *away).population.world.nodes[3].up
     done = ran(8, Gone((3,), 4 * DAY_MS), away=50, chunks=6)
@@ -95,7 +93,7 @@ def test_who_leaves_for_good_while_it_is_away_does_not_come_back() -> None:
 
 
 @pytest.mark.component
-def test_what_is_frozen_or_cut_off_cannot_be_read_until_it_is_over() -> None:
+def test_frozen_or_partitioned_replicas_are_temporarily_unreadable() -> None:
     everybody = tuple(range(NODES))
     apart = []
     for node in everybody:
@@ -124,7 +122,7 @@ def test_what_is_frozen_or_cut_off_cannot_be_read_until_it_is_over() -> None:
 
 
 @pytest.mark.component
-def test_a_disk_that_is_lost_or_damaged_is_found_out_and_its_copies_are_made_again() -> None:
+def test_lost_or_damaged_disk_is_detected_and_repaired() -> None:
     done = ran(12, MissingDisk(2, 3 * DAY_MS), RottenDisk(5, 3 * DAY_MS, 1000))
     assert done.broken is None, done.broken
     census, numbers = done.measures, done.measures.numbers()
@@ -136,7 +134,7 @@ def test_a_disk_that_is_lost_or_damaged_is_found_out_and_its_copies_are_made_aga
 
 
 @pytest.mark.component
-def test_holders_that_are_away_now_and_then_and_disks_that_fail_cost_copies_and_lose_nothing() -> None:
+def test_downtime_and_disk_failures_reduce_replicas_without_data_loss() -> None:
     done = ran(30, away=10, disks=99, rot=5000, departures=20)
     assert done.broken is None, done.broken
     numbers = done.measures.numbers()
@@ -150,7 +148,7 @@ def test_holders_that_are_away_now_and_then_and_disks_that_fail_cost_copies_and_
     assert adds_up(done.measures)
 
 
-def test_holders_that_restart_twice_a_day_still_replace_who_has_left() -> None:
+def test_nodes_restarting_twice_a_day_still_replace_departed_node() -> None:
     restarts = [
         Crash(node, (30 + 12 * turn) * HOUR_MS + node * HOUR_MS // 3, MINUTE)
         for turn in range(12)
@@ -164,14 +162,12 @@ def test_holders_that_restart_twice_a_day_still_replace_who_has_left() -> None:
     assert hours["max"] < 36
 
 
-def test_disks_of_chunks_are_of_the_durability_world_alone() -> None:
+def test_disk_faults_require_durability_scenario() -> None:
     with pytest.raises(InvalidPlanError, match="does not simulate chunk disks"):
         recipe(named("agree-steady"), 5, 1, None, {}, Plan((MissingDisk(1, 60_000),)))
 
 
-def test_the_command_tells_of_the_chunks_that_went_with_their_holders(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_cli_reports_chunks_lost_with_their_storage_nodes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "gone.toml").write_text(
         'base = "durability"\nnodes = 20\nminutes = 8640\n[options]\ndepartures = 0\nliars = 0\nchunks = 20\n'
         f"[[faults.gone]]\nnodes = {list(MOST)}\nat = {4 * DAY_MS}\n"
@@ -183,9 +179,9 @@ def test_the_command_tells_of_the_chunks_that_went_with_their_holders(
 
 
 @pytest.mark.component
-def test_nodes_that_left_make_the_others_look_no_less_busy() -> None:
-    """Rates and sizes are of nodes that are there: half of a network that leaves after a fifth of the time halves none
-    of them.
+def test_departed_nodes_do_not_dilute_per_node_rates() -> None:
+    """Rates and sizes cover present nodes only, so half the network leaving after a fifth of the run does not halve
+    them.
     """
     rates = {}
     for dead in (0, 50):
@@ -198,10 +194,10 @@ def test_nodes_that_left_make_the_others_look_no_less_busy() -> None:
             sum(node.bytes_in for node in made.world.nodes) / there, abs=0.1
         )
         rates[dead] = numbers["disk_bytes_per_hour"]
-    assert rates[50] > 0.45 * rates[0]  # half as many voters and reports, and not a half of that again
+    assert rates[50] > 0.45 * rates[0]  # half as many voters and reports, but not halved a second time
 
 
-def test_an_entry_that_went_down_with_its_author_is_told() -> None:
+def test_entry_lost_with_its_author_is_reported() -> None:
     minute, others = 60_000, (0, 1, 2, 3, 4, 6, 7)
     alone = (Cut("out", 6 * minute, (5,), others), Cut("in", 6 * minute, others, (5,)), Gone((5,), 9 * minute))
     what = recipe(named("burst"), 8, 1, None, {"messages": "0"}, Plan(alone))

@@ -1,4 +1,4 @@
-"""One seed is one run: in every process, whatever its hash seed, and on every Python we support."""
+"""A seed determines the run in every process, for any hash seed and on every supported Python version."""
 
 import sys
 from importlib.util import find_spec
@@ -29,7 +29,7 @@ THIS = Path(sys.executable)
 
 
 @pytest.mark.component
-def test_the_order_of_sets_in_a_process_decides_nothing() -> None:
+def test_run_is_independent_of_hash_seed() -> None:
     siege = Trial("sybil-flood", 15, 14, {"join_s": 20, "messages": 12, "look_ups": 20})
     lies = Trial("durability", 12, 5 * 24 * 60, {"chunks": 6, "departures": 80, "liars": 20})
     program = TOYS + peers([siege, lies])
@@ -42,11 +42,11 @@ def test_the_order_of_sets_in_a_process_decides_nothing() -> None:
 
 
 @pytest.mark.component
-def test_other_versions_of_python_make_the_same_run(tmp_path: Path) -> None:
-    """They lack our compiled packages, so BLAKE2 stands in for BLAKE3 on both sides, and keccak is shared (its ABI is
-    stable).
+def test_other_python_versions_produce_same_run(tmp_path: Path) -> None:
+    """Other interpreters do not have our compiled packages, so both sides substitute BLAKE2 for BLAKE3 and share keccak
+    (its ABI is stable).
 
-    Only toy machines run without packages: `./lucid determinism` runs the whole peer.
+    Only the toy state machines run without packages; `./lucid determinism` runs the full peer.
     """
     others = [python for python in interpreters().values() if python != THIS]
     if not others:
@@ -57,6 +57,6 @@ def test_other_versions_of_python_make_the_same_run(tmp_path: Path) -> None:
     (tmp_path / "blake3.py").write_text(SHIM)
     (tmp_path / "Crypto").symlink_to(Path(keccak.origin).parent)
     ours = run(THIS, TOYS, {"PYTHONPATH": str(tmp_path)})
-    assert ours != run(THIS, TOYS, {})  # the stand-in was used
+    assert ours != run(THIS, TOYS, {})  # the substitute was used
     for python in others:
         assert run(python, TOYS, {"PYTHONPATH": str(tmp_path)}) == ours, python

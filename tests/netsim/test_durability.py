@@ -1,4 +1,4 @@
-"""Chunks outlive the departures that they are meant to outlive, and what is said about losses is right."""
+"""Chunks survive the departure rates they are designed for, and loss estimates are correct."""
 
 import json
 from collections import Counter
@@ -35,7 +35,7 @@ QUIET = {"departures": 0, "chunks": 12, "challenge_h": 6, **TRUE}
 
 
 def made(nodes: int, days: int, seed: int = 1, **options: int) -> tuple[DurabilityStage, int]:
-    """A stage, and when its run ends."""
+    """Return a stage and the time at which its run ends."""
     texts = {key: str(value) for key, value in options.items()}
     what = recipe(named("durability"), nodes, seed, days * 24 * 60, texts, Plan())
     built = stage(what)
@@ -43,7 +43,7 @@ def made(nodes: int, days: int, seed: int = 1, **options: int) -> tuple[Durabili
 
 
 def ran(nodes: int, days: int, seed: int = 1, **options: int) -> DurabilityStage:
-    """A stage that has run under its checks."""
+    """Run a stage with its checks and return it."""
     built, end = made(nodes, days, seed, **options)
     built.broken = judge(built.world, end, built.checks)
     return built
@@ -54,7 +54,7 @@ def copies(census: Census) -> list[int]:
 
 
 @pytest.mark.component
-def test_without_departures_every_chunk_keeps_its_three_first_copies() -> None:
+def test_chunks_keep_three_original_replicas_without_departures() -> None:
     done = ran(20, 20, **QUIET)
     numbers = done.measures.numbers()
     assert done.broken is None
@@ -65,7 +65,7 @@ def test_without_departures_every_chunk_keeps_its_three_first_copies() -> None:
     assert not done.measures.rejections
 
 
-def test_when_two_of_three_holders_depart_at_once_every_chunk_is_back_at_three() -> None:
+def test_chunks_are_repaired_after_two_of_three_nodes_depart() -> None:
     built, _ = made(20, 8, **QUIET)
     world, census = built.world, built.measures
     left = []
@@ -85,7 +85,7 @@ def test_when_two_of_three_holders_depart_at_once_every_chunk_is_back_at_three()
 
 
 @pytest.mark.component
-def test_the_last_copy_can_be_lost_unless_the_owner_is_there_to_encode_it_again() -> None:
+def test_losing_all_replicas_loses_chunk_unless_owner_is_online() -> None:
     kept = {}
     for online in (0, 100):
         built, _ = made(20, 8, **QUIET, owners_online=online)
@@ -99,7 +99,7 @@ def test_the_last_copy_can_be_lost_unless_the_owner_is_there_to_encode_it_again(
     assert kept == {0: (True, 0), 100: (False, 3)}
 
 
-def test_a_holder_whose_bytes_are_gone_is_found_out_and_replaced() -> None:
+def test_storage_node_that_lost_its_data_is_detected_and_replaced() -> None:
     built, _ = made(20, 8, **QUIET)
     world, census = built.world, built.measures
     world.run(census.begun + 3 * DAY_MS)
@@ -107,13 +107,13 @@ def test_a_holder_whose_bytes_are_gone_is_found_out_and_replaced() -> None:
     built.population.disks[world.nodes[liar].id].clear()
     world.run(census.begun + 6 * DAY_MS)
     assert world.facts[ReplicaDamaged] >= 1
-    assert set(copies(census)) <= {3, 4}  # two members whose views differed may have made a copy each
+    assert set(copies(census)) <= {3, 4}  # two members with different views may each have created a replica
     disks = built.population.disks
     assert all(len(disks[world.nodes[node].id]) == len(held) for node, held in census.held.items())
 
 
 @pytest.mark.component
-def test_liars_are_found_out_and_every_chunk_gets_three_copies_on_true_holders() -> None:
+def test_cheaters_are_detected_and_chunks_get_three_honest_replicas() -> None:
     built, end = made(20, 12, **QUIET | {"liars": 30})
     world, census = built.world, built.measures
     blamed = []
@@ -133,7 +133,7 @@ def test_liars_are_found_out_and_every_chunk_gets_three_copies_on_true_holders()
 
 
 @pytest.mark.component
-def test_corrupt_replicas_are_served_and_never_signed_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_corrupt_replicas_are_served_but_never_signed_for(monkeypatch: pytest.MonkeyPatch) -> None:
     heavy = {"departures": 80, "liars": 0, "withholders": 40, "chunks": 12, "challenge_h": 6, "target_ppm": 0}
     done = ran(20, 14, **heavy)
     assert done.broken is None
@@ -143,7 +143,7 @@ def test_corrupt_replicas_are_served_and_never_signed_for(monkeypatch: pytest.Mo
     roots = {real(data) for chunk in done.measures.holders for data in (replica(chunk, j) for j in range(REPLICAS))}
 
     def blind(data: bytes) -> Digest:
-        """A host that does not see the bit that is wrong."""
+        """Compute the root as if the corrupted bit were intact."""
         return real(data) if real(data) in roots else real(corrupt(data))
 
     monkeypatch.setattr(holder, "segment_root", blind)
@@ -153,7 +153,7 @@ def test_corrupt_replicas_are_served_and_never_signed_for(monkeypatch: pytest.Mo
     assert broken.sentence.startswith("it signed for replica")
 
 
-def test_who_takes_a_false_answer_breaks_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_accepting_false_challenge_response_fails_run(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(challenges, "verify_segment", lambda *_: True)
     broken = ran(20, 3, **QUIET | {"liars": 30}).broken
     assert broken is not None
@@ -162,7 +162,7 @@ def test_who_takes_a_false_answer_breaks_the_run(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize(("options", "lie"), [({"liars": 30}, SHOWN), ({"withholders": 30}, SERVED)])
-def test_a_run_whose_liars_told_no_lie_breaks(
+def test_run_fails_if_cheaters_never_cheated(
     options: dict[str, int], lie: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for kind in (Forgetful, Fickle):
@@ -174,7 +174,7 @@ def test_a_run_whose_liars_told_no_lie_breaks(
     assert broken.sentence.endswith(f"there were no {lie}")
 
 
-def test_a_fickle_host_is_true_for_two_days_each_time_that_it_takes_a_replica() -> None:
+def test_fickle_disk_is_honest_for_two_days_after_each_store() -> None:
     disk, data, again = Fickle(Counter()), b"replica", Millis(9 * TURN_MS)
     root = segment_root(data)
     disk.keep(Millis(0), root, data)
@@ -188,7 +188,7 @@ def test_a_fickle_host_is_true_for_two_days_each_time_that_it_takes_a_replica() 
 
 
 @given(percent=st.integers(0, 100), phase=st.integers(0, 99), count=st.integers(0, 300), split=st.integers(0, 300))
-def test_liars_are_as_many_as_were_asked_for_among_any_that_follow_each_other(
+def test_any_consecutive_range_has_requested_share_of_cheaters(
     percent: int, phase: int, count: int, split: int
 ) -> None:
     chosen = sum(lot(number, percent, phase) for number in range(split, split + count))
@@ -196,18 +196,18 @@ def test_liars_are_as_many_as_were_asked_for_among_any_that_follow_each_other(
 
 
 @pytest.mark.component
-def test_where_most_leave_within_a_month_chunks_are_lost_about_as_often_as_the_theory_says() -> None:
+def test_loss_rate_under_heavy_churn_matches_theory() -> None:
     done = ran(30, 40, 2, departures=95, repair_h=48, challenge_h=24, chunks=60, target_ppm=0, **TRUE)
     numbers = done.measures.numbers()
     expected, _ = done.measures.expected()
     low, high = poisson_bounds(numbers["lost"], 0.001)
     assert numbers["lost"] > 3
-    assert low < expected < high  # the time on last copies foretells the count
+    assert low < expected < high  # the time spent on a single replica predicts the count
     assert 0.3 < numbers["lost_a_year_expected"] / numbers["lost_a_year_closed_form"] < 3
     assert numbers["departed"] == pytest.approx(30 * 39 * DAY_MS / (lifetime_ms(95) or 1), rel=0.3)
 
 
-def test_real_signatures_lead_to_the_same_copies() -> None:
+def test_real_signatures_give_same_replica_counts() -> None:
     what = recipe(named("durability"), 8, 1, 3 * 24 * 60, {"departures": "0", "chunks": "3", "liars": "0"}, Plan())
     built = stage(what, keys=keys_of)
     assert judge(built.world, built.world.now + what.duration_ms, built.checks) is None
@@ -215,13 +215,13 @@ def test_real_signatures_lead_to_the_same_copies() -> None:
 
 
 @pytest.mark.component
-def test_one_seed_is_one_run_and_another_seed_another() -> None:
+def test_run_is_determined_by_seed() -> None:
     first, again, other = (ran(12, 12, seed, departures=90, chunks=6, challenge_h=6) for seed in (5, 5, 6))
     assert first.world.digest() == again.world.digest() != other.world.digest()
     assert first.measures.numbers() == again.measures.numbers()
 
 
-def test_chunks_that_find_no_three_holders_break_the_run() -> None:
+def test_run_fails_if_chunk_cannot_get_three_storage_nodes() -> None:
     built, end = made(8, 3, departures=0, chunks=2, **TRUE)
     for index in list(built.population.holders)[2:]:
         built.world.at(built.world.now, lambda index=index: built.population.depart(index))  # type: ignore[misc]
@@ -241,21 +241,21 @@ def test_chunks_that_find_no_three_holders_break_the_run() -> None:
         {"repair_h": 6, "challenge_h": 4},
         {"liars": 51},
         {"withholders": 51},
-        {"liars": 4},  # of 20: not one
+        {"liars": 4},  # 4 % of 20 nodes is less than one
     ],
 )
-def test_options_that_make_no_world_are_told(options: dict[str, int]) -> None:
+def test_invalid_options_are_rejected(options: dict[str, int]) -> None:
     with pytest.raises(InvalidOptionsError):
         made(20, 10, **options)
 
 
-def test_a_run_that_ends_before_the_liars_can_be_found_out_is_refused() -> None:
+def test_run_too_short_to_detect_cheaters_is_rejected() -> None:
     made(20, 2, departures=0, **TRUE)
     with pytest.raises(InvalidOptionsError, match="50 hours"):
         made(20, 2, departures=0, liars=10)
 
 
-def test_lifetimes_are_exponential_and_leave_the_share_that_was_asked_for() -> None:
+def test_lifetimes_are_exponential_with_requested_departure_rate() -> None:
     draw, mean = Random(1), 1_000_000
     lives = [exponential(draw, mean) for _ in range(20_000)]
     assert sum(lives) / len(lives) == pytest.approx(mean, rel=0.03)
@@ -270,11 +270,11 @@ def test_lifetimes_are_exponential_and_leave_the_share_that_was_asked_for() -> N
 @pytest.mark.parametrize(
     ("count", "low", "high"), [(0, 0.0, 2.9957), (1, 0.0513, 4.7439), (3, 0.8177, 7.7537), (10, 5.4254, 16.9622)]
 )
-def test_the_bounds_of_a_count_are_those_of_the_tables(count: int, low: float, high: float) -> None:
+def test_poisson_bounds_match_reference_tables(count: int, low: float, high: float) -> None:
     assert poisson_bounds(count) == pytest.approx((low, high), abs=1e-3)
 
 
-def test_the_closed_form_is_half_of_what_the_design_was_told_for_repairs_that_last_exponentially() -> None:
+def test_closed_form_is_half_the_design_estimate_for_exponential_repairs() -> None:
     mean = lifetime_ms(20)
     assert mean is not None
     for hours, rate in ((6, 5.6e-5), (24, 8.7e-4), (48, 3.4e-3)):
@@ -287,9 +287,7 @@ def lines(out: str) -> dict[str, Any]:
 
 
 @pytest.mark.component
-def test_a_run_leaves_a_report_and_says_by_its_exit_code_whether_the_target_was_met(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_run_writes_report_and_exit_code_reflects_target(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["run", "durability", "--nodes", "12", "--seed", "2", "--minutes", str(20 * 24 * 60), "--json"]
     words += ["--option", "chunks=6", "--option", "challenge_h=6"]
     assert main([*words, "--option", "departures=50", "--out", str(tmp_path)]) == HELD

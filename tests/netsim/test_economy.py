@@ -1,6 +1,4 @@
-"""The economy: one seed is one trace, the draw looks at settled work alone, and what strategies gain in it and on the
-command line.
-"""
+"""The reward simulation: determinism, leader election from settled work only, payoff of strategies, and the CLI."""
 
 import json
 import re
@@ -34,20 +32,20 @@ def rows(name: str, nodes: int, minutes: int, **options: int) -> list[Share]:
 
 
 def world(count: int, slots: int, *more: Operator, seed: int = 1, rule: LeaderRule = LeaderRule.SORTITION) -> Economy:
-    """Nodes that are always up, and some others."""
+    """Build an economy of `count` always-online nodes plus the given operators."""
     others = [Operator(f"{number}", (rig._replace(up=1000),)) for number, rig in enumerate(rigs(seed, count))]
     return Economy(seed, (*others, *more), replace(MAINNET, leader_rule=rule), slots, 20)
 
 
 def shares(economy: Economy, operator: int) -> tuple[float, float]:
-    """Of the work and of the slots."""
+    """Return the operator's share of the work and of the slots."""
     own = {one.node for one in economy.identities if one.operator == operator}
     counters = economy.worked, economy.led
     work, slots = (sum(of[node] for node in own) / sum(of.values()) for of in counters)
     return work, slots
 
 
-def test_one_seed_is_one_trace() -> None:
+def test_trace_is_determined_by_seed() -> None:
     digests = []
     for seed in (1, 1, 2):
         economy = world(12, 300, seed=seed)
@@ -57,8 +55,10 @@ def test_one_seed_is_one_trace() -> None:
     assert digests[0] == digests[1] != digests[2]
 
 
-def test_work_leads_when_its_hour_is_settled_and_two_hours_are_over() -> None:
-    """HOUR 16 is settled at 20 and in the state that HOUR 22 looks at: until then its work changes no publisher."""
+def test_work_affects_election_two_epochs_after_settlement() -> None:
+    """Epoch 16 is settled in epoch 20 and enters the state used by epoch 22; until then its work affects no
+    proposer.
+    """
     changed = 16
     first = (changed + settled_hours(MAINNET) + STATE_HOURS) * SIZE
     plain, other = world(12, first + SIZE), world(12, first + SIZE)
@@ -73,18 +73,18 @@ def test_work_leads_when_its_hour_is_settled_and_two_hours_are_over() -> None:
     assert plain.digest() != other.digest()
 
 
-def test_what_witnesses_report_is_the_truth_within_some_per_cent() -> None:
+def test_witnessed_work_is_close_to_actual_work() -> None:
     economy = world(20, 30 * SIZE)
     economy.run(30 * SIZE)
     sums = economy.state.checkpoint.tally.sums
     settled = len([hour for hour in economy.state.checkpoint.tally.hours if any(one.work for _, one in hour.entries())])
     for one in economy.identities:
         true = economy.worked[one.node] / (30 - economy.begins // SIZE + 1)
-        assert sums[one.node].work / settled == pytest.approx(true, rel=0.12)  # what includers earn is in it, too
+        assert sums[one.node].work / settled == pytest.approx(true, rel=0.12)  # also contains the inclusion rewards
 
 
 @pytest.mark.parametrize("identities", [1, 5, 20])
-def test_work_that_is_split_leads_as_often_as_work_that_is_not(identities: int) -> None:
+def test_splitting_work_across_identities_does_not_change_slot_share(identities: int) -> None:
     slots = 3_000
     whole = rig_with_rate(share_of(rigs(1, 40), 10), 1000)
     economy = world(40, slots, Operator("split", (whole,), identities))
@@ -94,7 +94,7 @@ def test_work_that_is_split_leads_as_often_as_work_that_is_not(identities: int) 
     assert led == pytest.approx(work, abs=0.022)  # four standard errors
 
 
-def test_under_rank_and_bands_seventeen_nodes_above_the_best_lead_nearly_always() -> None:
+def test_17_top_nodes_win_nearly_all_slots_under_rank_and_bands() -> None:
     best = max(rig._replace(up=1000).rate for rig in rigs(1, 60))
     above = Operator("above", (rig_with_rate(best * 101 // 100, 1000),) * 17, 17)
     led, ever = {}, {}
@@ -111,18 +111,18 @@ def test_under_rank_and_bands_seventeen_nodes_above_the_best_lead_nearly_always(
 
 
 @pytest.mark.parametrize("silent", [False, True])
-def test_a_fifth_that_witness_too_much_for_each_other_stay_within_the_target(silent: bool) -> None:
+def test_20_percent_cartel_inflating_work_stays_within_target(silent: bool) -> None:
     work, led = cartel(Collude("cartel", 10, silent=silent))
     assert led <= target(work)
 
 
-def test_a_fifth_that_leave_out_what_honest_witnesses_stated_stay_within_the_target() -> None:
+def test_20_percent_cartel_omitting_honest_witnesses_stays_within_target() -> None:
     work, led = cartel(Collude("cartel", 10, silent=True, selects=True))
     assert led <= target(work)
 
 
 def cartel(strategy: Collude) -> tuple[float, float]:
-    """Eight of forty alike: their shares of the work and of the slots."""
+    """Return the work and slot shares of a cartel of 8 out of 40 identical nodes."""
     rig = Rig(50_000, 5_000, 1000)
     others = [Operator(f"{number}", (rig,)) for number in range(32)]
     economy = Economy(1, [*others, Operator("cartel", (rig,) * 8, 8, strategy)], MAINNET, 2_000, 20)
@@ -130,14 +130,14 @@ def cartel(strategy: Collude) -> tuple[float, float]:
     return shares(economy, 32)
 
 
-def test_one_identity_that_is_away_a_tenth_of_the_time_leads_for_most_of_its_work() -> None:
+def test_identity_offline_10_percent_keeps_most_of_its_slot_share() -> None:
     economy = world(30, 2_500, Operator("one", (rig_with_rate(share_of(rigs(1, 30), 15), 900),)))
     economy.run(2_500)
     work, led = shares(economy, 30)
     assert led > 0.7 * work
 
 
-def test_a_slot_is_let_pass_only_if_the_next_draw_makes_up_for_it() -> None:
+def test_strategic_slot_withholding_stays_within_target() -> None:
     slots = 1_500
     whole = rig_with_rate(share_of(rigs(1, 40), 20), 1000)
     for late, charged in ((True, False), (False, True)):
@@ -149,20 +149,20 @@ def test_a_slot_is_let_pass_only_if_the_next_draw_makes_up_for_it() -> None:
         assert led <= target(work)
 
 
-def test_no_report_is_lost_to_a_fifth_that_leave_out_those_of_others() -> None:
+def test_no_report_is_lost_to_20_percent_censors() -> None:
     both = rows("poot-censor", 30, DAY, identities=5)
     assert [row.reports_lost for row in both] == [0, 0]
     assert both[1].is_within
 
 
-def test_sessions_opened_to_be_counted_are_two_a_day_and_pay_all_alike() -> None:
+def test_wash_sessions_are_capped_at_two_a_day_and_give_no_advantage() -> None:
     row = rows("poot-wash", 30, 2 * DAY, owners=40)[0]
     hours = 2 * 24 - settled_hours(MAINNET) - STATE_HOURS
     assert 0 < row.wash_paid <= 40 * 2 * hours / 24 + 40
     assert row.share_lucid <= target(row.share_work)
 
 
-def test_a_machine_is_away_for_as_much_of_the_time_as_it_says_and_its_work_is_never_multiplied() -> None:
+def test_uptime_matches_setting_and_identities_never_multiply_work() -> None:
     slots = 200_000
     assert attendance(1, 3, 900, slots).count(1) / slots == pytest.approx(0.9, abs=0.02)
     assert set(attendance(1, 3, 1000, 10)) == {1}
@@ -171,7 +171,7 @@ def test_a_machine_is_away_for_as_much_of_the_time_as_it_says_and_its_work_is_ne
     assert len({one.node for one in shown}) == 5
 
 
-def test_gini_is_none_for_equals_and_nearly_whole_for_one_who_has_all() -> None:
+def test_gini_is_zero_for_equal_shares_and_near_one_for_monopoly() -> None:
     assert gini([3, 3, 3]) == pytest.approx(0)
     assert gini([0] * 99 + [5]) == pytest.approx(0.99)
     assert gini([0, 0]) == 0
@@ -180,7 +180,7 @@ def test_gini_is_none_for_equals_and_nearly_whole_for_one_who_has_all() -> None:
 QUICK = ["--nodes", "12", "--minutes", "1500", "--seed", "3"]
 
 
-def test_the_command_line_says_it_as_a_table_and_as_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_cli_prints_table_and_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     words = ["run", "poot-split", *QUICK, "--option", "n=4"]
     assert main([*words, "--json", "--out", str(tmp_path)]) == 0
     numbers = json.loads(capsys.readouterr().out.splitlines()[-1])
@@ -209,7 +209,7 @@ def test_the_command_line_says_it_as_a_table_and_as_json(capsys: pytest.CaptureF
     assert "Increase --minutes" in few
 
 
-def test_a_share_beyond_the_target_is_a_breach_only_where_it_is_more_than_luck() -> None:
+def test_exceeding_target_is_a_breach_only_if_significant() -> None:
     (row,) = rows("poot-split", 12, DAY, n=4)
     assert row.bound is not None
     assert row.margin > 0
@@ -222,8 +222,8 @@ def test_a_share_beyond_the_target_is_a_breach_only_where_it_is_more_than_luck()
     assert longer.margin < row.margin
 
 
-def test_sessions_that_nobody_is_there_to_store_earn_nothing() -> None:
-    """With two machines no session has three holders: blocks are worth what those without any session are."""
+def test_sessions_without_enough_storage_nodes_earn_nothing() -> None:
+    """With two machines no session gets three storage nodes, so blocks mint as much as blocks without sessions."""
     found = {}
     for count in (2, 3, 6):
         operators = [Operator(f"{number}", (Rig(50_000, 5_000, 1_000),)) for number in range(count)]
@@ -234,7 +234,7 @@ def test_sessions_that_nobody_is_there_to_store_earn_nothing() -> None:
     assert found[3] == pytest.approx(found[6], rel=0.5)
 
 
-def test_a_handful_of_slots_tells_nothing_whatever_came_out(capsys: pytest.CaptureFixture[str]) -> None:
+def test_too_few_slots_are_always_inconclusive(capsys: pytest.CaptureFixture[str]) -> None:
     for scenario, option in (("poot-rank17", "rule=2"), ("poot-split", "n=4"), ("poot-censor", "identities=5")):
         for seed in ("1", "2", "3"):
             words = ["--nodes", "12", "--seed", seed, "--minutes", "1150", "--option", option]
@@ -245,7 +245,7 @@ def test_a_handful_of_slots_tells_nothing_whatever_came_out(capsys: pytest.Captu
             ), said
 
 
-def test_the_minutes_that_are_asked_for_are_enough(capsys: pytest.CaptureFixture[str]) -> None:
+def test_suggested_duration_gives_conclusive_result(capsys: pytest.CaptureFixture[str]) -> None:
     words = ["run", "poot-split", "--nodes", "12", "--seed", "3", "--option", "n=4", "--minutes"]
     assert main([*words, "1150"]) == 0
     minutes = re.search(r"about ([\d,]+) would confirm", capsys.readouterr().out)
@@ -254,7 +254,7 @@ def test_the_minutes_that_are_asked_for_are_enough(capsys: pytest.CaptureFixture
     assert "within the target" in capsys.readouterr().out
 
 
-def test_a_broken_target_is_told_and_ends_with_1(
+def test_missed_target_is_reported_with_exit_code_1(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cases, "target", lambda _share: 0.0)
@@ -262,12 +262,11 @@ def test_a_broken_target_is_told_and_ends_with_1(
     numbers = json.loads(capsys.readouterr().out)
     assert not numbers["ok"]
     assert numbers["broken"]["sentence"].startswith("split, n = 4: ")
-    assert main(["run", "poot-split", *QUICK, "--option", "n=4", "--option", "rule=2"]) == 0  # compared, not judged
+    # compared only, no target applies
+    assert main(["run", "poot-split", *QUICK, "--option", "n=4", "--option", "rule=2"]) == 0
 
 
-def test_ctrl_c_leaves_the_rows_that_were_done(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_ctrl_c_keeps_completed_rows(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     played = Economy.run
 
     def run(economy: Economy, until: int) -> None:
@@ -282,7 +281,7 @@ def test_ctrl_c_leaves_the_rows_that_were_done(
     assert [row["n"] for row in numbers["table"]] == [1]
 
 
-def test_ctrl_c_in_the_middle_of_a_world_leaves_what_it_has_shown(
+def test_ctrl_c_during_simulation_keeps_partial_results(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     played = Economy.run
@@ -302,7 +301,7 @@ def test_ctrl_c_in_the_middle_of_a_world_leaves_what_it_has_shown(
     assert f"the last simulation was interrupted after {25 * SIZE:,} slots" in capsys.readouterr().out
 
 
-def test_a_network_whose_reports_find_no_block_is_told_so(
+def test_work_reports_that_are_never_included_are_reported(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     words = ["run", "poot-baseline", "--nodes", "90", "--minutes", str(DAY)]
@@ -330,14 +329,12 @@ def test_a_network_whose_reports_find_no_block_is_told_so(
         (["poot-wash", "--option", "sessions=99999"], "must not exceed 15,000 per epoch"),
     ],
 )
-def test_options_that_make_no_world_are_told(
-    words: list[str], sentence: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_invalid_options_are_rejected(words: list[str], sentence: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", *words]) == 2
     assert sentence in capsys.readouterr().err
 
 
-def test_every_table_of_the_list_is_one_that_can_be_made() -> None:
+def test_every_economy_scenario_can_be_staged() -> None:
     names = {name for name, one in SCENARIOS.items() if one.kind == "economy"}
     assert names == cases.CASES.keys()
     for name in names:
@@ -348,7 +345,7 @@ def test_every_table_of_the_list_is_one_that_can_be_made() -> None:
         assert made.cases[0].operators[0].strategy is HONEST
 
 
-def test_with_a_tenth_away_few_hours_go_without_enough_witnesses() -> None:
+def test_10_percent_downtime_leaves_little_work_unwitnessed() -> None:
     others = [Operator(f"{number}", (rig._replace(up=900),)) for number, rig in enumerate(rigs(1, 60))]
     economy = Economy(1, others, MAINNET, 72 * SIZE, 20)
     economy.run(72 * SIZE)

@@ -1,4 +1,4 @@
-"""What happens when: exactly the order of time, then of scheduling."""
+"""Event order: by time, then by order of scheduling."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -12,8 +12,8 @@ from tests.netsim.toys import Puppet, Stage
 
 
 @given(st.lists(st.integers(-5, 30), max_size=60), st.data())
-def test_entries_come_in_the_order_of_time_and_then_of_scheduling(delays: list[int], data: st.DataObject) -> None:
-    """Half of them are scheduled by others while those happen, as everything in a world is."""
+def test_events_fire_in_time_then_scheduling_order(delays: list[int], data: st.DataObject) -> None:
+    """Some events are scheduled from within other events, as in a real simulation."""
     stage = Stage(0)
     happened: list[tuple[int, int]] = []
     scheduled: list[tuple[int, int]] = []
@@ -35,7 +35,7 @@ def test_entries_come_in_the_order_of_time_and_then_of_scheduling(delays: list[i
     assert happened == sorted(scheduled)
 
 
-def test_pruning_takes_replaced_timers_and_nothing_else() -> None:
+def test_prune_removes_only_replaced_timers() -> None:
     agenda = SimulationQueue(0)
     node = Node(0, NodeId(bytes(32)), Puppet, derive(1))
     kept = (node, TimerFired(("a",)), 50)

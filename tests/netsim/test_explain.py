@@ -1,4 +1,4 @@
-"""Every scenario says what it models, what it does not, and what each of its options means."""
+"""Every scenario documents what it models, what it omits and each of its options."""
 
 import json
 import re
@@ -14,14 +14,14 @@ from netsim.scenarios import SCENARIOS, Scenario, from_file, named, recipe
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=lambda one: one.name)
-def test_every_scenario_is_explained_with_all_its_options(scenario: Scenario) -> None:
+def test_every_scenario_and_option_is_documented(scenario: Scenario) -> None:
     told = describe_scenario(scenario)
     assert all(told[part] for part in ("runs", "stands_in", "leaves_out", "checks"))
     lines = [*format_description(told)]
     assert all(any(line.startswith(f"  {name}") for line in lines) for name in told["options"])
 
 
-def test_nothing_is_explained_that_is_not_there() -> None:
+def test_no_documentation_for_nonexistent_options() -> None:
     of_kinds = {(key, name) for one in SCENARIOS.values() for name in one.options for key in (one.kind, one.name)}
     assert {*OPTIONS} <= {name for _, name in of_kinds}
     told = MEANS_IN | {name: kind.means for name, kind in KINDS.items()}
@@ -29,7 +29,7 @@ def test_nothing_is_explained_that_is_not_there() -> None:
     assert {*KINDS} == {one.kind for one in SCENARIOS.values()}
 
 
-def test_an_option_is_told_for_the_scenario_that_is_asked_about_and_no_other() -> None:
+def test_option_description_is_specific_to_scenario() -> None:
     told = {
         (name, key): describe_option(named(name), key)
         for name in ("agree-slow", "agree-partition", "poot-split")
@@ -41,7 +41,7 @@ def test_an_option_is_told_for_the_scenario_that_is_asked_about_and_no_other() -
     assert "0:" not in describe_option(named("gossip-calm"), "latency_ms")
 
 
-def test_the_command_explains_for_people_and_as_json(capsys: pytest.CaptureFixture[str]) -> None:
+def test_explain_prints_text_and_json(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["explain", "agree-slow"]) == 0
     said = capsys.readouterr().out
     assert "Not modelled:" in said
@@ -52,9 +52,7 @@ def test_the_command_explains_for_people_and_as_json(capsys: pytest.CaptureFixtu
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=lambda one: one.name)
-def test_an_example_is_the_scenario_itself_and_its_faults_can_be_switched_on(
-    scenario: Scenario, tmp_path: Path
-) -> None:
+def test_example_matches_scenario_and_its_faults_can_be_uncommented(scenario: Scenario, tmp_path: Path) -> None:
     file = tmp_path / "mine.toml"
     file.write_text(example(scenario))
     base, table, plan = from_file(file)
@@ -68,7 +66,9 @@ def test_an_example_is_the_scenario_itself_and_its_faults_can_be_switched_on(
 
 
 @pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if not kind.faults])
-def test_a_kind_without_faults_refuses_them(kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_kind_without_fault_support_rejects_faults(
+    kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     name = next(one.name for one in SCENARIOS.values() if one.kind == kind)
     (tmp_path / "mine.toml").write_text(f'base = "{name}"\n[[faults.crash]]\nnode = 1\nat = 60000\n')
     assert main(["run", str(tmp_path / "mine.toml")]) == 2

@@ -1,4 +1,4 @@
-"""Faults are data: read, checked for contradictions, expanded, and then they really happen."""
+"""Fault plans: parsing, validation, expansion and execution."""
 
 from dataclasses import replace
 
@@ -48,14 +48,14 @@ at = 9_000
 """
 
 
-def test_a_fault_is_described_by_its_kind_and_its_fields() -> None:
+def test_format_fault_shows_kind_and_fields() -> None:
     assert format_fault(Freeze(2, 100_000, 5_000)) == "freeze: node = 2, at = 100000, for_ms = 5000"
     assert (
         format_fault(Cut("a", 7, (0,), (1, 2))) == "cut: name = a, at = 7, sources = [0], targets = [1, 2], for_ms = 0"
     )
 
 
-def test_a_plan_is_read_from_toml() -> None:
+def test_plan_is_parsed_from_toml() -> None:
     assert parse(TOML) == Plan(
         (Crash(3, 10_000, 60_000, "half"), Cut("atlantic", 5, (0, 1), (2,)), Heal("atlantic", 9_000))
     )
@@ -76,7 +76,7 @@ def test_a_plan_is_read_from_toml() -> None:
         ("[[gone]]\nnodes = 1\nat = 1", "[[gone]] nodes must be a list"),
     ],
 )
-def test_what_is_no_plan_is_refused_with_a_sentence(text: str, sentence: str) -> None:
+def test_malformed_plan_is_rejected_with_message(text: str, sentence: str) -> None:
     with pytest.raises(InvalidPlanError) as caught:
         parse(text)
     assert sentence in str(caught.value)
@@ -110,7 +110,7 @@ def test_what_is_no_plan_is_refused_with_a_sentence(text: str, sentence: str) ->
         ([Cut("x", 4, (), (1,))], "sources and targets must not be empty"),
     ],
 )
-def test_a_contradiction_is_rejected_with_a_sentence(faults: list[Fault], sentence: str) -> None:
+def test_contradictory_plan_is_rejected_with_message(faults: list[Fault], sentence: str) -> None:
     assert sentence in "; ".join(validate_plan(Plan(tuple(faults)), NODES))
     stage = Stage(NODES)
     with pytest.raises(InvalidPlanError):
@@ -127,24 +127,24 @@ def test_a_contradiction_is_rejected_with_a_sentence(faults: list[Fault], senten
         [Churn(0, 50, 10, 10, (1, 2)), Crash(0, 20), Crash(1, 60)],
     ],
 )
-def test_what_only_looks_like_a_contradiction_is_accepted(faults: list[Fault]) -> None:
+def test_consistent_edge_case_plans_are_accepted(faults: list[Fault]) -> None:
     assert validate_plan(Plan(tuple(faults)), NODES) == []
 
 
-def test_expansion_is_fixed_by_the_seed_and_each_fault_by_itself() -> None:
+def test_expansion_is_deterministic_and_independent_per_fault() -> None:
     churn, mass = Churn(0, 3_600_000, 600_000, 60_000), MassRestart(50, 500, 10, 5)
     plan = expand(Plan((churn, mass)), 1, 100)
     assert plan == expand(Plan((churn, mass)), 1, 100) != expand(Plan((churn, mass)), 2, 100)
     crashes = [fault for fault in plan.faults if isinstance(fault, Crash)]
     assert plan.faults == (*expand(Plan((churn,)), 1, 100).faults, *expand(Plan((mass,)), 1, 100).faults)
     assert all(0 < crash.at < churn.until and crash.at + crash.down_ms <= churn.until for crash in crashes[:-50])
-    assert 400 < len(crashes) - 50 < 650  # an hour of 11-minute rounds, times a hundred
+    assert 400 < len(crashes) - 50 < 650  # 100 nodes, one hour of 11-minute cycles
     assert len({crash.node for crash in crashes[-50:]}) == 50
     assert all(50 <= crash.at <= 55 and crash.down_ms == 10 for crash in crashes[-50:])
     assert expand(Plan((Gone((1, 2), 7),)), 1, 100).faults == (Crash(1, 7), Crash(2, 7))
 
 
-def test_the_end_of_a_plan_is_when_its_last_fault_is_over() -> None:
+def test_plan_ends_with_its_last_fault() -> None:
     ends: list[tuple[Fault, int]] = [
         (Crash(0, 5, 6), 11),
         (Freeze(0, 5, 7), 12),
@@ -158,7 +158,7 @@ def test_the_end_of_a_plan_is_when_its_last_fault_is_over() -> None:
     assert Plan().end == 0
 
 
-def test_every_fault_happens_when_it_should() -> None:
+def test_every_fault_happens_on_schedule() -> None:
     faults: list[Fault] = [
         Crash(0, 100, 50), Crash(1, 100), Restart(1, 200), Freeze(2, 100, 100), FullDisk(3, 100, 100),
         StepClock(4, 100, 1000), DriftClock(5, 100, 1000), Cut("x", 100, (0,), (1,), 100), Cut("y", 100, (1,), (0,)),
@@ -212,7 +212,7 @@ FAULT = st.one_of(
 
 
 def possible(faults: list[Fault]) -> Plan:
-    """The faults that do not contradict those before them."""
+    """Build a plan from the faults that do not contradict earlier ones."""
     plan = Plan()
     for fault in faults:
         if not validate_plan(longer := replace(plan, faults=(*plan.faults, fault)), NODES):
@@ -222,6 +222,6 @@ def possible(faults: list[Fault]) -> Plan:
 
 @given(st.lists(FAULT, max_size=10), st.integers(0, 2**40))
 @settings(max_examples=examples(25))
-def test_no_plan_makes_a_world_raise_or_two_runs_differ(faults: list[Fault], seed: int) -> None:
+def test_any_valid_plan_runs_deterministically_without_error(faults: list[Fault], seed: int) -> None:
     plan = possible(faults)
     assert digest_of(seed, NODES, plan) == digest_of(seed, NODES, plan)

@@ -1,7 +1,6 @@
-"""The hunt: worlds that follow from their numbers, faults that are over in time, and bugs of each kind found within a
-budget.
+"""The fuzzer: deterministic simulations, faults that end in time, and detection of each kind of bug within a budget.
 
-That is the test of the tester: a bug is planted in the daemon's own code, and so many worlds have to find it.
+To test the fuzzer itself, bugs are injected into the daemon's code and must be found in a fixed number of simulations.
 """
 
 import json
@@ -24,20 +23,20 @@ from node.overlay.replicas.placement_jobs import PlacementJobs
 pytestmark = pytest.mark.component
 
 BUDGET: Final = 40
-"""Worlds within which each planted bug has to be found; a hunt tries some seventy a minute."""
+"""Maximum number of simulations to find each injected bug; the fuzzer runs about seventy per minute."""
 
 
-def test_a_world_follows_from_its_number_and_all_grounds_come_up() -> None:
+def test_random_recipes_are_deterministic_and_cover_all_targets() -> None:
     some = [random_recipe(1, number) for number in range(60)]
     assert [random_recipe(1, number) for number in range(60)] == some
     assert random_recipe(2, 0) != some[0]
     assert {one.scenario for one in some} == {one.scenario for one in FUZZ_TARGETS}
     assert len({len(one.plan.faults) for one in some}) > 5
-    for one in some:  # all faults begin long before the end
+    for one in some:  # all faults start well before the end
         assert all(fault.at < one.duration_ms - 60_000 for fault in one.plan.faults)
 
 
-def test_sound_code_breaks_in_no_world() -> None:
+def test_correct_code_passes_every_simulation() -> None:
     told: list[FuzzResult] = []
     assert hunt(5, range(12), 0, build, told.append) == []
     assert [one.world for one in told] == [*range(12)]
@@ -45,7 +44,7 @@ def test_sound_code_breaks_in_no_world() -> None:
 
 
 def lost_message(patch: pytest.MonkeyPatch) -> None:
-    """One entry in three is forgotten by who is told of it, whoever tells."""
+    """Inject a bug: drop one in three incoming entries, regardless of the sender."""
     take = Logs.admit
 
     def admit(self: Logs, peer: Any, checked: Any) -> list[Any]:
@@ -55,13 +54,13 @@ def lost_message(patch: pytest.MonkeyPatch) -> None:
 
 
 def double_vote(patch: pytest.MonkeyPatch) -> None:
-    """A second vote of a voter for the same HOUR is taken like any other, and so is a second block for a slot."""
+    """Inject a bug: accept a second vote from a voter for the same epoch, and a second block for the same slot."""
     patch.setattr("consensus.machine.pools.votes_conflict", lambda *_: False)
     patch.setattr("consensus.machine.pools.headers_conflict", lambda *_: False)
 
 
 def unrepaired(patch: pytest.MonkeyPatch) -> None:
-    """Nobody is looked for in the place of a holder that was given up."""
+    """Inject a bug: never replace a storage node that was given up."""
     begin = PlacementJobs.begin
     patch.setattr(
         PlacementJobs, "begin", lambda self, now, chunk, j, old: begin(self, now, chunk, j, old) if old is None else []
@@ -69,7 +68,7 @@ def unrepaired(patch: pytest.MonkeyPatch) -> None:
 
 
 def unbounded(patch: pytest.MonkeyPatch) -> None:
-    """What was spoken of with each partner is noted, and never forgotten."""
+    """Inject a bug: record every exchange with every peer and never discard the records."""
     speak = Reconciler.on_frame
 
     def on_frame(self: Any, now: Any, peer: Any, frame: bytes, exchange: int) -> Any:
@@ -95,13 +94,13 @@ def unbounded(patch: pytest.MonkeyPatch) -> None:
         (unbounded, "KeptBounded", "overlay"),
     ],
 )
-def test_a_planted_bug_is_found_within_the_budget(
+def test_injected_bug_is_found_within_budget(
     plant: Callable[[pytest.MonkeyPatch], None], check: str, kind: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     plant(monkeypatch)
     for number in range(BUDGET):
         if named(random_recipe(3, number).scenario).kind != kind:
-            continue  # a hunt plays it, too, and finds nothing of this bug there
+            continue  # the fuzzer would run this one too, but it cannot expose the bug
         found = hunt(3, [number], 0, build, lambda _prey: None)
         if found and found[0].broken is not None and found[0].broken.check == check:
             break
@@ -112,7 +111,7 @@ def test_a_planted_bug_is_found_within_the_budget(
     assert replay.replay(replay.read(path, COMMAND_TYPES), build).digest()
 
 
-def test_the_command_says_what_it_tried_and_leaves_tapes(
+def test_hunt_prints_summary_and_writes_replay_files(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert main(["hunt", "--minutes", "0.02", "--seed", "5", "--out", str(tmp_path)]) == 0
@@ -127,9 +126,9 @@ def test_the_command_says_what_it_tried_and_leaves_tapes(
     assert main(["replay", found["tape"]]) == 1
 
 
-def test_the_largest_container_of_a_machine_is_named() -> None:
+def test_largest_names_biggest_container_of_state_machine() -> None:
     class Part:
-        """A part of a machine."""
+        """A component of a state machine."""
 
         __slots__ = ("few",)
 
@@ -145,13 +144,13 @@ def test_the_largest_container_of_a_machine_is_named() -> None:
 
 
 class Whole:
-    """A machine that refers to itself."""
+    """A state machine with a reference cycle."""
 
     part: Any
     many: dict[int, Any]
 
 
-def test_grounds_are_scenarios_with_options_of_theirs() -> None:
+def test_fuzz_targets_use_valid_scenario_options() -> None:
     for ground in FUZZ_TARGETS:
         assert isinstance(ground, FuzzTarget)
         assert {name for name, _ in ground.options} <= {*named(ground.scenario).options}

@@ -1,4 +1,4 @@
-"""The published attacks on gossip: each is what it says it is, nothing is lost, and what breaks the router is found."""
+"""The published gossip attacks: each behaves as described, no message is lost, and router bugs are detected."""
 
 import json
 from dataclasses import replace
@@ -40,7 +40,7 @@ def played(what: Recipe) -> GossipAttackStage:
     return found
 
 
-def test_there_are_twelve_set_ups_and_each_is_a_scenario() -> None:
+def test_all_twelve_attack_setups_are_scenarios() -> None:
     assert len(ATTACKS) == 12
     assert {one.name for one in SCENARIOS.values() if one.kind == "siege"} == {*ATTACKS}
     assert {*gossip_attacks_report.PUBLISHED} <= {*ATTACKS}
@@ -48,7 +48,7 @@ def test_there_are_twelve_set_ups_and_each_is_a_scenario() -> None:
 
 
 @pytest.mark.parametrize("name", ATTACKS)
-def test_nothing_is_lost_under_any_of_the_published_attacks(name: str) -> None:
+def test_no_message_is_lost_under_published_attacks(name: str) -> None:
     found = played(made(name, sybils=0 if name == "gossip-calm" else 150))
     ledger = found.measures
     assert found.broken is None
@@ -60,7 +60,7 @@ def test_nothing_is_lost_under_any_of_the_published_attacks(name: str) -> None:
     assert (places > 0) == (name != "gossip-calm")
 
 
-def test_sybils_join_when_and_where_their_attack_says() -> None:
+def test_sybils_join_at_time_and_target_of_their_attack() -> None:
     for name, joined_by in (("gossip-cold-boot", 5), ("gossip-eclipse-net", 65)):
         found = stage(made(name, sybils=50))
         world, ledger = found.world, found.measures
@@ -79,7 +79,7 @@ def test_sybils_join_when_and_where_their_attack_says() -> None:
     assert all(len(each.timetable.peers) == min(DIALS, NODES - 1) for each in honest if isinstance(each, Router))
 
 
-def test_a_censor_passes_on_all_but_one_publishers_messages() -> None:
+def test_censor_drops_only_victims_messages() -> None:
     found = played(made("gossip-censor", sybils=50))
     victims = sum(author == found.measures.victim for _, author in found.measures.sent.values())
     dropped = [node.machine.dropped for node in found.world.nodes if isinstance(node.machine, Sybil)]
@@ -90,7 +90,7 @@ def test_a_censor_passes_on_all_but_one_publishers_messages() -> None:
     assert 0.2 < heard < 0.7
 
 
-def test_who_behaves_until_the_flash_drops_nothing_before_it() -> None:
+def test_covert_flash_sybils_drop_nothing_before_attack() -> None:
     found = stage(made("gossip-covert-flash", sybils=50))
     world, begun = found.world, found.measures.begun
     world.run(begun + 119_000)
@@ -99,23 +99,23 @@ def test_who_behaves_until_the_flash_drops_nothing_before_it() -> None:
     assert sum(node.machine.dropped for node in world.nodes if isinstance(node.machine, Sybil)) > 0
 
 
-def test_flooding_cannot_be_held_up_and_costs_more_than_gossip() -> None:
+def test_flooding_resists_sybils_but_costs_more_than_gossip() -> None:
     calm, flood, besieged = (played(made(*what, nodes=20, **more)) for what, more in FLOODED)
     assert [one.broken for one in (calm, flood, besieged)] == [None] * 3
     assert max(besieged.measures.latencies) <= max(
         flood.measures.latencies
-    )  # Sybils between honest neighbours change nothing
+    )  # Sybils among honest neighbours have no effect
     assert all(not one.measures.watched[-1].places for one in (flood, besieged))
     received = [sum(one.world.by_id[node].bytes_in for node in one.measures.honest) for one in (calm, flood)]
     assert received[1] > 2 * received[0]
 
 
-def test_one_recipe_is_one_trace_and_another_seed_another() -> None:
+def test_trace_is_determined_by_recipe_and_seed() -> None:
     digests = [played(made("gossip-dawn", sybils=30, seed=seed)).world.digest() for seed in (4, 4, 5)]
     assert digests[0] == digests[1] != digests[2]
 
 
-def test_an_attack_that_never_took_place_proves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_run_fails_if_attack_never_happened(monkeypatch: pytest.MonkeyPatch) -> None:
     calm = replace(ATTACKS["gossip-eclipse-net"], drops=0)
     monkeypatch.setattr(gossip_attacks, "ATTACKS", {"gossip-eclipse-net": calm})
     found = played(made("gossip-eclipse-net", sybils=50))
@@ -123,7 +123,7 @@ def test_an_attack_that_never_took_place_proves_nothing(monkeypatch: pytest.Monk
     assert found.broken.check == "AttackTook"
 
 
-def test_options_that_make_no_siege_are_told() -> None:
+def test_invalid_attack_options_are_rejected() -> None:
     for options, nodes, sentence in (({"rate": 0}, 20, "a rate of at least 1"), ({}, 5, "honest nodes")):
         with pytest.raises(UnknownScenarioError, match=sentence):
             stage(made("gossip-calm", nodes=nodes, **options))
@@ -131,7 +131,7 @@ def test_options_that_make_no_siege_are_told() -> None:
         stage(replace(made("gossip-covert-flash"), duration_ms=180_000))
 
 
-def test_a_siege_is_run_reported_and_its_tape_runs_again(
+def test_attack_run_writes_report_and_replays(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     words = ["run", "gossip-cold-boot", "--nodes", "12", "--option", "rate=50", "--option", "sybils=100"]
@@ -151,7 +151,7 @@ def test_a_siege_is_run_reported_and_its_tape_runs_again(
         "report.html",
         "report.md",
     }
-    # A router that never asks for what it missed is found out.
+    # A router that never requests missed messages is detected.
     monkeypatch.setattr(LazyPush, "on_ihave", lambda *_: [])
     words[3:] = ["24", "--option", "rate=20", "--option", "links=40"]
     assert main([*words, "--out", str(tmp_path / "broken")]) == 1
@@ -159,8 +159,8 @@ def test_a_siege_is_run_reported_and_its_tape_runs_again(
     assert "NothingLost" in capsys.readouterr().out
 
 
-def test_nothing_is_published_that_has_no_time_left_to_come() -> None:
-    what = made("gossip-calm", 50, rate=10)  # five publishers, each once in 50 s: longer than the cool-down
+def test_publishing_stops_in_time_for_delivery() -> None:
+    what = made("gossip-calm", 50, rate=10)  # five publishers, each every 50 s, which exceeds the cool-down
     found = played(what)
     last = max(at for at, _ in found.measures.sent.values()) - found.measures.begun
     assert (
@@ -172,10 +172,8 @@ def test_nothing_is_published_that_has_no_time_left_to_come() -> None:
 
 
 @pytest.mark.component
-def test_some_of_the_nodes_may_be_slower_than_the_others(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """A tenth of the nodes, on lines of half a second: the slowest messages are theirs, and the median is nobody's
-    worse.
-    """
+def test_slow_nodes_raise_tail_latency_but_not_median(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """A tenth of the nodes have a latency of 500 ms."""
     file, found = tmp_path / "slow.toml", {}
     for slow in ("", "[[faults.slow]]\nnodes = [17, 18]\nat = 0\nlatency_ms = 500\n"):
         file.write_text(f'base = "gossip-calm"\nnodes = 20\noptions = {{ rate = 60 }}\n{slow}')

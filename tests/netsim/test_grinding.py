@@ -1,7 +1,7 @@
-"""What an owner with nodes of his own gets onto them, by what he may choose before the holders of his chunks are drawn.
+"""How many replicas an owner can steer to their own nodes by grinding the inputs of placement.
 
-Drawn without choice, his nodes get their share, ground ids or not. Each thing that he may choose after the seed is
-known is a draw more, and docs/protocol.md §4 and §8 say what bounds it.
+Without a choice of inputs, the owner's nodes get their fair share, even with ground IDs. Each input that can be chosen
+after the seed is known gives another attempt; docs/protocol.md §4 and §8 give the bounds.
 """
 
 from collections.abc import Iterable
@@ -32,7 +32,7 @@ def drawn(rng: Random) -> Digest:
 
 
 def ground(rng: Random) -> NodeId:
-    """The best of fifty ids by the seeds that are known when they are made."""
+    """Return the best of fifty IDs for the seeds known at the time of generation."""
     keys = [placement_key(NETWORK, seed_of(slot), Digest(bytes(32)), 0) for slot in range(5)]
     tried = [NodeId(rng.randbytes(32)) for _ in range(50)]
     rivals = [Registrant(node, node, SIZE) for node in tried]
@@ -41,7 +41,7 @@ def ground(rng: Random) -> NodeId:
 
 
 def network() -> tuple[list[Registrant], frozenset[NodeId]]:
-    """Everybody, and the owner's, each of his nodes under an entity of its own."""
+    """Return all registrants and the owner's nodes, each of which is registered as a separate entity."""
     rng = derive(4, "nodes")
     own = [ground(rng) for _ in range(OWN)]
     nodes = [*own, *(NodeId(rng.randbytes(32)) for _ in range(NODES - OWN))]
@@ -52,7 +52,7 @@ REGISTRY, MINE = network()
 
 
 def mine(seed: Digest, chunk: Digest) -> int:
-    """How many of a chunk's first holders are the owner's."""
+    """Return how many of a chunk's initial storage nodes belong to the owner."""
     return sum(node in MINE for node in first_holders(NETWORK, seed, chunk, SIZE, OWNER, REGISTRY))
 
 
@@ -61,7 +61,7 @@ def share(won: Iterable[int]) -> float:
     return sum(got) / (REPLICAS * len(got))
 
 
-def test_whose_chunk_and_slot_are_fixed_before_the_seed_gets_no_more_than_his_share_of_the_nodes() -> None:
+def test_owner_gets_fair_share_if_chunk_and_slot_are_fixed_before_seed() -> None:
     rng = derive(4, "fixed")
     got = share(mine(seed_of(1000 + at + REVEALED), drawn(rng)) for at in range(ATTEMPTS))
     fair = OWN / NODES
@@ -69,7 +69,7 @@ def test_whose_chunk_and_slot_are_fixed_before_the_seed_gets_no_more_than_his_sh
 
 
 @pytest.mark.component
-def test_every_choice_after_the_seed_is_known_is_a_draw_more() -> None:
+def test_any_choice_after_seed_is_known_allows_grinding() -> None:
     rng = derive(4, "chosen")
     first, end = opening_range(1000, 30)
     slots = [max(mine(seed_of(slot + REVEALED), drawn(rng)) for slot in range(first, end)) for _ in range(1)]

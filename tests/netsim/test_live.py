@@ -1,4 +1,4 @@
-"""What a terminal shows while a run goes on, on a pseudo-terminal of its own."""
+"""Live progress output, tested on a pseudo-terminal."""
 
 import json
 import os
@@ -22,7 +22,7 @@ RUNS = {
 
 
 def _on_a_terminal(words: list[str]) -> tuple[int, str, str]:
-    """The exit code of a command, what it wrote to stdout, and what to a terminal as stderr."""
+    """Run a command with a terminal as stderr; return its exit code, stdout and terminal output."""
     ours, theirs = pty.openpty()
     with subprocess.Popen(words, cwd=ROOT, stdout=subprocess.PIPE, stderr=theirs, text=True) as process:
         os.close(theirs)
@@ -43,7 +43,7 @@ def _on_a_terminal(words: list[str]) -> tuple[int, str, str]:
 
 @pytest.mark.component
 @pytest.mark.parametrize("scenario", RUNS)
-def test_a_run_shows_how_far_it_is_and_the_curve_that_decides(scenario: str) -> None:
+def test_run_shows_progress_and_key_metric_curve(scenario: str) -> None:
     words, name, value = RUNS[scenario]
     command = [sys.executable, "-m", "netsim", "run", scenario, *words.split(), "--json"]
     code, said, shown = _on_a_terminal(command)
@@ -57,7 +57,7 @@ def test_a_run_shows_how_far_it_is_and_the_curve_that_decides(scenario: str) -> 
 
 
 @given(st.lists(st.floats(0, 1e9), max_size=1_000))
-def test_a_curve_is_never_wider_than_a_line(values: list[float]) -> None:
+def test_curve_fits_on_one_line(values: list[float]) -> None:
     curve = Curve()
     for value in values:
         curve.add(value)
@@ -67,7 +67,7 @@ def test_a_curve_is_never_wider_than_a_line(values: list[float]) -> None:
     assert bool(drawn) is bool(values)
 
 
-def test_a_curve_shows_what_rose_and_what_fell() -> None:
+def test_curve_shows_rises_and_falls() -> None:
     curve = Curve()
     for value in range(8):
         curve.add(value)
@@ -80,5 +80,5 @@ def test_a_curve_shows_what_rose_and_what_fell() -> None:
 @pytest.mark.parametrize(
     ("ms", "said"), [(0, "0 s"), (61_000, "1 m 1 s"), (3_600_000, "1 h 0 m"), (90_000_000, "1 d 1 h")]
 )
-def test_a_time_is_told_in_its_two_largest_units(ms: int, said: str) -> None:
+def test_duration_uses_two_largest_units(ms: int, said: str) -> None:
     assert format_duration(ms) == said

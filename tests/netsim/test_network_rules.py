@@ -1,4 +1,4 @@
-"""Worlds go by the rules of a network: its slots, HOURs and leaders, from options or from its own file."""
+"""Simulations take their consensus parameters (slots, epochs, leader rule) from options or from a network file."""
 
 import json
 from dataclasses import asdict, replace
@@ -27,7 +27,7 @@ from node.overlay.replicas.custody import ReplicateLimits
 def network_file(
     path: Path, mode: Mode = Mode.SANDBOX, rule: LeaderRule = LeaderRule.SORTITION, slot_s: int = 60
 ) -> Path:
-    """The file of a network with its own slots."""
+    """Write a network file with a custom slot length."""
     author = KeyPair.from_seed(bytes(32))
     usual = TIMINGS[mode]
     vote_ms = usual.vote_ms if 3 * usual.vote_ms < 2_000 * slot_s else 600 * slot_s
@@ -38,31 +38,31 @@ def network_file(
     return path
 
 
-def test_without_options_the_law_is_mainnets_and_replication_has_the_daemons_limits() -> None:
+def test_defaults_are_mainnet_params_and_daemon_replication_limits() -> None:
     assert params_from_options({}) == MAINNET
     assert limits_of(MAINNET, challenge_hours=3, repair_hours=24) == ReplicateLimits()
     assert {*RULES} == {*bounds()} - {"voter_hours"}
 
 
 @given(st.integers(1_100, 3_600_000))
-def test_any_slot_makes_a_law_that_a_network_can_run_on(slot_ms: int) -> None:
+def test_any_slot_length_gives_valid_params(slot_ms: int) -> None:
     assert validate_params(params_from_options({"slot_ms": slot_ms})) == []
 
 
-def test_the_law_of_a_devnet_can_be_said_in_options() -> None:
+def test_devnet_params_can_be_expressed_as_options() -> None:
     said = {name: int(value) for name, value in asdict(DEVNET).items() if name in RULES}
     assert params_from_options(said) == replace(DEVNET, voter_hours=MAINNET.voter_hours)
 
 
 @pytest.mark.parametrize("slot_s", [32, 60, 70, 120, 300])
-def test_a_file_says_the_same_law_as_to_the_daemon(slot_s: int, tmp_path: Path) -> None:
+def test_network_file_gives_same_params_as_in_daemon(slot_s: int, tmp_path: Path) -> None:
     file = network_file(tmp_path / "ours.network", slot_s=slot_s)
     theirs = params_of(load(file)[1].genesis)
     assert params_from_options(options_of(file)) == theirs
     assert bool(options_of(file)) == (slot_s != 120)
 
 
-def test_what_contradicts_itself_is_told() -> None:
+def test_inconsistent_options_are_reported() -> None:
     assert validate_options({"slot_ms": 60_000, "vote_ms": 45_000}) == [
         "vote_ms must be below two thirds of a slot (docs/protocol.md)"
     ]
@@ -70,7 +70,7 @@ def test_what_contradicts_itself_is_told() -> None:
 
 
 @pytest.mark.component
-def test_half_the_slot_is_twice_the_blocks(capsys: pytest.CaptureFixture[str]) -> None:
+def test_halving_slot_length_doubles_blocks(capsys: pytest.CaptureFixture[str]) -> None:
     blocks = {}
     for slot_ms in (60_000, 120_000):
         words = ["--nodes", "3", "--minutes", "360", "--option", f"slot_ms={slot_ms}", "--json"]
@@ -83,7 +83,7 @@ def test_half_the_slot_is_twice_the_blocks(capsys: pytest.CaptureFixture[str]) -
 
 
 @pytest.mark.component
-def test_a_networks_own_file_is_the_world(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_network_file_configures_simulation(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = network_file(tmp_path / "ours.network", rule=LeaderRule.RANK)
     words = ["run", "agree-churn", "--nodes", "3", "--minutes", "300", "--json"]
     assert main([*words, "--network", str(file)]) == HELD
@@ -92,15 +92,13 @@ def test_a_networks_own_file_is_the_world(tmp_path: Path, capsys: pytest.Capture
     (tmp_path / "mine.toml").write_text('base = "agree-churn"\nnodes = 3\nminutes = 300\nnetwork = "ours.network"\n')
     assert main(["run", str(tmp_path / "mine.toml"), "--json"]) == HELD
     assert json.loads(capsys.readouterr().out)["digest"] == numbers["digest"]
-    again = numbers["command"].split()[1:]  # needs no file
+    again = numbers["command"].split()[1:]  # works without the file
     assert "--network" not in again
     assert main([*again, "--json"]) == HELD
     assert json.loads(capsys.readouterr().out)["digest"] == numbers["digest"]
 
 
-def test_a_world_without_slots_takes_no_rules_and_no_file_that_is_none(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_invalid_or_inapplicable_network_file_is_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = network_file(tmp_path / "ours.network")
     assert main(["run", "bootstrap", "--network", str(file)]) == USAGE
     assert "does not simulate consensus" in capsys.readouterr().err
@@ -112,7 +110,7 @@ def test_a_world_without_slots_takes_no_rules_and_no_file_that_is_none(
 
 
 @pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.has_slots])
-def test_each_rule_is_an_option_with_a_meaning(kind: str) -> None:
+def test_each_consensus_parameter_is_a_documented_option(kind: str) -> None:
     scenario = next(one for one in SCENARIOS.values() if one.kind == kind)
     for name in RULES:
         text = str(int(getattr(MAINNET, name)))

@@ -1,4 +1,4 @@
-"""A run's page in a real browser: it shows all there is, loads nothing from anywhere, and fits."""
+"""The HTML report in a real browser: it is complete, loads no external resources and fits the window."""
 
 import json
 import re
@@ -73,7 +73,7 @@ async def looked_at(path: Path) -> dict[str, Any]:
     return found
 
 
-async def test_the_page_of_a_run_stands_by_itself(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_report_is_self_contained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "bootstrap", *QUICK, "--out", str(tmp_path), "--json"]) == 0
     numbers = json.loads(capsys.readouterr().out)
     seen = await looked_at(tmp_path / NAME)
@@ -98,9 +98,7 @@ async def test_the_page_of_a_run_stands_by_itself(tmp_path: Path, capsys: pytest
     assert "Model" in seen["text"]
 
 
-async def test_the_page_of_several_seeds_tells_their_intervals(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+async def test_multi_seed_report_shows_confidence_intervals(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert (
         main(["run", "agree-steady", "--nodes", "4", "--minutes", "360", "--seeds", "2", "--out", str(tmp_path)]) == 0
     )
@@ -114,7 +112,7 @@ async def test_the_page_of_several_seeds_tells_their_intervals(
     assert all((tmp_path / link).exists() for link in links)
 
 
-async def test_two_runs_stand_side_by_side_on_the_same_axes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_comparison_shows_two_runs_on_same_axes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     runs = [tmp_path / "a", tmp_path / "b"]
     for run, nodes in zip(runs, ("3", "5"), strict=True):
         assert main(["run", "agree-steady", "--nodes", nodes, "--minutes", "300", "--out", str(run)]) == 0
@@ -137,7 +135,7 @@ async def test_two_runs_stand_side_by_side_on_the_same_axes(tmp_path: Path, caps
     assert "contains the report of another run" in capsys.readouterr().err
 
 
-def test_what_broke_and_what_was_interrupted_is_said_first_and_all_is_escaped(
+def test_report_states_failure_or_interruption_and_escapes_text(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["run", "bootstrap", *QUICK, "--json"]) == 0
@@ -163,9 +161,7 @@ def test_what_broke_and_what_was_interrupted_is_said_first_and_all_is_escaped(
     assert not re.search(r"</metadata><script>|<b>|<i>|<u>|not ours", drawn)
 
 
-def test_a_table_of_the_terminal_is_one_of_the_page_cell_by_cell(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_terminal_table_matches_html_table(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "poot-baseline", "--nodes", "20", "--minutes", "1800", "--out", str(tmp_path)]) == 0
     shown = next(line for line in capsys.readouterr().out.splitlines() if line.startswith("  upper tenth  "))
     cells = re.split(r" {2,}", shown.strip())
@@ -175,7 +171,7 @@ def test_a_table_of_the_terminal_is_one_of_the_page_cell_by_cell(
 
 
 @pytest.mark.parametrize("kind", sorted({one.kind for one in SCENARIOS.values()}))
-def test_every_kind_of_run_writes_its_page(kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_every_scenario_kind_writes_html_report(kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = {
         "overlay": ["bootstrap", *QUICK],
         "siege": ["gossip-calm", "--nodes", "10", "--option", "rate=10"],

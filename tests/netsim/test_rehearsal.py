@@ -1,6 +1,4 @@
-"""Real hosts under virtual time: repeated exactly, sound through crashes, stalls and cuts, and broken by what breaks
-hosts.
-"""
+"""Real hosts under virtual time: determinism, recovery from crashes, stalls and partitions, and bug detection."""
 
 import json
 import os
@@ -20,14 +18,14 @@ from tests.netsim.test_cli import ROOT
 pytestmark = pytest.mark.component
 
 
-def test_a_rehearsal_is_repeated_exactly_and_other_seeds_are_other_ones() -> None:
+def test_rehearsal_is_determined_by_seed() -> None:
     first, again, other = (rehearse(seed, 6, 12) for seed in (3, 3, 4))
     assert first == again
     assert first.digest != other.digest
     assert {"crash", "restart"} <= {*first.troubles} | {*other.troubles}
 
 
-def test_it_is_the_same_in_another_process_whatever_its_hashes_are() -> None:
+def test_rehearsal_is_independent_of_process_and_hash_seed() -> None:
     words = [sys.executable, "-m", "netsim", "rehearse", "--nodes", "6", "--minutes", "10", "--json"]
     found = [
         json.loads(
@@ -42,7 +40,7 @@ def test_it_is_the_same_in_another_process_whatever_its_hashes_are() -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_hosts_come_together_again_whatever_happened(seed: int) -> None:
+def test_hosts_converge_after_faults(seed: int) -> None:
     told = rehearse(seed, 5 + 3 * seed, 25)
     assert told.complaints == ()
     assert told.written > 20
@@ -50,12 +48,12 @@ def test_hosts_come_together_again_whatever_happened(seed: int) -> None:
     assert sum(told.troubles.values()) > 10
 
 
-def test_hosts_that_never_compare_their_directories_are_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_directory_reconciliation_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Reconciler, "_open", lambda *_: [])
     assert any("different directories" in one for told in _some(4) for one in told.complaints)
 
 
-def test_a_host_that_takes_its_time_to_stop_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_shutdown_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     async def save(_host: Any) -> None:
         with trio.CancelScope(shield=True):
             await trio.sleep(9)
@@ -68,7 +66,7 @@ def _some(count: int) -> list[RehearsalResult]:
     return [rehearse(seed, 6, 12) for seed in range(count)]
 
 
-def test_ctrl_c_within_groups_of_tasks_is_ctrl_c(
+def test_ctrl_c_inside_exception_groups_is_reported_as_interrupt(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def run(_rehearsal: Rehearsal) -> None:
@@ -79,14 +77,14 @@ def test_ctrl_c_within_groups_of_tasks_is_ctrl_c(
     assert capsys.readouterr().err.startswith("lucid-netsim: interrupted")
 
 
-def test_the_scheduling_of_everything_else_is_left_as_it_was() -> None:
+def test_trio_scheduler_state_is_restored() -> None:
     running: Any = trio._core._run
     before = running._ALLOW_DETERMINISTIC_SCHEDULING, running._r.getstate()
     rehearse(1, 5, 6)
     assert (running._ALLOW_DETERMINISTIC_SCHEDULING, running._r.getstate()) == before
 
 
-def test_the_command_plays_several_seeds_and_refuses_what_is_none(capsys: pytest.CaptureFixture[str]) -> None:
+def test_rehearse_runs_several_seeds_and_rejects_invalid_options(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["rehearse", "--nodes", "5", "--minutes", "6", "--seeds", "2"]) == 0
     said = capsys.readouterr().out
     assert said.count("every invariant held") == 2

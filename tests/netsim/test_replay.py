@@ -1,4 +1,4 @@
-"""A broken run can be seen again: from its recipe, from its tape, and with fewer faults."""
+"""A failed run can be reproduced from its recipe, from its replay file and with a shrunk fault plan."""
 
 import json
 import re
@@ -57,7 +57,7 @@ def replay_life(life: LifeOnTape, node_id: NodeId, seed: int, make: Make) -> int
 
 
 class Forgetful:
-    """The rumour of which nobody may hear twice, and node 1 is told twice."""
+    """A check that fails when a node hears the same rumour twice."""
 
     def watch(self, world: World, report: object) -> None:
         assert callable(report)
@@ -75,7 +75,7 @@ class Forgetful:
 
 
 def build(recipe: Recipe, recorded: Iterable[int]) -> tuple[World, Sequence[Check]]:
-    """A crash with a torn write makes its node hear a rumour twice, which is what breaks here."""
+    """Build a simulation that fails because a crash with a torn write makes a node hear a rumour twice."""
     world, checks = gossip_world(recipe, recorded)
     return world, [*checks, Forgetful()]
 
@@ -90,7 +90,7 @@ def tape() -> Tape:
     return capture(recipe, build, broken, world.digest())
 
 
-def test_a_tape_survives_its_file_and_replays_exactly(tape: Tape, tmp_path: Path) -> None:
+def test_replay_file_round_trips_and_replays_exactly(tape: Tape, tmp_path: Path) -> None:
     write(tmp_path / "tape", tape)
     again = read(tmp_path / "tape", [Publish])
     assert again == tape
@@ -99,7 +99,7 @@ def test_a_tape_survives_its_file_and_replays_exactly(tape: Tape, tmp_path: Path
     assert (header["scenario"], header["seed"], header["node"], header["code"]) == ("gossip", 5, 2, code_digest())
 
 
-def test_the_recorded_lives_replay_to_the_same_actions_in_a_new_machine(tape: Tape) -> None:
+def test_recorded_events_give_same_actions_in_new_state_machine(tape: Tape) -> None:
     ((node_id, lives),) = tape.lives
     assert [life.number for life in lives] == [1, 2]
     assert lives[1].records
@@ -108,7 +108,7 @@ def test_the_recorded_lives_replay_to_the_same_actions_in_a_new_machine(tape: Ta
         assert replay_life(life, node_id, tape.recipe.seed, gossipers(6)) is None
 
 
-def test_the_first_step_that_comes_out_otherwise_is_found(tape: Tape) -> None:
+def test_first_diverging_step_is_found(tape: Tape) -> None:
     class Changed:
         def __init__(self, machine: Gossiper) -> None:
             self.start = machine.start
@@ -126,7 +126,7 @@ def test_the_first_step_that_comes_out_otherwise_is_found(tape: Tape) -> None:
     assert replay_life(lives[0], node_id, tape.recipe.seed + 1, gossipers(6)) == 0
 
 
-def test_a_run_that_depends_on_more_than_its_recipe_is_noticed(tape: Tape) -> None:
+def test_nondeterministic_run_is_detected(tape: Tape) -> None:
     runs = iter(range(100))
 
     def unsteady(recipe: Recipe, recorded: Iterable[int]) -> tuple[World, Sequence[Check]]:
@@ -174,7 +174,7 @@ def test_a_run_that_depends_on_more_than_its_recipe_is_noticed(tape: Tape) -> No
         (lambda data: data.replace(b"Publish", b"Perform"), "add it to the command types"),
     ],
 )
-def test_a_tape_that_cannot_be_used_is_refused_with_a_sentence(
+def test_unusable_replay_file_is_rejected_with_message(
     tape: Tape, tmp_path: Path, spoil: object, sentence: str
 ) -> None:
     assert callable(spoil)
@@ -188,7 +188,7 @@ def test_a_tape_that_cannot_be_used_is_refused_with_a_sentence(
     assert sentence in str(caught.value)
 
 
-def test_a_run_that_breaks_for_the_whole_network_has_no_lives() -> None:
+def test_network_wide_failure_records_no_node_history() -> None:
     deaf: Build = gossip_world
     recipe = replace(RECIPE, plan=Plan((Crash(2, 3000),)), duration_ms=250_000)
     world, broken = perform(recipe, deaf)
@@ -201,7 +201,7 @@ CRASHES: list[Fault] = [Crash(node, 10 * node) for node in range(16)]
 
 
 @given(st.sets(st.integers(0, 15), min_size=1, max_size=4))
-def test_shrinking_leaves_exactly_the_faults_that_matter(guilty: set[int]) -> None:
+def test_shrinking_keeps_exactly_the_relevant_faults(guilty: set[int]) -> None:
     tried: list[Plan] = []
 
     def fails(plan: Plan) -> bool:
@@ -213,7 +213,7 @@ def test_shrinking_leaves_exactly_the_faults_that_matter(guilty: set[int]) -> No
     assert runs == len(tried) < 120
 
 
-def test_shrinking_keeps_its_budget_and_tries_no_contradiction() -> None:
+def test_shrinking_respects_budget_and_tries_only_valid_plans() -> None:
     faults = [fault for node in range(8) for fault in (Crash(node, 1), Restart(node, 2))]
 
     def fails(plan: Plan) -> bool:
@@ -227,7 +227,7 @@ def test_shrinking_keeps_its_budget_and_tries_no_contradiction() -> None:
     assert 2 < len(partly.faults) < 16
 
 
-def test_a_tape_tells_the_code_by_every_module_that_a_run_is_made_of() -> None:
+def test_code_digest_covers_every_module_used_in_a_run() -> None:
     import_module("netsim.__main__")  # do not rely on other tests to load the scenarios
     made_of = ("consensus", "netsim", "node.overlay")
     loaded = {

@@ -1,4 +1,4 @@
-"""The folder that a run leaves: everything is there, opens, and says the same as everything else."""
+"""A run's output directory: all files exist, are well-formed and agree with each other."""
 
 import csv
 import json
@@ -57,7 +57,7 @@ def numbers(folder: Path) -> dict[str, Any]:
 
 
 @pytest.mark.component
-def test_the_folder_holds_the_report_and_nothing_else(folder: Path) -> None:
+def test_output_directory_contains_only_report_files(folder: Path) -> None:
     figures = {f"{name}.{kind}" for name in FIGURES for kind in ("svg", "png")}
     tables = {"samples.csv", "look_ups.csv", "latencies.csv", "nodes.csv"}
     assert {path.name for path in folder.iterdir()} == figures | tables | {"report.html", "report.md", "result.json"}
@@ -67,24 +67,24 @@ def test_the_folder_holds_the_report_and_nothing_else(folder: Path) -> None:
 
 
 @pytest.mark.component
-def test_the_numbers_have_the_keys_that_others_read(numbers: dict[str, Any]) -> None:
+def test_result_json_has_expected_keys(numbers: dict[str, Any]) -> None:
     assert set(numbers) == KEYS
     assert (numbers["scenario"], numbers["seed"], numbers["nodes"], numbers["adversaries"]) == ("sybil-flood", 6, 15, 3)
     assert numbers["ok"]
     assert not numbers["partial"]
     assert numbers["options"]["messages"] == 12
-    assert numbers["messages"] == 13  # the target writes one of its own
+    assert numbers["messages"] == 13  # the target publishes one itself
     assert numbers["deliveries"] == 13 * 12
     assert numbers["entries_missing"] == 0
 
 
 @pytest.mark.component
-def test_tables_and_numbers_agree(folder: Path, numbers: dict[str, Any]) -> None:
+def test_csv_tables_agree_with_result_json(folder: Path, numbers: dict[str, Any]) -> None:
     looked = rows(folder / "look_ups.csv")
     assert len(looked) == numbers["look_ups"] == 200
     assert sum(row["found"] == "True" for row in looked) == numbers["look_ups_found"]
     delivered = sum(int(row["deliveries"]) for row in rows(folder / "latencies.csv"))
-    assert delivered + numbers["messages"] == numbers["deliveries"]  # an author needs no delivery
+    assert delivered + numbers["messages"] == numbers["deliveries"]  # no delivery to the author
     samples = rows(folder / "samples.csv")
     assert float(samples[-1]["at_s"]) <= numbers["virtual_s"]
     assert int(samples[-1]["events"]) <= numbers["events"]
@@ -96,11 +96,11 @@ def test_tables_and_numbers_agree(folder: Path, numbers: dict[str, Any]) -> None
     assert sum(received) / 15 == pytest.approx(numbers["bytes_per_node_s"], abs=0.1)
     spent = [float(row["cpu_ms_per_hour"]) for row in loads]
     assert min(spent) > 0
-    assert sum(spent) * numbers["virtual_s"] / 3600 / 1000 < numbers["cpu_s"]  # machines are a part of it all
+    assert sum(spent) * numbers["virtual_s"] / 3600 / 1000 < numbers["cpu_s"]  # state machines use part of the total
 
 
 @pytest.mark.component
-def test_the_report_says_what_was_run_and_how_to_run_it_again(
+def test_report_describes_run_and_command_to_reproduce_it(
     folder: Path, numbers: dict[str, Any], capsys: pytest.CaptureFixture[str]
 ) -> None:
     text = (folder / "report.md").read_text()
@@ -112,13 +112,11 @@ def test_the_report_says_what_was_run_and_how_to_run_it_again(
     assert main([*shlex.split(numbers["command"])[1:], "--json"]) == 0
     again = json.loads(capsys.readouterr().out)
     assert again["digest"] == numbers["digest"]
-    assert again["load"]["cpu_ms_per_hour"] is None  # counted for a report alone
+    assert again["load"]["cpu_ms_per_hour"] is None  # measured only when a report is written
 
 
 @pytest.mark.component
-def test_a_run_in_which_nothing_happened_has_a_report_that_says_so(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_report_of_empty_run_explains_missing_data(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["run", "bootstrap", "--nodes", "2", "--minutes", "14"]
     assert main([*words, "--option", "messages=0", "--option", "look_ups=0", "--out", str(tmp_path)]) == 0
     assert "None" not in capsys.readouterr().out
@@ -141,8 +139,8 @@ def test_a_run_in_which_nothing_happened_has_a_report_that_says_so(
     ],
     ids=lambda words: f"{words[0]} {len(words)}",
 )
-def test_a_finished_run_is_reported_where_only_the_nodes_packages_are(words: list[str], tmp_path: Path) -> None:
-    """`./lucid install` brings lucid-netsim without what only tests and figures need."""
+def test_report_is_written_without_development_packages(words: list[str], tmp_path: Path) -> None:
+    """`./lucid install` installs lucid-netsim without the test and plotting dependencies."""
     (tmp_path / "sitecustomize.py").write_text(
         "import sys\n"
         "class Absent:\n"

@@ -1,4 +1,4 @@
-"""The named worlds hold, each run small; one command is one trace; a scenario of one's own is read or refused."""
+"""Built-in scenarios pass at small scale and are deterministic; custom scenario files are parsed and validated."""
 
 import json
 import os
@@ -28,7 +28,7 @@ from tests.netsim.toys import Puppet, node_id
 
 ROOT = Path(__file__).parent.parent.parent
 SMALL: dict[str, tuple[int, dict[str, str]]] = {
-    # minutes, and options that make the run as short as what it shows allows
+    # Minutes and options for the shortest run that still exercises the scenario.
     "bootstrap": (14, {}),
     "churn": (22, {"churn_min": "8", "rate": "50"}),
     "desktops": (40, {"churn_min": "20", "rate": "100", "desktops": "30", "stay_min": "15"}),
@@ -65,7 +65,7 @@ def words(name: str, nodes: int = 12) -> list[str]:
 
 @pytest.mark.component
 @pytest.mark.parametrize("name", [name for name, one in SCENARIOS.items() if one.kind == "overlay"])
-def test_every_named_scenario_holds_and_does_its_work(name: str) -> None:
+def test_every_overlay_scenario_passes_and_runs_its_workload(name: str) -> None:
     made, broken = play(name)
     assert broken is None
     _, options = small(name)
@@ -75,7 +75,7 @@ def test_every_named_scenario_holds_and_does_its_work(name: str) -> None:
 
 
 @pytest.mark.component
-def test_guests_find_hosts_that_moved_and_a_world_in_which_they_do_not_breaks() -> None:
+def test_guests_find_moved_hosts_and_check_fails_otherwise() -> None:
     made, broken = play("desktops", nodes=12, seed=6)
     desktops = made.measures.desktops
     assert broken is None
@@ -91,7 +91,7 @@ def test_guests_find_hosts_that_moved_and_a_world_in_which_they_do_not_breaks() 
 
 
 @pytest.mark.component
-def test_two_halves_that_both_wrote_are_one_directory_after_healing() -> None:
+def test_directories_merge_after_partition_heals() -> None:
     made, broken = play("partition", nodes=12)
     world = made.world
     assert broken is None
@@ -108,7 +108,7 @@ def test_two_halves_that_both_wrote_are_one_directory_after_healing() -> None:
 
 
 @pytest.mark.component
-def test_a_network_whose_bootstrap_nodes_are_gone_takes_its_own_back() -> None:
+def test_known_nodes_rejoin_without_bootstrap_nodes() -> None:
     made, broken = play("bootstrap-gone", nodes=15)
     world = made.world
     assert broken is None
@@ -122,7 +122,7 @@ def test_a_network_whose_bootstrap_nodes_are_gone_takes_its_own_back() -> None:
 
 
 @pytest.mark.component
-def test_a_node_that_is_cut_off_at_the_end_breaks_the_directories() -> None:
+def test_permanently_partitioned_node_fails_directory_check() -> None:
     rest = tuple(range(3)) + tuple(range(4, 12))
     plan = Plan((Cut("in", 150_000, rest, (3,)), Cut("out", 150_000, (3,), rest)))
     _, broken = play("bootstrap", nodes=12, more=plan)
@@ -133,7 +133,7 @@ def test_a_node_that_is_cut_off_at_the_end_breaks_the_directories() -> None:
 
 @pytest.mark.component
 @pytest.mark.parametrize("seed", [5, 6, 7])
-def test_links_that_lose_a_tenth_cost_no_entry_and_no_honest_node_its_name(seed: int) -> None:
+def test_10_percent_frame_loss_loses_no_entry_and_penalises_no_node(seed: int) -> None:
     made, broken = play("lossy", nodes=20, seed=seed)
     assert broken is None
     counts, facts = made.world.counts, made.world.facts
@@ -144,8 +144,8 @@ def test_links_that_lose_a_tenth_cost_no_entry_and_no_honest_node_its_name(seed:
 
 
 @pytest.mark.component
-def test_clocks_set_by_an_hour_either_way_cost_no_entry_and_no_honest_node_its_name() -> None:
-    """Two of the four restart at once: their time jumps, where the others' makes up for it bit by bit."""
+def test_one_hour_clock_steps_lose_no_entry_and_penalise_no_node() -> None:
+    """Two of the four nodes restart immediately, so their clocks jump while the other two slew."""
     hour = 3_600_000
     steps = [StepClock(node, 150_000, delta) for node, delta in ((3, hour), (4, -hour), (5, hour), (6, -hour))]
     made, broken = play("bootstrap", nodes=12, more=Plan((*steps, Crash(5, 155_000, 5_000), Crash(6, 155_000, 5_000))))
@@ -160,7 +160,7 @@ def test_clocks_set_by_an_hour_either_way_cost_no_entry_and_no_honest_node_its_n
     assert all(one.found for one in measures.look_ups)
 
 
-def test_links_that_did_nothing_and_honest_nodes_that_are_shut_out_are_told() -> None:
+def test_ineffective_link_faults_and_blocked_honest_nodes_are_reported() -> None:
     world = World(1, Puppet, LOSSY)
     world.at(world.now + 5, lambda: world.note(0, Blocked(node_id(1), -90.0, Millis(0))))
     broken = judge(world, world.now + 3, [Trust([node_id(1)]), LinksTook()])
@@ -174,7 +174,7 @@ def test_links_that_did_nothing_and_honest_nodes_that_are_shut_out_are_told() ->
 
 
 @pytest.mark.component
-def test_one_command_is_one_trace_in_every_process(capsys: pytest.CaptureFixture[str]) -> None:
+def test_same_command_gives_same_trace_in_every_process(capsys: pytest.CaptureFixture[str]) -> None:
     for name, hash_seed in (("churn", "1"), ("sybil-flood", "2")):
         assert main(words(name)) == 0
         ours = json.loads(capsys.readouterr().out)
@@ -192,8 +192,8 @@ def test_one_command_is_one_trace_in_every_process(capsys: pytest.CaptureFixture
         assert theirs == ours
 
 
-def test_watching_a_run_leaves_no_trace() -> None:
-    """The report's samples and the terminal's progress may be as frequent as one likes."""
+def test_sampling_does_not_change_trace() -> None:
+    """Report sampling and progress output can run at any frequency."""
     made, _ = play("bootstrap", nodes=6)
     minutes, options = small("bootstrap")
     what = recipe(named("bootstrap"), 6, 5, minutes, options, Plan())
@@ -205,7 +205,7 @@ def test_watching_a_run_leaves_no_trace() -> None:
     assert watched.world.digest() == made.world.digest()
 
 
-def test_a_scenario_of_ones_own_is_a_base_settings_and_faults(tmp_path: Path) -> None:
+def test_scenario_file_has_base_settings_and_faults(tmp_path: Path) -> None:
     mine = tmp_path / "mine.toml"
     mine.write_text(
         'base = "churn"\nnodes = 20\nminutes = 30\nseed = 4\n[options]\nrate = 50\n[[faults.crash]]\nnode = 1\nat = '
@@ -235,7 +235,7 @@ def test_a_scenario_of_ones_own_is_a_base_settings_and_faults(tmp_path: Path) ->
         ("[[faults.quake]]\nat = 1", "there is no fault"),
     ],
 )
-def test_a_scenario_that_cannot_be_read_is_refused_with_a_sentence(tmp_path: Path, text: str, sentence: str) -> None:
+def test_malformed_scenario_file_is_rejected_with_message(tmp_path: Path, text: str, sentence: str) -> None:
     mine = tmp_path / "mine.toml"
     mine.write_text(text)
     with pytest.raises((UnknownScenarioError, InvalidPlanError), match=sentence.replace("[", r"\[")):
@@ -254,13 +254,13 @@ def test_a_scenario_that_cannot_be_read_is_refused_with_a_sentence(tmp_path: Pat
         ("lossy", 9, None, {"loss": "1001"}, "loss is 1001 thousandths: it must be between 0 and 1000"),
     ],
 )
-def test_what_makes_no_sense_is_refused(
+def test_invalid_recipe_is_rejected(
     name: str, nodes: int, minutes: int | None, options: dict[str, str], sentence: str
 ) -> None:
     with pytest.raises(UnknownScenarioError, match=sentence):
         recipe(named(name), nodes, 1, minutes, options, Plan())
 
 
-def test_a_plan_that_contradicts_itself_is_refused() -> None:
+def test_invalid_fault_plan_is_rejected() -> None:
     with pytest.raises(InvalidPlanError, match="there is no node 9 among 9"):
         recipe(named("bootstrap"), 9, 1, None, {}, Plan((Crash(9, 1),)))

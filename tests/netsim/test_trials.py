@@ -1,4 +1,4 @@
-"""Consensus machines in worlds that do their worst: they agree, go on, and expel nobody who is honest."""
+"""Consensus under adverse conditions: nodes agree, make progress and never expel an honest node."""
 
 import json
 from dataclasses import replace
@@ -18,7 +18,7 @@ from netsim.network_rules import epoch_ms
 from netsim.scenarios import UnknownScenarioError, named
 
 SHORT = {"hour_slots": 10, "report_slots": 24}
-"""HOURs of a third of mainnet's length, and reports of as many of them: what is judged is counted in HOURs."""
+"""Epochs and report intervals at a third of mainnet's length; the checks count in epochs."""
 HOUR_MS = epoch_ms(SHORT)
 WORDS = [word for name, value in SHORT.items() for word in ("--option", f"{name}={value}")]
 
@@ -33,19 +33,19 @@ def played(scenario: str, nodes: int, hours: int = 9, seed: int = 1, **options: 
 
 
 @pytest.mark.parametrize("scenario", CONSENSUS_SCENARIOS)
-def test_every_scenario_holds(scenario: str) -> None:
+def test_every_scenario_passes(scenario: str) -> None:
     made = played(scenario, 7, 12 if scenario == "agree-partition" else 9)
     assert made.broken is None, made.broken
     assert made.measures.last is not None
 
 
 @pytest.mark.parametrize("nodes", [1, 3, 5])
-def test_a_few_nodes_of_which_each_is_away_a_fifth_of_the_time_finalise(nodes: int) -> None:
+def test_small_network_finalises_with_20_percent_downtime(nodes: int) -> None:
     made = played("agree-churn" if nodes > 1 else "agree-steady", nodes, **({"down": 20} if nodes > 1 else {}))
     assert made.broken is None, made.broken
 
 
-def test_halves_that_were_apart_and_wrote_on_agree_again_without_a_conflict() -> None:
+def test_partitioned_halves_converge_without_conflict() -> None:
     made = played("agree-partition", 8, 12, share=50)
     assert made.broken is None, made.broken
     numbers = made.measures.numbers()
@@ -56,12 +56,10 @@ def test_halves_that_were_apart_and_wrote_on_agree_again_without_a_conflict() ->
 @pytest.mark.parametrize(
     ("nodes", "lost", "away_hours"), [(3, (0,), 0), (3, (0,), 9), (7, (0, 3, 5), 9), (11, (0, 1, 2, 3), 0)]
 )
-def test_finality_returns_when_voters_are_restored_without_their_journals(
+def test_finality_resumes_after_voters_are_restored_without_journals(
     nodes: int, lost: tuple[int, ...], away_hours: int
 ) -> None:
-    """Their disks are lost one after the other within an HOUR of four slots, and they have the keys of every ERA
-    again.
-    """
+    """The voters lose their disks one by one within a four-slot epoch and are restored with the keys of every era."""
     options = {"era_hours": 4, "hour_slots": 4, "report_slots": 8}
     hour, hours = 4 * 120_000, 12 + away_hours + 8
     made = stage(Recipe("agree-steady", 1, nodes, hours * hour, tuple(sorted(options.items()))))
@@ -84,20 +82,21 @@ def test_finality_returns_when_voters_are_restored_without_their_journals(
         at = world.now + 12 * hour + place * hour // len(lost) + 47_000
         world.at(at, partial(lose, number))
         world.at(at + 60_000 + away_hours * hour, partial(world.start, world.nodes[number]))
-    checks = [one for one in made.checks if not isinstance(one, Filled | Finalises)]  # not while they are away
+    # these do not hold while the voters are offline
+    checks = [one for one in made.checks if not isinstance(one, Filled | Finalises)]
     broken = judge(world, world.now + hours * hour, checks)
     assert broken is None, broken
     assert made.measures.numbers()["expelled"] == []
     assert made.measures.numbers()["final_hour"] >= hours - 3
 
 
-def test_who_signs_twice_is_expelled_and_nobody_else() -> None:
+def test_only_equivocators_are_expelled() -> None:
     made = played("agree-equivocate", 10, crooked=30)
     assert made.broken is None, made.broken
     assert made.measures.numbers()["expelled"] == [7, 8, 9]
 
 
-def test_where_too_many_are_dead_finality_stops_and_the_run_says_so(
+def test_too_many_dead_nodes_stop_finality_and_fail_run(
     capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -111,13 +110,13 @@ def test_where_too_many_are_dead_finality_stops_and_the_run_says_so(
     assert [*tmp_path.iterdir()] == [tmp_path / "agree-dead-1.tape"]
 
 
-def test_nodes_that_are_never_down_are_no_churn() -> None:
+def test_zero_downtime_causes_no_crashes() -> None:
     made = played("agree-churn", 4, 5, down=0)
     assert made.broken is None, made.broken
     assert made.world.counts["crashes"] == 0
 
 
-def test_one_seed_is_one_trace(capsys: pytest.CaptureFixture[str]) -> None:
+def test_trace_is_determined_by_seed(capsys: pytest.CaptureFixture[str]) -> None:
     words = ["run", "agree-churn", "--nodes", "5", "--minutes", "100", "--json", *WORDS, "--seed"]
     digests = []
     for seed in ("3", "3", "4"):
@@ -126,7 +125,7 @@ def test_one_seed_is_one_trace(capsys: pytest.CaptureFixture[str]) -> None:
     assert digests[0] == digests[1] != digests[2]
 
 
-def test_what_makes_no_world_is_told() -> None:
+def test_invalid_recipe_is_rejected() -> None:
     with pytest.raises(
         UnknownScenarioError, match="a consensus scenario requires at least 5 epochs: use --minutes 300"
     ):

@@ -1,6 +1,4 @@
-"""One population in both worlds: the machines of the protocol, and the economy that has its rules and no overlay, tell
-the same.
-"""
+"""The protocol's state machines and the economy model (same rules, no overlay) agree for the same population."""
 
 from collections import Counter
 from dataclasses import replace
@@ -21,14 +19,14 @@ from netsim.rewards.operators import Operator, Rig
 pytestmark = pytest.mark.component
 
 SHORT = {"hour_slots": 10, "report_slots": 24}
-"""HOURs of a third of mainnet's length, and reports of as many of them."""
+"""Epochs and report intervals at a third of mainnet's length."""
 LAW = replace(params_from_options(SHORT), voter_hours=0)
 NODES, HOURS, HOUR_MS = 12, 60, epoch_ms(SHORT)
 DEVIATIONS = 4
-"""Draws of one slot are nearly independent of those of the next: beyond four deviations lies one share of 15,000."""
+"""Elections in successive slots are nearly independent, so one share in 15,000 exceeds four standard deviations."""
 
 
-def test_shares_of_the_slots_are_the_same_with_machines_and_without() -> None:
+def test_slot_shares_match_between_state_machines_and_economy_model() -> None:
     made = stage(Recipe("agree-steady", 5, NODES, HOURS * HOUR_MS, tuple(SHORT.items())))
     blocks: dict[int, NewBlock] = {}
 
@@ -49,7 +47,8 @@ def test_shares_of_the_slots_are_the_same_with_machines_and_without() -> None:
     economy.run(4 * slots)
     assert economy.begins < slots // 3
 
-    # Slots without anything to publish are the Server's; how many there are differs, since reports arrive otherwise.
+    # Slots with nothing to publish go to the fallback proposer; their number differs because reports arrive
+    # differently.
     led = Counter(fact.entity for slot, fact in blocks.items() if slot >= economy.begins and fact.rank < SERVER_RANK)
     drawn = economy.led - Counter({economy.server: economy.fallbacks})
     here, there = led.total(), drawn.total()

@@ -1,4 +1,4 @@
-"""Signatures are checked for real, once."""
+"""Signature verification is real and cached."""
 
 from consensus.ids import NO_NETWORK
 from consensus.signing import KeyPair, domain
@@ -16,14 +16,14 @@ def test_each_distinct_signature_is_checked_once() -> None:
     assert (verify.checks, verify.reused) == (3, 6)
 
 
-def test_real_checks_always() -> None:
+def test_real_mode_bypasses_cache() -> None:
     verify = CachedVerify(real=True)
     assert verify(KEY.public, SIGNATURE, MESSAGE)
     assert verify(KEY.public, SIGNATURE, MESSAGE)
     assert (verify.checks, verify.reused) == (2, 0)
 
 
-def test_what_is_remembered_is_bounded_and_the_oldest_goes() -> None:
+def test_cache_is_bounded_and_evicts_oldest() -> None:
     verify = CachedVerify(limit=2)
     for message in (b"1", b"2", b"3", b"3", b"1"):
         assert not verify(KEY.public, SIGNATURE, message)

@@ -1,4 +1,4 @@
-"""What an operator describes and what is answered: the file's mistakes, the arithmetic, and the whole command."""
+"""The `what-if` command: validation of the network description, formulas and end-to-end runs."""
 
 import json
 import tomllib
@@ -23,7 +23,7 @@ from tests.netsim.test_network_rules import network_file
 SMALL = "nodes = 10\nsessions = 60\ndeparture = 20\n"
 
 
-def test_the_example_says_what_stands_for_a_line_that_is_left_out() -> None:
+def test_example_shows_default_values() -> None:
     assert tomllib.loads(example()) == asdict(NetworkDescription())
 
 
@@ -42,7 +42,7 @@ def test_the_example_says_what_stands_for_a_line_that_is_left_out() -> None:
         ("nodes = 9\nreplicas = 9", "replicas is 9"),
     ],
 )
-def test_a_file_that_describes_no_network_is_refused_with_every_mistake(text: str, says: str, tmp_path: Path) -> None:
+def test_invalid_description_is_rejected_with_every_error(text: str, says: str, tmp_path: Path) -> None:
     file = tmp_path / "n.toml"
     file.write_text(text)
     with pytest.raises(UnknownScenarioError) as caught:
@@ -50,7 +50,7 @@ def test_a_file_that_describes_no_network_is_refused_with_every_mistake(text: st
     assert says in str(caught.value)
 
 
-def test_who_repairs_soon_and_says_no_more_challenges_soon(tmp_path: Path) -> None:
+def test_default_challenge_interval_follows_repair_time(tmp_path: Path) -> None:
     file = tmp_path / "n.toml"
     for hours, every in ((2, 1), (4, 2), (6, 3), (24, 3)):
         file.write_text(f"repair_hours = {hours}\n")
@@ -69,9 +69,7 @@ def test_who_repairs_soon_and_says_no_more_challenges_soon(tmp_path: Path) -> No
     ),
     st.booleans(),
 )
-def test_each_network_that_can_be_described_makes_runs_that_can_be_run(
-    network: NetworkDescription, whole: bool
-) -> None:
+def test_every_valid_description_gives_valid_recipes(network: NetworkDescription, whole: bool) -> None:
     for part in parts(network, whole=whole):
         scenario, words = part.words[0], part.words[1:]
         given_options = dict(word.split("=") for word in words[words.index("--option") + 1 :: 2])
@@ -80,7 +78,7 @@ def test_each_network_that_can_be_described_makes_runs_that_can_be_run(
 
 
 @given(st.integers(1, 90), st.floats(1, 100))
-def test_with_three_copies_the_formula_is_the_one_of_the_durability_runs(departure: int, hours: float) -> None:
+def test_formula_for_three_replicas_matches_durability_closed_form(departure: int, hours: float) -> None:
     mean_ms = lifetime_ms(departure)
     assert mean_ms is not None
     found = lost_by_formula(NetworkDescription(departure=departure), hours)
@@ -89,18 +87,18 @@ def test_with_three_copies_the_formula_is_the_one_of_the_durability_runs(departu
     assert found / fewer == pytest.approx(1.5 * hours * 3_600_000 / mean_ms)
 
 
-def test_nobody_departs_and_nothing_is_lost() -> None:
+def test_no_departures_means_no_loss() -> None:
     assert lost_by_formula(NetworkDescription(departure=0), 24) == 0.0
 
 
-def test_a_node_stores_what_closes_while_it_is_kept() -> None:
+def test_stored_size_covers_sessions_within_retention() -> None:
     network = NetworkDescription(sessions=100, session_mb=1_000, replicas=3, kept_days=1)
-    assert network.stored_gb == 72  # each node closes a session an hour, and 24 of them, of a GB each, are kept thrice
+    assert network.stored_gb == 72  # one session per node and hour: 24 sessions of 1 GB, three replicas each
     assert replace(network, kept_days=10).stored_gb == 720
 
 
 def shorter(network: NetworkDescription, *, whole: bool) -> list[Part]:
-    """The parts, of which chunks are watched for a month, blocks made for six hours and credits earned for two days."""
+    """Return the parts, shortened to a month of durability, six hours of consensus and two days of credits."""
     minutes = {"durability": 30 * 24 * 60, "consensus": 6 * 60, "credits": 2 * 24 * 60}
     found = []
     for part in parts(network, whole=whole):
@@ -112,7 +110,7 @@ def shorter(network: NetworkDescription, *, whole: bool) -> list[Part]:
 
 
 @pytest.mark.component
-def test_the_command_answers_with_confidence_and_says_what_is_short(
+def test_command_reports_intervals_and_shortfalls(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(whatif, "parts", shorter)
@@ -128,7 +126,7 @@ def test_the_command_answers_with_confidence_and_says_what_is_short(
     assert mean_ms is not None
     assert lost["value"]["mean"] == pytest.approx(2 * YEAR_MS / mean_ms * repair_h * 3_600_000 / mean_ms, rel=1e-3)
     assert "above the target of 0.001" in lost["verdict"]
-    assert "chunks lost" not in found  # what runs has three copies, and says nothing of two
+    assert "chunks lost" not in found  # the simulation uses three replicas, so it does not apply to two
     assert "above the 1 GB" in found["disk of replicas and the chain"]["verdict"]
     moved = [one["value"]["mean"] for name, one in found.items() if name.startswith("traffic of")]
     assert len(moved) == 5
@@ -139,7 +137,7 @@ def test_the_command_answers_with_confidence_and_says_what_is_short(
     assert all(one["value"]["seeds"] <= 2 and one["value"]["low"] >= 0 for one in told["answers"])
     assert found["finality behind"]["value"]["mean"] <= 3
     blocks = 365 * 86_400 / 120 * BLOCK_BYTES / 1e9
-    assert found["disk of the chain"]["value"]["mean"] > blocks  # payloads are kept, too
+    assert found["disk of the chain"]["value"]["mean"] > blocks  # payloads are stored too
     assert 0 < found["room in blocks that sessions take"]["value"]["mean"] < 100
     assert {part["name"] for part in told["parts"]} == WHOLE.keys()
     assert all(len(set(part["digests"])) == 2 for part in told["parts"])
@@ -149,7 +147,7 @@ def test_the_command_answers_with_confidence_and_says_what_is_short(
     assert all(command in page for part in told["parts"] for command in part["commands"])
 
 
-def test_the_command_refuses_what_it_cannot_read(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_rejects_unreadable_input(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["what-if"]) == 2
     assert "--example" in capsys.readouterr().err
     assert main(["what-if", str(tmp_path / "none.toml")]) == 3
@@ -159,11 +157,11 @@ def test_the_command_refuses_what_it_cannot_read(tmp_path: Path, capsys: pytest.
     assert tomllib.loads(capsys.readouterr().out) == asdict(NetworkDescription())
 
 
-def test_each_part_is_a_scenario_that_there_is() -> None:
+def test_each_part_is_an_existing_scenario() -> None:
     assert {part.words[0] for part in parts(NetworkDescription(), whole=False)} <= SCENARIOS.keys()
 
 
-def test_a_networks_own_file_says_what_the_description_does_not(tmp_path: Path) -> None:
+def test_network_file_supplies_values_missing_from_description(tmp_path: Path) -> None:
     network_file(tmp_path / "ours.network", slot_s=60, rule=LeaderRule.RANK)
     file = tmp_path / "n.toml"
     file.write_text('network = "ours.network"\nslot_timeout_ms = 4000\n')
@@ -171,7 +169,7 @@ def test_a_networks_own_file_says_what_the_description_does_not(tmp_path: Path) 
     assert (network.slot_s, network.slot_timeout_ms, network.leader_rule) == (60, 4_000, "rank")
     words = {part.name: part.words for part in parts(network, whole=False)}
     assert {"slot_ms=60000", "rank_ms=4000", "rule=2"} <= {*words["consensus"]}
-    assert {"slot_ms=60000", "repair_h=48"} <= {*words["durability"]}  # a day is 48 HOURs of thirty minutes
+    assert {"slot_ms=60000", "repair_h=48"} <= {*words["durability"]}  # a day is 48 epochs of thirty minutes
     assert asdict(read(tmp_path / "ours.network")) == asdict(network) | {"slot_timeout_ms": 5_000}
     file.write_text("slot_s = 20\nslot_timeout_ms = 4000\n")
     with pytest.raises(UnknownScenarioError, match="six times rank_ms"):
@@ -182,6 +180,6 @@ def test_a_networks_own_file_says_what_the_description_does_not(tmp_path: Path) 
     ]
 
 
-def test_what_is_described_reaches_the_world_of_chunks() -> None:
+def test_description_is_passed_to_durability_scenario() -> None:
     words = parts(NetworkDescription(availability=80, disk_failure=5), whole=False)[0].words
     assert {"away=20", "disks=5"} <= {*words}

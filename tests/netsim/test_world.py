@@ -1,4 +1,4 @@
-"""A world does for its machines what the daemon's host does, and the same again for the same seed."""
+"""`World` drives state machines as the daemon's host does, deterministically for a given seed."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -33,7 +33,7 @@ def timer(at: int, name: str = "t") -> SetTimer:
     return SetTimer((name,), Millis(at))
 
 
-def test_a_timer_set_again_fires_once_and_a_cancelled_one_never() -> None:
+def test_reset_timer_fires_once_and_cancelled_timer_never() -> None:
     stage = Stage(1)
     stage.act(0, timer(50), timer(90), timer(70, "u"), timer(60, "v"), CancelTimer(("v",)), CancelTimer(("none",)))
     stage.after(200)
@@ -41,7 +41,7 @@ def test_a_timer_set_again_fires_once_and_a_cancelled_one_never() -> None:
     assert [now for now, _ in stage.puppet(0).log] == [0, 70, 90]
 
 
-def test_a_timer_in_the_past_fires_now_and_can_be_set_by_its_own_firing() -> None:
+def test_past_timer_fires_immediately_and_can_rearm_itself() -> None:
     class Again(Puppet):
         def handle(self, now: Millis, event: Event) -> Sequence[Action]:
             return [*super().handle(now, event), *([timer(now + 10)] if len(self.log) < 4 else [])]
@@ -72,7 +72,7 @@ def test_commands_are_answered_through_their_handle() -> None:
     assert stage.world.counts["answers to no command"] == 1
 
 
-def test_facts_reach_those_who_watch_their_type() -> None:
+def test_events_reach_subscribers_of_their_type() -> None:
     stage, seen = Stage(2), []
     stage.world.on_fact(Rejected, lambda now, node, fact: seen.append((now, node, fact)))
     stage.after(5)
@@ -83,7 +83,7 @@ def test_facts_reach_those_who_watch_their_type() -> None:
     assert stage.world.facts == {Started: 2, Rejected: 1, str: 1}
 
 
-def test_a_crash_loses_all_but_what_was_persisted() -> None:
+def test_crash_keeps_only_persisted_state() -> None:
     stage = Stage(2)
     stage.connect(0, 1)
     one, two, three = (Persist("t", (n, b"k"), bytes([n]) * 8) for n in range(3))
@@ -91,7 +91,7 @@ def test_a_crash_loses_all_but_what_was_persisted() -> None:
     stage.after(1)
     before = stage.puppet(0)
     crash(stage.world, 0)
-    crash(stage.world, 0)  # it is down already: nothing
+    crash(stage.world, 0)  # no-op: already down
     stage.after(1000)
     restart(stage.world, 0)
     after = stage.puppet(0)
@@ -99,7 +99,7 @@ def test_a_crash_loses_all_but_what_was_persisted() -> None:
     assert after.records == {("t", (0, b"k")): bytes(8), ("t", (2, b"k")): b"\x02" * 8}
     assert after.draw != before.draw
     stage.after(20_000)
-    assert after.log == []  # neither its timer nor its connection outlived it
+    assert after.log == []  # neither the timer nor the connection survived the crash
     assert stage.puppet(1).events() == [PeerLost(node_id(0))]
     assert (stage.world.counts["crashes"], stage.world.counts["restarts"]) == (1, 1)
     assert stage.world.facts[Crashed] == 1
@@ -108,7 +108,7 @@ def test_a_crash_loses_all_but_what_was_persisted() -> None:
 @pytest.mark.parametrize(
     ("torn", "kept"), [("", b"new value"), ("lost", b"old"), ("half", b"new "), ("half of nothing", b"old")]
 )
-def test_a_torn_write_is_the_last_one(torn: str, kept: bytes) -> None:
+def test_torn_write_affects_only_last_write(torn: str, kept: bytes) -> None:
     stage = Stage(1)
     stage.act(0, Persist("t", (1,), b"first"), Persist("t", (2,), b"old"))
     stage.act(0, Persist("t", (2,), b"new value" if torn != "half of nothing" else None))
@@ -119,7 +119,7 @@ def test_a_torn_write_is_the_last_one(torn: str, kept: bytes) -> None:
     assert stage.puppet(0).records == {("t", (2,)): kept}
 
 
-def test_a_full_disk_stops_the_node_before_it_sends() -> None:
+def test_full_disk_stops_node_before_it_sends() -> None:
     stage, stopped = Stage(2), []
     stage.world.on_fact(Stopped, lambda _now, node, fact: stopped.append((node, fact)))
     stage.connect(0, 1)
@@ -137,7 +137,7 @@ def test_a_full_disk_stops_the_node_before_it_sends() -> None:
     assert stage.world.nodes[0].records == {("t", (1,)): b"v"}
 
 
-def test_a_frozen_node_handles_its_backlog_afterwards_in_order() -> None:
+def test_frozen_node_handles_backlog_in_order() -> None:
     stage = Stage(2)
     stage.connect(0, 1)
     begin = stage.world.now
@@ -158,7 +158,7 @@ def test_a_frozen_node_handles_its_backlog_afterwards_in_order() -> None:
     ]  # fmt: skip
 
 
-def test_who_is_frozen_for_too_long_is_taken_for_dead() -> None:
+def test_long_freeze_disconnects_peer() -> None:
     stage = Stage(2)
     stage.connect(0, 1)
     freeze(stage.world, 1, 60_000)
@@ -169,7 +169,7 @@ def test_who_is_frozen_for_too_long_is_taken_for_dead() -> None:
     assert stage.puppet(1).events() == [PeerLost(node_id(0))]
 
 
-def test_a_stepped_clock_is_told_slewed_and_keeps_its_timers() -> None:
+def test_clock_step_is_notified_and_slewed_and_timers_survive() -> None:
     stage = Stage(1)
     stage.after(1000)
     stage.act(0, timer(2000), timer(130_000, "late"))
@@ -179,11 +179,11 @@ def test_a_stepped_clock_is_told_slewed_and_keeps_its_timers() -> None:
     assert [event for _, event in log if not isinstance(event, Command)] == [
         ClockStepped(10_000), TimerFired(("t",)), TimerFired(("late",))
     ]  # fmt: skip
-    assert [now for now, _ in log[-2:]] == [2001, 130_000]  # at a tenth faster, no millisecond shows 2000
+    assert [now for now, _ in log[-2:]] == [2001, 130_000]  # running 10 % fast, the clock skips 2000
     assert stage.world.nodes[0].now(301_000) == 311_000
 
 
-def test_a_drifting_clock_moves_its_timers_in_the_worlds_time() -> None:
+def test_clock_drift_shifts_timers_in_simulation_time() -> None:
     stage, fired = Stage(1), []
     drift_clock(stage.world, 0, 100_000)
     stage.act(0, timer(1100))
@@ -194,7 +194,7 @@ def test_a_drifting_clock_moves_its_timers_in_the_worlds_time() -> None:
     assert stage.puppet(0).log[-1] == (1100, TimerFired(("t",)))
 
 
-def test_a_machine_that_raises_ends_the_run_with_its_name() -> None:
+def test_state_machine_exception_ends_run_and_names_node() -> None:
     class Faulty(Puppet):
         def handle(self, now: Millis, event: Event) -> Sequence[Action]:
             raise KeyError("missing")
@@ -208,7 +208,7 @@ def test_a_machine_that_raises_ends_the_run_with_its_name() -> None:
     assert isinstance(caught.value.__cause__, KeyError)
 
 
-def test_a_machine_that_raises_at_its_start_and_a_call_that_raises_are_told_apart() -> None:
+def test_startup_and_callback_exceptions_are_distinguished() -> None:
     class Stillborn(Puppet):
         def start(self, now: Millis) -> Sequence[Action]:
             raise KeyError("missing")
@@ -222,19 +222,19 @@ def test_a_machine_that_raises_at_its_start_and_a_call_that_raises_are_told_apar
     assert caught.value.node == -1
 
 
-def test_each_generator_depends_on_the_seed_and_its_purpose_alone() -> None:
+def test_rng_depends_only_on_seed_and_purpose() -> None:
     few, many, other = Stage(2), Stage(9), Stage(2, seed=2)
     assert [few.puppet(i).draw for i in (0, 1)] == [many.puppet(i).draw for i in (0, 1)]
     assert len({many.puppet(i).draw for i in range(9)}) == 9
     assert few.puppet(0).draw != other.puppet(0).draw
 
 
-def test_the_same_seed_is_the_same_run_and_another_is_another() -> None:
+def test_run_is_determined_by_seed() -> None:
     assert digest_of(1) == digest_of(1)
     assert digest_of(1) != digest_of(2)
 
 
-def test_the_trace_tells_frames_senders_and_times_apart() -> None:
+def test_digest_depends_on_frame_sender_and_time() -> None:
     def digest(frame: bytes, sender: int, wait: int) -> str:
         stage = Stage(3)
         for index in (0, 1):
@@ -250,7 +250,7 @@ def test_the_trace_tells_frames_senders_and_times_apart() -> None:
     assert digest(b"a", 0, 0) == runs[0]
 
 
-def test_looking_at_a_run_does_not_change_it() -> None:
+def test_instrumentation_does_not_change_run() -> None:
     def run(make: Make, *, looked_at: bool) -> str:
         clock = iter(range(10**9))
         world = World(3, make, now=0, cpu_ns=clock.__next__ if looked_at else None, recorded=range(5 * looked_at))
@@ -269,7 +269,7 @@ def test_looking_at_a_run_does_not_change_it() -> None:
     assert run(Puppet, looked_at=True) == run(Puppet, looked_at=False)
 
 
-def test_a_world_refuses_nonsense() -> None:
+def test_world_rejects_invalid_arguments() -> None:
     with pytest.raises(ValueError, match="set lossy"):
         World(1, Puppet, LinkModel(loss=5))
     stage = Stage(1)

@@ -1,4 +1,4 @@
-"""Machines that are small enough to see through, and the worlds that run them."""
+"""Minimal state machines and simulations for testing the simulator."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from random import Random
@@ -30,7 +30,7 @@ from node.overlay.machine import (
 STEADY = LinkModel(
     latency_ms=100, spread=0, jitter=0, dial_ms=1000, dial_spread=0, dial_failures=0, life_ms=0, silent=0
 )
-"""A network without chance: 100 ms there, 1 s to dial, nothing breaks by itself."""
+"""A network without randomness: 100 ms latency, 1 s to dial, no spontaneous failures."""
 
 Given = Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes]
 
@@ -72,7 +72,7 @@ def node_id(index: int) -> NodeId:
 
 
 class Puppet:
-    """Does what a command tells it, a tuple of actions, and remembers everything that happens to it."""
+    """A state machine that performs the tuple of actions given in a command and logs every event."""
 
     def __init__(self, me: NodeId, rng: Random, records: Given) -> None:
         self.me = me
@@ -95,7 +95,7 @@ class Puppet:
 
 
 class Stage:
-    """A world of puppets, and short names for what tests do to it."""
+    """A simulation of puppets, with shortcuts for tests."""
 
     def __init__(self, nodes: int, links: LinkModel = STEADY, seed: int = 1, make: Make = Puppet) -> None:
         self.world = World(seed, make, links, now=0)
@@ -131,13 +131,15 @@ class Publish(NamedTuple):
 
 
 class Heard(NamedTuple):
-    """A fact of a Gossiper's."""
+    """An event emitted by a Gossiper."""
 
     rumour: bytes
 
 
 class Gossiper:
-    """Spreads rumours to three others, keeps them durably, and asks one other a second for those it lacks."""
+    """A state machine that persists rumours, forwards each to three peers and polls one peer a second for missing
+    ones.
+    """
 
     ids: Sequence[NodeId] = ()
 
@@ -210,7 +212,9 @@ def gossip_world(
     links: LinkModel = TOR,
     wrap: Callable[[Gossiper], Machine] = lambda machine: machine,
 ) -> tuple[World, Sequence[Check]]:
-    """A rumour a second for ten seconds, each from another node, under the recipe's plan."""
+    """Build a simulation with the recipe's faults, in which the nodes take turns to publish ten rumours, one a
+    second.
+    """
     world = World(recipe.seed, gossipers(recipe.nodes, wrap), links, recorded=recorded)
     for index in range(recipe.nodes):
         world.add(node_id(index))

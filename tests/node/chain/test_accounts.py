@@ -1,6 +1,4 @@
-"""Accounts for who begins at a payload: complete, each by its hash, and nothing else; the next payload is executed on
-them.
-"""
+"""Account snapshots for a node that starts at a payload: complete, hash-verified and usable for the next payload."""
 
 import pytest
 import rlp
@@ -52,7 +50,7 @@ def header_of(evm: Evm, name: Digest) -> bytes:
     return bytes(rlp.encode(evm.header(name)))
 
 
-def test_who_begins_there_comes_to_the_same_with_what_follows(
+def test_node_started_from_snapshot_reaches_same_state(
     grown: tuple[MemoryRows, Evm, Digest, list[bytes]],
 ) -> None:
     _, evm, name, found = grown
@@ -75,9 +73,7 @@ def test_who_begins_there_comes_to_the_same_with_what_follows(
 
 
 @given(st.data())
-def test_nothing_is_taken_that_is_not_exactly_it(
-    grown: tuple[MemoryRows, Evm, Digest, list[bytes]], data: st.DataObject
-) -> None:
+def test_tampered_snapshot_is_rejected(grown: tuple[MemoryRows, Evm, Digest, list[bytes]], data: st.DataObject) -> None:
     _, evm, name, found = grown
     given_ = [*found]
     at = data.draw(st.integers(0, len(found) - 1))
@@ -104,7 +100,7 @@ def test_nothing_is_taken_that_is_not_exactly_it(
     assert rows.rows == {}
 
 
-def test_a_header_of_another_name_is_refused(grown: tuple[MemoryRows, Evm, Digest, list[bytes]]) -> None:
+def test_header_with_wrong_hash_is_rejected(grown: tuple[MemoryRows, Evm, Digest, list[bytes]]) -> None:
     _, evm, name, found = grown
     with pytest.raises(MalformedError, match="does not match its hash"):
         adopt(MemoryRows(), header_of(evm, evm.genesis), name, found)

@@ -1,4 +1,4 @@
-"""What few need is loaded when it is first used: the program starts a third sooner."""
+"""Rarely used modules are imported lazily, which cuts startup time by a third."""
 
 import subprocess
 import sys
@@ -31,6 +31,6 @@ assert paid == [375, 375]
 """  # noqa: E501
 
 
-def test_curves_and_http_are_loaded_by_who_uses_them() -> None:
+def test_curve_and_http_modules_are_imported_lazily() -> None:
     done = subprocess.run([sys.executable, "-P", "-c", PROBE], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr

@@ -1,4 +1,4 @@
-"""What anchors show: a session's own, in blocks that are shown to be final, and nothing that was changed in any way."""
+"""Anchor evidence: it covers only the session's own anchors in provably final blocks, and tampering is detected."""
 
 from collections.abc import Iterator
 from contextlib import nullcontext
@@ -98,13 +98,13 @@ MANIFEST = Manifest(
 
 @dataclass(frozen=True)
 class Told:
-    """A chain on which a session was opened, followed and closed, and its evidence."""
+    """A chain on which a session was opened, had heads anchored and was closed, together with its evidence."""
 
     trust: TrustPoint
     evidence: AnchorEvidence
     village: Village
     rows: dict[tuple[str, tuple[Any, ...]], bytes]
-    """What a node's store has of it."""
+    """The rows of a node's store for this chain."""
     executed: MemoryRows
 
     def judged(self, evidence: AnchorEvidence | None = None, **changes: Any) -> Any:
@@ -127,7 +127,7 @@ CALLS = {
 
 @pytest.fixture(scope="module")
 def told() -> Told:
-    """Slots 1 to 27 of a devnet of one, an anchor in four of them."""
+    """Slots 1 to 27 of a single-node devnet, four of which contain an anchor."""
     executed = MemoryRows()
     village, evm = Village(1), Evm(executed, LAW)
     rows: dict[tuple[str, tuple[Any, ...]], bytes] = {}
@@ -181,7 +181,7 @@ def told() -> Told:
     return Told(trust, told, village, rows, executed)
 
 
-def test_what_is_shown_is_when_it_was_opened_followed_and_closed(told: Told) -> None:
+def test_evidence_proves_times_of_opening_heads_and_close(told: Told) -> None:
     found = told.judged(read_evidence(pack(told.evidence)))
     assert (found.trust, found.trust_hour) == ("server", 0)
     assert (found.opened.slot, found.opened.time_s) == (3, LAW.began_s + 15)
@@ -193,7 +193,7 @@ def test_what_is_shown_is_when_it_was_opened_followed_and_closed(told: Told) -> 
 
 
 @pytest.mark.parametrize(("most", "headers"), [(4_096, 17), (16, 9)])
-def test_it_is_gathered_from_what_a_node_keeps_however_long_ago_it_was_and_stays_when_its_blocks_go(
+def test_evidence_is_gathered_for_old_sessions_and_survives_pruning(
     told: Told, most: int, headers: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "HEADERS_MAX", most)
@@ -214,7 +214,7 @@ def test_it_is_gathered_from_what_a_node_keeps_however_long_ago_it_was_and_stays
         (6, 0, "a proof holds at most 0 changes of voters"),
     ],
 )
-def test_a_proof_that_stays_far_behind_what_is_final_is_told_with_its_mend(
+def test_proof_lagging_behind_finality_is_reported_with_fix(
     told: Told, later: int, most: int, mend: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "LATER", later)
@@ -225,7 +225,7 @@ def test_a_proof_that_stays_far_behind_what_is_final_is_told_with_its_mend(
         anchor_evidence.gather(SESSION, rows, told.executed.get, told.trust)
 
 
-def test_without_a_close_it_says_so_and_without_an_opening_there_is_nothing(told: Told) -> None:
+def test_missing_close_is_reported_and_missing_opening_is_rejected(told: Told) -> None:
     open_only = told.judged(replace(told.evidence, anchors=told.evidence.anchors[:3]))
     assert open_only.closed is None
     assert "that the session ended: its close is not anchored" in open_only.not_proven
@@ -245,20 +245,18 @@ def test_without_a_close_it_says_so_and_without_an_opening_there_is_nothing(told
         ({"law": LAW._replace(slot_s=6)}, "timestamp does not match its slot"),
     ],
 )
-def test_records_that_are_not_those_that_were_anchored_are_found(
-    told: Told, changes: dict[str, Any], reason: str
-) -> None:
+def test_records_that_differ_from_anchors_are_rejected(told: Told, changes: dict[str, Any], reason: str) -> None:
     with pytest.raises(MalformedError, match=reason):
         told.judged(**changes)
 
 
-def test_another_sessions_anchors_open_nothing_here(told: Told) -> None:
+def test_anchors_of_another_session_are_rejected(told: Told) -> None:
     other = replace(OPENING, session=session_id(OWNER, b"v" * 16, EPHEMERAL.public), uuid=b"v" * 16)
     with pytest.raises(MalformedError, match="do not include this session's opening"):
         told.judged(opening=other)
 
 
-def test_a_block_that_the_proof_does_not_lead_through_shows_nothing(told: Told) -> None:
+def test_block_not_covered_by_proof_is_rejected(told: Told) -> None:
     chain = told.evidence.chain
     with pytest.raises(MalformedError, match="does not cover"):
         told.judged(replace(told.evidence, chain=replace(chain, headers=chain.headers[1:])))
@@ -266,7 +264,7 @@ def test_a_block_that_the_proof_does_not_lead_through_shows_nothing(told: Told) 
         told.judged(trust=replace(told.trust, block=named(1)))
 
 
-def test_from_a_later_point_of_trust_it_needs_what_came_after_it_alone(told: Told) -> None:
+def test_evidence_can_start_at_later_trust_point(told: Told) -> None:
     finality = told.evidence.chain.finality
     assert finality is not None
     between = replace(told.trust, hour=finality.point.hour - 1, block=named(7))
@@ -277,7 +275,7 @@ def test_from_a_later_point_of_trust_it_needs_what_came_after_it_alone(told: Tol
 
 
 @given(st.data())
-def test_any_bit_that_is_turned_is_found_or_changes_nothing(told: Told, data: st.DataObject) -> None:
+def test_bit_flip_is_detected_or_has_no_effect(told: Told, data: st.DataObject) -> None:
     whole = bytearray(pack(told.evidence))
     bit = data.draw(st.integers(0, 8 * len(whole) - 1))
     whole[bit // 8] ^= 1 << bit % 8
@@ -289,8 +287,8 @@ def test_any_bit_that_is_turned_is_found_or_changes_nothing(told: Told, data: st
     assert found == usual
 
 
-def test_a_session_of_weeks_has_evidence_that_is_read_back(told: Told, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The opening's block is followed by 5,000 more before the rest of the chain; only their number matters here."""
+def test_evidence_of_weeks_long_session_round_trips(told: Told, monkeypatch: pytest.MonkeyPatch) -> None:
+    """5,000 filler blocks are inserted after the opening's block; only their number matters here."""
     longer, filler = 5_000, told.rows["chain", (key_of(4),)]
     rows = {name: row for name, row in told.rows.items() if name[0] not in {"chain", "heights"}}
     for height in range(1, 28):
@@ -311,15 +309,13 @@ def test_a_session_of_weeks_has_evidence_that_is_read_back(told: Told, monkeypat
     assert read_evidence(packed) == many
 
 
-def test_a_session_that_is_longer_than_a_proof_is_refused_with_both_figures(
-    told: Told, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_session_too_long_for_proof_is_rejected_with_both_lengths(told: Told, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(anchor_evidence, "HEADERS_MAX", 8)
     with pytest.raises(anchor_evidence.NotAnchoredError, match="spans 8 blocks at most, and this session needs 9"):
         anchor_evidence.gather(SESSION, CopiedRows(told.rows), told.executed.get, told.trust)
 
 
-async def test_evidence_is_stored_in_parts_before_its_blocks_go(told: Told, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_evidence_is_stored_in_parts_before_pruning(told: Told, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(anchor_evidence, "PART_BYTES", 1_000)
     monkeypatch.setattr("node.daemon.chain_retention.read_rows", lambda _folder: nullcontext(told.executed))
     store, history = MemoryStore(), ChainRetention.__new__(ChainRetention)

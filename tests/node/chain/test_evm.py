@@ -1,4 +1,4 @@
-"""Payloads: whoever executes one comes to the same names and accounts, and what breaks a rule changes nothing."""
+"""Payload execution gives the same hashes and accounts on every node, and invalid payloads change nothing."""
 
 from collections.abc import Iterable
 from functools import cache
@@ -23,7 +23,7 @@ from tests.vectors.payloads import Allotted
 
 pytestmark = pytest.mark.component
 
-BUILDER: Any = PragueTransactionBuilder  # whose types say less than it takes
+BUILDER: Any = PragueTransactionBuilder  # its annotations are narrower than the arguments it accepts
 OWNER, OTHER, *_ = ACCOUNTS
 LEADER = Address(b"\x99" * 20)
 NEWCOMER = Address(b"\x55" * 20)
@@ -46,14 +46,14 @@ def opening(who: Account, nonce: int, number: int = 0) -> bytes:
 
 
 class Lax(Evm):
-    """A builder that keeps no rule of ours."""
+    """A builder that skips Lucid's transaction rules."""
 
     def _check(self, one: Any) -> None:
         del one
 
 
 class Counting(MemoryRows):
-    """Rows that count how often they are changed."""
+    """Rows that count their commits."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -71,12 +71,12 @@ def evm() -> Evm:
 
 @cache
 def first() -> tuple[Digest, bytes]:
-    """A block in slot 1: two sessions are opened, and a newcomer is given coins."""
+    """Build a block for slot 1 that opens two sessions and grants coins to a new account."""
     built = Evm(MemoryRows(), LAW)
     return built.build(built.genesis, attributes(1, Grant(NEWCOMER, 7)), [opening(OWNER, 0), opening(OTHER, 0)])
 
 
-def test_the_genesis_is_the_contracts_and_the_founders(evm: Evm) -> None:
+def test_genesis_contains_contracts_and_founder_balances(evm: Evm) -> None:
     assert Evm(MemoryRows(), LAW).genesis == evm.genesis
     assert Evm(MemoryRows(), LAW._replace(began_s=BEGAN + 1)).genesis != evm.genesis
     view = evm.at(evm.genesis)
@@ -88,7 +88,7 @@ def test_the_genesis_is_the_contracts_and_the_founders(evm: Evm) -> None:
     assert view.balance(Address(OWNER.address)) == 10**18
 
 
-def test_whoever_executes_a_payload_comes_to_the_same(evm: Evm) -> None:
+def test_builder_and_validator_reach_same_state(evm: Evm) -> None:
     name, payload = first()
     builder = Evm(MemoryRows(), LAW)
     assert builder.build(
@@ -111,7 +111,7 @@ def test_whoever_executes_a_payload_comes_to_the_same(evm: Evm) -> None:
     assert evm.at(evm.genesis).nonce(Address(OWNER.address)) == 0
 
 
-def test_contracts_see_the_seed_and_the_block_of_the_consensus(evm: Evm) -> None:
+def test_contracts_see_consensus_seed_and_beacon_root(evm: Evm) -> None:
     name, payload = evm.build(evm.genesis, attributes(3), [])
     evm.execute(evm.genesis, attributes(3), payload)
     told = evm.at(name).call(NEWCOMER, BEACON_ROOTS, (BEGAN + 3 * SLOT_S).to_bytes(32, "big"))
@@ -119,7 +119,7 @@ def test_contracts_see_the_seed_and_the_block_of_the_consensus(evm: Evm) -> None
     assert rlp.decode(payload, PragueBlock).header.mix_hash == bytes([3]) * 32
 
 
-def test_what_a_block_was_told_of_the_one_before_is_minted_by_its_first_transaction(evm: Evm) -> None:
+def test_first_transaction_mints_previous_blocks_reward(evm: Evm) -> None:
     nothing = ListCommitment(0, list_root([]), 0)
     facts = Facts(Digest(b"b" * 32), BlockReward(1, NEWCOMER, 7), nothing, nothing)
     told = attributes(2)._replace(beacon_root=facts_root(facts))
@@ -131,7 +131,7 @@ def test_what_a_block_was_told_of_the_one_before_is_minted_by_its_first_transact
     assert int.from_bytes(balance.output, "big") == 7 * 10**18
 
 
-def test_two_branches_have_accounts_of_their_own(evm: Evm) -> None:
+def test_branches_have_independent_state(evm: Evm) -> None:
     one, payload_one = evm.build(evm.genesis, attributes(1), [opening(OWNER, 0, 1)])
     two, payload_two = evm.build(evm.genesis, attributes(2), [opening(OWNER, 0, 1), opening(OWNER, 1, 2)])
     for payload, slot in ((payload_one, 1), (payload_two, 2)):
@@ -148,16 +148,16 @@ def test_two_branches_have_accounts_of_their_own(evm: Evm) -> None:
             evm.at(unknown)
 
 
-def test_what_cannot_be_in_a_block_is_left_out_of_it(evm: Evm) -> None:
+def test_builder_skips_invalid_transactions(evm: Evm) -> None:
     poor = Account(77)
     offered = [
         opening(OWNER, 0),
         b"",
         b"\xc0",
-        opening(OWNER, 0, 1),  # its nonce was used
-        opening(OWNER, 2),  # one is missing before it
-        opening(poor, 0),  # who has no coins
-        signed(OWNER, 1, b"", b"\x60\x00"),  # a creation
+        opening(OWNER, 0, 1),  # nonce already used
+        opening(OWNER, 2),  # nonce gap
+        opening(poor, 0),  # no funds
+        signed(OWNER, 1, b"", b"\x60\x00"),  # contract creation
         signed(OWNER, 1, bytes(19) + b"\2"),  # a precompile
         signed(OWNER, 1, PLACES["LucidAnchors"], gas=GAS_LIMIT + 1),
         opening(OTHER, 0),
@@ -169,7 +169,7 @@ def test_what_cannot_be_in_a_block_is_left_out_of_it(evm: Evm) -> None:
 
 
 def _priced(nonce: int, **said: Any) -> bytes:
-    """A transaction of OWNER's with something else in it than usual."""
+    """Return a transaction from OWNER with some fields overridden."""
     fields: dict[str, Any] = {
         "max_fee_per_gas": 1_000,
         "max_priority_fee_per_gas": 0,
@@ -195,13 +195,11 @@ IMPOSSIBLE = {
     "another chain": _of_another_chain(),
     "nobody's": b"\2" + rlp.encode([*rlp.decode(_priced(1)[1:])[:-2], b"\xff" * 31 + b"\xee", b"\1"]),
 }
-"""Transactions that Ethereum has in no block, and py-evm alone would stumble over or take (found by fuzzing against
-EELS).
-"""
+"""Transactions that are invalid in Ethereum but that py-evm mishandles or accepts (found by fuzzing against EELS)."""
 
 
 @pytest.mark.parametrize("transaction", IMPOSSIBLE.values(), ids=IMPOSSIBLE)
-def test_what_ethereum_cannot_have_is_left_out_without_a_trace_and_refused(evm: Evm, transaction: bytes) -> None:
+def test_ethereum_invalid_transaction_is_skipped_and_rejected_in_block(evm: Evm, transaction: bytes) -> None:
     usual, later = opening(OWNER, 0), opening(OWNER, 1, 1)
     _, payload = evm.build(evm.genesis, attributes(1), [usual, transaction, later])
     block = rlp.decode(payload, PragueBlock)
@@ -217,9 +215,9 @@ CLEARER = Address(b"\xce" * 20)
 SLOTS = 10
 
 
-def test_a_receipt_says_the_gas_that_is_paid_when_its_data_cost_more_than_the_call() -> None:
-    """EIP-7623; py-evm took a larger share for refunds than it paid back, so that the two differed (found by fuzzing
-    against EELS).
+def test_receipt_shows_gas_paid_when_calldata_floor_applies() -> None:
+    """EIP-7623: py-evm counted a larger refund than it paid, so receipt and balance differed (found by fuzzing against
+    EELS).
     """
     code = b"".join(b"\x5f\x35\x60" + bytes([slot]) + b"\x55" for slot in range(SLOTS))  # SSTORE(slot, CALLDATALOAD(0))
     accounts = {**Evm(MemoryRows(), LAW)._accounts(LAW), CLEARER: GenesisAccount(0, 1, code)}
@@ -232,7 +230,7 @@ def test_a_receipt_says_the_gas_that_is_paid_when_its_data_cost_more_than_the_ca
     assert receipt.gas_used == 21_000 + 10 * 32 + 40 * 3_000 == (owned[0] - owned[1]) // BASE_FEE
 
 
-def test_a_call_that_fails_is_in_the_block_and_says_so(evm: Evm) -> None:
+def test_failed_call_is_included_with_failed_receipt(evm: Evm) -> None:
     name, payload = evm.build(evm.genesis, attributes(1), [opening(OWNER, 0), opening(OWNER, 1)])
     done = evm.execute(evm.genesis, attributes(1), payload)
     assert done.name == name
@@ -248,7 +246,7 @@ def test_a_call_that_fails_is_in_the_block_and_says_so(evm: Evm) -> None:
     ],
     ids=["creates", "precompile", "last precompile"],
 )
-def test_a_block_with_code_that_is_not_ours_is_refused(transaction: bytes) -> None:
+def test_block_with_creation_or_precompile_call_is_rejected(transaction: bytes) -> None:
     lax, rows = Lax(MemoryRows(), LAW), Counting()
     _, payload = lax.build(lax.genesis, attributes(1), [transaction])
     assert len(lax.execute(lax.genesis, attributes(1), payload).receipts) == 1
@@ -283,7 +281,7 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("field", CHANGES)
-def test_a_header_that_says_something_else_is_refused_and_changes_nothing(field: str) -> None:
+def test_altered_header_is_rejected_without_side_effects(field: str) -> None:
     rows = Counting()
     evm = Evm(rows, LAW)
     block = rlp.decode(first()[1], PragueBlock)
@@ -294,15 +292,15 @@ def test_a_header_that_says_something_else_is_refused_and_changes_nothing(field:
     assert (rows.rows, rows.commits) == (before, 1)
 
 
-def test_other_grants_than_the_consensus_says_are_refused(evm: Evm) -> None:
+def test_grants_differing_from_consensus_are_rejected(evm: Evm) -> None:
     for grants in ((), (Grant(NEWCOMER, 8),), (Grant(LEADER, 7),), (Grant(NEWCOMER, 7), Grant(NEWCOMER, 7))):
         with pytest.raises(InvalidPayloadError, match="grants differ"):
             evm.execute(evm.genesis, attributes(1, *grants), first()[1])
 
 
 @given(st.data())
-def test_no_bytes_do_anything_but_what_their_block_says(data: st.DataObject) -> None:
-    """Damaged payloads and bytes of any kind: refused with a sentence, and nothing is written."""
+def test_corrupt_payload_is_rejected_without_writes(data: st.DataObject) -> None:
+    """Covers damaged payloads and arbitrary bytes."""
     rows = Counting()
     evm, payload = Evm(rows, LAW), bytearray(first()[1])
     if data.draw(st.booleans()):
@@ -318,12 +316,12 @@ def test_no_bytes_do_anything_but_what_their_block_says(data: st.DataObject) -> 
     assert rows.commits == 1
 
 
-def test_too_much_code_for_a_creation_ends_the_frame_whatever_else_is_wrong(evm: Evm) -> None:
-    """EIP-3860; py-evm looked at the balance first, and went on with 0 where others end (found by fuzzing against
-    EELS).
+def test_oversized_initcode_aborts_frame_before_other_checks(evm: Evm) -> None:
+    """EIP-3860: py-evm checked the balance first and continued with 0 where other clients abort (found by fuzzing
+    against EELS).
     """
     size = (50_000).to_bytes(3, "big")
-    for value in (b"\x60\x00", b"\x61\x01\x2c"):  # nothing, and more than there is
+    for value in (b"\x60\x00", b"\x61\x01\x2c"):  # zero, and more than the balance
         creates = b"\x60\x00" + b"\x62" + size + b"\x60\x00" + value + b"\xf5\x00"  # CREATE2(value, 0, size, 0), STOP
         vm = evm.at(evm.genesis)._vm
         made = vm.execute_bytecode(
@@ -333,8 +331,8 @@ def test_too_much_code_for_a_creation_ends_the_frame_whatever_else_is_wrong(evm:
 
 
 @pytest.mark.parametrize("depth", [20, 900, 20_000])
-def test_lists_within_lists_are_no_payload_and_no_transaction_and_end_no_process(evm: Evm, depth: int) -> None:
-    """py-evm lets Python recurse until its C code has no stack left."""
+def test_deeply_nested_rlp_is_rejected_without_crash(evm: Evm, depth: int) -> None:
+    """py-evm raises the recursion limit so far that Python can overflow its C stack."""
     deep = nested(depth)
     _, payload = first()
     fields: Any = rlp.decode(payload)

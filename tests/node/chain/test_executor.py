@@ -1,4 +1,4 @@
-"""The process that executes payloads: it answers, it refuses, and whenever it dies another one goes on where it was."""
+"""The payload execution worker: requests, rejections, and restart without loss of state after a crash."""
 
 import os
 import resource
@@ -42,7 +42,7 @@ def opening(nonce: int, number: int = 0) -> bytes:
 
 
 def served(folder: Path, work: Callable[[Executor], Awaitable[None]]) -> Executor:
-    """Do some work with an executor, which then ends."""
+    """Start an executor, run `work` against it and shut it down."""
     made = Executor(folder, LAW)
 
     async def main() -> None:
@@ -56,13 +56,13 @@ def served(folder: Path, work: Callable[[Executor], Awaitable[None]]) -> Executo
 
 
 async def grown(on: Executor, transactions: int = 0) -> tuple[Digest, bytes]:
-    """A first payload that gives coins, and a second one with openings, built but not executed."""
+    """Execute a first payload that grants coins, then build (but do not execute) a second one that opens sessions."""
     first, payload = await on.build(terms(GENESIS_PAYLOAD, 1, ME), [])
     await on.validate(terms(GENESIS_PAYLOAD, 1, ME), first, payload)
     return await on.build(terms(first, 2), [opening(nonce, nonce) for nonce in range(transactions)])
 
 
-def test_a_payload_is_built_judged_and_looked_up(tmp_path: Path) -> None:
+def test_payload_is_built_validated_and_queried(tmp_path: Path) -> None:
     async def work(on: Executor) -> None:
         name, payload = await grown(on, 2)
         first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
@@ -85,7 +85,7 @@ def test_a_payload_is_built_judged_and_looked_up(tmp_path: Path) -> None:
     served(tmp_path, work)
 
 
-def test_what_breaks_a_rule_is_refused_and_what_follows_nothing_known_is_told_apart(tmp_path: Path) -> None:
+def test_invalid_payload_is_distinguished_from_unknown_parent(tmp_path: Path) -> None:
     async def work(on: Executor) -> None:
         name, payload = await grown(on, 1)
         first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
@@ -109,15 +109,15 @@ def test_what_breaks_a_rule_is_refused_and_what_follows_nothing_known_is_told_ap
     served(tmp_path, work)
 
 
-def test_however_often_it_is_killed_what_it_said_is_there_and_what_it_was_asked_is_done(tmp_path: Path) -> None:
-    """Kill −9 at moments spread over building and importing blocks of forty openings."""
+def test_repeated_kills_lose_no_results_or_requests(tmp_path: Path) -> None:
+    """Send SIGKILL at random times while blocks of forty openings are built and imported."""
     dice = Random(5)
 
     async def killing(on: Executor, over: trio.Event) -> None:
         while not over.is_set():
             answered = on._number - len(on._waiting)
             while on._number - len(on._waiting) == answered and not over.is_set():
-                await trio.sleep(0.01)  # one that is killed before it ever answers is no fault of what it was asked
+                await trio.sleep(0.01)  # wait for a response, so that no request is blamed for the kills
             await trio.sleep(dice.uniform(0, 0.6))
             if on.worker is not None:
                 os.kill(on.worker.pid, signal.SIGKILL)
@@ -134,7 +134,7 @@ def test_however_often_it_is_killed_what_it_said_is_there_and_what_it_was_asked_
                 calls = [opening(nonce, nonce) for nonce in range(40 * (slot - 2), 40 * (slot - 1))]
                 made, payload = await on.build(terms(name, slot), calls)
                 await on.validate(terms(name, slot), made, payload)
-                await on.validate(terms(name, slot), made, payload)  # asked again, as after a death: the same
+                await on.validate(terms(name, slot), made, payload)  # idempotent, as a retry after a crash requires
                 assert await on.knows(made)
                 name = made
             over.set()
@@ -151,7 +151,7 @@ def test_however_often_it_is_killed_what_it_said_is_there_and_what_it_was_asked_
     served(tmp_path, again)
 
 
-def test_a_question_over_which_it_dies_again_and_again_is_refused_and_the_next_ones_are_answered(
+def test_request_that_keeps_crashing_worker_fails_and_next_succeeds(
     tmp_path: Path,
 ) -> None:
     async def work(on: Executor) -> None:
@@ -159,10 +159,10 @@ def test_a_question_over_which_it_dies_again_and_again_is_refused_and_the_next_o
         first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
 
         async def kill() -> None:
-            while True:  # as soon as it is up again, and long before it has executed a hundred openings
+            while True:  # kill it right after each restart, long before it executes a hundred openings
                 await trio.sleep(0.005)
                 if on._is_up and on.worker is not None:
-                    with suppress(ProcessLookupError):  # it died of the last one, and nobody has noticed yet
+                    with suppress(ProcessLookupError):  # the previous kill has not been noticed yet
                         os.kill(on.worker.pid, signal.SIGKILL)
 
         on_built = on.deaths
@@ -178,14 +178,14 @@ def test_a_question_over_which_it_dies_again_and_again_is_refused_and_the_next_o
     served(tmp_path, work)
 
 
-def test_one_that_cannot_live_ends_the_daemon_with_a_sentence(tmp_path: Path) -> None:
+def test_worker_that_cannot_start_stops_daemon_with_message(tmp_path: Path) -> None:
     (tmp_path / "chain").write_text("in the way")
     with pytest.raises(ExceptionGroup) as caught:
         served(tmp_path / "chain", lambda on: on.follow(GENESIS_PAYLOAD))
     assert caught.group_contains(UnavailableError, match="exited 3 times before it was ready")
 
 
-def test_it_ends_with_its_parent_and_when_nobody_asks_any_more(tmp_path: Path) -> None:
+def test_worker_exits_when_executor_stops(tmp_path: Path) -> None:
     pids = []
 
     async def work(on: Executor) -> None:
@@ -197,7 +197,7 @@ def test_it_ends_with_its_parent_and_when_nobody_asks_any_more(tmp_path: Path) -
     assert not Path(f"/proc/{pids[0]}").exists()
 
 
-def test_one_that_somebody_stops_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_worker_resumes_after_sigstop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def work(on: Executor) -> None:
         await on.knows(GENESIS_PAYLOAD)
         assert on.worker is not None
@@ -210,7 +210,7 @@ def test_one_that_somebody_stops_goes_on(tmp_path: Path, monkeypatch: pytest.Mon
     served(tmp_path, work)
 
 
-def test_a_full_disk_is_told_as_that_and_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_raises_oserror_and_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def work(on: Executor) -> None:
         name, payload = await grown(on, 3)
         first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]

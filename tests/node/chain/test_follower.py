@@ -1,6 +1,4 @@
-"""The participant's questions: a parent that got lost is executed again, one that nobody kept leaves the question
-open.
-"""
+"""Requests from consensus: a lost parent payload is re-executed; without its block, the request stays unanswered."""
 
 import json
 from io import StringIO
@@ -33,7 +31,7 @@ SECRET = b"\1" * 32
 
 
 class Scene:
-    """Two blocks, an executor that knows some payloads, and a host and a participant that write down and give back."""
+    """Two blocks and a fake that acts as executor, host and consensus participant and records the calls it gets."""
 
     def __init__(self) -> None:
         self.told: list[Any] = []
@@ -98,7 +96,7 @@ def scene() -> Scene:
     return Scene()
 
 
-async def test_what_is_known_is_judged_at_once_and_what_breaks_a_rule_refused(scene: Scene) -> None:
+async def test_payload_with_known_parent_is_accepted_or_rejected_at_once(scene: Scene) -> None:
     scene.known = {b"parent"}
     assert await scene.asked() == [PayloadJudged(7, True)]
     scene.refuses = True
@@ -106,20 +104,20 @@ async def test_what_is_known_is_judged_at_once_and_what_breaks_a_rule_refused(sc
     assert scene.replayed == []
 
 
-async def test_a_parent_that_got_lost_is_executed_again_from_the_blocks_that_were_kept(scene: Scene) -> None:
+async def test_lost_parent_is_reexecuted_from_stored_blocks(scene: Scene) -> None:
     scene.kept = {name_of(scene.blocks[0]): pack(scene.blocks[0])}
     assert await scene.asked() == [PayloadJudged(7, True)]
     assert scene.replayed == [scene.blocks[0].body.payload]
 
 
-async def test_a_parent_that_nobody_kept_leaves_the_question_open_and_the_daemon_up(scene: Scene) -> None:
+async def test_unavailable_parent_leaves_request_open_without_crash(scene: Scene) -> None:
     assert await scene.asked() == []
     said = json.loads(scene.out.getvalue().splitlines()[-1])
     assert (said["event"], said["slot"]) == ("payload.parent_unknown", 2)
     assert "restart" in said["mend"]
 
 
-def test_that_transactions_wait_is_told_once_and_that_none_do_any_more(scene: Scene) -> None:
+def test_mempool_state_is_notified_only_on_change(scene: Scene) -> None:
     sent = [sign(SECRET, scene.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1)]
     for data in (*sent, sent[0]):
         scene.chain._on_delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], data))
@@ -130,7 +128,7 @@ def test_that_transactions_wait_is_told_once_and_that_none_do_any_more(scene: Sc
     assert scene.told[1:] == [MempoolChanged(is_empty=True)]
 
 
-async def test_the_account_with_which_a_node_is_registered_mints(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_minting_is_signed_by_registered_account(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     async def orders(*_: object) -> list[Order]:
         return [Order(address_of(SECRET), b"mint", 100_000)]
 
@@ -143,7 +141,7 @@ async def test_the_account_with_which_a_node_is_registered_mints(scene: Scene, m
         assert [read(one, scene.law.chain_id).sender for one in scene.built] == [address_of(payer)]
 
 
-async def test_what_was_submitted_here_is_spread_ever_more_rarely_until_a_block_has_it(scene, autojump_clock, nursery):
+async def test_local_transaction_is_rebroadcast_with_backoff_until_included(scene, autojump_clock, nursery):
     ours, theirs = (sign(SECRET, scene.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1))
     scene.chain.mempool.learn(address_of(SECRET), 0, 10**18)
     scene.submit = lambda order: isinstance(order, Publish) and scene.told.append((trio.current_time() / 5, order.data))

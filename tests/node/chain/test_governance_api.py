@@ -1,6 +1,4 @@
-"""What is voted on is listed as the contracts have it, and an account takes part in it once, or is told why it may
-not.
-"""
+"""Governance API: proposals are listed from the contracts, an account votes once, and refusals give a reason."""
 
 import argparse
 import io
@@ -56,18 +54,18 @@ NOBODY_LISTED = ListCommitment(0, Digest(bytes(32)), 0)
 
 
 class Direct(Executor):
-    """An executor whose answers are those of an engine at once."""
+    """An executor that calls an engine in process."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine, self.law = engine, LAW
 
     async def ask(self, verb: str, *arguments: Any) -> Any:
-        spoken: Any = decode(encode([*arguments]))  # as between two processes
+        spoken: Any = decode(encode([*arguments]))  # round-trip, as between two processes
         return decode(encode(self._engine.verbs[verb](*spoken)))
 
 
 class Hall(Branches):
-    """A chain on which some accounts may vote."""
+    """A chain with the given eligible voters."""
 
     def __init__(self, *eligible: Address) -> None:
         super().__init__()
@@ -85,13 +83,13 @@ class Hall(Branches):
         self.show(facts, lambda at: enrol_voters(listed, at, facts_proof(facts, VOTERS), said, list_proofs(entries)))
 
     def earn(self, slot: int, account: Address, amount: int) -> None:
-        """Mint an account what a slot was worth."""
+        """Mint a slot's reward to an account."""
         payout = BlockReward(slot, account, amount)
         facts = Facts(named(1), payout, NOBODY_LISTED, NOBODY_LISTED)
         self.show(facts, lambda at: mint(payout, at, facts_proof(facts, REWARD)))
 
     def show(self, facts: Facts, order_at: Callable[[int], Order]) -> None:
-        """The next block, in which something is proven of facts that it was told."""
+        """Append a block that commits to `facts` and contains a call with a proof against them."""
         self.slot += 1
         time_s = LAW.began_s + 5 * self.slot
         order = order_at(time_s)
@@ -107,7 +105,7 @@ class Hall(Branches):
 
 
 class Voter:
-    """One account's part, with blocks that follow whenever something waits for them."""
+    """An account that uses the API; blocks are produced whenever a call waits for one."""
 
     def __init__(self, hall: Hall) -> None:
         self.hall = hall
@@ -130,7 +128,7 @@ class Voter:
 async def served(
     hall: Hall, outboxes: Sequence[Outbox], call: Callable[[], Awaitable[Mapping[str, Any]]]
 ) -> Mapping[str, Any]:
-    """What a call answers while outboxes run, and blocks follow whenever all wait for one."""
+    """Return the result of `call`, running the outboxes and producing a block whenever all tasks are blocked."""
     found: list[Mapping[str, Any]] = []
 
     async def ask() -> None:
@@ -156,7 +154,7 @@ async def served(
     return found[0]
 
 
-async def test_who_may_not_vote_is_told_why_and_nothing_is_sent() -> None:
+async def test_ineligible_account_gets_reason_and_sends_nothing() -> None:
     voter = Voter(Hall())
     with pytest.raises(CheckFailedError, match="registered for three complete payout periods"):
         await voter.does(do="propose", parameter="cooldownSlots", value=24)
@@ -165,7 +163,7 @@ async def test_who_may_not_vote_is_told_why_and_nothing_is_sent() -> None:
     assert (facts["eligible"], facts["may_vote"], facts["proposals"], facts["signers"]) == (0, False, [], [])
 
 
-async def test_a_proposal_is_made_voted_on_and_listed() -> None:
+async def test_proposal_is_created_voted_on_and_listed() -> None:
     voter = Voter(Hall(ME, address_of(OTHER)))
     tried = await voter.does(do="propose", parameter="cooldown-slots", value=24, description="rest longer", look=True)
     assert tried["block"] is None
@@ -201,8 +199,8 @@ async def test_a_proposal_is_made_voted_on_and_listed() -> None:
             await voter.does(**args)
 
 
-def test_the_list_says_what_holds_and_that_no_rule_reads_it() -> None:
-    """In a list of a vote that goes on; what a proposer wrote stays one line."""
+def test_overview_shows_proposals_and_notes_unused_parameters() -> None:
+    """Uses an active proposal; its description is printed on one line."""
     change = {"parameter": "cooldownSlots", "value": 24}
     vote = {"for": 1, "against": 0, "abstain": 0, "eligible": 2, "carries": True, "may_vote": True, "voted": False}
     ends = {"state": "active", "until_block": 2_164, "until": 1_800_000_000_000}
@@ -221,7 +219,7 @@ def test_the_list_says_what_holds_and_that_no_rule_reads_it() -> None:
     assert "There are no proposals." in [*_format_overview({**facts, "proposals": []})]
 
 
-def test_a_change_is_read_however_it_is_parted_or_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_change_arguments_are_parsed_in_any_form_or_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[Mapping[str, Any]] = []
     monkeypatch.setattr(Home, "check", lambda _: None)
     monkeypatch.setattr(governance, "ask", lambda _home, _call, says, **_: asked.append(says) or {})
@@ -249,7 +247,7 @@ def test_a_change_is_read_however_it_is_parted_or_refused(monkeypatch: pytest.Mo
         propose("signers", "x", "y", "z")
 
 
-def test_the_periods_are_those_of_the_contract_and_each_parameter_is_explained() -> None:
+def test_periods_match_contract_and_every_parameter_is_described() -> None:
     world = World()
     assert tuple(world.ask("Governance", name) for name in ("VOTING", "DELAY", "EXECUTION")) == (
         VOTING,

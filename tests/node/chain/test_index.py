@@ -1,4 +1,4 @@
-"""The index of a tree of payloads: numbers are those of the head's branch, whichever heads came before."""
+"""The payload tree index: block numbers follow the current head's branch, regardless of earlier heads."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -22,8 +22,8 @@ from tests.consensus.worlds import named
 
 
 @given(st.lists(st.integers(0, 30), max_size=30), st.lists(st.integers(0, 30), max_size=12))
-def test_whatever_the_head_was_the_numbers_lead_to_the_one_of_now(parents: list[int], heads: list[int]) -> None:
-    tree = {0: (0, 0)}  # block to parent and number
+def test_block_numbers_follow_current_head(parents: list[int], heads: list[int]) -> None:
+    tree = {0: (0, 0)}  # block -> (parent, number)
     for block, parent in enumerate(parents, 1):
         tree[block] = parent % block, tree[parent % block][1] + 1
     rows = MemoryRows()
@@ -54,11 +54,11 @@ RECEIPTS = st.lists(
 
 
 @given(RECEIPTS)
-def test_receipts_are_read_as_they_were(receipts: tuple[TransactionReceipt, ...]) -> None:
+def test_receipts_round_trip(receipts: tuple[TransactionReceipt, ...]) -> None:
     assert read_receipts(receipts_row(receipts)) == receipts
 
 
-def test_a_transaction_is_found_on_every_branch_that_has_it_and_once_on_each() -> None:
+def test_transaction_is_indexed_once_per_branch() -> None:
     rows = MemoryRows()
     for name in (named(1), named(2), named(1)):
         rows.commit(rows_of(name, (), [b"a", b"b"], rows.get))

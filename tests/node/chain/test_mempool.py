@@ -1,4 +1,4 @@
-"""The mempool: what can go first goes first, nobody fills it for others, and what a head has is let go."""
+"""The mempool: ordering, per-account limits and removal of included transactions."""
 
 import pytest
 from hypothesis import given
@@ -36,7 +36,7 @@ CALLS = st.tuples(st.integers(0, 4), st.integers(0, 6), st.integers(0, 9), st.sa
 
 
 @given(st.lists(CALLS, max_size=40))
-def test_a_block_has_each_accounts_numbers_in_order_without_a_gap_and_fits(
+def test_selection_has_gapless_nonces_and_fits_gas_limit(
     calls: list[tuple[int, int, int, int]],
 ) -> None:
     pool, kept = filled(), dict[bytes, Transaction]()
@@ -57,13 +57,13 @@ def test_a_block_has_each_accounts_numbers_in_order_without_a_gap_and_fits(
         assert mine == [*range(len(mine))]
     assert sum(made.gas for made in best) <= 15_000_000
     left = [made for made in kept.values() if made not in best]
-    for made in left:  # it has to wait for a number, or for room
+    for made in left:  # left out because of a nonce gap or the gas limit
         before = [*(other for other in best if other.sender == made.sender)]
         assert made.nonce != len(before) or made.gas == 7_000_000
     assert pool.best(7, without=[made.sender for made in kept.values()]) == []
 
 
-def test_who_gives_more_goes_first_and_what_does_not_pay_the_base_fee_waits() -> None:
+def test_higher_tip_goes_first_and_fee_below_base_fee_waits() -> None:
     poor, rich, thrifty = one(1, 0, 1), one(2, 0, 5), one(3, 0, 9, fee=20)
     pool = filled(poor, rich, thrifty)
     assert pool.best(7) == [thrifty[1], rich[1], poor[1]]
@@ -71,7 +71,7 @@ def test_who_gives_more_goes_first_and_what_does_not_pay_the_base_fee_waits() ->
     assert pool.best(21) == [rich[1], poor[1]]
 
 
-def test_another_transaction_takes_a_numbers_place_for_ten_percent_more_of_both() -> None:
+def test_replacement_requires_10_percent_more_on_both_fees() -> None:
     first = one(1, 0, tip=100)
     pool = filled(first)
     for tip, fee in ((100, 1_100), (109, 1_100), (110, 1_099)):
@@ -87,7 +87,7 @@ def test_another_transaction_takes_a_numbers_place_for_ten_percent_more_of_both(
         pool.add(*better)
 
 
-def test_an_account_has_no_more_than_its_share_and_lower_numbers_come_first() -> None:
+def test_per_account_limit_prefers_lower_nonces() -> None:
     pool = filled(*(one(1, nonce) for nonce in range(1, ACCOUNT_MOST + 1)))
     with pytest.raises(MalformedError, match=r"^nonce too high: .* too far ahead"):
         pool.add(*one(1, AHEAD_MOST + 1))
@@ -98,7 +98,7 @@ def test_an_account_has_no_more_than_its_share_and_lower_numbers_come_first() ->
     assert pool.next_nonce(account(1), 0) == ACCOUNT_MOST
 
 
-def test_what_is_spent_or_unpayable_is_refused_and_goes_when_a_head_says_so() -> None:
+def test_stale_or_unfunded_transactions_are_rejected_and_pruned() -> None:
     pool = filled(one(1, 0), one(1, 1), one(2, 0))
     with pytest.raises(MalformedError, match=r"^insufficient funds for gas \* price \+ value: balance 0, tx cost"):
         _poor().add(*one(1, 0))
@@ -115,14 +115,14 @@ def _poor() -> Mempool:
     return pool
 
 
-def test_an_account_that_is_not_known_waits_until_it_is() -> None:
+def test_transaction_waits_until_its_account_is_known() -> None:
     pool = filled(one(20, 3), rich=0)
     assert (pool.unknown, pool.best(7)) == ((account(20),), [])
     pool.learn(account(20), 3, COINS)
     assert (pool.unknown, pool.best(7)) == ((), [one(20, 3)[1]])
 
 
-def test_when_there_are_too_many_strangers_go_first_then_who_gives_least(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_eviction_drops_unknown_accounts_then_lowest_tips(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mempool, "MOST", 3)
     pool = filled(one(1, 0, tip=5), one(50, 0, tip=9), one(2, 0, tip=3), one(3, 0, tip=4))
     assert one(50, 0, tip=9)[0].hash not in pool

@@ -1,4 +1,4 @@
-"""Rewards: each payload begins with minting what its parent's block was worth, once, or it is none."""
+"""Block rewards: a payload is valid only if it starts by minting its parent's reward, and each is minted once."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -52,13 +52,13 @@ def minting(of: PayloadAttributes, nonce: int, **changes: Any) -> bytes:
 
 @dataclass
 class Minted:
-    """A chain whose account of ours has coins."""
+    """A chain on which the test account has coins."""
 
     engine: Engine
     head: Digest
 
     def judge(self, of: PayloadAttributes, *transactions: bytes) -> Digest:
-        """Build a payload that has exactly these, and have it judged."""
+        """Build and validate a payload with exactly these transactions."""
         name, payload = self.engine.verbs["build"](encode_terms(of), list(transactions))
         assert payload[:1] in (IDLE, BUSY)
         self.engine.verbs["judge"](encode_terms(of), name, payload)
@@ -80,10 +80,10 @@ def chain() -> Minted:
     return made
 
 
-def test_what_a_block_is_worth_is_minted_by_the_next_one(chain: Minted) -> None:
+def test_block_reward_is_minted_by_next_block(chain: Minted) -> None:
     of = terms(chain.head, 2, BlockReward(1, PAYEE, 2))
     name, payload = chain.engine.verbs["build"](encode_terms(of), [minting(of, 0)])
-    assert payload[:1] == IDLE  # nothing waited for it
+    assert payload[:1] == IDLE  # minting alone does not make a payload busy
     chain.engine.verbs["judge"](encode_terms(of), name, payload)
     chain.head = Digest(name)
     assert chain.asked("LucidToken", "balanceOf", PAYEE) == 2 * 10**18
@@ -99,7 +99,7 @@ def test_what_a_block_is_worth_is_minted_by_the_next_one(chain: Minted) -> None:
     assert chain.asked("LucidToken", "balanceOf", PAYEE) == 3 * 10**18
 
 
-def test_a_payload_that_does_not_begin_with_it_is_none(chain: Minted) -> None:
+def test_payload_not_starting_with_mint_is_rejected(chain: Minted) -> None:
     before, of = chain.head, terms(chain.head, 2, BlockReward(1, PAYEE, 2))
     call = open_session(b"u" * 16, bytes(32), bytes(32))
     first, later = (sign(SECRET, LAW.chain_id, nonce, call.to, call.data, call.gas) for nonce in (0, 1))
@@ -115,7 +115,7 @@ def test_a_payload_that_does_not_begin_with_it_is_none(chain: Minted) -> None:
     chain.judge(of, minting(of, 0), later)
 
 
-def test_what_the_consensus_did_not_say_is_minted_by_nobody(chain: Minted) -> None:
+def test_reward_not_committed_by_consensus_cannot_be_minted(chain: Minted) -> None:
     of = terms(chain.head, 2)
     lies = [
         (BlockReward(1, ME, 50), facts_proof(said(named(5), BlockReward(1, ME, 50)), REWARD)),
@@ -131,8 +131,8 @@ def test_what_the_consensus_did_not_say_is_minted_by_nobody(chain: Minted) -> No
     assert chain.asked("LucidToken", "totalSupply") == 0
 
 
-def test_a_slot_is_minted_once_and_later_by_anybody_who_has_the_proof(chain: Minted) -> None:
-    of = terms(chain.head, 2, BlockReward(1, PAYEE, 2), recipient=POOR)  # its publisher has no coins for it
+def test_missed_reward_can_be_minted_later_once_with_proof(chain: Minted) -> None:
+    of = terms(chain.head, 2, BlockReward(1, PAYEE, 2), recipient=POOR)  # the publisher cannot pay for the mint call
     chain.judge(of)
     assert chain.asked("LucidToken", "totalSupply") == 0
     late = mint(BlockReward(1, PAYEE, 2), LAW.began_s + 10, of.siblings)

@@ -1,6 +1,4 @@
-"""A publisher shows the contracts what the consensus says of credits and voters: once, what is missing, and nothing
-else.
-"""
+"""A publisher submits only the missing consensus credits and voters to the contracts, once each."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -26,7 +24,7 @@ pytestmark = pytest.mark.component
 
 
 class Asked:
-    """An executor whose answers are those of an engine at once."""
+    """An executor that calls an engine in process."""
 
     def __init__(self, town: Town) -> None:
         self._town, self.law = town, LAW
@@ -37,7 +35,7 @@ class Asked:
 
 
 class Hall(Town):
-    """A town whose states have credits and voters as a test wants them."""
+    """A `Town` whose credits and voters are set by the test."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -54,7 +52,7 @@ class Hall(Town):
         return replace(self.state, recent=(checkpoint,), names=self.state.names[-1:])
 
     def shown(self, slot: int) -> list[Order]:
-        """What a publisher shows in a slot; its block follows."""
+        """Return the publisher's oracle updates for a slot and execute a block with them."""
         self.state = self.knowing()
         at = self.village.at(self.state, slot)
         at = replace(at, recent=(*at.recent[:-1], self.state.checkpoint))
@@ -85,7 +83,7 @@ def named_by(orders: list[Order]) -> list[str]:
     return [selectors.get(one.data[:4], "enrol") for one in orders]
 
 
-def test_an_hours_credits_are_committed_once() -> None:
+def test_epoch_credits_are_committed_once() -> None:
     hall = Hall()
     assert named_by(hall.shown(1)) == ["commit"]
     assert hall.asked("WorkCreditsOracle", "creditsRoot", 3) == number_of(facts_of(hall.knowing()).credits.root)
@@ -94,7 +92,7 @@ def test_an_hours_credits_are_committed_once() -> None:
     assert named_by(hall.shown(3)) == ["commit"]
 
 
-def test_voters_are_enrolled_and_struck_once_an_era_whoever_publishes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_voters_are_enrolled_or_removed_once_per_era(monkeypatch: pytest.MonkeyPatch) -> None:
     hall = Hall()
     hall.shown(1)
     hall.voters = dict.fromkeys(ACCOUNTS[:4], True) | {ACCOUNTS[5]: False}
@@ -104,7 +102,7 @@ def test_voters_are_enrolled_and_struck_once_an_era_whoever_publishes(monkeypatc
     assert hall.shown(4) == []
     assert [hall.asked("EligibilityManager", "getVotes", one) for one in ACCOUNTS] == [1, 1, 1, 1, 0, 0]
     hall.voters = {**hall.voters, ACCOUNTS[1]: False}
-    assert hall.shown(5) == []  # it has had its entry of this ERA
+    assert hall.shown(5) == []  # the account was already updated in this era
     registry = hall.state.checkpoint.registry
     later = registry_of(1, registry.members.values(), {})
     hall.state = replace(hall.state, recent=(replace(hall.state.checkpoint, registry=later),))
@@ -112,7 +110,7 @@ def test_voters_are_enrolled_and_struck_once_an_era_whoever_publishes(monkeypatc
     assert [hall.asked("EligibilityManager", "getVotes", one) for one in ACCOUNTS] == [1, 0, 1, 1, 0, 0]
 
 
-def test_of_many_voters_each_slot_looks_at_some(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_voter_list_is_spread_over_slots(monkeypatch: pytest.MonkeyPatch) -> None:
     hall = Hall()
     hall.shown(1)
     hall.voters = {Address(named(number)[-20:]): True for number in range(1, 11)}

@@ -1,6 +1,4 @@
-"""The outbox: whatever happens to heads, numbers and programs, what was wanted is on the chain in the end, once and in
-its order.
-"""
+"""The outbox: despite reorgs, nonce conflicts and restarts, every queued call is included once and in order."""
 
 import gc
 import sys
@@ -51,7 +49,7 @@ UUID, KEY = b"u" * 16, b"k" * 32
 
 
 class Branches:
-    """A ChainPort on a real EVM, whose head goes where the test wants it."""
+    """A ChainPort on a real EVM whose head is controlled by the test."""
 
     def __init__(self, grant: bool = True) -> None:
         self.evm = Evm(MemoryRows(), LAW)
@@ -75,11 +73,11 @@ class Branches:
         self.move(name)
 
     def block(self, *own: bytes, empty: bool = False) -> None:
-        """The next block on top of the head: some transactions, and those that wait."""
+        """Append a block with the given transactions and, unless `empty`, those in the mempool."""
         self._grow([*own, *([] if empty else self.mempool.best(7))])
 
     def move(self, name: Digest) -> None:
-        """Another head."""
+        """Switch to another head."""
         self.evm.follow(name)
         self.head = name
         view = self.evm.at(name)
@@ -122,12 +120,12 @@ class Branches:
         return one
 
     def mint(self) -> None:
-        """A block of our own, whose first call takes the account's next number."""
+        """Append a block of our own whose first call uses the account's next nonce."""
         nonce = self.evm.at(self.head).nonce(ME)
         self.block(sign(SECRET, LAW.chain_id, nonce, Address(b"\x66" * 20), b"", 21_000), empty=True)
 
     def remember(self, dice: Random) -> None:
-        """A block of somebody who has kept whatever was spread, and takes any of it that fits."""
+        """Append a block from a node that retained every broadcast transaction and picks valid ones at random."""
         nonce, taken = self.evm.at(self.head).nonce(ME), []
         while fitting := [one for one in self.spread if read(one, LAW.chain_id).nonce == nonce + len(taken)]:
             taken.append(dice.choice(fitting))
@@ -137,7 +135,7 @@ class Branches:
         await self._moved.wait()
 
     def events(self) -> list[SessionOpenedLog | HeadAnchoredLog | SessionClosedLog]:
-        """What was said on the head's branch, in its order."""
+        """Return the anchor events on the head's branch, in order."""
         found, number = [], 0
         while (name := self.evm.canonical_hash(number)) is not None:
             found += [told for one in self.evm.receipts(name) for log in one.logs if (told := decode_anchor_event(log))]
@@ -152,7 +150,7 @@ def outbox(store: MemoryStore, chain: Branches) -> Outbox:
 OPEN = open_session(UUID, KEY, bytes(32))
 
 
-async def test_a_transfer_is_made_once_though_somebody_settles_while_it_is_written_down() -> None:
+async def test_transfer_is_made_once_if_settle_runs_during_commit() -> None:
     chain, payee = Branches(), Address(b"\x77" * 20)
 
     class Slow(MemoryStore):
@@ -180,7 +178,7 @@ def session_of() -> bytes:
 
 
 async def settled(box: Outbox) -> None:
-    """Look at the head as `run` does."""
+    """Process the current head as `run` does."""
     await box.settle()
 
 
@@ -194,7 +192,7 @@ def tried(work: Callable[[Branches, MemoryStore, Outbox], Awaitable[None]], *, g
     trio.run(main)
 
 
-def test_a_call_is_sent_at_once_included_and_final() -> None:
+def test_call_is_sent_immediately_then_included_and_finalised() -> None:
     async def work(chain: Branches, store: MemoryStore, box: Outbox) -> None:
         await box.want(("s", "open"), OPEN, Millis(5))
         await box.want(("s", "open"), OPEN, Millis(6))
@@ -222,7 +220,7 @@ def test_a_call_is_sent_at_once_included_and_final() -> None:
     tried(work)
 
 
-def test_without_coins_it_waits_and_then_goes() -> None:
+def test_call_waits_for_funds() -> None:
     async def work(chain: Branches, _store: MemoryStore, box: Outbox) -> None:
         await box.want(("s", "open"), OPEN, Millis(5))
         chain.block()
@@ -237,12 +235,12 @@ def test_without_coins_it_waits_and_then_goes() -> None:
     tried(work, grant=False)
 
 
-def test_coins_go_once_although_something_else_takes_their_number() -> None:
+def test_transfer_is_made_once_when_its_nonce_is_taken() -> None:
     async def work(chain: Branches, store: MemoryStore, box: Outbox) -> None:
         to = Address(b"\x77" * 20)
         await box.want(("coins", b"1"), pay(to), Millis(5), 1_000)
         chain.mint()
-        again = outbox(store, chain)  # and the program dies before it looks
+        again = outbox(store, chain)  # restart before the outbox sees the block
         await again.load()
         for _ in range(3):
             await settled(again)
@@ -259,7 +257,7 @@ PAYEE = Address(b"\x77" * 20)
 
 
 @pytest.mark.parametrize("seed", range(20))
-async def test_on_no_branch_is_anybody_paid_twice_and_in_the_end_everybody_once(seed: int) -> None:
+async def test_each_payee_is_paid_exactly_once_despite_reorgs(seed: int) -> None:
     dice, chain, store = Random(seed), Branches(), MemoryStore()
     box, forks, payees = outbox(store, chain), [chain.head], list[Address]()
     for step in range(30):
@@ -291,7 +289,7 @@ async def test_on_no_branch_is_anybody_paid_twice_and_in_the_end_everybody_once(
 
 
 @pytest.mark.parametrize(("is_whole", "state"), [(True, CallState.INCLUDED), (False, CallState.FAILED)])
-async def test_a_transfer_gets_another_number_once_final_blocks_show_that_it_was_not_made(is_whole, state) -> None:
+async def test_transfer_gets_new_nonce_only_when_finally_not_included(is_whole, state) -> None:
     chain = Branches()
     box, chain.is_whole = outbox(MemoryStore(), chain), is_whole
     await box.want(("coins",), pay(PAYEE), Millis(1), 7)
@@ -307,7 +305,7 @@ async def test_a_transfer_gets_another_number_once_final_blocks_show_that_it_was
     assert (box.status(("coins",)).state, chain.evm.at(chain.head).balance(PAYEE)) == (state, 7 * is_whole)
 
 
-async def test_all_coins_can_be_sent() -> None:
+async def test_entire_balance_can_be_sent() -> None:
     chain = Branches()
     most = chain.evm.at(chain.head).balance(ME) - 21_000 * FEE_WEI
     await outbox(MemoryStore(), chain).want(("coins",), pay(PAYEE), Millis(1), most)
@@ -315,7 +313,7 @@ async def test_all_coins_can_be_sent() -> None:
     assert chain.evm.at(chain.head).balance(PAYEE) == most
 
 
-async def test_a_refused_transfer_of_lucid_is_signed_no_second_time() -> None:
+async def test_reverted_lucid_transfer_is_not_signed_again() -> None:
     chain = Branches()
     box, order = outbox(MemoryStore(), chain), pay_lucid(PAYEE, 1)
     await box.want(("coins",), order, Millis(1))
@@ -326,7 +324,7 @@ async def test_a_refused_transfer_of_lucid_is_signed_no_second_time() -> None:
     assert [read(one, LAW.chain_id).data for one in chain.spread].count(order.data) == 1
 
 
-async def test_a_call_is_not_final_because_another_branch_became_so_while_it_was_looked_for() -> None:
+async def test_call_is_not_final_if_other_branch_finalises_during_lookup() -> None:
     class Overtaken(Branches):
         async def places_of(self, transactions):
             found = await super().places_of(transactions)
@@ -345,14 +343,14 @@ async def test_a_call_is_not_final_because_another_branch_became_so_while_it_was
     assert [type(one) for one in chain.events()] == [SessionOpenedLog]
 
 
-def test_a_row_of_version_1_is_read_as_a_call_without_coins() -> None:
+def test_version_1_row_is_read_as_call_without_value() -> None:
     call = WantedCall(1, ME, *OPEN, Millis(5), b"", (), b"", 0, ok=False)
     kept: Any = to_value(call)
     older = {name: value for name, value in kept.items() if name != "value"} | {"v": 1}
     assert read_wanted(encode(older)) == read_wanted(pack(call)) == call
 
 
-def test_a_number_that_something_else_used_moves_all_that_follow_and_they_stay_in_order() -> None:
+def test_taken_nonce_shifts_later_calls_in_order() -> None:
     async def work(chain: Branches, _store: MemoryStore, box: Outbox) -> None:
         session = session_of()
         await box.want(("s", "open"), OPEN, Millis(1))
@@ -367,7 +365,7 @@ def test_a_number_that_something_else_used_moves_all_that_follow_and_they_stay_i
     tried(work)
 
 
-def test_a_call_in_both_branches_is_on_the_chain_once_in_the_end() -> None:
+def test_reorged_call_ends_up_on_chain_once() -> None:
     async def work(chain: Branches, _store: MemoryStore, box: Outbox) -> None:
         fork = chain.head
         await box.want(("s", "open"), OPEN, Millis(1))
@@ -386,7 +384,7 @@ def test_a_call_in_both_branches_is_on_the_chain_once_in_the_end() -> None:
     tried(work)
 
 
-def test_what_its_contract_refuses_is_tried_again_and_then_given_up() -> None:
+def test_reverted_call_is_retried_then_marked_failed() -> None:
     async def work(chain: Branches, _store: MemoryStore, box: Outbox) -> None:
         await box.want(("s", "head", 0), anchor_head(session_of(), 0, named(7)), Millis(2))  # type: ignore[arg-type]
         for _ in range(TRIES + 3):
@@ -402,8 +400,8 @@ def test_what_its_contract_refuses_is_tried_again_and_then_given_up() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_whatever_happens_all_is_there_in_the_end_once_and_in_order(seed: int) -> None:
-    """Reorganisations, other users of the numbers, restarts, empty blocks and lost mempools, in any order."""
+def test_calls_are_included_once_and_in_order_under_random_faults(seed: int) -> None:
+    """Mixes reorgs, nonce conflicts, restarts, empty blocks and lost mempools in random order."""
 
     async def work(chain: Branches, store: MemoryStore, box: Outbox) -> None:
         dice, session = Random(seed), session_of()
@@ -440,7 +438,7 @@ def test_whatever_happens_all_is_there_in_the_end_once_and_in_order(seed: int) -
         assert [type(one) for one in (told[0], told[-1])] == [SessionOpenedLog, SessionClosedLog]
         heads = [one.number for one in told[1:-1] if isinstance(one, HeadAnchoredLog)]
         assert len(heads) == len(told) - 2  # opened once, closed once
-        assert [*dict.fromkeys(heads)] == [*range(5)]  # a head may be said twice, and the first counts
+        assert [*dict.fromkeys(heads)] == [*range(5)]  # a head may be anchored twice; the first counts
         chain.finalise()
         await settled(box)
         assert {one.state for one in box.statuses_with_prefix(("s",))} == {CallState.FINAL}
@@ -448,7 +446,7 @@ def test_whatever_happens_all_is_there_in_the_end_once_and_in_order(seed: int) -
     tried(work)
 
 
-def test_who_saw_an_opening_wait_cannot_take_its_id() -> None:
+def test_front_running_cannot_steal_session_id() -> None:
     async def work(chain: Branches, _store: MemoryStore, box: Outbox) -> None:
         chain.grant(Grant(address_of(OTHER), 10**8))
         await box.want(("s", "open"), OPEN, Millis(1))
@@ -470,7 +468,7 @@ async def _twice(chain: Branches) -> tuple[Transaction, bytes]:
     return read(data, LAW.chain_id), data
 
 
-async def test_the_final_calls_of_years_of_sessions_take_little_memory_and_keep_their_status() -> None:
+async def test_finalised_calls_use_little_memory_and_keep_their_status() -> None:
     store, sessions = MemoryStore(), [named(number) for number in range(300)]
     calls = [("open", 0), ("close", 0), *[("head", 10 * at) for at in range(4)], *[("commit", at) for at in range(4)]]
     final = WantedCall(1, ME, *OPEN, Millis(0), b"", (), named(0), 0, True)

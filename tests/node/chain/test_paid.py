@@ -1,6 +1,4 @@
-"""From the contracts' events to LUCID: sessions that are stored and shown are minted for by the slot that pays for
-them.
-"""
+"""From contract events to LUCID: stored and proven sessions are rewarded in their payout slot."""
 
 from dataclasses import replace
 from typing import Any
@@ -62,7 +60,7 @@ CLOSED = 6
 
 
 class Town:
-    """Six founders that are registered with room and coins; payloads are executed, blocks extended, both for real."""
+    """A chain with six founders registered with disk space and coins, using real execution and consensus state."""
 
     def __init__(self) -> None:
         self.village = Village(6)
@@ -82,7 +80,7 @@ class Town:
         return sign(SECRETS[who], LAW.chain_id, nonce, order.to, order.data, order.gas)
 
     def built(self, slot: int, *calls: tuple[int, Order]) -> tuple[PayloadAttributes, bytes, bytes, Block]:
-        """A block of a slot with those calls, behind what mints for the block before."""
+        """Build a block for the slot: the previous block's mint call, then the given calls."""
         entity = self.village.header(self.state, slot, BlockBody()).entity
         terms = payload_attributes(self.village.at(self.state, slot), slot, entity)
         sent = []
@@ -96,7 +94,7 @@ class Town:
         return terms, name, payload, Block(sign_header(header, self.village.keys[entity], NETWORK), body)
 
     def block(self, slot: int, *calls: tuple[int, Order]) -> State:
-        """The state after such a block, which is judged."""
+        """Build and validate such a block and return the new state."""
         terms, name, payload, block = self.built(slot, *calls)
         self.engine.verbs["judge"](encode_terms(terms), name, payload)
         self.state = extend(self.village.rules, self.state, block)
@@ -123,7 +121,7 @@ def closed(who: int) -> tuple[int, Order]:
 
 
 def grown() -> Town:
-    """Two sessions that are stored by three others, shown to one of them, and closed."""
+    """Return a chain with two closed sessions, each stored by three other nodes and proven to one of them."""
     town = Town()
     town.block(1, opened(0), opened(1))
     town.block(2, committed(0, named(70)), committed(1, named(71), named(72)))
@@ -133,7 +131,7 @@ def grown() -> Town:
     return town
 
 
-def test_sessions_that_are_stored_and_shown_are_minted_for_by_the_slot_that_pays_for_them() -> None:
+def test_stored_and_proven_sessions_are_rewarded_in_payout_slot() -> None:
     town = grown()
     assert {one.passed for one in town.state.storage.sessions.values()} == {1}
     pays = CLOSED + paid_slots(town.village.law.params.hour_slots)
@@ -142,20 +140,20 @@ def test_sessions_that_are_stored_and_shown_are_minted_for_by_the_slot_that_pays
     assert earlier.amount <= 2
     payout = town.block(pays).payout
     assert payout is not None
-    # S = 2, W = ⌈16 MB ÷ 5 MB⌉ = 4, nobody has credit yet: N = 1, so the density is whole: 1 + 49 · 1 · 4 ÷ 36
+    # S = 2, W = ⌈16 MB ÷ 5 MB⌉ = 4; no node has credit yet, so N = 1 and the density is 1: 1 + 49 · 1 · 4 ÷ 36
     assert payout == BlockReward(pays, payout.payee, 1 + 49 * 4 // 36)
     had = town.lucid(payout.payee)
     assert town.block(pays + 1).storage.sessions == {}
     assert town.lucid(payout.payee) == had + payout.amount * 10**18
 
 
-def test_the_news_of_a_payload_are_what_its_contracts_said_in_their_order() -> None:
+def test_payload_lists_contract_session_events_in_order() -> None:
     town = Town()
     town.block(1, opened(0))
     calls = [
         committed(0, named(70), named(71)),
         (2, hold_chunks(SESSIONS[0], 0, 0b11, 1)),
-        (3, hold_chunks(SESSIONS[0], 5, 1, 1)),  # is refused
+        (3, hold_chunks(SESSIONS[0], 5, 1, 1)),  # reverts
         (4, show_replica(SESSIONS[0], 1, 1, ACCOUNTS[2])),
         (
             5,
@@ -177,7 +175,7 @@ def test_the_news_of_a_payload_are_what_its_contracts_said_in_their_order() -> N
     )
 
 
-def test_a_payload_that_says_anything_else_of_sessions_is_none() -> None:
+def test_payload_with_wrong_session_events_is_rejected() -> None:
     town = Town()
     town.block(1, opened(0), opened(1))
     terms, name, payload, _ = town.built(2, committed(0, named(70)), closed(1))
@@ -201,7 +199,7 @@ def test_a_payload_that_says_anything_else_of_sessions_is_none() -> None:
     town.engine.verbs["judge"](encode_terms(terms), name, payload)
 
 
-def test_a_payload_that_would_be_too_long_is_built_of_fewer_calls(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_payload_is_rebuilt_with_fewer_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     town = Town()
     town.block(1, opened(0))
     calls: list[tuple[int, Order]] = [

@@ -1,6 +1,4 @@
-"""The chain cut to a window while it grows: all that follows comes to the same, also where a process reads it, or
-dies.
-"""
+"""Pruning a growing chain to a window does not affect later blocks, even with concurrent readers or failures."""
 
 import subprocess
 import sys
@@ -52,13 +50,11 @@ def grown(evm: Evm, height: int) -> Digest:
     return name
 
 
-def test_blocks_go_on_beside_it_and_after_it_as_in_a_chain_that_keeps_all(rows: LmdbRows, tmp_path: Path) -> None:
+def test_blocks_during_and_after_pruning_match_unpruned_chain(rows: LmdbRows, tmp_path: Path) -> None:
     evm, whole = Evm(rows, LAW), Evm(MemoryRows(), LAW)
     head = grown(evm, 12)
     assert grown(whole, 12) == head
-    side = extended(
-        evm, evm.canonical_hash(11) or head, 20
-    )  # a branch that is nobody's head, and is while it is copied
+    side = extended(evm, evm.canonical_hash(11) or head, 20)  # a side branch that becomes the head during the copy
     pruned, before, slot = ChainPruner(evm, rows), rows.size(), 21
     assert pruned.pause_s is None
     assert pruned.request(FIRST, ACCOUNTS) == before
@@ -67,7 +63,7 @@ def test_blocks_go_on_beside_it_and_after_it_as_in_a_chain_that_keeps_all(rows: 
         assert reader.stdin is not None
         assert reader.stdout is not None
         assert reader.stdout.readline()
-        while pruned.pause_s != pruning.READERS_S:  # until a command has read to its end nothing takes another's place
+        while pruned.pause_s != pruning.READERS_S:  # the database is not replaced while a reader has it open
             pruned.work()
             if slot < 25:
                 parent, slot = extended(evm, parent, slot, calls=1), slot + 1
@@ -86,7 +82,7 @@ def test_blocks_go_on_beside_it_and_after_it_as_in_a_chain_that_keeps_all(rows: 
     ]
     for number in range(ACCOUNTS, height + 1):
         name = evm.canonical_hash(number) or head
-        assert [*values(rows.get(name) or b"", name, rows.get)]  # none is missing
+        assert [*values(rows.get(name) or b"", name, rows.get)]  # no value is missing
     for at in range(11, height + 1):
         payload = evm.payload(evm.canonical_hash(at) or head)
         assert payload is not None
@@ -107,13 +103,13 @@ def test_blocks_go_on_beside_it_and_after_it_as_in_a_chain_that_keeps_all(rows: 
         rpc.answer("eth_getBalance", [account, hex(FIRST)])
 
 
-def test_a_transaction_is_found_where_it_is_once_another_branch_that_had_it_is_forgotten(rows: LmdbRows) -> None:
+def test_transaction_is_found_after_side_branch_with_it_is_pruned(rows: LmdbRows) -> None:
     evm = Evm(rows, LAW)
     parent = grown(evm, 3)
     call = open_session(bytes(16), bytes(32), bytes(32))
     sent = sign(SECRETS[0], LAW.chain_id, evm.at(parent).nonce(address_of(SECRETS[0])), call.to, call.data, call.gas)
     names = []
-    for slot in (4, 5):  # the same transaction in both, of which the first is left
+    for slot in (4, 5):  # both branches contain the transaction; the first is abandoned
         name, payload = evm.build(parent, attributes(slot), [sent])
         evm.execute(parent, attributes(slot), payload)
         names.append(name)
@@ -128,7 +124,7 @@ def test_a_transaction_is_found_where_it_is_once_another_branch_that_had_it_is_f
     assert place.name == names[1]
 
 
-def test_whoever_was_given_lucid_before_the_window_stays_known(rows: LmdbRows) -> None:
+def test_lucid_recipients_from_before_window_stay_known(rows: LmdbRows) -> None:
     hall = Hall()
     for slot, account in enumerate((ME, address_of(SECRETS[3]), ME), 1):
         hall.earn(slot, account, 5)
@@ -136,7 +132,7 @@ def test_whoever_was_given_lucid_before_the_window_stays_known(rows: LmdbRows) -
     evm = Evm(rows, LAW)
     height = evm.header(evm.head).block_number
     known = accounts_in(evm, 0, height)[0]
-    for first in (height - 1, height):  # also when it is cut again
+    for first in (height - 1, height):  # also after a second pruning
         pruned = ChainPruner(evm, rows)
         rows.commit([(pruning.SIZE, None)])
         pruned.request(first, height)
@@ -146,7 +142,7 @@ def test_whoever_was_given_lucid_before_the_window_stays_known(rows: LmdbRows) -
         assert accounts_in(evm, first, height)[0] == known == sorted([ME, address_of(SECRETS[3])])
 
 
-def test_a_full_disk_leaves_all_as_it_is(rows: LmdbRows, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_leaves_chain_unchanged(rows: LmdbRows, monkeypatch: pytest.MonkeyPatch) -> None:
     evm = Evm(rows, LAW)
     grown(evm, 3)
     pruned = ChainPruner(evm, rows)

@@ -1,6 +1,4 @@
-"""Receipts and their proofs: the root is the one that py-evm puts into the header, and nothing but what is under it is
-shown.
-"""
+"""Receipt proofs: the root matches py-evm's header, and only receipts under that root verify."""
 
 import pytest
 import rlp
@@ -39,7 +37,7 @@ def attributes(slot: int, *grants: Grant) -> Attributes:
 
 @pytest.fixture(scope="module")
 def chain() -> tuple[Evm, Digest]:
-    """A block of forty transactions, every third of which its contract refuses."""
+    """A block of forty transactions, every third of which reverts."""
     evm = Evm(MemoryRows(), LAW)
     first, payload = evm.build(evm.genesis, attributes(1, Grant(ME, 10**9)), [])
     evm.execute(evm.genesis, attributes(1, Grant(ME, 10**9)), payload)
@@ -55,7 +53,7 @@ def chain() -> tuple[Evm, Digest]:
     return evm, name
 
 
-def test_the_root_is_the_headers_and_each_receipt_is_shown_by_its_nodes(chain: tuple[Evm, Digest]) -> None:
+def test_root_matches_header_and_every_receipt_verifies(chain: tuple[Evm, Digest]) -> None:
     evm, name = chain
     block, header = evm.payload(name), bytes(rlp.encode(evm.header(name)))
     assert block is not None
@@ -70,7 +68,7 @@ def test_the_root_is_the_headers_and_each_receipt_is_shown_by_its_nodes(chain: t
 
 
 @given(st.data())
-def test_nothing_else_is_shown(chain: tuple[Evm, Digest], data: st.DataObject) -> None:
+def test_tampered_proof_is_rejected(chain: tuple[Evm, Digest], data: st.DataObject) -> None:
     evm, name = chain
     block = evm.payload(name)
     assert block is not None
@@ -93,6 +91,6 @@ def test_nothing_else_is_shown(chain: tuple[Evm, Digest], data: st.DataObject) -
 
 
 @given(st.binary(max_size=100))
-def test_a_header_is_the_one_of_its_name_or_none(data: bytes) -> None:
+def test_header_with_wrong_hash_is_rejected(data: bytes) -> None:
     with pytest.raises(MalformedError):
         header_fields(data, named(1))

@@ -1,4 +1,4 @@
-"""RLP from strangers: what the library reads is what we read, and what nests too deep never reaches it."""
+"""Untrusted RLP decodes as in the library, and input nested too deeply never reaches the library."""
 
 from typing import Any
 
@@ -19,7 +19,7 @@ def depth_of(tree: Any) -> int:
 
 
 @given(TREES)
-def test_what_nests_as_ethereum_does_is_read_as_the_library_reads_it(tree: Any) -> None:
+def test_decoding_matches_library_within_depth_limit(tree: Any) -> None:
     data = bytes(rlp.encode(tree))
     if depth_of(tree) <= DEPTH_MAX:
         assert decode_rlp(data) == tree
@@ -29,14 +29,14 @@ def test_what_nests_as_ethereum_does_is_read_as_the_library_reads_it(tree: Any) 
 
 
 @given(st.binary(max_size=120))
-def test_any_bytes_are_read_or_refused(data: bytes) -> None:
+def test_arbitrary_bytes_round_trip_or_are_rejected(data: bytes) -> None:
     try:
         assert rlp.encode(decode_rlp(data)) == data
     except MalformedError:
         return
 
 
-def test_one_too_deep_is_told_wherever_it_stands() -> None:
+def test_excess_depth_is_detected_at_any_position() -> None:
     check_depth(nested(DEPTH_MAX))
     for data in (nested(DEPTH_MAX + 1), bytes(rlp.encode([b"x" * 99, [b""]])) + nested(50_000)):
         with pytest.raises(MalformedError, match="nested deeper"):

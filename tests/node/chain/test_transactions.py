@@ -1,4 +1,4 @@
-"""Transactions: what we sign is what others read, and what is none is refused with a reason."""
+"""Transactions: signing is compatible with other implementations, and invalid input is rejected with a reason."""
 
 from contextlib import suppress
 from typing import Any
@@ -36,7 +36,7 @@ def signed(secret: bytes = b"\1" * 32, nonce: int = 0, **says: Any) -> bytes:
 
 
 @given(SECRETS, st.integers(0, 2**64 - 2), st.binary(max_size=200), st.integers(0, 2**128), st.integers(0, 1_000))
-def test_what_is_signed_is_what_an_independent_implementation_reads(
+def test_signed_transaction_decodes_in_independent_implementation(
     secret: bytes, nonce: int, data: bytes, value: int, tip: int
 ) -> None:
     made = signed(secret, nonce, data=data, gas=500_000, value=value, tip=tip)
@@ -51,9 +51,7 @@ def test_what_is_signed_is_what_an_independent_implementation_reads(
 
 
 @given(st.integers(0, 3), SECRETS, st.integers(0, 2**64 - 2), st.binary(max_size=60))
-def test_transactions_of_older_kinds_are_read_like_those_of_ours(
-    kind: int, secret: bytes, nonce: int, data: bytes
-) -> None:
+def test_legacy_and_access_list_transactions_are_decoded(kind: int, secret: bytes, nonce: int, data: bytes) -> None:
     key: Any = PrivateKey(secret)
     says: Any = {"nonce": nonce, "gas": 100_000, "to": TO, "value": 1, "data": data}
     if kind == 0:
@@ -72,13 +70,13 @@ def test_transactions_of_older_kinds_are_read_like_those_of_ours(
 
 
 @given(st.binary(max_size=300) | st.binary(max_size=200).map(lambda data: b"\2" + rlp.encode([data] * 12)))
-def test_any_bytes_are_refused_with_a_reason(data: bytes) -> None:
+def test_arbitrary_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(MalformedError):
         read(data, CHAIN)
 
 
 def nested(depth: int) -> bytes:
-    """Lists within lists, as nobody writes them."""
+    """Return RLP lists nested to the given depth."""
     made = b""
     for _ in range(depth):
         size = len(made)
@@ -88,8 +86,8 @@ def nested(depth: int) -> bytes:
 
 
 @pytest.mark.parametrize("depth", [10, 900, 20_000])
-def test_lists_within_lists_are_refused_like_any_bytes(depth: int) -> None:
-    """As a fault of whoever wrote them: one message must not end the node that reads it."""
+def test_deeply_nested_lists_are_rejected(depth: int) -> None:
+    """This counts as the sender's error: a single message must not crash the receiving node."""
     deep = nested(depth)
     for data in (deep, b"\1" + deep, b"\2" + deep, rlp.encode([b""] * 5) + deep):
         with pytest.raises(MalformedError):
@@ -102,7 +100,7 @@ def test_lists_within_lists_are_refused_like_any_bytes(depth: int) -> None:
 
 
 @pytest.mark.parametrize("place", range(12))
-def test_a_list_where_bytes_belong_and_bytes_where_a_list_does_are_refused(place: int) -> None:
+def test_wrong_rlp_field_type_is_rejected(place: int) -> None:
     fields: Any = rlp.decode(signed()[1:])
     for wrong in ([b"x"] * 20, [], [[b"x" * 20, []]], b"x"):
         if isinstance(wrong, list) != (place == 8) or wrong == [b"x"] * 20:
@@ -111,7 +109,7 @@ def test_a_list_where_bytes_belong_and_bytes_where_a_list_does_are_refused(place
 
 
 @given(st.data())
-def test_a_bit_that_is_turned_makes_it_another_ones_or_nothing(data: st.DataObject) -> None:
+def test_bit_flip_changes_sender_or_invalidates_transaction(data: st.DataObject) -> None:
     made = bytearray(signed(nonce=300, data=b"what it says", gas=100_000))
     at = data.draw(st.integers(0, 8 * len(made) - 1))
     made[at // 8] ^= 1 << at % 8
@@ -134,12 +132,12 @@ def test_a_bit_that_is_turned_makes_it_another_ones_or_nothing(data: st.DataObje
         ({"data": bytes(BYTES_MAX), "gas": GAS_LIMIT}, "^oversized data"),
     ],
 )
-def test_what_no_block_may_hold_is_not_spread(says: dict[str, Any], reason: str) -> None:
+def test_transaction_invalid_in_any_block_is_rejected(says: dict[str, Any], reason: str) -> None:
     with pytest.raises(MalformedError, match=reason):
         read(signed(**says), CHAIN)
 
 
-def test_a_signature_has_one_form() -> None:
+def test_non_canonical_signature_or_encoding_is_rejected() -> None:
     fields: Any = rlp.decode(signed()[1:])
     twin = [
         *fields[:9],
@@ -154,7 +152,7 @@ def test_a_signature_has_one_form() -> None:
         read(b"\2" + rlp.encode([b"\0" + fields[0], *fields[1:]]), CHAIN)
 
 
-def test_a_transaction_that_is_bound_to_no_chain_is_refused() -> None:
+def test_transaction_without_chain_id_is_rejected() -> None:
     key: Any = PrivateKey(b"\1" * 32)
     says: Any = {"nonce": 0, "gas_price": 9, "gas": 21_000, "to": TO, "value": 0, "data": b""}
     old: Any = PragueTransactionBuilder.create_unsigned_transaction(**says)

@@ -1,4 +1,4 @@
-"""A little world of gossip routers: one heap, latency, loss, and outboxes as small and slow as a host's on Tor."""
+"""A small simulation of gossip routers with latency, loss and outboxes as small and slow as those on Tor."""
 
 import heapq
 import random
@@ -20,8 +20,8 @@ TOPIC: Final = "beacons"
 START: Final = Millis(1_700_000_000_000)
 OUTBOX_BYTES: Final = 256 << 10
 OUTBOX_FRAMES: Final = 64
-BYTES_PER_MS: Final = 100  # of one link
-LATENCY_MS: Final = 300  # a frame takes a half to one and a half of it
+BYTES_PER_MS: Final = 100  # per link
+LATENCY_MS: Final = 300  # a frame takes 0.5 to 1.5 times this
 
 
 @cache
@@ -42,7 +42,7 @@ def accept(_topic: str, _author: NodeId, _data: bytes) -> Acceptance:
 
 
 class World:
-    """Nodes in a random graph, all subscribed to one topic. Signatures are taken as good: test_gossip has real ones."""
+    """Nodes in a random graph, all subscribed to one topic. Signatures are not verified; test_gossip covers that."""
 
     def __init__(self, count: int, degree: int, seed: int, limits: GossipLimits | None = None) -> None:
         self.rng = random.Random(seed)
@@ -57,7 +57,7 @@ class World:
         self._heap: list[tuple[int, int, NodeId, TimerKey | tuple[NodeId, bytes]]] = []
         self._tick = 0
         self._armed: dict[tuple[NodeId, TimerKey], int] = {}
-        self._outbox: dict[tuple[NodeId, NodeId], deque[tuple[float, int]]] = {}  # (when it has left, bytes)
+        self._outbox: dict[tuple[NodeId, NodeId], deque[tuple[float, int]]] = {}  # (departure time, bytes)
         self.nodes: dict[NodeId, Gossip] = {}
         for index in range(count):
             self.nodes[node(index)] = Gossip(
@@ -130,11 +130,11 @@ class World:
                 case _ if self._armed.get((me, what)) == tick:
                     self.apply(me, router.on_timer(self.now, what))
                 case _:
-                    pass  # replaced since
+                    pass  # the timer was replaced
         self.now = Millis(end)
 
     def publish(self, author: NodeId, data: bytes) -> bytes:
-        """Publish and return the id."""
+        """Publish a message and return its ID."""
         actions = self.nodes[author].on_command(self.now, 1, Publish(TOPIC, data))
         self.apply(author, actions)
         (result,) = (each.result for each in actions if isinstance(each, Finished))
@@ -142,5 +142,5 @@ class World:
         return result
 
     def missing(self, ids: Iterable[bytes]) -> int:
-        """Deliveries that should have been exactly one and were not, over all nodes."""
+        """Count the (message, node) pairs that were not delivered exactly once."""
         return sum(self.delivered[me, each] != 1 for each in ids for me in self.nodes)

@@ -1,6 +1,4 @@
-"""Little worlds for the DHT's tests: well-filled tables without traffic, and parts that talk over links of Tor's
-shape.
-"""
+"""Small simulations for the DHT tests: prefilled routing tables, and nodes linked with Tor-like latency."""
 
 import heapq
 import random
@@ -20,7 +18,7 @@ from node.overlay.wire import peer_id
 
 START = Millis(1_700_000_000_000)
 Liar = Callable[[NodeId, KadMessage], KadMessage | bytes | None]
-"""(asker, request) to an answer, bytes that are none, or silence."""
+"""Maps (requester, request) to a response, malformed bytes, or None for no response."""
 
 
 def nodes_of(rng: random.Random, count: int) -> list[NodeId]:
@@ -28,7 +26,9 @@ def nodes_of(rng: random.Random, count: int) -> list[NodeId]:
 
 
 def fill(table: Table, me: NodeId, everybody: Sequence[tuple[int, NodeId]], rng: random.Random, bucket: int) -> None:
-    """Give a table up to `bucket` random contacts of every bucket, as a long life would; everybody: sorted by place."""
+    """Fill each bucket with up to `bucket` random contacts, as after a long uptime. `everybody` is sorted by
+    position.
+    """
     at = place(me)
     for bit in range(255, 225, -1):
         low = ((at >> bit) ^ 1) << bit
@@ -42,16 +42,16 @@ def true_nearest(nodes: Sequence[NodeId], target: int, count: int) -> list[NodeI
 
 
 def tor_ms(rng: random.Random) -> int:
-    """A round trip over a built circuit."""
+    """Return a random round-trip time over an established circuit."""
     return int(rng.lognormvariate(0, 0.5) * 1000)
 
 
 def follow(
     lookup: Lookup, answer: Callable[[NodeId], tuple[int, Sequence[NodeId] | None]], now: int = 0
 ) -> tuple[int, int]:
-    """Run a look-up to its end: (ms until the answer, peers named or None for a failure) for each question asked.
+    """Run a lookup to completion; return its end time and the peak number of concurrent queries.
 
-    Returns when it ended, and the most questions that were out at once.
+    For each query, `answer` returns the delay in ms and the peers in the response, or None for a failure.
     """
     heap: list[tuple[int, int, NodeId, Sequence[NodeId] | None]] = []
     number = count()
@@ -76,7 +76,7 @@ def follow(
 
 
 def validate(key: bytes, value: bytes, _now: Millis) -> Freshness | None:
-    """Accepts ok ‖ sequence u64 ‖ expiry u64 ‖ anything."""
+    """Accept values of the form ok ‖ sequence u64 ‖ expiry u64 ‖ anything."""
     if not value.startswith(b"ok") or len(value) < 18 or not key.startswith(b"/t/"):
         return None
     return Freshness(int.from_bytes(value[2:10], "big"), Millis(int.from_bytes(value[10:18], "big")))
@@ -87,7 +87,7 @@ def value_of(sequence: int, expires: int, more: bytes = b"") -> bytes:
 
 
 class KadWorld:
-    """Parts on one virtual clock. Who is in `liars` answers by a function, who is in `silent` not at all."""
+    """DHT nodes on one virtual clock. Nodes in `liars` respond through a function; nodes in `silent` never respond."""
 
     def __init__(self, seed: int, size: int, limits: DhtLimits | None = None) -> None:
         self.rng = random.Random(seed)
@@ -127,7 +127,7 @@ class KadWorld:
             fill(part.table, node, everybody, self.rng, self.limits.routing.bucket)
 
     def command(self, node: NodeId, order: object) -> object:
-        """The result of a command; the world runs on until it is there."""
+        """Run the simulation until the command finishes and return its result."""
         call = self.order(node, order)
         while call not in self.results:
             self.step()

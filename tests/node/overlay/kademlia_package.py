@@ -1,8 +1,7 @@
-"""The routing table and the crawl of PyPI's kademlia in our key space, without its transport and without asyncio:
-baseline and oracle.
+"""The routing table and crawl of PyPI's kademlia, adapted to our key space as a baseline and test oracle.
 
-The package is 160-bit, UDP and asyncio. Its table takes 256-bit places once `flush` is overridden; its crawl waits in
-one function alone (gather_dict), in whose place the questions of a round are answered here one after the other.
+The package uses 160-bit IDs, UDP and asyncio. Its table accepts 256-bit positions once `flush` is overridden. Its crawl
+waits only in gather_dict, which is replaced here by a function that answers a round's queries sequentially.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -16,18 +15,18 @@ from kademlia.routing import KBucket, RoutingTable  # type: ignore[import-untype
 
 
 class WideTable(RoutingTable):  # type: ignore[misc]
-    """Of 256-bit places."""
+    """A routing table for 256-bit positions."""
 
     def flush(self) -> None:
         self.buckets = [KBucket(0, 2**256, self.ksize)]
 
     def nearest(self, target: int, count: int) -> list[int]:
-        """The places that the package takes for nearest to a target, nearest first."""
+        """Return the positions that the package considers nearest to the target, nearest first."""
         return [node.long_id for node in self.find_neighbors(node_of(target), count)]
 
 
 class Crawled(NamedTuple):
-    """What a crawl found, what it asked, in how many rounds, and how long it took."""
+    """The result of a crawl: positions found, number of queries and rounds, and duration."""
 
     places: list[int]
     queries: int
@@ -37,15 +36,14 @@ class Crawled(NamedTuple):
 
 @lru_cache(maxsize=1 << 16)
 def node_of(place: int) -> Node:
-    """The package's name for a place; all live at one address, which nothing here looks at. Kept, as ours are."""
+    """Return the package's node for a position, with a dummy address. Cached, like our own positions."""
     return Node(place.to_bytes(32, "big"), "host", 1)
 
 
 def table_of(me: int, contacts: Iterable[int], k: int) -> WideTable:
-    """The table of a node with these contacts: all of them, if at most k lie at each distance from it (by its highest
-    bit).
+    """Build a node's table. It holds all the contacts if at most k share each distance (by highest bit).
 
-    Then no bucket that may not be split is ever full, so it pings nobody; without a protocol it would raise.
+    In that case no unsplittable bucket overflows, so the table sends no ping, which would raise without a protocol.
     """
     table = WideTable(None, k, node_of(me))
     for contact in contacts:
@@ -54,7 +52,7 @@ def table_of(me: int, contacts: Iterable[int], k: int) -> WideTable:
 
 
 class _Answers:
-    """Stands for the package's protocol: a question is answered at once from the table of whoever is asked."""
+    """A fake of the package's protocol that answers each query immediately from the queried node's table."""
 
     def __init__(self, tables: Mapping[int, WideTable], k: int) -> None:
         self.tables, self.k = tables, k
@@ -64,8 +62,8 @@ class _Answers:
 
 
 def crawl(tables: Mapping[int, WideTable], me: int, target: int, k: int, alpha: int, ms: Callable[[], int]) -> Crawled:
-    """Look up a target from a node as the package does; ms draws a round trip, and a round takes as long as its
-    slowest.
+    """Look up a target with the package's crawl. `ms` samples a round trip; a round lasts as long as its slowest
+    query.
     """
     queries = rounds = took = 0
 

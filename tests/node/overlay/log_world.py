@@ -1,4 +1,4 @@
-"""What the tests of logs and reconcile share: authors, entries, and a small world of nodes on virtual time."""
+"""Shared helpers for the log and reconciliation tests: authors, entries and a small simulation on virtual time."""
 
 import heapq
 from collections.abc import Callable, Iterable
@@ -28,7 +28,7 @@ IDS: Final = [NodeId(keys.public) for keys in KEYS]
 
 
 def verify(public: bytes, signature: bytes, message: bytes) -> bool:
-    """The real check, for messages that carry their domain, which is the only one used here."""
+    """Verify the signature of a message prefixed with the entry domain, the only domain used here."""
     prefix = b"lucid/entry/v1" + NETWORK
     return message.startswith(prefix) and verify_in_domain(public, signature, "entry", NETWORK, message[len(prefix) :])
 
@@ -46,7 +46,7 @@ def entry(
     expiry: int = LATER,
     body: bytes = b"x",
 ) -> bytes:
-    """A signed entry of an author, well-formed or not as asked."""
+    """Return a signed entry; the arguments may make it malformed."""
     claim = base if base is not None else seq if log is DIRECTORY else 0
     plain = LogEntry(IDS[author], log, epoch, seq, claim, part, rest, previous, Millis(expiry), body)
     return sign_entry(plain, KEYS[author], NETWORK)
@@ -61,7 +61,7 @@ def digest(data: bytes) -> Digest:
 
 
 def chained(author: int, log: LogName, how_many: int, *, epoch: int = 0, body: bytes = b"x") -> list[bytes]:
-    """An honest history from seq 0 on."""
+    """Return a valid chain of entries starting at seq 0."""
     out: list[bytes] = []
     previous = ZEROS
     for seq in range(how_many):
@@ -71,13 +71,13 @@ def chained(author: int, log: LogName, how_many: int, *, epoch: int = 0, body: b
 
 
 def make_logs(me: int = 0, **options: Any) -> Logs:
-    """Logs of one node that admits everybody and keeps every index, unless told otherwise."""
+    """Create a node's logs that, by default, admit every author and store every index."""
     chosen: dict[str, Any] = {"admitted": lambda _author: True, "keeps": lambda _author: True, "verify": verify}
     return Logs(IDS[me], KEYS[me], NETWORK, **(chosen | options))
 
 
 def give_all(logs: Logs, entries: Iterable[bytes], now: int = NOW) -> list[Any]:
-    """Check and admit entries as a frame of each alone."""
+    """Check and admit each entry as if it had arrived in its own frame."""
     out: list[Any] = []
     for data in entries:
         out += logs.admit(IDS[63], logs.check(Millis(now), data))
@@ -85,7 +85,7 @@ def give_all(logs: Logs, entries: Iterable[bytes], now: int = NOW) -> list[Any]:
 
 
 def held(logs: Logs) -> dict[tuple[LogName, NodeId], list[bytes]]:
-    """Everything a node holds, byte by byte."""
+    """Return the raw bytes of every entry that a node stores."""
     return {(log, author): [one.raw for one in chain] for log in LogName for author, chain in logs.shelf(log).chains()}
 
 
@@ -94,7 +94,7 @@ def facts(actions: Iterable[Any], kind: type) -> list[Any]:
 
 
 def state(part: object, seen: dict[int, Any] | None = None) -> Any:
-    """A deep copy of everything an object holds, comparable by ==, without what is merely kept to save work."""
+    """Return a deep snapshot of an object's state that is comparable with == and excludes caches."""
     seen = {} if seen is None else seen
     if isinstance(part, (bytes, bytearray, str, int, type(None))):
         return bytes(part) if isinstance(part, bytearray) else part
@@ -117,17 +117,17 @@ def state(part: object, seen: dict[int, Any] | None = None) -> Any:
 
 @dataclass
 class Faults:
-    """What the links do until they heal; probabilities in percent."""
+    """Link faults until the links heal; probabilities are in percent."""
 
     lost: int = 0
     silent: int = 0
-    """Of the lost ones, how many are lost without a Failed."""
+    """The share of lost frames that produce no Failed event."""
     delay_max: int = 2_000
 
 
 @dataclass
 class Node:
-    """One node: its machines, its store, its timers."""
+    """A node's state machines, store and timers."""
 
     number: int
     logs: Logs
@@ -140,7 +140,7 @@ class Node:
 
 
 class World:
-    """Nodes, all connected unless told otherwise; every choice comes from one seed."""
+    """A seeded simulation of nodes, fully connected by default."""
 
     def __init__(
         self,
