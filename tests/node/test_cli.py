@@ -1,4 +1,4 @@
-"""The command line as a contract: exit codes, the sentence, the JSON, and nothing lost whatever is typed."""
+"""The command-line contract: exit codes, error messages, JSON output, and no data loss on any input."""
 
 import json
 import os
@@ -31,7 +31,7 @@ def passphrase(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.fixture
 def typed(tmp_path: Path, passphrase: Path, capsys: pytest.CaptureFixture[str]) -> Typed:
-    """Types a command with --json at a home of the test's own: exit code, facts, stderr."""
+    """A function that runs a command with --json in the test's data directory and returns (code, JSON, stderr)."""
 
     def type_it(*words: str | Path) -> tuple[int, dict[str, Any], str]:
         capsys.readouterr()
@@ -51,7 +51,7 @@ def home(typed: Typed, tmp_path: Path) -> Path:
 
 @pytest.fixture
 def recorded(home: Path, typed: Typed, tmp_path: Path) -> str:
-    """A session of several chunks, all of them raw."""
+    """The ID of a recorded session with several chunks of raw data."""
     (tmp_path / "input").write_bytes(os.urandom(300_000))
     code, facts, _ = typed("record", "--input", tmp_path / "input", "--chunk-bytes", "65536:131072")
     assert code == 0
@@ -60,7 +60,7 @@ def recorded(home: Path, typed: Typed, tmp_path: Path) -> str:
     return session
 
 
-def test_a_recording_is_listed_verified_exported_and_played(
+def test_recording_is_listed_verified_exported_and_played(
     recorded: str, typed: Typed, tmp_path: Path, home: Path
 ) -> None:
     _, listed, _ = typed("sessions")
@@ -79,7 +79,7 @@ def test_a_recording_is_listed_verified_exported_and_played(
     assert typed("play", recorded, "--out", tmp_path / "out")[0] == 0
     assert (tmp_path / "out").read_bytes() == (tmp_path / "input").read_bytes()
     assert typed("scrub")[1]["valid"]
-    alone = subprocess.run(  # a machine without home and keys
+    alone = subprocess.run(  # simulates a machine without a data directory or keys
         [
             sys.executable,
             "-m",
@@ -103,7 +103,7 @@ def test_a_recording_is_listed_verified_exported_and_played(
     assert NO_SIGNER not in facts["not_proven"]
 
 
-def test_the_youngest_session_is_called_last(
+def test_last_refers_to_the_newest_session(
     recorded: str, typed: Typed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert typed("verify", "last")[1]["session"] == recorded
@@ -116,9 +116,7 @@ def test_the_youngest_session_is_called_last(
     assert [one["session"] for one in typed("delete", "last", "--yes")[1]["deleted"]] == [second]
 
 
-def test_a_bundle_signed_by_a_stranger_says_so_and_fails_when_the_signer_is_required(
-    recorded: str, typed: Typed, tmp_path: Path
-) -> None:
+def test_untrusted_signer_is_reported_and_fails_only_if_required(recorded: str, typed: Typed, tmp_path: Path) -> None:
     bundle = tmp_path / "bundle.tar"
     typed("export", recorded, "--out", bundle)
     trusted = "11" * 32
@@ -130,7 +128,7 @@ def test_a_bundle_signed_by_a_stranger_says_so_and_fails_when_the_signer_is_requ
 
 
 @pytest.mark.parametrize("damage", ["flip", "truncate", "remove", "swap"])
-def test_damage_to_a_stored_chunk_names_the_chunk(damage: str, recorded: str, typed: Typed, home: Path) -> None:
+def test_damaged_chunk_is_named_by_verify_and_play(damage: str, recorded: str, typed: Typed, home: Path) -> None:
     from node.sessions.records import load
     from node.store.files import ChunkFiles
     from node.store.reading import read_only
@@ -178,7 +176,7 @@ def test_damage_to_a_stored_chunk_names_the_chunk(damage: str, recorded: str, ty
         (["keys", "import", "/gone"], 3, "/gone"),
     ],
 )
-def test_a_mistake_gets_one_sentence_and_its_code(
+def test_user_error_prints_one_line_and_sets_exit_code(
     words: list[str], code: int, part: str, recorded: str, typed: Typed
 ) -> None:
     got, facts, said = typed(*words)
@@ -188,7 +186,7 @@ def test_a_mistake_gets_one_sentence_and_its_code(
     assert facts["code"] == code
 
 
-def test_an_empty_input_makes_no_session(home: Path, typed: Typed, tmp_path: Path) -> None:
+def test_empty_input_creates_no_session(home: Path, typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "empty").touch()
     code, _, said = typed("record", "--input", tmp_path / "empty")
     assert (code, "empty" in said) == (3, True)
@@ -202,14 +200,14 @@ def test_usage_errors_exit_2(home: Path) -> None:
         assert ended.value.code == 2
 
 
-def test_a_home_written_by_a_newer_version_is_left_alone(recorded: str, typed: Typed, home: Path) -> None:
+def test_data_directory_from_newer_version_is_refused(recorded: str, typed: Typed, home: Path) -> None:
     (home / "version").write_text(f"{HOME_VERSION + 1}\n")
     for words in (["sessions"], ["verify", recorded], ["record", "--input", "/dev/zero"], ["recover"], ["scrub"]):
         code, _, said = typed(*words)
         assert (code, "newer" in said) == (2, True)
 
 
-def test_every_error_in_the_settings_is_named_at_once(home: Path, typed: Typed, tmp_path: Path) -> None:
+def test_all_settings_errors_are_reported_together(home: Path, typed: Typed, tmp_path: Path) -> None:
     (home / "config.toml").write_text("[record]\nfps = 900\ncolour = 1\n[attic]\nx = 1\n[store]\nquota_gb = 'much'\n")
     code, _, said = typed("record", "--input", tmp_path / "x")
     assert code == 2
@@ -217,7 +215,7 @@ def test_every_error_in_the_settings_is_named_at_once(home: Path, typed: Typed, 
         assert part in said
 
 
-def test_a_closed_vault_opens_with_its_passphrase_only(
+def test_encrypted_vault_requires_correct_passphrase(
     tmp_path: Path, passphrase: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     home, wrong = str(tmp_path / "closed"), tmp_path / "wrong"
@@ -252,7 +250,7 @@ def test_exported_keys_play_a_recording_on_another_machine(
     assert (tmp_path / "out").read_bytes() == (tmp_path / "input").read_bytes()
 
 
-def test_reading_works_beside_a_recorder(home: Path, typed: Typed, tmp_path: Path) -> None:
+def test_read_commands_work_while_recording(home: Path, typed: Typed, tmp_path: Path) -> None:
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     command = [sys.executable, "-m", "node", "--home", str(home), "record", "--input", str(pipe)]
@@ -297,8 +295,8 @@ print(len(pages))
 """
 
 
-def test_a_damaged_store_is_a_fault_and_no_traceback(recorded: str, home: Path) -> None:
-    """Every page of the records overwritten in turn: each command says something sensible."""
+def test_damaged_store_is_reported_without_traceback(recorded: str, home: Path) -> None:
+    """Overwrite each page of the database in turn and run `verify`."""
     done = subprocess.run(
         [sys.executable, "-c", DAMAGED, str(home), recorded], capture_output=True, text=True, check=False
     )
@@ -330,7 +328,7 @@ FOREIGN_TOR = '[tor]\nmode = "external"\nsocks = "127.0.0.1:9050"\nonion = "{}.o
         (f'[web]\nreader = "{{}}"\nlisten = "127.0.0.1:8080"\n{FOREIGN_TOR}', "web.reader"),
     ],
 )
-def test_a_reader_without_a_server_or_a_tor_of_ours_is_refused(
+def test_client_key_setting_requires_server_and_controllable_tor(
     settings: str, named: str, home: Path, typed: Typed
 ) -> None:
     (home / "config.toml").write_text(settings.format("A" * 52, "a" * 56))
@@ -339,7 +337,7 @@ def test_a_reader_without_a_server_or_a_tor_of_ours_is_refused(
     assert named in said
 
 
-def test_who_may_open_the_page_is_made_listed_and_removed(home: Path, typed: Typed, passphrase: Path) -> None:
+def test_web_links_accounts_and_tokens_are_managed(home: Path, typed: Typed, passphrase: Path) -> None:
     assert typed("web", "link")[0] == 0, "a home is made with a page"
     (home / "config.toml").write_text("")
     code, _, said = typed("web", "link")

@@ -1,4 +1,4 @@
-"""Commands that report on stored data exit with 0 only if the result is complete, and hand on nothing damaged."""
+"""Commands that report on stored data exit with 0 only if the result is complete, and never export damaged data."""
 
 import shutil
 from collections.abc import Mapping
@@ -46,7 +46,7 @@ def last_row(home: Path, session: str) -> tuple[tuple[Any, ...], Row]:
 
 
 @pytest.mark.parametrize("damage", [flip_a_bit, Path.unlink])
-def test_no_export_hands_on_a_damaged_chunk(recorded: str, typed: Typed, home: Path, tmp_path: Path, damage) -> None:
+def test_export_refuses_damaged_chunk(recorded: str, typed: Typed, home: Path, tmp_path: Path, damage) -> None:
     damage(max(home.glob("chunks/*/*")))
     recipient = typed("keys", "show")[1]["identity"]
     for options in (
@@ -60,7 +60,7 @@ def test_no_export_hands_on_a_damaged_chunk(recorded: str, typed: Typed, home: P
     assert typed("export", recorded, "--out", tmp_path / "proof.tar")[0] == 0, "the records are intact"
 
 
-def test_no_export_hands_on_damaged_records(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
+def test_export_refuses_damaged_records(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
     key, row = last_row(home, recorded)
     commit(home, Put("chunks", key, pack(replace(row, chunk=replace(row.chunk, plain=row.chunk.plain ^ 1)))))
     code, _, stderr = typed("export", recorded, "--out", tmp_path / "proof.tar")
@@ -68,7 +68,7 @@ def test_no_export_hands_on_damaged_records(recorded: str, typed: Typed, home: P
 
 
 @pytest.mark.parametrize("daemon", ["repairs", "fails", "only claims to"])
-async def test_export_play_and_the_api_have_the_daemon_repair_a_chunk_and_check_it_again(
+async def test_export_play_and_api_request_chunk_repair_and_recheck(
     recorded: str, typed: Typed, home: Path, tmp_path: Path, daemon: str
 ) -> None:
     file = max(home.glob("chunks/*/*"))
@@ -110,7 +110,7 @@ async def test_export_play_and_the_api_have_the_daemon_repair_a_chunk_and_check_
         assert (response.is_error, "is damaged" in response.text) == (True, True)
 
 
-def test_scrub_and_keys_drill_do_not_vouch_for_sessions_that_the_store_has_lost(
+def test_scrub_and_keys_drill_fail_if_store_has_lost_sessions(
     recorded: str, typed: Typed, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shutil.copytree(home / "store", tmp_path / "older")
@@ -132,7 +132,7 @@ def test_recover_fails_for_a_damaged_store_without_a_redo_log(recorded: str, typ
     assert (code, Path(facts["damaged_store"]).exists()) == (1, True)
 
 
-def test_an_export_without_the_voting_keys_is_written_and_is_no_success(
+def test_export_without_voting_keys_is_written_but_exits_1(
     typed: Typed, home: Path, passphrase: Path, tmp_path: Path
 ) -> None:
     (home / "eras").mkdir(exist_ok=True)
@@ -141,7 +141,7 @@ def test_an_export_without_the_voting_keys_is_written_and_is_no_success(
     assert (code, facts["complete"], (tmp_path / "keys").exists()) == (1, False, True)
 
 
-def test_an_import_keeps_the_voting_keys_that_the_export_lacks(
+def test_import_keeps_voting_keys_missing_from_export(
     typed: Typed, home: Path, passphrase: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.wallet.vault.MEMORY_BYTES", 1 << 16)
@@ -153,9 +153,7 @@ def test_an_import_keeps_the_voting_keys_that_the_export_lacks(
     assert typed("keys", "drill", "--from", tmp_path / "whole", *opens)[0] == 0
 
 
-def test_delete_unknown_spares_what_recover_would_take_in(
-    recorded: str, typed: Typed, home: Path, tmp_path: Path
-) -> None:
+def test_delete_unknown_keeps_recoverable_files(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
     key, row = last_row(home, recorded)  # the recorder was killed between sealing this chunk and recording it
     commit(home, Delete("chunks", key), Delete("files", (row.chunk.file,)), Delete("manifests", key[:1]))
     before = files_in(home / "chunks")

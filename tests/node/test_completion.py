@@ -1,4 +1,4 @@
-"""Completion: what each shell is given names every command and option, and bash completes with it."""
+"""Shell completion: each script covers all commands and options, and the bash script works."""
 
 import re
 import subprocess
@@ -47,7 +47,7 @@ def test_bash_completes_commands_options_choices_and_files(
     assert set(done.stdout.split()) == offered, done.stderr
 
 
-def test_every_shell_knows_every_command(places: dict[str, Path], capsys: pytest.CaptureFixture[str]) -> None:
+def test_every_shell_script_contains_every_command(places: dict[str, Path], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         main(["--help"])
     commands = re.findall(r"^    ([a-z]+)\b", capsys.readouterr().out, flags=re.MULTILINE)
@@ -56,14 +56,14 @@ def test_every_shell_knows_every_command(places: dict[str, Path], capsys: pytest
         assert set(commands) <= set(re.findall(r"[a-z]+", place.read_text()))
 
 
-def test_a_shell_is_named_or_all_of_them(capsys: pytest.CaptureFixture[str]) -> None:
+def test_completion_requires_shell_name_or_install(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["completion"]) == 2
     assert "--install" in capsys.readouterr().err
     assert main(["completion", "fish"]) == 0
     assert capsys.readouterr().out.startswith("#")
 
 
-def test_what_was_installed_is_removed_without_what_others_have(tmp_path: Path) -> None:
+def test_remove_deletes_only_installed_files(tmp_path: Path) -> None:
     placed = install(parser(), tmp_path)
     theirs = placed["fish"].parent / "other.fish"
     theirs.touch()

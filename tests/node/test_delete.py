@@ -1,4 +1,4 @@
-"""delete as a command: what goes, what stays provable, what is never deleted, and a kill at each moment."""
+"""The `delete` command: removed data, retained proofs, protected sessions and crash safety."""
 
 import os
 import shutil
@@ -33,7 +33,7 @@ def row_of(typed: Typed, session: str) -> dict[str, Any]:
     return next(row for row in typed("sessions")[1]["sessions"] if row["session"] == session)
 
 
-def test_what_is_deleted_is_gone_and_what_was_signed_stays(
+def test_delete_removes_chunks_and_keeps_signed_records(
     recorded: str, typed: Typed, home: Path, tmp_path: Path
 ) -> None:
     other = typed("record", "--input", tmp_path / "input")[1]["session"]
@@ -59,7 +59,7 @@ def test_what_is_deleted_is_gone_and_what_was_signed_stays(
     assert typed("status")[1]["replicas_owed"] == row_of(typed, other)["owed"]
 
 
-def test_the_store_of_yesterday_does_not_bring_it_back(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
+def test_restoring_older_store_does_not_undo_deletion(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
     shutil.copytree(home / "store", tmp_path / "copy")
     typed("delete", recorded, "--yes")
     shutil.rmtree(home / "store")
@@ -80,7 +80,7 @@ def test_the_store_of_yesterday_does_not_bring_it_back(recorded: str, typed: Typ
         (("RECORDED", "--yes", "--reason", "x" * 501), 2, "500 characters"),
     ],
 )
-def test_a_mistake_deletes_nothing(
+def test_invalid_arguments_delete_nothing(
     words: tuple[str, ...], code: int, sentence: str, recorded: str, typed: Typed, home: Path
 ) -> None:
     before = files(home)
@@ -89,7 +89,7 @@ def test_a_mistake_deletes_nothing(
     assert files(home) == before
 
 
-def test_a_legal_hold_keeps_it_and_says_whose_it_is(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
+def test_legal_hold_blocks_deletion_and_shows_reason(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
     other = typed("record", "--input", tmp_path / "input")[1]["session"]
     typed("hold", recorded, "--reason", "case 7")
     before = files(home)
@@ -100,7 +100,7 @@ def test_a_legal_hold_keeps_it_and_says_whose_it_is(recorded: str, typed: Typed,
     assert typed("delete", recorded, "--yes")[0] == 0
 
 
-def test_a_session_that_is_being_recorded_is_not_deleted(recorded: str, typed: Typed, home: Path) -> None:
+def test_session_being_recorded_is_not_deleted(recorded: str, typed: Typed, home: Path) -> None:
     folder = home / "journals" / recorded
     folder.mkdir(parents=True, exist_ok=True)
     with recording_lock(folder):
@@ -113,10 +113,10 @@ class Killed(BaseException):
     pass
 
 
-async def test_killed_at_any_moment_it_ends_deleted_or_not_begun(
+async def test_deletion_is_atomic_when_killed_at_any_step(
     recorded: str, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """At each commit, and at each file that goes."""
+    """Kill the deletion at each commit and at each file removal."""
     session, secrets = SessionId(bytes.fromhex(recorded)), unlock(Home(home), None)
     outcomes = []
     for at in range(30):
@@ -164,10 +164,10 @@ async def test_killed_at_any_moment_it_ends_deleted_or_not_begun(
     assert len(outcomes) >= 5
 
 
-async def test_another_device_of_the_owner_learns_it_unless_it_is_on_hold_there(
+async def test_other_device_applies_deletion_unless_session_is_on_hold(
     recorded: str, home: Path, tmp_path: Path
 ) -> None:
-    """A machine that has the same sessions, as after a restore; what is said travels as bodies of the owner's index."""
+    """The other devices have the same sessions, as after a restore. The deletion arrives through the session index."""
     session, secrets = SessionId(bytes.fromhex(recorded)), unlock(Home(home), None)
     others = [tmp_path / "other", tmp_path / "held"]
     for other in others:
@@ -188,7 +188,7 @@ async def test_another_device_of_the_owner_learns_it_unless_it_is_on_hold_there(
         assert bool(files(other)) is (other.name == "held")
 
 
-def test_retention_deletes_what_is_due_a_day_after_it_was_told_and_nothing_on_hold(
+def test_retention_deletes_a_day_after_notice_and_respects_holds(
     recorded: str, typed: Typed, home: Path, tmp_path: Path
 ) -> None:
     held = typed("record", "--input", tmp_path / "input")[1]["session"]
@@ -223,10 +223,8 @@ def test_retention_deletes_what_is_due_a_day_after_it_was_told_and_nothing_on_ho
     assert row_of(typed, held)["state"] == "sealed"
 
 
-def test_a_session_of_a_machine_that_did_not_know_the_year_is_kept_as_long_as_others(
-    recorded: str, typed: Typed, home: Path
-) -> None:
-    """Its records say when it was by a clock that was years behind; its files were written when they were."""
+def test_retention_keeps_session_recorded_with_wrong_clock(recorded: str, typed: Typed, home: Path) -> None:
+    """The records have timestamps from a clock that was years behind, but the file times are correct."""
     ended = row_of(typed, recorded)["ended"]
     for file in (home / "chunks").rglob("*"):
         os.utime(file, (ended / 1000 + 20 * 365 * 86_400,) * 2)
@@ -242,9 +240,7 @@ def test_a_session_of_a_machine_that_did_not_know_the_year_is_kept_as_long_as_ot
     assert trio.run(due, 20 * 365 + 91) == [SessionId(bytes.fromhex(recorded))]
 
 
-def test_room_taken_by_files_without_a_record_is_freed_on_the_owners_word(
-    recorded: str, typed: Typed, home: Path
-) -> None:
+def test_delete_unknown_removes_unreferenced_files_if_confirmed(recorded: str, typed: Typed, home: Path) -> None:
     kept = files(home)
     shutil.rmtree(home / "store")
     (home / "redo").unlink()

@@ -1,4 +1,4 @@
-"""However a command is started and whatever ends it: one sentence, and an exit code that says whose affair it is."""
+"""However a command starts or fails, it prints one error message and exits with a code for the kind of cause."""
 
 import json
 import os
@@ -36,12 +36,12 @@ COMMAND = [sys.executable, "-P", "-m", "node"]
         (OSError(24, "Too many open files"), UNAVAILABLE, "ulimit -n"),
     ],
 )
-def test_what_the_world_does_is_no_fault_of_the_program(error: BaseException, code: int, part: str) -> None:
+def test_expected_errors_are_not_reported_as_crashes(error: BaseException, code: int, part: str) -> None:
     sentence, got = explain(error)
     assert (got, part in sentence) == (code, True)
 
 
-def test_a_crash_has_its_own_code_and_leaves_its_details(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_crash_has_own_exit_code_and_writes_private_report(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     for folders, place in ((["gone", "."], "crash.txt"), (["gone"], "lucid-crash-")):
         sentence, code = explain(ZeroDivisionError("planted"), [tmp_path / folder for folder in folders])
@@ -63,7 +63,7 @@ sys.exit(cli.main())
 
 
 @pytest.mark.component
-def test_a_command_that_crashes_says_so_to_people_and_to_scripts(home: Path) -> None:
+def test_crash_is_reported_on_stderr_and_in_json(home: Path) -> None:
     words = [sys.executable, "-c", PLANTED, "--home", str(home), "scrub", "--json"]
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr.count("\n")) == (CRASHED, 1)
@@ -72,7 +72,7 @@ def test_a_command_that_crashes_says_so_to_people_and_to_scripts(home: Path) -> 
 
 
 def begun(*words: str, setup: str = "", env: dict[str, str] | None = None) -> tuple[int, str]:
-    """A command behind some lines of shell; its exit code, and what it said on stderr."""
+    """Run a command after the shell lines in `setup`. Return its exit code and stderr."""
     script = f'{setup}\nexec "$@"'
     done = subprocess.run(
         ["sh", "-c", script, "sh", *COMMAND, *words],
@@ -98,7 +98,7 @@ def begun(*words: str, setup: str = "", env: dict[str, str] | None = None) -> tu
         ("umask 077", 0, ""),
     ],
 )
-def test_a_verdict_is_the_same_wherever_it_is_asked_for(
+def test_verify_works_in_unusual_process_environments(
     setup: str, code: int, part: str, recorded: str, home: Path, tmp_path: Path
 ) -> None:
     got, said = begun("--home", str(home), "verify", recorded, setup=f"cd {tmp_path}\n{setup}")
@@ -107,7 +107,7 @@ def test_a_verdict_is_the_same_wherever_it_is_asked_for(
 
 
 @pytest.mark.component
-def test_who_has_no_folder_is_told_to_name_one(tmp_path: Path) -> None:
+def test_missing_data_or_working_directory_is_reported(tmp_path: Path) -> None:
     code, said = begun("sessions", env={"HOME": str(tmp_path)})
     assert (code, str(tmp_path / ".lucid") in said) == (UNAVAILABLE, True)
     code, said = begun("sessions", env={"LUCID_HOME": "a"}, setup=f"cd {tmp_path}; mkdir gone; cd gone; rmdir ../gone")
@@ -115,7 +115,7 @@ def test_who_has_no_folder_is_told_to_name_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.component
-def test_usage_errors_are_one_sentence_and_json(capsys: pytest.CaptureFixture[str]) -> None:
+def test_usage_error_prints_one_line_and_json(capsys: pytest.CaptureFixture[str]) -> None:
     from node.cli import main
 
     for words in (["record", "--duration", "soon"], ["verify"], ["nonsense"], []):
@@ -165,9 +165,7 @@ sys.exit(cli.main())
 
 
 def signalled(work: str, by: signal.Signals, folder: Path) -> tuple[int, str, str]:
-    """Send a signal to a command that does one of SLOW's kinds of work; return its exit code, further stdout and
-    stderr.
-    """
+    """Signal a command that runs the function `work` of SLOW. Return its exit code, remaining stdout and stderr."""
     words = [sys.executable, "-c", SLOW, work, "--home", str(folder), "play", "abcd", "--out", str(folder / "new")]
     with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as running:
         assert running.stdout is not None
@@ -180,7 +178,7 @@ def signalled(work: str, by: signal.Signals, folder: Path) -> tuple[int, str, st
 @pytest.mark.component
 @pytest.mark.parametrize("work", ["blocking", "in_trio"])
 @pytest.mark.parametrize("by", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT])
-def test_a_signal_ends_a_command_tidily(work: str, by: signal.Signals, tmp_path: Path) -> None:
+def test_signal_stops_command_and_removes_partial_output(work: str, by: signal.Signals, tmp_path: Path) -> None:
     assert signalled(work, by, tmp_path) == (UNAVAILABLE, "", "lucid-node: interrupted\n")
     assert os.listdir(tmp_path) == []
 
@@ -198,7 +196,7 @@ def test_sigterm_ends_a_command_whose_thread_never_returns(tmp_path: Path) -> No
 
 
 @pytest.mark.component
-def test_a_devnet_check_that_is_interrupted_does_not_exit_with_0(tmp_path: Path) -> None:
+def test_interrupted_devnet_check_exits_with_error(tmp_path: Path) -> None:
     words = [*COMMAND, "devnet", "--nodes", "4", "--transport", "loopback", "--drill", "--dir", str(tmp_path / "net")]
     with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as running:
         assert running.stdout is not None
@@ -208,7 +206,7 @@ def test_a_devnet_check_that_is_interrupted_does_not_exit_with_0(tmp_path: Path)
     assert (running.returncode, err) == (UNAVAILABLE, "lucid-node: interrupted\n")
 
 
-def test_the_demonstration_stays_in_the_checkout_that_it_is_run_from() -> None:
+def test_demo_directory_is_inside_the_checkout() -> None:
     from node.testbed.demo import RUN
 
     assert (RUN.parent / "lucid").is_file()

@@ -1,4 +1,4 @@
-"""Whoever starts his node at a terminal is led to its page, as long as nobody has ever signed in there."""
+"""A node started in a terminal prints a sign-in link for the web UI until the first sign-in."""
 
 import re
 from io import StringIO
@@ -38,7 +38,7 @@ def daemon(tmp_path: Path) -> Any:
     return SimpleNamespace(me=bytes(32), terms=terms, web=web, desk=SimpleNamespace(home=home))
 
 
-def test_a_link_is_shown_at_a_terminal_until_somebody_has_signed_in(daemon: Any) -> None:
+def test_sign_in_link_is_printed_on_terminal_until_first_use(daemon: Any) -> None:
     accounts = Accounts(daemon.desk.home.web)
     said = Terminal()
     _announce(daemon, (), Console(out=said))
@@ -53,7 +53,7 @@ def test_a_link_is_shown_at_a_terminal_until_somebody_has_signed_in(daemon: Any)
 
 
 @pytest.mark.component
-async def test_a_home_without_a_network_joins_one_on_its_page(tmp_path: Path) -> None:
+async def test_node_without_network_joins_one_in_web_ui(tmp_path: Path) -> None:
     home, file, said = Home(tmp_path / "home"), tmp_path / "net", Terminal()
     home.create({"web_listen": f"127.0.0.1:{free_port()}"})
     create_nodes(tmp_path / "other", 1, Carrier.LOOPBACK, TIMINGS[Mode.DEVNET])
@@ -83,7 +83,7 @@ async def test_a_home_without_a_network_joins_one_on_its_page(tmp_path: Path) ->
     assert home.config().replicas_gb == 7
 
 
-def test_a_service_log_holds_no_link(daemon: Any) -> None:
+def test_sign_in_link_is_not_written_to_logs(daemon: Any) -> None:
     for out in (StringIO(), Terminal()):
         _announce(daemon, (), Console(as_json=isinstance(out, Terminal), out=out))
         assert "/link/" not in out.getvalue()

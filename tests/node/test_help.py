@@ -74,7 +74,7 @@ def test_the_help_groups_commands_and_starts_with_the_main_ones() -> None:
         ("keys client-auth", "keys reader"),
     ],
 )
-def test_an_earlier_name_runs_the_same_function_with_the_same_arguments(new: str, old: str) -> None:
+def test_alias_parses_to_same_handler_and_arguments(new: str, old: str) -> None:
     assert PROGRAM.parse_args(new.split()) == PROGRAM.parse_args(old.split())
 
 
@@ -85,7 +85,7 @@ def test_only_service_and_update_keep_running_as_root() -> None:
 
 @pytest.mark.component
 @pytest.mark.parametrize(("words", "modules"), [("--help", ["options"]), ("sessions --help", ["options", "sessions"])])
-def test_only_the_module_of_the_typed_command_is_imported(words: str, modules: list[str]) -> None:
+def test_only_the_invoked_command_module_is_imported(words: str, modules: list[str]) -> None:
     probe = (
         "import atexit, sys; from node.cli import main; "
         "atexit.register(lambda: print(*sorted(m for m in sys.modules if m.startswith('node.commands.')))); main()"

@@ -37,7 +37,7 @@ PARSER: Final = parser()
 
 
 def refusal(command: str) -> str:
-    """Return why a suggested command is refused, or nothing if it is accepted."""
+    """Return the reason why a suggested command is rejected, or an empty string if it is accepted."""
     program, *words = shlex.split(command.partition(" >")[0])
     if program == "./lucid":
         if not re.search(rf"^  {re.escape(words[0])} ", (ROOT / "lucid").read_text(), re.MULTILINE):
@@ -67,7 +67,7 @@ def test_every_suggested_command_parses() -> None:
 @pytest.mark.parametrize(
     "command", ["lucid-node pair offer", "lucid-node account", "lucid-node status --verbose", "./lucid instal"]
 )
-def test_an_incomplete_or_unknown_command_is_noticed(command: str) -> None:
+def test_incomplete_or_unknown_command_is_detected(command: str) -> None:
     assert refusal(command)
 
 
@@ -108,7 +108,7 @@ def test_a_new_user_can_follow_the_hints_as_printed(
 
 
 @pytest.mark.component
-def test_at_a_terminal_hints_name_the_home_that_was_given(tmp_path: Path) -> None:
+def test_hints_on_terminal_mention_the_home_option(tmp_path: Path) -> None:
     ours, theirs = pty.openpty()
     with os.fdopen(ours, "rb", buffering=0) as terminal, os.fdopen(theirs, "wb") as stderr:
         words = [sys.executable, "-m", "node", "status", "--home", str(tmp_path / "a home")]

@@ -1,4 +1,4 @@
-"""keys rotate and drill as commands: what an export is worth is known before the disk is lost."""
+"""The `keys` commands: rotation, import, and testing an export before it is needed."""
 
 import base64
 import os
@@ -27,13 +27,13 @@ pytestmark = pytest.mark.component
 
 
 def findings(typed: Typed) -> dict[str, str]:
-    """What doctor says of the drill, whatever else this machine lacks."""
+    """Return doctor's findings about the restore test, ignoring all others."""
     _, facts, _ = typed("doctor")
     assert "restore drill" in facts["checked"]
     return {one["check"]: one["mend"] for one in facts["findings"] if one["check"] == "restore drill"}
 
 
-def test_an_export_is_tried_and_outdated_by_a_rotation(
+def test_export_passes_check_until_rotation_outdates_it(
     recorded: str, typed: Typed, tmp_path: Path, passphrase: Path, home: Path
 ) -> None:
     with_phrase = ("--export-passphrase-file", passphrase)
@@ -66,7 +66,7 @@ def test_an_export_is_tried_and_outdated_by_a_rotation(
         assert (tmp_path / session).read_bytes() == (tmp_path / "input").read_bytes()
 
 
-def test_a_drill_finds_another_nodes_keys_and_chunks_that_do_not_open(
+def test_check_detects_foreign_keys_and_undecryptable_chunks(
     recorded: str, typed: Typed, tmp_path: Path, passphrase: Path, home: Path
 ) -> None:
     other = ["--home", str(tmp_path / "other")]
@@ -93,12 +93,12 @@ def test_a_drill_finds_another_nodes_keys_and_chunks_that_do_not_open(
     assert (code, facts["drill"]["opened"]) == (0, 1), "the next chunk that is here"
 
 
-def test_an_export_brings_back_what_a_node_votes_with_and_a_drill_tells_one_that_does_not(
+def test_export_restores_voting_keys_and_check_detects_their_absence(
     recorded: str, typed: Typed, tmp_path: Path, passphrase: Path, home: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     phrase = ("--export-passphrase-file", passphrase)
     secrets = open_vault((home / "vault").read_bytes(), None)
-    (tmp_path / "old").write_bytes(seal_vault(secrets, b"an old export's"))  # as release b870cf2 wrote it
+    (tmp_path / "old").write_bytes(seal_vault(secrets, b"an old export's"))  # the format of release b870cf2
     (tmp_path / "phrase").write_text("an old export's")
     old = ("keys", "drill", "--from", tmp_path / "old", "--export-passphrase-file", tmp_path / "phrase")
     assert typed(*old)[0] == 0, "this home has never taken part in a network"
@@ -124,12 +124,12 @@ def test_an_export_brings_back_what_a_node_votes_with_and_a_drill_tells_one_that
 
 
 @pytest.mark.parametrize(("words", "code"), [(["/gone"], 3), (["/"], 3), ([__file__], 2)])
-def test_a_drill_of_what_is_no_export_is_refused(words: list[str], code: int, home: Path, typed: Typed) -> None:
+def test_check_rejects_file_that_is_not_an_export(words: list[str], code: int, home: Path, typed: Typed) -> None:
     assert typed("keys", "drill", "--from", *words)[0] == code
     assert not (home / "drill").exists()
 
 
-async def test_keys_are_not_rotated_under_a_running_node(home: Path, typed: Typed) -> None:
+async def test_rotation_is_refused_while_daemon_runs(home: Path, typed: Typed) -> None:
     before = (home / "vault").read_bytes()
     async with trio.open_nursery() as nursery:
         await nursery.start(ControlServer(home).serve)
@@ -139,7 +139,7 @@ async def test_keys_are_not_rotated_under_a_running_node(home: Path, typed: Type
     assert (home / "vault").read_bytes() == before
 
 
-def test_a_reader_of_an_onion_is_made_and_kept_nowhere(home: Path, typed: Typed) -> None:
+def test_client_authorisation_key_is_generated_but_not_stored(home: Path, typed: Typed) -> None:
     before = sorted(home.iterdir()) if home.exists() else []
     code, made, _ = typed("keys", "reader")
     secret = base64.b32decode(made["secret"] + "====")
@@ -148,9 +148,7 @@ def test_a_reader_of_an_onion_is_made_and_kept_nowhere(home: Path, typed: Typed)
     assert typed("keys", "reader")[1] != made
 
 
-def test_a_newer_export_is_added_to_a_home_that_was_restored_from_an_older_one(
-    machine: Machine, tmp_path: Path
-) -> None:
+def test_import_update_adds_keys_from_newer_export(machine: Machine, tmp_path: Path) -> None:
     outdated = machine.clone("outdated")
     machine.run("keys", "rotate")
     machine.run("keys", "rotate", "--account")
@@ -163,7 +161,7 @@ def test_a_newer_export_is_added_to_a_home_that_was_restored_from_an_older_one(
     assert outdated.secrets == machine.secrets
 
 
-def test_an_update_never_replaces_or_drops_a_key(machine: Machine) -> None:
+def test_import_update_never_replaces_or_drops_a_key(machine: Machine) -> None:
     twin, stranger = machine.clone("twin"), machine.at("stranger")
     stranger.run("init", "--insecure-plaintext-keys")
     for one in (machine, twin):
@@ -183,7 +181,7 @@ def test_an_update_never_replaces_or_drops_a_key(machine: Machine) -> None:
         assert (code, cause in stderr, machine.home.vault.read_bytes()) == (2, True, vault)
 
 
-def test_a_home_whose_index_needs_a_missing_key_says_so_and_does_not_rotate(machine: Machine) -> None:
+def test_missing_index_key_is_reported_and_blocks_rotation(machine: Machine) -> None:
     async def note_unreadable() -> None:
         async with LmdbStore.open(machine.home.store) as store:
             await store.commit([Put(CATALOG, ("unreadable", b"key"), b"body")])

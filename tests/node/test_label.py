@@ -1,6 +1,4 @@
-"""label, note and hold as commands: said with and without a daemon, shown by `sessions`, and a hold is kept by all that
-deletes.
-"""
+"""The `label`, `note` and `hold` commands, with and without a daemon, and the enforcement of legal holds."""
 
 import json
 import sys
@@ -29,7 +27,7 @@ pytestmark = pytest.mark.component
 
 @asynccontextmanager
 async def daemon(home: Path) -> AsyncIterator[OpenHome]:
-    """The part of one that takes down what is said."""
+    """Run the part of the daemon that stores annotations."""
     secrets = unlock(Home(home), None)
     async with open_for_writing(Home(home), Config(), secrets) as desk, trio.open_nursery() as nursery:
         control = ControlServer(home)
@@ -40,7 +38,7 @@ async def daemon(home: Path) -> AsyncIterator[OpenHome]:
         nursery.cancel_scope.cancel()
 
 
-def test_what_is_said_is_listed(recorded: str, typed: Typed) -> None:
+def test_labels_notes_and_holds_are_listed(recorded: str, typed: Typed) -> None:
     (row,) = typed("sessions")[1]["sessions"]
     assert (row["label"], row["notes"], row["holds"], row["legal_hold"]) == ("", [], [], False)
     code, facts, _ = typed("label", recorded[:8], "the émigré's")
@@ -62,9 +60,9 @@ def test_what_is_said_is_listed(recorded: str, typed: Typed) -> None:
     assert (row["label"], row["holds"], row["legal_hold"], len(row["notes"])) == ("", [], False, 1)
 
 
-async def test_a_daemon_takes_down_what_is_said_and_tells_it(recorded: str, home: Path) -> None:
+async def test_daemon_stores_and_returns_annotations(recorded: str, home: Path) -> None:
     async def type_it(*words: str) -> dict[str, object]:
-        """In a process of its own: LMDB opens a store once in each."""
+        """Run a command in a subprocess, because LMDB can open a store only once per process."""
         command = [sys.executable, "-m", "node", "--home", str(home), "--json", *words]
         done = await trio.run_process(command, capture_stdout=True)
         facts: dict[str, object] = json.loads(done.stdout.splitlines()[-1])
@@ -88,7 +86,7 @@ async def test_a_daemon_takes_down_what_is_said_and_tells_it(recorded: str, home
         (("hold", "RECORDED", "--reason", "bell \a"), 2, "must not contain control characters"),
     ],
 )
-def test_what_cannot_be_said_changes_nothing(
+def test_invalid_annotation_changes_nothing(
     words: tuple[str, ...], code: int, sentence: str, recorded: str, typed: Typed
 ) -> None:
     found = typed(*(recorded if word == "RECORDED" else word for word in words))
@@ -98,9 +96,7 @@ def test_what_cannot_be_said_changes_nothing(
     assert (row["label"], row["notes"], row["holds"]) == ("", [], [])
 
 
-def test_without_the_passphrase_a_hold_is_known_and_words_are_not(
-    typed: Typed, tmp_path: Path, passphrase: Path
-) -> None:
+def test_without_passphrase_hold_is_visible_but_label_is_not(typed: Typed, tmp_path: Path, passphrase: Path) -> None:
     opens = ("--passphrase-file", passphrase)
     typed("init", *opens)
     (tmp_path / "input").write_bytes(b"frame")
@@ -115,8 +111,8 @@ def test_without_the_passphrase_a_hold_is_known_and_words_are_not(
     assert b"secret" not in (tmp_path / "home" / "store" / "data.mdb").read_bytes()
 
 
-async def test_nothing_deletes_the_chunks_of_a_session_on_hold(recorded: str, typed: Typed, home: Path) -> None:
-    """Not even a sweep that finds no record of them, and not by anyone without keys."""
+async def test_chunks_of_held_session_cannot_be_deleted(recorded: str, typed: Typed, home: Path) -> None:
+    """This also applies to a sweep that finds no record of the chunks, and to a process without keys."""
     await trio.to_thread.run_sync(typed, "hold", recorded)
     session = SessionId(bytes.fromhex(recorded))
     async with daemon(home) as desk:

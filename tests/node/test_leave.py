@@ -1,4 +1,4 @@
-"""leave as it is typed: what it says while others take what the node holds, and where nobody does."""
+"""The output of `leave` while replicas are transferred to other nodes, and when no node accepts them."""
 
 from pathlib import Path
 from typing import Any
@@ -31,7 +31,7 @@ DONE = BEGUN | dict.fromkeys(("replicas", "replica_bytes", "last_copies", "scarc
     ("words", "standing", "code", "said"),
     [
         ([], [BEGUN, BEGUN, DONE], 0, "can be switched off now"),
-        ([], [BEGUN, *[GONE] * 30, BEGUN, DONE], 0, "can be switched off now"),  # as while it is updated
+        ([], [BEGUN, *[GONE] * 30, BEGUN, DONE], 0, "can be switched off now"),  # as during an update
         ([], [BEGUN, *[GONE] * 99], 3, "stores 4 replicas"),
         (["--no-wait"], [BEGUN], 1, "not before 2027-01-15 08:00:00 UTC"),
         ([], [BEGUN, *[BEGUN | {"untaken": 4}] * 40], 1, "No node accepts the remaining 4 replicas"),
@@ -39,7 +39,7 @@ DONE = BEGUN | dict.fromkeys(("replicas", "replica_bytes", "last_copies", "scarc
         (["--stay"], [DONE | {"leaving": False, "done": False}], 0, "offers storage again"),
     ],
 )
-def test_it_is_said_what_others_would_lose_and_when_the_node_may_be_off(
+def test_leave_reports_replicas_at_risk_and_when_shutdown_is_safe(
     words: list[str],
     standing: list[dict[str, Any] | NoDaemonError],
     code: int,

@@ -1,6 +1,4 @@
-"""A home on a disk that is not there: no command takes the empty mount point for a new one, or writes anything
-there.
-"""
+"""A data directory on an unmounted disk: no command treats the empty mount point as new or writes to it."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -23,7 +21,7 @@ Expect = Callable[[Path], None]
 
 @pytest.fixture
 def expected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Expect:
-    """Has this machine's tables say that a disk belongs somewhere."""
+    """A function that adds a mount point to a fake fstab."""
     table, units = tmp_path / "fstab", tmp_path / "units"
     units.mkdir()
     monkeypatch.setattr(mounts, "FSTAB", table)
@@ -39,7 +37,7 @@ def expected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Expect:
 
 
 @pytest.mark.parametrize("below", ["", "lucid"])
-def test_no_home_is_made_or_used_where_a_disk_is_missing(
+def test_data_directory_on_unmounted_disk_is_not_created_or_used(
     below: str, tmp_path: Path, expected: Expect, typed: Typed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     disk = tmp_path / "my disk"
@@ -62,7 +60,7 @@ def test_no_home_is_made_or_used_where_a_disk_is_missing(
     assert typed("--home", there, "init", "--insecure-plaintext-keys")[0] == 0
 
 
-def test_a_home_that_was_made_below_a_mount_point_goes_on_and_doctor_wonders(
+def test_existing_data_below_unmounted_point_works_and_doctor_warns(
     tmp_path: Path, expected: Expect, typed: Typed
 ) -> None:
     assert typed("--home", tmp_path / "old", "init", "--insecure-plaintext-keys")[0] == 0
@@ -72,7 +70,7 @@ def test_a_home_that_was_made_below_a_mount_point_goes_on_and_doctor_wonders(
     assert {one["code"]: one["stops"] for one in found["findings"]}["home.unmounted"] is False
 
 
-def test_a_unit_and_a_stick_count_as_the_table_does(
+def test_mount_units_and_removable_media_count_like_fstab(
     tmp_path: Path, expected: Expect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     expected(Path("/nowhere"))
@@ -85,7 +83,7 @@ def test_a_unit_and_a_stick_count_as_the_table_does(
     assert mounts.missing_mount(tmp_path / "ann" / "STICK" / "lucid") is None
 
 
-async def test_a_recorder_whose_disk_went_away_makes_no_folder_in_its_place(tmp_path: Path) -> None:
+async def test_recorder_does_not_recreate_vanished_data_directory(tmp_path: Path) -> None:
     made, gone = small(), Home(tmp_path / "gone")
     opening = sign(made.opening, made.terms.identity, made.opening.network)
     with pytest.raises(OSError, match="gone"):

@@ -1,6 +1,4 @@
-"""A network from its making to its second member, as it is typed: everything that a newcomer needs stands in the one
-file.
-"""
+"""The `network` commands, from creation to the second member: a new node needs only the network file."""
 
 import json
 from collections.abc import Callable
@@ -30,7 +28,7 @@ Typed = Callable[..., tuple[int, dict[str, Any], str]]
 
 @pytest.fixture
 def typed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Typed:
-    """Types a command with --json at a home that is named: exit code, facts, stderr."""
+    """A function that runs a command with --json in a named data directory and returns (code, JSON, stderr)."""
 
     def type_it(home: str, *words: str | Path) -> tuple[int, dict[str, Any], str]:
         capsys.readouterr()
@@ -43,7 +41,7 @@ def typed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Typed:
     return type_it
 
 
-def test_a_network_is_met_at_its_makers_onion_and_joined_by_its_file_alone(typed: Typed, tmp_path: Path) -> None:
+def test_network_bootstraps_at_creators_onion_and_is_joined_by_file(typed: Typed, tmp_path: Path) -> None:
     file = tmp_path / "first.network"
     code, made, _ = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file)
     assert code == 0
@@ -59,7 +57,7 @@ def test_a_network_is_met_at_its_makers_onion_and_joined_by_its_file_alone(typed
     assert joined_network(Home(tmp_path / "b")) == terms
 
 
-def test_a_later_file_moves_a_network_and_an_older_or_anothers_never_does(typed: Typed, tmp_path: Path) -> None:
+def test_update_accepts_only_newer_file_of_same_network(typed: Typed, tmp_path: Path) -> None:
     first, moved, other = (tmp_path / name for name in ("first", "moved", "other"))
     where = "/ip4/127.0.0.1/tcp/7001", "/ip4/127.0.0.1/tcp/7002"
     local = ("--mode", "devnet", "--transport", "loopback")
@@ -81,7 +79,7 @@ def test_a_later_file_moves_a_network_and_an_older_or_anothers_never_does(typed:
     assert joined_network(Home(tmp_path / "b")) == held
 
 
-def test_payouts_that_a_network_has_stay_as_they_are(typed: Typed, tmp_path: Path) -> None:
+def test_update_cannot_change_existing_payout_accounts(typed: Typed, tmp_path: Path) -> None:
     first, paying, poor, later = (tmp_path / name for name in ("first", "paying", "poor", "later"))
     assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", first)[0] == 0
     assert typed("b", "network", "join", first)[0] == 0
@@ -100,7 +98,7 @@ def test_payouts_that_a_network_has_stay_as_they_are(typed: Typed, tmp_path: Pat
     assert typed("b", "network", "update", later)[0] == 0
 
 
-def test_a_revised_file_keeps_the_bootstrap_addresses_unless_others_are_named(typed: Typed, tmp_path: Path) -> None:
+def test_revise_keeps_bootstrap_addresses_by_default(typed: Typed, tmp_path: Path) -> None:
     first, later = tmp_path / "first", tmp_path / "later"
     made = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", first)[1]
     code, revised, error = typed("a", "network", "revise", first, "--out", later)
@@ -120,7 +118,7 @@ def test_a_revised_file_keeps_the_bootstrap_addresses_unless_others_are_named(ty
         ("[record]\nfps = 5\n[store] # mine\nquota_gb = 2", ("--replicas-gb", "3"), 3),
     ],
 )
-def test_who_joins_says_how_much_room_is_for_others(
+def test_join_sets_replica_capacity_and_no_other_setting(
     settings: str | None, words: tuple[str, ...], offered: int, typed: Typed, tmp_path: Path
 ) -> None:
     file, home = tmp_path / "first", Home(tmp_path / "b")
@@ -134,7 +132,7 @@ def test_who_joins_says_how_much_room_is_for_others(
     assert replace(home.config(), replicas_gb=0) == replace(before, replicas_gb=0), "nothing else has changed"
 
 
-def test_who_joins_is_asked_for_room_at_a_terminal_and_offers_some_without(
+def test_join_prompts_for_capacity_on_terminal_or_uses_default(
     typed: Typed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "first"
@@ -167,14 +165,14 @@ def test_who_joins_is_asked_for_room_at_a_terminal_and_offers_some_without(
         (("--mode", "sandbox", "--set", "weather=7"), "not a parameter"),
     ],
 )
-def test_a_network_that_cannot_be_is_not_made(words: tuple[str, ...], why: str, typed: Typed, tmp_path: Path) -> None:
+def test_invalid_network_is_not_created(words: tuple[str, ...], why: str, typed: Typed, tmp_path: Path) -> None:
     code, facts, error = typed("a", "network", "create", "first", *words, "--out", tmp_path / "file")
     assert code == 2
     assert why in error + str(facts)
     assert not (tmp_path / "file").exists()
 
 
-def test_a_file_that_was_touched_is_refused_and_a_file_is_never_replaced(typed: Typed, tmp_path: Path) -> None:
+def test_modified_file_is_rejected_and_create_never_overwrites(typed: Typed, tmp_path: Path) -> None:
     file = tmp_path / "file"
     made = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file)[1]
     code, _, error = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file)
@@ -189,7 +187,7 @@ def test_a_file_that_was_touched_is_refused_and_a_file_is_never_replaced(typed: 
     assert made["network"]
 
 
-def test_restored_keys_have_signed_nothing_on_a_network_that_begins_with_them(typed: Typed, tmp_path: Path) -> None:
+def test_restored_keys_count_as_unused_on_network_they_create(typed: Typed, tmp_path: Path) -> None:
     phrase = tmp_path / "phrase"
     phrase.write_text("correct horse")
     assert typed("a", "keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", phrase)[0] == 0

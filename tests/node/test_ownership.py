@@ -1,4 +1,4 @@
-"""Root in somebody's home leaves nothing that its owner could not use, and what was left there before is given back."""
+"""Running as root in a user's data directory leaves no files the user cannot use, and repairs earlier ones."""
 
 import os
 import re
@@ -19,7 +19,7 @@ Run = Callable[..., str]
 
 @pytest.fixture
 def place(tmp_path: Path) -> Path:
-    """A folder that Ann can reach, and all of it down from the root of the file system."""
+    """A directory that the user Ann can reach: all of its parents are traversable."""
     for folder in (tmp_path, *tmp_path.parents):
         if not folder.stat().st_mode & 0o001:
             folder.chmod(folder.stat().st_mode | 0o011)
@@ -57,8 +57,8 @@ def foreign(folder: Path) -> list[str]:
     return [str(path) for path in folder.rglob("*") if path.lstat().st_uid != ANN]
 
 
-def test_an_owner_uses_the_home_after_root_did(place: Path, run: Run) -> None:
-    """Root makes the home with HOME of Ann, as `sudo -E` does, records, and writes where only root may."""
+def test_owner_can_use_data_directory_after_root_did(place: Path, run: Run) -> None:
+    """Root runs `init` with Ann's HOME, as under `sudo -E`, records, and writes to a root-only directory."""
     private = place / "root"
     private.mkdir(mode=0o700)
     (private / "input").write_text("only root reads this")
@@ -74,7 +74,7 @@ def test_an_owner_uses_the_home_after_root_did(place: Path, run: Run) -> None:
     assert foreign(place / "ann") == []
 
 
-def test_a_home_that_root_has_damaged_names_the_mend_and_root_brings_it(place: Path, run: Run) -> None:
+def test_root_owned_files_are_reported_with_fix_and_repaired_by_root(place: Path, run: Run) -> None:
     home = place / "ann" / ".lucid"
     run("init", "--insecure-plaintext-keys", ann=True)
     run("record", "--input", place / "input", ann=True)

@@ -1,6 +1,4 @@
-"""pair and init --pair as they are typed: the second device has the owner's keys and a name of its own, or nothing
-happened.
-"""
+"""`pair` and `init --pair`: the second device gets the owner's keys and its own identity, or nothing changes."""
 
 import time
 from collections.abc import Callable
@@ -24,7 +22,7 @@ BARE = "--insecure-plaintext-keys"
 
 @pytest.fixture
 def offered(typed: Typed, tmp_path: Path) -> dict[str, Any]:
-    """An offer of the home "a", which is in a network; its file and a file with its code."""
+    """A pairing offer from node "a", which has joined a network. The offer and its code are written to files."""
     network = tmp_path / "network"
     assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", network)[0] == 0
     assert typed("a", "network", "join", network)[0] == 0
@@ -38,9 +36,7 @@ def paired(typed: Typed, folder: Path, home: str, offer: str = "offer", code: st
     return typed(home, "init", BARE, "--pair", folder / offer, "--code-file", folder / code, "--name", home)
 
 
-def test_a_second_device_has_the_owners_keys_and_an_identity_of_its_own(
-    offered: dict[str, Any], typed: Typed, tmp_path: Path
-) -> None:
+def test_paired_device_has_owners_keys_and_own_identity(offered: dict[str, Any], typed: Typed, tmp_path: Path) -> None:
     file = tmp_path / "offer"
     assert 3_500_000 < offered["expires"] - time.time() * 1000 <= 3_600_000
     first = unlock(Home(tmp_path / "a"), None)
@@ -60,14 +56,14 @@ def test_a_second_device_has_the_owners_keys_and_an_identity_of_its_own(
     assert names == [("desk", first.identity.public.hex()), ("laptop", second.identity.public.hex())]
     assert [row["offer"] for row in listed["devices"]] == [None, offered["offer"]]
 
-    # Once: its file is gone. Who kept a copy is seen.
+    # An offer is single-use, so its file is deleted. Reuse of a copy is detected later.
     assert not file.exists()
     code, _, said = paired(typed, tmp_path, "third")
     assert (code, "deleted after its first use" in said) == (3, True)
     assert not (tmp_path / "third").exists()
 
 
-def test_an_offer_that_was_copied_and_used_twice_shows(offered: dict[str, Any], typed: Typed, tmp_path: Path) -> None:
+def test_reuse_of_copied_offer_is_detected(offered: dict[str, Any], typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "copy").write_text((tmp_path / "offer").read_text())
     assert paired(typed, tmp_path, "laptop")[0] == paired(typed, tmp_path, "thief", "copy")[0] == 0
     tell(tmp_path / "thief", tmp_path / "laptop")
@@ -77,7 +73,7 @@ def test_an_offer_that_was_copied_and_used_twice_shows(offered: dict[str, Any], 
 
 
 def tell(home: Path, other: Path) -> None:
-    """What one home owes its log, taken by another."""
+    """Merge the pending index entries of `home` into `other`."""
     import trio
 
     from node.sessions.index.annotations import Annotations
@@ -126,7 +122,7 @@ def change(folder: Path) -> None:
         (expire, 1, "the offer has expired"),
     ],
 )
-def test_what_does_not_open_leaves_everything_as_it_was(
+def test_invalid_offer_or_code_changes_nothing(
     breaks: Break, code: int, sentence: str, offered: dict[str, Any], typed: Typed, tmp_path: Path
 ) -> None:
     breaks(tmp_path)
@@ -138,7 +134,7 @@ def test_what_does_not_open_leaves_everything_as_it_was(
     assert (tmp_path / "offer").read_bytes() == before
 
 
-def test_the_text_of_the_qr_code_does_as_well_and_a_home_is_never_overwritten(
+def test_qr_code_text_pairs_and_existing_files_are_not_overwritten(
     offered: dict[str, Any], typed: Typed, tmp_path: Path
 ) -> None:
     text = (tmp_path / "offer").read_text().strip()

@@ -1,6 +1,4 @@
-"""A right passphrase opens the vault however its file was saved; so do vaults that were made from the bytes of such
-files.
-"""
+"""A correct passphrase opens the vault in any file encoding, as do the raw bytes that older vaults used."""
 
 import os
 import threading
@@ -32,7 +30,7 @@ SAVED = {
 
 @pytest.fixture(autouse=True)
 def cheap(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Vaults whose passphrase is no work to try."""
+    """Make key derivation cheap."""
     monkeypatch.setattr(vault, "OPS", 1)
     monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
     monkeypatch.delenv("LUCID_PASSPHRASE_FILE", raising=False)
@@ -44,7 +42,7 @@ def secrets() -> Secrets:
 
 
 @pytest.mark.parametrize("form", SAVED)
-def test_every_form_of_a_passphrase_opens_every_other(form: str, secrets: Secrets, tmp_path: Path) -> None:
+def test_all_encodings_of_a_passphrase_are_equivalent(form: str, secrets: Secrets, tmp_path: Path) -> None:
     file = tmp_path / "passphrase"
     file.write_bytes(SAVED[form])
     assert from_file(str(file)) == PHRASE.encode()
@@ -55,8 +53,8 @@ def test_every_form_of_a_passphrase_opens_every_other(form: str, secrets: Secret
 
 
 @pytest.mark.parametrize("form", SAVED)
-def test_a_vault_made_from_the_bytes_of_a_file_still_opens_with_it(form: str, secrets: Secrets, tmp_path: Path) -> None:
-    """Released programs took the first line as it was."""
+def test_vault_encrypted_with_raw_file_bytes_still_opens(form: str, secrets: Secrets, tmp_path: Path) -> None:
+    """Earlier releases used the first line without normalising it."""
     file = tmp_path / "passphrase"
     file.write_bytes(SAVED[form])
     exact = SAVED[form].split(b"\n", 1)[0].rstrip(b"\r")
@@ -66,7 +64,7 @@ def test_a_vault_made_from_the_bytes_of_a_file_still_opens_with_it(form: str, se
 
 
 @pytest.mark.parametrize("form", ["Notepad, UTF-8 with a mark", "Notepad, Unicode", "decomposed, as macOS types"])
-def test_it_opens_for_who_lost_the_file_and_knows_the_passphrase(
+def test_vault_encrypted_with_raw_bytes_opens_with_typed_passphrase(
     form: str, secrets: Secrets, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdin.isatty", lambda: True, raising=False)
@@ -78,7 +76,7 @@ def test_it_opens_for_who_lost_the_file_and_knows_the_passphrase(
         open_data(old, None, "a vault")
 
 
-def test_random_bytes_are_a_passphrase_too(secrets: Secrets, tmp_path: Path) -> None:
+def test_random_bytes_are_a_valid_passphrase(secrets: Secrets, tmp_path: Path) -> None:
     file = tmp_path / "passphrase"
     for _ in range(50):
         file.write_bytes(os.urandom(32).replace(b"\n", b"x").replace(b"\r", b"x"))
@@ -86,7 +84,7 @@ def test_random_bytes_are_a_passphrase_too(secrets: Secrets, tmp_path: Path) -> 
         assert open_data(seal_vault(secrets, file.read_bytes()), str(file), "a vault") == secrets
 
 
-def test_a_passphrase_from_a_pipe_can_be_asked_for_twice(tmp_path: Path) -> None:
+def test_passphrase_from_pipe_can_be_read_twice(tmp_path: Path) -> None:
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     writer = threading.Thread(target=lambda: pipe.write_text(f"{PHRASE}\n"))
@@ -104,7 +102,7 @@ def test_a_passphrase_from_a_pipe_can_be_asked_for_twice(tmp_path: Path) -> None
         (b"x" * 70_000, "is not a valid passphrase file"),
     ],
 )
-def test_a_file_without_a_passphrase_is_named(data: bytes, part: str, tmp_path: Path) -> None:
+def test_invalid_passphrase_file_is_rejected(data: bytes, part: str, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(data)
     with pytest.raises(UsageError, match=part):
         from_file(str(tmp_path / "file"))
@@ -112,7 +110,7 @@ def test_a_file_without_a_passphrase_is_named(data: bytes, part: str, tmp_path: 
         from_file(str(tmp_path))
 
 
-def test_a_passphrase_that_was_typed_on_a_page_opens_an_export_and_no_file_takes_all_memory(secrets: Secrets) -> None:
+def test_web_ui_passphrase_opens_export_and_memory_cost_is_limited(secrets: Secrets) -> None:
     closed = seal_vault(secrets, PHRASE.encode())
     assert open_typed(closed, f" {PHRASE}\u00a0") == (PHRASE.encode(), secrets)
     assert open_typed(seal_vault(secrets, None), "whatever") == (None, secrets)

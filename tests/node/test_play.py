@@ -1,4 +1,4 @@
-"""What `play` and `export --playable` do for somebody at a terminal: his own sessions, and one that he was given."""
+"""`play` and `export --playable`, for your own sessions and for a bundle that you were given."""
 
 import contextlib
 import io
@@ -23,7 +23,7 @@ PICTURES = {120 * n: (b"K" if n % 8 == 0 else b"p") + bytes([n]) * 200 for n in 
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """The homes of an owner with two sessions and of an auditor, and passphrases; the machine knows no other home."""
+    """Data directories for an owner and an auditor, with input and passphrase files. There is no default one."""
     folder = tmp_path_factory.mktemp("playing")
     (folder / "new.mp4").write_bytes(recorded(PICTURES))
     (folder / "old.mp4").write_bytes(encoded(15_360, 1024, [b"K" + bytes(99), *[b"p" * 99] * 9]))
@@ -39,7 +39,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 def typed(*words: str) -> tuple[int, dict[str, Any], str]:
-    """A command's exit code, its facts and what it complains about."""
+    """Run a command and return its exit code, JSON output and stderr."""
     out, err = io.StringIO(), io.StringIO()
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
         code = main([*words, "--json"])
@@ -55,9 +55,7 @@ def sessions(folder: Path) -> dict[str, str]:
     return {name: typed("record", "--input", f"{name}.mp4", *OWNER)[1]["session"] for name in ("new", "old")}
 
 
-def test_a_recording_of_today_gets_an_index_and_one_of_old_stays_as_it_was(
-    folder: Path, sessions: dict[str, str]
-) -> None:
+def test_new_recording_is_indexed_by_default_and_old_one_is_not(folder: Path, sessions: dict[str, str]) -> None:
     expected = [(ms, data, data[:1] == b"K") for ms, data in PICTURES.items()]
     for name, options, indexed in (
         ("new", [], True),
@@ -76,10 +74,8 @@ def test_a_recording_of_today_gets_an_index_and_one_of_old_stays_as_it_was(
             assert [time for time, _, _ in tracks(out.read_bytes())[0].samples] == [1024 * n for n in range(10)]
 
 
-def test_a_part_of_a_session_is_played(folder: Path, sessions: dict[str, str]) -> None:
-    """Its pictures are 120 ms apart, and each eighth is a keyframe. They cannot be decoded, so no other can start a
-    clip.
-    """
+def test_time_range_is_extracted(folder: Path, sessions: dict[str, str]) -> None:
+    """Frames are 120 ms apart and every eighth is a keyframe. They are not decodable, so clips start at keyframes."""
     part = ("--from", "2s", "--to", "0:04")
     assert typed("play", sessions["new"], *part, "--out", "part.mp4", *OWNER)[0] == 0
     (track,) = tracks((folder / "part.mp4").read_bytes())
@@ -91,14 +87,14 @@ def test_a_part_of_a_session_is_played(folder: Path, sessions: dict[str, str]) -
         assert typed("play", sessions["new"], *wrong, "--out", "x.mp4", *OWNER)[0] == code
 
 
-def test_standard_output_gets_the_recording_and_nothing_else(folder: Path, sessions: dict[str, str]) -> None:
+def test_stdout_receives_only_the_recording(folder: Path, sessions: dict[str, str]) -> None:
     command = [sys.executable, "-P", "-m", "node", "play", sessions["old"], "--out", "-", *OWNER]
     done = subprocess.run(command, capture_output=True, check=True)
     assert done.stdout == (folder / "old.mp4").read_bytes()
     assert b"Extracted session" in done.stderr
 
 
-def test_an_auditor_plays_the_one_session_that_he_was_given(folder: Path, sessions: dict[str, str]) -> None:
+def test_playable_bundle_opens_with_its_passphrase(folder: Path, sessions: dict[str, str]) -> None:
     given = ("--playable-passphrase-file", "given")
     code, facts, _ = typed("export", sessions["new"], "--playable", *given, "--out", "given.tar", *OWNER)
     assert (code, facts["playable"], facts["with_chunks"], facts["recipients"]) == (0, True, True, [])
@@ -112,7 +108,7 @@ def test_an_auditor_plays_the_one_session_that_he_was_given(folder: Path, sessio
     assert len(tracks((folder / "given.mp4").read_bytes())[0].samples) == len(PICTURES)
 
 
-def test_a_bundle_for_one_key_opens_in_his_home_alone(folder: Path, sessions: dict[str, str]) -> None:
+def test_bundle_for_a_key_opens_only_with_that_key(folder: Path, sessions: dict[str, str]) -> None:
     public = typed("keys", "show", *AUDITOR)[1]["identity"]
     code, facts, _ = typed("export", sessions["old"], "--to", public, "--out", "his.tar", *OWNER)
     assert (code, facts["playable"], facts["recipients"]) == (0, True, [public])
@@ -120,14 +116,14 @@ def test_a_bundle_for_one_key_opens_in_his_home_alone(folder: Path, sessions: di
     assert (folder / "his.mp4").read_bytes() == (folder / "old.mp4").read_bytes()
     code, _, said = typed("play", "his.tar", "--out", "x.mp4")
     assert (code, public in said) == (3, True)
-    # What he was given opens neither the owner's other session nor a plain bundle of this one.
+    # The auditor's key opens no ordinary bundle of the owner's sessions.
     assert typed("export", sessions["new"], "--with-chunks", "--out", "plain.tar", *OWNER)[0] == 0
     code, _, said = typed("play", "plain.tar", "--out", "x.mp4", *AUDITOR)
     assert (code, "only its owner's keys" in said) == (1, True)
     assert typed("play", "plain.tar", "--out", "owner.mp4", *OWNER)[0] == 0
 
 
-def test_the_passphrase_of_the_owner_s_own_vault_is_not_handed_on(folder: Path, sessions: dict[str, str]) -> None:
+def test_vault_passphrase_is_refused_for_playable_bundle(folder: Path, sessions: dict[str, str]) -> None:
     given = ("--playable-passphrase-file", "own")
     code, _, said = typed("export", sessions["new"], "--playable", *given, "--out", "no.tar", *OWNER)
     assert (code, "your own key vault" in said, (folder / "no.tar").exists()) == (2, True, False)
@@ -136,7 +132,7 @@ def test_the_passphrase_of_the_owner_s_own_vault_is_not_handed_on(folder: Path, 
 
 
 @pytest.mark.parametrize("damage", ["cut", "flipped", "empty", "random", "without chunks", "folder"])
-def test_a_bundle_that_is_no_recording_ends_in_a_sentence(damage: str, folder: Path, sessions: dict[str, str]) -> None:
+def test_unplayable_bundle_fails_with_one_line_error(damage: str, folder: Path, sessions: dict[str, str]) -> None:
     bad = folder / f"{damage}.tar"
     options = () if damage == "without chunks" else ("--with-chunks",)
     if damage == "folder":
@@ -163,7 +159,7 @@ def test_a_bundle_that_is_no_recording_ends_in_a_sentence(damage: str, folder: P
     assert not (folder / "x.mp4").exists()
 
 
-def test_what_was_deleted_is_neither_played_nor_handed_on_and_its_bundle_says_so(folder: Path) -> None:
+def test_deleted_session_is_unplayable_and_bundle_shows_deletion(folder: Path) -> None:
     session = typed("record", "--input", "new.mp4", *OWNER)[1]["session"]
     assert typed("delete", session, "--yes", "--reason", "a visitor asked", *OWNER)[0] == 0
     code, _, said = typed("play", session, "--out", "x.mp4", *OWNER)
@@ -175,7 +171,7 @@ def test_what_was_deleted_is_neither_played_nor_handed_on_and_its_bundle_says_so
     assert (code, verdict["valid"], verdict["deletion"]["reason"]) == (0, True, "a visitor asked")
 
 
-def test_a_bundle_for_too_many_keys_is_refused(folder: Path, sessions: dict[str, str]) -> None:
+def test_too_many_recipients_are_refused(folder: Path, sessions: dict[str, str]) -> None:
     keys = [word for number in range(65) for word in ("--to", KeyPair.from_seed(bytes([number]) * 32).public.hex())]
     code, _, said = typed("export", sessions["old"], *keys, "--out", "many.tar", *OWNER)
     assert (code, "at most 64 recipients" in said, (folder / "many.tar").exists()) == (2, True, False)

@@ -1,4 +1,4 @@
-"""The QR code in a terminal shows exactly the modules of the code, and gives way when the terminal is too narrow."""
+"""A QR code in a terminal shows exactly the code's modules, and is omitted if the terminal is too narrow."""
 
 import re
 
@@ -7,7 +7,7 @@ import segno
 from node.commands.qr import QUIET, render_qr
 
 
-def test_the_drawing_is_the_code_module_by_module() -> None:
+def test_rendering_matches_code_module_by_module() -> None:
     text = "LUCID-NETWORK:1:" + "ABCDEFGH234567" * 20
     picture = render_qr(text, 80)
     assert picture is not None
@@ -23,6 +23,6 @@ def test_the_drawing_is_the_code_module_by_module() -> None:
     assert not any(map(any, rows[side:]))
 
 
-def test_what_does_not_fit_the_terminal_or_any_code_is_not_drawn() -> None:
+def test_text_too_large_for_terminal_or_qr_code_is_not_rendered() -> None:
     assert render_qr("A" * 100, 20) is None
     assert render_qr("A" * 5000, 1000) is None

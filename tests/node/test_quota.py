@@ -1,4 +1,4 @@
-"""What a node promises follows its disk, and what it has too much is to be handed on."""
+"""A node's advertised capacity follows its free disk space, and excess replicas are transferred."""
 
 import io
 from pathlib import Path
@@ -20,9 +20,7 @@ GB = 10**9
 
 
 class Told:
-    """What an offering says to the machine and to the directory, of a disk that holds so much for others and has so
-    much to spare.
-    """
+    """A StorageAdvertiser on a fake disk. Records the limits sent to the state machine and the capacity advertised."""
 
     def __init__(self, home: Path, held: int) -> None:
         self.held, self.spare = held, 5 * GB
@@ -51,7 +49,7 @@ def told(tmp_path: Path) -> Told:
     return Told(tmp_path, 2 * GB)
 
 
-async def test_a_promise_shrinks_and_grows_with_the_disk(told: Told, patient_clock: trio.testing.MockClock) -> None:
+async def test_advertised_capacity_follows_free_space(told: Told, patient_clock: trio.testing.MockClock) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(told.offering.run)
         await trio.sleep(POLL_S / 2)
@@ -66,7 +64,7 @@ async def test_a_promise_shrinks_and_grows_with_the_disk(told: Told, patient_clo
     assert told.log.getvalue().count("disk.promised") == 2
 
 
-async def test_who_leaves_takes_nothing_more_and_is_listed_until_all_is_handed_on(
+async def test_leaving_node_accepts_nothing_and_stays_listed_until_empty(
     told: Told, tmp_path: Path, patient_clock: trio.testing.MockClock
 ) -> None:
     async with trio.open_nursery() as nursery:

@@ -1,4 +1,4 @@
-"""A home whose store was put back from an older copy, emptied, cut short or lost, with all that was recorded since."""
+"""Recovery of all recordings after the store is replaced by an older copy, emptied, truncated or lost."""
 
 import os
 import shutil
@@ -19,7 +19,7 @@ CHUNKS = ("--chunk-bytes", "65536:131072")
 
 @pytest.fixture
 def record(typed: Typed, home: Path, tmp_path: Path) -> Callable[[int], str]:
-    """Records a file of its own content; the session."""
+    """A function that records a file of random data and returns the session ID."""
 
     def make(number: int) -> str:
         (tmp_path / f"input-{number}").write_bytes(os.urandom(200_000 + number))
@@ -31,7 +31,7 @@ def record(typed: Typed, home: Path, tmp_path: Path) -> Callable[[int], str]:
 
 
 def plays(typed: Typed, tmp_path: Path, session: str, number: int) -> bool:
-    """Whether it verifies as complete, and gives back what was recorded."""
+    """Return whether the session verifies as complete and plays back its input."""
     code, verdict, _ = typed("verify", session)
     out = tmp_path / f"out-{number}"
     out.unlink(missing_ok=True)
@@ -49,7 +49,7 @@ def cut(data: Path) -> None:
 
 
 def lose(how: str, store: Path, copy: Path) -> None:
-    """Do to a store what happens to them."""
+    """Damage the store in the way named by `how`."""
     data = store / "data.mdb"
     match how:
         case "older" | "removed":
@@ -65,7 +65,7 @@ def lose(how: str, store: Path, copy: Path) -> None:
 
 
 @pytest.mark.parametrize("loss", ["older", "emptied", "cut short", "overwritten", "without its file", "removed"])
-def test_a_store_that_was_lost_or_put_back_costs_no_recording(
+def test_lost_or_rolled_back_store_loses_no_recording(
     loss: str, record: Callable[[int], str], typed: Typed, home: Path, tmp_path: Path
 ) -> None:
     before = record(0)
@@ -89,7 +89,7 @@ def test_a_store_that_was_lost_or_put_back_costs_no_recording(
     assert typed("recover")[1]["restored"] == {}
 
 
-def test_a_damaged_store_names_the_command_that_restores_it(
+def test_damaged_store_error_suggests_recover(
     record: Callable[[int], str], typed: Typed, home: Path, tmp_path: Path
 ) -> None:
     session = record(0)
@@ -107,10 +107,10 @@ def test_a_damaged_store_names_the_command_that_restores_it(
     assert (code, "`lucid-node recover` restores" in said) == (3, True)
 
 
-def test_sealed_files_without_any_record_are_kept_and_told(
+def test_sealed_files_without_records_are_kept_and_reported(
     record: Callable[[int], str], typed: Typed, home: Path
 ) -> None:
-    """The store is lost, and was never opened by a program that writes its rows down once more."""
+    """The store is lost and was never opened by a version that writes a redo log."""
     session = record(0)
     files = set(ChunkFiles(home / "chunks").digests())
     shutil.rmtree(home / "store")
@@ -124,10 +124,10 @@ def test_sealed_files_without_any_record_are_kept_and_told(
         assert files <= set(ChunkFiles(home / "chunks").digests())
 
 
-def test_a_recorder_that_was_killed_before_the_older_store_came_back_loses_nothing_sealed(
+def test_killed_recorder_and_rolled_back_store_lose_no_sealed_chunk(
     record: Callable[[int], str], typed: Typed, home: Path, tmp_path: Path
 ) -> None:
-    """It reads a pipe; chunks are sealed, the store is copied, more are, and then both die."""
+    """Record from a pipe, copy the store partway through, seal more chunks, then kill the recorder and roll back."""
     record(0)
     data = os.urandom(1_000_000)
     command = [sys.executable, "-m", "node", "--home", str(home), "record", "--input", "-", *CHUNKS]

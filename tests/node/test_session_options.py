@@ -1,4 +1,4 @@
-"""Options of `record`, `share` and `connect` are obeyed or refused, never ignored."""
+"""Options of `record`, `share` and `connect` are applied or rejected, never ignored."""
 
 from pathlib import Path
 
@@ -30,7 +30,7 @@ def test_screen_options_are_refused_for_a_file(home: Path, typed: Typed, passphr
         *[["connect", "--name", name] for name in ("", "x" * 41, "Ann\nBob", "\x1b[2J")],
     ],
 )
-def test_a_value_that_cannot_be_obeyed_is_refused(words: list[str]) -> None:
+def test_empty_repeated_or_invalid_value_is_rejected(words: list[str]) -> None:
     with pytest.raises(UsageError, match=words[1]):
         parser().parse_args(words)
 

@@ -1,6 +1,4 @@
-"""Which sessions `sessions` shows: the youngest on a terminal, and by time, length, state and words, in all
-combinations.
-"""
+"""The `sessions` listing: the newest page on a terminal, and combined filters by time, duration, state and text."""
 
 import io
 import random
@@ -35,7 +33,7 @@ def began(number: int) -> str:
 
 @pytest.fixture
 def many(home: Path, typed: Typed) -> list[Row]:
-    """A home with 30 sessions, an hour apart, of which some have a label, a note, or a hold."""
+    """The rows of 30 sessions, an hour apart. Some have a label, a note or a hold."""
     trio.run(fill, Home(home), COUNT)
     rows: list[Row] = typed("sessions")[1]["sessions"]
     assert [row["started"] for row in rows] == [BEGAN_MS + number * EVERY_MS for number in range(COUNT)]
@@ -61,7 +59,7 @@ FILTERS: dict[tuple[str, ...], Callable[[int, Row], bool]] = {
 }
 
 
-def test_filters_choose_alone_and_together(many: list[Row], typed: Typed) -> None:
+def test_filters_work_alone_and_combined(many: list[Row], typed: Typed) -> None:
     pairs = [*combinations(FILTERS, 1), *combinations(FILTERS, 2), tuple(FILTERS)]
     for chosen in random.Random(1).sample(pairs, 25):
         wanted = [row for number, row in enumerate(many) if all(FILTERS[one](number, row) for one in chosen)]
@@ -85,25 +83,25 @@ def test_filters_choose_alone_and_together(many: list[Row], typed: Typed) -> Non
         (("--since", "soon"), "'soon' is not a date"),
     ],
 )
-def test_what_makes_no_sense_is_told(
+def test_invalid_filter_is_rejected(
     words: tuple[str, ...], sentence: str, home: Path, typed: Typed, capsys: pytest.CaptureFixture[str]
 ) -> None:
     said = ""
-    with pytest.raises(SystemExit, match="2"):  # argparse leaves so, the command by its code
+    with pytest.raises(SystemExit, match="2"):  # argparse raises SystemExit, the command returns a code
         code, _, said = typed("sessions", *words)
         raise SystemExit(code)
     assert sentence in said + capsys.readouterr().err
 
 
 class Terminal(io.StringIO):
-    """What people look at."""
+    """An output stream that claims to be a terminal."""
 
     def isatty(self) -> bool:
         return True
 
 
 @pytest.mark.parametrize(("words", "count"), [((), 20), (("--all",), COUNT), (("--last", "3"), 3)])
-def test_a_terminal_gets_a_page(
+def test_terminal_shows_only_newest_page_by_default(
     words: tuple[str, ...], count: int, many: list[Row], home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdout", Terminal())
@@ -115,7 +113,7 @@ def test_a_terminal_gets_a_page(
     assert (f"the newest {count}" in shown) == (count < COUNT)
 
 
-def test_a_page_reads_no_more_records_than_it_shows(
+def test_listing_reads_only_the_records_it_needs(
     many: list[Row], typed: Typed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     read, real = list[Key](), summaries.read_row
@@ -132,7 +130,7 @@ def test_a_page_reads_no_more_records_than_it_shows(
 
 @pytest.fixture
 def damaged(many: list[Row], home: Path) -> Callable[[str], None]:
-    """Does to the summaries what older programs, newer ones and accidents do."""
+    """A function that damages the summaries as an older version, a newer version or an accident would."""
 
     async def harm(how: str) -> None:
         async with open_store(Home(home)) as store:
@@ -151,7 +149,7 @@ def damaged(many: list[Row], home: Path) -> Callable[[str], None]:
 
 
 @pytest.mark.parametrize("how", ["older", "some", "newer", "orphan"])
-def test_a_list_is_right_whatever_became_of_its_summaries(
+def test_listing_is_correct_with_missing_or_invalid_summaries(
     how: str, many: list[Row], typed: Typed, damaged: Callable[[str], None], home: Path
 ) -> None:
     damaged(how)

@@ -1,4 +1,4 @@
-"""Settings are read as people save and write them; what cannot be is named with its line, all of it at once."""
+"""Settings are parsed tolerantly, and all errors are reported together with their line numbers."""
 
 from pathlib import Path
 
@@ -27,7 +27,7 @@ def read(folder: Path, data: bytes | str) -> Config:
     return Home(folder).config()
 
 
-def test_the_template_is_the_default(tmp_path: Path) -> None:
+def test_template_equals_defaults(tmp_path: Path) -> None:
     assert read(tmp_path, template()) == Config()
 
 
@@ -52,7 +52,7 @@ def test_the_template_is_the_default(tmp_path: Path) -> None:
         + "[store]\nquota_gb = 50\n",
     ],
 )
-def test_settings_mean_the_same_however_they_were_saved(data: bytes | str, tmp_path: Path) -> None:
+def test_encoding_and_syntax_variants_parse_to_same_settings(data: bytes | str, tmp_path: Path) -> None:
     assert read(tmp_path, data) == WANTED
 
 
@@ -63,10 +63,10 @@ def test_settings_mean_the_same_however_they_were_saved(data: bytes | str, tmp_p
         ('[chain]\nkeep = "90 days"', 90 * 720),
         ('[chain]\nkeep = "1000 Blocks"', 1_000),
         ('[chain]\nkeep = ""', 0),
-        ("[backup]\nchain = true", 0),  # what a lost network would begin anew from
+        ("[backup]\nchain = true", 0),  # the backup is needed to rebuild a lost network
     ],
 )
-def test_how_many_blocks_are_kept(settings: str, blocks: int, tmp_path: Path) -> None:
+def test_chain_keep_is_converted_to_block_count(settings: str, blocks: int, tmp_path: Path) -> None:
     config = read(tmp_path, settings)
     assert config.chain_blocks(slot_s=120) == blocks
     assert config.chain_blocks(slot_s=120, is_met_first=True) == (0 if config.chain_keep == "auto" else blocks)
@@ -95,13 +95,13 @@ def test_how_many_blocks_are_kept(settings: str, blocks: int, tmp_path: Path) ->
         (b"\x89PNG\r\n\x1a\n\x00\x00", ["config.toml"]),
     ],
 )
-def test_what_cannot_be_is_named_with_its_line(data: bytes | str, parts: list[str], tmp_path: Path) -> None:
+def test_errors_are_reported_with_line_numbers(data: bytes | str, parts: list[str], tmp_path: Path) -> None:
     with pytest.raises(UsageError) as refused:
         read(tmp_path, data)
     assert [part for part in parts if part not in str(refused.value)] == [], str(refused.value)
 
 
-def test_a_chosen_setting_stands_in_its_section_and_changes_no_other(tmp_path: Path) -> None:
+def test_set_values_writes_to_right_section_and_changes_no_other(tmp_path: Path) -> None:
     chosen = {"web_listen": "127.0.0.1:8080", "quota_gb": 7}
     wanted = Config(web_listen="127.0.0.1:8080", quota_gb=7)
     for text in (

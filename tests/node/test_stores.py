@@ -1,4 +1,4 @@
-"""`lucid-node store` as it is typed: records that go to a cluster of MongoDB and come back."""
+"""`lucid-node store`: moving the records to a MongoDB cluster and back."""
 
 from pathlib import Path
 from unittest.mock import ANY
@@ -13,7 +13,7 @@ __all__ = ["home", "passphrase", "recorded", "typed", "url"]
 pytestmark = pytest.mark.component
 
 
-def test_a_home_whose_records_went_to_a_cluster_is_used_as_before(url: str, typed: Typed, recorded: str) -> None:
+def test_commands_work_after_moving_records_to_cluster(url: str, typed: Typed, recorded: str) -> None:
     nothing = {"moving": None, "trouble": "", "chunks_elsewhere": 0, "chunks_to_remove": 0}
     assert typed("store", "status")[:2] == (0, {"at": "", "rows": ANY, **nothing})
     code, said, _ = typed("store", "move", "--to", url)
@@ -31,7 +31,7 @@ def test_a_home_whose_records_went_to_a_cluster_is_used_as_before(url: str, type
     assert typed("store", "cluster", url)[1]["orders"][0].startswith("sh.enableSharding")
 
 
-def test_a_recording_waits_for_a_cluster_that_is_away(
+def test_records_are_queued_while_cluster_is_down(
     typed: Typed, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.sessions.recorder_api.PATIENCE_S", 0.0)

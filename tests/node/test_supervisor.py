@@ -1,4 +1,4 @@
-"""A part that fails is begun anew, the others never notice, and what is ended stays ended."""
+"""The task supervisor restarts a failed task without affecting others, and does not restart a cancelled one."""
 
 import io
 import itertools
@@ -14,7 +14,7 @@ from node.supervisor import PAUSE_MAX_S, PAUSE_S, TaskSupervisor
 from pipeline.stores import NoSpaceError
 
 
-async def test_what_fails_is_logged_counted_and_begun_anew_after_longer_and_longer(
+async def test_failed_task_is_logged_counted_and_restarted_with_backoff(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     log, begun, beside = io.StringIO(), list[float](), list[float]()
@@ -47,7 +47,7 @@ async def test_what_fails_is_logged_counted_and_begun_anew_after_longer_and_long
     assert "ZeroDivisionError" in (tmp_path / "crash.txt").read_text()
 
 
-async def test_what_would_not_begin_anew_either_is_raised(tmp_path: Path) -> None:
+async def test_error_propagates_if_restart_is_not_allowed(tmp_path: Path) -> None:
     parts = TaskSupervisor(EventLog(out=io.StringIO()), tmp_path)
 
     async def fails() -> None:
@@ -58,7 +58,7 @@ async def test_what_would_not_begin_anew_either_is_raised(tmp_path: Path) -> Non
     assert not parts.failures
 
 
-async def test_what_fails_while_it_is_ended_ends(tmp_path: Path) -> None:
+async def test_task_that_fails_during_cancellation_is_not_restarted(tmp_path: Path) -> None:
     parts = TaskSupervisor(EventLog(out=io.StringIO()), tmp_path)
 
     async def fails_at_last() -> None:
@@ -75,7 +75,7 @@ async def test_what_fails_while_it_is_ended_ends(tmp_path: Path) -> None:
     assert parts.failures == {"one": 1}
 
 
-async def test_a_full_disk_is_no_fault_of_the_program(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+async def test_full_disk_writes_no_crash_report(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
     log = io.StringIO()
     await TaskSupervisor(EventLog(out=log), tmp_path).supervise(
         "sessions", AsyncMock(side_effect=[NoSpaceError("free some"), None])

@@ -1,4 +1,4 @@
-"""What people type, paste and save has one meaning, or is refused with a sentence that names it and the mend."""
+"""Typed, pasted and saved values parse unambiguously, or are rejected with the value and a fix."""
 
 import codecs
 import os
@@ -43,7 +43,7 @@ TEXTS = st.text(st.characters(codec="utf-8", exclude_categories=("Cc", "Cs", "Cn
 
 
 @given(TEXTS)
-def test_a_text_is_read_from_utf_8_and_from_utf_16_with_a_mark(text: str) -> None:
+def test_text_is_decoded_from_utf_8_and_utf_16_with_bom(text: str) -> None:
     assert decode_text(text.encode()) == text
     assert decode_text(codecs.BOM_UTF8 + text.encode()) == text
     for mark, order in ((codecs.BOM_UTF16_LE, "utf-16-le"), (codecs.BOM_UTF16_BE, "utf-16-be")):
@@ -54,18 +54,18 @@ def test_a_text_is_read_from_utf_8_and_from_utf_16_with_a_mark(text: str) -> Non
     "text", ["correct horse\r\n", "Grüße, Ärger", "привет, лошадь", "привет", "a", 'fps = 30\n[a]\nx = "y"']
 )
 @pytest.mark.parametrize("order", ["utf-16-le", "utf-16-be"])
-def test_utf_16_without_a_mark_is_told_from_utf_8(text: str, order: str) -> None:
+def test_utf_16_without_bom_is_detected(text: str, order: str) -> None:
     assert decode_text(text.encode(order)) == text
 
 
-def test_bytes_that_are_no_text_are_refused_or_kept() -> None:
+def test_undecodable_bytes_are_rejected() -> None:
     with pytest.raises(ValueError, match="save it as UTF-8"):
         decode_text(b"gr\xfcn!")
     with pytest.raises(ValueError, match="save it as UTF-8"):
         decode_text(bytes(range(0x80, 0xC0)))
 
 
-def test_a_line_is_the_same_however_it_was_typed() -> None:
+def test_line_normalises_unicode_and_whitespace() -> None:
     for typed in (
         "Grüße an Zoë",
         unicodedata.normalize("NFD", "Grüße an Zoë"),
@@ -76,7 +76,7 @@ def test_a_line_is_the_same_however_it_was_typed() -> None:
 
 
 @given(TEXTS)
-def test_the_normal_form_of_a_line_is_its_own(text: str) -> None:
+def test_line_normalisation_is_idempotent(text: str) -> None:
     assert line(line(text)) == line(text)
 
 
@@ -106,7 +106,7 @@ def test_the_normal_form_of_a_line_is_its_own(text: str) -> None:
         ("1 week", 604_800),
     ],
 )
-def test_a_length_of_time_is_read_as_it_is_written(text: str, seconds: float) -> None:
+def test_durations_are_parsed(text: str, seconds: float) -> None:
     assert duration(text) == seconds
 
 
@@ -132,13 +132,13 @@ def test_a_length_of_time_is_read_as_it_is_written(text: str, seconds: float) ->
         "9" * 400,
     ],
 )
-def test_what_is_no_length_of_time_is_named_with_the_mend(text: str) -> None:
+def test_invalid_duration_error_has_value_and_fix(text: str) -> None:
     with pytest.raises(ArgumentTypeError, match=r"write|take") as refused:
         duration(text)
     assert text.partition(" ")[0][:50] in str(refused.value)
 
 
-def test_sizes_count_as_they_are_written() -> None:
+def test_sizes_and_numbers_are_parsed() -> None:
     wanted = {"16000000": 16_000_000, "16 MB": 16_000_000, "16MiB": 16 << 20, "1.5 GB": 1_500_000_000, "64k": 64_000}
     assert {text: size(text) for text in wanted} == wanted
     assert (quota("50"), quota("50 GB"), quota("1 TB"), quota("0")) == (50, 50, 1000, 0)
@@ -166,7 +166,7 @@ def test_sizes_count_as_they_are_written() -> None:
         (setting, "slot_s=x"),
     ],
 )
-def test_a_number_that_cannot_be_is_refused_in_words(read: object, text: str) -> None:
+def test_invalid_number_is_rejected_with_fix(read: object, text: str) -> None:
     with pytest.raises(ArgumentTypeError, match=r"write|LOW:HIGH"):
         read(text)  # type: ignore[operator]
 
@@ -190,12 +190,12 @@ def test_a_number_that_cannot_be_is_refused_in_words(read: object, text: str) ->
         f"identity={KEY}",
     ],
 )
-def test_a_key_is_the_same_however_it_was_copied(text: str) -> None:
+def test_key_is_parsed_from_any_pasted_form(text: str) -> None:
     assert key(text) == KEY
 
 
 @pytest.mark.parametrize("text", ["", KEY[1:], KEY + "0", KEY[:-1] + "g", "signer", KEY + " " + KEY])
-def test_a_key_that_was_not_copied_whole_is_refused(text: str) -> None:
+def test_incomplete_or_malformed_key_is_rejected(text: str) -> None:
     with pytest.raises(ArgumentTypeError, match="64 hex digits"):
         key(text)
 
@@ -219,11 +219,11 @@ def test_a_key_that_was_not_copied_whole_is_refused(text: str) -> None:
         ("", ""),
     ],
 )
-def test_a_session_is_found_in_what_was_copied_with_it(text: str, wanted: str) -> None:
+def test_session_id_is_extracted_from_pasted_text(text: str, wanted: str) -> None:
     assert session(text) == wanted
 
 
-def test_file_names_are_read_as_a_shell_would_have_made_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_names_are_unquoted_and_expanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     (tmp_path / "Grüße 1.tar").touch()
@@ -272,11 +272,11 @@ def day(text: str) -> int:
         ("2026-12-01 14:30:05 UTC", "2026-12-01T14:30:05", "2026-12-01T14:30:06"),
     ],
 )
-def test_a_date_names_a_stretch_of_time(text: str, first: str, last: str) -> None:
+def test_date_is_parsed_as_time_range(text: str, first: str, last: str) -> None:
     assert period(text, NOW) == (day(first), day(last))
 
 
-def test_a_date_that_can_be_read_both_ways_is_refused_with_both() -> None:
+def test_ambiguous_date_error_shows_both_readings() -> None:
     with pytest.raises(ArgumentTypeError, match="write 2024-01-02 or 2024-02-01"):
         period("01/02/2024", NOW)
 
@@ -296,19 +296,19 @@ def test_a_date_that_can_be_read_both_ways_is_refused_with_both() -> None:
         "99999 weeks",
     ],
 )
-def test_what_is_no_date_is_named_with_the_mend(text: str) -> None:
+def test_invalid_date_is_rejected_with_fix(text: str) -> None:
     with pytest.raises(ArgumentTypeError, match=r"write|take"):
         period(text, NOW)
 
 
 @given(st.text(max_size=80) | st.text("0123456789:.,/- abcdefhmsx", max_size=40))
-def test_whatever_is_typed_is_read_or_refused(text: str) -> None:
+def test_arbitrary_text_is_parsed_or_rejected(text: str) -> None:
     for read in (duration, size, quota, chunk_bytes, fps, key, setting, session, lambda text: period(text, NOW)):
         with suppress(ArgumentTypeError):
             read(text)
 
 
-def test_an_account_is_copied_whole_and_a_slip_in_it_shows() -> None:
+def test_account_address_length_and_checksum_are_validated() -> None:
     written = "0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAed"
     for text in (written, written.lower(), f" {written[2:]}\n", written[2:].upper()):
         assert account(text) == written[2:].lower()
@@ -344,13 +344,13 @@ def test_amounts_are_exact() -> None:
 @pytest.mark.parametrize(
     "text", ["1280x720", " 1280 X 720\n", "1280\u00a0× 720", "1280*720", "\ufeff1280, 720", "1280 720"]
 )
-def test_the_size_of_a_screen_is_read_in_every_spelling(text: str) -> None:
+def test_screen_size_is_parsed_in_all_notations(text: str) -> None:
     assert screen(text) == (1280, 720)
 
 
 @pytest.mark.parametrize(
     "text", ["", "1280", "1280x", "x720", "12x7", "1280x720x24", "1280x99999", "-1280x720", "1e3x720"]
 )
-def test_what_is_no_size_of_a_screen_is_refused_with_one(text: str) -> None:
+def test_invalid_screen_size_error_shows_example(text: str) -> None:
     with pytest.raises(ArgumentTypeError, match="such as 1280x720"):
         screen(text)
