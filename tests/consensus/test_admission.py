@@ -1,4 +1,4 @@
-"""Admission: work that counts for one node and checkpoint, its difficulty, and what pools sign."""
+"""Admission: proof of work bound to a node and checkpoint, difficulty retargeting, and pool registrations."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -64,7 +64,7 @@ POOL = PoolRegistration(
 # ------------------------------------------------------------------ work
 
 
-def test_a_proof_is_found_and_counts_for_what_it_was_made_for() -> None:
+def test_proof_of_work_is_bound_to_network_node_and_checkpoint() -> None:
     works = [work_of(NETWORK, ME, CHECKPOINT, number.to_bytes(16, "big")) for number in range(4)]
     assert len({*works}) == len(works)
     place = min(range(4), key=works.__getitem__)
@@ -80,18 +80,18 @@ def test_a_proof_is_found_and_counts_for_what_it_was_made_for() -> None:
     assert len({*elsewhere, works[place]}) == 4
 
 
-def test_work_is_argon2id_as_openssl_has_it() -> None:
+def test_work_matches_openssl_argon2id() -> None:
     password = blake3(b"lucid/admission/v1" + NETWORK + ME + CHECKPOINT).digest()
     made = Argon2id(salt=b"n" * 16, length=32, iterations=1, lanes=1, memory_cost=1 << 16).derive(password)
     assert work_of(NETWORK, ME, CHECKPOINT, b"n" * 16) == int.from_bytes(made, "big")
 
 
-def test_of_difficulty_one_and_less_anything_is_a_proof_and_costs_nothing() -> None:
+def test_any_nonce_is_valid_at_difficulty_one_or_less() -> None:
     for difficulty in (0, 1):
         assert is_proof(NETWORK, ME, CHECKPOINT, b"no nonce", difficulty)
 
 
-def test_the_difficulty_follows_how_many_come_by_a_factor_of_four_at_most() -> None:
+def test_retarget_changes_difficulty_by_at_most_a_factor_of_four() -> None:
     assert retarget(1_000, 448, 448, 1) == 1_000
     assert retarget(1_000, 896, 448, 1) == 2_000
     assert retarget(1_000, 448 * 100, 448, 1) == 4_000
@@ -107,7 +107,7 @@ def test_the_difficulty_follows_how_many_come_by_a_factor_of_four_at_most() -> N
     st.integers(0, 1 << 20),
     st.integers(1, 1 << 20),
 )
-def test_a_new_difficulty_is_bounded_and_grows_with_those_that_come(
+def test_retarget_is_bounded_and_monotonic_in_admissions(
     difficulty: int, admitted: int, wanted: int, least: int
 ) -> None:
     found = retarget(difficulty, admitted, wanted, least)
@@ -119,7 +119,7 @@ def test_a_new_difficulty_is_bounded_and_grows_with_those_that_come(
         assert found <= difficulty
 
 
-# ------------------------------------------------------------------ lists of signatures
+# ------------------------------------------------------------------ signature lists
 
 MESSAGE = b"what is signed"
 KEYS = [key(number) for number in range(5)]
@@ -137,11 +137,11 @@ def signed(one: SignatureList, threshold: int = 2, keys: Sequence[bytes] = PUBLI
 
 
 @given(st.sets(st.integers(0, 4)), st.integers(1, 6))
-def test_it_takes_as_many_signatures_as_the_threshold_says(places: set[int], threshold: int) -> None:
+def test_signature_list_requires_threshold(places: set[int], threshold: int) -> None:
     assert signed(signatures([*places]), threshold) == (len(places) >= threshold)
 
 
-def test_every_signature_that_is_there_has_to_be_good_and_in_its_place() -> None:
+def test_every_signature_must_be_valid_and_match_the_mask() -> None:
     good = signatures([1, 3, 4])
     assert signed(good)
     assert not signed(replace(good, mask=0b01011))
@@ -152,12 +152,12 @@ def test_every_signature_that_is_there_has_to_be_good_and_in_its_place() -> None
     assert not signed(replace(good, signatures=good.signatures[::-1]))
     assert not signed(replace(good, signatures=(*good.signatures[:2], bytes(64))))
     assert not signed(good, keys=PUBLIC[:4])
-    assert not signed(replace(good, mask=0b111010))  # beyond the keys
+    assert not signed(replace(good, mask=0b111010))  # mask bit beyond the key list
     assert not are_signed(good, PUBLIC, 2, b"another message", verify_as_is)
 
 
 @given(st.integers(0, 3 * 512 - 1))
-def test_each_bit_of_the_signatures_counts(bit: int) -> None:
+def test_any_flipped_signature_bit_is_rejected(bit: int) -> None:
     good = signatures([0, 1, 2])
     whole = bytearray(b"".join(good.signatures))
     whole[bit // 8] ^= 1 << bit % 8
@@ -165,10 +165,10 @@ def test_each_bit_of_the_signatures_counts(bit: int) -> None:
     assert not signed(replace(good, signatures=changed))
 
 
-# ------------------------------------------------------------------ registrations as bytes
+# ------------------------------------------------------------------ registration encoding
 
 
-def test_a_registration_is_signed_by_its_node_read_back_and_within_its_size() -> None:
+def test_signed_registration_round_trips_within_size_limit() -> None:
     one = sign_registration(REGISTRATION, key(1))
     assert read_registration(pack(one)) == one
     assert len(pack(one)) <= REGISTRATION_BYTES_MAX
@@ -189,12 +189,12 @@ def test_a_registration_is_signed_by_its_node_read_back_and_within_its_size() ->
         {"address": Address(bytes(32))},
     ],
 )
-def test_a_registration_beyond_its_limits_has_no_bytes(changed: dict[str, object]) -> None:
+def test_registration_with_out_of_range_field_cannot_be_encoded(changed: dict[str, object]) -> None:
     with pytest.raises(MalformedError):
         pack(replace(REGISTRATION, **changed))  # type: ignore[arg-type]
 
 
-def test_what_is_no_registration_is_malformed() -> None:
+def test_invalid_registration_bytes_are_malformed() -> None:
     with pytest.raises(MalformedError, match="too long"):
         read_registration(bytes(REGISTRATION_BYTES_MAX + 1))
     for data in (b"", pack(REGISTRATION), pack(SignedRegistration(REGISTRATION, bytes(64)))[:-1]):
@@ -211,7 +211,7 @@ def sign_pool(pool: PoolRegistration, places: Sequence[int], keys: Sequence[KeyP
     return SignedPool(pool, SignatureList(sum(1 << place for place in places), made))
 
 
-def test_a_pool_is_named_by_its_keys_and_threshold_in_every_era() -> None:
+def test_pool_id_depends_only_on_keys_threshold_and_network() -> None:
     name = pool_id(POOL, NETWORK)
     assert name == digest("pool", NETWORK, b"\x02" + b"".join(POOL.keys))
     assert pool_id(replace(POOL, era=1, members=(), vrf_key=named(9), address=Address(b"a" * 20)), NETWORK) == name
@@ -220,7 +220,7 @@ def test_a_pool_is_named_by_its_keys_and_threshold_in_every_era() -> None:
     assert pool_id(POOL, Network(bytes(32))) != name
 
 
-def test_the_largest_pool_is_read_back_and_within_its_size() -> None:
+def test_largest_pool_round_trips_within_size_limit() -> None:
     many = [key(number) for number in range(POOL_KEYS_MAX)]
     largest = replace(
         POOL,
@@ -244,12 +244,12 @@ def test_the_largest_pool_is_read_back_and_within_its_size() -> None:
         (replace(POOL, keys=(), threshold=1), "fewer keys"),
     ],
 )
-def test_a_pool_of_another_shape_is_malformed(pool: PoolRegistration, why: str) -> None:
+def test_pool_with_duplicates_or_too_few_keys_is_malformed(pool: PoolRegistration, why: str) -> None:
     with pytest.raises(MalformedError, match=why):
         read_pool(pack(sign_pool(pool, [0])))
 
 
-def test_what_is_no_pool_is_malformed() -> None:
+def test_invalid_pool_bytes_are_malformed() -> None:
     with pytest.raises(MalformedError, match="too long"):
         read_pool(bytes(POOL_BYTES_MAX + 1))
     for data in (b"", pack(POOL), pack(sign_pool(POOL, [0, 1]))[:-1]):
@@ -260,6 +260,6 @@ def test_what_is_no_pool_is_malformed() -> None:
             pack(beyond)
 
 
-def test_a_registration_means_nothing_on_another_network() -> None:
+def test_registration_signature_is_bound_to_network() -> None:
     assert registration_signable(REGISTRATION, NETWORK) != registration_signable(REGISTRATION, Network(bytes(32)))
     assert registration_signable(REGISTRATION, NETWORK) == b"lucid/registration/v1" + NETWORK + pack(REGISTRATION)

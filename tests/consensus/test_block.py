@@ -1,4 +1,4 @@
-"""Blocks: their names, their bytes and their sizes, and that no change of a byte goes unnoticed."""
+"""Blocks: IDs, encoding, size limits and detection of modified bytes."""
 
 from dataclasses import replace
 from typing import Any
@@ -84,14 +84,14 @@ BODY = BlockBody(
 
 
 def made(body: BlockBody) -> Block:
-    """A block with a body, by nobody in particular."""
+    """Return a signed block with the given body and a placeholder header."""
     return Block(sign_header(replace(HEADER, body=body_digest(body)), key(1), NETWORK), body)
 
 
-# ------------------------------------------------------------------ names
+# ------------------------------------------------------------------ IDs
 
 
-def test_a_block_is_named_by_its_header_in_its_domain_and_not_by_its_signature() -> None:
+def test_block_id_hashes_header_and_network_but_not_signature() -> None:
     assert block_id(HEADER, NETWORK) == blake3(b"lucid/block/v1" + NETWORK + pack(HEADER)).digest()
     assert block_id(HEADER, NETWORK) != block_id(HEADER, Network(bytes(32)))
     block = made(BODY)
@@ -102,20 +102,20 @@ def test_a_block_is_named_by_its_header_in_its_domain_and_not_by_its_signature()
 
 
 @pytest.mark.parametrize("name", ["slot", "rank", "parent", "entity", "proof", "body", "payload", "state"])
-def test_every_field_of_a_header_is_in_its_name(name: str) -> None:
+def test_block_id_covers_every_header_field(name: str) -> None:
     before: Any = getattr(HEADER, name)
     after: Any = before - 1 if isinstance(before, int) else bytes([before[0] ^ 1]) + before[1:]
     assert block_id(replace(HEADER, **{name: after}), NETWORK) != block_id(HEADER, NETWORK)
 
 
-def test_a_header_is_signed_in_its_domain() -> None:
+def test_header_signature_is_domain_separated() -> None:
     (signature,) = SIGNED.signatures.signatures
     assert SIGNED.signatures.mask == 1
     assert verify(ME, signature, "header", NETWORK, pack(HEADER))
     assert header_signable(HEADER, NETWORK) == b"lucid/header/v1" + NETWORK + pack(HEADER)
 
 
-def test_seeds_are_hashes_of_the_one_before_and_the_output_or_the_slot() -> None:
+def test_seed_hashes_previous_seed_with_vrf_output_or_slot() -> None:
     seed, slot = named(1), 1 << 40
     tail = NETWORK + seed + slot.to_bytes(8, "big")
     assert vrf_input(NETWORK, seed, slot) == b"lucid/vrf/v1" + tail
@@ -123,7 +123,7 @@ def test_seeds_are_hashes_of_the_one_before_and_the_output_or_the_slot() -> None
     assert next_seed(NETWORK, seed, b"b" * 64) == blake3(b"lucid/seed/v1" + NETWORK + seed + b"b" * 64).digest()
 
 
-def test_headers_contradict_each_other_for_one_slot_rank_and_entity() -> None:
+def test_headers_conflict_only_for_same_slot_rank_and_entity() -> None:
     assert not headers_conflict(HEADER, HEADER)
     other_name: Any = named(99)
     for name in ("parent", "body", "payload", "state"):
@@ -135,25 +135,25 @@ def test_headers_contradict_each_other_for_one_slot_rank_and_entity() -> None:
     assert headers_conflict(HEADER, replace(HEADER, proof=b"\1" * 80))
 
 
-def test_a_body_is_busy_with_anything_but_uncles() -> None:
+def test_body_is_busy_with_any_content_except_uncles() -> None:
     assert not BlockBody().is_busy
     assert not BlockBody(uncles=BODY.uncles).is_busy
     for name in ("votes", "reports", "double_votes", "double_proposals", "registrations", "pools", "payload"):
         assert replace(BlockBody(), **{name: getattr(BODY, name)}).is_busy
 
 
-# ------------------------------------------------------------------ bytes
+# ------------------------------------------------------------------ encoding
 
 
-def test_a_block_is_read_back() -> None:
+def test_block_round_trips() -> None:
     for body in (BODY, BlockBody()):
         block = made(body)
         assert read_block(pack(block)) == block
         assert block.header == block.signed.header
 
 
-def test_the_fullest_block_that_can_be_made_fits() -> None:
-    """A body is filled by counts alone, so the counts have to keep it within its bytes."""
+def test_largest_possible_block_fits_size_limit() -> None:
+    """Proposers fill a body by item count only, so the count limits must imply the byte limit."""
     header = replace(SIGNED, signatures=POOL.signatures)
     fullest = made(
         BlockBody(
@@ -172,7 +172,7 @@ def test_the_fullest_block_that_can_be_made_fits() -> None:
     assert read_block(data).body == fullest.body
 
 
-def test_what_is_too_long_or_has_another_body_is_malformed() -> None:
+def test_oversized_block_or_mismatched_body_is_malformed() -> None:
     with pytest.raises(MalformedError, match="too long"):
         read_block(bytes(BLOCK_BYTES_MAX + 1))
     with pytest.raises(MalformedError, match="body does not match the digest"):
@@ -196,7 +196,7 @@ def test_what_is_too_long_or_has_another_body_is_malformed() -> None:
         (replace(BODY, pools=(replace(POOL, pool=replace(POOL.pool, keys=())),)), "fewer keys"),
     ],
 )
-def test_a_block_with_a_part_of_another_shape_is_malformed(body: BlockBody, why: str) -> None:
+def test_block_with_malformed_record_is_malformed(body: BlockBody, why: str) -> None:
     with pytest.raises(MalformedError, match=why):
         read_block(pack(made(body)))
 
@@ -215,7 +215,7 @@ def test_a_block_with_a_part_of_another_shape_is_malformed(body: BlockBody, why:
     ],
     ids=lambda changed: str(*changed),
 )
-def test_a_body_beyond_its_counts_has_no_bytes(changed: dict[str, object]) -> None:
+def test_body_over_count_limits_cannot_be_encoded(changed: dict[str, object]) -> None:
     with pytest.raises(MalformedError):
         pack(replace(BODY, **changed))  # type: ignore[arg-type]
 
@@ -228,8 +228,8 @@ BYTES = pack(HONEST)
 
 
 @given(st.integers(0, len(BYTES) - 1), st.integers(0, 7))
-def test_a_block_with_one_bit_changed_is_refused_or_spells_another(place: int, bit: int) -> None:
-    """Whatever reads as a block packs to the bytes it was read from; only the header and its signature can differ."""
+def test_block_with_flipped_bit_is_rejected_or_decodes_differently(place: int, bit: int) -> None:
+    """Any block that decodes re-encodes to the same bytes; only its header and signature can differ."""
     data = bytearray(BYTES)
     data[place] ^= 1 << bit
     try:
@@ -242,7 +242,7 @@ def test_a_block_with_one_bit_changed_is_refused_or_spells_another(place: int, b
 
 
 @given(st.data())
-def test_bytes_cut_out_put_in_or_doubled_are_no_block(data: st.DataObject) -> None:
+def test_spliced_block_is_rejected_or_canonical(data: st.DataObject) -> None:
     low, high = sorted(data.draw(st.tuples(st.integers(0, len(BYTES)), st.integers(0, len(BYTES)))))
     put_in = data.draw(st.one_of(st.just(b""), st.binary(min_size=1, max_size=9), st.just(2 * BYTES[low:high])))
     changed = BYTES[:low] + put_in + BYTES[high:]
@@ -253,7 +253,7 @@ def test_bytes_cut_out_put_in_or_doubled_are_no_block(data: st.DataObject) -> No
     assert pack(read) == changed
 
 
-def test_an_honest_block_is_read_and_its_proof_and_signature_are_good() -> None:
+def test_honest_block_decodes_and_passes_validation() -> None:
     assert read_block(BYTES) == HONEST
     after = WORLD.after(WORLD.genesis, 5, HONEST.body)
     assert after.id == block_id(HONEST.header, NETWORK)

@@ -1,4 +1,4 @@
-"""What a moment is called on a network, and the seeds of one without a chain."""
+"""Mapping of timestamps to slots, epochs and eras, and interim seeds for a network without a chain."""
 
 import pytest
 from blake3 import blake3
@@ -23,17 +23,17 @@ CALENDAR = Timeline(Millis(BEGAN), slot_ms=2_000, hour_slots=4, era_hours=3)
         (24_000, 12, 3, 1),
     ],
 )
-def test_a_moment_is_of_a_slot_an_hour_and_an_era(passed: int, slot: int, hour: int, era: int) -> None:
+def test_timestamp_maps_to_slot_epoch_and_era(passed: int, slot: int, hour: int, era: int) -> None:
     moment = Millis(BEGAN + passed)
     assert (CALENDAR.slot(moment), CALENDAR.hour(moment), CALENDAR.era(moment)) == (slot, hour, era)
 
 
-def test_an_hour_begins_with_its_first_slot() -> None:
+def test_epoch_starts_with_its_first_slot() -> None:
     assert CALENDAR.hour_ms == 8_000
     assert CALENDAR.starts(3) == BEGAN + 24_000
 
 
-def test_a_network_without_a_chain_has_seeds_that_follow_from_its_name_and_the_slot() -> None:
+def test_interim_seed_is_derived_from_network_and_slot() -> None:
     network = Network(bytes(range(32)))
     hashed = blake3(b"lucid/interim seed/v1" + network + (7).to_bytes(8, "big")).digest()
     assert interim_seed(network, 7) == hashed

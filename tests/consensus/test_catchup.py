@@ -1,4 +1,4 @@
-"""Catching up: answers follow the newest block that both know, are bounded, and bring whoever is behind to the head."""
+"""Block sync: responses start after the newest common block, are bounded, and bring a lagging node to the head."""
 
 from collections.abc import Callable
 from typing import Any
@@ -27,43 +27,43 @@ OURS = [named(number) for number in range(3_000)]
 
 
 def theirs(number: int) -> Digest:
-    """A block of another branch."""
+    """Return the ID of a block on another branch."""
     return named(1 << 20 | number)
 
 
 def past(chain: list[Digest]) -> Ancestry:
-    """A final chain, most of which is in rows."""
+    """Return a finalised chain that is mostly read from storage rows."""
     rows: dict[tuple[str, bytes], bytes] = {("chain", key_of(height)): name for height, name in enumerate(chain)}
     rows |= {("heights", name): key_of(height) for height, name in enumerate(chain)}
     return Ancestry(chain[0], chain[-1], len(chain) - 1, lambda *row: rows.get(row))
 
 
 def reply(asked: bytes, branch: list[Digest], stored: Callable[[Digest], bytes | None]) -> list[bytes]:
-    """The answer by one whose branch is final up to its middle."""
+    """Return the response of a node whose branch is finalised up to its midpoint."""
     final = len(branch) // 2
     return [*unpack(BlockAnswer, blocks_after_locator(asked, past(branch[: final + 1]), branch[final:], stored)).blocks]
 
 
 def told(asked: bytes, branch: list[Digest]) -> list[Digest]:
-    """What is answered where a block's bytes are its name."""
+    """Return the IDs in the response, using each block's ID as its bytes."""
     return [Digest(data) for data in reply(asked, branch, lambda name: name)]
 
 
-def test_an_answer_follows_the_newest_block_that_both_know() -> None:
+def test_response_starts_after_newest_common_block() -> None:
     asked = pack(BlockQuestion((theirs(9), OURS[7], OURS[3], OURS[0])))
     assert told(asked, OURS[:12]) == OURS[8:12]
     assert told(asked, OURS[:8]) == []
     assert told(asked, OURS[:5]) == [OURS[4]]
 
 
-def test_a_stranger_is_answered_nothing() -> None:
+def test_locator_without_common_block_gets_empty_response() -> None:
     assert told(pack(BlockQuestion(())), OURS) == []
     assert told(pack(BlockQuestion((theirs(0),))), OURS) == []
     with pytest.raises(MalformedError):
         reply(b"\xff", OURS, lambda name: name)
 
 
-def test_an_answer_is_bounded_in_blocks_and_in_bytes() -> None:
+def test_response_is_bounded_in_blocks_and_bytes() -> None:
     asked = pack(BlockQuestion((OURS[0],)))
     assert told(asked, OURS) == OURS[1 : 1 + ANSWER_BLOCKS]
     third = bytes(ANSWER_BYTES // 3)
@@ -75,7 +75,7 @@ def test_an_answer_is_bounded_in_blocks_and_in_bytes() -> None:
     assert reply(asked, OURS, lambda _: largest) == [largest]
 
 
-def test_who_keeps_only_the_newest_blocks_answers_with_the_oldest_of_them() -> None:
+def test_pruned_node_responds_with_its_oldest_stored_block() -> None:
     kept = {*OURS[40:]}
     asked = pack(BlockQuestion((OURS[7], OURS[0])))
     for final in (OURS[:60], OURS[:90]):
@@ -83,13 +83,13 @@ def test_who_keeps_only_the_newest_blocks_answers_with_the_oldest_of_them() -> N
     assert reply(asked, OURS[:30], lambda name: None) == []
 
 
-def test_an_answer_ends_before_a_block_that_is_not_kept() -> None:
+def test_response_ends_before_missing_block() -> None:
     asked = pack(BlockQuestion((OURS[0],)))
     kept = reply(asked, OURS, lambda name: None if name == OURS[4] else name)
     assert kept == OURS[1:4]
 
 
-def test_a_question_names_the_nearest_then_even_steps_then_doubling_ones_and_the_genesis() -> None:
+def test_locator_lists_recent_then_even_then_doubling_steps_and_genesis() -> None:
     recent = list(reversed(OURS[1_000:1_100]))
     asked = unpack(BlockQuestion, build_locator(recent, past(OURS[:1_001]))).known
     places = [OURS.index(name) for name in asked]
@@ -101,7 +101,7 @@ def test_a_question_names_the_nearest_then_even_steps_then_doubling_ones_and_the
 
 
 @given(st.integers(1, 2_000), st.integers(0, 2_500))
-def test_a_question_is_bounded_names_head_root_and_genesis_and_each_once(final: int, more: int) -> None:
+def test_locator_is_bounded_unique_and_includes_head_root_and_genesis(final: int, more: int) -> None:
     have = OURS[:1] + [named(number) for number in range(1, final + more)]
     asked = unpack(BlockQuestion, build_locator(reversed(have[final - 1 :]), past(have[:final]))).known
     assert len(asked) <= QUESTION_IDS
@@ -112,11 +112,12 @@ def test_a_question_is_bounded_names_head_root_and_genesis_and_each_once(final: 
 
 
 @given(st.integers(1, 400), st.integers(0, 400), st.integers(0, 568), st.data())
-def test_whoever_is_behind_or_on_another_branch_catches_up_in_rounds(
+def test_lagging_or_forked_node_catches_up_in_bounded_rounds(
     final: int, common: int, forked: int, data: st.DataObject
 ) -> None:
-    """The asker's branch is final for so many blocks, then common, then forked; it stops when it is sent nothing
-    new.
+    """The requester has `final` finalised, `common` shared and `forked` forked blocks.
+
+    It stops when a response contains no new block.
     """
     ahead = data.draw(st.integers(0, 700))
     branch = OURS[: final + common + ahead]
@@ -134,7 +135,7 @@ def test_whoever_is_behind_or_on_another_branch_catches_up_in_rounds(
     assert rounds <= 2 + ahead // ANSWER_BLOCKS
 
 
-def test_a_chain_that_grows_knows_every_height_and_reads_rows_of_old_ones_alone() -> None:
+def test_ancestry_caches_recent_heights_and_reads_older_ones_from_rows() -> None:
     rows: dict[tuple[str, bytes], bytes] = {}
     asked: list[tuple[str, bytes]] = []
 

@@ -1,4 +1,4 @@
-"""From HOUR to HOUR: duties, settlements, misses, ERAs, and that a state's name tells of all of it."""
+"""Epoch transitions: vote duties, settlement, missed slots, eras, and the coverage of the checkpoint digest."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import fields, replace
@@ -41,14 +41,14 @@ WORKED = IncludedReport(Work(6_400, 0, 1_000), bytes(A))
 
 
 def happened(before: Checkpoint, **what: Any) -> EpochChanges:
-    """What an HOUR brought: nothing but that."""
+    """Return epoch changes that contain only the given fields."""
     return EpochChanges(**{"justified": before.justified, "final": before.final, **what})
 
 
 def next_one(
     law: ConsensusConfig, recent: Sequence[Checkpoint], at_final: Checkpoint | None = None, **what: Any
 ) -> Checkpoint:
-    """The checkpoint after an HOUR that brought that."""
+    """Return the checkpoint after an epoch with the given changes."""
     before = recent[-1]
     block, seed = named(1_000 + before.hour), named(2_000 + before.hour)
     return next_checkpoint(
@@ -60,11 +60,11 @@ USED: tuple[EpochCredits, ...] = tuple(
     EpochCredits.of(hour, ((bytes(node), Credit(0, 0, 0, 0, 6_400)) for node in (A, B, C, D)))
     for hour in range(-26, -2)
 )
-"""Credits that make nodes used to 6,400 MB an HOUR, and are worth nothing themselves."""
+"""Credits that give nodes a baseline of 6,400 MB per epoch but have no weight themselves."""
 
 
 def used(*nodes: NodeId, hours: int = 24) -> Checkpoint:
-    """The genesis of nodes that did a day's work before it."""
+    """Return a genesis checkpoint in which the nodes already have a day of work history."""
     known = [EpochCredits.of(one.hour, (row for row in one.entries() if row[0] in nodes)) for one in USED[-hours:]]
     return replace(GENESIS, tally=recompute(known), credit_digests=(named(77),) * hours)
 
@@ -72,7 +72,7 @@ def used(*nodes: NodeId, hours: int = 24) -> Checkpoint:
 def after(
     law: ConsensusConfig, hours: Mapping[int, dict[str, Any]], until: int, first: Checkpoint = GENESIS
 ) -> list[Checkpoint]:
-    """The checkpoints up to an HOUR; what the HOURs brought, by HOUR."""
+    """Return the checkpoints up to epoch `until`; `hours` maps each epoch to its changes."""
     made = [first]
     while made[-1].hour < until:
         made.append(next_one(law, made, **hours.get(made[-1].hour, {})))
@@ -84,10 +84,10 @@ def joins(node: NodeId, era: int = 1, pool: bytes | None = None, era_key: bytes 
     return Registration(node, era, 0, GENESIS.block, bytes(16), signing, named(9), Address(bytes(20)), pool, 7)
 
 
-# ------------------------------------------------------------------ the first one, and what each brings
+# ------------------------------------------------------------------ genesis and epoch transitions
 
 
-def test_the_genesis_is_final_and_the_founders_vote_and_lead_alike() -> None:
+def test_genesis_is_final_and_founders_have_equal_votes_and_weights() -> None:
     assert GENESIS.point == GENESIS.final == Point(0, Digest(NETWORK))
     assert GENESIS.voters == GENESIS.electors == GENESIS.successors == (Voter(A, A), Voter(B, B), Voter(C, C))
     assert GENESIS.key_of == {A: A, B: B, C: C}
@@ -95,7 +95,7 @@ def test_the_genesis_is_final_and_the_founders_vote_and_lead_alike() -> None:
     assert LAW.server == A
 
 
-def test_an_hour_without_anything_changes_its_place_alone() -> None:
+def test_empty_epoch_only_advances_the_checkpoint() -> None:
     made = next_one(LASTING, [GENESIS])
     assert made.point == Point(1, named(1_000))
     assert made.seed == named(2_000)
@@ -107,14 +107,14 @@ def test_an_hour_without_anything_changes_its_place_alone() -> None:
     assert all(getattr(made, name) == getattr(GENESIS, name) for name in kept)
 
 
-def test_justified_checkpoints_before_the_final_one_are_forgotten() -> None:
+def test_justified_checkpoints_before_final_are_dropped() -> None:
     justified = {0: GENESIS.block, 1: named(11), 2: named(12)}
     made = next_one(LASTING, [GENESIS], justified=justified, final=Point(1, named(11)))
     assert made.final == Point(1, named(11))
     assert made.justified == {1: named(11), 2: named(12)}
 
 
-def test_a_checkpoint_of_this_branch_is_known_for_24_hours() -> None:
+def test_checkpoint_remembers_ancestors_for_24_epochs() -> None:
     made = after(LASTING, {}, 30)
     assert made[-1].has(made[6].point)
     assert made[-1].has(made[30].point)
@@ -131,24 +131,24 @@ def voted(hour: int, *nodes: NodeId) -> dict[str, Any]:
     return {"votes": {(hour, node): Point(0, GENESIS.block) for node in nodes}}
 
 
-def test_a_vote_is_due_in_hours_in_which_anybody_voted() -> None:
+def test_vote_is_due_only_in_epochs_with_votes() -> None:
     made = after(LASTING, {1: voted(1, A, B), 3: voted(3, A)}, 5)[-1]
     assert made.duties == {A: Duty(0b1010, 0b1010), B: Duty(0b1000, 0b1010), C: Duty(0, 0b1010)}
     assert [votes_per_mille(made.duties, node) for node in (A, B, C, D)] == [1_000, 500, 0, 1_000]
 
 
-def test_a_vote_that_came_an_hour_late_counts_for_its_hour_and_makes_it_due() -> None:
+def test_vote_one_epoch_late_counts_for_its_target_and_makes_it_due() -> None:
     made = after(LASTING, {1: voted(1, A), 2: voted(1, A, B), 4: voted(3, C)}, 5)[-1]
     assert made.duties == {A: Duty(0b1000, 0b1010), B: Duty(0b1000, 0b1010), C: Duty(0b10, 0b1010)}
 
 
-def test_who_begins_to_vote_owes_nothing_of_before() -> None:
+def test_new_voter_has_no_duties_for_earlier_epochs() -> None:
     before = replace(GENESIS, hour=7, voters=(*GENESIS.voters, Voter(D, D)), duties={A: Duty(1, 1), E: Duty(1, 1)})
     made = next_checkpoint(LASTING, [before], GENESIS, happened(before, **voted(6, A, B)), named(0), named(0))
     assert made.duties == {A: Duty(2, 2), B: Duty(2, 0), C: Duty(0, 0), D: Duty(0, 0)}
 
 
-def test_signatory_are_remembered_for_24_hours() -> None:
+def test_duties_are_remembered_for_24_epochs() -> None:
     plan = {hour: voted(hour, *((A, B) if hour == 1 else (A,))) for hour in range(1, 40)}
     made = after(LASTING, plan, 40)
     assert [votes_per_mille(made[hour].duties, B) for hour in (2, 3, 25, 26)] == [1_000, 500, 41, 0]
@@ -157,7 +157,7 @@ def test_signatory_are_remembered_for_24_hours() -> None:
     assert active_voters(made[26].duties, GENESIS.voters) == {A}
 
 
-def test_who_gave_none_of_24_votes_is_away_and_nobody_else() -> None:
+def test_voter_is_inactive_only_after_missing_24_due_votes() -> None:
     all_due = (1 << 24) - 1
     duties = {A: Duty(1 << 23, all_due), B: Duty(0, all_due), C: Duty(0, all_due >> 1)}
     assert active_voters(duties, [Voter(node, node) for node in (A, B, C, D)]) == {A, C, D}
@@ -166,7 +166,7 @@ def test_who_gave_none_of_24_votes_is_away_and_nobody_else() -> None:
 # ------------------------------------------------------------------ settlement
 
 
-def test_an_hour_is_settled_when_none_of_its_reports_can_come_any_more() -> None:
+def test_epoch_is_settled_when_its_report_window_closes() -> None:
     reported = {"reports": {(1, B): WORKED}}
     made = after(LASTING, {2: reported, 3: {"reports": {(1, C): WORKED, (2, C): WORKED}}}, 1 + SETTLED + 1, used(B, C))
     assert made[3].reports == {1: {B: WORKED}}
@@ -188,7 +188,7 @@ def test_an_hour_is_settled_when_none_of_its_reports_can_come_any_more() -> None
     assert made[-1].tally.sums[A] == Credit(300, 0)
 
 
-def test_who_includes_a_report_earns_a_sixty_fourth_and_of_less_nothing() -> None:
+def test_report_includer_earns_one_sixty_fourth_rounded_down() -> None:
     small = IncludedReport(Work(63, 0, 1_000), bytes(A))
     one = IncludedReport(Work(64, 0, 1_000), bytes(A))
     made = after(LASTING, {2: {"reports": {(1, B): small, (1, C): one}}}, 1 + SETTLED, used(B, C))[-1]
@@ -199,20 +199,20 @@ def test_who_includes_a_report_earns_a_sixty_fourth_and_of_less_nothing() -> Non
     }
 
 
-def test_an_hour_of_a_hundred_times_the_usual_counts_for_one_and_a_half() -> None:
+def test_work_spike_is_capped_at_one_and_a_half_times_baseline() -> None:
     captured = {2: {"reports": {(1, node): IncludedReport(Work(640_000, 0, 1_000), bytes(D)) for node in (A, B, C)}}}
-    first = used(A, B, hours=13)  # of the last 24 HOURs, where 12 are half
+    first = used(A, B, hours=13)  # just over half of the last 24 epochs
     made = after(LASTING, captured, 1 + SETTLED, first)[-1]
     counted = dict(made.tally.hours[-1].entries())
     assert counted[A] == counted[B] == Credit(9_600, 0, 1, 1_000, 640_000)
-    assert counted[C] == Credit(0, 1, 1, 1_000, 640_000)  # nothing is known of it as yet
+    assert counted[C] == Credit(0, 1, 1, 1_000, 640_000)  # no work history yet
     assert counted[D] == Credit(2 * 150, 0)
     hours = {hour + 1: {"reports": {(hour, C): WORKED}} for hour in range(40)}
     worth = [one.tally.hours[-1].entries() for one in after(LASTING, hours, 30)[SETTLED:]]
     assert [dict(one).get(C, Credit(0, 0)).work for one in worth] == [0] * 13 + [6_400] * (len(worth) - 13)
 
 
-def test_credit_is_multiplied_by_the_votes_that_were_given() -> None:
+def test_credit_is_scaled_by_vote_participation() -> None:
     hours = {1: voted(1, A, B), 2: voted(2, A) | {"reports": {(1, node): WORKED for node in (A, B, C, D)}}}
     sums = dict(after(LASTING, hours, 1 + SETTLED, used(A, B, C, D))[-1].tally.hours[-1].entries())
     assert {node: sums[node].work for node in (B, C, D)} == {B: 3_200, C: 0, D: 6_400}
@@ -220,7 +220,7 @@ def test_credit_is_multiplied_by_the_votes_that_were_given() -> None:
     assert sums[A].work == 6_400 + 6_400 // 64 + 3_200 // 64 + 6_400 // 64
 
 
-def test_work_is_forgotten_after_the_window() -> None:
+def test_work_expires_after_the_window() -> None:
     law = replace(LASTING, params=replace(LASTING.params, window_hours=24))
     made = after(law, {2: {"reports": {(1, B): WORKED}}}, 1 + SETTLED + 24, used(B))
     assert B in made[-2].tally.sums
@@ -244,7 +244,7 @@ def test_misses_age_out() -> None:
     assert made[-1].weights == dict.fromkeys((A, B, C), PPM)
 
 
-def test_the_expelled_weigh_nothing_whether_nodes_or_pools() -> None:
+def test_expelled_entities_have_no_weight() -> None:
     made = after(LASTING, {2: {"expelled": (bytes(B),)}, 3: {"expelled": (bytes(C),)}}, 4)
     assert made[3].expelled == {B: 2}
     assert made[3].weights == {A: PPM, C: PPM}
@@ -252,25 +252,25 @@ def test_the_expelled_weigh_nothing_whether_nodes_or_pools() -> None:
     assert made[4].weights == {A: PPM}
 
 
-def test_members_count_for_their_pool_and_what_it_earned_itself_counts_too() -> None:
+def test_pool_weight_includes_member_credits_and_its_own() -> None:
     pools = {POOL: PoolRegistration(1, (named(9),), 1, named(9), Address(bytes(20)), (B, C))}
     joining = {node: joins(node, pool=None if node == A else POOL) for node in (A, B, C)}
     reports = {hour: {(hour, one): IncludedReport(WORKED.work, POOL) for one in (A, B, C)} for hour in (2, 3, 4)}
     hours = {0: {"registrations": joining, "pools": pools}} | {hour + 1: {"reports": reports[hour]} for hour in reports}
-    made = after(LAW, hours, 4 + SETTLED + 1)  # what they are used to is known in HOUR 4
+    made = after(LAW, hours, 4 + SETTLED + 1)  # the members' baseline is established in epoch 4
     assert made[3].registry.entities == {A: A, B: POOL, C: POOL}
     assert made[3].weights == {A: PPM, POOL: PPM}
     assert made[4 + SETTLED - 1].weights == {A: PPM, POOL: PPM}
-    # ERA 2 began with HOUR 6, in which nobody registered: all stay
+    # Era 2 started at epoch 6 with no new registrations, so all members remain.
     assert made[4 + SETTLED].weights == {A: 6_402 * PPM, POOL: (2 * 6_402 + 300) * PPM}
     gone = next_one(LAW, made, expelled=(POOL,))
     assert gone.weights == {A: 6_402 * PPM}
 
 
-# ------------------------------------------------------------------ ERAs
+# ------------------------------------------------------------------ eras
 
 
-def test_a_registry_is_of_those_who_had_registered_two_hours_before_its_era() -> None:
+def test_registry_contains_nodes_registered_two_epochs_before_era() -> None:
     hours = {0: {"registrations": {node: joins(node) for node in (B, D)}}, 1: {"registrations": {C: joins(C)}}}
     made = after(LAW, hours, 3)
     assert made[1].joining == {B: joins(B), D: joins(D)}
@@ -278,18 +278,18 @@ def test_a_registry_is_of_those_who_had_registered_two_hours_before_its_era() ->
     assert made[2].joining == {B: joins(B), D: joins(D), C: joins(C)}
     era = made[3]
     assert era.registry.era == 1
-    assert era.registry.order == (A, B, D)  # the Server stays
+    assert era.registry.order == (A, B, D)  # the fallback proposer always remains
     assert era.registry.members[B].era_key == named(102)
     assert era.registry.members[D].since == 3
     assert (era.joining, era.joining_pools, era.newcomers) == ({}, {}, 0)
 
 
-def test_where_nobody_registered_in_time_all_stay() -> None:
+def test_registry_carries_over_without_timely_registrations() -> None:
     made = after(LAW, {1: {"registrations": {D: joins(D)}}}, 3)[-1]
     assert made.registry == GENESIS.registry._replace(era=1)
 
 
-def test_next_voters_are_named_at_an_era_and_vote_when_a_checkpoint_that_names_them_is_final() -> None:
+def test_successor_voters_take_over_once_their_checkpoint_is_final() -> None:
     hours: dict[int, dict[str, Any]] = {0: {"registrations": {node: joins(node) for node in (A, B, C)}}}
     made = after(LAW, hours, 3)
     renewed = tuple(Voter(node, named(100 + number)) for number, node in enumerate((A, B, C), 1))
@@ -302,7 +302,7 @@ def test_next_voters_are_named_at_an_era_and_vote_when_a_checkpoint_that_names_t
     assert made[5].voters == made[5].successors == renewed
 
 
-def test_no_other_voters_are_named_while_a_hand_over_is_not_final() -> None:
+def test_no_new_successors_while_handover_is_not_final() -> None:
     hours: dict[int, dict[str, Any]] = {
         0: {"registrations": {node: joins(node) for node in (A, B, C)}},
         3: {"registrations": {node: joins(node, 2, era_key=named(300)) for node in (A, B, C)}},
@@ -313,7 +313,7 @@ def test_no_other_voters_are_named_while_a_hand_over_is_not_final() -> None:
     assert (made.voters, made.named) == (GENESIS.voters, 3)
 
 
-def test_voters_come_from_the_final_checkpoint_and_the_expelled_leave_at_once() -> None:
+def test_electors_come_from_final_checkpoint_and_exclude_expelled() -> None:
     founded = replace(LAW, founders=(A, B, C, D))
     wider = genesis_checkpoint(founded, genesis_registry(founded.founders, {}))
     hours: dict[int, dict[str, Any]] = {
@@ -326,7 +326,7 @@ def test_voters_come_from_the_final_checkpoint_and_the_expelled_leave_at_once() 
     assert electors == (Voter(A, named(101)), Voter(B, named(102)), Voter(D, named(104)))
 
 
-def test_signatory_of_who_is_neither_voter_nor_elector_are_forgotten() -> None:
+def test_duties_of_former_voters_are_dropped() -> None:
     hours: dict[int, dict[str, Any]] = {1: voted(1, A, B, C)}
     made = after(LAW, hours, 2)
     era = next_one(LAW, made)
@@ -338,7 +338,7 @@ def test_signatory_of_who_is_neither_voter_nor_elector_are_forgotten() -> None:
     assert again.duties == {A: Duty(2, 2)}
 
 
-def test_the_difficulty_follows_the_newcomers_of_the_era() -> None:
+def test_difficulty_is_retargeted_by_new_registrations_in_era() -> None:
     law = replace(LAW, difficulty=8, newcomers_wanted=2)
     first = genesis_checkpoint(law, genesis_registry(law.founders, {}))
     assert first.difficulty == 8
@@ -349,8 +349,8 @@ def test_the_difficulty_follows_the_newcomers_of_the_era() -> None:
     assert next_one(law, made).difficulty == 16
 
 
-def test_a_candidate_is_judged_by_the_hours_that_are_settled_since_it_is_registered() -> None:
-    """An HOUR without a report counts as none, but one whose reports may still come does not."""
+def test_candidate_is_rated_on_settled_epochs_since_registration() -> None:
+    """An epoch without a report counts as zero uptime; an epoch whose report window is still open is ignored."""
     report = IncludedReport(Work(100, 0, 900), bytes(A))
     hours = {
         hour + 1: {"reports": {(hour, B): report} | ({(hour, C): report} if hour % 2 else {})} for hour in range(9)
@@ -367,7 +367,7 @@ def test_a_candidate_is_judged_by_the_hours_that_are_settled_since_it_is_registe
     assert candidates(newer, 12) == [Candidate(B, B, 4, 0, 630)]
 
 
-# ------------------------------------------------------------------ names
+# ------------------------------------------------------------------ digests
 
 FULL_ONE = replace(
     next_one(
@@ -427,12 +427,12 @@ DEEPER: list[tuple[str, Any]] = [
 ]
 
 
-def test_every_field_is_in_a_checkpoints_name_or_follows_from_those_that_are() -> None:
+def test_every_checkpoint_field_is_digested_or_derived() -> None:
     assert {field.name for field in fields(Checkpoint)} == CHANGES.keys() | DERIVED.keys()
 
 
 @pytest.mark.parametrize(("name", "value"), [*CHANGES.items(), *DEEPER], ids=lambda value: str(value)[:20])
-def test_a_change_of_any_part_changes_that_parts_digest_and_the_name(name: str, value: Any) -> None:
+def test_changing_a_part_changes_its_digest_and_checkpoint_digest(name: str, value: Any) -> None:
     changed = replace(FULL_ONE, **{name: value})
     assert changed != FULL_ONE
     before, now = part_digests(LASTING, FULL_ONE), part_digests(LASTING, changed)
@@ -441,7 +441,7 @@ def test_a_change_of_any_part_changes_that_parts_digest_and_the_name(name: str, 
     assert checkpoint_digest(LASTING, changed) != checkpoint_digest(LASTING, FULL_ONE)
 
 
-def test_credits_are_in_a_checkpoints_name_by_the_digests_of_their_hours() -> None:
+def test_credits_are_committed_by_per_epoch_digests() -> None:
     plan = {2: {"reports": {(1, B): WORKED}}}
     other = {2: {"reports": {(1, B): WORKED._replace(work=Work(6_401, 0, 1_000))}}}
     one, another = (after(LASTING, hours, 1 + SETTLED)[-1] for hours in (plan, other))
@@ -450,24 +450,24 @@ def test_credits_are_in_a_checkpoints_name_by_the_digests_of_their_hours() -> No
 
 
 def turned(value: Any) -> Any:
-    """The same mappings with their entries the other way round."""
+    """Return the value with the entries of all its mappings in reverse order."""
     if isinstance(value, dict):
         return {name: turned(value[name]) for name in reversed([*value])}
     return value
 
 
 @given(st.sets(st.sampled_from(["justified", "joining", "joining_pools", "reports", "duties", "misses", "expelled"])))
-def test_the_name_does_not_depend_on_the_order_in_which_things_came(names: set[str]) -> None:
+def test_checkpoint_digest_is_independent_of_mapping_order(names: set[str]) -> None:
     changed = replace(FULL_ONE, **{name: turned(getattr(FULL_ONE, name)) for name in names})
     assert checkpoint_digest(LASTING, changed) == checkpoint_digest(LASTING, FULL_ONE)
 
 
 @given(st.permutations(range(6)))
-def test_what_an_hour_brought_in_another_order_makes_the_same_checkpoint(order: list[int]) -> None:
+def test_checkpoint_is_independent_of_order_of_epoch_changes(order: list[int]) -> None:
     nodes = [NodeId(key(number).public) for number in range(6)]
 
     def made(numbers: Sequence[int]) -> Checkpoint:
-        """From an HOUR whose blocks brought things in that order."""
+        """Return the checkpoint after an epoch whose records arrived in the given order."""
         mine = [nodes[number] for number in numbers]
         recent = after(LASTING, {}, 4)
         return next_one(
@@ -486,7 +486,7 @@ def test_what_an_hour_brought_in_another_order_makes_the_same_checkpoint(order: 
     assert one.tally == other.tally
 
 
-def test_a_name_means_nothing_on_another_network() -> None:
+def test_checkpoint_digest_is_bound_to_network() -> None:
     elsewhere = replace(LASTING, network=type(NETWORK)(bytes(32)))
     assert checkpoint_digest(elsewhere, FULL_ONE) != checkpoint_digest(LASTING, FULL_ONE)
     assert not {*part_digests(elsewhere, FULL_ONE)} & {*part_digests(LASTING, FULL_ONE)}

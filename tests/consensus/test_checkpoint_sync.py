@@ -1,5 +1,5 @@
-"""Checkpoint sync: who begins at a stranger's snapshot has the chain that everybody has, and nothing else passes for
-one.
+"""Checkpoint sync: a node that starts from an untrusted snapshot reaches the canonical chain, and invalid snapshots are
+rejected.
 """
 
 from dataclasses import replace
@@ -44,7 +44,7 @@ HOURS = 24
 
 
 class Stay:
-    """A town of seven for some ERAs, and what its first node could offer in each HOUR."""
+    """A seven-node network run for several eras, with the checkpoint file its first node could offer in each epoch."""
 
     def __init__(self) -> None:
         self.town = Town(7, ERAS, work=FULL)
@@ -74,7 +74,7 @@ def rows_of(offered: VerifiedCheckpoint) -> dict[Any, bytes]:
 
 
 def caught_up(stay: Stay, rows: dict[Any, bytes]) -> ConsensusParticipant:
-    """A newcomer with those rows, after it asked the first node for what it lacks."""
+    """Return a new node started from `rows` after it has fetched the missing blocks from the first node."""
     made = again(stay.town, rows)
     questions = [made.block_locator()]
     while questions:
@@ -83,10 +83,10 @@ def caught_up(stay: Stay, rows: dict[Any, bytes]) -> ConsensusParticipant:
     return made
 
 
-# ------------------------------------------------------------------ what is right
+# ------------------------------------------------------------------ valid checkpoints
 
 
-def test_who_begins_there_has_the_chain_that_everybody_has(stay: Stay) -> None:
+def test_node_started_from_checkpoint_reaches_canonical_chain(stay: Stay) -> None:
     offered = accept(stay.law, stay.last, verify)
     assert offered.verdict.trust == "genesis"
     assert offered.point.hour > 2 * ERAS.era_hours
@@ -100,8 +100,10 @@ def test_who_begins_there_has_the_chain_that_everybody_has(stay: Stay) -> None:
     assert made.next()[0].checkpoint.weights == stay.me.participant.next()[0].checkpoint.weights
 
 
-def test_a_newcomer_that_began_there_votes_and_offers_with_the_others() -> None:
-    """The Server starts again with nothing but its keys and a file: a quorum of three needs it."""
+def test_node_started_from_checkpoint_votes_and_offers_checkpoints() -> None:
+    """The fallback proposer restarts with only its keys and a checkpoint file; with three voters the quorum needs
+    it.
+    """
     town = Town(3, ERAS, work=FULL)
     town.run(10 * ERAS.hour_slots + 2)
     found = sections(town.up[1].stored)
@@ -118,14 +120,14 @@ def test_a_newcomer_that_began_there_votes_and_offers_with_the_others() -> None:
     assert accept(town.law, sections(town.up[0].stored) or (), verify).point.hour >= 12
 
 
-def test_it_can_be_offered_in_most_hours_and_begins_within_the_last_ones(stay: Stay) -> None:
+def test_recent_checkpoint_is_available_in_most_epochs(stay: Stay) -> None:
     late = range(3 + SNAPSHOT_HOURS, HOURS)
     assert sum(hour in stay.offers for hour in late) >= len(late) * 4 // 6
     for hour, parts in stay.offers.items():
         assert hour - accept(stay.law, parts, verify).point.hour <= SNAPSHOT_HOURS + 3
 
 
-def test_each_era_hands_over_once_and_a_start_finds_where_it_was(stay: Stay) -> None:
+def test_each_era_has_one_handover_across_restarts(stay: Stay) -> None:
     def kept(rows: dict[Any, bytes]) -> list[bytes]:
         names = sorted(name for name in rows if name[0] == "handovers")
         return [rows[name] for name in names]
@@ -133,7 +135,7 @@ def test_each_era_hands_over_once_and_a_start_finds_where_it_was(stay: Stay) -> 
     steps = [unpack(HandOver, row) for row in kept(stay.me.rows)]
     assert [one.finality.point.hour // ERAS.era_hours for one in steps] == [1, 2, 3]
     town = Town(3, ERAS, work=FULL)
-    for hour in range(2, 16):  # each HOUR one of them starts again
+    for hour in range(2, 16):  # restart one node in every epoch
         town.run(hour * ERAS.hour_slots + 2)
         town.stop(1)
         town.start(1)
@@ -141,10 +143,8 @@ def test_each_era_hands_over_once_and_a_start_finds_where_it_was(stay: Stay) -> 
     assert len(kept(town.up[1].rows)) == 2
 
 
-def test_who_starts_at_a_snapshot_within_a_hand_over_goes_on_showing_what_is_final() -> None:
-    """Voters are named in HOUR 5 and hand over in HOURs 5 and 6: the votes of the first lie before the snapshot of HOUR
-    6.
-    """
+def test_restart_from_snapshot_during_handover_still_proves_finality() -> None:
+    """Voters are named in epoch 5 and hand over in epochs 5 and 6, so the first votes precede the epoch 6 snapshot."""
     town = Town(3, replace(ERAS, era_hours=5), work=FULL)
     town.run(8 * ERAS.hour_slots + 2)
     assert unpack(HandOver, town.up[1].rows["handovers", (key_of(0),)]).finality.point.hour == 5
@@ -157,7 +157,7 @@ def test_who_starts_at_a_snapshot_within_a_hand_over_goes_on_showing_what_is_fin
     assert restarted == steady
 
 
-def test_after_more_hand_overs_than_a_proof_holds_the_chain_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_chain_continues_beyond_handover_limit_of_proof(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(prover, "HAND_OVERS_MAX", 1)
     town = Town(3, replace(ERAS, era_hours=3), work=FULL)
     town.run(11 * ERAS.hour_slots + 2)
@@ -166,7 +166,7 @@ def test_after_more_hand_overs_than_a_proof_holds_the_chain_goes_on(monkeypatch:
     assert min(town.finals()) >= 9
 
 
-def test_without_its_hand_overs_nothing_is_offered_and_all_else_goes_on() -> None:
+def test_node_without_handovers_follows_chain_but_offers_no_checkpoint() -> None:
     town = Town(3, ERAS, work=FULL)
     town.run(16 * ERAS.hour_slots + 2)
     town.stop(1)
@@ -179,7 +179,7 @@ def test_without_its_hand_overs_nothing_is_offered_and_all_else_goes_on() -> Non
 
 
 @pytest.mark.parametrize("table", ["snapshot", "credits", "handovers", "proof"])
-def test_of_what_is_damaged_nothing_is_offered(stay: Stay, table: str) -> None:
+def test_corrupt_rows_yield_no_valid_checkpoint(stay: Stay, table: str) -> None:
     names = [name for name in stay.me.rows if name[0] == table]
     state = accept(stay.law, stay.last, verify).state
     for name in names[-1:]:
@@ -203,8 +203,8 @@ def test_of_what_is_damaged_nothing_is_offered(stay: Stay, table: str) -> None:
                     accept(stay.law, found, verify)
 
 
-def test_a_snapshot_whose_hour_has_no_block_gets_no_proof_of_another(stay: Stay) -> None:
-    """The one before was not shown to be final yet, and is not there any more."""
+def test_snapshot_of_empty_epoch_gets_no_proof_of_another_epoch(stay: Stay) -> None:
+    """The previous snapshot had no finality proof yet and has been replaced."""
     path = [*stay.me.participant.tree.ancestors(stay.me.participant.head().id)][::-1]
     root = path[0]
     first = path[1].checkpoint.point
@@ -218,10 +218,10 @@ def test_a_snapshot_whose_hour_has_no_block_gets_no_proof_of_another(stay: Stay)
     assert made._wanted is None
 
 
-# ------------------------------------------------------------------ what is not
+# ------------------------------------------------------------------ invalid checkpoints
 
 
-def test_a_file_is_its_sections(stay: Stay) -> None:
+def test_file_splits_into_sections_and_rejects_bad_framing(stay: Stay) -> None:
     data = b"".join(encode_sections(stay.last))
     assert split(data) == stay.last
     assert data.startswith(b"lucid-checkpoint\x03")
@@ -238,7 +238,7 @@ def test_a_file_is_its_sections(stay: Stay) -> None:
         split(MAGIC + bytes(4) * 70_000)
 
 
-def test_a_snapshot_of_another_hour_or_network_is_refused(stay: Stay) -> None:
+def test_snapshot_of_other_epoch_or_network_is_rejected(stay: Stay) -> None:
     hours = sorted(stay.offers)
     early, late = stay.offers[hours[0]], stay.last
     with pytest.raises(InvalidProofError, match="does not match the state digest in the header"):
@@ -252,9 +252,7 @@ def test_a_snapshot_of_another_hour_or_network_is_refused(stay: Stay) -> None:
     with pytest.raises(MalformedError, match="credits that are missing"):
         accept(stay.law, [*late[:-1], credits_row(EpochCredits(9_999))], verify)
     body: Any = decode(late[1][33:])
-    wordy = rehashed(
-        encode([body[0], [*body[1], body[1][0]], *body[2:]])
-    )  # the same state, with a registry that nobody needs
+    wordy = rehashed(encode([body[0], [*body[1], body[1][0]], *body[2:]]))  # the same state with a redundant registry
     with pytest.raises(MalformedError, match="not canonically encoded"):
         accept(stay.law, [late[0], wordy, *late[2:]], verify)
     assert accept(stay.law, [*late, b"the execution layer's"], verify).rest == (b"the execution layer's",)
@@ -264,13 +262,13 @@ def test_a_snapshot_of_another_hour_or_network_is_refused(stay: Stay) -> None:
 
 
 def rehashed(data: bytes) -> bytes:
-    """A row as a stranger would make it: with the hash of what it holds."""
+    """Return a forged row that carries the correct hash of its content."""
     return bytes((VERSION,)) + blake3(data).digest() + data
 
 
 @given(st.data())
-def test_no_mutation_of_a_file_passes_for_another_state(stay: Stay, data: st.DataObject) -> None:
-    """Flipped bytes, with the row's own hash put right: refused with a sentence, or the same bytes again."""
+def test_mutated_file_is_rejected(stay: Stay, data: st.DataObject) -> None:
+    """Mutate bytes and fix the row hash: the file is either unchanged or rejected with a proper error."""
     parts = [*stay.last]
     place = data.draw(st.integers(0, len(parts) - 1))
     part = bytearray(parts[place] if place == 0 else parts[place][33:])
@@ -284,10 +282,8 @@ def test_no_mutation_of_a_file_passes_for_another_state(stay: Stay, data: st.Dat
 
 
 @given(st.data())
-def test_values_of_any_shape_in_a_snapshot_are_refused(stay: Stay, data: st.DataObject) -> None:
-    """Some part of the snapshot, anywhere in it, is another value: a number, text, nothing, a list too few or too
-    many.
-    """
+def test_snapshot_with_substituted_value_is_rejected(stay: Stay, data: st.DataObject) -> None:
+    """Replace any value in the snapshot with a number, text, null or a list of the wrong length."""
     body: Any = decode(stay.last[1][33:])
     before, at = encode(body), body
     for _ in range(data.draw(st.integers(0, 6))):
@@ -303,14 +299,14 @@ def test_values_of_any_shape_in_a_snapshot_are_refused(stay: Stay, data: st.Data
         accept(stay.law, [stay.last[0], rehashed(encode(body)), *stay.last[2:]], verify)
 
 
-def test_a_snapshot_that_lags_too_far_behind_is_not_taken(stay: Stay) -> None:
+def test_snapshot_too_far_behind_header_is_rejected(stay: Stay) -> None:
     body: Any = decode(stay.last[1][33:])
-    body[3][1] = 0  # its oldest checkpoint passes for the final one
+    body[3][1] = 0  # claim that the oldest checkpoint is the final one
     with pytest.raises(InvalidProofError, match="older than the header's state covers"):
         accept(stay.law, [stay.last[0], rehashed(encode(body)), *stay.last[2:]], verify)
 
 
-def test_the_first_header_is_that_of_the_block_on_top(stay: Stay) -> None:
+def test_first_header_belongs_to_child_of_checkpoint_block(stay: Stay) -> None:
     offered = accept(stay.law, stay.last, verify)
     header = read_proof(stay.last[0]).headers[0]
     block = stay.me.rows["blocks", (offered.verdict.block,)]
@@ -320,8 +316,8 @@ def test_the_first_header_is_that_of_the_block_on_top(stay: Stay) -> None:
     assert stay.town.now > BEGAN
 
 
-def test_a_file_holds_twenty_years_of_hand_overs_by_the_most_voters(stay: Stay) -> None:
-    """Each of the votes that a prover keeps names another head, which is the longest that a certificate can be."""
+def test_file_fits_twenty_years_of_handovers_at_maximum_voters(stay: Stay) -> None:
+    """Each vote that the prover retains names a different head, which gives the largest possible certificate."""
     proof, votes = read_proof(stay.last[0]), 2 * ERA_LOT // 3 + 1
     assert proof.finality is not None
     largest = replace(
@@ -337,7 +333,7 @@ def test_a_file_holds_twenty_years_of_hand_overs_by_the_most_voters(stay: Stay) 
     assert read_proof(split(b"".join(encode_sections([pack(five_years), *stay.last[1:]])))[0]) == five_years
 
 
-def test_long_proofs_are_stored_without_their_hand_overs_and_offered_whole(
+def test_long_proof_is_stored_without_handovers_and_served_complete(
     stay: Stay, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consensus.history.succession.PROOF_ROW_BYTES_MAX", 0)

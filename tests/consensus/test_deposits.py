@@ -1,4 +1,4 @@
-"""Receipts, challenges and placement: what holds, what does not, and the stored values taken apart by hand."""
+"""Receipts, challenges and placement: valid and invalid cases, and independent recomputation of the stored vectors."""
 
 import struct
 from dataclasses import replace
@@ -60,19 +60,19 @@ def by_hand(name: bytes, message: bytes) -> bytes:
     return blake3(b"lucid/" + name + b"/v1" + NETWORK + message).digest()
 
 
-def test_stored_replica_keys_are_keyed_hashes_of_chunk_and_number() -> None:
+def test_replica_key_vectors_are_keyed_hashes_of_chunk_and_index() -> None:
     for j, stored in enumerate(STORED["replica_keys"]):
         assert replica_key(made.SECRET, CHUNK, j).hex() == stored
         assert blake3(b"lucid/replica/v1" + CHUNK + bytes([j]), key=made.SECRET).hexdigest() == stored
 
 
 @pytest.mark.parametrize("size", [0, 31, 33, 64])
-def test_a_replica_secret_of_another_size_has_no_keys(size: int) -> None:
+def test_replica_secret_of_wrong_size_is_rejected(size: int) -> None:
     with pytest.raises(ValueError, match="32 bytes"):
         replica_key(bytes(size), CHUNK, 0)
 
 
-def test_stored_records_are_read_and_written_for_ever() -> None:
+def test_deposit_and_receipt_match_stored_vectors() -> None:
     deposit, receipt = bytes.fromhex(STORED["deposit"]), bytes.fromhex(STORED["receipt"])
     assert (read_deposit(deposit, NETWORK), pack(DEPOSIT)) == (DEPOSIT, deposit)
     assert (read_receipt(receipt, NETWORK), pack(RECEIPT)) == (RECEIPT, receipt)
@@ -105,7 +105,7 @@ def test_stored_records_are_read_and_written_for_ever() -> None:
         ({"roots": (made.ROOTS[0], made.ROOTS[0], made.ROOTS[1])}, "3 different roots"),
     ],
 )
-def test_a_deposit_that_commits_to_less_is_malformed(change: dict[str, Any], sentence: str) -> None:
+def test_deposit_with_wrong_network_or_too_few_roots_is_malformed(change: dict[str, Any], sentence: str) -> None:
     with pytest.raises(MalformedError, match=sentence):
         read_deposit(pack(replace(DEPOSIT, **change)), NETWORK)
 
@@ -114,19 +114,19 @@ def test_a_deposit_that_commits_to_less_is_malformed(change: dict[str, Any], sen
     ("change", "sentence"),
     [({"network": OTHER}, "another network"), ({"until": RECEIPT.since}, "no time"), ({"until": 0}, "no time")],
 )
-def test_a_receipt_for_elsewhere_or_for_no_time_is_malformed(change: dict[str, Any], sentence: str) -> None:
+def test_receipt_with_wrong_network_or_empty_term_is_malformed(change: dict[str, Any], sentence: str) -> None:
     with pytest.raises(MalformedError, match=sentence):
         read_receipt(pack(replace(RECEIPT, **change)), NETWORK)
 
 
 @pytest.mark.parametrize("size", [0, REPLICA_BYTES_MAX + 1])
-def test_replicas_of_no_or_absurd_size_have_no_records(size: int) -> None:
+def test_empty_or_oversized_replica_cannot_be_encoded(size: int) -> None:
     for record in (DEPOSIT, RECEIPT):
         with pytest.raises(MalformedError):
             pack(replace(record, size=size))
 
 
-def test_the_largest_records_fit_their_caps_and_longer_ones_are_not_looked_at() -> None:
+def test_largest_records_fit_size_limit_and_longer_input_is_rejected() -> None:
     most = (1 << 64) - 1
     large = replace(DEPOSIT, opened=most, size=REPLICA_BYTES_MAX)
     assert read_deposit(pack(large), NETWORK) == large
@@ -138,7 +138,7 @@ def test_the_largest_records_fit_their_caps_and_longer_ones_are_not_looked_at() 
 
 
 @given(st.data())
-def test_damaged_records_are_malformed_or_say_something_else(data: st.DataObject) -> None:
+def test_corrupt_record_is_malformed_or_decodes_differently(data: st.DataObject) -> None:
     for record, read in ((DEPOSIT, read_deposit), (RECEIPT, read_receipt)):
         packed = bytearray(pack(record))
         packed[data.draw(st.integers(0, len(packed) - 1))] ^= 1 << data.draw(st.integers(0, 7))
@@ -170,7 +170,7 @@ SLOT = RECEIPT.since
         ({"holder": made.DEPOSIT.owner}, SLOT, "signed by the chunk's owner"),
     ],
 )
-def test_a_receipt_is_for_this_deposit_and_this_time_or_says_why_not(
+def test_receipt_mismatch_with_deposit_or_time_is_reported(
     change: dict[str, Any], slot: int, sentence: str | None
 ) -> None:
     found = discrepancy(replace(RECEIPT, **change), DEPOSIT, slot, 10)
@@ -178,7 +178,7 @@ def test_a_receipt_is_for_this_deposit_and_this_time_or_says_why_not(
 
 
 @given(st.integers(0, 1 << 40), st.integers(1, 100), st.integers(1, 400), st.integers(0, 50))
-def test_a_term_covers_its_hour_and_ends_with_the_era_and_the_overlap(
+def test_term_covers_its_epoch_and_ends_at_era_end_plus_overlap(
     hour: int, hour_slots: int, era_hours: int, overlap: int
 ) -> None:
     since, until = term(hour, hour_slots, era_hours, overlap)
@@ -187,13 +187,13 @@ def test_a_term_covers_its_hour_and_ends_with_the_era_and_the_overlap(
     assert until - since <= (era_hours + overlap) * hour_slots
 
 
-def test_challenges_are_the_stored_ones() -> None:
+def test_challenges_match_stored_vectors() -> None:
     for case in STORED["challenges"]:
         assert list(challenge(NETWORK, SEED, receipt_id(RECEIPT), case["hour"], case["size"])) == case["segments"]
 
 
-def test_a_challenge_is_a_shuffle_of_the_hash_stream() -> None:
-    """A second implementation: Fisher and Yates on a whole list."""
+def test_challenge_is_a_shuffle_driven_by_hash_stream() -> None:
+    """Compare with an independent implementation: a Fisher-Yates shuffle of the full list."""
     hour, size = 1 << 33, 16_000_000
     cards = list(range(segment_count(size)))
     message = b"lucid/challenge/v1" + NETWORK + SEED + receipt_id(RECEIPT) + struct.pack(">Q", hour)
@@ -204,9 +204,7 @@ def test_a_challenge_is_a_shuffle_of_the_hash_stream() -> None:
 
 
 @given(digests, digests, hours, st.integers(1, REPLICA_BYTES_MAX))
-def test_a_challenge_asks_for_different_segments_that_are_there(
-    seed: Digest, receipt: Digest, hour: int, size: int
-) -> None:
+def test_challenge_selects_distinct_existing_segments(seed: Digest, receipt: Digest, hour: int, size: int) -> None:
     drawn = challenge(NETWORK, seed, receipt, hour, size)
     count = -(-size // SEGMENT)
     assert segment_count(size) == count
@@ -215,7 +213,7 @@ def test_a_challenge_asks_for_different_segments_that_are_there(
     assert 0 <= drawn[0] <= drawn[-1] < count
 
 
-def test_another_hour_seed_receipt_or_network_asks_for_other_segments() -> None:
+def test_challenge_depends_on_epoch_seed_receipt_and_network() -> None:
     size = 16_000_000
     same = (NETWORK, SEED, CHUNK, 7)
     others: list[tuple[Network, Digest, Digest, int]] = [
@@ -228,7 +226,7 @@ def test_another_hour_seed_receipt_or_network_asks_for_other_segments() -> None:
     assert len({challenge(*each, size) for each in others}) == len(others)
 
 
-def test_every_segment_is_asked_for_about_equally_often() -> None:
+def test_segments_are_challenged_uniformly() -> None:
     counts = [0] * 50
     for hour in range(1000):
         for index in challenge(NETWORK, SEED, CHUNK, hour, 50 * SEGMENT):
@@ -236,7 +234,7 @@ def test_every_segment_is_asked_for_about_equally_often() -> None:
     assert 560 < min(counts) <= max(counts) < 720  # 640 expected, standard deviation 15
 
 
-def test_the_stored_answer_is_shown_and_holds() -> None:
+def test_response_matches_stored_vector_and_verifies() -> None:
     parts = prove_segments(memoryview(made.REPLICA), [0, 2, 3])
     for part, stored in zip(parts, STORED["answer"], strict=True):
         assert (part.number, blake3(part.data).hexdigest()) == (stored["number"], stored["bytes"])
@@ -245,14 +243,14 @@ def test_the_stored_answer_is_shown_and_holds() -> None:
 
 
 @pytest.mark.parametrize("number", [-1, 4, 1 << 40])
-def test_a_segment_that_is_not_there_is_not_shown(number: int) -> None:
+def test_out_of_range_segment_cannot_be_proved(number: int) -> None:
     with pytest.raises(IndexError):
         prove_segments(made.REPLICA, [number])
     assert not verify_segment(RECEIPT.root, made.SIZE, Segment(number, b"", ()))
 
 
 @given(st.data())
-def test_a_segment_with_anything_changed_does_not_hold(data: st.DataObject) -> None:
+def test_modified_segment_fails_verification(data: st.DataObject) -> None:
     number = data.draw(st.integers(0, 3))
     (part,) = prove_segments(made.REPLICA, [number])
     at, bit = data.draw(st.integers(0, len(part.data) - 1)), data.draw(st.integers(0, 7))
@@ -270,11 +268,12 @@ def test_a_segment_with_anything_changed_does_not_hold(data: st.DataObject) -> N
     for one in wrong:
         assert not verify_segment(RECEIPT.root, made.SIZE, one)
     assert not verify_segment(made.ROOTS[0], made.SIZE, part)
-    assert not verify_segment(RECEIPT.root, made.SIZE + 1, part) or number < 3  # the size binds the last segment,
-    assert not verify_segment(RECEIPT.root, made.SIZE + SEGMENT, part)  # and their number all
+    # the exact size binds only the last segment
+    assert not verify_segment(RECEIPT.root, made.SIZE + 1, part) or number < 3
+    assert not verify_segment(RECEIPT.root, made.SIZE + SEGMENT, part)  # the segment count binds every segment
 
 
-def test_an_answer_passes_whole_and_in_order_only() -> None:
+def test_response_verifies_only_if_complete_and_ordered() -> None:
     asked = challenge(NETWORK, SEED, receipt_id(RECEIPT), 5, made.SIZE)
     answer = prove_segments(made.REPLICA, asked)
     assert verify_response(RECEIPT.root, made.SIZE, asked, answer)
@@ -289,7 +288,7 @@ REGISTRY = made.REGISTRY
 ENTITIES = {one.node: one.entity for one in REGISTRY}
 
 
-def test_stored_orders_are_by_keyed_hash_among_those_with_room() -> None:
+def test_placement_vectors_sort_nodes_with_capacity_by_keyed_hash() -> None:
     for j in range(REPLICAS):
         key = placement_key(NETWORK, SEED, CHUNK, j)
         assert key == by_hand(b"place", SEED + CHUNK + bytes([j])) == bytes.fromhex(STORED["placement_keys"][j])
@@ -299,7 +298,7 @@ def test_stored_orders_are_by_keyed_hash_among_those_with_room() -> None:
         assert [node.hex() for node in expected] == STORED["orders"][j]
 
 
-def test_stored_lots_name_the_stored_watchers_and_leader() -> None:
+def test_watcher_and_repairer_selection_matches_stored_vectors() -> None:
     holders = tuple(one.node for one in REGISTRY[:MEMBERS_MAX])
     owner = NodeId(made.OWNER.public)
     drawn = lots(NETWORK, SEED, CHUNK, 1 << 33)
@@ -311,7 +310,7 @@ def test_stored_lots_name_the_stored_watchers_and_leader() -> None:
     assert repairer(drawn, holders) == holders[words[7] % len(holders)] == bytes.fromhex(STORED["leader"])
 
 
-def test_stored_first_holders_are_of_distinct_entities_and_not_the_owners() -> None:
+def test_first_holder_vectors_have_distinct_entities_excluding_owner() -> None:
     chosen = first_holders(NETWORK, SEED, CHUNK, 20_000, b"entity 20", REGISTRY)
     assert [node and node.hex() for node in chosen] == STORED["first_holders"]
     entities = [ENTITIES[node] for node in chosen if node is not None]
@@ -320,9 +319,7 @@ def test_stored_first_holders_are_of_distinct_entities_and_not_the_owners() -> N
 
 
 @given(st.lists(st.integers(0, 5), min_size=0, max_size=12), digests, st.integers(0, 5))
-def test_no_entity_holds_two_and_a_replica_is_unplaced_only_for_want_of_entities(
-    entities: list[int], chunk: Digest, owner: int
-) -> None:
+def test_replicas_go_to_distinct_entities_while_enough_exist(entities: list[int], chunk: Digest, owner: int) -> None:
     registry = [Registrant(NodeId(bytes([at]) * 32), bytes([entity]), 10) for at, entity in enumerate(entities)]
     chosen = first_holders(NETWORK, SEED, chunk, 10, bytes([owner]), registry)
     found = [registry[node[0]].entity for node in chosen if node is not None]
@@ -332,15 +329,15 @@ def test_no_entity_holds_two_and_a_replica_is_unplaced_only_for_want_of_entities
 
 
 @given(digests, st.integers(0, 255), st.integers(0, 59))
-def test_a_node_that_leaves_moves_nobody_else(chunk: Digest, j: int, gone: int) -> None:
+def test_removing_a_node_preserves_order_of_the_others(chunk: Digest, j: int, gone: int) -> None:
     key = placement_key(NETWORK, SEED, chunk, j)
     whole = order(key, REGISTRY, 0, 60)
     left = [one for at, one in enumerate(REGISTRY) if at != gone]
     assert order(key, left[::-1], 0, 60) == tuple(node for node in whole if node != REGISTRY[gone].node)
 
 
-def test_placement_and_watching_are_shared_out_evenly() -> None:
-    nodes = [Registrant(NodeId(bytes([at]) * 32), bytes([at]), 1) for at in range(10)]  # ids far from evenly spread
+def test_placement_and_watching_are_evenly_distributed() -> None:
+    nodes = [Registrant(NodeId(bytes([at]) * 32), bytes([at]), 1) for at in range(10)]  # deliberately non-uniform IDs
     firsts = dict.fromkeys((one.node for one in nodes), 0)
     holders = tuple(one.node for one in nodes[:3])
     watched = dict.fromkeys((*holders[1:], nodes[9].node), 0)
@@ -355,7 +352,7 @@ def test_placement_and_watching_are_shared_out_evenly() -> None:
     assert all(900 < times < 1100 for times in [*watched.values(), *led.values()])
 
 
-def test_the_next_holder_skips_the_unknown_the_taken_and_the_passed_over() -> None:
+def test_next_holder_skips_unknown_taken_and_excluded_nodes() -> None:
     nodes = [one.node for one in REGISTRY[:4]]
     entities = {node: bytes([at]) for at, node in enumerate(nodes) if at != 0}
     assert next_holder(nodes, entities, {b"\x01"}, {nodes[2]: None}) == nodes[3]

@@ -1,5 +1,5 @@
-"""Who may vote, from what checkpoints know: MONTHs of uptime, being paid once, and that nobody is forgotten who
-could.
+"""Governance electorate tracked in checkpoints: uptime per payout period, first payment, and retention of former
+voters.
 """
 
 from dataclasses import replace
@@ -29,7 +29,7 @@ from consensus.rewards.facts import NOBODY, ListCommitment, credits_entries, lis
 from tests.consensus.worlds import Village, named
 
 MONTH = 5
-"""HOURs."""
+"""Epochs per payout period."""
 A, B, C = (NodeId(named(number)) for number in (1, 2, 3))
 ACCOUNTS = {node: Address(bytes([number]) * 20) for number, node in enumerate((A, B, C), 1)}
 POOL = bytes(named(9))
@@ -51,14 +51,14 @@ def hour(number: int, **uptimes: int) -> EpochCredits:
 
 
 def lived(hours: int, **uptimes: int) -> Electorate:
-    """After so many HOURs that were all alike; everybody was paid once."""
+    """Return the electorate after `hours` identical epochs in which every account has been paid."""
     known = Electorate(paid=frozenset(ACCOUNTS.values()))
     for number in range(hours):
         known = add_uptimes(known, hour(number, **uptimes), registry(), MONTH)
     return known
 
 
-def test_uptimes_add_up_by_months_of_which_four_are_kept() -> None:
+def test_uptime_is_summed_per_period_and_four_periods_are_retained() -> None:
     known = Electorate()
     for number in range(-3, 5 * MONTH + 2):
         known = add_uptimes(known, hour(number, a=number + 3, d=7), registry(), MONTH)
@@ -68,10 +68,10 @@ def test_uptimes_add_up_by_months_of_which_four_are_kept() -> None:
     assert add_uptimes(Electorate(), hour(-1, a=9), registry(), MONTH) == Electorate()
     assert add_uptimes(Electorate(), hour(7, a=0), registry(), MONTH) == Electorate(
         ({},)
-    )  # begun in the midst of a MONTH
+    )  # starts in the middle of a payout period
 
 
-def test_a_node_votes_after_three_months_in_which_it_was_there_and_was_paid() -> None:
+def test_node_may_vote_after_three_periods_of_uptime_and_a_payment() -> None:
     whole = lived(3 * MONTH + 1, a=800, b=799, c=1_000)
     settled_to = 3 * MONTH
 
@@ -84,11 +84,11 @@ def test_a_node_votes_after_three_months_in_which_it_was_there_and_was_paid() ->
     assert able(replace(whole, paid=frozenset({ACCOUNTS[A]})), registry()) == {ACCOUNTS[A]}
     assert able(whole, registry(member(A), member(C, address=NOBODY))) == {ACCOUNTS[A]}
     assert able(whole, registry(member(A), member(C, address=ACCOUNTS[A]))) == {ACCOUNTS[A]}
-    short = lived(3 * MONTH, a=1_000)  # the third MONTH is over, and nothing is settled of the next
+    short = lived(3 * MONTH, a=1_000)  # the third period has ended, but no epoch of the fourth is settled
     assert able(short, registry(), to=3 * MONTH - 1) == set()
 
 
-def test_a_pools_members_have_earned_what_it_has_and_go_with_it() -> None:
+def test_pool_members_share_payment_status_and_expulsion_of_pool() -> None:
     pools = {POOL: Pool((), 1, b"", POOLED)}
     among = registry(member(A, entity=POOL), member(B, entity=POOL), member(C), pools=pools)
     known = replace(lived(3 * MONTH + 1, a=1_000, b=900), paid=frozenset({POOLED}))
@@ -96,17 +96,17 @@ def test_a_pools_members_have_earned_what_it_has_and_go_with_it() -> None:
     assert update_voters(known, among, (POOL,), 3 * MONTH, MONTH).voters == {}
 
 
-def test_who_may_no_longer_stays_in_the_list_with_that() -> None:
+def test_former_voter_stays_listed_as_ineligible() -> None:
     before = update_voters(lived(3 * MONTH + 1, a=1_000, c=1_000), registry(), (), 3 * MONTH, MONTH)
     later = update_voters(before, registry(member(C)), (), 3 * MONTH, MONTH)
     assert later.voters == {ACCOUNTS[A]: False, ACCOUNTS[C]: True}
-    assert later.paid == {ACCOUNTS[A], ACCOUNTS[C]}  # of B, who is neither there nor was a voter, it is forgotten
+    assert later.paid == {ACCOUNTS[A], ACCOUNTS[C]}  # B is dropped: not registered and never a voter
     assert update_voters(later, registry(), (), 3 * MONTH, MONTH).voters == {ACCOUNTS[A]: True, ACCOUNTS[C]: True}
     assert len(before.months) == MONTHS + 1
 
 
 @given(st.dictionaries(st.binary(min_size=32, max_size=32).map(NodeId), st.integers(0, (1 << 32) - 1), max_size=5))
-def test_a_month_and_the_rest_are_spelled_and_read(month: dict[NodeId, int]) -> None:
+def test_uptimes_and_electorate_round_trip(month: dict[NodeId, int]) -> None:
     assert decode_uptimes(encode_uptimes(month)) == month
     known = Electorate((month, {}), frozenset(ACCOUNTS.values()), {ACCOUNTS[A]: True, ACCOUNTS[B]: False})
     assert read_electorate(known.months, decode(encode(electorate_value(known)))) == known
@@ -114,7 +114,7 @@ def test_a_month_and_the_rest_are_spelled_and_read(month: dict[NodeId, int]) -> 
         decode_uptimes(encode_uptimes(month) + b"\0")
 
 
-def test_whom_a_block_pays_is_known_by_the_next_hour_on() -> None:
+def test_block_payee_is_marked_paid_at_next_epoch() -> None:
     village = Village(2)
     members = [Member(one, one, one, one, account, 0, 0) for one, account in zip(village.nodes, ACCOUNTS.values())]  # noqa: B905
     first = village.after(village.genesis, 1)
@@ -126,7 +126,7 @@ def test_whom_a_block_pays_is_known_by_the_next_hour_on() -> None:
     assert village.at(paid, 4).happened.paid == frozenset()
 
 
-def test_contracts_are_told_of_the_last_settled_hour_and_of_who_may_vote() -> None:
+def test_facts_commit_to_last_settled_credits_and_voters() -> None:
     village = Village(2)
     state = village.genesis
     told = facts_of(state)

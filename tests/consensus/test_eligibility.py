@@ -1,4 +1,4 @@
-"""Who may vote: three whole months, four fifths of them up, one LUCID earned; and that nothing more is worth more."""
+"""Voting eligibility: three full payout periods, 80 % uptime and one LUCID earned. Exceeding these adds no weight."""
 
 import pytest
 from hypothesis import given
@@ -26,7 +26,7 @@ attendances = st.builds(
         (0, (FULL, FULL, FULL), LUCID, None),
         (7 * MONTH_HOURS, (FULL, FULL, FULL), LUCID, None),
         (7 * MONTH_HOURS + 1, (FULL, FULL, FULL), LUCID, "registered since epoch 5041, but required since epoch 5040"),
-        (0, (FULL, FULL, 400 * MONTH_HOURS), LUCID, None),  # the three together
+        (0, (FULL, FULL, 400 * MONTH_HOURS), LUCID, None),  # uptime is averaged over the three periods
         (
             0,
             (FULL, FULL, 400 * MONTH_HOURS - 1),
@@ -37,22 +37,22 @@ attendances = st.builds(
         (0, (FULL, FULL, FULL), LUCID - 1, "has not earned a LUCID yet"),
     ],
 )
-def test_who_may_vote_and_why_not(since: int, uptime: tuple[int, ...], earned: int, reason: str | None) -> None:
+def test_ineligibility_reason(since: int, uptime: tuple[int, ...], earned: int, reason: str | None) -> None:
     assert ineligibility_reason(Attendance(NODE, since, uptime, earned), 10, MONTH_HOURS) == reason
 
 
-def test_nobody_votes_in_a_networks_first_three_months_and_founders_may_in_the_fourth() -> None:
+def test_founders_become_eligible_in_fourth_payout_period() -> None:
     founder = Attendance(NODE, 0, (12_000, 12_000, 12_000), 5 * LUCID)
     assert [electorate([founder], month, 12) for month in range(5)] == [(), (), (), (NODE,), (NODE,)]
 
 
-def test_an_attendance_of_another_number_of_months_is_refused() -> None:
+def test_attendance_with_wrong_number_of_periods_is_rejected() -> None:
     with pytest.raises(ValueError, match="3 payout periods"):
         ineligibility_reason(Attendance(NODE, 0, (FULL,), LUCID), 10, MONTH_HOURS)
 
 
 @given(st.lists(attendances, max_size=8), st.integers(2, 12), st.data())
-def test_one_node_has_one_vote_in_any_order_and_more_tokens_are_worth_nothing(
+def test_one_vote_per_node_regardless_of_order_or_earnings(
     registered: list[Attendance], month: int, data: st.DataObject
 ) -> None:
     voters = electorate(registered, month, MONTH_HOURS)

@@ -1,4 +1,4 @@
-"""The encoding accepts one spelling of each value and nothing else, at a bounded cost."""
+"""Canonical CBOR: each value has exactly one accepted encoding, and decoding has bounded cost."""
 
 import tracemalloc
 from typing import Any
@@ -28,7 +28,7 @@ values: st.SearchStrategy[Any] = st.recursive(
 
 
 def exact(value: Any) -> Any:
-    """The value such that True ≠ 1 and the order of a map's entries shows."""
+    """Return a form of the value whose comparison distinguishes True from 1 and is sensitive to map order."""
     match value:
         case list() | tuple():
             return [exact(item) for item in value]
@@ -39,7 +39,7 @@ def exact(value: Any) -> Any:
 
 
 def ordered(value: Any) -> Any:
-    """The value with its maps in the order of RFC 8949 §4.2.1, by cbor2's spelling of the keys."""
+    """Return the value with its maps sorted as in RFC 8949 §4.2.1, using cbor2 to encode the keys."""
     match value:
         case list() | tuple():
             return [ordered(item) for item in value]
@@ -50,7 +50,7 @@ def ordered(value: Any) -> Any:
 
 
 @pytest.mark.parametrize("example", VECTORS["accepted"], ids=lambda example: example["hex"])
-def test_examples_of_the_rfc_that_we_use_go_both_ways(example: dict[str, Any]) -> None:
+def test_supported_rfc_examples_encode_and_decode(example: dict[str, Any]) -> None:
     if "bytes" in example:
         value: Any = bytes.fromhex(example["bytes"])
     else:
@@ -60,33 +60,33 @@ def test_examples_of_the_rfc_that_we_use_go_both_ways(example: dict[str, Any]) -
 
 
 @pytest.mark.parametrize("example", VECTORS["rejected"] + VECTORS["uncanonical"], ids=lambda example: example["hex"])
-def test_every_other_spelling_is_malformed(example: dict[str, Any]) -> None:
+def test_unsupported_and_non_canonical_encodings_are_malformed(example: dict[str, Any]) -> None:
     with pytest.raises(MalformedError):
         decode(bytes.fromhex(example["hex"]))
 
 
 @given(values)
-def test_decoding_gives_back_what_was_encoded(value: Any) -> None:
+def test_values_round_trip(value: Any) -> None:
     assert exact(decode(encode(value))) == exact(ordered(value))
 
 
 @given(values)
 @example({"b": 0, "aa": 1, 24: 2, -1: 3, 0: 4})
-def test_the_bytes_are_those_of_an_independent_encoder(value: Any) -> None:
-    # Not cbor2's canonical=True: that is RFC 7049's order, in which a shorter key is first whatever its type (-1 before
-    # 24). RFC 8949 orders by the bytes alone; cbor2 keeps the order that it is given and is otherwise shortest-form.
+def test_encoding_matches_independent_encoder(value: Any) -> None:
+    # cbor2's canonical=True uses the RFC 7049 order, where a shorter key sorts first regardless of type (-1 before 24).
+    # RFC 8949 sorts bytewise. By default cbor2 preserves the given order and uses the shortest form.
     assert encode(value) == cbor2.dumps(ordered(value))
     assert exact(cbor2.loads(encode(value))) == exact(ordered(value))
 
 
 @given(st.recursive(scalars, lambda inner: st.lists(inner, max_size=5) | st.dictionaries(texts, inner, max_size=5)))
-def test_with_text_keys_it_is_cbor2s_canonical_form(value: Any) -> None:
-    # Among keys of one type both orders are the same, and every record has text keys alone.
+def test_encoding_with_text_keys_matches_cbor2_canonical_form(value: Any) -> None:
+    # The two orders agree for keys of a single type, and records use only text keys.
     assert encode(value) == cbor2.dumps(value, canonical=True)
 
 
 def accepted(data: bytes) -> bool:
-    """Whether the bytes decode, in which case they have to be the encoding of what they decode to."""
+    """Return whether the bytes decode; if so, assert that they re-encode identically."""
     try:
         value = decode(data)
     except MalformedError:
@@ -95,7 +95,7 @@ def accepted(data: bytes) -> bool:
     return True
 
 
-def test_of_the_strings_of_two_bytes_those_that_spell_something_are_accepted() -> None:
+def test_exactly_the_canonical_one_and_two_byte_inputs_are_accepted() -> None:
     one: list[Value] = [*range(-24, 24), b"", "", [], {}, False, True, None]
     two: list[Value] = [*range(24, 256), *range(-256, -24), *([item] for item in one)]
     two += [bytes([byte]) for byte in range(256)] + [chr(byte) for byte in range(128)]
@@ -122,9 +122,7 @@ changes = st.lists(st.tuples(st.integers(0, 300), st.integers(0, 3), st.integers
 
 
 @given(values, changes)
-def test_whatever_decodes_is_the_encoding_of_what_it_decodes_to(
-    value: Any, changed: list[tuple[int, int, int]]
-) -> None:
+def test_mutated_input_that_decodes_is_canonical(value: Any, changed: list[tuple[int, int, int]]) -> None:
     data = worse = encode(value)
     assert accepted(data)
     for at, kind, byte in changed:
@@ -139,7 +137,7 @@ def test_random_bytes_decode_or_are_malformed(data: bytes) -> None:
 
 
 @given(values)
-def test_no_encoding_is_the_beginning_of_another(value: Any) -> None:
+def test_encoding_is_prefix_free(value: Any) -> None:
     data = encode(value)
     assert not any(accepted(data[:size]) for size in range(0, len(data), 1 + len(data) // 30))
     assert not accepted(data[:-1])
@@ -153,7 +151,7 @@ def nested(depth: int) -> Value:
     return value
 
 
-def test_nesting_ends_at_its_limit_both_ways() -> None:
+def test_depth_limit_applies_to_encoding_and_decoding() -> None:
     assert decode(encode(nested(DEPTH_MAX))) == nested(DEPTH_MAX)
     with pytest.raises(MalformedError, match="deeper than 16"):
         encode(nested(DEPTH_MAX + 1))
@@ -164,12 +162,12 @@ def test_nesting_ends_at_its_limit_both_ways() -> None:
 
 
 @pytest.mark.parametrize("opening", [b"\x81", b"\xa1\x00", b"\xa1", b"\x82\x00", b"\xc0"])
-def test_a_hundred_thousand_levels_are_malformed_and_exhaust_nothing(opening: bytes) -> None:
+def test_very_deep_nesting_is_malformed_without_stack_overflow(opening: bytes) -> None:
     with pytest.raises(MalformedError):
         decode(opening * 100_000 + b"\x00")
 
 
-def test_a_value_inside_itself_is_malformed() -> None:
+def test_cyclic_value_is_malformed() -> None:
     loop: list[Value] = []
     loop.append(loop)
     with pytest.raises(MalformedError):
@@ -178,7 +176,7 @@ def test_a_value_inside_itself_is_malformed() -> None:
 
 @pytest.mark.parametrize("major", [0x40, 0x60, 0x80, 0xA0])
 @pytest.mark.parametrize("size", [(1 << 64) - 1, 1 << 63, 1 << 40, 0xFFFFFFFF, 100_000_000])
-def test_an_announced_length_reserves_nothing(major: int, size: int) -> None:
+def test_declared_length_does_not_allocate_memory(major: int, size: int) -> None:
     head = (
         bytes([major | 27]) + size.to_bytes(8, "big") if size > 0xFFFFFFFF else bytes([major | 26]) + size.to_bytes(4)
     )
@@ -201,10 +199,10 @@ def test_an_announced_length_reserves_nothing(major: int, size: int) -> None:
     ],
     ids=lambda value: type(value).__name__,
 )
-def test_a_value_without_an_encoding_is_malformed(value: Any) -> None:
+def test_unsupported_value_is_malformed(value: Any) -> None:
     with pytest.raises(MalformedError):
         encode(value)
 
 
-def test_a_tuple_is_spelt_as_a_list() -> None:
+def test_tuple_is_encoded_as_list() -> None:
     assert encode((1, (2,))) == encode([1, [2]])

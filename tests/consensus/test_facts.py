@@ -1,4 +1,4 @@
-"""What the contracts are told: every fact and entry proves itself, nothing else does; against a second
+"""Commitments passed to the contracts: only genuine facts and list entries verify. Checked against an independent
 implementation.
 """
 
@@ -49,14 +49,14 @@ def hashed(prefix: int, *parts: bytes) -> Digest:
 
 
 def spelled(facts: Facts) -> list[bytes]:
-    """The data of the leaves, by eth-abi."""
+    """Return the leaf data as encoded by eth-abi."""
     lists = [encode(["uint256", "bytes32", "uint256"], list(one)) for one in (facts.credits, facts.voters)]
     reward = encode(["uint256", "address", "uint256"], list(facts.reward))
     return [encode(["bytes32"], [facts.block]), reward, *lists]
 
 
 def top(entries: Sequence[bytes]) -> bytes:
-    """By recursion instead of by levels: the left part has the largest power of two that leaves a right one."""
+    """Compute the tree top recursively: the left subtree takes the largest power of two below the entry count."""
     if len(entries) == 1:
         return entries[0]
     at = 1 << (len(entries) - 1).bit_length() - 1
@@ -68,22 +68,20 @@ def entries(count: int) -> list[Digest]:
 
 
 @given(FACTS)
-def test_the_root_is_that_of_four_leaves_spelled_as_solidity_does(facts: Facts) -> None:
+def test_root_commits_to_four_abi_encoded_leaves(facts: Facts) -> None:
     leaves = [hashed(0, data) for data in spelled(facts)]
     assert list(facts_leaves(facts)) == leaves
     assert facts_root(facts) == top(leaves)
 
 
-def test_the_root_of_these_facts_is_this_one_for_ever() -> None:
+def test_root_matches_pinned_value() -> None:
     assert facts_root(SAID).hex() == "ff3ed38d5aeb7d1d50007b6c6820393beaa53ddf88eb37999e8a7c769dd0d4b4"
 
 
 @given(FACTS, st.sampled_from([BLOCK, REWARD, CREDITS, VOTERS]), st.data())
-def test_every_fact_proves_itself_at_its_place_and_nothing_else_does(
-    facts: Facts, place: int, data: st.DataObject
-) -> None:
+def test_fact_proof_verifies_only_for_its_index_leaf_and_root(facts: Facts, place: int, data: st.DataObject) -> None:
     leaves = facts_leaves(facts)
-    assume(len({*leaves}) == 4)  # two lists that are the same prove themselves at both places
+    assume(len({*leaves}) == 4)  # identical lists would verify at both indices
     root, leaf, proof = facts_root(facts), leaves[place], facts_proof(facts, place)
     assert is_fact(root, place, leaf, proof)
     for other in {-1, 0, 1, 2, 3, 4, 5, place + 4, place - 4} - {place}:
@@ -97,14 +95,14 @@ def test_every_fact_proves_itself_at_its_place_and_nothing_else_does(
 
 
 @given(FACTS, FACTS)
-def test_other_facts_have_another_root(one: Facts, other: Facts) -> None:
+def test_different_facts_have_different_roots(one: Facts, other: Facts) -> None:
     assert (facts_root(one) == facts_root(other)) == (one == other)
     swapped = one._replace(credits=one.voters, voters=one.credits)
     assert (facts_root(one) == facts_root(swapped)) == (one.credits == one.voters)
 
 
 @pytest.mark.parametrize("place", [-1, 4, -4])
-def test_there_is_no_fact_beside_the_four(place: int) -> None:
+def test_out_of_range_fact_index_is_rejected(place: int) -> None:
     with pytest.raises(IndexError):
         facts_proof(SAID, place)
 
@@ -120,20 +118,20 @@ def test_there_is_no_fact_beside_the_four(place: int) -> None:
         SAID._replace(voters=SAID.voters._replace(size=-1)),
     ],
 )
-def test_what_is_no_word_of_a_contracts_is_refused(wrong: Facts) -> None:
+def test_value_that_does_not_fit_its_abi_type_is_rejected(wrong: Facts) -> None:
     for make in (facts_leaves, facts_root, lambda one: facts_proof(one, REWARD)):
         with pytest.raises(ValueError):
             make(wrong)
 
 
-def test_the_largest_numbers_and_nobody_are_words() -> None:
+def test_maximum_integers_and_zero_address_are_accepted() -> None:
     most = (1 << 256) - 1
     facts = SAID._replace(reward=BlockReward(most, NOBODY, most))
     assert facts_root(facts) == top([hashed(0, data) for data in spelled(facts)])
 
 
 @given(st.dictionaries(ADDRESSES, NUMBERS, max_size=9), st.dictionaries(ADDRESSES, st.booleans(), max_size=9))
-def test_entries_are_by_account_and_spelled_as_solidity_does(
+def test_entries_are_sorted_by_account_and_abi_encoded(
     credited: dict[Address, int], voters: dict[Address, bool]
 ) -> None:
     assert credits_entries(credited) == [
@@ -154,13 +152,13 @@ def test_entries_are_by_account_and_spelled_as_solidity_does(
         lambda: voters_entries({Address(b"a" * 19): True}),
     ],
 )
-def test_what_is_no_entry_is_refused(make: Callable[[], list[Digest]]) -> None:
+def test_invalid_entry_is_rejected(make: Callable[[], list[Digest]]) -> None:
     with pytest.raises(ValueError):
         make()
 
 
 @pytest.mark.parametrize("count", [*range(1, 34), 63, 64, 65, 127, 200])
-def test_every_entry_proves_itself(count: int) -> None:
+def test_every_entry_proof_verifies(count: int) -> None:
     below = entries(count)
     root, proofs = list_root(below), list_proofs(below)
     assert root == hashed(2, count.to_bytes(32, "big"), top(below))
@@ -171,7 +169,7 @@ def test_every_entry_proves_itself(count: int) -> None:
 
 
 @pytest.mark.parametrize("count", range(1, 8))
-def test_a_proof_holds_for_no_other_entry_place_count_or_root(count: int) -> None:
+def test_proof_fails_for_other_entry_index_count_or_root(count: int) -> None:
     below = entries(count)
     root, other = list_root(below), list_root(entries(count + 1))
     for place, proof in enumerate(list_proofs(below)):
@@ -187,7 +185,7 @@ def test_a_proof_holds_for_no_other_entry_place_count_or_root(count: int) -> Non
 
 
 @given(st.integers(1, 40), st.data())
-def test_a_proof_of_any_other_shape_does_not_hold(count: int, data: st.DataObject) -> None:
+def test_modified_proof_fails(count: int, data: st.DataObject) -> None:
     below = entries(count)
     root, place = list_root(below), data.draw(st.integers(0, count - 1))
     proof = list_proofs(below)[place]
@@ -202,7 +200,7 @@ def test_a_proof_of_any_other_shape_does_not_hold(count: int, data: st.DataObjec
             assert not is_listed(root, count, place, below[place], (*proof[:at], *false, *proof[at + 1 :]))
 
 
-def test_a_count_that_no_contract_could_spell_holds_nothing() -> None:
+def test_count_beyond_uint256_fails() -> None:
     most = (1 << 256) - 1
     node, proof = NONE, [hashed(0, bytes([level])) for level in range(256)]
     for sibling in proof:
@@ -212,14 +210,14 @@ def test_a_count_that_no_contract_could_spell_holds_nothing() -> None:
     assert not is_listed(root, most + 1, 0, NONE, proof)
 
 
-def test_an_empty_list_has_a_root_and_nothing_in_it() -> None:
+def test_empty_list_has_root_and_no_members() -> None:
     assert list_root([]) == hashed(2, bytes(32))
     assert list_proofs([]) == []
     assert not is_listed(list_root([]), 0, 0, NONE, ())
 
 
 @given(st.integers(1, examples(200)), st.data())
-def test_no_other_list_has_the_same_root(count: int, data: st.DataObject) -> None:
+def test_different_lists_have_different_roots(count: int, data: st.DataObject) -> None:
     below = entries(count)
     at = data.draw(st.integers(0, count - 1))
     new = hashed(0, b"new")
@@ -233,7 +231,7 @@ def test_no_other_list_has_the_same_root(count: int, data: st.DataObject) -> Non
     assert list_root(below) not in {list_root(other) for other in others}
 
 
-def test_leaves_are_in_the_order_of_their_places() -> None:
+def test_leaf_order_matches_index_constants() -> None:
     assert [Facts._fields[place] for place in (BLOCK, REWARD, CREDITS, VOTERS)] == [
         "block",
         "reward",

@@ -1,4 +1,4 @@
-"""What a node remembers of its final chain: the seeds that draw holders."""
+"""Retention of the finalised chain's seeds, which select storage nodes."""
 
 from consensus.blocks.block import skipped_seed
 from consensus.history.final_chain import SEED_HOURS
@@ -6,7 +6,7 @@ from tests.consensus.towns import Town
 from tests.consensus.worlds import NETWORK
 
 
-def test_the_seed_of_a_slot_is_that_of_the_branch_for_as_long_as_it_draws_holders_and_none_before() -> None:
+def test_slot_seed_matches_branch_within_retention_and_is_none_before() -> None:
     town = Town(3)
     town.run(6)
     participant = town.up[0].participant
@@ -24,13 +24,13 @@ def test_the_seed_of_a_slot_is_that_of_the_branch_for_as_long_as_it_draws_holder
     size, far = participant.params.hour_slots, head.slot + 10_000
     assert finalised.seed_of(tree, head, far) == skipped_seed(
         NETWORK, head.seed, far
-    )  # nobody waits for a year of slots
+    )  # a long gap is not hashed slot by slot
     finalised._seeds = [one for one in finalised._seeds if one[0] > 2]
     assert finalised.seed_of(tree, head, 1) is None
     assert SEED_HOURS * size < 10_000
 
 
-def test_seeds_are_forgotten_when_they_draw_nobody_any_more() -> None:
+def test_seeds_are_dropped_after_retention_period() -> None:
     town = Town(3)
     town.run(4 * (SEED_HOURS + 6))
     participant = town.up[0].participant

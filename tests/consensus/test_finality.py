@@ -1,4 +1,4 @@
-"""Votes and quorums: what contradicts what, how many are enough, and who may vote."""
+"""Votes and quorums: conflicting votes, quorum thresholds and voter eligibility."""
 
 from dataclasses import replace
 
@@ -36,12 +36,12 @@ ME, OTHER = NodeId(named(1)), NodeId(named(2))
 
 
 def vote(source: int, target: int, voter: NodeId = ME, head: int = 0, block: int = 0) -> Vote:
-    """A vote from one HOUR to a later one."""
+    """Return a vote from epoch `source` to epoch `target`."""
     return Vote(voter, source, named(block), target, named(block), named(0), named(head))
 
 
 def voters(count: int) -> list[Voter]:
-    """So many of them; the Server is the first."""
+    """Return `count` voters; the first is the fallback proposer."""
     return [Voter(NodeId(named(number)), bytes([number % 256])) for number in range(count)]
 
 
@@ -54,10 +54,10 @@ votes = st.builds(
 )
 
 
-# ------------------------------------------------------------------ contradictions
+# ------------------------------------------------------------------ conflicting votes
 
 
-def test_two_votes_of_one_hour_contradict_and_one_does_not_contradict_itself() -> None:
+def test_different_votes_for_same_target_epoch_conflict() -> None:
     one = vote(3, 4)
     assert not votes_conflict(one, one)
     for other in (vote(2, 4), vote(3, 4, head=1), vote(3, 4, block=1)):
@@ -66,7 +66,7 @@ def test_two_votes_of_one_hour_contradict_and_one_does_not_contradict_itself() -
         assert not votes_conflict(one, replace(other, voter=OTHER))
 
 
-def test_a_vote_that_surrounds_another_contradicts_it_and_one_that_follows_does_not() -> None:
+def test_surround_vote_conflicts_and_successive_vote_does_not() -> None:
     inner = vote(3, 4)
     assert votes_conflict(inner, vote(2, 5))
     assert votes_conflict(vote(2, 5), inner)
@@ -76,7 +76,7 @@ def test_a_vote_that_surrounds_another_contradicts_it_and_one_that_follows_does_
 
 
 @given(votes, votes)
-def test_contradiction_is_symmetric_and_is_what_the_rule_says(one: Vote, other: Vote) -> None:
+def test_vote_conflict_is_symmetric_and_matches_definition(one: Vote, other: Vote) -> None:
     (s1, t1), (s2, t2) = ((each.source_hour, each.target_hour) for each in (one, other))
     surrounds = s1 < s2 < t2 < t1 or s2 < s1 < t1 < t2
     by_rule = one.voter == other.voter and ((t1 == t2 and one != other) or surrounds)
@@ -87,7 +87,7 @@ def test_contradiction_is_symmetric_and_is_what_the_rule_says(one: Vote, other: 
 
 
 @pytest.mark.parametrize(("count", "others"), [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2), (6, 2)])
-def test_of_fewer_than_seven_it_takes_the_server_and_half_of_the_others(count: int, others: int) -> None:
+def test_small_quorum_needs_fallback_proposer_and_half_of_others(count: int, others: int) -> None:
     all_of_them = voters(count)
     nodes = [voter.node for voter in all_of_them]
     assert is_quorum(all_of_them, nodes[0], nodes[: 1 + others], [])
@@ -101,20 +101,20 @@ def test_of_fewer_than_seven_it_takes_the_server_and_half_of_the_others(count: i
     ("count", "active", "needed"),
     [(7, 7, 5), (8, 8, 6), (9, 9, 7), (7, 4, 4), (7, 0, 4), (100, 100, 67), (100, 60, 51)],
 )
-def test_of_more_it_takes_two_thirds_of_the_active_and_half_of_all(count: int, active: int, needed: int) -> None:
+def test_large_quorum_needs_two_thirds_of_active_and_half_of_all(count: int, active: int, needed: int) -> None:
     all_of_them = voters(count)
     nodes = [voter.node for voter in all_of_them]
     assert not is_quorum(all_of_them, nodes[0], nodes[: needed - 1], nodes[:active])
     assert is_quorum(all_of_them, nodes[0], nodes[:needed], nodes[:active])
 
 
-def test_who_votes_after_a_long_time_is_awake() -> None:
+def test_inactive_voter_counts_as_active_when_it_votes() -> None:
     nodes = [voter.node for voter in voters(9)]
     assert not is_quorum(voters(9), nodes[0], nodes[:5], nodes[5:])
     assert is_quorum(voters(9), nodes[0], nodes[:5], nodes[:7])
 
 
-def test_nobody_is_no_quorum_and_strangers_count_nothing() -> None:
+def test_empty_voter_set_has_no_quorum_and_non_voters_do_not_count() -> None:
     nodes = [voter.node for voter in voters(30)]
     assert not is_quorum([], nodes[0], nodes, nodes)
     assert not is_quorum(voters(7), nodes[0], nodes[3:], nodes)
@@ -122,7 +122,7 @@ def test_nobody_is_no_quorum_and_strangers_count_nothing() -> None:
 
 
 @given(st.integers(SMALL, 40), st.data())
-def test_two_quorums_share_a_third_when_all_are_active_and_a_voter_always(count: int, data: st.DataObject) -> None:
+def test_quorums_always_intersect_and_by_a_third_when_all_active(count: int, data: st.DataObject) -> None:
     all_of_them = voters(count)
     nodes = [voter.node for voter in all_of_them]
     numbers = st.sets(st.sampled_from(range(count)), min_size=count // 2)
@@ -135,7 +135,7 @@ def test_two_quorums_share_a_third_when_all_are_active_and_a_voter_always(count:
 
 
 @given(st.integers(1, 20), st.data())
-def test_one_more_vote_never_undoes_a_quorum(count: int, data: st.DataObject) -> None:
+def test_additional_vote_never_breaks_quorum(count: int, data: st.DataObject) -> None:
     all_of_them = voters(count)
     nodes = [voter.node for voter in all_of_them]
     subsets = st.sets(st.sampled_from(nodes))
@@ -144,23 +144,23 @@ def test_one_more_vote_never_undoes_a_quorum(count: int, data: st.DataObject) ->
     assert after or not before
 
 
-# ------------------------------------------------------------------ when, and who
+# ------------------------------------------------------------------ vote timing and eligibility
 
 
 @given(st.binary(min_size=32, max_size=32), st.integers(0, 1 << 40), st.sampled_from([MAINNET, DEVNET]))
-def test_a_vote_is_due_neither_in_the_first_slot_nor_in_the_last(seed: bytes, hour: int, params: Params) -> None:
+def test_vote_slot_is_never_first_or_last_in_epoch(seed: bytes, hour: int, params: Params) -> None:
     at = vote_slot(params, Digest(seed), hour, ME) - hour * params.hour_slots
     assert 1 <= at <= params.hour_slots - 2
 
 
-def test_votes_are_spread_over_the_hour_and_move_with_its_seed() -> None:
+def test_vote_slots_are_spread_over_epoch_and_depend_on_seed() -> None:
     slots = [vote_slot(MAINNET, named(7), 0, NodeId(named(number))) for number in range(2_800)]
     assert {*slots} == {*range(1, 29)}
     assert all(60 <= slots.count(slot) <= 145 for slot in range(1, 29))  # 100 ± 4.5 σ
     assert slots != [vote_slot(MAINNET, named(8), 0, NodeId(named(number))) for number in range(2_800)]
 
 
-def test_the_slot_of_a_vote_is_drawn_from_eight_bytes_of_the_seed_and_the_voter() -> None:
+def test_vote_slot_is_derived_from_hash_of_seed_and_voter() -> None:
     for number in range(20):
         lot = int.from_bytes(blake3(named(7) + named(number)).digest()[:8], "big")
         assert vote_slot(MAINNET, named(7), 5, NodeId(named(number))) == 5 * 30 + 1 + lot % 28
@@ -170,7 +170,7 @@ def candidate(number: int, registered: int = 720, uptime: int = 1_000, work: int
     return Candidate(NodeId(named(number)), bytes(32), registered, uptime, work)
 
 
-def test_who_may_vote_was_there_long_enough_was_up_and_worked() -> None:
+def test_eligibility_requires_registration_age_uptime_and_work() -> None:
     founder = candidate(9, registered=0, uptime=0, work=0)
     able = [candidate(1), candidate(2, uptime=800), candidate(3, work=25), candidate(4, registered=721)]
     unable = [candidate(5, registered=719), candidate(6, uptime=799), candidate(7, work=24)]
@@ -180,7 +180,7 @@ def test_who_may_vote_was_there_long_enough_was_up_and_worked() -> None:
     assert eligible_voters([], [founder.node], MAINNET) == []
 
 
-def test_the_median_is_the_lower_of_two() -> None:
+def test_work_threshold_uses_lower_median() -> None:
     works = [candidate(1, work=4), candidate(2, work=16), candidate(3, work=17), candidate(4, work=100)]
     assert eligible_voters(works, [], MAINNET) == [one.node for one in works]
     assert eligible_voters([*works, candidate(5, work=100)], [], MAINNET) == [
@@ -193,7 +193,7 @@ some = st.lists(st.sampled_from(pool_of_nodes), unique=True)
 
 
 @given(some, some, some, st.sets(st.sampled_from(pool_of_nodes)))
-def test_an_eighth_joins_an_eighth_leaves_and_the_expelled_leave_at_once(
+def test_elector_churn_is_limited_to_an_eighth_except_expulsions(
     now: list[NodeId], able: list[NodeId], registered: list[NodeId], expelled: set[NodeId]
 ) -> None:
     before = tuple(Voter(node, b"old") for node in sorted(now))
@@ -213,7 +213,7 @@ def test_an_eighth_joins_an_eighth_leaves_and_the_expelled_leave_at_once(
 @pytest.mark.parametrize(
     ("count", "eighth"), [(1, 1), (7, 1), (8, 1), (15, 1), (16, 2), (23, 2), (24, 3), (63, 7), (64, 8)]
 )
-def test_an_eighth_is_rounded_down_and_one_at_the_least(count: int, eighth: int) -> None:
+def test_churn_limit_is_rounded_down_with_minimum_one(count: int, eighth: int) -> None:
     now, fresh = voters(count), [NodeId(named(1_000 + number)) for number in range(20)]
     nodes = [voter.node for voter in now]
     assert next_electors(now, [], {}, []) == tuple(now[eighth:])
@@ -221,7 +221,7 @@ def test_an_eighth_is_rounded_down_and_one_at_the_least(count: int, eighth: int)
     assert joined == (*now, *(Voter(node, b"new") for node in fresh[:eighth]))
 
 
-def test_who_is_there_or_expelled_takes_up_no_place_of_those_who_join() -> None:
+def test_existing_and_expelled_electors_do_not_use_join_quota() -> None:
     now, fresh = voters(9), [NodeId(named(1_000 + number)) for number in range(3)]
     nodes = [voter.node for voter in now]
     keys = dict.fromkeys([*nodes, *fresh], b"new")
@@ -229,7 +229,7 @@ def test_who_is_there_or_expelled_takes_up_no_place_of_those_who_join() -> None:
     assert [voter.node for voter in after] == [*nodes[:4], *nodes[5:], fresh[1]]
 
 
-def test_an_era_has_all_electors_or_512_by_lot_in_any_order() -> None:
+def test_era_voters_are_all_electors_or_512_by_sortition() -> None:
     few, many = voters(ERA_LOT), voters(ERA_LOT + 100)
     assert select_era_voters(few[::-1], NETWORK, named(0)) == tuple(few)
     drawn = select_era_voters(many, NETWORK, named(0))
@@ -244,7 +244,7 @@ def test_an_era_has_all_electors_or_512_by_lot_in_any_order() -> None:
     assert 400 < len({*drawn} & {*others}) < 460  # 512²/612 = 428
 
 
-def test_voters_are_named_by_their_ids_and_keys_in_any_order() -> None:
+def test_voters_root_covers_ids_and_keys_in_any_order() -> None:
     few = [Voter(NodeId(named(number)), named(100 + number)) for number in range(3)]
     root = voters_root(few, NETWORK)
     assert root == blake3(b"lucid/voters/v1" + NETWORK + b"".join(node + signing for node, signing in few)).digest()
@@ -253,10 +253,10 @@ def test_voters_are_named_by_their_ids_and_keys_in_any_order() -> None:
     assert len({root, *(voters_root(other, NETWORK) for other in others)}) == 4
 
 
-# ------------------------------------------------------------------ votes as bytes
+# ------------------------------------------------------------------ vote encoding
 
 
-def test_a_vote_is_signed_in_its_domain_and_read_back() -> None:
+def test_vote_signature_is_domain_separated_and_round_trips() -> None:
     signed = sign_vote(vote(3, 4), key(1), NETWORK)
     assert read_vote(pack(signed)) == signed
     assert verify(key(1).public, signed.signature, "vote", NETWORK, pack(signed.vote))
@@ -265,7 +265,7 @@ def test_a_vote_is_signed_in_its_domain_and_read_back() -> None:
     assert len(pack(sign_vote(largest, key(1), NETWORK))) <= VOTE_BYTES_MAX
 
 
-def test_votes_and_what_proves_two_of_them_are_records_of_their_first_version() -> None:
+def test_vote_and_double_vote_records_have_version_one() -> None:
     signed = SignedVote(vote(3, 4), bytes(64))
     for record in (signed.vote, signed, DoubleVote(signed, signed)):
         spelled = decode(pack(record))
@@ -285,19 +285,19 @@ def test_votes_and_what_proves_two_of_them_are_records_of_their_first_version() 
         (b"", "ends"),
     ],
 )
-def test_what_is_no_vote_is_malformed(data: bytes, why: str) -> None:
+def test_invalid_vote_bytes_are_malformed(data: bytes, why: str) -> None:
     with pytest.raises(MalformedError, match=why):
         read_vote(data)
 
 
 @given(st.binary(max_size=300))
-def test_noise_is_no_vote(noise: bytes) -> None:
+def test_random_bytes_are_not_a_vote(noise: bytes) -> None:
     with pytest.raises(MalformedError):
         read_vote(noise)
 
 
 @given(votes, st.integers(0, 2_000), st.integers(1, 255))
-def test_a_vote_with_one_byte_changed_is_refused_or_says_something_else(one: Vote, place: int, change: int) -> None:
+def test_vote_with_changed_byte_is_rejected_or_decodes_differently(one: Vote, place: int, change: int) -> None:
     data = bytearray(pack(SignedVote(one, bytes(64))))
     data[place % len(data)] ^= change
     try:

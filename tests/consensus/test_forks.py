@@ -1,4 +1,4 @@
-"""The fork choice: by weight, length, rank and name, in this order, from the highest justified checkpoint on."""
+"""Fork choice: from the highest justified checkpoint, by weight, then length, then rank, then block ID."""
 
 from dataclasses import replace
 from typing import NamedTuple
@@ -20,7 +20,7 @@ VOTERS = [NodeId(named(1_000 + number)) for number in range(6)]
 
 
 def block(number: int, rank: int = 0, justified: Point | None = None) -> State:
-    """The state after a block that is named by a number."""
+    """Return the post-state of a block whose ID is derived from `number`."""
     point = Point(0, ROOT) if justified is None else justified
     return replace(
         GENESIS, id=named(number), rank=rank, happened=EpochChanges({point.hour: point.block}, GENESIS.happened.final)
@@ -28,7 +28,7 @@ def block(number: int, rank: int = 0, justified: Point | None = None) -> State:
 
 
 class Plan(NamedTuple):
-    """One block of a random tree: on top of which of those before it, and how it came."""
+    """One block of a random tree: its parent among the earlier blocks, its ID, its rank and whether it was late."""
 
     parent: int
     name: int
@@ -37,7 +37,7 @@ class Plan(NamedTuple):
 
 
 def planted(*plans: Plan) -> tuple[BlockTree, list[Digest]]:
-    """The tree of a plan, and its blocks' names; the first is the root's."""
+    """Return the tree built from the plans and its block IDs, starting with the root."""
     tree, names = BlockTree(GENESIS), [ROOT]
     for plan in plans:
         parent = names[plan.parent % len(names)]
@@ -52,10 +52,10 @@ def chain(tree: BlockTree, *numbers: int, parent: Digest = ROOT) -> None:
         parent = named(number)
 
 
-# ------------------------------------------------------------------ the order
+# ------------------------------------------------------------------ ordering
 
 
-def test_a_tree_without_a_fork_has_its_last_block_as_head() -> None:
+def test_head_of_linear_chain_is_last_block() -> None:
     tree = BlockTree(GENESIS)
     assert tree.head({}) == GENESIS
     chain(tree, 1, 2, 3)
@@ -70,7 +70,7 @@ def test_a_tree_without_a_fork_has_its_last_block_as_head() -> None:
     assert [state.id for state in tree.ancestors(named(3))] == [named(3), named(2), named(1), ROOT]
 
 
-def test_weight_comes_before_length_and_length_before_rank_and_rank_before_the_name() -> None:
+def test_fork_choice_orders_by_weight_length_rank_then_id() -> None:
     tree = BlockTree(GENESIS)
     chain(tree, 1, 2, 3)
     chain(tree, 9)
@@ -84,7 +84,7 @@ def test_weight_comes_before_length_and_length_before_rank_and_rank_before_the_n
     assert ranked.head({}).id == named(2)
 
 
-def test_a_block_that_came_late_counts_behind_the_servers() -> None:
+def test_late_block_ranks_below_fallback_proposer() -> None:
     tree = BlockTree(GENESIS)
     tree.add(block(1, rank=0), ROOT, is_late=True)
     tree.add(block(2, rank=SERVER_RANK), ROOT, is_late=False)
@@ -94,10 +94,10 @@ def test_a_block_that_came_late_counts_behind_the_servers() -> None:
     only_late = BlockTree(GENESIS)
     only_late.add(block(5, rank=0), ROOT, is_late=True)
     only_late.add(block(4, rank=6), ROOT, is_late=True)
-    assert only_late.head({}).id == named(4)  # late ones are alike: the lower name
+    assert only_late.head({}).id == named(4)  # late blocks tie on rank, so the lower ID wins
 
 
-def test_votes_of_the_expelled_and_for_unknown_blocks_count_nothing() -> None:
+def test_votes_by_expelled_or_for_unknown_blocks_are_ignored() -> None:
     tree = BlockTree(GENESIS)
     chain(tree, 1)
     chain(tree, 2)
@@ -107,14 +107,14 @@ def test_votes_of_the_expelled_and_for_unknown_blocks_count_nothing() -> None:
     assert tree.head({VOTERS[1]: named(77)}).id == named(1)
 
 
-def test_a_vote_for_a_block_counts_for_all_below_it() -> None:
+def test_vote_counts_for_all_ancestors() -> None:
     tree = BlockTree(GENESIS)
     chain(tree, 5, 6)
     chain(tree, 1, 2, 3)
     assert tree.head({VOTERS[0]: named(6), VOTERS[1]: named(2), VOTERS[2]: named(5)}).id == named(6)
 
 
-def test_votes_high_up_on_a_branch_outweigh_fewer_at_its_foot() -> None:
+def test_votes_near_branch_tip_outweigh_fewer_votes_at_other_base() -> None:
     tree = BlockTree(GENESIS)
     chain(tree, 1, 2)
     chain(tree, 5, 6, 7)
@@ -122,7 +122,7 @@ def test_votes_high_up_on_a_branch_outweigh_fewer_at_its_foot() -> None:
     assert tree.head({VOTERS[0]: named(1), VOTERS[1]: named(1), VOTERS[2]: named(7)}).id == named(2)
 
 
-def test_the_longer_of_two_branches_wins_at_every_length() -> None:
+def test_longer_branch_wins_at_every_length() -> None:
     for length in range(1, 6):
         tree = BlockTree(GENESIS)
         chain(tree, *range(10, 10 + length))
@@ -133,24 +133,24 @@ def test_the_longer_of_two_branches_wins_at_every_length() -> None:
 # ------------------------------------------------------------------ justified checkpoints
 
 
-def test_the_highest_justified_checkpoint_is_taken_and_of_two_the_lower_name() -> None:
+def test_highest_justified_checkpoint_wins_and_lower_id_breaks_tie() -> None:
     tree = BlockTree(GENESIS)
     chain(tree, 1, 2)
     chain(tree, 7)
     assert tree.justify() == Point(0, ROOT)
     tree.add(block(8, justified=Point(4, named(7))), named(7), is_late=False)
-    assert tree.head({VOTERS[0]: named(2)}).id == named(2)  # until an HOUR begins nothing changes
+    assert tree.head({VOTERS[0]: named(2)}).id == named(2)  # takes effect only at the next epoch
     assert tree.justify() == Point(4, named(7))
     assert tree.head({VOTERS[0]: named(2)}).id == named(8)
     tree.add(block(3, justified=Point(4, named(1))), named(2), is_late=False)
     assert tree.justify() == Point(4, named(1))
     tree.add(block(4, justified=Point(3, named(2))), named(3), is_late=False)
-    tree.add(block(9, justified=Point(9, named(99))), named(8), is_late=False)  # of a block that is not here
+    tree.add(block(9, justified=Point(9, named(99))), named(8), is_late=False)  # justifies an unknown block
     assert tree.justify() == Point(4, named(1))
     assert tree.head({VOTERS[0]: named(9)}).id == named(4)
 
 
-def test_the_tree_of_a_final_block_starts_from_it_while_what_it_knows_as_justified_lies_before() -> None:
+def test_fork_choice_starts_at_root_if_justified_checkpoint_is_older() -> None:
     tree = BlockTree(block(5, justified=Point(3, named(2))))
     assert tree.head({}).id == named(5)
     chain(tree, 6, parent=named(5))
@@ -160,7 +160,7 @@ def test_the_tree_of_a_final_block_starts_from_it_while_what_it_knows_as_justifi
     assert tree.justify() == Point(4, named(5))
 
 
-# ------------------------------------------------------------------ against the definition
+# ------------------------------------------------------------------ comparison with the definition
 
 plans = st.lists(
     st.builds(Plan, st.integers(0, 20), st.integers(1, 1 << 40), st.integers(0, 6), st.booleans()),
@@ -171,7 +171,7 @@ heads = st.dictionaries(st.sampled_from(VOTERS), st.integers(0, 14), max_size=6)
 
 
 def below(parents: dict[Digest, Digest], name: Digest) -> list[Digest]:
-    """A block and all below it."""
+    """Return a block and all its ancestors."""
     path = [name]
     while parents[path[-1]] != path[-1]:
         path.append(parents[path[-1]])
@@ -179,9 +179,7 @@ def below(parents: dict[Digest, Digest], name: Digest) -> list[Digest]:
 
 
 @given(plans, heads, st.sets(st.sampled_from(VOTERS), max_size=2))
-def test_the_head_is_the_one_of_the_definition(
-    plan: list[Plan], votes: dict[NodeId, int], expelled: set[NodeId]
-) -> None:
+def test_head_matches_reference_definition(plan: list[Plan], votes: dict[NodeId, int], expelled: set[NodeId]) -> None:
     tree, names = planted(*plan)
     parents = {ROOT: ROOT} | {named(one.name): names[one.parent % (at + 1)] for at, one in enumerate(plan)}
     ranks = {named(one.name): 7 if one.late else one.rank for one in plan}
@@ -200,7 +198,7 @@ def test_the_head_is_the_one_of_the_definition(
 
 
 @given(plans, st.integers(0, 12), heads)
-def test_pruning_keeps_exactly_what_is_on_top_of_the_final_block(
+def test_pruning_keeps_exactly_final_block_and_descendants(
     plan: list[Plan], number: int, votes: dict[NodeId, int]
 ) -> None:
     tree, names = planted(*plan)
@@ -221,7 +219,7 @@ def test_pruning_keeps_exactly_what_is_on_top_of_the_final_block(
     assert tree.justified == (Point(0, ROOT) if final == ROOT else Point(1, final))
 
 
-def test_a_final_checkpoint_of_another_history_changes_nothing() -> None:
+def test_pruning_to_unknown_checkpoint_changes_nothing() -> None:
     tree = BlockTree(GENESIS)
     chain(tree, 1, 2)
     assert tree.prune(Point(3, named(99))) == []
@@ -229,7 +227,7 @@ def test_a_final_checkpoint_of_another_history_changes_nothing() -> None:
     assert len(tree) == 3
 
 
-def test_the_root_made_final_once_more_changes_nothing() -> None:
+def test_pruning_to_current_root_changes_nothing() -> None:
     tree = BlockTree(block(5, justified=Point(3, named(2))))
     chain(tree, 6, parent=named(5))
     assert tree.prune(Point(4, named(5))) == []
@@ -237,7 +235,7 @@ def test_the_root_made_final_once_more_changes_nothing() -> None:
     assert tree.head({}).id == named(6)
 
 
-def test_pruning_keeps_the_justified_checkpoint_if_it_is_on_top_of_the_final_one() -> None:
+def test_pruning_keeps_justified_checkpoint_that_descends_from_final() -> None:
     tree = BlockTree(GENESIS)
     chain(tree, 1, 2)
     chain(tree, 7)

@@ -1,4 +1,4 @@
-"""Keccak-256 and session ids, against published values and a Keccak written out here."""
+"""Keccak-256 and session IDs, checked against published vectors and an independent Keccak implementation."""
 
 import hashlib
 
@@ -14,7 +14,7 @@ LANE = (1 << 64) - 1
 
 
 def permuted(lanes: list[list[int]]) -> list[list[int]]:
-    """Keccak-f[1600] as FIPS 202 §3.2 states it, on lanes[x][y]."""
+    """Apply Keccak-f[1600] to lanes[x][y] as specified in FIPS 202 §3.2."""
 
     def turned(lane: int, by: int) -> int:
         return (lane << by % 64 | lane >> (64 - by % 64)) & LANE
@@ -36,7 +36,7 @@ def permuted(lanes: list[list[int]]) -> list[list[int]]:
 
 
 def sponge(data: bytes, suffix: int) -> bytes:
-    """256 bits of Keccak with a capacity of 512, the suffix being the first byte of the padding."""
+    """Return 256 bits of Keccak with capacity 512; `suffix` is the first padding byte."""
     padded = bytearray(data + bytes([suffix]) + bytes(-(len(data) + 1) % 136))
     padded[-1] |= 0x80
     lanes = [[0] * 5 for _ in range(5)]
@@ -48,13 +48,13 @@ def sponge(data: bytes, suffix: int) -> bytes:
 
 
 @pytest.mark.parametrize("case", VECTORS["cases"])
-def test_keccak256_has_the_published_values(case: dict[str, str]) -> None:
+def test_keccak256_matches_published_vectors(case: dict[str, str]) -> None:
     assert keccak256(bytes.fromhex(case["input"])).hex() == case["digest"]
 
 
 @given(st.binary(max_size=300))
-def test_keccak256_is_keccak_with_the_old_padding(data: bytes) -> None:
-    assert sponge(data, 0x06) == hashlib.sha3_256(data).digest()  # the permutation above is the right one
+def test_keccak256_uses_original_keccak_padding(data: bytes) -> None:
+    assert sponge(data, 0x06) == hashlib.sha3_256(data).digest()  # validates the reference permutation
     assert keccak256(data) == sponge(data, 0x01) != hashlib.sha3_256(data).digest()
 
 
@@ -66,12 +66,12 @@ def test_session_id_is_keccak256_of_owner_uuid_and_key() -> None:
 
 
 @pytest.mark.parametrize("sizes", [(19, 16, 32), (21, 16, 32), (20, 15, 33), (20, 17, 31), (20, 16, 33), (0, 0, 0)])
-def test_session_id_refuses_parts_that_could_run_into_each_other(sizes: tuple[int, int, int]) -> None:
+def test_session_id_rejects_inputs_of_wrong_length(sizes: tuple[int, int, int]) -> None:
     owner, uuid, ephemeral = map(bytes, sizes)
     with pytest.raises(ValueError, match="20, 16 and 32 bytes"):
         session_id(Address(owner), uuid, ephemeral)
 
 
-def test_the_shared_constants_are_those_of_the_rules() -> None:
+def test_shared_constants_have_specified_values() -> None:
     assert MB == 10**6
     assert bytes(32) == NO_NETWORK

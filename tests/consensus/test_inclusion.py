@@ -1,5 +1,5 @@
-"""What a proposer asks before it includes a record: the same rules as in a block, each with its reason and its
-price.
+"""A proposer's checks before including a record: the block validation rules, each with a rejection reason and
+penalty.
 """
 
 from dataclasses import replace
@@ -37,12 +37,12 @@ FIRST = V.after(V.genesis, 1)
 NOW = V.at(FIRST, 5)
 
 
-def test_a_report_of_an_hour_that_the_state_does_not_reach_is_of_none() -> None:
+def test_report_for_epoch_unknown_to_state_is_rejected() -> None:
     late = V.at(V.genesis, 4 * 40)
     assert check_report(V.rules, V.genesis, 4 * 40, V.report(late, 39, 0)) is Reason.UNKNOWN_HOUR
 
 
-def test_a_report_may_be_included_from_the_end_of_its_hour_for_so_many_slots() -> None:
+def test_report_is_includable_for_report_slots_after_its_epoch() -> None:
     found = {}
     for slot in range(1, 20):
         state = V.at(V.genesis, slot)
@@ -53,22 +53,22 @@ def test_a_report_may_be_included_from_the_end_of_its_hour_for_so_many_slots() -
     assert found[8] == IncludedReport(FULL, b"")
 
 
-def test_a_vote_is_checked_against_the_checkpoint_that_it_is_for() -> None:
+def test_vote_is_checked_against_its_target_checkpoint() -> None:
     good = V.vote(NOW, 1)
     assert check_vote(V.rules, NOW, good) is None
-    assert check_vote(V.rules, V.at(FIRST, 9), good) is None  # late by an HOUR
+    assert check_vote(V.rules, V.at(FIRST, 9), good) is None  # one epoch late
     assert check_vote(V.rules, V.at(FIRST, 13), good) is Reason.OTHER_CHECKPOINT
     assert check_vote(V.rules, V.at(V.genesis, 5), good) is Reason.OTHER_CHECKPOINT  # on another branch
     ahead = sign_vote(replace(good.vote, target_hour=2), key(1), NETWORK)
     assert check_vote(V.rules, NOW, ahead) is Reason.OTHER_CHECKPOINT
 
 
-def test_only_what_no_branch_can_make_right_is_anybodys_fault() -> None:
+def test_only_branch_independent_failures_are_blamed() -> None:
     assert {*BLAMED} == {Reason.VOTE_UNSIGNED, Reason.NO_VRF_KEY, Reason.REGISTRATION_UNSIGNED, Reason.LITTLE_WORK}
     assert len({*map(str, Reason)}) == len([*Reason])
 
 
-def test_an_uncle_counts_for_eight_slots_however_few_blocks_there_are() -> None:
+def test_uncle_is_valid_for_eight_slots_regardless_of_block_count() -> None:
     passed = V.after(FIRST, 2, rank=3)
     signed = V.block(FIRST, 2, rank=1).signed
     assert check_uncle(V.rules, V.at(passed, 3), signed) is None
@@ -78,7 +78,7 @@ def test_an_uncle_counts_for_eight_slots_however_few_blocks_there_are() -> None:
     assert check_uncle(V.rules, V.at(passed, 3), forged) is Reason.UNCLE_INVALID
 
 
-def test_the_keys_of_a_voter_are_those_of_all_hours_that_are_remembered() -> None:
+def test_era_keys_cover_all_retained_epochs() -> None:
     other = Village(3, DEVNET)
     start = other.at(other.genesis, 1)
     made = other.registration(start, 1).registration
@@ -94,7 +94,7 @@ def test_the_keys_of_a_voter_are_those_of_all_hours_that_are_remembered() -> Non
     assert era_keys(state, NodeId(named(1))) == []
 
 
-def test_the_header_alone_is_judged_before_anything_else() -> None:
+def test_header_check_verifies_vrf_proof_last() -> None:
     signed = V.block(FIRST, 5).signed
     drawn = leaders(V.law, NOW, 5)
     asked: list[bytes] = []
@@ -109,12 +109,12 @@ def test_the_header_alone_is_judged_before_anything_else() -> None:
         check_header(rules, NOW, replace(signed, signatures=V.block(FIRST, 6).signed.signatures), drawn, NOW.seed)
     with pytest.raises(InvalidBlockError, match="another proposer"):
         check_header(rules, NOW, signed, drawn[1:], NOW.seed)
-    assert len(asked) == 1  # the dear check is the last
+    assert len(asked) == 1  # the expensive check runs last
     with pytest.raises(InvalidBlockError, match="invalid VRF proof"):
         check_header(rules, NOW, signed, drawn, named(1))
 
 
-def test_states_are_values() -> None:
+def test_states_compare_by_value() -> None:
     again: State = V.at(V.after(V.genesis, 1), 5)
     assert again == NOW
     assert again is not NOW

@@ -1,4 +1,4 @@
-"""Merkle trees: what is in them proves so, and nothing else does; against a second, recursive implementation."""
+"""Merkle trees: only genuine leaves verify. Checked against an independent recursive implementation."""
 
 import math
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ def leaves(count: int) -> list[bytes]:
 
 
 @pytest.mark.parametrize("case", BLAKE3["cases"], ids=lambda case: str(case["input_len"]))
-def test_blake3_has_the_published_values(case: dict[str, Any]) -> None:
+def test_blake3_matches_published_vectors(case: dict[str, Any]) -> None:
     size = case["input_len"]
     data = (bytes(range(251)) * (size // 251 + 1))[:size]
     key = BLAKE3["key"].encode()
@@ -37,21 +37,21 @@ def test_blake3_has_the_published_values(case: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("tree", vector("merkle")["trees"], ids=lambda tree: f"{tree['count']} leaves")
-def test_roots_and_proofs_are_the_stored_ones(tree: dict[str, Any]) -> None:
+def test_roots_and_proofs_match_stored_vectors(tree: dict[str, Any]) -> None:
     below = [leaf(bytes([number])) for number in range(tree["count"])]
     assert root(below).hex() == tree["root"]
     assert [[sibling.hex() for sibling in proof] for proof in prove_all(below)] == tree["proofs"]
 
 
 @pytest.mark.parametrize("count", [*range(71), 127, 128, 129, 255, 256, 257, 1000])
-def test_every_leaf_proves_itself_and_as_a_second_implementation_does(count: int) -> None:
+def test_every_leaf_proof_verifies_and_matches_reference(count: int) -> None:
     below = leaves(count)
     top = root(below)
     assert top == make.root(below)
     proofs = prove_all(below)
     assert len(proofs) == count
     for index, proof in enumerate(proofs):
-        if count <= 70 or index % 97 in {0, 96} or index == count - 1:  # the second implementation is slow
+        if count <= 70 or index % 97 in {0, 96} or index == count - 1:  # the reference implementation is slow
             assert list(proof) == make.path(below, index)
         assert len(proof) <= math.ceil(math.log2(count))
         assert included(top, count, index, below[index], proof)
@@ -60,7 +60,7 @@ def test_every_leaf_proves_itself_and_as_a_second_implementation_does(count: int
 
 
 @pytest.mark.parametrize("count", [*range(1, 10), 13])
-def test_a_proof_holds_for_no_other_leaf_place_count_or_root(count: int) -> None:
+def test_proof_fails_for_other_leaf_index_count_or_root(count: int) -> None:
     below = leaves(count)
     top, other = root(below), root(leaves(count + 1))
     for index, proof in enumerate(prove_all(below)):
@@ -77,7 +77,7 @@ def test_a_proof_holds_for_no_other_leaf_place_count_or_root(count: int) -> None
 
 
 @given(st.integers(1, 70), st.data())
-def test_a_proof_of_any_other_shape_does_not_hold(count: int, data: st.DataObject) -> None:
+def test_modified_proof_fails(count: int, data: st.DataObject) -> None:
     below = leaves(count)
     top, index = root(below), data.draw(st.integers(0, count - 1))
     proof = list(prove(below, index))
@@ -100,7 +100,7 @@ def test_a_proof_of_any_other_shape_does_not_hold(count: int, data: st.DataObjec
         assert not holds(proof[::-1])
 
 
-def test_a_proof_under_an_absurd_count_does_not_hold() -> None:
+def test_count_beyond_uint64_fails() -> None:
     for count in (1 << 64, 1 << 70):
         assert not included(Digest(bytes(32)), count, 0, bytes(32), [Digest(bytes(32))] * count.bit_length())
         assert not included(Digest(bytes(32)), count, 0, bytes(32), [Digest(bytes(32))] * (count.bit_length() - 1))
@@ -113,20 +113,20 @@ def test_a_proof_under_an_absurd_count_does_not_hold() -> None:
     assert included(top, most, 0, bytes(32), proof)
 
 
-def test_nothing_is_included_in_an_empty_tree() -> None:
+def test_empty_tree_includes_nothing() -> None:
     assert root([]) == blake3(b"\x02" + bytes(8)).digest()
     assert prove_all([]) == []
     assert not included(root([]), 0, 0, b"", ())
 
 
 @pytest.mark.parametrize(("count", "index"), [(0, 0), (1, 1), (5, 5), (5, -1), (5, -5), (5, 1 << 70)])
-def test_there_is_no_proof_of_a_leaf_that_is_not_there(count: int, index: int) -> None:
+def test_out_of_range_leaf_cannot_be_proved(count: int, index: int) -> None:
     with pytest.raises(IndexError):
         prove(leaves(count), index)
 
 
 @given(st.integers(1, 70), st.data())
-def test_no_other_list_has_the_same_root(count: int, data: st.DataObject) -> None:
+def test_different_lists_have_different_roots(count: int, data: st.DataObject) -> None:
     below = leaves(count)
     at = data.draw(st.integers(0, count - 1))
     others = [
@@ -146,14 +146,14 @@ def test_no_other_list_has_the_same_root(count: int, data: st.DataObject) -> Non
     assert root(below) not in roots
 
 
-def test_a_leaf_is_hashed_as_no_inner_node_is() -> None:
+def test_leaf_and_inner_node_hashes_are_domain_separated() -> None:
     assert leaf(b"content") == blake3(b"\x00content").digest()
     left, right = leaves(2)
     assert leaf(left + right) != blake3(b"\x01" + left + right).digest()
 
 
 @pytest.mark.parametrize("size", [0, 1, SEGMENT - 1, SEGMENT, SEGMENT + 1, 2 * SEGMENT, 5 * SEGMENT + 77])
-def test_segment_root_is_the_root_of_the_segments_hashes(size: int) -> None:
+def test_segment_root_is_root_of_segment_hashes(size: int) -> None:
     assert SEGMENT == 16 * 1024
     data = blake3(b"file").digest(length=size)
     hashes, rest = [], data

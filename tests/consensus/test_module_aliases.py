@@ -1,4 +1,4 @@
-"""Modules of this package under the names of an earlier release."""
+"""Aliases that keep the module paths of earlier releases importable."""
 
 import sys
 from importlib import import_module
@@ -12,7 +12,7 @@ from consensus.replicas import deposits
 OLD = "consensus.beacon"
 
 
-def test_by_an_old_name_a_program_imports_and_runs_the_module_that_bears_the_new_one(
+def test_old_module_name_imports_and_runs_the_renamed_module(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.delitem(sys.modules, OLD, raising=False)
@@ -23,7 +23,7 @@ def test_by_an_old_name_a_program_imports_and_runs_the_module_that_bears_the_new
     assert deposits.__spec__.name == deposits.__name__ == "consensus.replicas.deposits"
 
 
-def test_a_removed_package_is_empty_and_its_modules_are_loaded_only_once() -> None:
+def test_removed_package_is_empty_and_its_modules_load_once() -> None:
     assert list(import_module("node.terms").__path__) == []
     assert import_module("node.terms.network_file") is import_module("node.network_spec.network_file")
     with pytest.raises(ModuleNotFoundError):

@@ -6,22 +6,23 @@ from consensus.params import DEVNET, MAINNET, Params, bounds, settled_hours, val
 
 
 @pytest.mark.parametrize("params", [MAINNET, DEVNET])
-def test_the_values_of_both_kinds_of_network_are_within_their_bounds(params: Params) -> None:
+def test_mainnet_and_devnet_parameters_are_valid(params: Params) -> None:
     assert validate_params(params) == []
 
 
-def test_every_parameter_has_bounds_and_each_is_checked_on_both_sides() -> None:
+def test_every_parameter_has_checked_lower_and_upper_bounds() -> None:
     assert [field.name for field in fields(Params)] == list(bounds())
     for name, limit in bounds().items():
         for value in (limit.low - 1, limit.high + 1):
-            wrong = validate_params(replace(MAINNET, **{name: value}))  # type: ignore[arg-type]  # a name of many types
+            # the field type varies
+            wrong = validate_params(replace(MAINNET, **{name: value}))  # type: ignore[arg-type]
             assert (
                 f"{name} is {value}: must be from {limit.low} to {limit.high} {limit.unit} (docs/protocol.md "
                 f"{limit.section})"
             ) in wrong
 
 
-def test_ranks_come_before_votes_and_votes_well_before_the_slot_ends() -> None:
+def test_constraints_between_timing_parameters_are_checked() -> None:
     assert validate_params(replace(MAINNET, rank_ms=7_500)) == [
         "six times rank_ms must be below vote_ms (docs/protocol.md)"
     ]
@@ -33,7 +34,7 @@ def test_ranks_come_before_votes_and_votes_well_before_the_slot_ends() -> None:
     ]
 
 
-def test_an_hour_is_settled_when_no_report_of_it_can_come_any_more() -> None:
-    assert settled_hours(MAINNET) == 4  # 72 slots are 2.4 HOURs
+def test_settlement_delay_covers_report_window() -> None:
+    assert settled_hours(MAINNET) == 4  # 72 slots are 2.4 epochs
     assert settled_hours(DEVNET) == 3
     assert settled_hours(replace(MAINNET, report_slots=60)) == 3

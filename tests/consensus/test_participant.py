@@ -1,4 +1,4 @@
-"""Towns of replicas: what becomes final and when, what hostile peers can do, and what survives a restart."""
+"""Simulated networks of consensus participants: finality, hostile peers and restarts."""
 
 from collections.abc import Sequence
 from copy import deepcopy
@@ -70,14 +70,14 @@ FAST = replace(LASTING, hour_slots=4)
 
 @pytest.fixture(scope="module")
 def seven() -> Town:
-    """Seven founders after ten HOURs."""
+    """A network of seven founders after ten epochs."""
     town = Town(7, work=FULL)
     town.run(44)
     return town
 
 
 def observer(town: Town, rules: Rules | None = None) -> ConsensusParticipant:
-    """A node of none: it has heard all blocks and votes of the first of a town, and sits in its slot."""
+    """Return a keyless observer in the current slot, started from the stored rows of the first running node."""
     first = town.up[min(town.up)]
     made = ConsensusParticipant(rules or town.rules, town.village.genesis, BEGAN, None, dict(first.rows))
     made.start(Millis(town.now - SLOT))
@@ -86,7 +86,7 @@ def observer(town: Town, rules: Rules | None = None) -> ConsensusParticipant:
 
 
 def carried(town: Town, participant: ConsensusParticipant, doing: list[ConsensusAction]) -> list[ConsensusAction]:
-    """Payloads are valid; all else that follows."""
+    """Answer every payload execution request as valid and return the remaining actions."""
     out: list[ConsensusAction] = []
     waiting = [*doing]
     while waiting:
@@ -109,7 +109,7 @@ def hear(
 def a_block(
     town: Town, participant: ConsensusParticipant, slot: int, rank: int = 0, parent: Any = None, **body: Any
 ) -> Block:
-    """The block of a rank on top of the head, or of another state."""
+    """Return the block of the given rank on top of `parent`, or of the head by default."""
     made = participant.head() if parent is None else parent
     return named_payload(town.village, made, slot, rank, BlockBody(**body))
 
@@ -119,11 +119,11 @@ def named_payload(village: Village, parent: Any, slot: int, rank: int, body: Blo
     return Block(sign_header(header, village.keys[header.entity], NETWORK), body)
 
 
-# ---------------------------------------------------------------------- what becomes final
+# ---------------------------------------------------------------------- finality
 
 
 @pytest.mark.parametrize("founders", [1, 3, 5, 7])
-def test_an_hour_is_justified_in_itself_and_final_in_the_next(founders: int) -> None:
+def test_epoch_is_justified_in_itself_and_finalised_in_the_next(founders: int) -> None:
     town = Town(founders)
     for hour in range(1, 5):
         town.run((hour + 1) * 4)
@@ -139,7 +139,7 @@ def test_an_hour_is_justified_in_itself_and_final_in_the_next(founders: int) -> 
     assert not any(one.told(RecordRefused) or one.told(DoubleHeard) for one in town.up.values())
 
 
-def test_everybody_votes_once_an_hour_in_its_own_slot_and_alike(seven: Town) -> None:
+def test_every_voter_votes_once_per_epoch_for_same_target(seven: Town) -> None:
     for one in seven.up.values():
         hours = [signed.vote.target_hour for signed in one.votes()]
         assert hours == [*range(1, 11)]
@@ -148,13 +148,13 @@ def test_everybody_votes_once_an_hour_in_its_own_slot_and_alike(seven: Town) -> 
     assert seven.finals() == {9}
 
 
-def test_reports_reach_the_chain_and_earn_weight(seven: Town) -> None:
+def test_reports_are_included_and_earn_weight(seven: Town) -> None:
     at = seven.up[0].participant.head().checkpoint
     assert {len(of) for hour, of in at.reports.items() if hour < at.hour - 1} == {7}
     assert {one.hours for one in at.tally.sums.values() if one.hours} == {sum(one.hour >= 0 for one in at.tally.hours)}
 
 
-def test_of_three_one_may_be_down_if_it_is_not_the_server() -> None:
+def test_three_nodes_tolerate_one_failure_except_fallback_proposer() -> None:
     town = Town(3)
     town.run(8)
     town.stop(2)
@@ -164,14 +164,14 @@ def test_of_three_one_may_be_down_if_it_is_not_the_server() -> None:
     town.stop(0)
     town.run(36)
     assert len(town.heads()) == 1
-    assert town.finals() == {3}  # none without it
+    assert town.finals() == {3}  # no finality without the fallback proposer
     town.start(0)
     town.run(52)
     assert town.finals() == {11}
     assert len(town.heads()) == 1
 
 
-def test_a_minority_finalises_nothing_and_agrees_with_the_others_afterwards() -> None:
+def test_minority_partition_finalises_nothing_and_rejoins() -> None:
     town = Town(10)
     town.run(12)
     before = town.finals()
@@ -189,7 +189,7 @@ def test_a_minority_finalises_nothing_and_agrees_with_the_others_afterwards() ->
     assert town.up[0].participant.head().checkpoint.expelled == {}
 
 
-def test_nothing_is_final_while_neither_side_has_a_quorum_and_all_is_when_they_meet() -> None:
+def test_partition_without_quorum_stalls_finality_until_healed() -> None:
     town = Town(7)
     town.run(10)
     town.part(range(4), range(4, 7))
@@ -202,9 +202,7 @@ def test_nothing_is_final_while_neither_side_has_a_quorum_and_all_is_when_they_m
 
 
 @pytest.mark.parametrize(("seed", "founders", "params"), [(1, 4, DEVNET), (4, 3, LASTING), (7, 7, DEVNET)])
-def test_after_splits_and_restarts_at_any_time_all_agree_and_nobody_has_broken_a_rule(
-    seed: int, founders: int, params: Params
-) -> None:
+def test_random_partitions_and_restarts_converge_without_violations(seed: int, founders: int, params: Params) -> None:
     chance, slot = Random(seed), 5
     town = Town(founders, params, work=FULL)
     for _ in range(12):
@@ -234,11 +232,11 @@ def test_after_splits_and_restarts_at_any_time_all_agree_and_nobody_has_broken_a
         assert not one.told(RecordRefused)
 
 
-# ---------------------------------------------------------------------- who was away
+# ---------------------------------------------------------------------- catching up
 
 
 @pytest.mark.parametrize("away", [1, 70, 200])
-def test_who_was_away_has_the_head_of_the_others_after_questions_and_answers(away: int) -> None:
+def test_node_syncs_to_head_after_downtime(away: int) -> None:
     town = Town(3, replace(LASTING, hour_slots=20))
     town.run(3)
     town.stop(2)
@@ -251,9 +249,9 @@ def test_who_was_away_has_the_head_of_the_others_after_questions_and_answers(awa
     assert len(town.heads()) == 1
 
 
-def test_a_fork_deeper_than_any_answer_heals(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing is final, the sides share a hundred blocks, and answers are so short that none reaches from a name to the
-    fork.
+def test_fork_deeper_than_one_sync_response_heals(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing is final, both sides share 100 blocks, and no response is long enough to reach the fork from a locator
+    entry.
     """
     monkeypatch.setattr(catchup, "ANSWER_BLOCKS", 4)
     town = Town(3, replace(LASTING, hour_slots=3_000))
@@ -270,7 +268,7 @@ def test_a_fork_deeper_than_any_answer_heals(monkeypatch: pytest.MonkeyPatch) ->
     assert len(town.heads()) == 1
 
 
-def test_an_answer_with_an_invalid_block_is_refused() -> None:
+def test_sync_response_with_invalid_block_is_rejected() -> None:
     town = Town(3)
     town.run(6)
     fresh = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
@@ -293,7 +291,7 @@ def test_an_answer_with_an_invalid_block_is_refused() -> None:
     assert out[-1] == FetchBlocks(STRANGER, fresh.block_locator(fresh.head().id))
 
 
-def test_who_answers_with_what_is_known_is_asked_on_only_while_that_leads_further() -> None:
+def test_sync_with_known_blocks_continues_only_while_it_progresses() -> None:
     town = Town(1)
     town.run(8)
     me = observer(town)
@@ -310,7 +308,7 @@ def test_who_answers_with_what_is_known_is_asked_on_only_while_that_leads_furthe
     assert len(me._catching) == REMEMBERED_MAX
 
 
-def test_an_answer_that_follows_nothing_of_ours_tells_that_its_sender_keeps_no_older_blocks() -> None:
+def test_disconnected_sync_response_reports_that_peer_is_pruned() -> None:
     town = Town(1)
     town.run(8)
     me = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
@@ -336,19 +334,19 @@ def block_name(data: bytes) -> Digest:
 # ---------------------------------------------------------------------- proposing
 
 
-def test_who_saw_a_valid_block_of_the_slot_publishes_none_and_without_work_only_the_server_does() -> None:
+def test_one_block_per_slot_and_only_fallback_proposes_when_idle() -> None:
     town = Town(3)
     town.run(42)
     blocks = town.up[1].told(NewBlock)
-    assert len({fact.slot for fact in blocks}) == len(blocks) == 40  # one a slot, none twice
+    assert len({fact.slot for fact in blocks}) == len(blocks) == 40  # exactly one per slot
     idle = [fact for fact in blocks if fact.rank == SERVER_RANK]
     busy = [fact for fact in blocks if fact.rank < SERVER_RANK]
     assert {fact.entity for fact in idle} == {town.law.server}
     assert busy
-    assert {fact.rank for fact in busy} == {0}  # all are up, and heard at once
+    assert {fact.rank for fact in busy} == {0}  # all nodes are up and delivery is instant
 
 
-def test_a_payload_that_comes_after_another_block_or_after_its_slot_is_not_signed() -> None:
+def test_payload_built_after_other_block_or_after_slot_is_not_signed() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = town.up[0].participant
@@ -373,7 +371,7 @@ def test_a_payload_that_comes_after_another_block_or_after_its_slot_is_not_signe
     assert me.on_payload_built(town.now, third, Digest(EMPTY), b"") == []
 
 
-def test_nobody_proposes_another_ones_rank_or_another_slot() -> None:
+def test_no_proposal_for_foreign_rank_or_other_slot() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = town.up[1].participant
@@ -387,7 +385,7 @@ def test_nobody_proposes_another_ones_rank_or_another_slot() -> None:
     assert observer(town).wake(town.now, ("vote", 5)) == []
 
 
-def test_a_block_with_an_invalid_payload_is_refused_once_executed_and_at_once_afterwards() -> None:
+def test_invalid_payload_is_rejected_after_execution_and_then_cached() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = observer(town)
@@ -396,7 +394,7 @@ def test_a_block_with_an_invalid_payload_is_refused_once_executed_and_at_once_af
     heard, (wish,) = me.on_record(town.now, Topic.BLOCKS, data, STRANGER)
     assert heard is Acceptance.ACCEPT
     assert isinstance(wish, ExecutePayload)
-    assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.IGNORE, [])  # being executed
+    assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.IGNORE, [])  # still executing
     refused = [Notify(RecordRefused(Topic.BLOCKS, INVALID_PAYLOAD))]
     assert me.on_payload_executed(town.now, wish.call, valid=False) == refused
     assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.REJECT, refused)
@@ -406,7 +404,7 @@ def test_a_block_with_an_invalid_payload_is_refused_once_executed_and_at_once_af
 # ---------------------------------------------------------------------- time
 
 
-def test_an_early_block_waits_for_its_time_and_is_passed_on_then() -> None:
+def test_early_block_is_held_until_due_and_then_relayed() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = observer(town)
@@ -416,7 +414,7 @@ def test_an_early_block_waits_for_its_time_and_is_passed_on_then() -> None:
     before = kept(me)
     assert hear(town, me, Topic.BLOCKS, later) == (Acceptance.IGNORE, [Wake(("early",), Millis(due + SLOT - EARLY_MS))])
     first = Wake(("early",), Millis(due - EARLY_MS))
-    assert hear(town, me, Topic.BLOCKS, soon) == (Acceptance.IGNORE, [first])  # the timer is set to the sooner
+    assert hear(town, me, Topic.BLOCKS, soon) == (Acceptance.IGNORE, [first])  # the timer moves to the earlier block
     assert hear(town, me, Topic.BLOCKS, soon) == (Acceptance.IGNORE, [])
     assert kept(me) == before
     town.now = Millis(due - EARLY_MS)
@@ -427,7 +425,7 @@ def test_an_early_block_waits_for_its_time_and_is_passed_on_then() -> None:
     assert me.head().height == parent.height + 1
 
 
-def test_a_block_of_a_far_slot_is_not_looked_at_and_an_invalid_one_never_waits() -> None:
+def test_far_future_block_is_ignored_and_invalid_early_block_not_held() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = observer(town)
@@ -444,7 +442,7 @@ def test_a_block_of_a_far_slot_is_not_looked_at_and_an_invalid_one_never_waits()
     assert len(me._early) == 0
 
 
-def test_of_a_flood_of_early_blocks_one_of_each_rank_waits() -> None:
+def test_early_block_flood_holds_one_block_per_rank() -> None:
     town = Town(7)
     town.run(5, into=100)
     me = observer(town)
@@ -462,7 +460,7 @@ def test_of_a_flood_of_early_blocks_one_of_each_rank_waits() -> None:
     assert len(me._early) == EARLY_MAX
 
 
-def test_a_machine_that_slept_does_nothing_of_what_was_due() -> None:
+def test_duties_missed_during_suspend_are_skipped() -> None:
     town = Town(1)
     town.run(5)
     me = town.up[0].participant
@@ -471,7 +469,7 @@ def test_a_machine_that_slept_does_nothing_of_what_was_due() -> None:
     assert me.wake(late, ("vote", 5)) == me.wake(late, ("propose", 5, SERVER_RANK)) == []
 
 
-def test_a_network_that_stood_still_for_long_is_followed_in_pieces_and_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_halt_is_processed_in_steps_and_chain_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
     rolled: list[int] = []
 
     def counted(law: ConsensusConfig, recent: Sequence[Checkpoint], *rest: Any) -> Checkpoint:
@@ -510,7 +508,7 @@ def test_a_network_that_stood_still_for_long_is_followed_in_pieces_and_goes_on(m
     assert rolled.count(still) <= 3, "the way that was followed is followed once"
 
 
-def test_of_the_ways_that_were_followed_the_last_ones_are_remembered() -> None:
+def test_state_cache_retains_only_recently_advanced_branches() -> None:
     town = Town(1)
     me = StateCache(town.rules)
     for number in range(FOLLOWED_MAX + 3):
@@ -521,15 +519,15 @@ def test_of_the_ways_that_were_followed_the_last_ones_are_remembered() -> None:
     assert me.latest_state(forgotten) == forgotten
 
 
-def test_before_the_first_slot_it_is_slot_0() -> None:
+def test_time_before_genesis_is_slot_zero() -> None:
     town = Town(1)
     assert town.up[0].participant.slot_at(Millis(5)) == 0
 
 
-# ---------------------------------------------------------------------- the journal and the double
+# ---------------------------------------------------------------------- signing journal and duplicate instances
 
 
-def test_nothing_is_signed_in_the_slot_of_a_start_and_the_one_after() -> None:
+def test_nothing_is_signed_in_start_slot_or_the_next() -> None:
     town = Town(1)
     town.run(6)
     assert min(fact.at for fact in town.up[0].told(DutyDone) if fact.what == "block") == 2
@@ -543,7 +541,7 @@ def test_nothing_is_signed_in_the_slot_of_a_start_and_the_one_after() -> None:
 
 @pytest.mark.parametrize("into", [0, 1, 2, 3])
 @pytest.mark.parametrize("hour", [2, 5])
-def test_who_restarts_anywhere_in_an_hour_knows_all_and_contradicts_nothing(hour: int, into: int) -> None:
+def test_restart_in_any_slot_restores_state_without_equivocation(hour: int, into: int) -> None:
     town = Town(3, work=FULL)
     signed: list[SignedVote] = []
     town.run(4 * hour + into, into=3_500)
@@ -552,7 +550,7 @@ def test_who_restarts_anywhere_in_an_hour_knows_all_and_contradicts_nothing(hour
     town.stop(0)
     made = town.start(0)
     assert made.participant.head() == old.participant.head()
-    assert made.participant.final == old.participant.head().final  # which the old one would follow in the next slot
+    assert made.participant.final == old.participant.head().final  # the old instance would apply this in the next slot
     assert made.participant.final.block == made.participant.tree.root
     town.run(4 * hour + 16)
     signed += made.votes()
@@ -566,7 +564,7 @@ def test_who_restarts_anywhere_in_an_hour_knows_all_and_contradicts_nothing(hour
 
 
 def extended(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The slots of the blocks that replicas check from now on."""
+    """Return a live list of the slots of the blocks that participants validate from now on."""
     slots: list[int] = []
 
     def counted(rules: Rules, parent: State, block: Block) -> State:
@@ -579,20 +577,20 @@ def extended(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
 @pytest.fixture(scope="module")
 def lasting() -> Town:
-    """Three founders after twenty HOURs."""
+    """A network of three founders after twenty epochs."""
     town = Town(3, replace(DEVNET, hour_slots=4, era_hours=7, month_hours=70), work=FULL)
     town.run(20 * 4 + 2)
     return town
 
 
 def again(town: Town, rows: dict[Any, bytes]) -> ConsensusParticipant:
-    """One who has kept rows starts."""
+    """Start a participant from stored rows."""
     made = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, rows)
     made.start(town.now)
     return made
 
 
-def test_who_starts_again_begins_at_its_last_snapshot(lasting: Town, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restart_resumes_from_last_snapshot(lasting: Town, monkeypatch: pytest.MonkeyPatch) -> None:
     me = lasting.up[0]
     alone = again(lasting, {key: row for key, row in me.rows.items() if key[0] not in {"snapshot", "credits"}})
     slots = extended(monkeypatch)
@@ -611,7 +609,7 @@ def test_who_starts_again_begins_at_its_last_snapshot(lasting: Town, monkeypatch
     assert len(credits_kept) <= lasting.params.window_hours + SNAPSHOT_HOURS + 9
 
 
-def test_only_blocks_that_are_not_final_are_remembered_by_branch(lasting: Town) -> None:
+def test_branch_table_holds_only_unfinalised_blocks(lasting: Town) -> None:
     me = lasting.up[0]
     assert {key[1][0] for key in me.rows if key[0] == "branches"} == {
         state.id for state in me.participant.tree.ancestors(me.participant.head().id)
@@ -622,7 +620,7 @@ def test_only_blocks_that_are_not_final_are_remembered_by_branch(lasting: Town) 
 
 
 @pytest.mark.parametrize("table", ["snapshot", "credits", "blocks", "chain"])
-def test_a_damaged_row_costs_time_and_not_the_chain(lasting: Town, table: str) -> None:
+def test_node_recovers_from_corrupt_row_by_syncing(lasting: Town, table: str) -> None:
     me = lasting.up[0]
     for name in sorted(name for name in me.rows if name[0] == table)[::9]:
         for damaged in (None, b"\0" + me.rows[name][1:]):
@@ -635,7 +633,7 @@ def test_a_damaged_row_costs_time_and_not_the_chain(lasting: Town, table: str) -
             assert made.head().id == me.participant.head().id
 
 
-def test_rows_of_a_release_that_kept_no_chain_are_put_into_order(lasting: Town) -> None:
+def test_rows_from_release_without_chain_index_are_migrated(lasting: Town) -> None:
     me = lasting.up[0]
     old = {key: row for key, row in me.rows.items() if key[0] in {"blocks", "journal"}}
     made = ConsensusParticipant(lasting.rules, lasting.village.genesis, BEGAN, None, old)
@@ -650,8 +648,8 @@ def test_rows_of_a_release_that_kept_no_chain_are_put_into_order(lasting: Town) 
     assert again(lasting, rows).head() == me.participant.head()
 
 
-def test_an_old_copy_of_a_directory_contradicts_nothing() -> None:
-    """The journal is three HOURs old: what the key signed since is learnt from others."""
+def test_stale_copy_of_data_directory_does_not_equivocate() -> None:
+    """The journal is three epochs old, so the node learns from its peers what its key has signed since."""
     town = Town(3, work=FULL)
     town.run(9, into=3_500)
     copy = dict(town.up[0].rows)
@@ -675,7 +673,7 @@ def test_an_old_copy_of_a_directory_contradicts_nothing() -> None:
     assert town.finals() == {7}
 
 
-def test_of_two_that_run_on_one_directory_one_finds_its_double_and_stops() -> None:
+def test_duplicate_instance_detects_the_other_and_stops_signing() -> None:
     town = Town(3, work=FULL)
     town.run(9)
     double = Dweller(town, 0, dict(town.up[0].rows))
@@ -694,7 +692,7 @@ def test_of_two_that_run_on_one_directory_one_finds_its_double_and_stops() -> No
         assert not [one for one in doing if isinstance(one, Spread | Prove)]
 
 
-def test_nobody_can_make_a_node_believe_that_it_has_a_double() -> None:
+def test_forged_or_replayed_records_do_not_trigger_duplicate_detection() -> None:
     town = Town(3, work=FULL)
     town.run(10, into=100)
     me, node = town.up[0].participant, town.up[0].node
@@ -717,7 +715,7 @@ def test_nobody_can_make_a_node_believe_that_it_has_a_double() -> None:
     assert not me.pools.double_proposals
 
 
-def test_rows_of_other_branches_are_left_alone() -> None:
+def test_stored_blocks_after_a_gap_are_not_loaded() -> None:
     town = Town(3)
     town.run(22)
     rows = dict(town.up[1].rows)
@@ -735,7 +733,7 @@ def test_rows_of_other_branches_are_left_alone() -> None:
 
 
 def records(town: Town) -> list[tuple[Topic, bytes]]:
-    """One good record of each kind that everybody has heard, and one that nobody has."""
+    """Return valid records of each kind: some that every node has received and some that none has."""
     first = town.up[1]
     me = first.participant
     state, slot = me.next()
@@ -757,7 +755,7 @@ def watched(seven: Town) -> tuple[Town, ConsensusParticipant, list[tuple[Topic, 
 
 @settings(max_examples=examples(400))
 @given(data=st.data())
-def test_whatever_was_changed_on_the_way_changes_nothing(
+def test_tampered_record_does_not_change_state(
     watched: tuple[Town, ConsensusParticipant, list[tuple[Topic, bytes]]], data: st.DataObject
 ) -> None:
     town, me, good = watched
@@ -792,7 +790,7 @@ def test_whatever_was_changed_on_the_way_changes_nothing(
 
 
 @given(data=st.data())
-def test_replays_in_any_order_at_any_time_change_nothing(seven: Town, data: st.DataObject) -> None:
+def test_replayed_records_do_not_change_state(seven: Town, data: st.DataObject) -> None:
     me = seven.up[3].participant
     sent = [one for each in seven.up.values() for one in each.sent]
     before = kept(me)
@@ -803,7 +801,7 @@ def test_replays_in_any_order_at_any_time_change_nothing(seven: Town, data: st.D
 
 
 @given(st.sampled_from([*Topic]), st.binary(max_size=200))
-def test_no_bytes_raise(seven: Town, topic: Topic, data: bytes) -> None:
+def test_random_bytes_are_rejected_without_exception(seven: Town, topic: Topic, data: bytes) -> None:
     me = seven.up[2].participant
     before = kept(me)
     heard, doing = me.on_record(seven.now, topic, data, STRANGER)
@@ -818,13 +816,13 @@ keys = st.lists(st.one_of(st.sampled_from(["slot", "propose", "vote", "early"]),
 
 @settings(max_examples=examples(20))
 @given(st.lists(keys, max_size=9))
-def test_no_timer_raises(seven: Town, names: list[list[str | int]]) -> None:
+def test_arbitrary_timer_key_raises_no_exception(seven: Town, names: list[list[str | int]]) -> None:
     me = observer(seven)
     for name in names:
         me.wake(seven.now, tuple(name))
 
 
-def test_orphans_are_bounded_and_the_true_block_gets_in_beside_forgeries() -> None:
+def test_orphans_are_bounded_and_forgeries_do_not_block_genuine_block() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = observer(town)
@@ -851,7 +849,7 @@ def test_orphans_are_bounded_and_the_true_block_gets_in_beside_forgeries() -> No
     assert len(me._orphans) == ORPHANS_MAX
 
 
-def test_blocks_that_final_ones_exclude_are_neither_kept_nor_asked_for(seven: Town) -> None:
+def test_blocks_excluded_by_finality_are_neither_stored_nor_fetched(seven: Town) -> None:
     me = observer(seven)
     assert me.tree.parent(me.tree.root).slot > 20
     for number in range(3):
@@ -861,7 +859,7 @@ def test_blocks_that_final_ones_exclude_are_neither_kept_nor_asked_for(seven: To
     assert len(me._orphans) == 0
 
 
-def test_a_flood_of_invalid_blocks_is_forgotten() -> None:
+def test_invalid_block_flood_uses_bounded_memory() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = observer(town, Rules(town.law, verify, verify_proof))
@@ -875,7 +873,7 @@ def test_a_flood_of_invalid_blocks_is_forgotten() -> None:
     assert kept(me) == before
 
 
-def test_votes_of_strangers_are_not_kept_and_those_of_voters_wait_for_their_block() -> None:
+def test_votes_for_unknown_block_are_held_only_for_voters() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = observer(town)
@@ -886,7 +884,7 @@ def test_votes_of_strangers_are_not_kept_and_those_of_voters_wait_for_their_bloc
         stranger = replace(away, voter=NodeId(key(50).public))
         assert hear(town, me, Topic.VOTES, sign_vote(stranger, key(50), NETWORK)) == (Acceptance.IGNORE, [])
     assert me._unplaced == {}
-    for number in range(30):  # a voter that votes for everything is one that has broken a rule
+    for number in range(30):  # voting for many targets is equivocation
         heard, _ = hear(town, me, Topic.VOTES, sign_vote(replace(good.vote, target=named(number)), key(1), NETWORK))
         assert heard is (Acceptance.ACCEPT if number < 2 else Acceptance.IGNORE)
     assert len(me._unplaced) == 1
@@ -897,7 +895,7 @@ def test_votes_of_strangers_are_not_kept_and_those_of_voters_wait_for_their_bloc
         assert hear(town, me, Topic.VOTES, out) == (Acceptance.IGNORE, [])
 
 
-def test_a_vote_for_a_block_that_comes_later_counts_then() -> None:
+def test_held_vote_counts_when_its_block_arrives() -> None:
     town = Town(3)
     town.run(8, into=100)
     me = observer(town)
@@ -917,18 +915,18 @@ def test_a_vote_for_a_block_that_comes_later_counts_then() -> None:
     assert me._unplaced == {}
 
 
-def test_a_vote_for_a_target_that_is_none_is_not_kept() -> None:
+def test_vote_for_non_checkpoint_target_is_dropped() -> None:
     town = Town(3)
     town.run(6, into=100)
     me = observer(town)
     head = me.head()
     vote = town.village.vote(me.next()[0], 1)
-    wrong = sign_vote(replace(vote.vote, target=head.id), key(1), NETWORK)  # a block of the HOUR itself
+    wrong = sign_vote(replace(vote.vote, target=head.id), key(1), NETWORK)  # a block inside the target epoch
     assert hear(town, me, Topic.VOTES, wrong) == (Acceptance.IGNORE, [])
     assert me._unplaced == {}
 
 
-def test_the_state_of_a_target_elsewhere_is_worked_out_for_voters_only() -> None:
+def test_state_of_other_target_is_computed_only_for_signed_votes() -> None:
     town = Town(3)
     town.run(6, into=100)
     me = observer(town)
@@ -947,7 +945,7 @@ def test_the_state_of_a_target_elsewhere_is_worked_out_for_voters_only() -> None
     assert len(me._views) == 2
 
 
-def test_one_who_votes_twice_counts_no_more_and_is_expelled_on_both_sides() -> None:
+def test_double_voter_is_ignored_and_expelled_by_all_nodes() -> None:
     town = Town(7)
     town.run(5, into=100)
     me = town.up[0].participant
@@ -957,7 +955,7 @@ def test_one_who_votes_twice_counts_no_more_and_is_expelled_on_both_sides() -> N
         for vote in (one, two) if number % 2 else (two, one):
             town.give(town.up[number], Topic.VOTES, pack(vote), STRANGER)
     town.settle()
-    assert town.up[6].participant.is_doubled  # it hears its own key sign
+    assert town.up[6].participant.is_doubled  # it receives a vote signed with its own key
     town.run(13)
     for dweller in town.up.values():
         assert town.village.nodes[6] in dweller.participant.head().checkpoint.expelled
@@ -966,7 +964,7 @@ def test_one_who_votes_twice_counts_no_more_and_is_expelled_on_both_sides() -> N
     assert len(town.heads()) == 1
     again = town.village.vote(town.up[0].participant.next()[0], 6)
     assert hear(town, town.up[0].participant, Topic.VOTES, again) == (Acceptance.IGNORE, [])
-    fresh = observer(town)  # which knows of it from a block alone
+    fresh = observer(town)  # learns of the double vote only from a block
     assert fresh._doubles == {town.village.nodes[6]}
     fresh._doubles.clear()
     heard, told = hear(town, fresh, Topic.VOTES, again)
@@ -975,7 +973,7 @@ def test_one_who_votes_twice_counts_no_more_and_is_expelled_on_both_sides() -> N
     assert town.finals() == {5}
 
 
-def test_one_who_proposes_twice_is_expelled_and_a_third_block_is_not_spread() -> None:
+def test_double_proposal_yields_evidence_and_third_block_is_ignored() -> None:
     town = Town(7)
     town.run(5, into=10)
     me = observer(town)
@@ -996,7 +994,7 @@ def test_one_who_proposes_twice_is_expelled_and_a_third_block_is_not_spread() ->
     third = pack(twice[2])
     assert carried(
         town, me, me.on_sync_response(town.now, STRANGER, pack(BlockAnswer((third,))))[1]
-    )  # asked for, it is taken
+    )  # accepted when it arrives in a sync response
     for dweller in town.up.values():
         for block in twice[:2]:
             town.give(dweller, Topic.BLOCKS, pack(block), STRANGER)
@@ -1004,7 +1002,7 @@ def test_one_who_proposes_twice_is_expelled_and_a_third_block_is_not_spread() ->
     assert not any(one.participant.is_doubled for one in town.up.values() if one.node != twice[0].header.entity)
 
 
-def test_registrations_and_pools_of_a_flood_are_bounded() -> None:
+def test_pending_registrations_and_pools_are_bounded() -> None:
     town = Town(1)
     town.run(5, into=100)
     me = observer(town)
@@ -1029,7 +1027,7 @@ def test_registrations_and_pools_of_a_flood_are_bounded() -> None:
         ({}, 41, Acceptance.REJECT),
     ],
 )
-def test_a_registration_that_cannot_be_right_anywhere_is_its_senders_fault(
+def test_registration_invalid_on_every_branch_is_rejected_not_ignored(
     change: dict[str, Any], by: int, heard: Acceptance
 ) -> None:
     town = Town(1)
@@ -1042,7 +1040,7 @@ def test_a_registration_that_cannot_be_right_anywhere_is_its_senders_fault(
     assert (me.pools.registrations, me.pools.pools) == ({}, {})
 
 
-def test_a_report_is_passed_on_once_and_one_out_of_time_never() -> None:
+def test_report_is_relayed_once_and_never_outside_its_window() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = observer(town)
@@ -1054,11 +1052,11 @@ def test_a_report_is_passed_on_once_and_one_out_of_time_never() -> None:
     assert {*me.pools.reports} == {(0, town.village.nodes[1])}
 
 
-# ---------------------------------------------------------------------- reports that are left out
+# ---------------------------------------------------------------------- omitted reports
 
 
-def test_a_head_that_left_out_a_report_that_was_held_for_long_gets_no_vote() -> None:
-    """§4: more than ten slots, and not while the block was full."""
+def test_head_that_omits_long_pending_report_gets_no_vote() -> None:
+    """Protocol §4: applies after more than ten slots, unless the block was full."""
     town = Town(3, replace(LASTING, hour_slots=40, report_slots=80))
     town.run(43)
     me = town.up[1]
@@ -1068,7 +1066,7 @@ def test_a_head_that_left_out_a_report_that_was_held_for_long_gets_no_vote() -> 
     town.do(me, me.participant.submit(good))
     for dweller in (me, *censor):
         dweller.sent.clear()
-    for dweller in censor:  # who leave it out, all of them
+    for dweller in censor:  # all other nodes omit the report
         dweller.participant.pools.reports.clear()
     town._queue.clear()
     head = me.participant.head
@@ -1090,10 +1088,10 @@ def test_a_head_that_left_out_a_report_that_was_held_for_long_gets_no_vote() -> 
     ]
     assert signed.vote.head == parent.id
     assert copied == me.participant.pools.reports
-    assert me.participant.wake(town.now, ("vote", tip.slot)) == []  # once
+    assert me.participant.wake(town.now, ("vote", tip.slot)) == []  # votes only once
 
 
-def test_a_full_block_may_leave_out_what_it_has_no_room_for() -> None:
+def test_full_block_may_omit_reports() -> None:
     town = Town(1, replace(LASTING, hour_slots=40, report_slots=80))
     town.run(43)
     me = town.up[0].participant
@@ -1105,10 +1103,10 @@ def test_a_full_block_may_leave_out_what_it_has_no_room_for() -> None:
     assert not votes or read_vote(votes[0].data).vote.head == me.head().id
 
 
-# ---------------------------------------------------------------------- ERAs
+# ---------------------------------------------------------------------- eras
 
 
-def test_eras_go_on_while_everybody_registers_anew() -> None:
+def test_nodes_reregister_in_every_era() -> None:
     town = Town(3, DEVNET, work=FULL)
     town.run(5 * 12 + 2)
     at = town.up[0].participant.head().checkpoint
@@ -1120,7 +1118,7 @@ def test_eras_go_on_while_everybody_registers_anew() -> None:
     assert not any(one.told(RecordRefused) or one.told(DoubleHeard) for one in town.up.values())
 
 
-def test_a_restart_across_an_era_boundary_knows_its_keys_and_contradicts_nothing() -> None:
+def test_restart_across_era_boundary_keeps_keys_without_equivocation() -> None:
     town = Town(3, DEVNET, work=FULL)
     town.run(23, into=3_500)
     old = town.up[1]
@@ -1135,7 +1133,7 @@ def test_a_restart_across_an_era_boundary_knows_its_keys_and_contradicts_nothing
     assert min(town.finals()) >= 9
 
 
-def test_with_a_difficulty_a_proof_is_asked_for_and_one_that_was_overtaken_is_nothing() -> None:
+def test_admission_work_is_requested_and_stale_proofs_are_ignored() -> None:
     town = Town(1, difficulty=4)
     town.run(10)
     me = town.up[0]
@@ -1152,7 +1150,7 @@ def test_with_a_difficulty_a_proof_is_asked_for_and_one_that_was_overtaken_is_no
     assert observer(town).on_work_proven(1, bytes(16)) == []
 
 
-def test_a_server_that_was_expelled_publishes_no_more_and_the_others_go_on() -> None:
+def test_chain_continues_after_fallback_proposer_is_expelled() -> None:
     town = Town(7, work=FULL)
     town.run(5, into=100)
     me = town.up[1].participant
@@ -1170,7 +1168,7 @@ def test_a_server_that_was_expelled_publishes_no_more_and_the_others_go_on() -> 
     assert len(town.heads()) == 1
 
 
-def test_the_ranks_behind_the_first_publish_what_waited_when_the_slot_began_alone() -> None:
+def test_backup_ranks_propose_only_if_records_were_pending_at_slot_start() -> None:
     town = Town(3)
     town.run(4)
     now = Millis(BEGAN + 6 * SLOT)
@@ -1184,7 +1182,7 @@ def test_the_ranks_behind_the_first_publish_what_waited_when_the_slot_began_alon
         assert [*map(type, me.wake(now, ("propose", 6, rank)))] == [BuildPayload]
 
 
-def test_transactions_that_wait_when_a_slot_begins_are_something_to_publish() -> None:
+def test_transactions_pending_at_slot_start_trigger_backup_proposal() -> None:
     town = Town(3)
     town.run(4)
     now = Millis(BEGAN + 6 * SLOT)
@@ -1196,12 +1194,12 @@ def test_transactions_that_wait_when_a_slot_begins_are_something_to_publish() ->
         for is_empty in (True, False, True):
             me.mempool_changed(is_empty=is_empty)
             me.wake(now, ("slot", 6))
-            me.mempool_changed(is_empty=not is_empty)  # what comes later is the next slot's
+            me.mempool_changed(is_empty=not is_empty)  # later changes apply to the next slot
             assert bool(me.wake(now, ("propose", 6, rank))) == (rank == 0 or not is_empty)
     assert behind == 2
 
 
-def test_a_node_whose_clock_is_not_the_others_proposes_and_votes_nothing_until_it_is() -> None:
+def test_node_with_skewed_clock_neither_proposes_nor_votes() -> None:
     town = Town(1)
     town.run(5, into=10)
     me, slot = town.up[0].participant, 5
@@ -1211,7 +1209,7 @@ def test_a_node_whose_clock_is_not_the_others_proposes_and_votes_nothing_until_i
         assert bool(me.wake(town.now, ("vote", slot))) == is_on_time
 
 
-def test_a_block_without_room_for_one_more_report_is_remembered_as_full(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_block_at_report_limit_is_marked_full(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(participant, "REPORTS_MAX", 1)
     town = Town(3)
     town.run(5, into=100)
@@ -1223,7 +1221,7 @@ def test_a_block_without_room_for_one_more_report_is_remembered_as_full(monkeypa
     assert me._full == {me.head().id}
 
 
-def test_an_observer_builds_nothing() -> None:
+def test_observer_builds_no_blocks() -> None:
     town = Town(1)
     town.run(5)
     me = observer(town)
@@ -1232,7 +1230,7 @@ def test_an_observer_builds_nothing() -> None:
     assert not me.is_doubled
 
 
-def test_a_block_that_a_final_checkpoint_contradicts_meanwhile_does_not_join(seven: Town) -> None:
+def test_block_orphaned_by_finality_during_execution_is_dropped(seven: Town) -> None:
     me = observer(seven)
     block, size = a_block(seven, me, 44), len(me.tree)
     elsewhere = replace(block.signed, header=replace(block.header, parent=named(1)))
@@ -1241,7 +1239,7 @@ def test_a_block_that_a_final_checkpoint_contradicts_meanwhile_does_not_join(sev
     assert len(me.tree) == size
 
 
-def test_what_two_nodes_conclude_is_shared_and_a_node_alone_forgets() -> None:
+def test_state_cache_is_shared_in_simulation_and_pruned_otherwise() -> None:
     town = Town(1)
     town.run(6)
     shared = town.rules.shared
@@ -1252,12 +1250,12 @@ def test_what_two_nodes_conclude_is_shared_and_a_node_alone_forgets() -> None:
     assert len(alone._known) <= 3
 
 
-def test_answers_are_bounded(seven: Town) -> None:
+def test_sync_response_is_bounded(seven: Town) -> None:
     answer = unpack(BlockAnswer, seven.up[0].participant.serve_blocks(pack_question(seven)))
     assert len(answer.blocks) == min(ANSWER_BLOCKS, 42)
 
 
-def test_a_leader_that_dies_while_its_payload_is_built_costs_its_turn_and_no_slot() -> None:
+def test_leader_crash_during_payload_build_does_not_lose_the_slot() -> None:
     town = Town(5, work=FULL)
     town.run(9, into=100)
     state, slot = town.up[0].participant.next()

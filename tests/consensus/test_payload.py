@@ -1,4 +1,4 @@
-"""What the consensus says of a payload: who is paid, who is granted coins, and whether something waited."""
+"""Consensus inputs to a payload: reward recipient, coin grants and the busy flag."""
 
 from dataclasses import replace
 
@@ -18,12 +18,12 @@ from tests.consensus.worlds import Village, key, named
 @pytest.mark.parametrize(
     ("payload", "busy"), [(b"", False), (IDLE, False), (IDLE + b"block", False), (BUSY, True), (b"block", True)]
 )
-def test_a_payload_is_busy_when_it_is_there_and_does_not_say_that_it_is_idle(payload: bytes, busy: bool) -> None:
+def test_payload_is_busy_unless_empty_or_marked_idle(payload: bytes, busy: bool) -> None:
     assert is_busy(payload) is busy
     assert BlockBody(payload=payload).is_busy is busy
 
 
-def test_a_payload_follows_that_of_its_parent_and_its_publisher_is_paid_where_it_registered() -> None:
+def test_payload_attributes_name_parent_and_registered_recipient() -> None:
     village = Village(2)
     first = village.after(village.genesis, 1)
     state = village.at(first, 2)
@@ -40,7 +40,7 @@ def test_a_payload_follows_that_of_its_parent_and_its_publisher_is_paid_where_it
     assert payload_attributes(later, 2, village.nodes[0]).recipient == NOBODY
 
 
-def test_who_registers_is_granted_coins_by_the_next_block_and_by_no_other() -> None:
+def test_registration_grant_is_paid_only_by_next_block() -> None:
     village = Village(2)
     first = village.after(village.genesis, 1)
     signed = village.registration(village.at(first, 2), 5)
@@ -53,7 +53,7 @@ def test_who_registers_is_granted_coins_by_the_next_block_and_by_no_other() -> N
     assert key(5).public == signed.registration.node
 
 
-def test_a_block_is_worth_what_the_next_one_mints_with_a_proof_that_leads_to_its_root() -> None:
+def test_block_reward_is_minted_by_next_block_with_valid_proof() -> None:
     village = Village(2)
     server, other = village.nodes
     paid = Address(b"\1" * 20)

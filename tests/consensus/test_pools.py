@@ -1,6 +1,4 @@
-"""What waits for a block: kept once, offered while it fits, forgotten in time, and evidence where two things
-contradict.
-"""
+"""Pools of pending records: deduplication, selection for blocks, expiry, and evidence of equivocation."""
 
 from dataclasses import replace
 
@@ -28,7 +26,7 @@ from tests.consensus.worlds import NETWORK, Village, key, named, sign_registrati
 
 WORLD = Village(4)
 LASTING = Village(4, replace(DEVNET, hour_slots=24, report_slots=24))
-"""With HOURs that are longer than a report may be held."""
+"""A setup whose epochs are longer than the time a report may be omitted."""
 
 
 def voted(source: int, target: int, head: int = 0, voter: int = 1) -> SignedVote:
@@ -57,10 +55,10 @@ def named_pool(era: int, *signers: KeyPair) -> tuple[SignedPool, bytes]:
     return made, pool_id(made.pool, NETWORK)
 
 
-# ------------------------------------------------------------------ kept once
+# ------------------------------------------------------------------ deduplication
 
 
-def test_each_thing_is_new_once_even_if_it_is_the_same_object() -> None:
+def test_record_is_new_only_the_first_time_it_is_added() -> None:
     pools = RecordPools()
     state = WORLD.at(WORLD.genesis, 9)
     report = WORLD.report(state, 0, 0)
@@ -71,25 +69,25 @@ def test_each_thing_is_new_once_even_if_it_is_the_same_object() -> None:
         assert pools.add_report(report, 9 + is_new) is is_new
         assert pools.add_registration(registration) is is_new
         assert pools.add_pool(pool, name) is is_new
-    assert [*pools.heard_at.values()] == [10]  # since it was heard first
+    assert [*pools.heard_at.values()] == [10]  # the slot of first receipt
     assert not pools.double_votes
     vote = voted(1, 2)
     assert pools.add_vote(vote)
     assert not pools.add_vote(vote)
 
 
-def test_two_votes_that_contradict_each_other_are_evidence_whichever_comes_first() -> None:
+def test_conflicting_votes_become_evidence_in_either_order() -> None:
     for first, second in ((voted(3, 4), voted(3, 4, head=1)), (voted(2, 5), voted(3, 4)), (voted(3, 4), voted(2, 5))):
         pools = RecordPools()
         assert pools.add_vote(first)
         pools.add_vote(second)
         assert pools.double_votes == {first.vote.voter: DoubleVote(first, second)}
-        pools.add_vote(voted(1, 6))  # one proof is enough
+        pools.add_vote(voted(1, 6))  # one piece of evidence is enough
         assert pools.double_votes == {first.vote.voter: DoubleVote(first, second)}
 
 
 @given(st.lists(st.tuples(st.integers(0, 4), st.integers(1, 3), st.integers(0, 1), st.integers(1, 2)), max_size=8))
-def test_evidence_is_kept_for_just_those_who_contradicted_themselves(
+def test_evidence_is_kept_for_exactly_the_equivocating_voters(
     plan: list[tuple[int, int, int, int]],
 ) -> None:
     pools, given_ = RecordPools(), [voted(source, source + more, head, voter) for source, more, head, voter in plan]
@@ -101,7 +99,7 @@ def test_evidence_is_kept_for_just_those_who_contradicted_themselves(
     assert {*pools.double_votes} == doubled
 
 
-def test_two_headers_of_one_rank_are_evidence() -> None:
+def test_conflicting_headers_of_same_rank_become_evidence() -> None:
     pools = RecordPools()
     first, second = proposed(9), proposed(9, state=1)
     for header in (first, first, proposed(9, rank=1), proposed(9, by=2), proposed(10, state=2)):
@@ -116,11 +114,11 @@ def test_two_headers_of_one_rank_are_evidence() -> None:
 
 
 def in_hour_two() -> State:
-    """The state in the second slot of HOUR 2, of a world without a block but one."""
+    """Return the state in the second slot of epoch 2 of a chain with a single block."""
     return WORLD.at(WORLD.after(WORLD.genesis, 7), 9)
 
 
-def test_a_body_takes_what_fits_this_branch_and_leaves_the_rest() -> None:
+def test_body_includes_only_records_valid_on_this_branch() -> None:
     state, pools = in_hour_two(), RecordPools()
     good, early = WORLD.vote(state, 0), WORLD.vote(WORLD.at(WORLD.genesis, 2), 1)
     elsewhere = WORLD.vote(WORLD.at(WORLD.genesis, 9), 2)
@@ -144,7 +142,7 @@ def test_a_body_takes_what_fits_this_branch_and_leaves_the_rest() -> None:
     assert again == BlockBody()
 
 
-def test_a_body_takes_evidence_and_one_proof_for_each_of_the_accused() -> None:
+def test_body_includes_one_piece_of_evidence_per_offender() -> None:
     state, pools = in_hour_two(), RecordPools()
     first, second = WORLD.vote(state, 1), WORLD.vote(state, 1, head=named(5))
     pools.add_vote(first)
@@ -169,7 +167,7 @@ def test_a_body_takes_evidence_and_one_proof_for_each_of_the_accused() -> None:
     assert pools.body(WORLD.rules, WORLD.at(after, 10), 10, b"").double_votes == ()
 
 
-def test_a_body_takes_headers_of_ranks_that_were_passed_over() -> None:
+def test_body_includes_skipped_ranks_as_uncles() -> None:
     pools = RecordPools()
     slot = 7
     passed = WORLD.block(WORLD.genesis, slot, rank=0)
@@ -180,7 +178,7 @@ def test_a_body_takes_headers_of_ranks_that_were_passed_over() -> None:
     assert pools.body(WORLD.rules, WORLD.at(WORLD.genesis, 8), 8, b"").uncles == ()
 
 
-def test_a_body_is_bounded_in_everything() -> None:
+def test_body_respects_count_limits() -> None:
     many = Village(2, replace(DEVNET, era_hours=12))
     state, pools = many.at(many.genesis, 5), RecordPools()
     for number in range(REGISTRATIONS_MAX + 2):
@@ -195,10 +193,10 @@ def test_a_body_is_bounded_in_everything() -> None:
     many.after(many.genesis, 5, body)
 
 
-# ------------------------------------------------------------------ what a block leaves out
+# ------------------------------------------------------------------ omissions
 
 
-def test_a_block_leaves_out_a_report_that_was_held_for_long_and_could_be_included() -> None:
+def test_omission_requires_long_pending_includable_report() -> None:
     parent = LASTING.after(LASTING.genesis, 24)
     pools = RecordPools()
     report = LASTING.report(LASTING.at(parent, 25), 0, 0)
@@ -216,10 +214,10 @@ def test_a_block_leaves_out_a_report_that_was_held_for_long_and_could_be_include
     assert not invalid.omits_report(LASTING.rules, long_held)
 
 
-# ------------------------------------------------------------------ forgetting
+# ------------------------------------------------------------------ expiry
 
 
-def test_what_can_be_included_no_more_is_forgotten() -> None:
+def test_expired_records_are_dropped() -> None:
     pools = RecordPools()
     early = WORLD.at(WORLD.genesis, 9)
     for target in range(1, 9):
@@ -245,7 +243,7 @@ def test_what_can_be_included_no_more_is_forgotten() -> None:
     assert [number for number, _ in pools.registrations] == [era + 1, era + 2]
 
 
-def test_evidence_is_forgotten_when_its_author_is_expelled() -> None:
+def test_evidence_is_dropped_once_offender_is_expelled() -> None:
     pools = RecordPools()
     state = WORLD.at(WORLD.genesis, 9)
     for one in (voted(0, 1), voted(0, 1, head=1), voted(0, 1, voter=2), voted(0, 1, head=1, voter=2)):
@@ -258,8 +256,8 @@ def test_evidence_is_forgotten_when_its_author_is_expelled() -> None:
     assert {*pools.double_votes} == {*pools.double_proposals} == {key(2).public}
 
 
-def test_a_registration_goes_when_its_checkpoint_is_too_old_or_of_another_branch() -> None:
-    """So that its node can make another one: the first of each node and ERA is the only one that is kept."""
+def test_registration_with_stale_or_foreign_checkpoint_is_dropped() -> None:
+    """The pool keeps only the first registration per node and era, so dropping it lets the node register again."""
     world = Village(1, replace(DEVNET, era_hours=100, month_hours=100))
     pools, begin = RecordPools(), world.at(world.genesis, 5)
     assert pools.add_registration(world.registration(begin, 7))

@@ -1,4 +1,4 @@
-"""Proofs for those who follow no chain: what they show, from which trust, and that nothing else passes for one."""
+"""Light-client proofs: what they prove, from which trust point, and rejection of forgeries."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -50,22 +50,22 @@ from tests.vectors.stored import vector
 
 NETWORK = Network(bytes(range(32)))
 OTHER = Digest(b"\x07" * 32)
-"""A block that nobody knows."""
+"""The ID of an unknown block."""
 verify = CachedVerify()
 Chain = list[tuple[Block, State]]
 
 
 @cache
 def key(number: int) -> KeyPair:
-    """A key, recognised by its seed."""
+    """Return the key pair derived from `number`."""
     return KeyPair.from_seed(number.to_bytes(32, "big"))
 
 
 class Story:
-    """A branch of two blocks an HOUR whose voters all vote, each ERA's with new keys; every third HOUR an ERA begins.
+    """A synthetic chain with two blocks per epoch, three epochs per era and new voter keys in each era.
 
-    Each ERA a node joins and one leaves, but not the Server, which is node 0. In `quiet` HOURs nobody votes, in `weak`
-    ones too few.
+    In each era one node joins and one leaves; node 0, the fallback proposer, always stays. All voters vote, except in
+    `quiet` epochs (no votes) and `weak` epochs (too few votes).
     """
 
     def __init__(
@@ -89,18 +89,18 @@ class Story:
             self._live(hour, quiet, weak)
 
     def keys(self, era: int) -> dict[NodeId, KeyPair]:
-        """Who votes in an ERA, with their era keys."""
+        """Return the voters of an era with their era keys."""
         numbers = [0, *range(era + 1, era + self.size)]
         return {NodeId(key(number).public): key(number + 1_000 * era) for number in numbers}
 
     def voters(self, era: int) -> tuple[Voter, ...]:
-        """The same, as the chain has it."""
+        """Return the voters of an era as recorded on the chain."""
         return tuple(sorted(Voter(node, pair.public) for node, pair in self.keys(era).items()))
 
     def votes(
         self, era: int, source: Point, target: Point, successors: Digest, heads: Sequence[Digest]
     ) -> list[SignedVote]:
-        """Those of all voters of an ERA, whose heads alternate."""
+        """Return the votes of all voters of an era, cycling through `heads`."""
         return [
             sign_vote(Vote(node, *source, *target, successors, heads[at % len(heads)]), pair, self.network)
             for at, (node, pair) in enumerate(self.keys(era).items())
@@ -109,7 +109,7 @@ class Story:
     def certificate(
         self, era: int, source: Point, target: Point, to: int | None = None, who: slice = slice(None)
     ) -> Certificate:
-        """What voters of an ERA sign on demand, naming an ERA's voters for their successors."""
+        """Return a certificate for any link, signed by voters of `era` and naming those of era `to` as successors."""
         root = voters_root(self.voters(era if to is None else to), self.network)
         return certify(self.votes(era, source, target, root, [target.block])[who], self.voters(era))
 
@@ -161,11 +161,11 @@ class Story:
 
     @property
     def trust(self) -> TrustPoint:
-        """That in its genesis."""
+        """The trust point at the chain's genesis."""
         return genesis_trust(self.law)
 
     def proof(self, place: int, trust: TrustPoint | None = None) -> ChainProof:
-        """Of the block at a place."""
+        """Return the proof of the block at index `place`."""
         made = prove(trust or self.trust, self.chain, self.chain[place][1].id)
         assert made is not None
         return made
@@ -173,13 +173,13 @@ class Story:
 
 @cache
 def story(size: int = 9) -> Story:
-    """One of ten HOURs."""
+    """Return a cached synthetic chain of ten epochs."""
     return Story(size)
 
 
 @cache
 def lived() -> tuple[SharedConsensusSetup, Chain]:
-    """A world of seven replicas, ten HOURs of six slots and three HOURs an ERA, as its first node has it."""
+    """Simulate seven nodes for ten epochs (six slots each, three per era) and return the first node's chain."""
     society = SharedConsensusSetup(1, 7, 7, replace(MAINNET, era_hours=3, hour_slots=6, report_slots=12, voter_hours=0))
     number = {node: place for place, node in enumerate(society.ids)}
     world = World(1, lambda me, _rng, rows: ConsensusOnlyNode(society, number[me], rows, Work(1_000, 0, 1_000)), LINKS)
@@ -200,23 +200,23 @@ def lived() -> tuple[SharedConsensusSetup, Chain]:
 
 
 def parts_at(society: SharedConsensusSetup, chain: Chain, block: Block) -> tuple[Digest, ...]:
-    """The parts of the state at the beginning of a block's HOUR."""
+    """Return the state's part digests at the start of the block's epoch."""
     first = block.header.slot - block.header.slot % society.law.params.hour_slots
     before = [state for one, state in chain if one.header.slot < first]
     return parts_of(society.law, at_slot(society.law, before[-1], first))
 
 
 def refusal(proof: ChainProof, trust: TrustPoint) -> str:
-    """The sentence with which a proof is refused."""
+    """Return the error message with which a proof is rejected."""
     with pytest.raises(InvalidProofError) as caught:
         check(proof, trust, verify)
     return str(caught.value)
 
 
-# ------------------------------------------------------------------ what is shown
+# ------------------------------------------------------------------ verification
 
 
-def test_a_block_of_each_era_of_a_lived_chain_is_shown_from_the_genesis() -> None:
+def test_block_of_each_simulated_era_is_proved_from_genesis() -> None:
     society, chain = lived()
     trust = genesis_trust(society.law)
     keys = set()
@@ -240,7 +240,7 @@ def test_a_block_of_each_era_of_a_lived_chain_is_shown_from_the_genesis() -> Non
     assert len(keys) == 2
 
 
-def test_a_signed_checkpoint_saves_the_hand_overs_before_it() -> None:
+def test_trusted_checkpoint_skips_earlier_handovers() -> None:
     society, chain = lived()
     at = next(
         state.at_final
@@ -263,14 +263,14 @@ def test_a_signed_checkpoint_saves_the_hand_overs_before_it() -> None:
     assert refusal(proof, genesis_trust(society.law)) == "the proof does not start at the trust point"
 
 
-def test_a_checkpoint_is_no_point_of_trust_while_a_hand_over_is_under_way() -> None:
+def test_checkpoint_during_handover_is_not_a_trust_point() -> None:
     told = story()
     trusted = [checkpoint_trust(told.law, at) is not None for at in told.checkpoints]
     assert trusted == [True, True, True, False, False, True, False, False, True, False]
     assert checkpoint_trust(told.law, told.checkpoints[0]) == told.trust
 
 
-def test_a_block_before_the_trust_point_is_shown_by_headers_alone() -> None:
+def test_block_before_trust_point_is_proved_by_headers_only() -> None:
     told = story()
     trust = checkpoint_trust(told.law, told.checkpoints[5])
     assert trust is not None
@@ -288,7 +288,7 @@ def test_a_block_before_the_trust_point_is_shown_by_headers_alone() -> None:
     assert refusal(surplus, trust) == "the hand-overs lead to no final checkpoint"
 
 
-def test_the_sentences_tell_how_many_voted_and_that_nobody_knows_who_was_active() -> None:
+def test_verdict_states_vote_counts_and_that_activity_is_unproven() -> None:
     verdict = check(story().proof(10), story().trust, verify)
     assert verdict.proven == (
         FROM_GENESIS,
@@ -304,7 +304,7 @@ def test_the_sentences_tell_how_many_voted_and_that_nobody_knows_who_was_active(
     )
 
 
-def test_over_half_of_seven_are_enough_and_then_no_two_thirds_are_claimed() -> None:
+def test_simple_majority_is_accepted_without_claiming_two_thirds() -> None:
     told = story()
     few = Finality(
         told.certificate(0, told.points[0], told.points[1], who=slice(5)),
@@ -320,7 +320,7 @@ def test_over_half_of_seven_are_enough_and_then_no_two_thirds_are_claimed() -> N
     )
 
 
-def test_below_seven_voters_the_server_is_trusted_and_has_to_have_voted() -> None:
+def test_below_seven_voters_fallback_proposer_is_trusted_and_required() -> None:
     told = story(5)
     proof = told.proof(10)
     verdict = check(proof, told.trust, verify)
@@ -343,7 +343,7 @@ def test_below_seven_voters_the_server_is_trusted_and_has_to_have_voted() -> Non
     assert check(replace(start, finality=Finality(least, second)), told.trust, verify).trust == "server"
 
 
-def test_the_server_is_trusted_from_where_fewer_than_seven_vote() -> None:
+def test_handover_to_fewer_than_seven_voters_trusts_fallback_proposer() -> None:
     told, few = story(9), story(5)
     header = told.chain[0][0].header
     point = Point(4, block_id(header, NETWORK))
@@ -363,17 +363,17 @@ def test_the_server_is_trusted_from_where_fewer_than_seven_vote() -> None:
         assert any("two thirds of all" in sentence for sentence in verdict.proven) == is_claimed
 
 
-# ------------------------------------------------------------------ how it is made
+# ------------------------------------------------------------------ proof generation
 
 
-def test_nothing_is_shown_of_a_block_that_is_not_there_or_not_final_yet() -> None:
+def test_no_proof_for_unknown_or_unfinalised_block() -> None:
     told = story()
     assert prove(told.trust, told.chain, Digest(bytes(32))) is None
     assert prove(told.trust, told.chain, told.chain[-1][1].id) is None
     assert prove(told.trust, told.chain[:-4], told.chain[12][1].id) is None
 
 
-def test_hand_overs_that_are_known_save_the_blocks_that_showed_them() -> None:
+def test_known_handovers_replace_the_blocks_that_proved_them() -> None:
     told = story()
     whole, known = told.proof(14), told.proof(10).hand_overs
     assert (len(whole.hand_overs), len(known)) == (2, 1)
@@ -382,7 +382,7 @@ def test_hand_overs_that_are_known_save_the_blocks_that_showed_them() -> None:
 
 
 @pytest.mark.parametrize("quiet", [(), (4, 5)])
-def test_old_blocks_are_shown_without_their_states(quiet: tuple[int, ...]) -> None:
+def test_old_blocks_are_proved_without_their_states(quiet: tuple[int, ...]) -> None:
     told = Story(7, quiet=quiet)
     trust, names = genesis_trust(told.law), [state.id for _, state in told.chain]
     blocks = [block for block, _ in told.chain]
@@ -398,7 +398,7 @@ def test_old_blocks_are_shown_without_their_states(quiet: tuple[int, ...]) -> No
     assert prove_old(trust, blocks[2:], OTHER, known) is None
 
 
-def test_hours_without_votes_or_with_too_few_are_stepped_over() -> None:
+def test_epochs_without_quorum_are_skipped() -> None:
     told = Story(9, 14, quiet=(4,), weak=(7,))
     for place in range(24):
         proof = told.proof(place)
@@ -408,7 +408,7 @@ def test_hours_without_votes_or_with_too_few_are_stepped_over() -> None:
     assert [one.finality.point.hour for one in told.proof(18).hand_overs] == [5, 9]
 
 
-def test_a_certificate_is_of_one_link_and_of_one_set() -> None:
+def test_certificate_requires_one_link_and_one_voter_set() -> None:
     told = story()
     root = voters_root(told.voters(0), NETWORK)
     one, other = (told.votes(0, told.points[0], told.points[to], root, [root]) for to in (1, 2))
@@ -417,7 +417,7 @@ def test_a_certificate_is_of_one_link_and_of_one_set() -> None:
             certify(votes, told.voters(0))
 
 
-def test_votes_beyond_two_thirds_are_left_out_the_rarest_heads_first() -> None:
+def test_certificate_drops_surplus_votes_rarest_heads_first() -> None:
     told = story()
     root, rare, common = voters_root(told.voters(0), NETWORK), Digest(bytes(32)), Digest(b"\xff" * 32)
     votes = told.votes(0, told.points[0], told.points[1], root, [common, common, rare])
@@ -429,44 +429,44 @@ def test_votes_beyond_two_thirds_are_left_out_the_rarest_heads_first() -> None:
 
 
 @pytest.mark.parametrize(("size", "most"), [(5, 1_900), (100, 17_000), (512, 82_000)])
-def test_a_hand_over_is_small(size: int, most: int) -> None:
+def test_handover_size_is_bounded(size: int, most: int) -> None:
     told = Story(size, 7)
     (hand_over,) = told.proof(8).hand_overs
     assert most * 0.8 < len(pack(hand_over)) < most
     assert check(told.proof(8), told.trust, verify).final.hour == 5
 
 
-# ------------------------------------------------------------------ what is refused
+# ------------------------------------------------------------------ rejection
 
 
 def last(proof: ChainProof) -> Finality:
-    """What makes the final checkpoint final."""
+    """Return the certificates that finalise the proof's final checkpoint."""
     assert proof.finality is not None
     return proof.finality
 
 
 def with_first(proof: ChainProof, **changes: Any) -> ChainProof:
-    """The proof with another first certificate for the final checkpoint."""
+    """Return the proof with changes to the justifying certificate of its final checkpoint."""
     finality = last(proof)
     return replace(proof, finality=replace(finality, justifies=replace(finality.justifies, **changes)))
 
 
 def with_hand_over(proof: ChainProof, place: int, **changes: Any) -> ChainProof:
-    """The proof with another hand-over."""
+    """Return the proof with changes to one handover."""
     made = [*proof.hand_overs]
     made[place] = replace(made[place], **changes)
     return replace(proof, hand_overs=tuple(made))
 
 
 def with_header(proof: ChainProof, place: int, **changes: Any) -> ChainProof:
-    """The proof with another header."""
+    """Return the proof with changes to one header."""
     made = [*proof.headers]
     made[place] = replace(made[place], **changes)
     return replace(proof, headers=tuple(made))
 
 
 def with_finality(told: Story, proof: ChainProof, era: int, *hops: Point) -> ChainProof:
-    """The proof with links that an ERA's voters sign, from each point to the next."""
+    """Return the proof with finality links between the given points, signed by the voters of `era`."""
     first, second = hops[:2], hops[-2:]
     return replace(
         proof, finality=Finality(told.certificate(era, first[0], first[1]), told.certificate(era, second[0], second[1]))
@@ -641,14 +641,14 @@ MUTATIONS: list[tuple[str, Mutation, str]] = [
 @pytest.mark.parametrize(
     ("mutate", "sentence"), [one[1:] for one in MUTATIONS], ids=[one[0].replace(" ", "-") for one in MUTATIONS]
 )
-def test_what_is_changed_is_refused_with_a_sentence(mutate: Mutation, sentence: str) -> None:
+def test_mutated_proof_is_rejected_with_specific_message(mutate: Mutation, sentence: str) -> None:
     told = story()
     proof = told.proof(14)
     assert len(proof.hand_overs) == len(proof.headers) == 2
     assert sentence in refusal(mutate(proof, told), told.trust)
 
 
-def test_each_voter_below_the_quorum_counts() -> None:
+def test_every_vote_count_below_quorum_is_rejected() -> None:
     told = story()
     for count in range(1, 10):
         finality = Finality(
@@ -662,8 +662,8 @@ def test_each_voter_below_the_quorum_counts() -> None:
             assert check(proof, told.trust, verify).final.hour == 1
 
 
-def test_a_minority_shows_no_other_chain() -> None:
-    """Four of nine make a block of their own final, name themselves as successors, and go on alone."""
+def test_minority_cannot_prove_another_chain() -> None:
+    """Four of nine voters finalise their own block, name themselves as successors and continue alone."""
     told = story()
     mine = told.voters(0)[:4]
     header = replace(told.chain[0][0].header, slot=3)
@@ -691,7 +691,7 @@ def test_a_minority_shows_no_other_chain() -> None:
     assert "is not signed with its key" in refusal(padded, told.trust)
 
 
-def test_what_one_network_shows_is_nothing_on_another() -> None:
+def test_proof_is_invalid_on_another_network() -> None:
     other = Network(bytes(32))
     told, there = story(), Story(9, network=other)
     assert there.trust == replace(told.trust, network=other, block=Digest(other))
@@ -708,13 +708,13 @@ def test_what_one_network_shows_is_nothing_on_another() -> None:
     assert "do not start at the justified checkpoint" in refusal(elsewhere, there.trust)
 
 
-def test_a_trust_without_voters_is_refused() -> None:
+def test_trust_point_without_voters_is_rejected() -> None:
     told = story()
     assert "a voter list" in refusal(told.proof(0), replace(told.trust, voters=b""))
 
 
 @pytest.mark.component
-def test_a_change_of_any_byte_is_refused() -> None:
+def test_proof_with_any_byte_changed_is_rejected() -> None:
     told = story(3)
     proof = told.proof(9)
     assert len(proof.hand_overs) == 1
@@ -725,7 +725,7 @@ def test_a_change_of_any_byte_is_refused() -> None:
 
 
 def judged(data: bytes, told: Story) -> ChainVerdict | None:
-    """What bytes show; None when they are refused."""
+    """Return the verdict for an encoded proof, or None if it is rejected."""
     try:
         return check(read_proof(data), told.trust, verify)
     except (MalformedError, InvalidProofError):
@@ -733,12 +733,12 @@ def judged(data: bytes, told: Story) -> ChainVerdict | None:
 
 
 @given(st.binary(max_size=200))
-def test_bytes_are_refused(data: bytes) -> None:
+def test_random_bytes_are_rejected(data: bytes) -> None:
     assert judged(data, story(5)) is None
 
 
 @given(st.data())
-def test_bytes_of_a_proof_that_are_cut_and_put_elsewhere_are_refused(data: st.DataObject) -> None:
+def test_spliced_proof_is_rejected(data: st.DataObject) -> None:
     told = story(5)
     spelled = pack(told.proof(6))
     places = st.integers(0, len(spelled))
@@ -749,15 +749,15 @@ def test_bytes_of_a_proof_that_are_cut_and_put_elsewhere_are_refused(data: st.Da
     assert made == spelled or judged(made, told) is None
 
 
-def test_a_proof_that_is_too_long_is_not_read() -> None:
+def test_oversized_proof_is_malformed() -> None:
     with pytest.raises(MalformedError, match="too long"):
         read_proof(bytes(PROOF_BYTES_MAX + 1))
 
 
-# ------------------------------------------------------------------ parts of a state
+# ------------------------------------------------------------------ state parts
 
 
-def test_a_part_of_a_state_is_shown_against_a_header() -> None:
+def test_state_part_is_proved_against_header() -> None:
     society, chain = lived()
     block, state = chain[20]
     at, network = state.checkpoint, society.law.network
@@ -768,7 +768,7 @@ def test_a_part_of_a_state_is_shown_against_a_header() -> None:
     assert part_of(block.header.state, network, parts, 6, encode(credits_)) == credits_  # type: ignore[arg-type]
 
 
-def test_a_part_of_another_state_or_place_is_refused() -> None:
+def test_part_of_other_state_or_index_is_rejected() -> None:
     society, chain = lived()
     block, state = chain[20]
     header, network = block.header, society.law.network
@@ -785,10 +785,10 @@ def test_a_part_of_another_state_or_place_is_refused() -> None:
             part_of(header.state, network, parts, place, data)
 
 
-# ------------------------------------------------------------------ by hand
+# ------------------------------------------------------------------ independent checks
 
 
-def test_the_signed_bytes_are_those_of_the_votes() -> None:
+def test_certificate_signatures_verify_over_original_vote_bytes() -> None:
     told = story()
     one = last(told.proof(0)).justifies
     voted = [voter for place, voter in enumerate(told.voters(0)) if one.voted[place // 8] >> place % 8 & 1]
@@ -808,7 +808,7 @@ def test_the_signed_bytes_are_those_of_the_votes() -> None:
         VerifyKey(voter.key).verify(message, one.signatures[64 * at : 64 * at + 64])
 
 
-def test_proofs_of_version_1_are_read_and_checked_for_ever() -> None:
+def test_version_1_proof_vectors_still_verify() -> None:
     for stored, told in zip(vector("chain_proof_v1")["proofs"], (story(9), story(5)), strict=True):
         trust = unpack(TrustPoint, bytes.fromhex(stored["trust"]))
         proof = read_proof(bytes.fromhex(stored["proof"]))

@@ -1,4 +1,6 @@
-"""Records: what unpack gives keeps every limit and packs to the same bytes; everything else is Malformed."""
+"""Record codec: unpacked records respect all limits and repack to the same bytes; anything else raises
+MalformedError.
+"""
 
 import random
 from dataclasses import dataclass, fields, replace
@@ -29,7 +31,7 @@ class Part:
 
 @dataclass(frozen=True, slots=True)
 class Whole:
-    """Every kind of field."""
+    """A record with every kind of field."""
 
     VERSION: ClassVar = 3
     count: int
@@ -44,7 +46,7 @@ class Whole:
     done: bool
     colour: Colour
     maybe: int | None
-    maybe_key: Optional[Annotated[bytes, Size(2)]]  # noqa: UP045  # both spellings have a codec
+    maybe_key: Optional[Annotated[bytes, Size(2)]]  # noqa: UP045  # both notations are supported
     maybe_short: Annotated[str | None, Most(3)]
     maybe_part: Part | None
     part: Part
@@ -103,19 +105,19 @@ wholes = st.builds(
 
 
 def exact(record: Any) -> Any:
-    """A record such that True ≠ 1 and an enumeration's member ≠ its number."""
+    """Return a form of the record whose comparison distinguishes True from 1 and an enum member from its value."""
     if hasattr(record, "VERSION"):
         return type(record), [exact(getattr(record, field.name)) for field in fields(record)]
     return (type(record), [exact(item) for item in record]) if isinstance(record, tuple) else (type(record), record)
 
 
 @given(wholes)
-def test_unpacking_gives_back_what_was_packed(record: Whole) -> None:
+def test_record_round_trips(record: Whole) -> None:
     assert exact(unpack(Whole, pack(record))) == exact(record)
     assert exact(from_value(Whole, decode(encode(to_value(record))))) == exact(record)
 
 
-def test_a_record_is_a_map_of_its_fields_and_its_version() -> None:
+def test_record_is_encoded_as_map_of_fields_and_version() -> None:
     value: Any = decode(pack(SAMPLE))
     assert value.keys() == {"v"} | {field.name for field in fields(Whole)}
     assert value["v"] == 3
@@ -189,13 +191,13 @@ OF_EVERY_TYPE: list[Value] = [
 
 
 def spelling(name: str, value: Value) -> bytes:
-    """The packed sample with one field replaced."""
+    """Return the packed sample with one field replaced."""
     whole: Any = to_value(SAMPLE)
     return encode({**whole, name: value})
 
 
 @pytest.mark.parametrize("name", FITTING)
-def test_a_field_takes_what_fits_up_to_the_edge_and_nothing_else(name: str) -> None:
+def test_field_accepts_boundary_values_and_rejects_the_rest(name: str) -> None:
     for value in FITTING[name]:
         data = spelling(name, value)
         assert pack(unpack(Whole, data)) == data
@@ -205,7 +207,7 @@ def test_a_field_takes_what_fits_up_to_the_edge_and_nothing_else(name: str) -> N
             unpack(Whole, spelling(name, value))
 
 
-def test_every_field_is_tried() -> None:
+def test_every_field_has_test_values() -> None:
     assert list(FITTING) == [field.name for field in fields(Whole)]
     assert FITTING.keys() - UNFIT.keys() == {"raw", "text", "done"}  # these have no limits
 
@@ -220,27 +222,27 @@ def test_every_field_is_tried() -> None:
         *[("digits", (0,) * 5), ("digits", (10,)), ("digits", (True,)), ("parts", (Part(-1),)), ("colours", (2,))],
     ],
 )
-def test_a_record_that_breaks_its_own_limits_is_not_packed(name: str, value: Any) -> None:
+def test_record_violating_its_limits_cannot_be_packed(name: str, value: Any) -> None:
     with pytest.raises(MalformedError):
         pack(replace(SAMPLE, **{name: value}))
 
 
 @pytest.mark.parametrize("name", ["v", *FITTING])
-def test_a_missing_field_is_malformed(name: str) -> None:
+def test_missing_field_is_malformed(name: str) -> None:
     whole: Any = to_value(SAMPLE)
     with pytest.raises(MalformedError, match="not the fields of a Whole"):
         unpack(Whole, encode({key: value for key, value in whole.items() if key != name}))
 
 
 @pytest.mark.parametrize("extra", ["extra", "V", "", 0, 3, -1])
-def test_an_extra_field_is_malformed(extra: int | str) -> None:
+def test_extra_field_is_malformed(extra: int | str) -> None:
     whole: Any = to_value(SAMPLE)
     with pytest.raises(MalformedError, match="not the fields of a Whole"):
         unpack(Whole, encode({**whole, extra: None}))
 
 
 @pytest.mark.parametrize("version", [0, 2, 4, -3, UINT64_MAX, "3", b"\x03", None, [3], b"x" * 10_000])
-def test_another_version_is_malformed_in_a_short_sentence(version: Value) -> None:
+def test_wrong_version_is_malformed_with_short_message(version: Value) -> None:
     with pytest.raises(MalformedError, match="version") as caught:
         unpack(Whole, spelling("v", version))
     assert len(str(caught.value)) < 200
@@ -253,12 +255,12 @@ def test_true_is_not_version_1() -> None:
 
 
 @pytest.mark.parametrize("value", [*OF_EVERY_TYPE[:-1], {"n": 1}, {"v": 1}, {0: 1, 1: 1}])
-def test_what_is_not_a_map_of_the_fields_is_malformed(value: Value) -> None:
+def test_value_that_is_not_a_field_map_is_malformed(value: Value) -> None:
     with pytest.raises(MalformedError):
         unpack(Part, encode(value))
 
 
-def test_a_record_of_another_class_is_malformed() -> None:
+def test_record_of_another_class_is_malformed() -> None:
     with pytest.raises(MalformedError):
         unpack(Whole, pack(Part(1)))
     with pytest.raises(MalformedError):
@@ -266,7 +268,7 @@ def test_a_record_of_another_class_is_malformed() -> None:
 
 
 def survives(data: bytes) -> bool:
-    """Whether the bytes unpack, in which case they have to be the packing of what they unpack to."""
+    """Return whether the bytes unpack; if so, assert that they repack identically."""
     try:
         record = unpack(Whole, data)
     except MalformedError:
@@ -275,7 +277,7 @@ def survives(data: bytes) -> bool:
     return True
 
 
-def test_of_five_thousand_damaged_packings_none_does_anything_but_unpack_or_be_malformed() -> None:
+def test_corrupt_record_is_canonical_or_malformed() -> None:
     rng = random.Random(20240229)
     sample = pack(SAMPLE)
     outcomes = set()
@@ -296,7 +298,7 @@ def test_of_five_thousand_damaged_packings_none_does_anything_but_unpack_or_be_m
     assert outcomes == {False, True}
 
 
-def test_of_five_thousand_random_strings_none_unpacks() -> None:
+def test_random_bytes_do_not_unpack() -> None:
     rng = random.Random(1)
     assert not any(survives(rng.randbytes(rng.randint(0, 60))) for _ in range(5_000))
 
@@ -308,7 +310,7 @@ anything: st.SearchStrategy[Any] = st.recursive(
 
 
 @given(st.dictionaries(keys, anything, min_size=1, max_size=4))
-def test_a_sample_with_any_fields_replaced_unpacks_or_is_malformed(replaced: dict[str, Any]) -> None:
+def test_record_with_replaced_fields_unpacks_or_is_malformed(replaced: dict[str, Any]) -> None:
     whole: Any = to_value(SAMPLE)
     survives(encode(whole | replaced))
 
@@ -325,7 +327,7 @@ class Odd:
     n: Annotated[int, "few"]
 
 
-def test_a_class_without_an_encoding_is_a_mistake_of_ours_and_says_so() -> None:
+def test_unsupported_field_type_raises_descriptive_type_error() -> None:
     with pytest.raises(TypeError, match=r"Pair.both: only tuple\[T, ...\]"):
         pack(Pair((1, 2)))
     with pytest.raises(TypeError, match=r"Odd.n: 'few' is not a limit"):

@@ -1,4 +1,4 @@
-"""Registries: who belongs to an ERA, for whom it works, and since when."""
+"""Era registries: members, their entities and their registration dates."""
 
 from dataclasses import replace
 
@@ -31,7 +31,7 @@ def member(node: NodeId, entity: bytes, since: int = SINCE) -> Member:
 BEFORE = registry_of(2, [Member(node, node, node, node, Address(bytes(20)), 5, 0) for node in (C, A, B)], {})
 
 
-def test_founders_begin_with_their_identities_as_keys() -> None:
+def test_founders_use_identity_keys_at_genesis() -> None:
     registry = genesis_registry([B, A], {B: ADDRESS})
     assert registry.era == 0
     assert registry.order == (A, B)
@@ -41,12 +41,12 @@ def test_founders_begin_with_their_identities_as_keys() -> None:
     assert registry.pools == {}
 
 
-def test_who_registers_is_in_the_next_era_with_its_keys_and_who_does_not_is_out() -> None:
+def test_next_registry_contains_registered_nodes_with_new_keys() -> None:
     registry = next_registry(BEFORE, {B: joins(B), D: joins(D)}, {}, SINCE, B)
     assert registry == Registry(3, {B: member(B, B, 0), D: member(D, D)}, {B: B, D: D}, (B, D), {})
 
 
-def test_the_server_keeps_its_place_and_its_keys() -> None:
+def test_fallback_proposer_stays_registered_with_its_keys() -> None:
     registry = next_registry(BEFORE, {D: joins(D)}, {}, SINCE, A)
     assert registry.members == {A: BEFORE.members[A], D: member(D, D)}
     assert next_registry(BEFORE, {D: joins(D)}, {}, SINCE, NodeId(named(50))).order == (D,)
@@ -54,18 +54,18 @@ def test_the_server_keeps_its_place_and_its_keys() -> None:
     assert next_registry(old, {A: joins(A)}, {}, SINCE, A).members == {A: member(A, A, 0)}
 
 
-def test_where_nobody_registers_all_stay() -> None:
+def test_registry_carries_over_without_registrations() -> None:
     assert next_registry(BEFORE, {}, {}, SINCE, A) == BEFORE._replace(era=3)
 
 
-def test_a_node_works_for_a_pool_if_each_names_the_other() -> None:
+def test_pool_membership_requires_mutual_registration() -> None:
     joining = {A: joins(A, POOL), B: joins(B, POOL), C: joins(C), D: joins(D, OTHER_POOL)}
     registry = next_registry(BEFORE, joining, {POOL: pool_of(A, C)}, SINCE, A)
     assert registry.entities == {A: POOL, B: B, C: C, D: D}
     assert registry.pools == {POOL: Pool((named(20), named(21)), 2, named(22), ADDRESS)}
 
 
-def test_a_server_that_does_not_register_works_on_for_a_pool_that_does_and_for_itself_without() -> None:
+def test_unregistered_fallback_proposer_stays_in_pool_only_if_listed() -> None:
     pooled = next_registry(BEFORE, {A: joins(A, POOL)}, {POOL: pool_of(A)}, SINCE, A)
     assert pooled.entities == {A: POOL}
     again = next_registry(pooled, {D: joins(D)}, {POOL: pool_of(A, D)}, SINCE, A)
@@ -75,7 +75,7 @@ def test_a_server_that_does_not_register_works_on_for_a_pool_that_does_and_for_i
 
 
 @given(st.permutations([A, B, C, D]), st.permutations([POOL, OTHER_POOL]))
-def test_a_registry_is_the_same_in_whatever_order_registrations_came(nodes: list[NodeId], pools: list[bytes]) -> None:
+def test_registry_is_independent_of_registration_order(nodes: list[NodeId], pools: list[bytes]) -> None:
     joining = {node: joins(node, POOL) for node in nodes}
     made = next_registry(BEFORE, joining, {name: pool_of(A, B) for name in pools}, SINCE, A)
     usual = next_registry(
@@ -90,7 +90,7 @@ def test_a_registry_is_the_same_in_whatever_order_registrations_came(nodes: list
         assert [*one] == [*other] == sorted(one)
 
 
-def test_who_was_away_for_an_era_begins_anew() -> None:
+def test_skipping_an_era_resets_registration_age() -> None:
     without = next_registry(BEFORE, {A: joins(A)}, {}, SINCE, A)
     again = next_registry(without, {B: replace(joins(B), era=4), A: joins(A)}, {}, SINCE + 168, A)
     assert again.members[B].since == SINCE + 168

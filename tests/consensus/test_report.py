@@ -1,4 +1,4 @@
-"""Reports of an HOUR: who witnesses, what they sign, and that nothing can be changed in it."""
+"""Epoch reports: witness selection, signed statements and tamper detection."""
 
 from collections import Counter
 from dataclasses import replace
@@ -39,7 +39,7 @@ works = st.builds(Work, st.integers(0, MB_MAX), st.integers(0, MB_MAX), st.integ
 
 
 def said(*works_by_place: Work | None) -> HourReport:
-    """A report with a statement by each witness that has something to say."""
+    """Return a report with a statement from each witness whose work is not None."""
     stated = {
         place: sign_statement(WITNESS_KEYS[place], NETWORK, ME, HOUR, ROOT, work)
         for place, work in enumerate(works_by_place)
@@ -52,29 +52,29 @@ def judged(report: HourReport, keys: list[bytes] = PUBLIC) -> Work | Reason:
     return verify_report(report, NETWORK, keys, verify_as_is)
 
 
-# ------------------------------------------------------------------ who witnesses
+# ------------------------------------------------------------------ witness selection
 
 
 def world(count: int, entities: int) -> tuple[dict[NodeId, bytes], list[NodeId]]:
-    """So many nodes, each of the entity with the remainder of its number."""
+    """Return the entity map and list of `count` nodes, assigned round-robin to `entities` entities."""
     nodes = [NodeId(named(number)) for number in range(count)]
     return {node: named(1_000 + number % entities) for number, node in enumerate(nodes)}, nodes
 
 
 @given(st.integers(1, 60), st.integers(1, 60), st.binary(min_size=32, max_size=32), st.integers(0, 1 << 40))
-def test_up_to_nine_witness_and_none_of_the_same_entity(count: int, entities: int, seed: bytes, hour: int) -> None:
+def test_at_most_nine_witnesses_and_none_from_own_entity(count: int, entities: int, seed: bytes, hour: int) -> None:
     entity_of, nodes = world(count, entities)
     drawn = witnesses(NETWORK, Digest(seed), hour, nodes[0], entity_of, nodes)
     others = [node for node in nodes if entity_of[node] != entity_of[nodes[0]]]
     assert len({*drawn}) == len(drawn)
     assert {*drawn} <= {*others}
     assert len(drawn) <= WITNESSES
-    if count <= 36:  # all can be drawn
+    if count <= 36:  # the selection can reach every node
         assert len(drawn) == min(WITNESSES, len(others))
     assert drawn == witnesses(NETWORK, Digest(seed), hour, nodes[0], entity_of, nodes)
 
 
-def test_everybody_witnesses_alike_and_another_node_hour_and_seed_have_others() -> None:
+def test_witness_selection_is_uniform_and_depends_on_node_epoch_and_seed() -> None:
     entity_of, nodes = world(60, 60)
     counts = Counter(
         node for hour in range(1_180) for node in witnesses(NETWORK, named(0), hour, nodes[5], entity_of, nodes)
@@ -92,7 +92,7 @@ def test_everybody_witnesses_alike_and_another_node_hour_and_seed_have_others() 
     assert len(drawn) == 8
 
 
-def test_the_draw_is_that_of_all_permutations_by_fisher_and_yates() -> None:
+def test_witness_order_is_uniform_over_all_permutations() -> None:
     entity_of, nodes = world(4, 4)
     stranger = NodeId(named(99))
     drawn = Counter(witnesses(NETWORK, named(3), hour, stranger, entity_of, nodes) for hour in range(2_400))
@@ -100,12 +100,12 @@ def test_the_draw_is_that_of_all_permutations_by_fisher_and_yates() -> None:
     assert all(60 <= count <= 145 for count in drawn.values())
 
 
-def test_half_of_the_nodes_in_one_entity_leave_enough_to_witness() -> None:
+def test_nine_witnesses_are_found_when_own_entity_has_half_the_nodes() -> None:
     entity_of, nodes = world(60, 2)
     assert all(len(witnesses(NETWORK, named(0), hour, nodes[0], entity_of, nodes)) == WITNESSES for hour in range(500))
 
 
-def test_of_a_crowd_of_one_entity_the_draw_ends_in_bounded_time() -> None:
+def test_witness_selection_terminates_with_single_entity() -> None:
     entity_of, nodes = world(1_000, 1)
     assert witnesses(NETWORK, named(0), 0, nodes[0], entity_of, nodes) == ()
     assert witnesses(NETWORK, named(0), 0, nodes[0], {}, []) == ()
@@ -115,7 +115,7 @@ def test_of_a_crowd_of_one_entity_the_draw_ends_in_bounded_time() -> None:
 
 
 @given(works)
-def test_numbers_are_packed_as_they_are_defined(work: Work) -> None:
+def test_work_encoding_matches_specified_layout(work: Work) -> None:
     packed = encode_work(work)
     assert len(packed) == 8
     as_read = [int.from_bytes(part, "big") for part in (packed[:3], packed[3:6], packed[6:])]
@@ -125,12 +125,12 @@ def test_numbers_are_packed_as_they_are_defined(work: Work) -> None:
 @pytest.mark.parametrize(
     "work", [Work(MB_MAX + 1, 0, 0), Work(0, MB_MAX + 1, 0), Work(0, 0, 1_001), Work(-1, 0, 0), Work(0, 0, -1)]
 )
-def test_numbers_beyond_a_statement_are_refused(work: Work) -> None:
+def test_out_of_range_work_is_rejected(work: Work) -> None:
     with pytest.raises(ValueError, match="does not fit"):
         encode_work(work)
 
 
-def test_a_witness_signs_node_hour_root_and_numbers() -> None:
+def test_statement_signs_node_epoch_root_and_work() -> None:
     stated = sign_statement(WITNESS_KEYS[0], NETWORK, ME, HOUR, ROOT, Work(1, 2, 3))
     assert stated[:8] == bytes.fromhex("0000010000020003")
     message = ME + HOUR.to_bytes(8, "big") + ROOT + stated[:8]
@@ -139,14 +139,14 @@ def test_a_witness_signs_node_hour_root_and_numbers() -> None:
 
 
 @given(st.lists(st.one_of(st.none(), works), min_size=9, max_size=9))
-def test_a_report_proves_the_median_of_those_that_spoke_or_that_they_are_too_few(spoke: list[Work | None]) -> None:
+def test_report_yields_median_or_too_few_witnesses(spoke: list[Work | None]) -> None:
     report = said(*spoke)
     assert report.mask == sum(1 << place for place, work in enumerate(spoke) if work is not None)
     found = median([work for work in spoke if work is not None], WITNESSES)
     assert judged(report) == (Reason.FEW_WITNESSES if found is None else found)
 
 
-def test_five_of_nine_are_enough_and_of_fewer_more_than_half() -> None:
+def test_report_requires_majority_of_witnesses() -> None:
     assert judged(said(*[FULL] * 5)) == FULL
     assert judged(said(*[FULL] * 4)) is Reason.FEW_WITNESSES
     assert judged(said(FULL, FULL), PUBLIC[:3]) == FULL
@@ -154,7 +154,7 @@ def test_five_of_nine_are_enough_and_of_fewer_more_than_half() -> None:
     assert judged(said(), []) is Reason.FEW_WITNESSES
 
 
-def test_a_statement_of_nobody_and_one_that_another_signed_are_refused() -> None:
+def test_statement_without_witness_or_with_wrong_signature_is_rejected() -> None:
     assert judged(said(*[FULL] * 9), PUBLIC[:8]) is Reason.STATEMENT_OF_NOBODY
     assert judged(said(*[FULL] * 9), [*PUBLIC[:8], PUBLIC[0]]) is Reason.STATEMENT_UNSIGNED
     for other in (
@@ -166,7 +166,7 @@ def test_a_statement_of_nobody_and_one_that_another_signed_are_refused() -> None
         assert judged(other) is Reason.STATEMENT_UNSIGNED
 
 
-def test_every_bit_of_a_statement_is_signed() -> None:
+def test_every_statement_bit_is_signed() -> None:
     report = said(*[FULL] * 5)
     for bit in range(8 * 72):
         changed = bytearray(report.said)
@@ -174,14 +174,14 @@ def test_every_bit_of_a_statement_is_signed() -> None:
         assert judged(replace(report, said=bytes(changed))) is Reason.STATEMENT_UNSIGNED, bit
 
 
-# ------------------------------------------------------------------ reports as bytes
+# ------------------------------------------------------------------ report encoding
 
 
 def signed(report: HourReport, by: KeyPair = WITNESS_KEYS[0]) -> SignedReport:
     return SignedReport(report, by.sign_as_is(report_signable(report, NETWORK)))
 
 
-def test_a_full_report_is_read_back_and_within_its_size() -> None:
+def test_full_report_round_trips_within_size_limit() -> None:
     full = signed(assemble(ME, (1 << 64) - 1, ROOT, dict.fromkeys(range(9), encode_work(LARGEST) + bytes(64))))
     data = pack(full)
     assert len(data) == 847 <= REPORT_BYTES_MAX
@@ -199,12 +199,12 @@ def test_a_full_report_is_read_back_and_within_its_size() -> None:
         (replace(said(FULL, FULL), said=said(FULL).said + b"\xff" * 72), "more than 100 % uptime"),
     ],
 )
-def test_a_report_of_another_shape_is_malformed(report: HourReport, why: str) -> None:
+def test_report_with_wrong_mask_or_uptime_is_malformed(report: HourReport, why: str) -> None:
     with pytest.raises(MalformedError, match=why):
         read_report(pack(SignedReport(report, bytes(64))))
 
 
-def test_what_is_too_long_or_no_report_is_malformed() -> None:
+def test_oversized_or_invalid_report_is_malformed() -> None:
     with pytest.raises(MalformedError, match="too long"):
         read_report(bytes(REPORT_BYTES_MAX + 1))
     for data in (b"", bytes(9), pack(said(FULL)), pack(signed(said(FULL))) + b"\0"):
@@ -220,7 +220,7 @@ def test_what_is_too_long_or_no_report_is_malformed() -> None:
 
 
 @given(st.integers(0, 2_000), st.integers(1, 255))
-def test_a_report_with_one_byte_changed_is_refused_or_spells_another(place: int, change: int) -> None:
+def test_report_with_changed_byte_is_malformed_or_fails_signature(place: int, change: int) -> None:
     report = signed(said(*[FULL] * 5))
     data = bytearray(pack(report))
     data[place % len(data)] ^= change

@@ -1,4 +1,4 @@
-"""A month's money: the specification's two examples to the unit, and that not a millionth of a USDT is lost or made."""
+"""Revenue per payout period: both examples from the specification, and conservation of every micro-USDT."""
 
 from collections.abc import Mapping
 from fractions import Fraction
@@ -42,7 +42,7 @@ def spent(month: MonthClose) -> int:
     return month.split.tax + month.split.management + sum(month.entitlements.values())
 
 
-def test_the_specifications_first_example_with_a_goal_reached() -> None:
+def test_specification_example_with_goal_reached() -> None:
     month = close_month(Books(vault=20_000_000 * USDT), 100_000 * USDT, EXAMPLE)
     assert month.split == (18_000 * USDT, 2_000 * USDT, 40_000 * USDT, 40_000 * USDT)
     assert month.stimulus == 2_000_000 * USDT
@@ -53,7 +53,7 @@ def test_the_specifications_first_example_with_a_goal_reached() -> None:
     assert goal(month.books.goal) == 25_000_000 * USDT
 
 
-def test_the_specifications_second_example_without_a_stimulus() -> None:
+def test_specification_example_without_stimulus() -> None:
     month = close_month(Books(vault=20_000_000 * USDT - 1), 100_000 * USDT, EXAMPLE)
     assert month.distributable == 40_000 * USDT
     assert rate(month.distributable, 1_000_000 * LUCID) == 40_000
@@ -61,7 +61,7 @@ def test_the_specifications_second_example_without_a_stimulus() -> None:
     assert month.books == Books(vault=20_040_000 * USDT - 1, goal=1), "the month's own part is compared the month after"
 
 
-def test_a_vault_beyond_several_goals_gives_for_one_a_month() -> None:
+def test_vault_above_several_goals_pays_one_stimulus_per_period() -> None:
     books, given_up = Books(vault=100_000_000 * USDT), []
     for _ in range(4):
         month = close_month(books, 0, {})
@@ -72,7 +72,7 @@ def test_a_vault_beyond_several_goals_gives_for_one_a_month() -> None:
 
 
 @given(incomes)
-def test_the_four_parts_are_the_income_and_rounding_favours_the_holders(income: int) -> None:
+def test_split_sums_to_income_and_rounds_in_favour_of_holders(income: int) -> None:
     parts = split(income)
     assert sum(parts) == income
     ideal = [Fraction(income * part, 100) for part in (18, 2, 40, 40)]
@@ -81,7 +81,7 @@ def test_the_four_parts_are_the_income_and_rounding_favours_the_holders(income: 
 
 
 @given(states, incomes, snapshots)
-def test_every_unit_is_paid_or_in_the_books(books: Books, income: int, snapshot: Mapping[Address, int]) -> None:
+def test_every_unit_is_paid_or_carried_in_the_books(books: Books, income: int, snapshot: Mapping[Address, int]) -> None:
     month = close_month(books, income, snapshot)
     assert spent(month) + worth(month.books) == income + worth(books)
     assert sum(month.split) == income
@@ -93,7 +93,7 @@ def test_every_unit_is_paid_or_in_the_books(books: Books, income: int, snapshot:
 
 
 @given(st.integers(0, 10**13), snapshots)
-def test_a_share_is_the_exact_one_rounded_down(distributable: int, snapshot: Mapping[Address, int]) -> None:
+def test_shares_are_rounded_down(distributable: int, snapshot: Mapping[Address, int]) -> None:
     total = sum(snapshot.values())
     found = shares(distributable, snapshot)
     assert sum(found.values()) <= distributable
@@ -105,7 +105,7 @@ def test_a_share_is_the_exact_one_rounded_down(distributable: int, snapshot: Map
 
 
 @given(states, incomes, snapshots, st.data())
-def test_no_order_of_holders_matters(
+def test_result_is_independent_of_holder_order(
     books: Books, income: int, snapshot: Mapping[Address, int], data: st.DataObject
 ) -> None:
     month = close_month(books, income, snapshot)
@@ -118,7 +118,9 @@ def test_no_order_of_holders_matters(
 
 
 @given(st.lists(st.tuples(st.integers(0, 100 * USDT), snapshots), max_size=6))
-def test_rolling_over_loses_nothing_for_anybody_in_half_a_year(months: list[tuple[int, Mapping[Address, int]]]) -> None:
+def test_rollover_conserves_each_holders_total_over_six_periods(
+    months: list[tuple[int, Mapping[Address, int]]],
+) -> None:
     books = Books()
     due = {Address(bytes((number,)) * 20): 0 for number in range(8)}
     got = dict(due)
@@ -132,11 +134,11 @@ def test_rolling_over_loses_nothing_for_anybody_in_half_a_year(months: list[tupl
     assert due == {holder: got[holder] + books.rolled.get(holder, 0) for holder in due}
 
 
-def test_less_than_ten_usdt_waits_until_it_is_ten() -> None:
+def test_entitlement_below_ten_usdt_rolls_over() -> None:
     books = Books()
     seen = []
     for snapshot in ({HOLDER: 1, REST: 9}, {HOLDER: 1}, {REST: 1}):
-        month = close_month(books, 20 * USDT, snapshot)  # 8 to distribute
+        month = close_month(books, 20 * USDT, snapshot)  # 8 USDT to distribute
         books = month.books
         seen.append((month.entitlements, books.rolled))
     assert seen == [
@@ -149,7 +151,7 @@ def test_less_than_ten_usdt_waits_until_it_is_ten() -> None:
 
 
 @given(incomes, incomes, incomes)
-def test_a_payment_and_its_fees_are_the_entitlement(gross: int, network_fee: int, platform_fee: int) -> None:
+def test_net_payment_plus_fees_equals_entitlement(gross: int, network_fee: int, platform_fee: int) -> None:
     payment = settle(gross, network_fee, platform_fee)
     assert sum(payment) == gross
     assert min(payment) >= 0
@@ -157,7 +159,7 @@ def test_a_payment_and_its_fees_are_the_entitlement(gross: int, network_fee: int
     assert payment.network_fee == min(gross, network_fee), "energy is spent whatever the platform gets"
 
 
-def test_amounts_below_nothing_are_refused() -> None:
+def test_negative_amounts_are_rejected() -> None:
     assert settle(400 * USDT, 3 * USDT, USDT) == Payment(396 * USDT, 3 * USDT, USDT)
     with pytest.raises(ValueError, match="income"):
         split(-1)

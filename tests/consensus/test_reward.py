@@ -1,6 +1,4 @@
-"""The reward of a slot against the specification's own fractions, its bounds, its halvings, and which sessions it pays
-for.
-"""
+"""Slot rewards: agreement with the specification's formula, bounds, halvings and session eligibility."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -35,7 +33,7 @@ supplies = st.one_of(st.integers(0, HALVING), st.integers(0, 2 * SUPPLY))
 
 
 def specified(work: SlotWork, minted: int, base_bytes: int) -> int:
-    """The rule of docs/protocol.md §8 in fractions, for slots with sessions."""
+    """Evaluate the rule of docs/protocol.md §8 in exact fractions, for a slot with sessions."""
     most = max(1, floor(Fraction(50, 2 ** floor(Fraction(minted, 2_100_000_000)))))
     weighed = max(work.sessions, ceil(Fraction(work.size, base_bytes)))
     dense = Fraction(weighed, max(1, work.entities))
@@ -50,9 +48,7 @@ def paid(work: SlotWork, minted: int = 0, *, to_server: bool = False) -> int:
 
 
 @given(works, supplies, st.integers(1, 10**8), st.booleans())
-def test_the_integer_formula_is_the_specification_in_fractions(
-    work: SlotWork, minted: int, base_bytes: int, to_server: bool
-) -> None:
+def test_integer_formula_matches_specification(work: SlotWork, minted: int, base_bytes: int, to_server: bool) -> None:
     got = reward(work, minted, base_bytes, to_server=to_server)
     if work.sessions:
         assert got == specified(work, minted, base_bytes)
@@ -60,7 +56,7 @@ def test_the_integer_formula_is_the_specification_in_fractions(
 
 
 @given(works, supplies, st.integers(0, 5), st.integers(0, 50 * BASE_BYTES), st.integers(0, 9))
-def test_more_sessions_or_bytes_never_pay_less_and_more_nodes_or_supply_never_more(
+def test_reward_is_monotonic_in_sessions_bytes_entities_and_supply(
     work: SlotWork, minted: int, sessions: int, size: int, entities: int
 ) -> None:
     before = paid(work, minted)
@@ -72,29 +68,29 @@ def test_more_sessions_or_bytes_never_pay_less_and_more_nodes_or_supply_never_mo
 @pytest.mark.parametrize(
     ("sessions", "size", "entities", "minted", "expected"),
     [
-        (1, 10**12, 1, 0, 1),  # one session is the base, however large
+        (1, 10**12, 1, 0, 1),  # a single session earns the base reward, whatever its size
         (2, 0, 2, 0, 1 + 49 // 9),
         (10, 0, 10, 0, 50),
-        (10, 0, 0, 0, 50),  # nobody had credit: as if one had
+        (10, 0, 0, 0, 50),  # no credited entity is treated as one
         (11, 0, 11, 0, 50),
         (10, 0, 50, 0, 1),  # D = D_min
         (10, 0, 49, 0, 1),
         (10, 0, 30, 0, 1 + 49 * 9 * 20 // 1080),
         (10, 30 * BASE_BYTES, 30, 0, 50),
-        (10, 29 * BASE_BYTES + 1, 30, 0, 50),  # a byte more than 29 is 30
+        (10, 29 * BASE_BYTES + 1, 30, 0, 50),  # the size is rounded up to 30 units
         (10, 29 * BASE_BYTES, 30, 0, 1 + 49 * 9 * 115 // 1080),
         (10, 0, 10, HALVING - 1, 50),
         (10, 0, 10, HALVING, 25),
         (10, 0, 10, 2 * HALVING, 12),
         (10, 0, 10, 5 * HALVING, 1),
-        (10, 0, 10, SUPPLY, 1),  # the reference is no cap
+        (10, 0, 10, SUPPLY, 1),  # the reference supply is not a cap
     ],
 )
-def test_rewards_by_hand(sessions: int, size: int, entities: int, minted: int, expected: int) -> None:
+def test_reward_examples(sessions: int, size: int, entities: int, minted: int, expected: int) -> None:
     assert paid(SlotWork(sessions, size, entities), minted) == expected
 
 
-def test_an_empty_slot_is_two_to_the_server_one_to_others_and_never_more_than_a_full_one() -> None:
+def test_empty_slot_pays_two_to_fallback_proposer_and_one_to_others() -> None:
     empty = SlotWork(0, 0, 12)
     assert paid(empty, to_server=True) == 2
     assert paid(empty) == 1
@@ -102,7 +98,7 @@ def test_an_empty_slot_is_two_to_the_server_one_to_others_and_never_more_than_a_
     assert paid(empty, 5 * HALVING, to_server=True) == 1
 
 
-def test_supply_grows_at_most_13_14_million_a_year_and_the_first_halving_is_160_years_away() -> None:
+def test_maximum_annual_issuance_and_earliest_halving() -> None:
     fullest = max(paid(SlotWork(s, s * BASE_BYTES * 9, n)) for s in range(40) for n in range(40))
     year = 30 * 24 * 365 * fullest
     assert year == 13_140_000
@@ -111,9 +107,7 @@ def test_supply_grows_at_most_13_14_million_a_year_and_the_first_halving_is_160_
 
 
 @given(st.integers(0, 21), st.integers(1, 200), st.lists(works, max_size=120), st.booleans())
-def test_a_halving_takes_effect_in_the_very_next_slot(
-    past: int, short: int, slots: list[SlotWork], to_server: bool
-) -> None:
+def test_halving_takes_effect_in_next_slot(past: int, short: int, slots: list[SlotWork], to_server: bool) -> None:
     minted = max(0, past * HALVING - short)
     for work in slots:
         before, least = minted, slot_max(minted)
@@ -135,7 +129,7 @@ def session(number: int, owner: int, kept: Sequence[ChainReceipt], passed: int =
     return ClosedSession(SessionId(bytes((number,)) * 32), entity(owner), tuple(kept), passed)
 
 
-def test_bytes_count_once_where_three_entities_hold_them_by_the_seed() -> None:
+def test_chunk_bytes_count_once_if_placed_with_three_entities() -> None:
     assert receipted_bytes(session(1, 0, receipts(1, 700, 1, 2, 3))) == 700
     assert receipted_bytes(session(1, 0, receipts(1, 700, 1, 2, 3, 4) + receipts(2, 50, 5, 6, 7))) == 750
     assert receipted_bytes(session(1, 0, receipts(1, 700, 1, 2, 2))) == 0
@@ -144,7 +138,7 @@ def test_bytes_count_once_where_three_entities_hold_them_by_the_seed() -> None:
     assert receipted_bytes(session(1, 0, receipts(1, 700, 1, 2) + receipts(1, 700, 3, placed=False))) == 0
 
 
-def test_sessions_without_receipts_or_challenge_are_not_paid_for_and_use_up_no_place() -> None:
+def test_unreceipted_or_unchallenged_sessions_are_unpaid_and_use_no_quota() -> None:
     kept = receipts(1, 700, 1, 2, 3)
     good, other = session(3, 0, kept), session(4, 0, kept)
     unshown, unheld = session(1, 0, kept, passed=0), session(2, 0, kept[:2])
@@ -153,19 +147,19 @@ def test_sessions_without_receipts_or_challenge_are_not_paid_for_and_use_up_no_p
     assert work_done((), 9) == SlotWork(0, 0, 9)
 
 
-def test_a_single_byte_that_is_held_makes_a_session_count_and_an_empty_chunk_does_not() -> None:
+def test_one_stored_byte_makes_session_eligible_but_empty_chunk_does_not() -> None:
     least, nothing = session(1, 0, receipts(1, 1, 1, 2, 3)), session(2, 0, receipts(2, 0, 1, 2, 3))
     assert eligible_sessions([nothing, least], {}) == (least,)
     assert work_done([least], 1) == SlotWork(1, 1, 1)
 
 
-offered = st.lists(  # owner, holders beyond the second, passed
+offered = st.lists(  # owner, storage nodes beyond the second, challenges passed
     st.tuples(st.integers(0, 1), st.sampled_from((0, 1, 1, 2)), st.sampled_from((0, 1, 1, 2))), max_size=10
 )
 
 
 @given(offered, st.dictionaries(st.integers(0, 1), st.integers(0, 3)), st.data())
-def test_an_owner_has_two_sessions_a_day_whatever_their_order(
+def test_owner_is_paid_for_two_sessions_per_day_in_any_order(
     drawn: list[tuple[int, int, int]], had: dict[int, int], data: st.DataObject
 ) -> None:
     sessions = [
@@ -182,14 +176,14 @@ def test_an_owner_has_two_sessions_a_day_whatever_their_order(
     assert eligible_sessions(data.draw(st.permutations(sessions)), earlier) == kept
 
 
-def test_the_day_of_an_owner_rolls() -> None:
+def test_owner_quota_uses_rolling_day() -> None:
     history = [(279, b"a"), (280, b"a"), (281, b"a"), (281, b"b"), (999, b"a"), (1000, b"a")]
     assert count_recent_sessions(history, 1000, 30) == Counter({b"a": 2, b"b": 1})
     assert count_recent_sessions(history, 1000, 4) == {b"a": 1}
 
 
-def test_a_slot_pays_for_the_corresponding_one_two_hours_before() -> None:
+def test_slot_pays_for_the_slot_two_epochs_earlier() -> None:
     assert paid_slot(59, 30) is None
     assert paid_slot(60, 30) == 0
-    assert paid_slot(1007, 4) == 947  # two HOURs of a devnet would be eight slots
+    assert paid_slot(1007, 4) == 947  # two devnet epochs would be only eight slots
     assert paid_slot(1007, 31) == 945

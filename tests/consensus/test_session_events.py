@@ -1,4 +1,4 @@
-"""Session events in a payload: one spelling, nothing else read, and blocks whose events are malformed are none."""
+"""Session events in a payload: canonical encoding, and rejection of blocks with malformed events."""
 
 import pytest
 from blake3 import blake3
@@ -40,14 +40,14 @@ S, A, H = bytes(32), bytes(20), b"\1" * 32
 
 
 @given(st.lists(NEWS, min_size=1, max_size=6), st.binary(max_size=40))
-def test_what_is_told_is_read_with_the_block_behind_it(events: list[SessionEvent], block: bytes) -> None:
+def test_events_and_block_round_trip_through_payload(events: list[SessionEvent], block: bytes) -> None:
     payload = encode_payload(events, block)
     assert split(payload) == (tuple(events), block)
     assert is_busy(payload)
 
 
 @given(st.binary(max_size=60))
-def test_other_payloads_say_nothing_and_bytes_that_spell_no_news_are_malformed(data: bytes) -> None:
+def test_other_payloads_have_no_events_and_invalid_events_are_malformed(data: bytes) -> None:
     assert split(IDLE + data) == split(BUSY + data) == ((), data)
     assert split(b"") == ((), b"")
     try:
@@ -92,12 +92,12 @@ def spelled(*items: Value) -> bytes:
         spelled([0, S, A])[:-1],
     ],
 )
-def test_news_have_one_form(wrong: bytes) -> None:
+def test_non_canonical_events_are_malformed(wrong: bytes) -> None:
     with pytest.raises(MalformedError):
         split(wrong)
 
 
-def test_a_block_whose_news_are_malformed_is_none() -> None:
+def test_block_with_malformed_events_is_malformed() -> None:
     village = Village(2)
     good = village.block(village.genesis, 1, BlockBody(payload=spelled([0, S, A]) + b"block"))
     assert read_block(pack(good)).body.payload == spelled([0, S, A]) + b"block"
@@ -106,6 +106,6 @@ def test_a_block_whose_news_are_malformed_is_none() -> None:
         read_block(pack(wrong))
 
 
-def test_the_roots_of_replicas_have_one_name_in_their_order() -> None:
+def test_roots_digest_depends_on_replica_order() -> None:
     one, two = b"\1" * 32, b"\2" * 32
     assert roots_digest([one, two]) == Digest(blake3(one + two).digest()) != roots_digest([two, one])

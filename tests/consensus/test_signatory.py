@@ -1,5 +1,5 @@
-"""What one node signs: in its time, with the key that its branch knows, and never against what any key of it signed
-before.
+"""A node's signing duties: on schedule, with the key known to its branch, and never conflicting with any of its
+keys.
 """
 
 from collections.abc import Collection
@@ -36,7 +36,7 @@ def signatory(
 
 
 def silent_until(keep: ConsensusAction) -> int:
-    """The last HOUR in which nothing is signed."""
+    """Return the last epoch in which signing is suspended."""
     assert isinstance(keep, Keep)
     assert (keep.table, keep.key) == ("journal", SILENCE)
     assert keep.value is not None
@@ -53,7 +53,7 @@ def pools_with_votes() -> RecordPools:
 
 
 def elsewhere(number: int, era: int = 1) -> State:
-    """The same slot on a branch that knows another era key of a voter."""
+    """Return the same slot's state on a branch where a voter has a different era key."""
     at = STATE.checkpoint
     other = key(1_000 * era + number).public
     voters = tuple(voter._replace(key=other) if voter.node == V.nodes[number] else voter for voter in at.voters)
@@ -63,7 +63,7 @@ def elsewhere(number: int, era: int = 1) -> State:
     return replace(STATE, recent=(*STATE.recent[:-1], replace(at, voters=voters, registry=registry)))
 
 
-def test_a_node_is_told_of_its_ranks_and_of_its_vote_from_its_own_slot_on() -> None:
+def test_proposals_are_scheduled_by_rank_and_vote_from_assigned_slot() -> None:
     start = Millis(1_000)
     found: list[list[Wake]] = []
     for number in range(3):
@@ -80,10 +80,11 @@ def test_a_node_is_told_of_its_ranks_and_of_its_vote_from_its_own_slot_on() -> N
     for made in found:
         assert all(one.at == start + LASTING.vote_ms for one in made)
         slots = [one.key[1] for one in made]
-        assert slots in ([5, 6, 7], [6, 7])  # neither the first slot nor the last, and again until it is done
+        # starts in neither the first nor the last slot, and repeats until the vote is cast
+        assert slots in ([5, 6, 7], [6, 7])
 
 
-def test_who_has_just_begun_or_has_a_double_signs_nothing() -> None:
+def test_freshly_started_or_duplicated_node_signs_nothing() -> None:
     drawn = leaders(TOWN.law, STATE, 6)
     for since in (5, 6, 9):
         assert signatory(since=since).schedule_duties(STATE, 6, drawn, Millis(0)) == []
@@ -95,7 +96,7 @@ def test_who_has_just_begun_or_has_a_double_signs_nothing() -> None:
     assert me.propose(TOWN.rules, RecordPools(), STATE, 6, SERVER_RANK, named(0), b"") == (None, [])
 
 
-def test_a_vote_is_from_the_highest_justified_checkpoint_once_and_not_due_again() -> None:
+def test_vote_uses_highest_justified_source_and_is_cast_once() -> None:
     me = signatory(1)
     vote, (keep, told) = me.vote(STATE, FIRST.id)
     assert vote == V.vote(STATE, 1, head=FIRST.id)
@@ -111,8 +112,8 @@ def test_a_vote_is_from_the_highest_justified_checkpoint_once_and_not_due_again(
     assert signatory(1, rows=row).vote(V.at(FIRST, 9), FIRST.id)[0] is not None
 
 
-def test_what_another_key_of_the_node_signed_is_not_contradicted() -> None:
-    """On branches with other registries a node has other keys; evidence looks at all of them."""
+def test_no_conflict_with_messages_signed_by_another_key_of_the_node() -> None:
+    """A node has different keys on branches with different registries, and evidence covers all of them."""
     other = elsewhere(1)
     assert TOWN.own(1).new_keys(1).signing == key(1_001)
     me = signatory(1)
@@ -132,7 +133,7 @@ def test_what_another_key_of_the_node_signed_is_not_contradicted() -> None:
     assert me.propose(TOWN.rules, pools_with_votes(), other, 6, 0, Digest(EMPTY), b"") == (None, [])
 
 
-def test_nothing_is_published_where_there_is_nothing_but_by_the_server() -> None:
+def test_only_fallback_proposer_publishes_empty_block() -> None:
     for number in range(3):
         rank = leaders(TOWN.law, STATE, 6).index(V.nodes[number])
         assert signatory(number).propose(TOWN.rules, RecordPools(), STATE, 6, rank, Digest(EMPTY), b"") == (None, [])
@@ -149,14 +150,14 @@ def test_nothing_is_published_where_there_is_nothing_but_by_the_server() -> None
     assert extend(TOWN.rules, FIRST, block).rank == SERVER_RANK
 
 
-def test_two_blocks_of_a_slot_are_never_signed_whatever_the_rank() -> None:
+def test_never_signs_two_blocks_in_one_slot_at_any_rank() -> None:
     me = signatory(0)
     assert me.propose(TOWN.rules, pools_with_votes(), STATE, 6, 0, Digest(EMPTY), b"")[0] is not None
     assert me.propose(TOWN.rules, RecordPools(), STATE, 6, SERVER_RANK, Digest(EMPTY), b"") == (None, [])
     assert me.propose(TOWN.rules, RecordPools(), V.at(FIRST, 5), 5, SERVER_RANK, Digest(EMPTY), b"") == (None, [])
 
 
-def test_without_its_keys_or_a_place_in_the_registry_a_node_signs_nothing() -> None:
+def test_node_without_keys_or_registration_signs_nothing() -> None:
     stranger = signatory(7)
     assert stranger.vote(STATE, FIRST.id) == (None, [])
     assert stranger.propose(TOWN.rules, RecordPools(), STATE, 6, 0, named(0), b"") == (None, [])
@@ -165,14 +166,14 @@ def test_without_its_keys_or_a_place_in_the_registry_a_node_signs_nothing() -> N
     assert lost.propose(TOWN.rules, RecordPools(), STATE, 6, 0, named(0), b"") == (None, [])
 
 
-def test_registering_is_tried_once_an_hour_until_it_is_on_the_chain() -> None:
+def test_registration_is_retried_each_epoch_until_included() -> None:
     me = signatory(1)
     (first,) = me.register(STATE, 6, 1)
     assert first == Prove(1, STATE.checkpoint.block, STATE.checkpoint.difficulty)
     assert me.register(STATE, 7, 2) == []
     (second,) = me.register(V.at(FIRST, 9), 9, 3)
     assert isinstance(second, Prove)
-    assert me.finish_registration(1, bytes(16)) is None  # overtaken
+    assert me.finish_registration(1, bytes(16)) is None  # superseded
     signed = me.finish_registration(3, b"n" * 16)
     assert signed is not None
     assert (signed.registration.nonce, signed.registration.capacity) == (b"n" * 16, 7)
@@ -182,7 +183,7 @@ def test_registering_is_tried_once_an_hour_until_it_is_on_the_chain() -> None:
     assert signatory(1).register(V.at(done, 13), 13, 1) == []
 
 
-def test_nobody_registers_in_the_last_two_hours_of_an_era_which_come_too_late() -> None:
+def test_no_registration_in_last_two_epochs_of_era() -> None:
     law = replace(TOWN.law, params=replace(TOWN.law.params, era_hours=5, month_hours=5))
     tried = []
     for hour in range(12):
@@ -193,9 +194,9 @@ def test_nobody_registers_in_the_last_two_hours_of_an_era_which_come_too_late() 
     assert tried == [0, 1, 2, 5, 6, 7, 10, 11]
 
 
-def test_restored_keys_sign_nothing_before_a_whole_hour_is_over_however_often_the_node_restarts() -> None:
+def test_restored_keys_wait_a_full_epoch_before_signing_across_restarts() -> None:
     def after(slot: int, rows: dict[tuple[str, tuple[str, Digest]], bytes]) -> tuple[bool, bool]:
-        """Whether it votes and proposes in a slot."""
+        """Return whether the node votes and whether it proposes in a slot."""
         me, state = restored(since=slot - 2, rows=rows), V.at(FIRST, slot)
         vote, _ = me.vote(state, FIRST.id)
         block, _ = me.propose(TOWN.rules, pools_with_votes(), state, slot, SERVER_RANK, Digest(EMPTY), b"")
@@ -215,7 +216,7 @@ def test_restored_keys_sign_nothing_before_a_whole_hour_is_over_however_often_th
     assert Signatory(TOWN.law, TOWN.own(0), {}, 4).start() == []
 
 
-def test_a_restored_node_says_once_why_it_is_silent_and_without_a_block_of_its_chain_stays_so() -> None:
+def test_restored_node_reports_suspension_once_and_waits_for_a_block() -> None:
     me = Signatory(TOWN.law, replace(TOWN.own(0), has_signed=True), {}, 4)
     me.start()
     alone = V.at(V.genesis, 40)
@@ -227,7 +228,7 @@ def test_a_restored_node_says_once_why_it_is_silent_and_without_a_block_of_its_c
     assert again.schedule_duties(V.at(FIRST, 8), 8, (), Millis(0)) == [Notify(Silent(3))]
 
 
-def test_old_era_keys_are_retired_when_nobody_knows_them_any_more() -> None:
+def test_unreferenced_era_keys_are_retired() -> None:
     told: list[Collection[bytes]] = []
     me = Signatory(TOWN.law, replace(TOWN.own(1), retire=told.append), {}, 0)
     at = STATE.checkpoint
@@ -241,11 +242,11 @@ def test_old_era_keys_are_retired_when_nobody_knows_them_any_more() -> None:
 
 
 @pytest.mark.parametrize("since", [0, 4, 9])
-def test_of_votes_by_its_key_a_node_learns_the_old_and_finds_its_double_in_the_new(since: int) -> None:
+def test_own_old_vote_is_journalled_and_new_one_reveals_duplicate(since: int) -> None:
     me = signatory(1, since=since)
     vote = V.vote(STATE, 1)
     doing = me.observe_vote(V.nodes[1], vote)
-    if since == 0:  # it began before HOUR 1
+    if since == 0:  # started before epoch 1
         silence, told = doing
         assert told == Notify(DoubleHeard("vote"))
         assert silent_until(silence) == 2
@@ -261,7 +262,7 @@ def test_of_votes_by_its_key_a_node_learns_the_old_and_finds_its_double_in_the_n
     assert me.observe_vote(V.nodes[2], V.vote(STATE, 2)) == []
 
 
-def test_blocks_show_a_node_its_own_header_and_its_own_votes() -> None:
+def test_node_recognises_own_header_and_votes_in_blocks() -> None:
     rank = leaders(TOWN.law, STATE, 6).index(V.nodes[1])
     block = V.block(FIRST, 6, BlockBody(votes=V.votes(STATE)), rank)
     after = extend(TOWN.rules, FIRST, block)
@@ -282,7 +283,7 @@ def test_blocks_show_a_node_its_own_header_and_its_own_votes() -> None:
     assert signatory(7).observe_block(after, Block(sign_header(stranger, key(1), NETWORK), BlockBody())) == []
 
 
-def test_a_journal_that_begins_is_empty() -> None:
+def test_new_journal_is_empty() -> None:
     assert SigningJournal(0, 0, None, 0, 0, None) == FRESH
     assert Rules(TOWN.law, TOWN.rules.verify).shared is None
     assert sign_vote(V.vote(STATE, 1).vote, key(1), NETWORK) == V.vote(STATE, 1)

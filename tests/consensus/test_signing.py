@@ -1,4 +1,4 @@
-"""Signatures hold for one key, name, network and message, with libsodium's verdict on every odd encoding."""
+"""Signatures are bound to one key, domain, network and message; edge-case encodings are handled as in libsodium."""
 
 from typing import Any
 
@@ -17,18 +17,18 @@ VECTORS = vector("ed25519")
 NETWORK, OTHER = Network(bytes(range(32))), Network(bytes(range(1, 33)))
 KEY = KeyPair.from_seed(b"\x07" * 32)
 ORDER = 2**252 + 27742317777372353535851937790883648493
-"""Of Ed25519's base point (RFC 8032 §5.1)."""
+"""The order of the Ed25519 base point (RFC 8032 §5.1)."""
 
 
 @pytest.fixture
 def bare(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Published vectors are over bare messages, so for them the domain is empty."""
+    """An empty signing domain, because the published vectors sign bare messages."""
     monkeypatch.setattr(signing, "domain", lambda name, network: b"")
 
 
 @pytest.mark.usefixtures("bare")
 @pytest.mark.parametrize("case", VECTORS["signatures"], ids=lambda case: case["public"][:8])
-def test_keys_and_signatures_are_those_of_the_rfc(case: dict[str, str]) -> None:
+def test_keys_and_signatures_match_rfc_vectors(case: dict[str, str]) -> None:
     seed, public, message, signature = (
         bytes.fromhex(case[name]) for name in ("seed", "public", "message", "signature")
     )
@@ -41,17 +41,17 @@ def test_keys_and_signatures_are_those_of_the_rfc(case: dict[str, str]) -> None:
 
 @pytest.mark.usefixtures("bare")
 @pytest.mark.parametrize("case", VECTORS["edges"], ids=lambda case: str(case["number"]))
-def test_small_orders_and_odd_encodings_are_judged_as_libsodium_does(case: dict[str, Any]) -> None:
+def test_small_order_and_non_canonical_cases_match_libsodium(case: dict[str, Any]) -> None:
     public, message, signature = (bytes.fromhex(case[name]) for name in ("public", "message", "signature"))
     assert verify(public, signature, "", NETWORK, message) is case["accepted"]
 
 
-def test_the_edge_cases_are_all_there() -> None:
+def test_edge_case_vectors_are_complete() -> None:
     assert [case["accepted"] for case in VECTORS["edges"]] == [number == 3 for number in range(12)]
 
 
 @given(st.binary(max_size=100))
-def test_what_is_signed_is_the_domain_and_the_message(message: bytes) -> None:
+def test_signature_covers_domain_and_message(message: bytes) -> None:
     other = Ed25519PrivateKey.from_private_bytes(b"\x07" * 32)
     signature = KEY.sign("head", NETWORK, message)
     assert signature == other.sign(b"lucid/head/v1" + NETWORK + message)
@@ -60,7 +60,7 @@ def test_what_is_signed_is_the_domain_and_the_message(message: bytes) -> None:
     assert domain("head", NETWORK) == b"lucid/head/v1" + NETWORK
 
 
-def test_a_signature_holds_in_its_own_place_only() -> None:
+def test_signature_is_bound_to_key_domain_network_and_message() -> None:
     signature = KEY.sign("head", NETWORK, b"message")
     stranger = KeyPair.from_seed(b"\x08" * 32)
     assert verify(KEY.public, signature, "head", NETWORK, b"message")
@@ -71,7 +71,7 @@ def test_a_signature_holds_in_its_own_place_only() -> None:
     assert not verify(stranger.public, signature, "head", NETWORK, b"message")
 
 
-def test_no_bit_of_a_signature_or_a_key_can_change() -> None:
+def test_any_flipped_signature_or_key_bit_fails_verification() -> None:
     signature = KEY.sign("head", NETWORK, b"message")
     both = signature + KEY.public
     for bit in range(8 * len(both)):
@@ -80,7 +80,7 @@ def test_no_bit_of_a_signature_or_a_key_can_change() -> None:
 
 
 @given(st.binary(max_size=40), st.integers(1, 15))
-def test_a_signature_has_no_second_spelling(message: bytes, times: int) -> None:
+def test_signature_is_not_malleable(message: bytes, times: int) -> None:
     signature = KEY.sign("head", NETWORK, message)
     larger = int.from_bytes(signature[32:], "little") + times * ORDER
     if larger < 1 << 256:
@@ -88,30 +88,30 @@ def test_a_signature_has_no_second_spelling(message: bytes, times: int) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1, 31, 33, 64])
-def test_a_key_of_an_odd_size_verifies_nothing(size: int) -> None:
+def test_key_of_wrong_size_fails_verification(size: int) -> None:
     signature = KEY.sign("head", NETWORK, b"message")
     assert not verify((KEY.public * 2)[:size], signature, "head", NETWORK, b"message")
 
 
 @pytest.mark.parametrize("size", [0, 32, 63, 65, 128])
-def test_a_signature_of_an_odd_size_does_not_hold(size: int) -> None:
+def test_signature_of_wrong_size_fails_verification(size: int) -> None:
     signature = (KEY.sign("head", NETWORK, b"message") * 2)[:size]
     assert not verify(KEY.public, signature, "head", NETWORK, b"message")
 
 
-def test_bytes_of_the_signed_text_cannot_move_into_the_signature() -> None:
-    # verify joins signature, domain and message for libsodium: the border must be where the signature says it is.
+def test_signed_bytes_cannot_shift_into_signature() -> None:
+    # verify concatenates signature, domain and message for libsodium, so the signature length must fix the boundary.
     whole = KEY.sign("head", NETWORK, b"message") + domain("head", NETWORK)
     assert not verify(KEY.public, whole[:65], "head", NETWORK, b"message")
     assert not verify(KEY.public, whole, "head", NETWORK, b"message")
 
 
 @pytest.mark.parametrize("size", [0, 31, 33, 64])
-def test_a_seed_of_an_odd_size_is_refused(size: int) -> None:
+def test_seed_of_wrong_size_is_rejected(size: int) -> None:
     with pytest.raises(ValueError):
         KeyPair.from_seed(bytes(size))
 
 
-def test_a_key_pair_does_not_print_its_secret() -> None:
+def test_key_pair_repr_omits_secret() -> None:
     assert KEY.secret.hex() not in repr(KEY)
     assert repr(KEY) == f"KeyPair(public={KEY.public!r})"

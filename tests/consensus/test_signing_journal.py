@@ -1,4 +1,4 @@
-"""The signer: whatever it is asked, forgets and hears, no two things that it signs contradict each other."""
+"""The signing journal: no sequence of requests, restarts and observed messages makes the signer equivocate."""
 
 from dataclasses import replace
 
@@ -41,7 +41,7 @@ headers = st.builds(header, st.integers(0, 9), st.integers(0, 6), st.integers(0,
 # ------------------------------------------------------------------ signing
 
 
-def test_what_is_signed_verifies_and_the_journal_says_so() -> None:
+def test_signatures_verify_and_are_journalled() -> None:
     signer = begun()
     assert signer.journal == FRESH
     assert signer.public == KEYS.public
@@ -59,9 +59,9 @@ def test_what_is_signed_verifies_and_the_journal_says_so() -> None:
         begun(b"no journal")
 
 
-def test_nothing_lower_and_nothing_twice_is_signed_and_a_refusal_changes_nothing() -> None:
+def test_lower_or_repeated_requests_are_refused_without_journal_change() -> None:
     signer = begun()
-    assert signer.vote(vote(0, 0)) is None  # the genesis is justified by nobody's vote
+    assert signer.vote(vote(0, 0)) is None  # the genesis is justified without votes
     assert signer.propose(header(0)) is None
     assert signer.vote(vote(3, 4)) is not None
     assert signer.propose(header(9, 2)) is not None
@@ -76,8 +76,8 @@ def test_nothing_lower_and_nothing_twice_is_signed_and_a_refusal_changes_nothing
 
 
 @given(st.lists(st.one_of(votes, headers, st.just("restart")), max_size=40))
-def test_no_two_things_that_are_signed_contradict_each_other(asked: list[Vote | BlockHeader | str]) -> None:
-    """The row as it was when the last signature left is all that a restart has."""
+def test_signer_never_signs_conflicting_messages(asked: list[Vote | BlockHeader | str]) -> None:
+    """A restart has only the journal row as of the last signature."""
     signer = begun()
     voted: list[Vote] = []
     proposed: list[BlockHeader] = []
@@ -96,7 +96,7 @@ def test_no_two_things_that_are_signed_contradict_each_other(asked: list[Vote | 
 
 
 @given(st.lists(votes, max_size=20), st.lists(headers, max_size=20), st.data())
-def test_an_old_copy_that_hears_what_was_signed_later_contradicts_nothing(
+def test_stale_journal_that_observes_later_signatures_does_not_equivocate(
     wanted: list[Vote], blocks: list[BlockHeader], data: st.DataObject
 ) -> None:
     first = begun()
@@ -121,22 +121,22 @@ def test_an_old_copy_that_hears_what_was_signed_later_contradicts_nothing(
             assert block.slot not in {shown.header.slot for shown in proposed}
 
 
-# ------------------------------------------------------------------ doubles
+# ------------------------------------------------------------------ duplicate instances
 
 
-def test_a_vote_after_the_start_that_the_journal_does_not_know_shows_a_double() -> None:
+def test_unknown_own_vote_after_start_reveals_duplicate_instance() -> None:
     signer = begun()
     own = signer.vote(vote(7, 8))
     assert own is not None
     row = signer.row
     assert not signer.observe_vote(own, since=5)
-    assert not signer.observe_vote(heard(vote(6, 7)), since=5)  # lower than what is signed: of no consequence
+    assert not signer.observe_vote(heard(vote(6, 7)), since=5)  # below the last signed vote: harmless
     assert signer.observe_vote(heard(vote(7, 8, head=1)), since=5)
     assert signer.observe_vote(heard(vote(8, 9)), since=5)
     assert signer.row == row
 
 
-def test_a_vote_from_before_the_start_is_learnt() -> None:
+def test_own_vote_from_before_start_is_journalled() -> None:
     signer = begun()
     earlier = heard(vote(7, 8))
     assert not signer.observe_vote(earlier, since=8)
@@ -144,12 +144,12 @@ def test_a_vote_from_before_the_start_is_learnt() -> None:
     assert signer.vote(vote(7, 8)) is None
     assert signer.vote(vote(6, 9)) is None
     assert not signer.observe_vote(heard(vote(6, 8)), since=8)
-    assert signer.journal.source_hour == 7  # never lower
+    assert signer.journal.source_hour == 7  # never decreases
     assert signer.observe_vote(heard(vote(8, 9)), since=8)
     assert signer.vote(vote(7, 9)) is not None
 
 
-def test_a_header_shows_a_double_or_is_learnt_likewise() -> None:
+def test_own_header_reveals_duplicate_or_is_journalled() -> None:
     signer = begun()
     own = signer.propose(header(8, 1))
     assert own is not None

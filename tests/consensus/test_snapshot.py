@@ -1,4 +1,4 @@
-"""Snapshots: a state comes back as it was, and what is damaged, missing or of another version is told."""
+"""Snapshots: states round-trip, and corrupt, missing or wrong-version rows are reported."""
 
 from dataclasses import replace
 
@@ -17,12 +17,12 @@ ERAS = replace(DEVNET, hour_slots=4, era_hours=6, month_hours=60)
 
 
 def row_of(rows: Rows) -> dict[bytes, bytes]:
-    """The credits' rows."""
+    """Return the encoded credit rows by digest."""
     return {name: credits_row(hour) for name, hour in rows.hours.items()}
 
 
 def states(town: Town) -> list[State]:
-    """After each block of the way to the first node's head, the state at the beginning of the HOUR after."""
+    """Return the state at the start of the next epoch for each block up to the first node's head."""
     participant, size = town.up[0].participant, town.law.params.hour_slots
     found = participant.tree.ancestors(participant.head().id)
     return [at_slot(town.law, one, (one.checkpoint.hour + 1) * size) for one in found]
@@ -30,7 +30,7 @@ def states(town: Town) -> list[State]:
 
 @pytest.fixture(scope="module")
 def town() -> Town:
-    """Five founders in their third ERA, with reports, registrations and misses: one of them is away for some HOURs."""
+    """Five founders in their third era, with reports, registrations and misses: one was offline for several epochs."""
     made = Town(5, ERAS, work=FULL)
     made.run(9 * 4 + 2)
     made.stop(3)
@@ -40,7 +40,7 @@ def town() -> Town:
     return made
 
 
-def test_a_state_comes_back_as_it_was(town: Town) -> None:
+def test_state_round_trips(town: Town) -> None:
     found = states(town)
     for of in ("reports", "joining", "misses"):
         assert any(getattr(state.checkpoint, of) for state in found)
@@ -55,14 +55,14 @@ def test_a_state_comes_back_as_it_was(town: Town) -> None:
         assert rows_of(back) == rows
 
 
-def test_checkpoints_that_share_a_registry_share_it_afterwards(town: Town) -> None:
+def test_shared_registry_stays_shared_after_restore(town: Town) -> None:
     state = states(town)[0]
     rows = rows_of(state)
     back, _ = read(town.law, rows.snapshot, row_of(rows).get)
     assert len({id(one.registry) for one in back.recent}) == len({id(one.registry) for one in state.recent}) == 2
 
 
-def test_every_damage_is_told(town: Town) -> None:
+def test_corrupt_or_missing_rows_are_reported(town: Town) -> None:
     state = states(town)[0]
     rows = rows_of(state)
     for at in range(0, len(rows.snapshot), 37):
@@ -80,7 +80,7 @@ def test_every_damage_is_told(town: Town) -> None:
             read(town.law, rows.snapshot, others.get)
 
 
-def test_a_snapshot_that_names_credits_twice_or_too_many_is_refused_before_any_is_read(town: Town) -> None:
+def test_duplicate_or_excess_credit_digests_are_rejected_before_reading(town: Town) -> None:
     state = states(town)[-1]
     most = town.law.params.window_hours
 
@@ -98,7 +98,7 @@ def test_a_snapshot_that_names_credits_twice_or_too_many_is_refused_before_any_i
             read(town.law, rows.snapshot, unread)
 
 
-def test_a_snapshot_of_another_law_is_told(town: Town) -> None:
+def test_snapshot_of_another_network_is_rejected(town: Town) -> None:
     state = states(town)[0]
     rows = rows_of(state)
     other = replace(town.law, network=Network(bytes(32)))
@@ -107,6 +107,6 @@ def test_a_snapshot_of_another_law_is_told(town: Town) -> None:
 
 
 @pytest.mark.parametrize("body", [7, [], [0] * 6])
-def test_an_intact_row_of_the_wrong_shape_is_malformed(town: Town, body: int | list[int]) -> None:
+def test_intact_row_of_wrong_shape_is_malformed(town: Town, body: int | list[int]) -> None:
     with pytest.raises(MalformedError, match="does not encode a state"):
         read(town.law, _wrap_row(encode(body)), lambda _name: None)

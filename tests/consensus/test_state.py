@@ -1,6 +1,4 @@
-"""The state of a slot: however one gets there it is the same, and seeds, leaders and HOURs follow from the branch
-alone.
-"""
+"""Slot state: independent of how it is reached; seeds, leaders and epochs depend only on the branch."""
 
 from dataclasses import replace
 from functools import cache
@@ -36,7 +34,7 @@ V.rules = Rules(V.law, verify, verify_proof)
 
 @cache
 def chain() -> tuple[State, ...]:
-    """The genesis and blocks in six slots of four HOURs, with votes, reports and one that breaks the rules."""
+    """Return the genesis and the states after six blocks in four epochs, with votes, reports and skipped ranks."""
     made = [V.genesis, V.after(V.genesis, 1)]
     first = V.at(made[-1], 5)
     made.append(V.after(made[-1], 5, BlockBody(votes=V.votes(first), reports=(V.report(first, 0, 0),))))
@@ -50,7 +48,7 @@ states = st.sampled_from(range(7)).map(lambda place: chain()[place])
 
 
 @given(states, st.integers(0, 30), st.integers(0, 30))
-def test_a_slot_has_one_state_whatever_was_asked_on_the_way(state: State, one: int, more: int) -> None:
+def test_slot_state_is_independent_of_intermediate_steps(state: State, one: int, more: int) -> None:
     first, last = state.slot + one, state.slot + one + more
     assert at_slot(V.law, at_slot(V.law, state, first), last) == at_slot(V.law, state, last)
     made = at_slot(V.law, state, last)
@@ -60,7 +58,7 @@ def test_a_slot_has_one_state_whatever_was_asked_on_the_way(state: State, one: i
     assert made.names[-1] == checkpoint_digest(V.law, made.checkpoint)
 
 
-def test_the_name_of_a_state_tells_of_all_of_it() -> None:
+def test_state_digest_covers_all_fields() -> None:
     made = at_slot(V.law, chain()[4], 12)
     assert made.state == state_digest(V.law, made)
     assert made.published
@@ -81,12 +79,12 @@ def test_the_name_of_a_state_tells_of_all_of_it() -> None:
 
 
 @given(states, st.integers(0, 20))
-def test_a_slot_that_is_past_changes_nothing(state: State, before: int) -> None:
+def test_advancing_to_past_slot_changes_nothing(state: State, before: int) -> None:
     assert at_slot(V.law, state, max(0, state.slot - before)) is state
 
 
 @given(states, st.integers(1, 20))
-def test_leaders_are_the_same_for_all_and_those_of_the_draw(state: State, ahead: int) -> None:
+def test_leaders_are_deterministic_and_match_election(state: State, ahead: int) -> None:
     slot = state.slot + ahead
     now = V.at(state, slot)
     drawn = leaders(V.law, now, slot)
@@ -99,8 +97,8 @@ def test_leaders_are_the_same_for_all_and_those_of_the_draw(state: State, ahead:
     assert drawn == ranks(LASTING.leader_rule, NETWORK, now.seed, slot, past.weights, tired)
 
 
-def test_an_empty_slot_hashes_the_seed_and_a_published_one_takes_the_proof_in() -> None:
-    """docs/protocol.md §6, computed here: H(domain ‖ seed ‖ slot) and H(domain ‖ seed ‖ β)."""
+def test_empty_slot_rehashes_seed_and_block_mixes_in_vrf_output() -> None:
+    """Recompute docs/protocol.md §6 independently: H(domain ‖ seed ‖ slot) and H(domain ‖ seed ‖ β)."""
     before = V.at(V.genesis, 3)
     seed = bytes(NETWORK)
     for slot in (1, 2):
@@ -113,7 +111,7 @@ def test_an_empty_slot_hashes_the_seed_and_a_published_one_takes_the_proof_in() 
     assert V.after(V.genesis, 3).seed == blake3(b"lucid/seed/v1" + NETWORK + seed + output).digest()
 
 
-def test_a_branch_forgets_checkpoints_that_no_report_is_for() -> None:
+def test_checkpoints_older_than_report_window_are_dropped() -> None:
     late = V.at(V.genesis, 40 * 4)
     kept = settled_hours(LASTING) + RECENT
     assert [one.hour for one in late.recent] == [*range(41 - kept, 41)]
@@ -123,18 +121,18 @@ def test_a_branch_forgets_checkpoints_that_no_report_is_for() -> None:
     assert late.justified == late.at_final.point
 
 
-def test_votes_of_the_hour_before_stay_known_and_what_is_older_does_not() -> None:
+def test_votes_of_previous_epoch_are_kept_and_older_ones_dropped() -> None:
     voted = V.at(chain()[2], 8)
     assert {hour for hour, _ in voted.happened.votes} == {1}
     assert {target.hour for _, target in voted.links} == {1}
     later = V.at(chain()[2], 12)
     assert (later.happened.votes, later.links) == ({}, {})
     assert {*voted.checkpoint.reports} == {0}
-    assert later.checkpoint.reports == {}  # settled: nothing of HOUR 0 can be included any more
+    assert later.checkpoint.reports == {}  # settled: the inclusion window of epoch 0 has closed
     assert later.checkpoint.tally.sums[V.nodes[0]].hours == 1
 
 
-def test_who_published_within_the_cooldown_rests() -> None:
+def test_recent_proposer_is_excluded_during_cooldown() -> None:
     many = Village(33, LASTING)
     first = many.after(many.genesis, 1)
     drawn = leaders(many.law, many.at(first, 2), 2)
@@ -147,16 +145,16 @@ def test_who_published_within_the_cooldown_rests() -> None:
     assert 2 + rest - rest > 1
     assert any(
         published & {*leaders(many.law, replace(free, seed=named(turn)), 2 + rest)} for turn in range(40)
-    )  # drawn again as soon as it has rested
+    )  # eligible again as soon as the cooldown ends
 
 
 @pytest.mark.parametrize("founders", [1, 2])
-def test_the_few_lead_every_slot(founders: int) -> None:
+def test_all_founders_of_tiny_network_are_leaders(founders: int) -> None:
     village = Village(founders, LASTING)
     assert {*leaders(village.law, village.at(village.genesis, 1), 1)} == {*village.nodes}
 
 
-def test_a_header_needs_the_keys_of_whoever_its_slot_belonged_to() -> None:
+def test_proposer_keys_are_found_only_for_valid_proposer() -> None:
     state = V.at(chain()[-1], 15)
     header = V.header(chain()[-1], 15, BlockBody())
     found = proposer(V.law, state, header)
@@ -169,7 +167,7 @@ def test_a_header_needs_the_keys_of_whoever_its_slot_belonged_to() -> None:
     assert proposer(V.law, replace(state, recent=(*state.recent[:-1], shown)), header) is None
 
 
-def test_an_era_begins_with_who_registered_two_hours_before_and_its_leaders_have_worked_before() -> None:
+def test_era_admits_timely_registrations_and_leaders_use_earlier_weights() -> None:
     village = Village(3, DEVNET)
     start = village.at(village.genesis, 1)
     joining = tuple(village.registration(start, number) for number in (0, 1, 9))
@@ -178,7 +176,7 @@ def test_an_era_begins_with_who_registered_two_hours_before_and_its_leaders_have
     assert era.checkpoint.registry.era == 1
     newcomer = NodeId(key(9).public)
     assert {*era.checkpoint.registry.members} == {village.nodes[0], village.nodes[1], newcomer}
-    assert {*leaders(village.law, era, 12)} == {village.nodes[0], village.nodes[1]}  # weights are two HOURs old
+    assert {*leaders(village.law, era, 12)} == {village.nodes[0], village.nodes[1]}  # weights lag by two epochs
     later = village.at(state, 20)
     assert newcomer in leaders(village.law, later, 20)
     too_late = village.after(
@@ -187,7 +185,7 @@ def test_an_era_begins_with_who_registered_two_hours_before_and_its_leaders_have
     assert newcomer not in village.at(too_late, 12).checkpoint.registry.members
 
 
-def test_the_genesis_is_final_and_named_by_its_network() -> None:
+def test_genesis_is_final_and_its_id_is_the_network_id() -> None:
     made = genesis_state(V.law, V.genesis.checkpoint.registry)
     assert made == V.genesis
     assert made.id == Digest(NETWORK) == made.final.block == made.justified.block

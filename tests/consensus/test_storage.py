@@ -1,4 +1,4 @@
-"""What the chain has of sessions' storage: who counts as a holder, which slot pays, and that nothing else counts."""
+"""On-chain record of session storage: which nodes count as holders, and in which slot a session is paid."""
 
 from dataclasses import replace
 from typing import Final
@@ -85,7 +85,7 @@ def grown(storage: Storage, slot: int, *events: SessionEvent, among: Registry | 
 
 
 def committed(slot: int = 10, among: Registry | None = None) -> Storage:
-    """A session that was closed and committed to in a slot, and whose seed is known."""
+    """Return the storage state of a session closed and committed in `slot`, after its seed is revealed."""
     return apply_seed(grown(NOTHING, slot, ENDED, NAMED, among=among), slot + REVEALED, SEED)
 
 
@@ -93,7 +93,7 @@ def holders(storage: Storage, number: int = 0) -> set[NodeId]:
     return {one for one, _ in storage.sessions[SESSION].chunks[number].holders}
 
 
-def test_a_session_counts_in_one_slot_once_three_others_hold_a_chunk_and_one_was_shown_to_another() -> None:
+def test_session_with_three_holders_and_passed_challenge_is_paid_once() -> None:
     storage = committed(10)
     pays = 10 + PAID_SLOTS_MIN
     storage = grown(storage, 13, held(1), held(2, replica=1), held(3, replica=2), shown(1, 2))
@@ -112,24 +112,24 @@ def test_a_session_counts_in_one_slot_once_three_others_hold_a_chunk_and_one_was
 @pytest.mark.parametrize(
     "events",
     [
-        [held(1), held(2), held(3)],  # nobody was shown anything
-        [held(1), held(2), shown(1, 2)],  # two hold it
-        [held(1), held(2), held(OWNER), shown(1, 2)],  # of whom one is the owner
-        [held(1), held(2), held(3), shown(1, 1)],  # who was shown its own
-        [held(1), held(2), held(3), shown(1, 4)],  # or holds nothing
-        [held(1), held(2), held(3), shown(4, 1)],  # or has shown nothing that it holds
-        [held(1), held(2), held(3), shown(1, 2, 2)],  # of a chunk that there is none
-        [held(1, 0b10), held(2, 0b01), held(3), shown(3, 1, 1)],  # no chunk is held by three
-        [held(1), held(2), held(9), shown(1, 2)],  # who is not registered
-        [held(1), held(2), held(3, replica=3), shown(1, 2)],  # a replica that there is none
-        [held(1), held(2), held(3, first=2), shown(1, 2)],  # chunks that there are none
+        [held(1), held(2), held(3)],  # no challenge
+        [held(1), held(2), shown(1, 2)],  # only two holders
+        [held(1), held(2), held(OWNER), shown(1, 2)],  # one holder is the owner
+        [held(1), held(2), held(3), shown(1, 1)],  # a holder challenged itself
+        [held(1), held(2), held(3), shown(1, 4)],  # the challenger holds nothing
+        [held(1), held(2), held(3), shown(4, 1)],  # the challenged node holds nothing
+        [held(1), held(2), held(3), shown(1, 2, 2)],  # the challenged chunk does not exist
+        [held(1, 0b10), held(2, 0b01), held(3), shown(3, 1, 1)],  # no chunk has three holders
+        [held(1), held(2), held(9), shown(1, 2)],  # one holder is not registered
+        [held(1), held(2), held(3, replica=3), shown(1, 2)],  # the replica does not exist
+        [held(1), held(2), held(3, first=2), shown(1, 2)],  # the chunks do not exist
     ],
 )
-def test_what_is_not_stored_by_three_and_shown_is_not_paid_for(events: list[SessionEvent]) -> None:
+def test_session_without_three_holders_and_challenge_is_not_paid(events: list[SessionEvent]) -> None:
     assert payable_sessions(grown(committed(10), 13, *events), 10 + PAID_SLOTS_MIN, HOUR_SLOTS) == ()
 
 
-def test_a_chunk_may_be_committed_to_before_its_session_is_closed_and_after() -> None:
+def test_chunk_can_be_committed_before_or_after_session_closes() -> None:
     more = NAMED._replace(first=2, chunks=(ChunkNamed(named(23), SIZE, named(33)),))
     storage = grown(NOTHING, 5, NAMED)
     assert storage.sessions[SESSION].closed == 0
@@ -141,7 +141,7 @@ def test_a_chunk_may_be_committed_to_before_its_session_is_closed_and_after() ->
     assert len(payable_sessions(storage, 8 + PAID_SLOTS_MIN, HOUR_SLOTS)) == 1
 
 
-def test_nobody_holds_what_is_not_drawn_for_yet_nor_what_is_too_large_for_it() -> None:
+def test_holder_needs_revealed_seed_and_enough_capacity() -> None:
     early = grown(NOTHING, 10, ENDED, NAMED, held(1))
     assert holders(early) == holders(grown(early, 11, held(2))) == set()
     among = registry(*[member(number, capacity=SIZE - (number == 1)) for number in range(6)])
@@ -149,7 +149,7 @@ def test_nobody_holds_what_is_not_drawn_for_yet_nor_what_is_too_large_for_it() -
     assert (holders(storage, 0), holders(storage, 1)) == ({node(2)}, {node(1), node(2)})
 
 
-def test_a_holder_counts_once_and_accounts_stand_for_all_nodes_that_registered_them() -> None:
+def test_holder_counts_once_and_account_covers_all_its_nodes() -> None:
     pool = bytes(32)
     two = registry(
         member(OWNER), member(1), member(2, address=1), member(3, entity=pool), member(4, entity=pool), member(5)
@@ -161,13 +161,13 @@ def test_a_holder_counts_once_and_accounts_stand_for_all_nodes_that_registered_t
         node(3): pool,
         node(4): pool,
     }
-    assert storage.sessions[SESSION].passed == 0  # both work for one
+    assert storage.sessions[SESSION].passed == 0  # both belong to the same pool
     assert grown(storage, 14, shown(3, 1), among=two).sessions[SESSION].passed == 1
     of_owner = registry(*[member(number, entity=node(OWNER) if number == 1 else None) for number in range(6)])
     assert holders(grown(committed(10, of_owner), 13, held(1), among=of_owner)) == set()
 
 
-def test_chunks_are_committed_to_in_their_order_and_each_counts_for_one_session() -> None:
+def test_chunks_are_committed_in_order_and_count_for_one_session() -> None:
     storage = committed(10)
     assert grown(storage, 11, NAMED).sessions[SESSION].chunks == storage.sessions[SESSION].chunks
     other = SessionId(named(9))
@@ -182,7 +182,7 @@ def test_chunks_are_committed_to_in_their_order_and_each_counts_for_one_session(
     assert storage.sessions[SESSION].heard == 16
 
 
-def test_a_registered_owner_is_followed_with_eight_sessions_and_nobody_else_is() -> None:
+def test_only_registered_owners_are_tracked_with_up_to_eight_sessions() -> None:
     ends = [SessionEnded(SessionId(named(number)), account(100)) for number in range(OWNED_MAX + 1)]
     storage = grown(NOTHING, 10, *ends)
     assert [*storage.sessions] == [one.session for one in ends[:-1]]
@@ -191,7 +191,7 @@ def test_a_registered_owner_is_followed_with_eight_sessions_and_nobody_else_is()
     assert grown(storage, 11, SessionEnded(other, account(101))).sessions[other].owner == node(1)
 
 
-def test_of_an_owner_two_sessions_in_a_day_are_paid_for() -> None:
+def test_owner_is_paid_for_two_sessions_per_day() -> None:
     pays, storage = 10 + PAID_SLOTS_MIN, committed(10)
     storage = grown(storage, 13, held(1), held(2), held(3), shown(1, 2))
     day = OWNER_HOURS * HOUR_SLOTS
@@ -207,18 +207,19 @@ def test_of_an_owner_two_sessions_in_a_day_are_paid_for() -> None:
     ) == (Storage({}, ((10 - day + 1, node(2)),)))
 
 
-def test_an_open_session_is_followed_for_a_day_after_the_last_that_was_heard() -> None:
+def test_open_session_is_tracked_for_a_day_after_last_event() -> None:
     storage = grown(NOTHING, 10, NAMED)
     last = 10 + FOLLOWED_HOURS * HOUR_SLOTS - 1
     assert settle_sessions(storage, last, HOUR_SLOTS, []).sessions == storage.sessions
     assert settle_sessions(storage, last + 1, HOUR_SLOTS, []) is NOTHING
     assert settle_sessions(NOTHING, 5, HOUR_SLOTS, []) is NOTHING
-    assert payable_sessions(storage, PAID_SLOTS_MIN, HOUR_SLOTS) == ()  # slot 0, as if it were closed there
+    # pays for slot 0, which also marks an open session
+    assert payable_sessions(storage, PAID_SLOTS_MIN, HOUR_SLOTS) == ()
     assert payable_sessions(storage, 3, HOUR_SLOTS) == ()
 
 
 @given(st.integers(0, 2**31), st.integers(1, 60))
-def test_who_is_drawn_is_among_the_first_of_the_order_and_all_are_where_few_have_room(start: int, count: int) -> None:
+def test_selection_is_prefix_of_order_and_includes_all_of_few_nodes(start: int, count: int) -> None:
     key = placement_key(NETWORK, named(start), named(1), 0)
     nodes = [node(start + number) for number in range(count)]
     chosen = {one for one in nodes if is_selected(key, one, count, PAID_RANKS)}
@@ -227,7 +228,7 @@ def test_who_is_drawn_is_among_the_first_of_the_order_and_all_are_where_few_have
     assert count > PAID_RANKS or chosen == {*nodes}
 
 
-def test_so_many_are_drawn_on_average_and_the_first_eight_of_the_order_nearly_always() -> None:
+def test_selection_has_expected_size_and_nearly_always_first_eight() -> None:
     nodes, chosen, first = [node(number) for number in range(1_000)], 0, 0
     for round_ in range(50):
         key = placement_key(NETWORK, named(round_), named(1), 0)
@@ -238,7 +239,7 @@ def test_so_many_are_drawn_on_average_and_the_first_eight_of_the_order_nearly_al
     assert first >= 48
 
 
-def test_storage_is_spelled_and_read_as_a_part_of_what_a_state_leaves_open() -> None:
+def test_storage_round_trips_as_part_of_pending_state() -> None:
     storage = grown(committed(10), 13, held(1), shown(1, 2))
     storage = Storage(storage.sessions, ((9, node(1)),))
     assert read_storage(decode(encode(storage_value(storage)))) == storage
@@ -254,7 +255,7 @@ def test_storage_is_spelled_and_read_as_a_part_of_what_a_state_leaves_open() -> 
 
 
 def town() -> tuple[Village, State]:
-    """Founders that have all registered with room, and their state after the first block."""
+    """Return founders that are all registered with capacity, and the state after the first block."""
     village = Village(6)
     members = [Member(one, one, one, one, account(100 + number), SIZE, 0) for number, one in enumerate(village.nodes)]
     first = village.after(village.genesis, 1)
@@ -262,7 +263,7 @@ def town() -> tuple[Village, State]:
     return village, replace(first, recent=(checkpoint,))
 
 
-def test_blocks_tell_of_sessions_and_the_slot_that_pays_for_them_mints_by_the_rule() -> None:
+def test_session_events_in_blocks_determine_reward_of_paying_slot() -> None:
     village, first = town()
     law, others = village.law, [SessionId(named(number)) for number in (60, 61)]
 
@@ -284,7 +285,7 @@ def test_blocks_tell_of_sessions_and_the_slot_that_pays_for_them_mints_by_the_ru
     state = after(first, 2, *events(0))
     assert {one.closed for one in state.storage.sessions.values()} == {2}
     skipped = at_slot(law, state, 6)
-    seed = at_slot(law, state, 5).seed  # that of slot 4, which is empty
+    seed = at_slot(law, state, 5).seed  # the seed of slot 4, which is empty
     assert {chunk.seed for one in skipped.storage.sessions.values() for chunk in one.chunks} == {seed}
     state = after(state, 6, *events(1))
     assert {one.passed for one in state.storage.sessions.values()} == {1}
@@ -296,14 +297,14 @@ def test_blocks_tell_of_sessions_and_the_slot_that_pays_for_them_mints_by_the_ru
     at = replace(at, recent=(replace(at.checkpoint, tally=Tally((credited,), {})),))
     payout = payout_of(at, pays, village.nodes[1], law.server, sessions)
     assert payout is not None
-    # S = 2, B = 16 MB, so W = 4; N = 5 of whom one had no credit: 1 + 49 · 1 · min(20 − 5, 20) ÷ (36 · 5)
+    # S = 2, B = 16 MB, so W = 4; N = 5 (the sixth had no credit): 1 + 49 · 1 · min(20 − 5, 20) ÷ (36 · 5)
     assert payout.amount == 1 + 49 * 15 // 180 == 5
     empty = payout_of(at, pays, village.nodes[1], law.server, ())
     assert empty is not None
     assert empty.amount == 1
 
 
-def test_a_seed_that_a_block_brings_draws_the_holders_of_two_slots_before() -> None:
+def test_block_seed_selects_holders_for_commitments_two_slots_earlier() -> None:
     village, first = town()
     state = village.after(first, 2, BlockBody(payload=encode_payload([ENDED, NAMED], b"")))
     state = village.after(state, 4)

@@ -1,4 +1,4 @@
-"""Credits, the window and the weights: the laws that keep identities without work worthless."""
+"""Credits, the sliding window and weights: the invariants that make identities without work worthless."""
 
 import pytest
 from hypothesis import given
@@ -35,17 +35,17 @@ credits_ = st.builds(credit, works, st.integers(0, 1_000), st.just(CAP), st.just
 hours = st.lists(st.dictionaries(st.sampled_from([A, B, C]), credits_), max_size=12)
 
 
-def test_five_of_nine_witnesses_make_a_median_and_four_none() -> None:
+def test_median_requires_five_of_nine_witnesses() -> None:
     said = [Work(10, 1, 1_000), Work(20, 2, 900), Work(30, 3, 800), Work(40, 4, 700), Work(1 << 60, 1 << 60, 0)]
     assert median(said, 5) == Work(30, 3, 800)
-    assert median(said, 9) == Work(10, 1, 0)  # four are missing, and saw nothing
+    assert median(said, 9) == Work(10, 1, 0)  # the four missing statements count as zero
     assert median(said[:4], 9) is None
     assert median([], 0) is None
     assert [quorum(count) for count in (1, 2, 3, 4, 8, 9)] == [1, 2, 2, 3, 5, 5]
 
 
 @given(st.lists(works, min_size=5, max_size=9), st.data())
-def test_a_minority_of_witnesses_moves_no_median_beyond_what_others_said(said: list[Work], data: st.DataObject) -> None:
+def test_lying_minority_cannot_move_median_outside_honest_range(said: list[Work], data: st.DataObject) -> None:
     liars = (len(said) - 1) // 2
     lied = [*data.draw(st.lists(works, min_size=liars, max_size=liars)), *said[liars:]]
     found = median(lied, len(lied))
@@ -56,7 +56,7 @@ def test_a_minority_of_witnesses_moves_no_median_beyond_what_others_said(said: l
 
 
 @given(works, st.integers(0, 1_000), st.integers(0, CAP))
-def test_a_credit_is_bounded_and_more_of_anything_is_never_worth_less(work: Work, votes: int, used_to: int) -> None:
+def test_credit_is_bounded_and_monotonic(work: Work, votes: int, used_to: int) -> None:
     made = credit(work, votes, CAP, used_to)
     assert 0 <= made.work <= min(CAP, 3 * used_to // 2)
     assert made.work <= made.witnessed <= CAP
@@ -72,21 +72,21 @@ def test_a_credit_is_bounded_and_more_of_anything_is_never_worth_less(work: Work
     assert credit(work._replace(uptime=0), votes, CAP, used_to) == Credit(0, 1, 1, 0, made.witnessed)
 
 
-def test_relay_counts_up_to_a_fourth_of_what_is_stored_and_halves_multiply() -> None:
+def test_relay_is_capped_at_quarter_of_storage_and_factors_multiply() -> None:
     assert credit(Work(1_000, 10_000, 1_000), 1_000, CAP, CAP) == Credit(1_250, 0, 1, 1_000, 1_250)
     assert credit(Work(0, 10_000, 1_000), 1_000, CAP, CAP) == Credit(0, 1, 1, 1_000, 0)
     assert credit(Work(1_000, 0, 500), 500, CAP, CAP) == Credit(250, 0, 1, 500, 1_000)
     assert credit(Work(CAP, CAP, 1_000), 1_000, CAP, CAP) == Credit(CAP, 0, 1, 1_000, CAP)
 
 
-def test_an_hour_counts_for_half_as_much_again_as_the_usual_one_and_without_a_usual_one_for_nothing() -> None:
+def test_credit_is_capped_at_one_and_a_half_times_baseline() -> None:
     assert credit(Work(100_000, 0, 1_000), 1_000, CAP, 1_001) == Credit(1_501, 0, 1, 1_000, 100_000)
     assert credit(Work(1_400, 0, 500), 1_000, CAP, 1_001) == Credit(700, 0, 1, 500, 1_400)
     assert credit(Work(100_000, 0, 1_000), 1_000, CAP, 0) == Credit(0, 1, 1, 1_000, 100_000)
 
 
 @given(hours, st.integers(-9, 1 << 40))
-def test_an_hours_credits_have_one_spelling(made: list[dict[bytes, Credit]], hour: int) -> None:
+def test_epoch_credits_round_trip(made: list[dict[bytes, Credit]], hour: int) -> None:
     for one in made:
         credits_of = sum_credits(hour, one.items())
         data = encode_credits(credits_of)
@@ -94,7 +94,7 @@ def test_an_hours_credits_have_one_spelling(made: list[dict[bytes, Credit]], hou
         assert len(data) == 8 + 60 * len(one)
 
 
-def test_what_spells_no_credits_is_refused() -> None:
+def test_invalid_credits_encoding_is_rejected() -> None:
     data = encode_credits(sum_credits(7, [(A, Credit(1, 0)), (B, Credit(2, 0))]))
     assert data == bytes(7) + b"\7" + A + bytes(7) + b"\1" + bytes(20) + B + bytes(7) + b"\2" + bytes(20)
     for wrong in (b"", data[:-1], data[:7], data + b"\0"):
@@ -105,7 +105,7 @@ def test_what_spells_no_credits_is_refused() -> None:
             decode_credits(data[:8] + b"".join(name + bytes(28) for name in names))
 
 
-def test_the_usual_hour_is_the_median_of_the_last_ones_and_one_without_a_report_is_one_without_work() -> None:
+def test_baseline_is_median_of_recent_epochs_with_missing_as_zero() -> None:
     def named(name: str) -> bytes:
         return name.encode().rjust(32)
 
@@ -113,13 +113,13 @@ def test_the_usual_hour_is_the_median_of_the_last_ones_and_one_without_a_report_
         return sum_credits(at, [(named(name), Credit(0, 1, 1, 1_000, mb)) for name, mb in seen.items()])
 
     tally = recompute([hour(0, a=9, b=9, c=9), hour(1, a=10, b=1), hour(2, a=900), hour(3, a=30, b=70), hour(4, c=8)])
-    assert usual_work(tally, 4) == {named("a"): 10}  # of b: 0, 0, 1, 70
+    assert usual_work(tally, 4) == {named("a"): 10}  # b has 0, 0, 1, 70
     assert usual_work(tally, 3) == {named("a"): 30}
     assert usual_work(tally, 1) == {named("c"): 8}
     assert usual_work(tally, 9) == usual_work(Tally(), 24) == {}
 
 
-def test_the_nodes_of_an_entity_are_added_up_and_those_of_none_are_not() -> None:
+def test_credits_are_summed_by_entity_and_unassigned_nodes_ignored() -> None:
     sums = {A: Credit(5, 1, 2, 3), B: Credit(7, 0, 1, 1), C: Credit(9, 0)}
     assert sum_by_entity(sums, {NodeId(A): C, NodeId(B): C, NodeId(b"d" * 32): A}) == {C: Credit(12, 1, 3, 4)}
     made = sum_credits(7, [(B, Credit(5, 0)), (A, Credit(0, 1)), (B, Credit(6, 0))])
@@ -131,7 +131,7 @@ def test_the_nodes_of_an_entity_are_added_up_and_those_of_none_are_not() -> None
         st.binary(min_size=32, max_size=32), st.builds(Credit, *[st.integers(0, 2**32 - 1)] * 5), max_size=20
     )
 )
-def test_packed_credits_give_back_what_was_put_in(plan: dict[bytes, Credit]) -> None:
+def test_packed_credits_return_their_entries(plan: dict[bytes, Credit]) -> None:
     made = EpochCredits.of(7, sorted(plan.items()))
     assert dict(made.entries()) == {name: made.get(name) for name in plan} == plan
     assert dict(made.witnessed()) == {name: one.witnessed for name, one in plan.items()}
@@ -143,9 +143,7 @@ def test_packed_credits_give_back_what_was_put_in(plan: dict[bytes, Credit]) -> 
 
 
 @given(hours, st.integers(1, 6))
-def test_the_window_moved_hour_by_hour_is_the_window_summed_afresh(
-    plan: list[dict[bytes, Credit]], window_hours: int
-) -> None:
+def test_incremental_window_matches_recomputed_window(plan: list[dict[bytes, Credit]], window_hours: int) -> None:
     tally, made = Tally(), []
     for hour, entries in enumerate(plan):
         made.append(sum_credits(hour, entries.items()))
@@ -153,20 +151,20 @@ def test_the_window_moved_hour_by_hour_is_the_window_summed_afresh(
         assert tally == recompute(made[-window_hours:])
 
 
-def test_the_first_miss_is_free_and_a_score_never_falls_to_nothing() -> None:
+def test_first_miss_is_free_and_liveness_score_has_a_floor() -> None:
     assert [live_ppm(0, misses) for misses in (0, 1, 2)] == [PPM, PPM, 950_000]
     assert live_ppm(0, 1_000) == LIVE_MIN_PPM
 
 
 @given(st.integers(0, 10_000), st.integers(0, 10_000))
-def test_a_score_is_the_part_of_the_slots_that_were_led(led: int, misses: int) -> None:
+def test_liveness_score_approximates_share_of_slots_led(led: int, misses: int) -> None:
     assert LIVE_MIN_PPM <= live_ppm(led, misses) <= PPM
     assert live_ppm(led + 1, misses) >= live_ppm(led, misses) >= live_ppm(led, misses + 1)
     if led + misses > 1_000 and misses < led:
         assert abs(live_ppm(led, misses) - PPM * led // (led + misses)) < 20_000
 
 
-def test_while_nobody_has_worked_all_are_alike() -> None:
+def test_weights_are_equal_while_no_work_exists() -> None:
     assert weights({}, {A: PPM, B: 500_000}) == {A: PPM, B: 500_000}
     assert weights({A: Credit(0, 1)}, {A: PPM, B: PPM}) == {A: PPM, B: PPM}
 
@@ -176,7 +174,7 @@ def test_while_nobody_has_worked_all_are_alike() -> None:
         st.binary(min_size=1, max_size=2), st.builds(Credit, st.integers(0, CAP), st.integers(0, 720)), max_size=60
     )
 )
-def test_identities_without_work_weigh_a_twentieth_together_at_most(sums: dict[bytes, Credit]) -> None:
+def test_identities_without_work_have_at_most_a_twentieth_of_weight(sums: dict[bytes, Credit]) -> None:
     made = weights(sums, dict.fromkeys(sums, PPM))
     work = sum(one.work for one in sums.values())
     if work:
@@ -184,5 +182,5 @@ def test_identities_without_work_weigh_a_twentieth_together_at_most(sums: dict[b
         assert all(made[entity] >= one.work * PPM for entity, one in sums.items())
 
 
-def test_who_is_not_registered_has_no_weight_and_a_bad_score_costs_its_part() -> None:
+def test_unregistered_entity_has_no_weight_and_liveness_scales_weight() -> None:
     assert weights({A: Credit(100, 0), B: Credit(100, 0)}, {A: 900_000}) == {A: 90_000_000}

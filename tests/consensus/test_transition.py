@@ -1,4 +1,4 @@
-"""Each rule of a block, broken alone: the sentence that says so, and a state that stays as it was."""
+"""Block validation: breaking any single rule raises a specific error and leaves the state unchanged."""
 
 from collections.abc import Callable
 from copy import deepcopy
@@ -34,12 +34,12 @@ SLOT = 10
 
 
 class Place(NamedTuple):
-    """Where a block is put: seven founders, two HOURs of blocks before it, the third slot of the third HOUR."""
+    """The context of a test block: seven founders, two epochs of history, and the third slot of the third epoch."""
 
     village: Village
     rules: Rules
     fork: State
-    """The parent's grandparent: slot 5 was published by rank 2 on top of it."""
+    """The parent's grandparent; rank 2 published slot 5 on top of it."""
     parent: State
 
     @property
@@ -50,7 +50,7 @@ class Place(NamedTuple):
         return self.village.block(self.parent, SLOT, BlockBody(**body), rank)
 
     def header(self, **changes: Any) -> Block:
-        """A block whose header says something else, signed by the one who may publish."""
+        """Return a block with a modified header, signed by the legitimate proposer."""
         block = self.block()
         return resigned(replace(block.header, **changes), block.header.entity, block.body)
 
@@ -77,7 +77,7 @@ def place() -> Place:
 
 @pytest.fixture(scope="module")
 def shamed(place: Place) -> Place:
-    """The same, after voter 6 has been expelled and an HOUR has begun; the slot is not SLOT but 13."""
+    """The context after voter 6 has been expelled and a new epoch has started; the next slot is 13, not SLOT."""
     state = place.village.after(place.parent, SLOT, BlockBody(double_votes=(double_vote(place, 6),)))
     return place._replace(parent=place.village.after(state, 12))
 
@@ -96,7 +96,7 @@ def double_proposal(place: Place, entity: bytes | None = None, slot: int = SLOT)
 
 
 def other(place: Place) -> bytes:
-    """Who has no part in the slot's first rank."""
+    """Return a leader other than the slot's first rank."""
     return leaders(place.village.law, place.now, SLOT)[1]
 
 
@@ -129,7 +129,7 @@ def joins(place: Place, number: int = 20, by: int | None = None, **changes: Any)
 
 
 def late(place: Place, rank: int, slot: int = 5) -> SignedHeader:
-    """A passed-over rank's header of a slot on top of the fork."""
+    """Return the header of a skipped rank in `slot`, on top of the fork."""
     return place.village.block(place.fork, slot, rank=rank).signed
 
 
@@ -315,7 +315,7 @@ BROKEN: dict[str, tuple[str, Callable[[Place], Block]]] = {
 
 
 @pytest.mark.parametrize("name", BROKEN)
-def test_a_broken_rule_is_named_and_changes_nothing(place: Place, name: str) -> None:
+def test_rule_violation_is_named_and_leaves_state_unchanged(place: Place, name: str) -> None:
     sentence, made = BROKEN[name]
     block, before = made(place), deepcopy(place.parent)
     with pytest.raises(InvalidBlockError, match=sentence):
@@ -323,7 +323,7 @@ def test_a_broken_rule_is_named_and_changes_nothing(place: Place, name: str) -> 
     assert place.parent == before
 
 
-def test_what_breaks_no_rule_is_taken_in(place: Place) -> None:
+def test_valid_block_with_every_record_type_is_applied(place: Place) -> None:
     found = double_vote(place, 5)
     block = place.block(
         votes=(vote(place),),
@@ -348,7 +348,7 @@ def test_what_breaks_no_rule_is_taken_in(place: Place) -> None:
     assert next(one for one in state.published if one.slot == 5).uncles == (1, 0)
     with pytest.raises(InvalidBlockError, match="duplicate uncle"):
         extend(place.rules, state, place.village.block(state, 11, BlockBody(uncles=(late(place, 1),))))
-    for slot in (11, 13):  # in this HOUR and in the next, and whatever says it
+    for slot in (11, 13):  # in this epoch and in the next
         for body in (BlockBody(registrations=(joins(place),)), BlockBody(pools=(sign_pool(pool()),))):
             with pytest.raises(InvalidBlockError, match="duplicate registration"):
                 extend(place.rules, state, place.village.block(state, slot, body, SERVER_RANK))
@@ -376,14 +376,14 @@ SHAMED: dict[str, tuple[str, Callable[[Place, State], BlockBody]]] = {
 
 
 @pytest.mark.parametrize("what", SHAMED)
-def test_who_was_expelled_has_no_part_any_more(shamed: Place, what: str) -> None:
+def test_records_of_expelled_node_are_rejected(shamed: Place, what: str) -> None:
     sentence, body = SHAMED[what]
     block = shamed.village.block(shamed.parent, 13, body(shamed, shamed.village.at(shamed.parent, 13)), SERVER_RANK)
     with pytest.raises(InvalidBlockError, match=sentence):
         extend(shamed.rules, shamed.parent, block)
 
 
-def test_who_was_expelled_publishes_nothing_though_it_was_drawn(shamed: Place) -> None:
+def test_expelled_node_cannot_propose_even_if_elected(shamed: Place) -> None:
     outcast = shamed.village.nodes[6]
     drawn = {slot: leaders(shamed.village.law, shamed.village.at(shamed.parent, slot), slot) for slot in range(13, 20)}
     slot = next(slot for slot, who in drawn.items() if outcast in who)
@@ -394,20 +394,20 @@ def test_who_was_expelled_publishes_nothing_though_it_was_drawn(shamed: Place) -
     assert all(outcast not in leaders(shamed.village.law, after, slot) for slot in range(24, 28))
 
 
-def test_a_pool_that_was_expelled_does_not_come_back(place: Place) -> None:
+def test_expelled_pool_cannot_register_again(place: Place) -> None:
     at = replace(place.now.checkpoint, expelled={pool_id(pool(), NETWORK): 1})
     parent = replace(place.parent, recent=(*place.parent.recent[:-1], at))
     with pytest.raises(InvalidBlockError, match="from an expelled node"):
         extend(place.rules, parent, place.block(pools=(sign_pool(pool()),)))
 
 
-def test_a_registration_takes_work_and_a_stale_checkpoint_none() -> None:
+def test_registration_without_enough_work_is_rejected() -> None:
     place = place_of(difficulty=1 << 30)
     with pytest.raises(InvalidBlockError, match="below the minimum difficulty"):
         extend(place.rules, place.parent, place.block(registrations=(joins(place),)))
 
 
-def test_work_that_another_era_would_take_is_nobodys_fault() -> None:
+def test_work_valid_in_another_era_is_not_blamed() -> None:
     place = place_of(difficulty=2)
     one = joins(place).registration
     enough = next(
@@ -422,7 +422,7 @@ def test_work_that_another_era_would_take_is_nobodys_fault() -> None:
     assert check_registration(place.rules, now, signed) is Reason.NO_WORK
 
 
-def test_with_three_founders_no_other_rank_is_anybodys() -> None:
+def test_rank_beyond_number_of_founders_has_no_proposer() -> None:
     village = Village(3, LASTING)
     block = village.block(village.genesis, 1)
     header = replace(block.header, rank=3)
@@ -430,7 +430,7 @@ def test_with_three_founders_no_other_rank_is_anybodys() -> None:
         extend(village.rules, village.genesis, resigned(header, header.entity, block.body))
 
 
-def test_a_block_costs_no_more_checks_than_it_carries(place: Place) -> None:
+def test_signature_checks_are_bounded_by_block_content(place: Place) -> None:
     asked: list[bytes] = []
 
     def counted(public: bytes, signature: bytes, message: bytes) -> bool:
@@ -455,11 +455,11 @@ def test_a_block_costs_no_more_checks_than_it_carries(place: Place) -> None:
     asked.clear()
     with pytest.raises(InvalidBlockError):
         extend(rules, place.parent, place.block(double_votes=spam))
-    assert len(asked) == 3  # the first one that is wrong ends it
+    assert len(asked) == 3  # validation stops at the first invalid record
 
 
-def test_misses_are_charged_when_a_block_was_busy_and_no_uncle_came_within_eight_slots(place: Place) -> None:
-    """Slot 2 was published by rank 3 and empty, slot 5 by rank 2 and busy."""
+def test_miss_is_charged_after_busy_block_without_uncle_in_eight_slots(place: Place) -> None:
+    """Rank 3 published an empty block in slot 2, and rank 2 a busy block in slot 5."""
     village = place.village
     zero, one, *_ = next(published.drawn for published in place.parent.published if published.slot == 5)
     assert 2 in {published.slot for published in place.parent.published}
@@ -475,7 +475,7 @@ def test_misses_are_charged_when_a_block_was_busy_and_no_uncle_came_within_eight
 
 
 def finalised(founders: int, *sides: tuple[int, ...]) -> tuple[Village, list[State]]:
-    """Two branches of which each has the votes of a side in the first two HOURs."""
+    """Return one branch per side, each with that side's votes in the first two epochs."""
     village = Village(founders, LASTING)
     village.rules = Rules(village.law, verify, verify_proof)
     made = []
@@ -488,7 +488,7 @@ def finalised(founders: int, *sides: tuple[int, ...]) -> tuple[Village, list[Sta
     return village, made
 
 
-def test_two_final_checkpoints_that_contradict_need_a_third_of_double_voters_whom_the_evidence_expels() -> None:
+def test_conflicting_finality_needs_a_third_to_equivocate_and_expels_them() -> None:
     village, (one, other) = finalised(7, (0, 1, 2, 3, 4), (2, 3, 4, 5, 6))
     assert one.final.hour == other.final.hour == 1
     assert one.final.block != other.final.block
@@ -506,12 +506,12 @@ def test_two_final_checkpoints_that_contradict_need_a_third_of_double_voters_who
         assert {*after.checkpoint.expelled.values()} == {2}
 
 
-def test_with_fewer_double_voters_only_one_side_is_final() -> None:
+def test_with_fewer_equivocators_only_one_branch_finalises() -> None:
     _, (one, other) = finalised(7, (0, 1, 2, 3, 4), (3, 4, 5, 6))
     assert (one.final.hour, other.final.hour) == (1, 0)
 
 
-def test_below_seven_voters_the_server_alone_can_make_two_histories_final() -> None:
+def test_below_seven_voters_fallback_proposer_can_finalise_two_branches() -> None:
     village, (one, other) = finalised(5, (0, 1, 2), (0, 3, 4))
     assert one.final.hour == other.final.hour == 1
     assert one.final.block != other.final.block
@@ -520,7 +520,7 @@ def test_below_seven_voters_the_server_alone_can_make_two_histories_final() -> N
     assert village.law.server == village.nodes[0]
 
 
-def test_a_source_is_final_only_when_the_hour_after_it_was_justified_from_it() -> None:
+def test_source_is_finalised_only_by_justifying_the_next_epoch() -> None:
     village = Village(7, LASTING)
     village.rules = Rules(village.law, verify, verify_proof)
     first = village.after(village.genesis, 1)
@@ -535,13 +535,13 @@ def test_a_source_is_final_only_when_the_hour_after_it_was_justified_from_it() -
     assert joined.at_final.point == joined.final
 
 
-def test_votes_of_the_hour_before_still_count_and_those_before_that_do_not() -> None:
+def test_votes_of_previous_epoch_count_and_older_ones_are_rejected() -> None:
     village = Village(3, LASTING)
     village.rules = Rules(village.law, verify, verify_proof)
     first = village.after(village.genesis, 1)
     votes = village.votes(village.at(first, 5))
     part = village.after(first, 5, BlockBody(votes=votes[1:]))
-    assert part.justified.hour == 0  # without the Server
+    assert part.justified.hour == 0  # the fallback proposer has not voted
     late = village.after(part, 9, BlockBody(votes=votes[:1]))
     assert late.justified.hour == 1
     assert late.links == {(Point(0, village.genesis.id), Point(1, first.id)): frozenset(village.nodes)}
@@ -549,7 +549,7 @@ def test_votes_of_the_hour_before_still_count_and_those_before_that_do_not() -> 
         village.after(part, 12, BlockBody(votes=votes[:1]))
 
 
-def test_a_pool_leads_signs_with_its_keys_and_is_expelled_as_one() -> None:
+def test_pool_proposes_with_multisig_and_is_expelled_as_a_whole() -> None:
     village = Village(3, DEVNET)
     village.rules = Rules(village.law, verify, verify_proof)
     name = pool_id(pool(), NETWORK)
@@ -587,6 +587,6 @@ def test_a_pool_leads_signs_with_its_keys_and_is_expelled_as_one() -> None:
         village.after(led, slot + 1, half, SERVER_RANK)
 
 
-def test_the_body_of_a_header_is_bound_by_its_digest(place: Place) -> None:
+def test_header_commits_to_body_digest(place: Place) -> None:
     block = place.block(votes=(vote(place),))
     assert block.header.body == body_digest(block.body) != body_digest(BlockBody())

@@ -1,4 +1,4 @@
-"""ECVRF gives the RFC's values, one output a key and input, and None for everything else that can be sent."""
+"""ECVRF: matches the RFC vectors, has one output per key and input, and returns None for any invalid proof."""
 
 from hashlib import sha512
 from typing import Any
@@ -34,11 +34,11 @@ ORDER_8 = bytes.fromhex("26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b138028
 TORSION = [IDENTITY]
 for _ in range(7):
     TORSION.append(crypto_core_ed25519_add(TORSION[-1], ORDER_8))
-"""The eight points of small order: the multiples of one of order 8 that libsodium's own list names."""
+"""The eight points of small order: the multiples of an order-8 point from libsodium's blocklist."""
 
 NO_POINT = (2).to_bytes(32, "little")
 REDUCIBLE = [(y | sign << 255).to_bytes(32, "little") for y in range(PRIME, 2**255) for sign in (0, 1)]
-"""Every encoding of a y that is not below the prime; libsodium's addition would reduce it."""
+"""All encodings with y at or above the field prime; libsodium's point addition would reduce them."""
 
 BAD_POINTS = {
     "of no point": NO_POINT,
@@ -58,13 +58,13 @@ def unhex(case: dict[str, Any], *names: str) -> list[bytes]:
 
 
 def secret_scalar(secret: bytes) -> bytes:
-    """RFC 8032's x, from the integer's side: bits 0, 1, 2 and 255 off, 254 on."""
+    """Compute the RFC 8032 secret scalar arithmetically: clear bits 0, 1, 2 and 255, and set bit 254."""
     number = int.from_bytes(sha512(secret).digest()[:32], "little") % 2**254
     return (number - number % 8 + 2**254).to_bytes(32, "little")
 
 
 def by_hand(suite: Suite, gamma: bytes, number: int) -> bytes:
-    """A proof for SECRET and ALPHA of any Gamma and with any nonce: what a cheating owner can put together."""
+    """Build a proof for SECRET and ALPHA with an arbitrary Gamma and nonce, as a dishonest key owner could."""
     base, nonce = vrf._encode_to_curve(PUBLIC, ALPHA, suite), number.to_bytes(32, "little")
     u, v = crypto_scalarmult_ed25519_base_noclamp(nonce), crypto_scalarmult_ed25519_noclamp(nonce, base)
     challenge = sha512(bytes([suite, 2]) + PUBLIC + base + gamma + u + v + b"\x00").digest()[:16]
@@ -73,7 +73,7 @@ def by_hand(suite: Suite, gamma: bytes, number: int) -> bytes:
 
 
 @PROOFS
-def test_keys_proofs_and_outputs_are_those_of_the_rfc(case: dict[str, Any]) -> None:
+def test_keys_proofs_and_outputs_match_rfc_vectors(case: dict[str, Any]) -> None:
     secret, public, alpha, pi, beta, x = unhex(case, "secret", "public", "alpha", "pi", "beta", "x")
     suite = Suite(case["suite"])
     assert public_key(secret) == public == KeyPair.from_seed(secret).public
@@ -84,7 +84,7 @@ def test_keys_proofs_and_outputs_are_those_of_the_rfc(case: dict[str, Any]) -> N
 
 
 @PROOFS
-def test_what_is_hashed_on_the_way_is_that_of_the_rfc(case: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_intermediate_values_match_rfc_vectors(case: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
     secret, public, alpha, pi, h, k, u, v = unhex(case, "secret", "public", "alpha", "pi", "h", "k", "u", "v")
     suite = Suite(case["suite"])
     challenge_of = vrf._challenge
@@ -107,7 +107,7 @@ def test_what_is_hashed_on_the_way_is_that_of_the_rfc(case: dict[str, Any], monk
 
 
 @pytest.mark.parametrize("case", VECTORS["encodings"], ids=lambda case: case["message"][:16])
-def test_elligator_is_that_of_rfc_9380(case: dict[str, str]) -> None:
+def test_elligator_matches_rfc_9380_vectors(case: dict[str, str]) -> None:
     def encoded(x: str, y: str) -> bytes:
         return (int(y, 16) | (int(x, 16) & 1) << 255).to_bytes(32, "little")
 
@@ -117,7 +117,7 @@ def test_elligator_is_that_of_rfc_9380(case: dict[str, str]) -> None:
     assert vrf._clear_cofactor(vrf._elligator(u)) == encoded(case["px"], case["py"])
 
 
-def test_the_examples_are_all_there() -> None:
+def test_vectors_are_complete() -> None:
     assert [(case["example"], case["suite"]) for case in VECTORS["proofs"]] == [
         *((example, 3) for example in (16, 17, 18)),
         *((example, 4) for example in (19, 20, 21)),
@@ -126,17 +126,17 @@ def test_the_examples_are_all_there() -> None:
 
 
 @given(st.integers(1, PRIME - 1))
-def test_elligator_maps_every_number_into_the_subgroup_of_prime_order(u: int) -> None:
+def test_elligator_maps_into_prime_order_subgroup(u: int) -> None:
     assert crypto_core_ed25519_is_valid_point(vrf._clear_cofactor(vrf._elligator(u)))
 
 
-def test_elligator_at_zero_is_the_identity_once_the_cofactor_is_cleared() -> None:
+def test_elligator_of_zero_is_identity_after_cofactor_clearing() -> None:
     assert vrf._clear_cofactor(vrf._elligator(0)) == IDENTITY
     assert vrf._multiply(b"\x05" + bytes(31), IDENTITY) == IDENTITY
 
 
-def test_bytes_are_interpreted_as_rfc_8032_decodes_them() -> None:
-    y = 4  # of a point, and the same with its other x
+def test_point_decoding_follows_rfc_8032() -> None:
+    y = 4  # a valid y, encoded with both signs of x
     point, mirrored = y.to_bytes(32, "little"), (y | 1 << 255).to_bytes(32, "little")
     assert crypto_core_ed25519_is_valid_point(vrf._interpret(point))
     assert vrf._interpret(point) == crypto_core_ed25519_sub(IDENTITY, vrf._interpret(mirrored)) != IDENTITY
@@ -147,7 +147,7 @@ def test_bytes_are_interpreted_as_rfc_8032_decodes_them() -> None:
 
 
 @given(st.binary(min_size=32, max_size=32), st.binary(max_size=200), st.sampled_from(Suite))
-def test_an_owner_proves_the_one_output_of_each_input(secret: bytes, alpha: bytes, suite: Suite) -> None:
+def test_proof_is_deterministic_and_bound_to_key_input_and_suite(secret: bytes, alpha: bytes, suite: Suite) -> None:
     public, proof = public_key(secret), prove(secret, alpha, suite)
     beta = verify(public, alpha, proof, suite)
     assert valid_key(public)
@@ -167,7 +167,7 @@ def test_an_owner_proves_the_one_output_of_each_input(secret: bytes, alpha: byte
 
 
 @given(st.integers(1, ORDER - 1), st.sampled_from(Suite))
-def test_another_nonce_is_another_proof_of_the_same_output(nonce: int, suite: Suite) -> None:
+def test_different_nonce_gives_different_proof_of_same_output(nonce: int, suite: Suite) -> None:
     proof = prove(SECRET, ALPHA, suite)
     other = by_hand(suite, proof[:32], nonce)
     assert other != proof
@@ -175,7 +175,7 @@ def test_another_nonce_is_another_proof_of_the_same_output(nonce: int, suite: Su
 
 
 @given(st.integers(1, ORDER - 1), st.sampled_from(Suite))
-def test_the_owner_cannot_prove_another_output(factor: int, suite: Suite) -> None:
+def test_key_owner_cannot_prove_another_output(factor: int, suite: Suite) -> None:
     base = vrf._encode_to_curve(PUBLIC, ALPHA, suite)
     true = prove(SECRET, ALPHA, suite)[:32]
     false = crypto_scalarmult_ed25519_noclamp(factor.to_bytes(32, "little"), base)
@@ -185,29 +185,29 @@ def test_the_owner_cannot_prove_another_output(factor: int, suite: Suite) -> Non
 
 
 @pytest.mark.parametrize("torsion", TORSION[1:], ids=lambda torsion: torsion.hex()[:8])
-def test_a_gamma_of_mixed_order_is_refused_even_where_the_equations_hold(torsion: bytes) -> None:
+def test_mixed_order_gamma_is_rejected_even_if_equations_hold(torsion: bytes) -> None:
     gamma = crypto_core_ed25519_add(prove(SECRET, ALPHA)[:32], torsion)
-    assert not crypto_core_ed25519_is_valid_point(gamma)  # PyNaCl before 1.6.2 lets the one of 4·T in: CVE-2025-69277
+    assert not crypto_core_ed25519_is_valid_point(gamma)  # PyNaCl before 1.6.2 accepts the 4·T case (CVE-2025-69277)
     proofs = (by_hand(Suite.ELL2, gamma, nonce) for nonce in range(1, 1000))
-    whole = next(proof for proof in proofs if proof[32] % 8 == 0)  # c·T is the identity: V is as the prover has it
+    whole = next(proof for proof in proofs if proof[32] % 8 == 0)  # c·T is the identity, so V matches the prover's
     assert vrf._clear_cofactor(gamma) == vrf._clear_cofactor(prove(SECRET, ALPHA)[:32])
     assert verify(PUBLIC, ALPHA, whole) is None
 
 
 @pytest.mark.parametrize("torsion", TORSION[1:], ids=lambda torsion: torsion.hex()[:8])
-def test_a_key_of_mixed_order_is_refused(torsion: bytes) -> None:
+def test_mixed_order_key_is_rejected(torsion: bytes) -> None:
     mixed = crypto_core_ed25519_add(PUBLIC, torsion)
     assert not valid_key(mixed)
     assert verify(mixed, ALPHA, prove(SECRET, ALPHA)) is None
 
 
-def test_the_points_of_small_order_are_the_eight() -> None:
+def test_torsion_list_has_all_eight_points() -> None:
     assert len(set(TORSION)) == 8
     assert crypto_core_ed25519_add(TORSION[-1], ORDER_8) == IDENTITY
 
 
 @pytest.mark.parametrize("point", BAD_POINTS.values(), ids=BAD_POINTS.keys())
-def test_bad_encodings_are_no_key_and_no_gamma(point: bytes) -> None:
+def test_invalid_point_is_rejected_as_key_and_as_gamma(point: bytes) -> None:
     proof = prove(SECRET, ALPHA)
     assert not valid_key(point)
     assert verify(point, ALPHA, proof) is None
@@ -216,7 +216,7 @@ def test_bad_encodings_are_no_key_and_no_gamma(point: bytes) -> None:
 
 
 @SUITES
-def test_no_bit_of_a_proof_or_key_can_be_flipped(suite: Suite) -> None:
+def test_any_flipped_proof_or_key_bit_fails_verification(suite: Suite) -> None:
     proof = prove(SECRET, ALPHA, suite)
     assert verify(PUBLIC, ALPHA, proof, suite) is not None
     for bit in range(640):
@@ -227,7 +227,7 @@ def test_no_bit_of_a_proof_or_key_can_be_flipped(suite: Suite) -> None:
         assert verify(other, ALPHA, proof, suite) is None, bit
 
 
-def test_s_has_one_spelling() -> None:
+def test_non_canonical_scalar_is_rejected() -> None:
     proof = prove(SECRET, ALPHA)
     s = int.from_bytes(proof[48:], "little")
     for multiple in range(1, (2**256 - s) // ORDER + 1):
@@ -236,19 +236,19 @@ def test_s_has_one_spelling() -> None:
         assert verify(PUBLIC, ALPHA, proof[:48] + absurd.to_bytes(32, "little")) is None
 
 
-def test_a_proof_has_eighty_bytes() -> None:
+def test_proof_must_be_eighty_bytes() -> None:
     proof = prove(SECRET, ALPHA)
     for false in (b"", proof[:-1], proof + b"\x00", b"\x00" + proof, proof * 2, proof[:32]):
         assert verify(PUBLIC, ALPHA, false) is None
 
 
 @given(st.binary(max_size=40) | st.just(PUBLIC), st.binary(max_size=100) | st.binary(min_size=80, max_size=80))
-def test_whatever_is_sent_raises_nothing(public: bytes, proof: bytes) -> None:
+def test_arbitrary_input_returns_none_without_exception(public: bytes, proof: bytes) -> None:
     assert verify(public, ALPHA, proof) is None
     assert verify(PUBLIC, ALPHA, prove(SECRET, ALPHA)[:32] + proof[32:80]) is None
 
 
-def test_a_challenge_or_response_of_zero_is_counted_with_as_any_other(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_zero_challenge_or_response_is_handled_like_any_scalar(monkeypatch: pytest.MonkeyPatch) -> None:
     proof = prove(SECRET, ALPHA)
     beta, gamma, one = verify(PUBLIC, ALPHA, proof), proof[:32], b"\x01" + bytes(31)
     for c, s in ((bytes(16), ZERO), (bytes(16), one), (proof[32:48], ZERO)):
@@ -268,7 +268,7 @@ def test_a_challenge_or_response_of_zero_is_counted_with_as_any_other(monkeypatc
 
 
 @pytest.mark.parametrize("size", [0, 31, 33, 64])
-def test_a_secret_has_32_bytes(size: int) -> None:
+def test_secret_must_be_32_bytes(size: int) -> None:
     with pytest.raises(ValueError):
         public_key(bytes(size))
     with pytest.raises(ValueError):

@@ -1,8 +1,8 @@
-"""Towns: replicas of a few nodes that hear each other at once, on a time that is driven by hand.
+"""A small in-memory network of consensus participants with instant delivery and a manually driven clock.
 
-What a participant wants is done as a host does it: rows are kept, what is spread reaches everybody of the same side, a
-payload is valid when its header names it. Every list of wishes is looked at: no journal row may come after something
-that is sent.
+The network executes each participant's actions as a real host would: it stores rows, delivers broadcasts to every node
+in the same partition, and treats a payload as valid if it matches the header's digest. It also asserts that in every
+list of actions the journal rows come before any broadcast.
 """
 
 from collections import deque
@@ -41,7 +41,7 @@ from tests.consensus.worlds import FULL, NETWORK, Village, key
 
 BEGAN: Final = Millis(1_000_000)
 LASTING: Final = replace(DEVNET, era_hours=100, month_hours=100)
-"""A devnet whose first ERA does not end within a test."""
+"""Devnet parameters whose first era outlasts any test."""
 SLOT: Final = DEVNET.slot_ms
 EMPTY: Final = blake3(b"").digest()
 
@@ -51,7 +51,7 @@ _CHECKED: dict[Any, bool] = {}
 
 
 def verify(public: bytes, signature: bytes, message: bytes) -> bool:
-    """As libsodium says, asked once."""
+    """Verify a signature with libsodium, caching the result."""
     asked = public, signature, message
     if asked not in _CHECKED:
         _CHECKED[asked] = verify_as_is(*asked)
@@ -59,7 +59,7 @@ def verify(public: bytes, signature: bytes, message: bytes) -> bool:
 
 
 def verify_proof(public: bytes, alpha: bytes, proof: bytes) -> bytes | None:
-    """The output of a proof, worked out once."""
+    """Verify a VRF proof and return its output, caching the result."""
     asked = public, alpha, proof
     if asked not in _PROVEN:
         _PROVEN[asked] = vrf.verify(*asked)
@@ -68,7 +68,7 @@ def verify_proof(public: bytes, alpha: bytes, proof: bytes) -> bytes | None:
 
 
 class Dweller:
-    """A node: its participant, what it kept, what it waits for, and what it told."""
+    """A simulated node: its participant, stored rows, timers and emitted events."""
 
     def __init__(self, town: "Town", number: int, rows: Rows) -> None:
         self.number, self.node, self.rows = number, town.village.nodes[number], rows
@@ -82,24 +82,24 @@ class Dweller:
         self.proving: list[Prove] = []
 
     def told(self, kind: type) -> list[Any]:
-        """Its facts of a kind."""
+        """Return the node's events of the given type."""
         return [fact for fact in self.facts if isinstance(fact, kind)]
 
     def spread(self, topic: Topic) -> list[bytes]:
-        """What it spread of a topic."""
+        """Return the records that the node broadcast on a topic."""
         return [one.data for one in self.sent if one.topic is topic]
 
     def stored(self, table: str, key: bytes) -> bytes | None:
-        """A row that it kept."""
+        """Return a stored row, or None."""
         return self.rows.get((table, (key,)))
 
     def votes(self) -> list[SignedVote]:
-        """Its votes."""
+        """Return the votes that the node broadcast."""
         return [read_vote(data) for data in self.spread(Topic.VOTES)]
 
 
 class Town:
-    """Some founders, all of them up and on one side at first; with work they report each HOUR."""
+    """A network of founders, initially all running and connected. With `work`, each submits a report every epoch."""
 
     def __init__(self, founders: int, params: Params = LASTING, work: Work | None = None, difficulty: int = 1) -> None:
         self.village = Village(founders, params, difficulty)
@@ -111,13 +111,13 @@ class Town:
         self.up: dict[int, Dweller] = {}
         self.down: dict[int, Rows] = {}
         self.dying: set[NodeId] = set()
-        """Nodes that die while their payloads are built."""
+        """Nodes that crash while building a payload."""
         self._queue: deque[Callable[[], Any]] = deque()
         for number in range(founders):
             self.start(number)
 
     def own(self, number: int) -> LocalKeys:
-        """What a node is given of its own."""
+        """Return a node's local keys."""
         me = key(number)
 
         def new_keys(era: int) -> EraKeys:
@@ -134,7 +134,7 @@ class Town:
         )
 
     def report(self, state: State, hour: int, node: NodeId, work: Work = FULL) -> SignedReport:
-        """A node's report, signed by all its witnesses."""
+        """Return a node's report, signed by all its witnesses."""
         at = checkpoint_at_epoch(state, hour)
         assert at is not None
         members = at.registry.members
@@ -145,10 +145,10 @@ class Town:
         made = assemble(node, hour, root, said)
         return SignedReport(made, signing[node].sign_as_is(report_signable(made, NETWORK)))
 
-    # who is there
+    # membership
 
     def start(self, number: int, rows: Mapping[Any, bytes] | None = None) -> Dweller:
-        """A node starts with what it kept, and meets its side."""
+        """Start a node from its stored rows and connect it to its partition."""
         kept = self.down.pop(number, {}) if rows is None else dict(rows)
         made = self.up[number] = Dweller(self, number, kept)
         self.do(made, made.participant.start(self.now))
@@ -156,34 +156,34 @@ class Town:
         return made
 
     def stop(self, *numbers: int) -> None:
-        """Nodes die."""
+        """Crash nodes, keeping their stored rows."""
         for number in numbers:
             self.down[number] = self.up.pop(number).rows
 
     def part(self, *sides: Sequence[int]) -> None:
-        """From now on each side hears itself only; all on one side are whole again."""
+        """Partition the network into `sides`; a single side with all nodes heals it."""
         self.sides = {number: side for side, numbers in enumerate(sides) for number in numbers}
         self.meet()
 
     def meet(self) -> None:
-        """Everybody learns of everybody on its side, and asks."""
+        """Connect all nodes within each partition and let them sync."""
         for one in self.up.values():
             for other in self.side(one):
                 self.do(one, one.participant.peer_up(other.node))
         self.settle()
 
     def side(self, dweller: Dweller) -> list[Dweller]:
-        """Who hears a node."""
+        """Return the other running nodes in a node's partition."""
         return [
             one
             for one in self.up.values()
             if one is not dweller and self.sides[one.number] == self.sides[dweller.number]
         ]
 
-    # what happens
+    # event processing
 
     def do(self, dweller: Dweller, doing: Iterable[ConsensusAction]) -> None:
-        """What a participant wants."""
+        """Execute a participant's actions."""
         wanted = [*doing]
         kinds = [
             "sent" if isinstance(one, Spread) else "row" for one in wanted if is_row(one) or isinstance(one, Spread)
@@ -222,7 +222,7 @@ class Town:
                     dweller.proving.append(one)
 
     def give(self, dweller: Dweller, topic: Topic, data: bytes, author: NodeId) -> Any:
-        """A node hears a record; what becomes of it."""
+        """Deliver a record to a node and return its acceptance result."""
         heard, doing = dweller.participant.on_record(self.now, topic, data, author)
         self.do(dweller, doing)
         return heard
@@ -234,12 +234,12 @@ class Town:
             self.do(dweller, dweller.participant.on_sync_response(self.now, peer, answer)[1])
 
     def settle(self) -> None:
-        """Until nobody has anything to say."""
+        """Process queued messages until none remain."""
         while self._queue:
             self._queue.popleft()()
 
     def run(self, slot: int, into: int = -1) -> None:
-        """Until just before a slot, or so many ms into it."""
+        """Run until just before `slot`, or until `into` milliseconds after its start."""
         until = BEGAN + slot * self.params.slot_ms + into
         while True:
             due = [(at, one.number, name) for one in self.up.values() for name, at in one.timers.items()]
@@ -263,29 +263,29 @@ class Town:
                 made = self.report(state, slot // size - 1, dweller.node, self.work)
                 self.do(dweller, dweller.participant.submit(made))
 
-    # what came of it
+    # results
 
     def heads(self) -> set[Digest]:
-        """The heads that nodes have."""
+        """Return the head IDs of the running nodes."""
         return {one.participant.head().id for one in self.up.values()}
 
     def finals(self) -> set[int]:
-        """The HOURs of their last final checkpoints."""
+        """Return the epochs of the running nodes' latest finalised checkpoints."""
         return {one.participant.head().final.hour for one in self.up.values()}
 
 
 def is_row(one: ConsensusAction) -> bool:
-    """Whether it is a journal's row."""
+    """Return whether an action stores a journal row."""
     return isinstance(one, Keep) and one.table == "journal"
 
 
 def is_payable(block: Block) -> bool:
-    """Whether a header names its payload."""
+    """Return whether the block's payload matches the digest in its header."""
     return block.header.payload == blake3(block.body.payload).digest()
 
 
 def kept(participant: ConsensusParticipant) -> tuple[Any, ...]:
-    """All that a participant knows, to be compared."""
+    """Return a comparable snapshot of a participant's state."""
     pools = participant.pools
     return (
         participant.head().id,
@@ -301,5 +301,5 @@ def kept(participant: ConsensusParticipant) -> tuple[Any, ...]:
 
 
 def signed_by(pair: KeyPair) -> NodeId:
-    """Whose key it is."""
+    """Return the node ID of a key pair."""
     return NodeId(pair.public)

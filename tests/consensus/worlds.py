@@ -1,6 +1,4 @@
-"""Small worlds for the tests of the consensus: fixed keys, a genesis, and blocks, votes and reports as honest nodes
-make them.
-"""
+"""Fixtures for consensus tests: fixed keys, a genesis, and builders for honest blocks, votes and reports."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -24,23 +22,24 @@ from consensus.signing import KeyPair, verify_as_is
 
 NETWORK: Final = Network(bytes(range(32)))
 FULL: Final = Work(4_000_000, 1_000_000, 1_000)
-"""Of an HOUR with as much storage and relay as count."""
+"""An epoch's work with the maximum storage and relay that earn credit."""
 
 
 @cache
 def key(number: int) -> KeyPair:
-    """The identity of a node; in the first ERA also its era key and its VRF key."""
+    """Return a node's identity key, which is also its era key and VRF key in the first era."""
     return KeyPair.from_seed(number.to_bytes(32, "big"))
 
 
 def named(number: int) -> Digest:
-    """A digest that is recognised in a dump."""
+    """Return a digest that is easy to recognise in a dump."""
     return Digest(number.to_bytes(32, "big"))
 
 
 class Village:
-    """A genesis with founders, who stay as they are for as long as nobody registers; `nodes` are in the founders'
-    order.
+    """A genesis and builders for its founders' records; `nodes` is in founder order.
+
+    The founders remain the members until a node registers.
     """
 
     def __init__(self, founders: int, params: Params = DEVNET, difficulty: int = 1) -> None:
@@ -51,28 +50,28 @@ class Village:
         self.genesis = genesis_state(self.law, genesis_registry(self.nodes, {}))
 
     def at(self, state: State, slot: int) -> State:
-        """The state at the beginning of a slot."""
+        """Return the state at the start of a slot."""
         return at_slot(self.law, state, slot)
 
     def header(self, parent: State, slot: int, body: BlockBody, rank: int = 0) -> BlockHeader:
-        """The header of a rank's block on top of another."""
+        """Return the header of the given rank's block on top of `parent`."""
         state = self.at(parent, slot)
         entity = (*leaders(self.law, state, slot), *([self.law.server] * 7))[rank]
         proof = vrf.prove(self.keys[entity].secret[:32], vrf_input(NETWORK, state.seed, slot))
         return BlockHeader(slot, rank, parent.id, entity, proof, body_digest(body), named(0), state.state)
 
     def block(self, parent: State, slot: int, body: BlockBody | None = None, rank: int = 0) -> Block:
-        """A rank's block on top of another."""
+        """Return the given rank's signed block on top of `parent`."""
         body = BlockBody() if body is None else body
         header = self.header(parent, slot, body, rank)
         return Block(sign_header(header, self.keys[header.entity], NETWORK), body)
 
     def after(self, parent: State, slot: int, body: BlockBody | None = None, rank: int = 0) -> State:
-        """The state after such a block."""
+        """Return the state after applying such a block."""
         return extend(self.rules, parent, self.block(parent, slot, body, rank))
 
     def vote(self, state: State, voter: int, head: Digest | None = None, source: int | None = None) -> SignedVote:
-        """A founder's vote in a state's HOUR, from the highest justified checkpoint or that of an HOUR."""
+        """Return a founder's vote in the state's epoch, from epoch `source` or the highest justified checkpoint."""
         at, node = state.checkpoint, self.nodes[voter]
         hour = max(at.justified) if source is None else source
         successors = voters_root(at.successors, NETWORK)
@@ -80,13 +79,13 @@ class Village:
         return sign_vote(vote, key(voter), NETWORK)
 
     def votes(self, state: State) -> tuple[SignedVote, ...]:
-        """All founders' votes in a state's HOUR."""
+        """Return all founders' votes in the state's epoch."""
         return tuple(self.vote(state, voter) for voter in range(len(self.nodes)))
 
     def report(
         self, state: State, hour: int, number: int, work: Work = FULL, silent: Sequence[int] = ()
     ) -> SignedReport:
-        """A founder's report of an HOUR, signed by its witnesses but for those at some places of the draw."""
+        """Return a founder's report for an epoch, signed by its witnesses except those at the `silent` indices."""
         at = checkpoint_at_epoch(state, hour)
         assert at is not None
         node, root = self.nodes[number], named(0)
@@ -100,7 +99,7 @@ class Village:
         return SignedReport(made, key(number).sign_as_is(report_signable(made, NETWORK)))
 
     def registration(self, state: State, number: int, pool: bytes | None = None) -> SignedRegistration:
-        """A node's registration for the next ERA with its identity's key for everything, in a world without work."""
+        """Return a registration for the next era that uses the identity key for all roles and has no proof of work."""
         at, keys = state.checkpoint, key(number)
         return sign_registration(
             Registration(
@@ -120,10 +119,10 @@ class Village:
 
 
 def sign_registration(one: Registration, keys: KeyPair) -> SignedRegistration:
-    """A registration with its node's signature."""
+    """Sign a registration with the node's key."""
     return SignedRegistration(one, keys.sign_as_is(registration_signable(one, NETWORK)))
 
 
 def renamed(state: State, name: Digest, **changes: object) -> State:
-    """A state of another name, for trees in which blocks carry nothing."""
-    return replace(state, id=name, **changes)  # type: ignore[arg-type]  # the names are those of its fields
+    """Return a copy of a state with another ID, for trees of empty blocks."""
+    return replace(state, id=name, **changes)  # type: ignore[arg-type]  # the keys are field names

@@ -1,7 +1,7 @@
-"""The entries of `consensus_v1.json`, every record of the consensus and what things are called, and `history_v4.json`,
-a network's first HOURs.
+"""Generators for `consensus_v1.json` (all consensus records and digests) and `history_v4.json` (a network's first
+epochs).
 
-Keys are those of tests/consensus/worlds.py: the key of number n has the seed n in 32 bytes, big-endian.
+Keys come from tests/consensus/worlds.py: the seed of key n is n as 32 big-endian bytes.
 """
 
 from typing import Any, Final
@@ -95,7 +95,7 @@ PROOF: Final = text(0x30, 80)
 
 
 def header(body: BlockBody, rank: int = 2) -> BlockHeader:
-    """A header for a body."""
+    """Return a header for a body."""
     return BlockHeader(1 << 35, rank, named(9), ME, PROOF, body_digest(body), named(10), named(11))
 
 
@@ -136,7 +136,7 @@ AGREED: Final[tuple[Entry, ...]] = (
 
 
 def names() -> dict[str, str]:
-    """What records are called, what is signed of them, and what is drawn."""
+    """Return the IDs, signable bytes and sortition results of the records."""
     nodes = [NodeId(named(number)) for number in range(40)]
     drawn = witnesses(NETWORK, named(12), 1 << 33, nodes[3], {one: one for one in nodes}, nodes)
     electors = [Voter(NodeId(named(number)), named(1_000 + number)) for number in range(ERA_LOT + 8)]
@@ -163,8 +163,9 @@ def names() -> dict[str, str]:
 
 
 def history() -> list[dict[str, Any]]:
-    """The first blocks of a devnet of four: with votes, reports, registrations, an uncle, a double vote and empty
-    slots.
+    """Return the first blocks of a four-node devnet.
+
+    They cover votes, reports, registrations, an uncle, a double vote and empty slots.
     """
     world = Village(4)
     state, made = world.genesis, []
@@ -194,7 +195,7 @@ def history() -> list[dict[str, Any]]:
 
 
 def told(world: Village, state: State) -> dict[str, Any]:
-    """What is known after a block."""
+    """Return a summary of the state after a block."""
     at = state.checkpoint
     return {
         "id": state.id.hex(),
@@ -207,7 +208,7 @@ def told(world: Village, state: State) -> dict[str, Any]:
 
 
 def history_v4() -> dict[str, Any]:
-    """The first ten HOURs of a devnet of four, whose draw goes by work in the last of them."""
+    """Return the first ten epochs of a four-node devnet; in the last, leader election is weighted by work."""
     world = Village(4)
     return {
         "origin": (
@@ -221,7 +222,10 @@ def history_v4() -> dict[str, Any]:
 
 
 def consensus_v1() -> dict[str, Any]:
-    """Records, names and the genesis of a devnet of four; the stored file has blocks of before history_v2, too."""
+    """Return the records, digests and genesis of a four-node devnet.
+
+    The stored file also contains blocks that predate history_v2.
+    """
     world = Village(4)
     first = world.genesis.checkpoint
     return {

@@ -1,4 +1,4 @@
-"""The vectors of storage receipts, challenges and placement, version 1, for make.py."""
+"""Version 1 vectors for storage receipts, challenges and placement, used by make.py."""
 
 from typing import Any
 
@@ -43,7 +43,7 @@ REGISTRY = tuple(
 
 
 def beacon_v1() -> dict[str, Any]:
-    """One of everything: keys, records with their signatures, drawn segments, an answer, orders, lots."""
+    """Return one of each: keys, signed records, challenges, a response, placement orders and watcher selection."""
     holders = tuple(sorted(one.node for one in REGISTRY[:MEMBERS_MAX]))
     drawn = lots(NETWORK, SEED, CHUNK, 1 << 33)
     keys = [placement_key(NETWORK, SEED, CHUNK, j) for j in range(3)]

@@ -1,4 +1,4 @@
-"""The entries of `catalog_v1.json`: an index page and everything that leads to it or is in it."""
+"""The entries of `catalog_v1.json`: an index page, its contents and the records that point to it."""
 
 from typing import Any
 
