@@ -1,8 +1,7 @@
-"""A network that pays over a sandbox of TRON: founded, with a payroll of its own, and a program that sends a batch and
-can be killed.
+"""A network with payouts set up on a TRON sandbox and a fixed payroll, and a batch sender that tests can kill.
 
-python -P -m tests.node.payouts.payer FOLDER URL PAYOUTS BATCH      sends the batch with what FOLDER remembers, and
-prints how many are paid
+`python -P -m tests.node.payouts.payer FOLDER URL PAYOUTS BATCH` sends the batch, resuming from the state in FOLDER, and
+prints the number of confirmed transactions.
 """
 
 import sys
@@ -44,7 +43,7 @@ INCOME = 5_000 * USDT
 
 
 class Lists:
-    """The payroll of MONTH 0: everybody holds as much."""
+    """The payroll of payout period 0, in which all accounts have the same balance."""
 
     def __init__(self, income: int = INCOME, people: Collection[Address] = PEOPLE) -> None:
         found = Snapshot(9, Digest(b"\x09" * 32), dict.fromkeys(people, 10**18), ())
@@ -56,7 +55,7 @@ class Lists:
 
 
 class PayingNetwork:
-    """What signers and a sending node do."""
+    """The actions of the signers and of a sending node."""
 
     def __init__(self, box: RunningSandbox, asked: Tron, store: Store, payouts: Payouts, faucet: Faucet) -> None:
         self.box, self.tron, self.store, self.payouts, self.faucet = box, asked, store, payouts, faucet
@@ -68,10 +67,10 @@ class PayingNetwork:
         return (await self.preparing(lists).prepare(0, 300_000, {})).batch
 
     async def pause(self, secret: bytes, *, pause: bool) -> list[Address]:
-        """The routers that a person with that key has stopped, or let go on."""
+        """Pause or resume payouts with this key, and return the routers that changed."""
 
         async def tell(_facts: Mapping[str, Any]) -> None:
-            """Nobody waits."""
+            """Ignore progress events."""
 
         control = ControlServer(Path())
         PayoutPauseApi(self.payouts, self.tron, self.faucet.outbox, {address_of(secret): secret}).register(control)
@@ -103,7 +102,7 @@ async def sending(asked: Tron, store: Store, payouts: Payouts, folder: Path) -> 
 
 @asynccontextmanager
 async def paying(folder: Path) -> AsyncIterator[PayingNetwork]:
-    """A network whose treasury has the income, and enough TRX."""
+    """Yield a network whose treasury holds the income and enough TRX."""
     async with (
         sandbox(folder, lag=0) as box,
         tron([box.url], None, may_be_plain=True) as asked,
@@ -116,7 +115,7 @@ async def paying(folder: Path) -> AsyncIterator[PayingNetwork]:
         await faucet.execute(TrxTransfer(faucet.address, address_of(AUTHOR), 2_000 * TRX))
 
         async def tell(_said: str) -> None:
-            """Nobody waits."""
+            """Ignore progress messages."""
 
         first, second, third = map(address_of, SIGNERS)
         caps = routers.Caps(10_000 * USDT, 10_000 * USDT)

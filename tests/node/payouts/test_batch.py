@@ -1,4 +1,4 @@
-"""Batches: every node makes the same transactions of one, a signature holds for one batch alone, and nobody is in it
+"""Batches: every node derives the same transactions, a signature is valid for one batch only, and no recipient appears
 twice.
 """
 
@@ -76,7 +76,7 @@ def word(batch: PayrollBatch, payment: PayrollPayment) -> KycAttestation:
     return KycAttestation(kyc, 99, sign_digest(KEYS[6], to_attest(NETWORK, PAYOUTS, batch, payment, kyc, 99)))
 
 
-def test_a_batch_gives_the_routers_their_money_and_has_them_pay_what_is_left_after_the_fee() -> None:
+def test_batch_funds_the_routers_and_pays_amounts_net_of_fees() -> None:
     orders = transactions(NETWORK, PAYOUTS, BATCH)
     assert [(one.to, one.amount) for one in orders] == [
         (PAYOUTS.router, 76 * USDT),
@@ -89,7 +89,7 @@ def test_a_batch_gives_the_routers_their_money_and_has_them_pay_what_is_left_aft
     assert said[1].operation == ContractCall(PAYOUTS.treasury, PAYOUTS.router, routers.disburse(payment))
 
 
-def test_a_node_workers_payment_waits_for_the_word_of_the_compliance_key() -> None:
+def test_node_operator_payment_waits_for_kyc_attestation() -> None:
     ready = with_attestations(BATCH, {BOB: word(BATCH, PAYMENTS[1])})
     orders = transactions(NETWORK, PAYOUTS, ready)
     assert [one.to for one in orders] == [PAYOUTS.router, PAYOUTS.kyc_router, ALICE, BOB, CAROL]
@@ -99,7 +99,7 @@ def test_a_node_workers_payment_waits_for_the_word_of_the_compliance_key() -> No
     assert operation.contract == PAYOUTS.kyc_router
 
 
-def test_two_of_three_signatures_go_with_each_transaction() -> None:
+def test_each_transaction_carries_two_of_three_signatures() -> None:
     approvals = [approved(BATCH, key) for key in SIGNERS]
     file = merge_batches([BatchFile(NETWORK, BATCH, (one,)) for one in approvals])
     assert read_batch(pack(file)) == file
@@ -125,19 +125,19 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("field", CHANGES)
-def test_a_signature_holds_for_one_batch_alone(field: str) -> None:
+def test_signature_is_valid_for_one_batch_only(field: str) -> None:
     orders = transactions(NETWORK, PAYOUTS, replace(BATCH, **{field: CHANGES[field]}))
     with pytest.raises(MalformedError, match=r"do not match this batch|belong to another batch"):
         check_approval(orders, approved(BATCH, SIGNERS[0]))
 
 
-def test_files_of_two_batches_are_not_put_together() -> None:
+def test_files_of_different_batches_are_not_merged() -> None:
     other = replace(BATCH, month=4)
     with pytest.raises(MalformedError, match="different batches"):
         merge_batches([BatchFile(NETWORK, BATCH, ()), BatchFile(NETWORK, other, ())])
 
 
-def test_an_account_is_paid_elsewhere_only_by_its_own_word() -> None:
+def test_payout_address_override_requires_the_accounts_signature() -> None:
     key = next(one for one in KEYS if address_of(one) == ALICE)
     to = Address(b"\x33" * 20)
     for signing, is_right in ((key, True), (KEYS[6], False)):
@@ -154,20 +154,20 @@ def test_an_account_is_paid_elsewhere_only_by_its_own_word() -> None:
 
 
 @given(st.permutations(PAYMENTS).filter(lambda found: tuple(found) != PAYMENTS), st.booleans())
-def test_payments_have_one_order_and_nobody_is_there_twice(payments: list[PayrollPayment], twice: bool) -> None:
+def test_payments_must_be_sorted_and_unique(payments: list[PayrollPayment], twice: bool) -> None:
     made = (*PAYMENTS, PAYMENTS[0]) if twice else tuple(payments)
     with pytest.raises(MalformedError, match="unsorted or contain a duplicate"):
         read_batch(pack(BatchFile(NETWORK, replace(BATCH, payments=made), ())))
 
 
 @given(st.binary(max_size=300))
-def test_other_bytes_are_no_batch(data: bytes) -> None:
+def test_arbitrary_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(MalformedError):
         read_batch(data)
 
 
 @given(st.integers(0, len(pack(BatchFile(NETWORK, BATCH, ()))) - 1), st.integers(1, 255))
-def test_a_damaged_batch_is_refused_or_says_something_else(at: int, by: int) -> None:
+def test_damaged_batch_is_rejected_or_decodes_differently(at: int, by: int) -> None:
     file = BatchFile(NETWORK, BATCH, ())
     data = bytearray(pack(file))
     data[at] ^= by

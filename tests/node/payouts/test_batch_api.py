@@ -1,4 +1,4 @@
-"""A batch's way through the payout calls, with every result checked against its declaration."""
+"""A batch passes through all payout calls, with every result checked against its declaration."""
 
 import os
 import time

@@ -18,11 +18,11 @@ ANN = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"
         f"\n# seen in May\nTRC20 address, papers\n{ANN} , passport 7",
     ],
 )
-def test_a_list_is_the_same_however_it_was_saved(text: str) -> None:
+def test_list_parses_the_same_in_every_format(text: str) -> None:
     assert parse_approved(text, "list") == {parse(ANN): "passport 7"}
 
 
 @pytest.mark.parametrize(("text", "number"), [(f"{ANN[:-1]},passport", 1), (f"{ANN},passport\nBob,passport", 2)])
-def test_a_line_that_names_no_account_is_named(text: str, number: int) -> None:
+def test_line_without_a_valid_account_is_reported_by_number(text: str, number: int) -> None:
     with pytest.raises(UsageError, match=f"line {number} of list"):
         parse_approved(text, "list")

@@ -1,6 +1,4 @@
-"""A MONTH is closed alike by every node that has its chain, and by one that has not from the list of another, which it
-proves.
-"""
+"""Closing a payout period: nodes with the full chain agree, and a node without it verifies another node's payroll."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -44,7 +42,7 @@ from tests.node.network_spec.test_network_file import DEVNET, PAYOUTS
 pytestmark = pytest.mark.component
 PAID = Digest(keccak256(b"Paid(bytes32,address,uint256,uint16)"))
 SLOTS = 12
-"""Of a MONTH: four HOURs of three."""
+"""Slots per payout period: four epochs of three slots."""
 OTHER, BOUGHT, LATE = (Address(bytes([at]) * 20) for at in (0x55, 0x66, 0x77))
 GENESIS = replace(DEVNET, created=Millis(1_000 * LAW.began_s), timing=Timing(LAW.slot_s, 3, 3, 4, 300, 3_000, 30))
 TERMS = PayingTerms(GENESIS, 1, Millis(0), (), replace(PAYOUTS, first_month=1))
@@ -52,20 +50,20 @@ CALENDAR = Timeline(Millis(GENESIS.created), 1_000 * LAW.slot_s, 3, 3)
 
 
 class Paid:
-    """The TRON of a test: what was paid into the treasury, when and by whom."""
+    """A fake TRON with the given payments into the treasury, as (time, payer, amount)."""
 
     def __init__(self, *paid: tuple[int, bytes, int]) -> None:
         self.paid = paid
         self.payments: list[tuple[int, Address, Digest, int]] = []
-        """When, by which router, the payment's id, and how much arrived."""
+        """Outgoing payments, as (time, router, payment ID, amount received)."""
         self.asked: list[tuple[int, int]] = []
-        """Between which times payments were asked for."""
+        """The time ranges for which outgoing payments were queried."""
 
     async def newest(self) -> BlockAt:
         return await self.block(ends(3))
 
     async def block(self, number: int) -> BlockAt:
-        return BlockAt(BlockRef(number, PAYOUTS.tron), Millis(number))  # a block is called by its time
+        return BlockAt(BlockRef(number, PAYOUTS.tron), Millis(number))  # a block's number is its time
 
     async def logs(self, contract: Address, topics: Any, since_ms: int, until_ms: int) -> list[TronLog]:
         if contract != PAYOUTS.usdt:
@@ -89,7 +87,7 @@ class Paid:
 
 
 def ends(month: int) -> int:
-    """The first millisecond after a MONTH."""
+    """Return the first millisecond after a payout period."""
     return GENESIS.created + (month + 1) * SLOTS * 1_000 * LAW.slot_s
 
 
@@ -104,7 +102,7 @@ TRON = Paid(
 
 
 def history() -> Hall:
-    """MONTHs 0, 1 and 2, and a block of the next one: each slot has a block but the last two of MONTH 1."""
+    """Build payout periods 0 to 2 and one block of period 3. Every slot has a block except the last two of period 1."""
     hall = Hall()
     hall.earn(1, ME, 5)
     hall.earn(2, OTHER, 15)
@@ -132,7 +130,7 @@ def node_of(hall: Any, folder: Path, hour: int = 12) -> PayrollCalculator:
 
 
 def later(hall: Hall, number: int) -> Any:
-    """A node that began at the accounts after a payload, and has executed what came since."""
+    """Return a node that started from the state after payload `number` and has executed all later payloads."""
     rows = MemoryRows()
     evm, name = Evm(rows, LAW), hall.evm.canonical_hash(number)
     assert name is not None
@@ -145,7 +143,7 @@ def later(hall: Hall, number: int) -> Any:
     return SimpleNamespace(executor=Direct(Engine(evm, LAW)), head=hall.head)
 
 
-async def test_a_month_is_closed_alike_by_all_who_have_its_chain(
+async def test_all_nodes_with_the_chain_compute_the_same_payroll(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hall = history()
@@ -177,7 +175,7 @@ async def test_a_month_is_closed_alike_by_all_who_have_its_chain(
     assert await node_of(hall, tmp_path / "two").closed(1) == first
 
 
-async def test_a_month_that_is_not_over_or_pays_nothing_is_closed_by_nobody(tmp_path: Path) -> None:
+async def test_period_is_not_closed_if_unfinished_or_without_payouts(tmp_path: Path) -> None:
     hall = history()
     with pytest.raises(UsageError, match="they start with period 1"):
         await node_of(hall, tmp_path).closed(0)
@@ -189,13 +187,13 @@ async def test_a_month_that_is_not_over_or_pays_nothing_is_closed_by_nobody(tmp_
     poor._terms = SimpleNamespace()  # type: ignore[assignment]
     with pytest.raises(UnavailableError, match="names no treasury"):
         await poor.closed(1)
-    node_of(hall, tmp_path)  # where it is over
+    node_of(hall, tmp_path)  # the period is now over
     with pytest.raises(UnavailableError, match="no TRON node is configured"):
         await PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, None).closed(1)  # type: ignore[arg-type]
     assert not [*tmp_path.iterdir()]
 
 
-async def test_who_began_at_a_checkpoint_proves_the_list_of_another_and_goes_on_from_there(tmp_path: Path) -> None:
+async def test_checkpoint_synced_node_verifies_anothers_payroll_and_continues(tmp_path: Path) -> None:
     hall = history()
     whole = node_of(hall, tmp_path / "whole")
     first, second = await whole.closed(1), await whole.closed(2)
@@ -207,12 +205,12 @@ async def test_who_began_at_a_checkpoint_proves_the_list_of_another_and_goes_on_
         assert await young.check(first) == ListVerdict(None, unseen)
         assert (await young.known(1), young.file_of(1)) == (first, (folder / "1.taken", False))
         with pytest.raises(UnavailableError, match="chain starts after"):
-            await young.closed(1)  # what it took from a list it signs no payment for
+            await young.closed(1)  # it signs no payments for an imported payroll
         if number == 5:
             assert await young.closed(2) == second
 
 
-async def test_a_list_that_lies_is_told_where(tmp_path: Path) -> None:
+async def test_wrong_payroll_is_reported_with_the_difference(tmp_path: Path) -> None:
     hall = history()
     first = await node_of(hall, tmp_path / "whole").closed(1)
 
@@ -232,7 +230,7 @@ async def test_a_list_that_lies_is_told_where(tmp_path: Path) -> None:
         await node_of(later(hall, 5), tmp_path / "younger").check(without(OTHER))
 
 
-async def test_payments_are_looked_for_once_and_none_is_claimed_that_tron_did_not_show(tmp_path: Path) -> None:
+async def test_payments_are_queried_once_and_only_those_on_tron_are_reported(tmp_path: Path) -> None:
     hall, tron = history(), Paid()
     node_of(hall, tmp_path)
     one = PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, tron)  # type: ignore[arg-type]
@@ -249,7 +247,7 @@ async def test_payments_are_looked_for_once_and_none_is_claimed_that_tron_did_no
     assert len(tron.asked) == 2, "nothing was asked again"
 
 
-async def test_a_look_through_years_of_tron_goes_on_where_it_broke_off(tmp_path: Path) -> None:
+async def test_interrupted_tron_scan_resumes(tmp_path: Path) -> None:
     class Tiring(Paid):
         async def logs(self, *asked: Any) -> list[TronLog]:
             if len(self.asked) == 4:
@@ -263,14 +261,14 @@ async def test_a_look_through_years_of_tron_goes_on_where_it_broke_off(tmp_path:
     assert {*again.asked} == {(2 * STEP_MS, 3 * STEP_MS)}
 
 
-async def test_a_month_is_closed_however_many_before_it_were_not(tmp_path: Path) -> None:
+async def test_period_closes_after_any_number_of_unclosed_periods(tmp_path: Path) -> None:
     hall = history()
     hall.slot = 301 * SLOTS
     hall.grant()
     assert (await node_of(hall, tmp_path, hour=4 * 301).closed(300)).month == 300
 
 
-async def test_blocks_stay_until_their_months_are_closed(tmp_path: Path) -> None:
+async def test_blocks_are_retained_until_their_periods_are_closed(tmp_path: Path) -> None:
     hall, store, tron = history(), MemoryStore(), Paid()
     node_of(hall, tmp_path)
     hall.participant.finalised = SimpleNamespace(past=SimpleNamespace(height=30), snapshots=SimpleNamespace(point=None))
@@ -290,9 +288,9 @@ async def test_blocks_stay_until_their_months_are_closed(tmp_path: Path) -> None
     assert sorted(file.name for file in tmp_path.iterdir()) == ["1.payroll", "2.payroll"]
 
 
-def test_balances_are_those_that_the_token_tells() -> None:
+def test_balances_match_the_token_contract() -> None:
     hall = history()
-    for number in range(9):  # more entries than are looked through one by one
+    for number in range(9):  # more entries than a linear search covers
         hall.earn(100 + number, OTHER, 1)
     engine = Engine(hall.evm, LAW)
     height = int(hall.evm.header(hall.head).block_number)

@@ -1,4 +1,4 @@
-"""Income and payments are told by a TRON that knows nothing of us: its sandbox, asked as a node asks."""
+"""Income and payments are read from an independent TRON sandbox, queried as a node would query it."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -30,7 +30,7 @@ async def _call(box: RunningSandbox, contract: Address, data: bytes) -> SignedTr
     return await _send(box, ContractCall(FAUCET_ADDRESS, contract, data), LIMIT)
 
 
-async def test_what_solid_blocks_show_counts_and_nothing_else(tmp_path: Path) -> None:
+async def test_only_solid_blocks_count_for_income_and_payments(tmp_path: Path) -> None:
     async with sandbox(tmp_path / "tron", lag=2) as box, tron([box.url], None, may_be_plain=True) as asked:
 
         async def deployed(code: bytes) -> Address:
@@ -40,7 +40,7 @@ async def test_what_solid_blocks_show_counts_and_nothing_else(tmp_path: Path) ->
             await _call(box, token, routers.call("transfer(address,uint256)", to, usdt * USDT))
 
         async def later() -> Millis:
-            """The time of a solid block after all that was sent."""
+            """Return the time of a solid block that follows all sent transactions."""
             await box.warp(60_000)
             await box.mine(4)
             return (await asked.newest()).time

@@ -1,6 +1,4 @@
-"""Twenty people are paid over a sandbox of TRON: each once and in full, whatever is killed, refused, late or tried
-twice.
-"""
+"""Twenty recipients on a TRON sandbox are each paid once and in full, despite kills, rejections, delays and repeats."""
 
 import signal
 import subprocess
@@ -32,11 +30,11 @@ SHARE = 100 * USDT  # 40 % of 5,000 USDT among twenty
 
 
 async def paid(stage: PayingNetwork) -> Counter[int]:
-    """How many people have how much."""
+    """Count the recipients by balance."""
     return Counter([await stage.has(one) for one in PEOPLE])
 
 
-async def test_payments_are_made_once_whatever_happens_to_whoever_sends_them(tmp_path: Path) -> None:
+async def test_payments_are_made_exactly_once_despite_sender_failures(tmp_path: Path) -> None:
     async with paying(tmp_path / "tron") as stage:
         batch = await stage.prepare()
         assert len(batch.payments) == 20
@@ -51,7 +49,7 @@ async def test_payments_are_made_once_whatever_happens_to_whoever_sends_them(tmp
         with pytest.raises(CheckFailedError, match="all 20 payments have been made"):
             await stage.prepare()
 
-        # Another node that knows nothing of it sends the same people another batch: the routers pay no id twice.
+        # Another node, unaware of the first batch, sends a second one. The routers never pay the same ID twice.
         again = stage.signed(replace(batch, made=batch.made + 1, to_router=0), *SIGNERS[1:])
         await stage.preparing().check_unpaid(stage.signed(batch))
         with pytest.raises(CheckFailedError, match="20 of these payments were already made by another batch"):
@@ -78,7 +76,7 @@ async def refuses_what_is_not_signed_by_two_signers(stage: PayingNetwork, folder
 
 
 async def a_killed_sender_goes_on(stage: PayingNetwork, file: BatchFile, folder: Path) -> None:
-    """SIGKILL before the first payment, among them, and at the end; the last life finishes what the others began."""
+    """Kill the sender before the first payment, after one and after ten. A final run finishes the batch."""
     (folder / "payouts").write_bytes(pack(stage.payouts))
     (folder / "batch").write_bytes(pack(file))
     words = [str(folder), stage.box.url, str(folder / "payouts"), str(folder / "batch")]
@@ -99,7 +97,7 @@ async def a_killed_sender_goes_on(stage: PayingNetwork, file: BatchFile, folder:
     assert done.stdout.split()[-1] == b"21", "the router's money, and twenty payments"
 
 
-async def test_money_that_cannot_go_out_now_goes_out_later(tmp_path: Path) -> None:
+async def test_blocked_payments_succeed_later(tmp_path: Path) -> None:
     async with paying(tmp_path / "tron") as stage:
         with pytest.raises(UnavailableError, match="but these payments need 79"):
             await stage.prepare(Lists(4 * INCOME))
@@ -108,8 +106,7 @@ async def test_money_that_cannot_go_out_now_goes_out_later(tmp_path: Path) -> No
         with pytest.raises(UnavailableError, match="only the router's pauser"):
             await stage.pause(SIGNERS[0], pause=True)
         async with sending(stage.tron, stage.store, stage.payouts, tmp_path) as post:
-            # Too little energy is allowed for the first batch: each payment fails, and costs nobody anything but its
-            # fee.
+            # The first batch allows too little energy: every payment fails and costs only its fee.
             poor = stage.signed(replace(batch, fee_limit=batch.fee_limit // 20, to_router=0), *SIGNERS[:2])
             found = await post.send(poor)
             assert {one.sent.state for one in found} == {OutcomeState.FAILED}
@@ -126,7 +123,7 @@ async def test_money_that_cannot_go_out_now_goes_out_later(tmp_path: Path) -> No
 
 
 async def the_routers_limits_are_kept_to(stage: PayingNetwork) -> None:
-    """10,000 USDT at once and in a day, of which five people are due 2,000 each, less fees."""
+    """Check the caps of 10,000 USDT per payment and per day: only five payments of 2,000, less fees, fit."""
     await stage.faucet.pay(stage.payouts.usdt, stage.payouts.treasury, 2 * INCOME)
     batch, later, too_large = await stage.preparing(Lists(20 * INCOME)).prepare(0, 300_000, {})
     assert ([one.account for one in batch.payments], later, too_large) == (PEOPLE[:5], 15, ())
@@ -135,7 +132,7 @@ async def the_routers_limits_are_kept_to(stage: PayingNetwork) -> None:
 
 
 async def who_waits_goes_away(post: PayoutSender, file: BatchFile) -> None:
-    """As by Ctrl-C, before the router has its money; the node goes on."""
+    """Cancel the caller, as Ctrl-C does, before the router is funded. The node continues sending."""
     with trio.CancelScope() as waits:
 
         async def tell(_done: int, _of: int) -> None:
@@ -145,7 +142,7 @@ async def who_waits_goes_away(post: PayoutSender, file: BatchFile) -> None:
     assert waits.cancelled_caught
 
 
-async def test_what_expires_unsent_is_paid_by_the_next_batch(tmp_path: Path) -> None:
+async def test_expired_payments_are_made_by_the_next_batch(tmp_path: Path) -> None:
     async with paying(tmp_path / "tron") as stage:
         batch = await stage.prepare()
         await stage.box.warp(60_000)
@@ -161,7 +158,7 @@ async def test_what_expires_unsent_is_paid_by_the_next_batch(tmp_path: Path) -> 
             nursery.cancel_scope.cancel()
 
 
-async def test_energy_that_is_lent_to_the_treasury_stands_for_the_trx_that_it_lacks(tmp_path: Path) -> None:
+async def test_delegated_energy_substitutes_for_missing_trx(tmp_path: Path) -> None:
     many = Lists(2 * INCOME, [Address(number.to_bytes(20, "big")) for number in range(1_000, 1_300)])
     async with paying(tmp_path / "tron") as stage:
         with pytest.raises(UnavailableError, match="or lend it energy"):
@@ -172,7 +169,7 @@ async def test_energy_that_is_lent_to_the_treasury_stands_for_the_trx_that_it_la
         assert len((await stage.prepare(many)).payments) == 300
 
 
-async def test_a_signer_who_is_named_twice_is_refused_before_tron_is_asked_anything() -> None:
+async def test_duplicate_signer_is_rejected_before_any_tron_request() -> None:
     wanted = PayoutsWanted(PEOPLE[0], (PEOPLE[1], PEOPLE[2], PEOPLE[1]), PEOPLE[3], Caps(1, 1), 0)
     with pytest.raises(UsageError, match="three different signers"):
         await PayoutSetup(None, None, bytes(32), AUTHOR, None).run(bytes(32), wanted)

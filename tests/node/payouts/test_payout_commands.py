@@ -1,4 +1,4 @@
-"""`payout` and `status` where payments wait for signatures."""
+"""`payout` and `status` while payments wait for signatures."""
 
 import time
 from dataclasses import replace
@@ -17,7 +17,7 @@ __all__ = ["home", "passphrase", "typed"]
 pytestmark = pytest.mark.component
 
 
-def test_status_names_the_months_whose_newest_payments_lack_signatures(home: Path, typed: Typed) -> None:
+def test_status_lists_periods_whose_newest_batch_needs_signatures(home: Path, typed: Typed) -> None:
     assert typed("status")[1]["payouts_unsigned"] == []
     for command in ("sign", "send", "attest"):
         code, _, said = typed("payout", command, *(["--approved", "none"] if command == "attest" else []))
@@ -33,7 +33,7 @@ def test_status_names_the_months_whose_newest_payments_lack_signatures(home: Pat
         ("over", 5, now - 9, 1, ()),
     ):
         batch = replace(BATCH, month=month, made=Millis(made), expires=Millis(made + lasts))
-        if name == "unseen":  # a node worker's alone, of whom the compliance key has said nothing
+        if name == "unseen":  # only a node operator's payment, without KYC attestation
             batch = replace(batch, payments=batch.payments[1:2])
         place = Home(home).inbox / f"{name}.batch"
         place.parent.mkdir(parents=True, exist_ok=True)

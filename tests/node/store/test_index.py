@@ -1,5 +1,5 @@
-"""The owner's index: devices agree whatever order bodies come in, a hold outlives a release that did not know it, and
-strangers get nothing in.
+"""The owner's index: devices converge in any delivery order, a hold wins over a concurrent release, and foreign updates
+are rejected.
 """
 
 import hashlib
@@ -29,7 +29,7 @@ NOW = Millis(1_700_000_000_000)
 
 
 def device(number: int, masters: tuple[bytes, ...] = MASTERS) -> Index:
-    """A device whose every choice follows from its number."""
+    """Return a device whose random choices are determined by its number."""
     drawn = iter(range(1 << 16))
     return Index(masters, number + 1, lambda: bytes([number]) + next(drawn).to_bytes(2, "big"))
 
@@ -54,10 +54,8 @@ EDITS: st.SearchStrategy[Edit] = st.one_of(
 
 
 @given(st.data())
-def test_devices_agree_whatever_order_bodies_come_in_however_often(data: st.DataObject) -> None:
-    """Three devices edit, and hear of each other now and then; in the end each has everything, in an order of its
-    own.
-    """
+def test_devices_converge_despite_reordered_and_duplicate_updates(data: st.DataObject) -> None:
+    """Three devices edit and sync occasionally. In the end each receives every update, in its own order."""
     devices = [device(number) for number in range(3)]
     bodies: list[bytes] = []
     for _ in range(data.draw(st.integers(1, 12))):
@@ -78,7 +76,7 @@ def test_devices_agree_whatever_order_bodies_come_in_however_often(data: st.Data
     late = device(8)
     assert late.merge(devices[0].whole())
     assert late.entries() == devices[0].entries()
-    if (body := data.draw(EDITS)(late)) is not None:  # who knows the whole alone builds on it, and is understood
+    if (body := data.draw(EDITS)(late)) is not None:  # an edit based only on a full snapshot is accepted
         assert devices[0].merge(body)
         assert (devices[0].entries(), devices[0].waiting) == (late.entries(), 0)
 
@@ -105,8 +103,8 @@ def test_merging_is_commutative_associative_and_idempotent(edits: list[list[Edit
 
 
 @given(st.lists(EDITS, max_size=10))
-def test_one_device_knows_what_it_said(edits: list[Edit]) -> None:
-    """Bodies alone tell a reader what the writer knows, and an edit without a body changed nothing."""
+def test_emitted_updates_reproduce_the_writers_state(edits: list[Edit]) -> None:
+    """The updates alone give a reader the writer's state, and an edit that emits no update changes nothing."""
     writer, reader = device(0), device(1)
     for change in edits:
         before = writer.entries()
@@ -118,7 +116,7 @@ def test_one_device_knows_what_it_said(edits: list[Edit]) -> None:
         assert reader.entries() == writer.entries()
 
 
-def test_an_entry_has_all_that_was_said_of_a_session() -> None:
+def test_entry_contains_all_annotations_of_a_session() -> None:
     index = device(0)
     assert index.entries() == {}
     index.start(ONE, NOW, b"place")
@@ -134,7 +132,7 @@ def test_an_entry_has_all_that_was_said_of_a_session() -> None:
     assert index.entries() == {ONE: IndexEntry(ONE, "", NOW, b"place", notes)}
 
 
-def test_a_hold_outlives_a_release_that_did_not_know_of_it() -> None:
+def test_hold_wins_over_a_concurrent_release() -> None:
     first, second = device(0), device(1)
     old = first.hold(ONE, NOW, "old")
     assert old is not None
@@ -147,7 +145,7 @@ def test_a_hold_outlives_a_release_that_did_not_know_of_it() -> None:
     assert first.entries() == second.entries() == {ONE: IndexEntry(ONE, holds=(Remark(NOW, "new"),))}
 
 
-def test_concurrent_first_words_about_a_session_are_all_kept() -> None:
+def test_concurrent_first_edits_of_a_session_are_all_kept() -> None:
     first, second = device(0), device(1)
     bodies = [first.label(ONE, "label"), second.note(ONE, NOW, "note"), second.start(ONE, NOW)]
     for body in bodies:
@@ -157,8 +155,8 @@ def test_concurrent_first_words_about_a_session_are_all_kept() -> None:
     assert first.entries() == second.entries() == {ONE: IndexEntry(ONE, "label", NOW, None, (Remark(NOW, "note"),))}
 
 
-def test_a_body_waits_for_what_it_builds_on() -> None:
-    """The order that loses a key where updates are handed to yrs as they come (y-crdt #413)."""
+def test_update_waits_for_its_dependencies() -> None:
+    """This order loses a key if updates are passed to yrs as they arrive (y-crdt #413)."""
     writer, reader = device(0), device(1)
     bodies = [writer.label(ONE, "a"), writer.label(ONE, "b"), writer.label(TWO, "c")]
     for body, waiting in ((bodies[1], 1), (bodies[2], 2), (bodies[0], 0)):
@@ -175,35 +173,35 @@ def body_of_length() -> bytes:
 
 
 @given(st.integers(0, len(body_of_length()) - 1), st.integers(1, 255), st.booleans())
-def test_a_changed_or_cut_body_never_reaches_pycrdt(at: int, change: int, cut: bool) -> None:
+def test_modified_or_truncated_update_never_reaches_pycrdt(at: int, change: int, cut: bool) -> None:
     body = bytearray(body_of_length())
     if cut:
         del body[at:]
     else:
         body[at] ^= change
     index = device(1)
-    index._doc = None  # type: ignore[assignment] # whatever reached it would raise AttributeError
+    index._doc = None  # type: ignore[assignment] # any use would raise AttributeError
     try:
         assert not index.merge(bytes(body))
-        assert at < 9  # another kind, or the name of another key
+        assert at < 9  # the change hit the kind or the key ID
     except MalformedError:
         pass
 
 
 @given(st.binary(max_size=80))
-def test_a_strangers_body_is_refused(junk: bytes) -> None:
+def test_foreign_update_is_rejected(junk: bytes) -> None:
     index, body = device(1), body_of_length()
     theirs = device(0, (b"x" * 32,)).label(ONE, "theirs")
     assert theirs is not None
     assert not index.merge(theirs), "sealed under a key that is not ours"
     with pytest.raises(MalformedError):
-        index.merge(body[:9] + theirs[9:])  # under the name of one of ours
+        index.merge(body[:9] + theirs[9:])  # labelled with one of our key IDs
     with pytest.raises(MalformedError):
         index.merge(body[:9] + junk)
     assert index.entries() == {}
 
 
-def test_a_sealed_body_says_nothing_in_the_clear_and_opens_after_a_rotation() -> None:
+def test_update_leaks_no_plaintext_and_opens_after_key_rotation() -> None:
     old = device(0, MASTERS[:1]).label(ONE, "secret label")
     assert old is not None
     assert old.find(b"secret") < 0
@@ -216,7 +214,7 @@ def test_a_sealed_body_says_nothing_in_the_clear_and_opens_after_a_rotation() ->
     assert rotated.entries().keys() == {ONE, TWO}
 
 
-def test_the_same_edit_twice_says_nothing_the_second_time() -> None:
+def test_repeated_edit_emits_no_update() -> None:
     index = device(0)
     assert index.label(ONE, "x") is not None
     assert index.label(ONE, "x") is None
@@ -226,7 +224,7 @@ def test_the_same_edit_twice_says_nothing_the_second_time() -> None:
     assert index.label(TWO, "") is None
 
 
-def test_texts_and_places_have_bounds() -> None:
+def test_texts_and_archive_locations_are_bounded() -> None:
     index = device(0)
     for wrong in ("x" * 2001, "bell \a", "\x1b[2J"):
         with pytest.raises(ValueError):
@@ -249,7 +247,7 @@ def test_devices_are_listed_in_the_order_they_were_added() -> None:
     assert index.devices() == [(NOW, NodeId(b"\xff" * 32), "desk", b""), (NOW + 1, later, "laptop", b"offer")]
 
 
-def test_what_a_newer_program_wrote_differently_is_left_out() -> None:
+def test_unrecognised_values_from_a_newer_version_are_ignored() -> None:
     index = device(0)
     rows: list[tuple[str, str, Value]] = [
         ("labels", ONE.hex(), 7),
@@ -268,7 +266,7 @@ def test_what_a_newer_program_wrote_differently_is_left_out() -> None:
     assert index.devices() == []
 
 
-def test_bodies_of_the_first_release_open_and_add_up() -> None:
+def test_updates_of_the_first_release_decrypt_and_merge() -> None:
     stored = vector("index_v1")
     masters = [bytes.fromhex(master) for master in stored["masters"]]
     bodies = [bytes.fromhex(body) for body in stored["bodies"]]
@@ -278,7 +276,7 @@ def test_bodies_of_the_first_release_open_and_add_up() -> None:
     assert {device.node.hex(): device.name for device in index.devices()} == stored["devices"]
 
 
-def test_a_body_is_what_its_format_says_by_libsodium_and_rfc_5869() -> None:
+def test_update_format_matches_libsodium_and_rfc_5869() -> None:
     stored = vector("index_v1")
     label, keys = b"lucid/index/v1", {}
     for master in map(bytes.fromhex, stored["masters"]):
@@ -294,7 +292,7 @@ def test_a_body_is_what_its_format_says_by_libsodium_and_rfc_5869() -> None:
         assert (head[:1], nonce) == (b"\x02", blake3(plain, key=nonce_key).digest(length=24))
         plains.append(cbor2.loads(plain))
     names = [blake3(bytes.fromhex(body)).digest(length=8) for body in stored["bodies"]]
-    for name, (heads, covers, update) in reversed([*zip(names, plains, strict=True)]):  # as they were written
+    for name, (heads, covers, update) in reversed([*zip(names, plains, strict=True)]):  # in the order written
         assert merged.issuperset(heads)
         assert covers is None
         doc.apply_update(update)

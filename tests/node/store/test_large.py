@@ -1,4 +1,4 @@
-"""What must not grow with the size of a store: counting, the search for open sessions, and resident memory."""
+"""Costs that must not grow with store size: counting, finding open sessions, and resident memory."""
 
 from pathlib import Path
 
@@ -30,7 +30,7 @@ async def test_counting_reads_no_rows(tmp_path: Path, monkeypatch: pytest.Monkey
             assert reader.rows() == 768
 
 
-async def test_counts_that_an_earlier_release_outdated_are_not_used(
+async def test_counts_outdated_by_an_earlier_release_are_not_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with LmdbStore.open(tmp_path) as store:

@@ -18,7 +18,7 @@ def child(program: str, *arguments: str) -> "subprocess.Popen[str]":
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=ROOT)
 
 
-async def test_commits_that_arrive_together_share_a_transaction(tmp_path: Path) -> None:
+async def test_concurrent_commits_share_a_transaction(tmp_path: Path) -> None:
     async with LmdbStore.open(tmp_path) as store:
         await store.commit([Put("t", (), b"")])
         before = store.transactions
@@ -35,7 +35,7 @@ async def test_commits_that_arrive_together_share_a_transaction(tmp_path: Path) 
         assert 4 <= store.transactions - before <= 20
 
 
-async def test_a_conflict_spoils_nobody_elses_commit_in_the_same_transaction(tmp_path: Path) -> None:
+async def test_conflict_does_not_affect_other_commits_in_the_transaction(tmp_path: Path) -> None:
     refused: list[int] = []
     async with LmdbStore.open(tmp_path) as store:
         await store.commit([Put("t", (3,), b"there")])
@@ -51,14 +51,14 @@ async def test_a_conflict_spoils_nobody_elses_commit_in_the_same_transaction(tmp
             for number in range(14):
                 nursery.start_soon(caller, number)
         assert store.transactions - before <= 3
-        # Of each pair with the same row one wins, by what the other wrote in this very transaction.
+        # In each pair that writes the same row, one conflicts with the other's write in the same transaction.
         assert len(refused) == 8
         assert {3, 10} <= set(refused)
         written = [key[0] async for key, _ in store.scan("u")]
         assert written == sorted(set(range(14)) - set(refused))
 
 
-async def test_the_map_grows_as_rows_do(tmp_path: Path) -> None:
+async def test_map_grows_with_the_data(tmp_path: Path) -> None:
     value = os.urandom(300_000)
     async with LmdbStore.open(tmp_path, map_bytes=1 << 17) as store:
         async with trio.open_nursery() as nursery:
@@ -70,7 +70,7 @@ async def test_the_map_grows_as_rows_do(tmp_path: Path) -> None:
         assert await store.get("u", ()) == value * 10
 
 
-async def test_a_cancelled_commit_is_done_whole_or_not_at_all(tmp_path: Path) -> None:
+async def test_cancelled_commit_is_atomic(tmp_path: Path) -> None:
     async with LmdbStore.open(tmp_path) as store:
         outcomes: set[bool] = set()
         for patience in range(12):
@@ -79,13 +79,13 @@ async def test_a_cancelled_commit_is_done_whole_or_not_at_all(tmp_path: Path) ->
                 for _ in range(patience):
                     await trio.lowlevel.checkpoint()
                 nursery.cancel_scope.cancel()
-            await store.commit([])  # whatever the writer still had of it is done now
+            await store.commit([])  # flushes anything the writer still had queued
             assert await store.get("t", (patience,)) == await store.get("u", (patience,))
             outcomes.add(await store.get("t", (patience,)) is None)
         assert outcomes == {True, False}
 
 
-async def test_what_the_block_raises_leaves_it_unwrapped_and_lets_go_of_the_store(tmp_path: Path) -> None:
+async def test_exception_in_block_propagates_unwrapped_and_releases_the_store(tmp_path: Path) -> None:
     for error in (ValueError("ours"), ExceptionGroup("ours too", [KeyError(1)])):
         with pytest.raises(type(error)) as raised:
             async with LmdbStore.open(tmp_path) as store:
@@ -97,7 +97,7 @@ async def test_what_the_block_raises_leaves_it_unwrapped_and_lets_go_of_the_stor
 
 
 @pytest.mark.parametrize("cancelled", [False, True])
-async def test_commits_under_way_are_finished_when_the_block_ends(cancelled: bool, tmp_path: Path) -> None:
+async def test_pending_commits_finish_when_the_block_ends(cancelled: bool, tmp_path: Path) -> None:
     numbers: list[int] = []
 
     async def caller(store: LmdbStore, number: int) -> None:
@@ -120,7 +120,7 @@ async def test_commits_under_way_are_finished_when_the_block_ends(cancelled: boo
         assert len(list(reader.scan("t"))) == 5
 
 
-async def test_a_store_is_only_its_owners_to_read(tmp_path: Path) -> None:
+async def test_store_is_readable_only_by_its_owner(tmp_path: Path) -> None:
     async with LmdbStore.open(tmp_path / "store") as store:
         await store.backup(tmp_path / "copy")
     assert (tmp_path / "store").stat().st_mode & 0o777 == 0o700
@@ -130,7 +130,7 @@ async def test_a_store_is_only_its_owners_to_read(tmp_path: Path) -> None:
         assert path.stat().st_mode & 0o777 == 0o600
 
 
-async def test_backups_are_of_one_moment_while_commits_go_on(tmp_path: Path) -> None:
+async def test_backups_are_consistent_during_concurrent_commits(tmp_path: Path) -> None:
     async with LmdbStore.open(tmp_path / "store") as store, trio.open_nursery() as nursery:
         await store.commit([Put("a", (0,), b""), Put("b", (0,), b"")])
 
@@ -150,13 +150,13 @@ async def test_backups_are_of_one_moment_while_commits_go_on(tmp_path: Path) -> 
             assert rows == [key for key, _ in reader.scan("b")] == [(number,) for number in range(len(rows))]
 
 
-def test_reading_where_there_is_no_store_says_so(tmp_path: Path) -> None:
+def test_reading_a_missing_store_raises_and_creates_nothing(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError, match="there is no store"), read_only(tmp_path):
         pass
     assert list(tmp_path.iterdir()) == []
 
 
-async def test_a_damaged_store_is_refused_with_what_to_do(tmp_path: Path) -> None:
+async def test_damaged_store_is_refused_with_a_fix(tmp_path: Path) -> None:
     (tmp_path / "data.mdb").write_bytes(os.urandom(1 << 16))
     with pytest.raises(OSError, match=r"cannot be opened \(.*\): `lucid-node recover` restores it"):
         async with LmdbStore.open(tmp_path):
@@ -166,7 +166,7 @@ async def test_a_damaged_store_is_refused_with_what_to_do(tmp_path: Path) -> Non
 
 
 @pytest.mark.component
-async def test_one_process_at_a_time_and_readers_beside_it(tmp_path: Path) -> None:
+async def test_store_allows_one_writer_process_and_concurrent_readers(tmp_path: Path) -> None:
     opening = """
 import sys, trio
 from pathlib import Path
@@ -197,7 +197,7 @@ except StoreBusyError as busy:
             said, _ = other.communicate()
         assert said.startswith(f"{os.getpid()} the store in {tmp_path}")
 
-    async with LmdbStore.open(tmp_path):  # for a moment, which others wait for
+    async with LmdbStore.open(tmp_path):  # a short-lived open, which others wait for
         with pytest.raises(StoreBusyError, match=str(os.getpid())):
             async with LmdbStore.open(tmp_path, patience_s=0):
                 pass
@@ -215,7 +215,7 @@ with read_only(Path(sys.argv[1])) as reader:
         with child(reading, str(tmp_path)) as reader:
             assert reader.stdin is not None
             assert reader.stdout is not None
-            for number, size in ((0, 1), (1, 100), (2, 20_000_000)):  # the last outgrows the map that the reader has
+            for number, size in ((0, 1), (1, 100), (2, 20_000_000)):  # the last outgrows the reader's map
                 await store.commit([Put("t", (number,), bytes(size))])
                 reader.stdin.write(f"{number}\n")
                 reader.stdin.flush()
@@ -224,8 +224,8 @@ with read_only(Path(sys.argv[1])) as reader:
 
 
 @pytest.mark.component
-async def test_a_reader_that_was_killed_does_not_make_the_file_grow_for_ever(tmp_path: Path) -> None:
-    """LMDB frees no page that a reader may still look at; a dead one looks until somebody checks."""
+async def test_killed_reader_does_not_make_the_file_grow_forever(tmp_path: Path) -> None:
+    """LMDB frees no page that a reader may still use, and a dead reader keeps its slot until a reader check."""
     reading = """
 import lmdb, sys
 with lmdb.open(sys.argv[1], readonly=True, create=False).begin() as txn:
@@ -254,7 +254,7 @@ def test_killed_writers_lose_nothing_acknowledged_and_leave_nothing_corrupt(tmp_
     assert tally.acked >= 10
 
 
-async def test_whoever_has_it_for_a_moment_is_waited_for_and_all_of_them_write(tmp_path: Path) -> None:
+async def test_short_lived_writers_wait_for_each_other_and_all_commit(tmp_path: Path) -> None:
     (tmp_path / "owner").write_text(f"{2**22 + 1:10} stays\n")  # left by a daemon that was killed
 
     async def writer(number: int) -> None:

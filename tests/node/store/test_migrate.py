@@ -1,6 +1,4 @@
-"""Records beyond one page on their way to MongoDB and back, and what `store` commands refuse to delete; against a real
-server.
-"""
+"""Multi-page moves to MongoDB and back, and the data that `store` commands refuse to delete, on a real server."""
 
 import os
 import shutil
@@ -38,7 +36,7 @@ LOST = row_key("sessions", (7,))
 
 @pytest.fixture
 def database(url: str) -> Iterator[Db]:
-    """Direct access, as an administrator has it."""
+    """Direct administrator access to the database."""
     with MongoClient[dict[str, Any]](url) as client:
         yield client.get_default_database()
 
@@ -61,7 +59,7 @@ async def write(home: Home, *numbers: int) -> None:
 
 
 def as_7bd35fb(database: Db) -> None:
-    """Reduce the head to the fields that this release wrote."""
+    """Reduce the head document to the fields that release 7bd35fb wrote."""
     database["head"].update_one({}, {"$unset": dict.fromkeys(("rows", "rows_at", "released"), "")})
 
 
@@ -90,9 +88,7 @@ async def test_rows_beyond_a_page_survive_move_adopt_and_move_back(url: str, hom
     assert (await read(other), await kept(other)) == (model, ROWS)
 
 
-async def test_a_copy_that_7bd35fb_left_incomplete_is_completed_when_it_opens(
-    url: str, home: Home, database: Db
-) -> None:
+async def test_incomplete_copy_left_by_7bd35fb_is_completed_on_open(url: str, home: Home, database: Db) -> None:
     await move(home, url)
     as_7bd35fb(database)
     async with LmdbStore.open(home.store) as copy:
@@ -105,7 +101,7 @@ async def test_a_copy_that_7bd35fb_left_incomplete_is_completed_when_it_opens(
     assert await kept(home) == ROWS, "the redo log has the row as well"
 
 
-async def test_live_records_are_not_dropped_by_any_spelling_or_home(url: str, home: Home, other: Home) -> None:
+async def test_live_records_are_not_dropped_via_any_url_variant_or_node(url: str, home: Home, other: Home) -> None:
     await move(home, url)
     for spelling in (respelled(url), f"{url}&appname=x", url.replace("/t", "/%74")):
         for force in (False, True):
@@ -125,7 +121,7 @@ async def test_live_records_are_not_dropped_by_any_spelling_or_home(url: str, ho
     assert await kept(home) == ROWS
 
 
-async def test_records_that_were_taken_back_and_then_adopted_are_live_again(
+async def test_records_moved_back_and_then_adopted_are_live_again(
     url: str, home: Home, other: Home, database: Db
 ) -> None:
     await move(home, url)
@@ -137,7 +133,7 @@ async def test_records_that_were_taken_back_and_then_adopted_are_live_again(
     assert database.list_collection_names() == []
 
 
-async def test_a_database_that_7bd35fb_left_is_dropped_only_if_the_home_has_every_row(
+async def test_database_left_by_7bd35fb_is_dropped_only_if_all_rows_are_local(
     url: str, home: Home, database: Db
 ) -> None:
     await move(home, url)
@@ -153,7 +149,7 @@ async def test_a_database_that_7bd35fb_left_is_dropped_only_if_the_home_has_ever
     assert database.list_collection_names() == []
 
 
-async def test_somebody_elses_collection_is_neither_overwritten_nor_dropped(url: str, home: Home, database: Db) -> None:
+async def test_foreign_collection_is_neither_overwritten_nor_dropped(url: str, home: Home, database: Db) -> None:
     database["rows"].insert_one({"customer": "Ann"})
     with pytest.raises(UsageError, match="not empty"):
         await move(home, url)
@@ -193,9 +189,7 @@ async def test_rows_that_mongodb_lost_are_reported_and_restored_from_the_copy(
     assert await kept(home) == {**ROWS, (1000,): b"late"}
 
 
-async def test_a_copy_that_is_behind_does_not_follow_a_database_that_lost_rows(
-    url: str, home: Home, database: Db
-) -> None:
+async def test_outdated_copy_does_not_sync_from_a_database_that_lost_rows(url: str, home: Home, database: Db) -> None:
     await move(home, url)
     old = (home.store / "data.mdb").read_bytes()
     await write(home, 1000, 1001)
@@ -259,13 +253,13 @@ async def test_a_value_too_large_for_a_document_is_refused_by_name(url: str, hom
         await store.commit([Put("large", (b"k" * 490,), bytes(VALUE_BYTES_MAX))])
 
 
-async def test_a_transaction_waits_for_the_majority_whatever_the_url_says(url: str, home: Home, database: Db) -> None:
+async def test_transaction_waits_for_majority_regardless_of_url_options(url: str, home: Home, database: Db) -> None:
     await move(home, f"{url}&w=0")
     await write(home, 1000)
     assert database["rows"].count_documents({"value": b"late"}) == 1
 
 
-def test_a_write_error_is_reported_in_the_servers_words(url: str) -> None:
+def test_write_error_includes_the_servers_message(url: str) -> None:
     with closing(MongoRows.at(url)) as rows:
         rows.insert({LOST: b""})
         with pytest.raises(OSError, match="duplicate key"):

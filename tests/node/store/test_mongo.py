@@ -1,6 +1,4 @@
-"""Records in real replica sets of MongoDB: what happens when members, writers and copies are lost; the way there and
-back.
-"""
+"""Records in real MongoDB replica sets: loss of members, writers and local copies, and moves in both directions."""
 
 import os
 import signal
@@ -34,7 +32,7 @@ ROWS = {(number,): b"%d" % number for number in range(50)}
 
 @pytest.fixture
 def url(request: pytest.FixtureRequest) -> Iterator[str]:
-    """An empty database of the cluster that all share."""
+    """An empty database on the shared cluster."""
     made = mongod.shared().format(f"t{os.getpid()}{abs(hash(request.node.name)) % 10**9}")
     yield made
     with closing(MongoRows.at(made)) as rows:
@@ -43,7 +41,7 @@ def url(request: pytest.FixtureRequest) -> Iterator[str]:
 
 @pytest.fixture
 def home(tmp_path: Path) -> Home:
-    """One with some rows in its own store."""
+    """A data directory with some rows in its local store."""
     made = Home(tmp_path / "home")
     made.create()
 
@@ -61,7 +59,7 @@ async def kept(home: Home) -> dict[Any, bytes]:
 
 
 def marked(home: Home) -> bool:
-    """Whether its store says that it is a copy of one in MongoDB."""
+    """Return whether the local store is marked as a copy of a MongoDB database."""
     with lmdb.open(str(home.store), readonly=True) as env, env.begin() as txn:
         return txn.get(STORE_ID) is not None
 
@@ -81,7 +79,7 @@ def marked(home: Home) -> bool:
         ("mongodb://me@127.0.0.1/lucid?replicaSet=rs&authMechanism=GSSAPI", "outside tor"),
     ],
 )
-def test_a_cluster_is_met_on_this_machine_and_its_password_in_a_file(url: str, why: str) -> None:
+def test_cluster_url_must_be_local_and_contain_no_password(url: str, why: str) -> None:
     with pytest.raises(InvalidClusterUrlError, match=why):
         validate_url(url)
 
@@ -97,7 +95,7 @@ def test_a_stand_alone_server_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", ["hosts", "passives", "arbiters"])
-def test_members_that_are_called_by_names_are_refused(kind: str) -> None:
+def test_members_with_host_names_are_refused(kind: str) -> None:
     with pytest.raises(InvalidClusterUrlError, match=r"named db\.example:27017.*rs\.reconfig"):
         _check(
             {"setName": "rs", "hosts": ["127.0.0.1:27017"], kind: ["127.0.0.1:27018", "db.example:27017"]}, "MongoDB"
@@ -105,9 +103,7 @@ def test_members_that_are_called_by_names_are_refused(kind: str) -> None:
 
 
 @pytest.mark.component
-async def test_a_copy_that_is_behind_lost_or_anothers_is_mended_or_refused(
-    url: str, home: Home, tmp_path: Path
-) -> None:
+async def test_outdated_lost_or_foreign_copy_is_repaired_or_refused(url: str, home: Home, tmp_path: Path) -> None:
     await store_location.move_to(home, url, "", lambda _: None)
     old = (home.store / "data.mdb").read_bytes()
     async with open_store(home) as store:
@@ -153,7 +149,7 @@ STEPS: list[tuple[object, str]] = [
 
 
 def killed_at(step: int, move: Callable[[], object]) -> bool:
-    """Have it done by a child that kills itself before its change of that number; whether it got so far."""
+    """Run `move` in a child that kills itself before change number `step`. Return whether it was killed."""
     if (child := os.fork()) == 0:
         left = step
         for owner, name in STEPS:
@@ -176,9 +172,9 @@ def killed_at(step: int, move: Callable[[], object]) -> bool:
 
 @pytest.mark.filterwarnings(
     "ignore:.*multi-threaded:DeprecationWarning"
-)  # of Python 3.12; the threads left here are idle
+)  # raised by Python 3.12; the remaining threads are idle
 @pytest.mark.component
-def test_a_move_that_is_killed_at_any_step_loses_nothing_and_goes_on(url: str, home: Home) -> None:
+def test_move_killed_at_any_step_loses_nothing_and_resumes(url: str, home: Home) -> None:
     def there() -> None:
         trio.run(store_location.move_to, home, url, "", lambda _: None)
 
@@ -209,13 +205,13 @@ def test_a_move_that_is_killed_at_any_step_loses_nothing_and_goes_on(url: str, h
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 @pytest.mark.component
-def test_a_writer_that_dies_in_a_transaction_leaves_all_of_it_or_nothing_and_no_lock(url: str, home: Home) -> None:
+def test_writer_killed_in_a_transaction_is_atomic_and_leaves_no_lock(url: str, home: Home) -> None:
     async def write(value: bytes) -> None:
         async with open_store(home) as store:
             await store.commit([Put("sessions", (0,), value), Put("sessions", (1,), value)])
 
     def deadly(session: ClientSession, value: bytes, is_kept: bool) -> None:
-        is_ours = value in home.redo.read_bytes()  # before that the store itself is opened
+        is_ours = value in home.redo.read_bytes()  # earlier transactions belong to opening the store
         if is_kept or not is_ours:
             real(session)
         if is_ours:
@@ -232,14 +228,14 @@ def test_a_writer_that_dies_in_a_transaction_leaves_all_of_it_or_nothing_and_no_
         with closing(MongoRows.at(url)) as rows:
             found = {value for key, value in rows.page(BEGIN)[0].items() if value in {b"undone", b"done"}}
         assert found == ({value} if is_kept else set())
-        home.redo.unlink()  # which has it, whatever became of it
+        home.redo.unlink()  # the redo log has the write in either case
         after = trio.run(kept, home)
         assert (after[0,], after[1,]) == ((value, value) if is_kept else (ROWS[0,], ROWS[1,]))
         trio.run(write, b"next")
 
 
 @pytest.mark.component
-async def test_commits_go_on_when_the_primary_dies_and_none_that_returned_is_lost(tmp_path: Path) -> None:
+async def test_commits_continue_after_primary_failure_and_none_is_lost(tmp_path: Path) -> None:
     with mongod.servers() as made:
         url = await trio.to_thread.run_sync(made.replica_set, "three", range(mongod.PORT, mongod.PORT + 3))
         home, kept_now = Home(tmp_path / "home"), set[int]()

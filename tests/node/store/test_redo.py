@@ -1,4 +1,4 @@
-"""A store that was lost, emptied, or put back from an older copy, and the file beside it that brings it up to date."""
+"""The redo log brings a lost, emptied or outdated store up to date."""
 
 import errno
 import os
@@ -46,7 +46,7 @@ COMMITS = st.lists(
 
 @settings(max_examples=examples(40), deadline=None)
 @given(COMMITS, COMMITS, st.sampled_from(["older", "emptied", "deleted"]))
-async def test_a_store_that_was_put_back_says_what_it_said_last(
+async def test_outdated_or_lost_store_is_restored_to_its_latest_state(
     before: list[list[Put | Delete]], after: list[list[Put | Delete]], how: str
 ) -> None:
     with TemporaryDirectory() as name:
@@ -72,7 +72,7 @@ async def test_a_store_that_was_put_back_says_what_it_said_last(
         assert not store.restored
 
 
-async def test_only_a_store_that_lacks_something_is_behind(tmp_path: Path) -> None:
+async def test_store_is_behind_only_if_it_misses_logged_rows(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         assert not is_behind(store.peek, tmp_path / "redo")
         await store.commit([Put("sessions", (1,), b"one"), Put("blocks", (1,), b"one")])
@@ -91,7 +91,7 @@ async def test_only_a_store_that_lacks_something_is_behind(tmp_path: Path) -> No
         assert await rows(again, "sessions", "blocks") == {("sessions", (2,)): b"two", ("blocks", (1,)): b"one"}
 
 
-async def test_what_a_store_had_before_there_was_a_file_is_in_it(tmp_path: Path) -> None:
+async def test_new_log_includes_existing_rows(tmp_path: Path) -> None:
     async with LmdbStore.open(tmp_path / "store") as plain:
         await plain.commit([Put("sessions", (1,), b"released"), Put("blocks", (1,), b"")])
     async with opened(tmp_path) as store:
@@ -101,7 +101,7 @@ async def test_what_a_store_had_before_there_was_a_file_is_in_it(tmp_path: Path)
         assert await rows(store, "sessions", "blocks") == {("sessions", (1,)): b"released"}
 
 
-async def test_what_is_refused_leaves_no_trace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failed_commit_leaves_no_trace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with opened(tmp_path) as store:
         await store.commit([Put("sessions", (1,), b"one")])
         size = (tmp_path / "redo").stat().st_size
@@ -126,8 +126,8 @@ async def test_what_is_refused_leaves_no_trace(tmp_path: Path, monkeypatch: pyte
         assert await rows(store) == {("sessions", (1,)): b"one", ("sessions", (4,)): b"four"}
 
 
-async def test_killed_at_each_moment_a_commit_is_done_or_not_begun(tmp_path: Path) -> None:
-    """The disk as it is before the entry, with each beginning of it, with all of it, and after the commit."""
+async def test_commit_is_atomic_at_every_crash_point(tmp_path: Path) -> None:
+    """Cover the disk state before the log entry, with every prefix of it, with all of it, and after the commit."""
     async with opened(tmp_path) as store:
         await store.commit([Put("sessions", (1,), b"one")])
     shutil.copytree(tmp_path, tmp_path / "before")
@@ -148,7 +148,7 @@ async def test_killed_at_each_moment_a_commit_is_done_or_not_begun(tmp_path: Pat
         shutil.rmtree(killed)
 
 
-async def test_a_damaged_entry_costs_itself_alone(tmp_path: Path) -> None:
+async def test_damaged_entry_does_not_affect_other_entries(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         for number in range(5):
             await store.commit([Put("sessions", (number,), b"LUCR" * 9)])
@@ -160,9 +160,7 @@ async def test_a_damaged_entry_costs_itself_alone(tmp_path: Path) -> None:
         assert [key for _, key in await rows(store)] == [(1,), (2,), (3,), (4,)]
 
 
-async def test_a_file_that_has_grown_is_written_anew_and_forgets_no_removal(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_grown_log_is_rewritten_and_keeps_deletions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "GROWN_BYTES", 4000)
     async with opened(tmp_path) as store:
         await store.commit([Put("holds", (1,), b"")])
@@ -179,7 +177,7 @@ async def test_a_file_that_has_grown_is_written_anew_and_forgets_no_removal(
         }
 
 
-async def test_a_file_that_somebody_removed_is_begun_again(tmp_path: Path) -> None:
+async def test_deleted_log_is_recreated(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         await store.commit([Put("sessions", (1,), b"one")])
         (tmp_path / "redo").unlink()
@@ -189,7 +187,7 @@ async def test_a_file_that_somebody_removed_is_begun_again(tmp_path: Path) -> No
         assert len(await rows(store)) == 2
 
 
-async def test_a_crash_replays_only_the_entries_that_the_store_lacks(tmp_path: Path) -> None:
+async def test_crash_recovery_replays_only_missing_entries(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         await store.commit([Put("sessions", (number,), b"old") for number in range(100)])
     header, size = redofile.header_and_size(tmp_path / "redo")
@@ -203,7 +201,7 @@ async def test_a_crash_replays_only_the_entries_that_the_store_lacks(tmp_path: P
     assert redofile.header_and_size(tmp_path / "redo") == (header, longer), "the file is not rewritten"
 
 
-async def test_an_older_copy_of_the_file_does_not_undo_later_commits(tmp_path: Path) -> None:
+async def test_older_copy_of_the_log_does_not_undo_later_commits(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         await store.commit([Put("journal", (), b"first vote")])
         older = (tmp_path / "redo").read_bytes()
@@ -215,9 +213,7 @@ async def test_an_older_copy_of_the_file_does_not_undo_later_commits(tmp_path: P
         shutil.rmtree(tmp_path / "store")
 
 
-async def test_the_file_stays_bounded_on_a_node_that_restarts_often(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_log_stays_bounded_on_a_node_that_restarts_often(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "GROWN_BYTES", 4000)
     for number in range(30):
         async with opened(tmp_path) as store:
@@ -225,7 +221,7 @@ async def test_the_file_stays_bounded_on_a_node_that_restarts_often(
         assert (tmp_path / "redo").stat().st_size <= 4000
 
 
-async def test_a_file_of_current_rows_is_not_rewritten(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_log_of_current_rows_is_not_rewritten(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "GROWN_BYTES", 4000)
     async with opened(tmp_path) as store:
         header, _ = redofile.header_and_size(tmp_path / "redo")
@@ -248,7 +244,7 @@ async def test_a_rewrite_that_fails_does_not_fail_the_commit(tmp_path: Path, mon
     assert sorted(os.listdir(tmp_path)) == ["redo", "store"]
 
 
-async def test_replay_and_rewrite_need_memory_for_a_batch_and_not_for_the_file(
+async def test_replay_and_rewrite_memory_is_bounded_by_the_batch_size(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     value, count = bytes(20_000), 400

@@ -20,7 +20,7 @@ def put(files: ReplicaFiles, data: bytes = DATA, name: Digest = ROOT) -> tuple[D
     return files.finish(name)
 
 
-def test_a_replica_comes_in_pieces_and_over_interruptions(tmp_path: Path) -> None:
+def test_replica_upload_resumes_across_restarts(tmp_path: Path) -> None:
     files = ReplicaFiles(tmp_path / "replicas")
     assert files.names() == []
     while (at := files.partial_size(ROOT)) < len(DATA):
@@ -35,7 +35,7 @@ def test_a_replica_comes_in_pieces_and_over_interruptions(tmp_path: Path) -> Non
     assert files.partial_size(ROOT) == 0
 
 
-def test_what_is_not_the_replica_of_its_name_is_told_and_gone(tmp_path: Path) -> None:
+def test_replica_with_wrong_root_is_reported_and_discarded(tmp_path: Path) -> None:
     files = ReplicaFiles(tmp_path)
     wrong = b"\0" + DATA[1:]
     assert put(files, wrong) == (segment_root(wrong), len(DATA))
@@ -47,7 +47,7 @@ def test_what_is_not_the_replica_of_its_name_is_told_and_gone(tmp_path: Path) ->
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=examples(20))
 @given(st.lists(st.integers(0, 5), unique=True, max_size=6))
-def test_segments_are_shown_as_the_verifier_wants_them(tmp_path: Path, chosen: list[int]) -> None:
+def test_segment_proofs_pass_verification(tmp_path: Path, chosen: list[int]) -> None:
     files = ReplicaFiles(tmp_path)
     put(files)
     indexes = sorted(chosen)
@@ -58,7 +58,7 @@ def test_segments_are_shown_as_the_verifier_wants_them(tmp_path: Path, chosen: l
 
 
 @pytest.mark.parametrize("kind", ["replica", "leaves"])
-def test_rot_and_loss_are_noticed_by_whoever_shows_the_segment(tmp_path: Path, kind: str) -> None:
+def test_corruption_and_loss_are_detected_when_proving_a_segment(tmp_path: Path, kind: str) -> None:
     files = ReplicaFiles(tmp_path)
     put(files)
     path = next(tmp_path.glob(f"??/*.{kind}"))
@@ -70,13 +70,13 @@ def test_rot_and_loss_are_noticed_by_whoever_shows_the_segment(tmp_path: Path, k
     assert files.segments(ROOT, [1]) is None
 
 
-def test_a_segment_that_there_is_none_of_is_not_shown(tmp_path: Path) -> None:
+def test_out_of_range_segment_has_no_proof(tmp_path: Path) -> None:
     files = ReplicaFiles(tmp_path)
     put(files)
     assert files.segments(ROOT, [6]) is None
 
 
-def test_discarding_frees_everything_and_twice_is_no_error(tmp_path: Path) -> None:
+def test_discard_frees_everything_and_is_idempotent(tmp_path: Path) -> None:
     files = ReplicaFiles(tmp_path)
     put(files)
     assert files.usage() == len(DATA) + 6 * 32

@@ -1,8 +1,7 @@
-"""A Ledger's TRON app as far as its protocol shows, over the framings of a USB device and of Speculos, its makers'
-emulator.
+"""A protocol-level fake of the Ledger TRON app, with the framings of a USB device and of Ledger's Speculos emulator.
 
-It reads each part of a transaction by itself, as the app does, and refuses with the app's numbers (LedgerHQ/app-tron,
-docs/APDU.md).
+Like the real app, it parses each part of a transaction separately, and it returns the app's status codes
+(LedgerHQ/app-tron, docs/APDU.md).
 """
 
 import socket
@@ -22,20 +21,20 @@ from node.tron.messages import RAW, message
 
 @dataclass
 class TronApp:
-    """The app, and what its owner has set and does."""
+    """The app, with its settings and its user's behaviour."""
 
     custom_contracts: bool = True
     by_hash: bool = False
     is_locked: bool = False
     presses_no: bool = False
     is_pulled: bool = False
-    """Out of its socket, from the next request on."""
+    """Unplugged, starting with the next request."""
     heard: list[bytes] = field(default_factory=list)
     _path: bytes = b""
     _raw: bytes = b""
 
     def answer(self, request: bytes) -> bytes | None:
-        """What comes back, with its status; None from a device that is gone."""
+        """Return the response with its status word, or None if the device is unplugged."""
         self.heard.append(request)
         if self.is_pulled:
             return None
@@ -67,7 +66,7 @@ class TronApp:
         return b"\x69\x85" if self.presses_no else sign_digest(key, sha256(self._raw).digest()) + b"\x90\x00"
 
     def _calls(self) -> bool:
-        """Whether it is a call that the app has no picture for."""
+        """Return whether the transaction is a custom contract call, for which the app has no display."""
         (contract,) = RAW.FromString(self._raw).contracts
         if contract.type != 31:
             return False
@@ -80,7 +79,7 @@ class TronApp:
 
 @contextmanager
 def emulated(app: TronApp) -> Iterator[str]:
-    """The app behind a port of this machine, for one caller after the other."""
+    """Serve the app on a local TCP port, one client at a time."""
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def serve() -> None:
@@ -106,7 +105,7 @@ def emulated(app: TronApp) -> Iterator[str]:
 
 @contextmanager
 def plugged(app: TronApp) -> Iterator[int]:
-    """The app behind a file that takes and gives a USB device's packets."""
+    """Serve the app on a file descriptor that carries USB packets."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
 
     def serve() -> None:
@@ -132,6 +131,6 @@ def plugged(app: TronApp) -> Iterator[int]:
         try:
             yield ours.fileno()
         finally:
-            with suppress(OSError):  # of a device that was pulled out
+            with suppress(OSError):  # the device may be unplugged already
                 ours.shutdown(socket.SHUT_RDWR)
             thread.join()

@@ -1,7 +1,7 @@
-"""A rotation killed before every single call that its code makes, one child process for each; run by test_rotation.
+"""Kill a key rotation before each call that it makes, using one child process per kill. Run by test_rotation.
 
-python -m tests.node.wallet.rotation VAULT      prints how many kills there were; exit 1, with a sentence, at a broken
-promise
+`python -m tests.node.wallet.rotation VAULT` prints the number of kills, or an error message with exit code 1 if a
+guarantee is violated.
 """
 
 import os
@@ -22,7 +22,7 @@ In Python 3.13, pathlib is a package that consists of the last two.
 
 
 def killed_before(call: int, vault: Path) -> bool:
-    """Rotate in a child that kills itself before its call of that number; whether it got that far."""
+    """Rotate in a child that kills itself before call number `call`. Return whether it was killed."""
     child = os.fork()
     if child == 0:
         made = 0
@@ -42,7 +42,7 @@ def killed_before(call: int, vault: Path) -> bool:
 
 
 def main(vault: Path) -> int:
-    """Kill until a rotation ends by itself."""
+    """Kill at successive calls until a rotation completes."""
     kills, before = 0, open_vault(vault.read_bytes(), None)
     kept = before
     while killed_before(kills + 1, vault):

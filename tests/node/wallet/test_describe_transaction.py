@@ -1,6 +1,4 @@
-"""What a signer reads is what the bytes do: every account and amount in them is told, and what cannot be read is called
-so.
-"""
+"""Descriptions for signers match the bytes: every account and amount is shown, and unknown content is flagged."""
 
 import json
 from decimal import Decimal
@@ -43,14 +41,14 @@ def call(contract: Address, function: str, *said: object, more: bytes = b"") -> 
 
 
 def accounts(value: object) -> set[Address]:
-    """Every account within an operation."""
+    """Return every account in an operation."""
     if isinstance(value, tuple):
         return set().union(*map(accounts, value))
     return {Address(value)} if isinstance(value, bytes) and len(value) == 20 else set()
 
 
 @pytest.mark.parametrize("raw", RAWS, ids=range(len(RAWS)))
-def test_every_account_and_amount_of_a_transaction_is_told(raw: bytes) -> None:
+def test_every_account_and_amount_is_described(raw: bytes) -> None:
     operation = read(raw).operation
     does = describe_transaction(raw, {}).does
     assert [one for one in accounts(operation) if format_address(one) not in does] == []
@@ -58,7 +56,7 @@ def test_every_account_and_amount_of_a_transaction_is_told(raw: bytes) -> None:
     assert sun is None or f"{Decimal(sun).scaleb(-6).normalize():f} TRX" in does
 
 
-def test_a_payout_is_told_by_who_pays_whom_how_much_by_which_contract() -> None:
+def test_payout_description_names_payer_recipient_amount_and_contract() -> None:
     payment = (b"\xab" * 32, "0x" + PERSON.hex(), 12_345_678, 1)
     treasury, router, person = map(format_address, (TREASURY, ROUTER, PERSON))
     found = describe_transaction(call(ROUTER, "disburse(bytes32,address,uint256,uint16)", *payment), NAMES)
@@ -76,7 +74,7 @@ def test_a_payout_is_told_by_who_pays_whom_how_much_by_which_contract() -> None:
     assert found.does == f"the treasury ({treasury}) pays 5,000 USDT to the payout router ({router})"
 
 
-def test_who_may_do_what_with_an_account_is_told() -> None:
+def test_account_permissions_are_described() -> None:
     one, every = TronPermission("a", 2, ((PERSON, 1), (ROUTER, 2))), b"\xff" * 32
     uses = (
         TronPermission("b", 1, ((PERSON, 1),), operations_of(ContractCall, FreezeTrx)),
@@ -92,7 +90,7 @@ def test_who_may_do_what_with_an_account_is_told() -> None:
     assert third.endswith(f"changing permissions, 246 unknown transaction types requires 1 of {person}")
 
 
-def test_a_contract_that_only_looks_like_ours_is_told_apart() -> None:
+def test_lookalike_contract_is_flagged() -> None:
     found = describe_transaction(call(PERSON, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
     assert "5,000,000,000 units of the token" in found.does
     assert any(f"the contract {format_address(PERSON)} is unknown" in danger for danger in found.dangers)
@@ -105,13 +103,13 @@ def test_a_contract_that_only_looks_like_ours_is_told_apart() -> None:
         ("transferFrom(address,address,uint256)", ("0x" + TREASURY.hex(), "0x" + PERSON.hex(), 1), b""),
     ],
 )
-def test_a_call_that_says_more_than_is_known_is_not_put_into_words(function: str, said: tuple, more: bytes) -> None:
+def test_unknown_function_or_extra_data_is_flagged(function: str, said: tuple, more: bytes) -> None:
     found = describe_transaction(call(TOKEN, function, *said, more=more), NAMES)
     assert "calls an unknown function" in found.does
     assert "do not sign it" in found.dangers[0]
 
 
-def test_the_command_reads_a_transaction_in_each_form_and_refuses_what_is_none(
+def test_read_command_accepts_every_format_and_rejects_invalid_input(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     raw, file = RAWS[0], tmp_path / "transaction"

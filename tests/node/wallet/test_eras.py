@@ -18,17 +18,17 @@ NETWORK = Network(b"n" * 32)
 
 
 def drawn(folder: Path, era: int, seeds: bytes) -> None:
-    """The file of an ERA as release b870cf2 wrote it."""
+    """Write an era key file as release b870cf2 did."""
     label, nonce = domain("era keys", NETWORK), os.urandom(24)
     key = expand(extract(NETWORK, ME.secret[:32]), label, 32)
     (folder / str(era)).write_bytes(nonce + crypto_aead_xchacha20poly1305_ietf_encrypt(seeds, label, nonce, key))
 
 
-def test_keys_of_an_era_are_made_once_and_found_again(tmp_path: Path) -> None:
+def test_era_keys_are_created_once_and_reloaded(tmp_path: Path) -> None:
     made = EraKeyFiles(tmp_path / "eras", ME, NETWORK).new_keys(3)
     again = EraKeyFiles(tmp_path / "eras", ME, NETWORK, era=3)
     assert again.keys_of(made.signing.public) == made == again.new_keys(3)
-    assert again.keys_of(ME.public) is not None  # the first ERA's
+    assert again.keys_of(ME.public) is not None  # the key of the first era
     assert again.keys_of(OTHER.public) is None
     assert (tmp_path / "eras" / "seed").stat().st_mode & 0o777 == 0o600
     assert again.secrets.seed not in (tmp_path / "eras" / "seed").read_bytes()
@@ -36,7 +36,7 @@ def test_keys_of_an_era_are_made_once_and_found_again(tmp_path: Path) -> None:
     assert elsewhere.new_keys(3) != made, "another network, other keys"
 
 
-def test_an_export_brings_back_the_keys_of_its_era_and_of_all_later_ones_and_none_before(tmp_path: Path) -> None:
+def test_export_restores_keys_of_its_era_and_later_but_not_earlier(tmp_path: Path) -> None:
     mine = EraKeyFiles(tmp_path / "mine", ME, NETWORK)
     past = mine.new_keys(2)
     mine.new_keys(9)
@@ -54,7 +54,7 @@ def test_an_export_brings_back_the_keys_of_its_era_and_of_all_later_ones_and_non
     assert not mine.is_restorable_from(replace(exported, seed=bytes(32)))
 
 
-def test_keys_that_sign_nothing_any_more_are_erased_and_those_that_are_named_are_not(tmp_path: Path) -> None:
+def test_retired_keys_are_erased_and_registered_keys_are_kept(tmp_path: Path) -> None:
     files = EraKeyFiles(tmp_path, ME, NETWORK)
     keys = {era: files.new_keys(era) for era in range(1, 11)}
     before = (tmp_path / "seed").stat().st_ino
@@ -70,7 +70,7 @@ def test_keys_that_sign_nothing_any_more_are_erased_and_those_that_are_named_are
     assert [era for era in keys if found.keys_of(keys[era].signing.public)] == [8, 9, 10]
 
 
-def test_a_key_that_is_named_is_kept_though_nobody_asked_for_it_since_the_start(tmp_path: Path) -> None:
+def test_registered_key_is_kept_even_if_unused_since_start(tmp_path: Path) -> None:
     old, new = (EraKeyFiles(tmp_path, ME, NETWORK).new_keys(era).signing.public for era in (4, 9))
     files = EraKeyFiles(tmp_path, ME, NETWORK, era=9)
     assert files.keys_of(new)
@@ -78,7 +78,7 @@ def test_a_key_that_is_named_is_kept_though_nobody_asked_for_it_since_the_start(
     assert EraKeyFiles(tmp_path, ME, NETWORK, era=9).keys_of(old)
 
 
-def test_keys_that_an_earlier_release_drew_sign_on_and_are_exported_until_nobody_names_them(tmp_path: Path) -> None:
+def test_random_keys_of_earlier_release_work_and_export_until_retired(tmp_path: Path) -> None:
     home, seeds = tmp_path / "home", {era: os.urandom(64) for era in (4, 5)}
     home.mkdir()
     for era, both in seeds.items():
@@ -98,7 +98,7 @@ def test_keys_that_an_earlier_release_drew_sign_on_and_are_exported_until_nobody
     assert EraKeyFiles(home, ME, NETWORK, era=9).keys_of(old.signing.public) is None
 
 
-def test_a_file_of_another_identity_or_a_damaged_one_is_told(tmp_path: Path) -> None:
+def test_foreign_or_damaged_key_file_is_reported(tmp_path: Path) -> None:
     EraKeyFiles(tmp_path, ME, NETWORK)
     with pytest.raises(UnavailableError, match="is damaged, or belongs to another identity"):
         EraKeyFiles(tmp_path, OTHER, NETWORK)
@@ -111,13 +111,13 @@ def test_a_file_of_another_identity_or_a_damaged_one_is_told(tmp_path: Path) -> 
         EraKeyFiles(tmp_path, ME, NETWORK)
 
 
-def test_a_folder_that_takes_no_file_is_told(tmp_path: Path) -> None:
+def test_unwritable_directory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "eras").write_text("a file in the way")
     with pytest.raises(UnavailableError, match="cannot be written"):
         EraKeyFiles(tmp_path / "eras", ME, NETWORK)
 
 
-def test_on_a_full_disk_the_keys_last_as_long_as_the_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_are_kept_in_memory_on_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
@@ -131,8 +131,10 @@ def test_on_a_full_disk_the_keys_last_as_long_as_the_process(tmp_path: Path, mon
     assert EraKeyFiles(tmp_path, ME, NETWORK).new_keys(4) == made
 
 
-def test_what_is_kept_has_one_spelling(tmp_path: Path) -> None:
-    """From an ERA's seed follow its keys and the next seed, for ever: else no export brings them back."""
+def test_key_derivation_is_stable(tmp_path: Path) -> None:
+    """An era's keys and the next seed must always derive from its seed in the same way, or exports cannot restore
+    them.
+    """
     write(tmp_path, ME, EraSecrets(7, b"s" * 32, (), has_signed=True))
     files = EraKeyFiles(tmp_path, ME, NETWORK)
     assert [files.new_keys(era).signing.public.hex() for era in (7, 8)] == [

@@ -1,4 +1,4 @@
-"""One session handed on: its recipient gets its secret, and neither he nor anybody else gets more."""
+"""Session handover: the recipient gets that session's secret, and no one gets anything more."""
 
 from dataclasses import replace
 
@@ -33,7 +33,7 @@ def to(*recipients: KeyPair) -> Handover:
 
 
 @given(st.binary(max_size=40), st.binary(max_size=40))
-def test_a_passphrase_opens_what_was_sealed_to_it_and_to_no_other(phrase: bytes, other: bytes) -> None:
+def test_only_the_right_passphrase_and_session_open_a_handover(phrase: bytes, other: bytes) -> None:
     handover = Handover(SESSION, (to_passphrase(SESSION, SECRET, phrase, CHEAP),))
     assert open_with_passphrase(handover, phrase) == SECRET
     if other != phrase:
@@ -43,7 +43,7 @@ def test_a_passphrase_opens_what_was_sealed_to_it_and_to_no_other(phrase: bytes,
         open_with_passphrase(replace(handover, session=OTHER), phrase)
 
 
-def test_each_recipient_that_was_named_opens_it_and_a_stranger_learns_for_whom_it_is() -> None:
+def test_named_recipient_opens_it_and_others_see_who_it_is_for() -> None:
     handover = to(AUDITOR, KeyPair.from_seed(b"t" * 32))
     assert open_with_identity(handover, AUDITOR) == SECRET
     with pytest.raises(CheckFailedError, match=AUDITOR.public.hex()):
@@ -51,8 +51,8 @@ def test_each_recipient_that_was_named_opens_it_and_a_stranger_learns_for_whom_i
 
 
 @pytest.mark.parametrize("key", [bytes(32), b"\1" + bytes(31), b"\xff" * 32])
-def test_what_is_nobodys_key_is_refused(key: bytes) -> None:
-    """Anybody could open what is sealed to a key of small order."""
+def test_invalid_public_key_is_rejected(key: bytes) -> None:
+    """Anyone could decrypt data sealed to a key of small order."""
     with pytest.raises(UsageError, match="is not a valid public key"):
         to_identity(SECRET, key)
 
@@ -67,7 +67,7 @@ def test_what_is_nobodys_key_is_refused(key: bytes) -> None:
         st.binary(max_size=99),
     )
 )
-def test_recipients_that_nobody_made_are_refuted_and_nothing_else(recipient: Recipient) -> None:
+def test_forged_recipient_entries_fail_cleanly(recipient: Recipient) -> None:
     handover = Handover(SESSION, (recipient,))
     with pytest.raises(CheckFailedError):
         open_with_passphrase(handover, b"x")
@@ -75,8 +75,8 @@ def test_recipients_that_nobody_made_are_refuted_and_nothing_else(recipient: Rec
         open_with_identity(handover, AUDITOR)
 
 
-def test_a_session_s_secret_opens_no_other_session_of_the_same_owner() -> None:
-    """What an auditor gets is one secret of many that follow from the master key, none from another."""
+def test_session_secret_opens_no_other_session_of_the_same_owner() -> None:
+    """An auditor gets one of many secrets derived from the master key, none of which can be derived from another."""
     secrets = Secrets.generate()
     one, two = secrets.session_secret(0, SESSION), secrets.session_secret(0, OTHER)
     network = terms("one").opening.network
@@ -91,7 +91,7 @@ def test_a_session_s_secret_opens_no_other_session_of_the_same_owner() -> None:
         assert SessionKeys(network, OTHER, one).chunk(stream, 0).key not in right
 
 
-def test_the_handover_of_version_1_opens_for_ever() -> None:
+def test_version_1_handover_still_opens() -> None:
     stored, of = vector("handover_v1"), golden_terms()
     handover = read_handover(bytes.fromhex(stored["handover"]), of.opening)
     assert open_with_passphrase(handover, stored["passphrase"].encode()).hex() == stored["secret"]
@@ -99,7 +99,7 @@ def test_the_handover_of_version_1_opens_for_ever() -> None:
         open_with_identity(handover, KeyPair.from_seed(bytes.fromhex(stored["recipient_seed"]))).hex()
         == stored["secret"]
     )
-    # The same by hand, with PyNaCl's own interfaces.
+    # Decrypt it independently with PyNaCl's own interfaces.
     phrase, key = handover.recipients
     recipient = SigningKey(bytes.fromhex(stored["recipient_seed"]))
     box = SealedBox(recipient.to_curve25519_private_key())

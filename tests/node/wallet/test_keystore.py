@@ -1,4 +1,4 @@
-"""A keystore: what wallets open is the key, with its passphrase and no other."""
+"""Keystore export: other wallets can decrypt the key, with the right passphrase only."""
 
 import json
 import os
@@ -12,7 +12,7 @@ from node.wallet.keystore import keystore
 pytestmark = pytest.mark.component
 
 
-def test_another_library_opens_it_with_the_passphrase_and_no_other() -> None:
+def test_another_library_opens_it_only_with_the_right_passphrase() -> None:
     secret = os.urandom(32)
     text = keystore(secret, address_of(secret), "a long passphrase é".encode())
     assert bytes(Account.decrypt(text.decode(), "a long passphrase é")) == secret

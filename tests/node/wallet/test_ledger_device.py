@@ -1,5 +1,5 @@
-"""A Ledger's protocol: what a real one was recorded to say, and its app with an owner who presses yes, no, or pulls the
-cable.
+"""The Ledger protocol: exchanges recorded from a real device, and a fake app whose user approves, rejects or
+unplugs.
 """
 
 import json
@@ -29,12 +29,12 @@ PUBLIC = bytes.fromhex(
     "040357bda0e415396eab766d392d5b996eb4a0bec6ccbb166d581341ebb50ebb54"
     "c30b365823884d8169e4c784373f0d3b871f3d16bca0b33a292d98f6cf07855a"
 )
-"""With the requests below recorded by npm @ledgerhq/hw-app-trx 6.36.6."""
+"""Recorded, along with the requests below, by npm @ledgerhq/hw-app-trx 6.36.6."""
 OWNER, OTHER, BLOCK = Address(b"\1" * 20), Address(b"\2" * 20), BlockRef(70_000_000, Digest(b"\3" * 32))
 
 
 def call(words: int, selector: bytes = b"\x12\x34\x56\x78") -> bytes:
-    """A call with so many arguments, by one of several signers of an account."""
+    """Return a contract call with `words` arguments, from a multisig account."""
     operation = ContractCall(OWNER, OTHER, selector + bytes(range(32)) * words)
     return draft(operation, BLOCK, 1_800_000_000_000, 1_800_000_060_000, 300_000_000, 2)
 
@@ -43,7 +43,7 @@ TRANSFER = draft(TrxTransfer(OWNER, OTHER, 5), BLOCK, 1_800_000_000_000, 1_800_0
 
 
 def recorded() -> dict[bytes, bytes]:
-    """What a real device answered to which request."""
+    """Return the responses of a real device, by request."""
     raw, signature = (bytes.fromhex(RECORDED[name]) for name in ("raw", "signature"))
     return {
         bytes.fromhex("e002000015") + PATH: b"\x41" + PUBLIC + b"\x22" + RECORDED["signer"].encode() + b"\x90\x00",
@@ -51,14 +51,14 @@ def recorded() -> dict[bytes, bytes]:
     }
 
 
-def test_a_real_device_is_spoken_to_as_its_makers_do() -> None:
+def test_requests_match_those_recorded_with_a_real_device() -> None:
     device = LedgerDevice(recorded().__getitem__)
     one = DeviceSigner(device.public, device.sign)
     assert format_address(one.address) == RECORDED["signer"]
     assert one.sign(bytes.fromhex(RECORDED["raw"])).hex() == RECORDED["signature"]
 
 
-def test_the_app_of_these_tests_answers_in_the_form_of_the_real_one() -> None:
+def test_fake_app_responses_have_the_format_of_the_real_app() -> None:
     app = TronApp()
     for request, answer in recorded().items():
         ours = app.answer(request)
@@ -68,20 +68,20 @@ def test_the_app_of_these_tests_answers_in_the_form_of_the_real_one() -> None:
 
 
 @pytest.mark.parametrize("row", MAKERS["transactions"], ids=lambda row: f"{len(row['raw']) // 2} bytes")
-def test_a_transaction_is_parted_as_the_makers_client_parts_it(row: dict) -> None:
+def test_transaction_is_split_as_in_the_vendor_client(row: dict) -> None:
     app = TronApp()
     LedgerDevice(app.answer).sign(bytes.fromhex(row["raw"]))
     assert [request.hex() for request in app.heard[1:]] == row["requests"]
 
 
-def test_each_account_has_the_makers_path() -> None:
+def test_derivation_path_matches_the_vendor_client() -> None:
     app = TronApp()
     LedgerDevice(app.answer, account=3)
     assert app.heard[0].hex() == MAKERS["address_of_account_3"]
 
 
 @given(st.lists(st.binary(max_size=200).map(lambda data: data + b"\x90\0") | st.binary(max_size=3), max_size=4))
-def test_whatever_a_device_answers_nothing_but_its_own_signature_is_taken(answers: list[bytes]) -> None:
+def test_arbitrary_device_responses_are_never_accepted_as_a_signature(answers: list[bytes]) -> None:
     left = iter(answers)
     with suppress(CommandError):
         device = LedgerDevice(lambda _: next(left, b""))
@@ -96,7 +96,7 @@ def home_at(place: str, folder: Path) -> Home:
     return home
 
 
-def test_each_account_signs_what_its_owner_reads(tmp_path: Path) -> None:
+def test_each_ledger_account_signs_with_its_own_key(tmp_path: Path) -> None:
     app = TronApp()
     with emulated(app) as place:
         home = home_at(place, tmp_path)
@@ -107,7 +107,7 @@ def test_each_account_signs_what_its_owner_reads(tmp_path: Path) -> None:
             check(second, call(4))
 
 
-def test_a_call_that_no_ledger_reads_is_left_to_others_or_signed_by_its_number(tmp_path: Path) -> None:
+def test_oversized_call_needs_other_signers_or_blind_signing(tmp_path: Path) -> None:
     app = TronApp()
     with emulated(app) as place:
         home = home_at(place, tmp_path)
@@ -121,7 +121,7 @@ def test_a_call_that_no_ledger_reads_is_left_to_others_or_signed_by_its_number(t
             check(one, call(5))
 
 
-def test_many_are_signed_in_their_order_or_none_is_pressed_for() -> None:
+def test_batch_is_signed_in_order_or_rejected_before_any_prompt() -> None:
     app = TronApp()
     device = LedgerDevice(app.answer)
     one, told = DeviceSigner(device.public, device.sign), list[int]()
@@ -144,9 +144,7 @@ def test_many_are_signed_in_their_order_or_none_is_pressed_for() -> None:
         ({"is_pulled": True}, UnavailableError, "plug it in"),
     ],
 )
-def test_what_keeps_a_ledger_from_signing_is_said_with_its_mend(
-    state: dict, kind: type[CommandError], said: str
-) -> None:
+def test_signing_failure_is_reported_with_a_fix(state: dict, kind: type[CommandError], said: str) -> None:
     for framing in ("usb", "emulator"):
         app = TronApp()
         with plugged(app) as file, emulated(app) as place:
@@ -159,7 +157,7 @@ def test_what_keeps_a_ledger_from_signing_is_said_with_its_mend(
                     device.sign(call(4))
 
 
-def test_a_device_with_another_app_or_without_sense_is_told_apart() -> None:
+def test_wrong_app_and_malformed_responses_have_distinct_errors() -> None:
     for answer, said in {
         b"\x6e\x00": "open the Tron app",
         b"": "failed with 0000",
@@ -169,7 +167,7 @@ def test_a_device_with_another_app_or_without_sense_is_told_apart() -> None:
             LedgerDevice(lambda _, answer=answer: answer)
 
 
-def test_a_ledger_is_found_by_what_its_interface_is_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ledger_is_found_by_vendor_id_and_usage_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "HIDRAW", tmp_path / "class")
     monkeypatch.setattr(module, "DEVICES", tmp_path)
     with pytest.raises(UnavailableError, match="no Ledger is plugged in"), module.ledger("usb"):
@@ -186,7 +184,7 @@ def test_a_ledger_is_found_by_what_its_interface_is_for(tmp_path: Path, monkeypa
     assert (tmp_path / "hidraw2").read_bytes()[:12] == b"\0\1\1\5\0\0\0\x1a\xe0\2\0\0"
 
 
-def test_an_emulator_that_is_not_there_is_named() -> None:
+def test_unreachable_emulator_is_named_in_the_error() -> None:
     with (
         pytest.raises(UnavailableError, match=r"responds at 127\.0\.0\.1:1 "),
         module.ledger("127.0.0.1:1"),

@@ -1,4 +1,4 @@
-"""An offer to a second device: it opens with its code within its hour, and nothing that was changed opens at all."""
+"""Pairing offers for a second device: an offer opens with its code until it expires, and never after tampering."""
 
 from base64 import b32decode, b32encode
 
@@ -30,7 +30,7 @@ BODY = body(TEXT)
 
 
 @given(st.integers(0, 1 << 52), st.binary(max_size=200), st.lists(st.binary(min_size=32, max_size=32), min_size=1))
-def test_what_was_offered_comes_out(at: int, network: bytes, masters: list[bytes]) -> None:
+def test_offer_round_trips_until_it_expires(at: int, network: bytes, masters: list[bytes]) -> None:
     offer = Offer(NodeId(b"n" * 32), "Größe", Millis(at), tuple(masters), network)
     code = new_code()
     number, text = seal(offer, code, Millis(at + 1), CHEAP)
@@ -39,7 +39,7 @@ def test_what_was_offered_comes_out(at: int, network: bytes, masters: list[bytes
         unseal(read(text), code, Millis(at + 1))
 
 
-def test_a_wrong_code_is_told_apart_from_what_cannot_be_one() -> None:
+def test_wrong_code_is_distinguished_from_malformed_code() -> None:
     with pytest.raises(CheckFailedError, match="the code is wrong"):
         unseal(read(TEXT), OTHER, NOW)
     for wrong in ("", "0123", CODE + "0", "0123-4567-89AB-CDEU"):
@@ -48,7 +48,7 @@ def test_a_wrong_code_is_told_apart_from_what_cannot_be_one() -> None:
 
 
 @given(st.integers(0, len(BODY) - 1), st.integers(1, 255))
-def test_a_changed_offer_opens_with_no_code(at: int, change: int) -> None:
+def test_modified_offer_does_not_open(at: int, change: int) -> None:
     data = bytearray(BODY)
     data[at] ^= change
     with pytest.raises((CheckFailedError, UsageError)):
@@ -59,13 +59,13 @@ def test_a_changed_offer_opens_with_no_code(at: int, change: int) -> None:
 
 
 @given(st.text(max_size=60))
-def test_what_is_no_offer_is_one_sentence(text: str) -> None:
+def test_invalid_offer_text_raises_a_user_error(text: str) -> None:
     for wrong in (text, PREFIX + text, TEXT[:-9] + text):
         with pytest.raises((UsageError, CheckFailedError)):
             unseal(read(wrong), CODE, NOW)
 
 
-def test_an_offer_is_the_same_after_a_mail() -> None:
+def test_offer_survives_email_quoting_and_wrapping() -> None:
     broken = "\r\n".join([f"> {TEXT[at : at + 70]}" for at in range(0, len(TEXT), 70)])
     for mailed in (broken, f"\n  {TEXT.upper()}\n\n"):
         assert read(mailed) == read(TEXT)
@@ -73,7 +73,7 @@ def test_an_offer_is_the_same_after_a_mail() -> None:
 
 
 @given(st.text(LETTERS, min_size=16, max_size=16), st.randoms())
-def test_a_code_is_one_however_it_is_typed(code: str, rng: object) -> None:
+def test_code_normalisation_ignores_case_separators_and_lookalikes(code: str, rng: object) -> None:
     typed = "".join([rng.choice([one, one.lower(), f"-{one}", f" {one}"]) for one in code])  # type: ignore[attr-defined]
     assert normalise_code(typed) == normalise_code(code.replace("0", "o").replace("1", "L")) == code
 
@@ -86,7 +86,7 @@ def test_codes_have_80_bits_in_groups_of_four() -> None:
     assert len(set(codes)) == 64
 
 
-def test_the_offer_of_the_first_release_opens_by_hand_and_by_us() -> None:
+def test_offer_of_first_release_opens_with_our_code_and_independently() -> None:
     stored = vector("pairing_v1")
     fields = cbor2.loads(body(stored["text"]))
     key = argon2id.kdf(32, stored["code"].replace("-", "").encode(), fields["salt"], fields["ops"], fields["memory"])

@@ -1,4 +1,4 @@
-"""Keys in a PKCS#11 token, here SoftHSM2's: made there, found there, and never outside."""
+"""Keys in a PKCS#11 token (SoftHSM2): generated and used in the token, and never extractable."""
 
 import json
 import shutil
@@ -26,7 +26,7 @@ PIN = "271828"
 
 @pytest.fixture(scope="module")
 def library(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """SoftHSM with two tokens; a library reads its settings once in a process."""
+    """SoftHSM with two tokens. The library reads its settings only once per process."""
     assert shutil.which("softhsm2-util"), "softhsm2 is not installed: `./lucid test` brings it"
     folder = tmp_path_factory.mktemp("softhsm")
     (folder / "tokens").mkdir()
@@ -49,7 +49,7 @@ def home(library: None, tmp_path: Path) -> Home:
     return home
 
 
-def test_a_key_is_made_in_a_token_and_signs_there(home: Home) -> None:
+def test_key_is_generated_and_signs_in_the_token(home: Home) -> None:
     with pkcs11_token.token(home.config(), "club safe", writes=True) as session:
         made = pkcs11_token.generate_key(session, "payouts")
         private = made._private
@@ -66,7 +66,7 @@ def test_a_key_is_made_in_a_token_and_signs_there(home: Home) -> None:
                 check(one, b"%d" % raw)
 
 
-def test_what_a_token_does_not_have_is_said_with_what_it_has(home: Home) -> None:
+def test_unknown_token_or_key_error_lists_the_available_ones(home: Home) -> None:
     with pkcs11_token.token(home.config(), "club safe", writes=True) as session:
         names = {one.label for one in pkcs11_token.keys(session)}
         for name in {"payouts", "spare"} - names:
@@ -94,7 +94,7 @@ def test_a_wrong_pin_is_tried_once(home: Home, tmp_path: Path) -> None:
         pass
 
 
-def test_a_library_that_is_none_is_named(home: Home, tmp_path: Path) -> None:
+def test_missing_or_invalid_library_is_reported(home: Home, tmp_path: Path) -> None:
     for library, said in {"": "no PKCS#11 library is configured", "/nowhere.so": "/nowhere.so does not exist"}.items():
         home.settings.write_text(f'[wallet]\npkcs11 = "{library}"\n')
         with pytest.raises(UsageError, match=said), signer(home, "pkcs11:club safe"):
@@ -104,7 +104,7 @@ def test_a_library_that_is_none_is_named(home: Home, tmp_path: Path) -> None:
         pass
 
 
-def test_the_command_makes_a_key_and_lists_every_signer(home: Home, capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_creates_a_key_and_lists_every_signer(home: Home, capsys: pytest.CaptureFixture[str]) -> None:
     def run(*words: str) -> dict:
         assert main(["wallet", "keys", *words, "--home", str(home.path), "--json"]) == 0
         return json.loads(capsys.readouterr().out)

@@ -1,6 +1,4 @@
-"""Voters whose machines are lost come back from their exported keys: finality returns, and no key says two things of
-one HOUR.
-"""
+"""Voters restored from exported keys after losing their machines: finality resumes and no key equivocates."""
 
 from collections.abc import Collection
 from dataclasses import replace
@@ -31,7 +29,7 @@ TWIN = 100
 
 
 class Homes(Town):
-    """A town whose nodes keep their era keys as the daemon does, and which remembers every life of each."""
+    """A simulated network whose nodes store era keys as the daemon does. It remembers every run of each node."""
 
     def __init__(self, founders: int, folder: Path) -> None:
         self.folder, self.lives, self.late = folder, list[Dweller](), list[bytes]()
@@ -48,7 +46,7 @@ class Homes(Town):
         )
 
     def eras(self, number: int) -> EraKeyFiles:
-        """The era keys of a home."""
+        """Return the era keys in a node's data directory."""
         era = (self.now - BEGAN) // SLOT // ERA
         return EraKeyFiles(self.folder / str(number), key(number), NETWORK, era)
 
@@ -58,7 +56,7 @@ class Homes(Town):
         return made
 
     def give(self, dweller: Dweller, topic: Topic, data: bytes, author: NodeId) -> Any:
-        """A vote of its own key a node hears later than the moment in which it votes itself."""
+        """Deliver a message, delaying votes signed with the node's own key until after the node would vote itself."""
         if topic is not Topic.VOTES or author != dweller.node:
             return super().give(dweller, topic, data, author)
         self.late.append(data)
@@ -73,19 +71,19 @@ class Homes(Town):
         super().give(dweller, Topic.VOTES, self.late[int(name[1])], dweller.node)
 
     def lose(self, *numbers: int) -> None:
-        """Machines are lost with all that was on them."""
+        """Destroy these machines and all their data."""
         self.stop(*numbers)
         for number in numbers:
             del self.down[number]
             rmtree(self.folder / str(number))
 
     def restore(self, number: int, exported: EraSecrets) -> Dweller:
-        """As `keys import` does, and then `run`."""
+        """Restore a node as `keys import` followed by `run` does."""
         write(self.folder / str(number), key(number), replace(exported, has_signed=True))
         return self.start(number, {})
 
     def twin(self, number: int, rows: Rows) -> Dweller:
-        """Another program with a node's keys, beside the one that runs."""
+        """Start a second process with a node's keys, beside the running one."""
         twin = Dweller(self, number, rows)
         twin.number = number + TWIN
         self.up[twin.number], self.sides[twin.number] = twin, 0
@@ -95,7 +93,7 @@ class Homes(Town):
         return twin
 
     def check_words(self) -> None:
-        """Nobody has ever signed two votes that contradict each other, nor been expelled, nor sent what is refused."""
+        """Check that no node signed conflicting votes or headers, was expelled, or had a record rejected."""
         votes = [signed.vote for one in self.lives for signed in one.votes()]
         assert not [1 for one in votes for other in votes if votes_conflict(one, other)]
         headers = [read_block(data).header for one in self.lives for data in one.spread(Topic.BLOCKS)]
@@ -131,7 +129,7 @@ def test_finality_returns_when_lost_voters_are_restored_from_old_exports(
     assert not any(one.told(DoubleHeard) for one in town.lives)
 
 
-def test_an_export_of_an_earlier_release_brings_a_voter_back_where_the_others_are_a_quorum(tmp_path: Path) -> None:
+def test_export_of_earlier_release_restores_voter_if_others_have_quorum(tmp_path: Path) -> None:
     town = Homes(7, tmp_path)
     town.run(3 * ERA + 6)
     town.lose(0)
@@ -144,10 +142,8 @@ def test_an_export_of_an_earlier_release_brings_a_voter_back_where_the_others_ar
 
 @pytest.mark.parametrize("slot", range(3 * ERA + 4, 3 * ERA + 9))
 @pytest.mark.parametrize("into", [100, 3_100])
-def test_who_is_restored_at_once_contradicts_nothing_whenever_the_machine_was_lost(
-    slot: int, into: int, tmp_path: Path
-) -> None:
-    """What it signed last reached nobody else in part of the cases: only silence avoids a second vote."""
+def test_immediately_restored_voter_never_equivocates(slot: int, into: int, tmp_path: Path) -> None:
+    """In some cases no peer received the last vote, so only waiting avoids a second one."""
     town = Homes(3, tmp_path)
     town.run(2)
     exported = town.eras(0).secrets
@@ -164,8 +160,8 @@ def test_who_is_restored_at_once_contradicts_nothing_whenever_the_machine_was_lo
     town.check_words()
 
 
-def test_who_is_restored_and_hears_nobody_begins_no_other_chain(tmp_path: Path) -> None:
-    """The genesis knows its identity as the Server's key: alone, it could make a second history final."""
+def test_restored_node_without_peers_starts_no_second_chain(tmp_path: Path) -> None:
+    """The genesis names this identity as the fallback proposer, so alone it could finalise a second history."""
     town = Homes(2, tmp_path)
     town.run(2 * ERA)
     exported = town.eras(0).secrets
@@ -182,14 +178,14 @@ def test_who_is_restored_and_hears_nobody_begins_no_other_chain(tmp_path: Path) 
     town.check_words()
 
 
-def test_who_is_restored_while_the_old_machine_runs_signs_nothing_until_that_has_stopped(tmp_path: Path) -> None:
+def test_restored_node_signs_nothing_while_the_old_machine_runs(tmp_path: Path) -> None:
     town = Homes(3, tmp_path)
     town.run(3 * ERA + 6)
     twin = town.twin(0, {})
     town.run(4 * ERA + 6)
     assert twin.participant.is_doubled
     assert not town.up[0].participant.is_doubled
-    for slot in range(4 * ERA + 6, 5 * ERA + 6):  # its owner starts it again and again
+    for slot in range(4 * ERA + 6, 5 * ERA + 6):  # its owner restarts it repeatedly
         town.run(slot)
         twin = town.twin(0, twin.rows)
     town.run(6 * ERA)
@@ -202,7 +198,7 @@ def test_who_is_restored_while_the_old_machine_runs_signs_nothing_until_that_has
     town.check_words()
 
 
-def test_a_machine_that_was_thought_lost_and_comes_back_finds_the_restored_one(tmp_path: Path) -> None:
+def test_old_machine_that_returns_detects_the_restored_one(tmp_path: Path) -> None:
     town = Homes(3, tmp_path)
     town.run(3 * ERA + 6)
     town.stop(0)

@@ -1,6 +1,4 @@
-"""Rotation: older sessions keep their keys, what is recorded after it has a key that no older copy yields, and a kill
-costs nothing.
-"""
+"""Key rotation: old sessions keep their keys, old vaults cannot derive new keys, and a kill loses nothing."""
 
 import subprocess
 import sys
@@ -37,9 +35,9 @@ def test_a_rotation_adds_a_key_and_changes_nothing_else(vault: Path) -> None:
     assert vault.stat().st_mode & 0o777 == 0o600
 
 
-def test_an_account_gets_a_new_key_and_the_former_one_stays(vault: Path) -> None:
+def test_account_rotation_keeps_the_former_key(vault: Path) -> None:
     old = open_vault(vault.read_bytes(), None)
-    assert b"former" not in vault.read_bytes()  # earlier releases open it
+    assert b"former" not in vault.read_bytes()  # so earlier releases can open it
     new = rotate(vault, None, account=True)
     assert open_vault(vault.read_bytes(), None) == new
     assert (new.identity, new.masters) == (old.identity, old.masters)
@@ -54,7 +52,7 @@ def test_an_account_gets_a_new_key_and_the_former_one_stays(vault: Path) -> None
 
 
 @pytest.mark.component
-def test_a_closed_vault_is_rotated_under_its_passphrase_alone(vault: Path) -> None:
+def test_encrypted_vault_is_rotated_only_with_its_passphrase(vault: Path) -> None:
     secrets = open_vault(vault.read_bytes(), None)
     vault.write_bytes(seal_vault(secrets, b"correct horse"))
     before = vault.read_bytes()
@@ -65,7 +63,7 @@ def test_a_closed_vault_is_rotated_under_its_passphrase_alone(vault: Path) -> No
     assert rotate(vault, b"correct horse") == open_vault(vault.read_bytes(), b"correct horse")
 
 
-def test_a_vault_that_is_full_stays_as_it_is(vault: Path) -> None:
+def test_vault_at_the_generation_limit_is_unchanged(vault: Path) -> None:
     vault.write_bytes(seal_vault(Secrets(bytes(32), bytes(32), (bytes(32),) * GENERATIONS_MAX), None))
     with pytest.raises(UsageError):
         rotate(vault, None)

@@ -1,4 +1,4 @@
-"""Every signer signs the SHA-256 of raw data so that TRON finds its account in the signature."""
+"""Every signer signs the SHA-256 of the raw data so that TRON can recover its account from the signature."""
 
 from dataclasses import replace
 from hashlib import sha256
@@ -19,7 +19,7 @@ HALF_ORDER = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141 
 
 
 def check(one: TronSigner, raw: bytes) -> None:
-    """What the contract of `TronSigner` says of a signature."""
+    """Check a signature against the `TronSigner` contract."""
     signature = one.sign(raw)
     assert len(signature) == 65
     assert signature[64] in {0, 1}
@@ -29,11 +29,11 @@ def check(one: TronSigner, raw: bytes) -> None:
 
 
 @pytest.mark.parametrize("raw", [b"", b"raw", bytes(range(256)) * 40])
-def test_the_vaults_signatures_name_its_account(raw: bytes) -> None:
+def test_vault_signatures_recover_to_its_account(raw: bytes) -> None:
     check(VaultSigner(b"\7" * 32), raw)
 
 
-def test_the_vault_signs_for_its_account_and_for_former_ones_by_their_names(tmp_path: Path) -> None:
+def test_vault_signs_for_current_account_and_former_ones_by_address(tmp_path: Path) -> None:
     home, secrets = Home(tmp_path / "home"), replace(Secrets.generate(), former=(b"\5" * 32,))
     home.create()
     home.vault.write_bytes(seal_vault(secrets, None))
@@ -53,6 +53,6 @@ def test_the_vault_signs_for_its_account_and_for_former_ones_by_their_names(tmp_
         pass
 
 
-def test_a_name_that_says_nothing_is_refused_with_those_that_do(tmp_path: Path) -> None:
+def test_unknown_signer_name_error_lists_valid_names(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="use `vault` for this node's account"), signer(Home(tmp_path), "valut"):
         pass

@@ -1,4 +1,4 @@
-"""A TPM opens the vault on its own machine while that starts as it did, and nowhere else; here swtpm's."""
+"""A TPM (swtpm here) unlocks the vault only on its own machine and only while the boot state is unchanged."""
 
 import json
 import shutil
@@ -24,7 +24,7 @@ PHRASE = b"a horse in the rain"
 
 @contextmanager
 def machine(folder: Path) -> Iterator[str]:
-    """A TPM of its own behind a socket, as tpm2-tools find it."""
+    """Run a separate TPM on a socket and yield its TCTI string for tpm2-tools."""
     assert shutil.which("swtpm"), "swtpm is not installed: `./lucid test` brings it"
     folder.mkdir()
     with socket.socket(socket.AF_UNIX) as server, socket.socket(socket.AF_UNIX) as control:
@@ -53,7 +53,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
     return home
 
 
-def test_the_vault_opens_by_itself_where_it_was_sealed_and_nowhere_else(
+def test_vault_unlocks_automatically_only_where_it_was_sealed(
     home: Home, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def run(*words: str) -> tuple[int, dict]:
@@ -91,7 +91,9 @@ def test_the_vault_opens_by_itself_where_it_was_sealed_and_nowhere_else(
         assert run("show")[0] == 2
 
 
-def test_what_a_tpm_lacks_is_said(home: Home, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_tpm_damaged_file_and_missing_tools_are_reported(
+    home: Home, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("TPM2TOOLS_TCTI", f"device:{tmp_path}/tpmrm0")
     with pytest.raises(UnavailableError, match="this machine has no TPM"):
         tpm.seal(home.tpm, PHRASE)

@@ -1,1 +1,1 @@
-"""The node's page and its API."""
+"""Tests of the web UI and the HTTP API."""

@@ -1,6 +1,4 @@
-"""Passphrases of accounts cost next to nothing here: tests try dozens, and test_accounts has what one costs in
-truth.
-"""
+"""Cheap passphrase hashing, because these tests hash dozens. test_accounts checks the real cost."""
 
 import pytest
 

@@ -1,6 +1,4 @@
-"""Who is let in: codes as RFC 6238 has them, each good once; links that open once; logins that end with their
-account.
-"""
+"""Authentication: single-use TOTP codes (RFC 6238), single-use links, and logins that end with their account."""
 
 import base64
 import time
@@ -16,7 +14,7 @@ NOON = 1_000_000_020.0
 
 
 def new_code(home: Home, secret: str) -> str:
-    """A code that is good now, as if half a minute had passed since the last one was used."""
+    """Return a currently valid TOTP code, as if 30 seconds had passed since the last one was used."""
     for used in (home.web / "codes").glob("*"):
         used.unlink()
     return code_at(secret, int(time.time()) // STEP_S)
@@ -43,11 +41,11 @@ def accounts(tmp_path: Path, clock: Clock) -> Accounts:
     ("at", "code"),
     [(59, "287082"), (1111111109, "081804"), (1111111111, "050471"), (1234567890, "005924"), (20000000000, "353130")],
 )
-def test_codes_are_those_of_the_rfc(at: int, code: str) -> None:
+def test_totp_codes_match_the_rfc_vectors(at: int, code: str) -> None:
     assert code_at(base64.b32encode(b"12345678901234567890").decode(), at // 30) == code
 
 
-def test_a_guess_at_a_passphrase_costs_three_passes_over_64_mebibytes(
+def test_passphrase_hash_uses_three_passes_over_64_mib(
     accounts: Accounts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.web.accounts.OPS", OPS)
@@ -56,9 +54,7 @@ def test_a_guess_at_a_passphrase_costs_three_passes_over_64_mebibytes(
     assert "$argon2id$v=19$m=65536,t=3,p=1$" in (tmp_path / "web" / "accounts" / "ann").read_text()
 
 
-def test_an_account_is_let_in_by_passphrase_and_code_and_each_code_is_good_once(
-    accounts: Accounts, clock: Clock
-) -> None:
+def test_sign_in_requires_passphrase_and_unused_totp_code(accounts: Accounts, clock: Clock) -> None:
     secret = accounts.add("Ann", "auditor", b"correct horse")
     step = int(NOON) // 30
     login = accounts.sign_in(" ANN ", b"correct horse", code_at(secret, step))
@@ -68,7 +64,7 @@ def test_an_account_is_let_in_by_passphrase_and_code_and_each_code_is_good_once(
     for phrase, code in (
         (b"correct horse", code_at(secret, step)),  # used
         (b"wrong horse", code_at(secret, step + 1)),
-        (b"correct horse", code_at(secret, step + 2)),  # of later
+        (b"correct horse", code_at(secret, step + 2)),  # too far in the future
         (b"correct horse", ""),
     ):
         with pytest.raises(CheckFailedError, match="wrong name, passphrase or TOTP code"):
@@ -83,7 +79,7 @@ def test_an_account_is_let_in_by_passphrase_and_code_and_each_code_is_good_once(
     assert accounts.visitor(login) is None
 
 
-def test_a_login_ends_with_its_account_even_if_the_name_is_given_again(accounts: Accounts) -> None:
+def test_login_ends_with_its_account_even_if_the_name_is_reused(accounts: Accounts) -> None:
     secret = accounts.add("ann", "operator", b"correct horse")
     login = accounts.sign_in("ann", b"correct horse", code_at(secret, int(NOON) // 30))
     with pytest.raises(UsageError, match="already"):
@@ -95,7 +91,7 @@ def test_a_login_ends_with_its_account_even_if_the_name_is_given_again(accounts:
     assert accounts.all() == [{"name": "ann", "role": "operator"}]
 
 
-def test_a_link_opens_once_and_for_a_quarter_of_an_hour(accounts: Accounts, clock: Clock) -> None:
+def test_sign_in_link_works_once_and_expires_after_15_minutes(accounts: Accounts, clock: Clock) -> None:
     used, late = accounts.create_link("observer"), accounts.create_link("operator")
     login = accounts.redeem_link(used)
     who = accounts.visitor(login)
@@ -111,7 +107,7 @@ def test_a_link_opens_once_and_for_a_quarter_of_an_hour(accounts: Accounts, cloc
     assert accounts.visitor(login) is None
 
 
-def test_a_token_opens_until_it_is_revoked_and_is_nowhere_on_the_disk(accounts: Accounts, tmp_path: Path) -> None:
+def test_token_works_until_revoked_and_is_not_stored_in_plaintext(accounts: Accounts, tmp_path: Path) -> None:
     token = accounts.issue_token("grafana", frozenset({Scope.READ_SESSIONS}))
     who = accounts.program(token)
     assert who is not None
@@ -128,13 +124,13 @@ def test_a_token_opens_until_it_is_revoked_and_is_nowhere_on_the_disk(accounts: 
 
 
 @pytest.mark.parametrize("name", ["", "a b", "../x", "-x", "é", "a" * 33])
-def test_a_name_is_a_file_name_that_leads_nowhere_else(accounts: Accounts, name: str) -> None:
+def test_account_name_must_be_a_safe_file_name(accounts: Accounts, name: str) -> None:
     for make in (lambda: accounts.add(name, "observer", b"correct horse"), lambda: accounts.remove(name)):
         with pytest.raises(UsageError, match="is not a valid name"):
             make()
 
 
-def test_a_link_to_a_proof_opens_its_own_session_for_a_week(tmp_path: Path) -> None:
+def test_proof_link_opens_only_its_session_for_a_week(tmp_path: Path) -> None:
     early, last, late = (Accounts(tmp_path, lambda at=at: at) for at in (0, 7 * 86_400 - 1, 7 * 86_400))
     link = early.link_proof("ab")
     early.unlink_proof("cd")

@@ -1,6 +1,4 @@
-"""Who gets which answer from the page and its API, asked over HTTP of the application beside a control socket that is
-real.
-"""
+"""Access control and responses of the web UI and API, tested over HTTP with a real control socket."""
 
 import json
 import random
@@ -34,16 +32,16 @@ STATUS = {**dict.fromkeys(NODE_FIELDS, 1), "node": "ab" * 32, "network": "<b>clu
 
 
 class Node:
-    """A control socket with a few calls; `asked` is what was asked of those that change something."""
+    """A fake daemon with a few calls. `asked` records the arguments of those that change state."""
 
     def __init__(self) -> None:
         self.rows = [*ROWS]
         self.shared = list[dict[str, Any]]()
         self.coming: Iterator[list[dict[str, Any]]] = iter(())
-        """What `shared` is from one look to the next."""
+        """Successive values of `shared`, one per poll."""
         self.asked: list[Mapping[str, Any]] = []
         self.secret = b""
-        """What opens its sessions."""
+        """The session secret that it returns."""
         self.facts: Mapping[str, Any] = STATUS
 
     async def sessions(self, request: Request) -> Mapping[str, Any]:
@@ -83,7 +81,7 @@ class Node:
 
 @asynccontextmanager
 async def served(path: Path) -> AsyncIterator[tuple[httpx.AsyncClient, Accounts, Node]]:
-    """A client of the application, the accounts, and the node that it asks."""
+    """Yield a client of the application, the accounts, and the fake daemon behind it."""
     home, node = Home(path), Node()
     control = ControlServer(path)
     for name, call in {
@@ -115,7 +113,7 @@ def bearer(accounts: Accounts, *scopes: Scope) -> dict[str, str]:
 
 
 async def signed_in(client: httpx.AsyncClient, accounts: Accounts, role: str = "operator") -> str:
-    """Sign the client in by a link; what its forms bring."""
+    """Sign the client in with a link and return its CSRF token."""
     secret = accounts.create_link(role)
     assert (await client.get(f"/link/{secret}")).status_code == 200
     assert (await client.post(f"/link/{secret}")).status_code == 303
@@ -150,7 +148,7 @@ async def test_a_browser_signs_in_reads_and_signs_out(tmp_path: Path) -> None:
         assert (await client.get("/")).status_code == 303
 
 
-async def test_whoever_guesses_has_to_wait(tmp_path: Path) -> None:
+async def test_failed_sign_ins_are_rate_limited(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, _):
         accounts.add("ann", "operator", b"correct horse")
         guess = {"name": "ann", "passphrase": "x", "code": "000000"}
@@ -160,7 +158,7 @@ async def test_whoever_guesses_has_to_wait(tmp_path: Path) -> None:
         assert (await client.post("/login", data={**guess, "name": "bob"})).status_code == 403
 
 
-async def test_each_answer_forbids_what_is_not_ours_and_other_names_get_none(tmp_path: Path) -> None:
+async def test_security_headers_host_check_and_request_limits(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, _, _):
         for path in ("/login", "/static/style.css", "/nowhere", "/api/v1/status", "/openapi.json"):
             answer = await client.get(path)
@@ -185,7 +183,7 @@ async def test_each_answer_forbids_what_is_not_ours_and_other_names_get_none(tmp
         assert (await client.post("/login", content=b"name=\xff")).status_code in {400, 403}
 
 
-async def test_a_token_opens_what_its_scopes_say(tmp_path: Path) -> None:
+async def test_token_grants_only_its_scopes(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
         reads, operates, pays = (bearer(accounts, scope) for scope in (Scope.READ_SESSIONS, Scope.OPERATE, Scope.PAY))
         label, coins = {"session": "ab", "text": "<img src=x>"}, {"to": "00", "amount": "1", "name": "ab"}
@@ -214,7 +212,7 @@ async def test_a_token_opens_what_its_scopes_say(tmp_path: Path) -> None:
         assert (await client.post("/api/v1/label", headers=operates, json=label)).status_code == 401
 
 
-async def test_garbage_is_refused_with_a_sentence_and_reaches_no_daemon(tmp_path: Path) -> None:
+async def test_garbage_gets_an_error_message_and_never_reaches_the_daemon(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
         headers, draw = bearer(accounts, Scope.OPERATE), random.Random(23)
         whole = json.dumps({"session": "ab", "text": "a"}).encode()
@@ -246,7 +244,7 @@ async def test_garbage_is_refused_with_a_sentence_and_reaches_no_daemon(tmp_path
         assert node.asked == []
 
 
-async def test_a_browser_brings_its_forms_secret_and_moves_no_money_past_a_second_look(tmp_path: Path) -> None:
+async def test_browser_needs_csrf_token_and_cannot_move_money_via_the_api(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
         csrf = await signed_in(client, accounts)
         label = {"session": "ab", "text": "a"}
@@ -257,7 +255,7 @@ async def test_a_browser_brings_its_forms_secret_and_moves_no_money_past_a_secon
         assert node.asked == [label]
 
 
-async def test_what_cannot_be_taken_back_takes_an_accounts_next_code(tmp_path: Path) -> None:
+async def test_irreversible_action_requires_a_fresh_totp_code(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, _):
         done = list[str]()
 
@@ -279,7 +277,7 @@ async def test_what_cannot_be_taken_back_takes_an_accounts_next_code(tmp_path: P
         assert done == ["paid"]
 
 
-async def test_a_fault_and_a_daemon_that_is_away_are_sentences(tmp_path: Path) -> None:
+async def test_internal_error_and_offline_daemon_give_error_messages(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
         headers = bearer(accounts, Scope.READ_SESSIONS, Scope.OPERATE)
         node.rows = [{}, {}]
@@ -292,7 +290,7 @@ async def test_a_fault_and_a_daemon_that_is_away_are_sentences(tmp_path: Path) -
         assert (answer.status_code, "lucid-node run" in answer.json()["error"]) == (503, True)
 
 
-async def test_prometheus_reads_the_figures_with_a_token_and_nobody_without(tmp_path: Path) -> None:
+async def test_prometheus_metrics_require_a_token(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
         assert (await client.get("/api/v1/metrics")).status_code == 401
         node.facts = {**FACTS, "failures": {}}
@@ -301,7 +299,7 @@ async def test_prometheus_reads_the_figures_with_a_token_and_nobody_without(tmp_
         assert answer.headers["content-type"] == "text/plain; version=0.0.4; charset=utf-8"
 
 
-async def test_pages_of_sessions_come_youngest_first_and_miss_none(tmp_path: Path) -> None:
+async def test_session_pages_are_newest_first_and_complete(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, _):
         headers, seen, before = bearer(accounts, Scope.READ_SESSIONS), list[Any](), ""
         for count in (2, 2, 1):
@@ -315,7 +313,7 @@ async def test_pages_of_sessions_come_youngest_first_and_miss_none(tmp_path: Pat
             assert (await client.get("/api/v1/sessions", params=wrong, headers=headers)).status_code == 400
 
 
-async def test_the_description_lists_each_call_with_what_it_takes(tmp_path: Path) -> None:
+async def test_openapi_lists_each_call_with_its_arguments(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, _, _):
         described = (await client.get("/openapi.json")).json()
         assert described["openapi"].startswith("3.1")
@@ -332,7 +330,7 @@ async def test_the_description_lists_each_call_with_what_it_takes(tmp_path: Path
 
 
 async def events(changes: ChangeFeed, last: str, count: int) -> list[tuple[str, str, Any]]:
-    """The next events after one, as id, kind and facts."""
+    """Return the next `count` events after ID `last`, as (ID, kind, data)."""
     found = list[tuple[str, str, Any]]()
     told = changes.stream(last, lambda: True)
     with trio.fail_after(PATIENCE_S):
@@ -343,7 +341,7 @@ async def events(changes: ChangeFeed, last: str, count: int) -> list[tuple[str, 
     return found
 
 
-async def test_events_go_on_where_a_lost_connection_ended(tmp_path: Path) -> None:
+async def test_events_resume_after_a_lost_connection(tmp_path: Path) -> None:
     async with served(tmp_path) as (_, _, node):
         changes = ChangeFeed(DaemonClient(Home(tmp_path)), look_s=0.01)
         first = await events(changes, "", 6)
@@ -360,7 +358,7 @@ async def test_events_go_on_where_a_lost_connection_ended(tmp_path: Path) -> Non
         ]
 
 
-async def test_watching_takes_a_tenth_of_the_daemons_time_at_the_most(autojump_clock: trio.testing.MockClock) -> None:
+async def test_polling_uses_at_most_a_tenth_of_the_daemons_time(autojump_clock: trio.testing.MockClock) -> None:
     asked = list[str]()
 
     async def ask(call: Any, _arguments: Any = None) -> Mapping[str, Any]:
@@ -381,7 +379,7 @@ async def test_watching_takes_a_tenth_of_the_daemons_time_at_the_most(autojump_c
     assert 8 <= asked.count("sessions") <= 10
 
 
-async def test_a_token_has_so_many_streams_which_end_when_it_is_revoked(tmp_path: Path) -> None:
+async def test_streams_per_token_are_limited_and_end_on_revocation(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, _):
         headers = bearer(accounts, Scope.READ_SESSIONS)
         with trio.fail_after(PATIENCE_S):
@@ -402,11 +400,11 @@ async def test_a_token_has_so_many_streams_which_end_when_it_is_revoked(tmp_path
 
 
 @given(st.binary(max_size=300), st.text(max_size=50), st.binary(max_size=99))
-def test_a_form_with_a_file_is_read_as_it_was_sent(data: bytes, text: str, garbage: bytes) -> None:
+def test_multipart_form_with_a_file_round_trips(data: bytes, text: str, garbage: bytes) -> None:
     sent = httpx.Request("POST", "http://a", data={"text": text}, files={"file": ("a b.backup", data)})
     boundary = BOUNDARY.match(sent.headers["content-type"])
     assert boundary is not None
     fields = dict(_parts(sent.read(), boundary[1].encode()))
     assert (fields["text"], fields["file"].encode("latin-1")) == (text, data)
-    with suppress(ValueError):  # which becomes a sentence
+    with suppress(ValueError):  # the application turns this into an error message
         list(_parts(garbage, b"-"))

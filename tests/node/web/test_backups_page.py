@@ -1,6 +1,4 @@
-"""The page of backups: what it says where there is no place for them, one that is late, and copies; and what can be
-asked for there.
-"""
+"""The backups page: no destination, an overdue backup, the snapshot list, and its actions."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -19,7 +17,7 @@ from tests.node.web.test_app import served, signed_in
 pytestmark = pytest.mark.component
 
 
-async def test_the_page_tells_where_to_what_the_copies_hold_and_what_is_wrong(tmp_path: Path) -> None:
+async def test_page_shows_destination_snapshots_and_errors(tmp_path: Path) -> None:
     home, place = Home(tmp_path / "home"), DirectoryObjectStore(tmp_path / "<disk>")
     home.create({})
     async with served(home.path) as (client, accounts, node):

@@ -1,4 +1,4 @@
-"""Events of a home with more sessions than one poll reads."""
+"""Events of a node with more sessions than one poll reads."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -15,7 +15,7 @@ COUNT = 10 * PAGE + 7
 
 
 class ManySessions:
-    """Answers as the daemon's calls do, and counts the rows of each answer."""
+    """A fake daemon client that records the number of rows in each response."""
 
     def __init__(self) -> None:
         self.rows = [{"session": f"{number:064x}", "state": "replicated"} for number in range(COUNT)]
@@ -34,7 +34,7 @@ class ManySessions:
 
 
 async def received(changes: ChangeFeed, last: str, seconds: float) -> tuple[dict[str, str], str]:
-    """Watch for a while; return the last state of each session that came, and the last id."""
+    """Watch for `seconds`. Return the last state received for each session, and the last event ID."""
     states, lines = dict[str, str](), list[str]()
     with trio.move_on_after(seconds):
         async for event in changes.stream(last, lambda: True):
@@ -48,7 +48,9 @@ async def received(changes: ChangeFeed, last: str, seconds: float) -> tuple[dict
 
 
 @pytest.mark.parametrize("fails_at", [-1, 6])
-async def test_all_sessions_come_first_in_pages(autojump_clock: trio.testing.MockClock, fails_at: int) -> None:
+async def test_initial_events_cover_all_sessions_page_by_page(
+    autojump_clock: trio.testing.MockClock, fails_at: int
+) -> None:
     daemon = ManySessions()
     daemon.fails_at = fails_at
     states, _ = await received(ChangeFeed(daemon), "", 5)
@@ -56,7 +58,7 @@ async def test_all_sessions_come_first_in_pages(autojump_clock: trio.testing.Moc
     assert max(daemon.sizes) == PAGE
 
 
-async def test_a_poll_reads_two_pages_and_a_change_of_the_oldest_session_still_arrives(
+async def test_poll_reads_two_pages_and_still_detects_oldest_session_change(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     daemon = ManySessions()
@@ -68,7 +70,7 @@ async def test_a_poll_reads_two_pages_and_a_change_of_the_oldest_session_still_a
     assert (await received(changes, last, 30))[0] == {daemon.rows[0]["session"]: "deleted"}
 
 
-async def test_a_client_misses_nothing_when_more_changed_than_is_kept(
+async def test_client_misses_nothing_when_the_change_buffer_overflows(
     autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.web.events.CHANGES_KEPT", 2 * PAGE)

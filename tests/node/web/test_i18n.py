@@ -1,4 +1,4 @@
-"""Each text of the pages has a translation, and numbers and times are written as the reader's country does."""
+"""Every web UI text has a translation, and numbers and times follow the reader's locale."""
 
 import re
 import string
@@ -52,7 +52,7 @@ def test_a_catalogue_translates_exactly_the_texts_of_the_templates(language: str
         ("fr, xx-rubbish;q=z, de;q=0.4, en-US;q=0.3", "1.234.567", "12,3\u00a0MB", "1.234,56", None, "Sitzungen"),
     ],
 )
-def test_each_country_has_its_spelling(
+def test_formatting_follows_the_locale(
     accepted: str, number: str, size: str, coins: str, at: str | None, text: str
 ) -> None:
     w = Localizer(accepted)
@@ -62,16 +62,16 @@ def test_each_country_has_its_spelling(
 
 
 @given(st.text(max_size=200))
-def test_no_header_is_an_error(accepted: str) -> None:
+def test_any_accept_language_header_is_tolerated(accepted: str) -> None:
     assert Localizer(accepted).language in LANGUAGES
 
 
-def test_only_commands_stand_out_and_all_else_stays_text() -> None:
+def test_only_commands_are_marked_up_and_everything_is_escaped() -> None:
     assert commands("a `b <i>` <img src=x>") == "a <code>b &lt;i&gt;</code> &lt;img src=x&gt;"
     assert commands("one ` alone") == "one ` alone"
 
 
-def test_no_page_brings_a_script_or_a_style_of_its_own() -> None:
+def test_templates_have_no_inline_scripts_or_styles() -> None:
     for file in Path(HERE, "pages", "templates").iterdir():
         assert not re.search(r"<script(?! src=./static/)|<style|\sstyle=|\son\w+=|javascript:", file.read_text()), (
             file.name

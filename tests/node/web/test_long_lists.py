@@ -1,4 +1,4 @@
-"""Pages of a home that has more chunks, policies and sessions than one screen shows."""
+"""Pages of a node that has more chunks, policies and sessions than fit on one screen."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -23,7 +23,7 @@ def test_the_time_line_covers_all_chunks_in_few_spans() -> None:
     assert recorded_spans(chunks, 30) == [{"first": 0, "last": 6_999}, {"first": 8_000, "last": 29_999}]
 
 
-async def test_all_policies_are_listed_and_the_page_says_when_not_all_sessions_are(
+async def test_all_policies_are_listed_and_truncated_session_list_is_noted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     typed_here(tmp_path, "init", "--insecure-plaintext-keys")

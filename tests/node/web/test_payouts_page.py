@@ -1,4 +1,4 @@
-"""A signer pays people on the page of his node, in a real browser, over a sandbox of TRON."""
+"""A signer makes payouts through the web UI, in a real browser, against a TRON sandbox."""
 
 import time
 from collections.abc import AsyncIterator, Collection, Mapping
@@ -40,7 +40,7 @@ LISTS = Lists(people=PAID)
 
 
 def in_its_network(folder: Path, payouts: Payouts) -> Home:
-    """A home in a network that pays so."""
+    """Create a data directory in a network with these payout settings."""
     home, author = Home(folder), KeyPair.from_seed(b"\x31" * 32)
     me = NodeId(author.public)
     genesis = Genesis(
@@ -53,7 +53,7 @@ def in_its_network(folder: Path, payouts: Payouts) -> Home:
 
 @asynccontextmanager
 async def node(home: Home, stage: PayingNetwork) -> AsyncIterator[BatchInbox]:
-    """What a signer's daemon answers; nobody else is there to whom it would pass anything."""
+    """Serve the calls of a signer's daemon, with no peers to exchange signatures with."""
     payouts, key, control = stage.payouts, SIGNERS[0], ControlServer(home.path)
 
     async def signers() -> Collection[Address]:
@@ -82,7 +82,7 @@ async def kept(inbox: BatchInbox, file: Any) -> Mapping[str, Any]:
 
 
 async def shown(tab: Browser, *words: str) -> None:
-    """Load the page of payouts again until it says all of this."""
+    """Reload the payouts page until it contains all of `words`."""
     text = ""
     with within(lambda: f"the page never said {words}, but {text!r}", 120):
         while not all(word in text for word in words):
@@ -91,7 +91,7 @@ async def shown(tab: Browser, *words: str) -> None:
             text = await tab.run("return document.body.innerText")
 
 
-async def test_a_signer_approves_and_pays_on_the_page_with_a_new_code_each_time(tmp_path: Path) -> None:
+async def test_signer_approves_and_pays_with_a_fresh_totp_code_each_time(tmp_path: Path) -> None:
     async with paying(tmp_path / "tron") as stage, trio.open_nursery() as nursery:
         home = in_its_network(tmp_path / "home", stage.payouts)
         page = made(home.path, Config(web_listen=f"127.0.0.1:{free_port()}"))

@@ -1,6 +1,4 @@
-"""Recordings watched over HTTP: eight hours by ten at once, one that is not over yet, and by somebody who is signed out
-meanwhile.
-"""
+"""Playback over HTTP: ten viewers of an eight-hour recording, an open session, and sign-out during a stream."""
 
 import random
 import re
@@ -41,14 +39,14 @@ FRAMES = [random.Random(8).randbytes(size) for size in (9000, 400, 300)]
 
 
 def part(number: int) -> bytes:
-    """Five minutes, a frame each 5 s and a keyframe each minute; the settings stand before the first of them."""
+    """Return five minutes of video: a frame every 5 s and a keyframe every minute. Part 0 starts with the header."""
     seconds = range(number * CHUNK_S, (number + 1) * CHUNK_S, STEP_S)
     frames = [frame(at + 1, 1000 * at, FRAMES[at % 3], key=at % 60 == 0) for at in seconds]
     return b"".join([segment_header(SETS[1], 640, 480) if number == 0 else b"", *frames])
 
 
 def recorded(home: Home, name: str, datas: Iterable[bytes], *, count: int) -> Made:
-    """A session of so many chunks, sealed into a home as far as there are bytes for them."""
+    """Build a session of `count` chunks, and seal into the data directory those for which `datas` has bytes."""
     of, chunks, files = terms(name, streams=(Stream.VIDEO,)), [], ChunkFiles(home.chunks)
     for index, data in enumerate(datas):
         place, first = (Stream.VIDEO, index), STARTED + index * CHUNK_S * 1000
@@ -61,13 +59,13 @@ def recorded(home: Home, name: str, datas: Iterable[bytes], *, count: int) -> Ma
 
 
 async def kept(home: Home, made: Made, *, close: bool = True) -> str:
-    """Its records in the store of the home; its id."""
+    """Store the session's records in the data directory and return its ID."""
     async with open_store(home) as store:
         await keep(store, made, close=close)  # type: ignore[arg-type]
     return made.opening.session.hex()
 
 
-async def test_ten_watch_eight_hours_each_at_a_place_of_his_own(tmp_path: Path) -> None:
+async def test_ten_viewers_watch_eight_hours_at_different_positions(tmp_path: Path) -> None:
     typed_here(tmp_path, "init", "--insecure-plaintext-keys")
     home = Home(tmp_path)
     made = recorded(home, "long", map(part, range(CHUNKS)), count=CHUNKS)
@@ -95,13 +93,13 @@ async def test_ten_watch_eight_hours_each_at_a_place_of_his_own(tmp_path: Path) 
         assert (await client.get(video)).headers["location"] == "/login"
 
 
-async def test_what_is_under_way_ends_when_who_watches_is_not_let_in_any_more() -> None:
+async def test_stream_ends_when_the_viewer_loses_access() -> None:
     answers = iter((True, True, False))
     pieces = [piece async for piece in stream_while_allowed(iter([b"a" * PIECE_BYTES] * 9), lambda: next(answers))]
     assert pieces == [b"a" * PIECE_BYTES] * 2
 
 
-async def test_what_is_still_recorded_plays_as_far_as_it_is_sealed(tmp_path: Path) -> None:
+async def test_open_session_plays_up_to_its_last_sealed_chunk(tmp_path: Path) -> None:
     typed_here(tmp_path, "init", "--insecure-plaintext-keys")
     home = Home(tmp_path)
     made, longer = (recorded(home, "open", map(part, range(count)), count=9) for count in (2, 3))
@@ -126,7 +124,7 @@ async def test_what_is_still_recorded_plays_as_far_as_it_is_sealed(tmp_path: Pat
         assert (await client.get(f"/play/{session}/video.mp4?part=x")).status_code == 400
 
 
-async def test_a_long_audit_trail_comes_in_pages_and_is_searched_as_a_whole(tmp_path: Path) -> None:
+async def test_long_audit_trail_is_paginated_and_searched_in_full(tmp_path: Path) -> None:
     typed_here(tmp_path, "init", "--insecure-plaintext-keys")
     home = Home(tmp_path)
     trail = b"".join(line("focus", Millis(STARTED + at), title=f"Window{at}.") for at in range(6_003))

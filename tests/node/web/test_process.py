@@ -1,6 +1,4 @@
-"""The process of the page: a real one, over its port, a socket in the file system and an onion, and begun anew when it
-dies.
-"""
+"""The real web UI process: served on a port, a Unix socket and an onion service, and restarted when it dies."""
 
 import os
 import secrets
@@ -32,7 +30,7 @@ def made(path: Path, config: Config, tor: Tor | None = None) -> WebProcess:
     return WebProcess(Home(path), config, tor, log, TaskSupervisor(log, path))
 
 
-async def test_it_keeps_its_place_while_its_process_is_begun_anew(tmp_path: Path) -> None:
+async def test_address_is_stable_across_process_restarts(tmp_path: Path) -> None:
     port = free_port()
     page = made(tmp_path, Config(web_listen=f"127.0.0.1:{port}"))
     async with trio.open_nursery() as nursery:
@@ -54,14 +52,14 @@ async def test_it_keeps_its_place_while_its_process_is_begun_anew(tmp_path: Path
         nursery.cancel_scope.cancel()
 
 
-async def test_a_socket_in_the_file_system_is_its_owners_alone(tmp_path: Path) -> None:
+async def test_unix_socket_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
     place = tmp_path / "page"
     place.touch()
     with pytest.raises(UnavailableError, match=r"web\.listen"):
         await made(tmp_path, Config(web_listen=f"unix:{place}")).run()
     place.unlink()
     page = made(tmp_path, Config(web_listen=f"unix:{place}"))
-    for _ in range(2):  # the second finds what the first has left
+    for _ in range(2):  # the second run finds the socket left by the first
         async with trio.open_nursery() as nursery:
             with trio.fail_after(ASKED_S):
                 await nursery.start(page.run)
@@ -74,7 +72,9 @@ async def test_a_socket_in_the_file_system_is_its_owners_alone(tmp_path: Path) -
             nursery.cancel_scope.cancel()
 
 
-async def test_its_onion_opens_for_its_reader_alone(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+async def test_onion_service_requires_the_client_authorisation_key(
+    tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
     secret = secrets.token_bytes(32)
     config = Config(web_listen=f"127.0.0.1:{free_port()}", web_reader=reader_key(secret))
     async with loopback(request) as (server, client), trio.open_nursery() as nursery:

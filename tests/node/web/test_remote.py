@@ -1,4 +1,4 @@
-"""The page of shared desktops: who may say what there, and what becomes of it."""
+"""The shared desktops page: who may perform which actions, and their effects."""
 
 from pathlib import Path
 from typing import Any
@@ -33,7 +33,7 @@ DESK: dict[str, Any] = {
 SILENT = {"session": "ef" * 32, "since": 0, "answers": False}
 
 
-async def test_who_may_operate_says_it_by_plain_forms_and_others_see(tmp_path: Path) -> None:
+async def test_operator_controls_sharing_by_forms_and_observer_only_views(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
         csrf = await signed_in(client, accounts)
         assert "lucid-node share" in (await client.get("/remote")).text
@@ -76,11 +76,11 @@ async def test_who_may_operate_says_it_by_plain_forms_and_others_see(tmp_path: P
         assert (seen.count("<form"), "321 ms" in seen, "&lt;i&gt;is off" in seen) == (1, True, True), "to sign out"
 
 
-async def test_a_program_hears_of_a_guest_who_asks_and_of_nothing_else_that_it_did_not_want(tmp_path: Path) -> None:
+async def test_filtered_events_report_guest_requests_but_not_latency_changes(tmp_path: Path) -> None:
     async with served(tmp_path) as (client, accounts, node):
         changes = ChangeFeed(DaemonClient(Home(tmp_path)), look_s=0.01)
         quiet = [DESK | {"asks": [], "guests": [GUEST | line]} for line in ({}, {"signed": 99}, {"ms": 340})]
-        node.coming = iter([[one] for one in (*quiet, DESK)])  # a line changes all the time
+        node.coming = iter([[one] for one in (*quiet, DESK)])  # connection metrics change constantly
         watching = changes.stream("now", lambda: True, frozenset({"desk"}))
         assert (await anext(watching)).startswith("retry")
         with trio.fail_after(PATIENCE_S):

@@ -1,4 +1,6 @@
-"""Pages of what a small network never has: votes in every state, payouts, gaps, guests, a deletion, a drill."""
+"""Pages for data that a small network never has: proposals in every state, payouts, gaps, guests, a deletion and a
+restore test.
+"""
 
 from dataclasses import replace
 from typing import Any
@@ -39,7 +41,7 @@ def proposal(state: str, change: dict[str, Any]) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("state", ["active", "locked", "ready", "executed", "defeated", "expired"])
-def test_a_vote_can_be_given_while_it_is_voted_on(state: str) -> None:
+def test_vote_buttons_appear_only_for_active_proposals(state: str) -> None:
     row = {"name": "cooldownSlots", "value": 16, "usual": 16, "low": 8, "high": 64}
     facts = {"eligible": 9, "may_vote": True, "parameters": [row], "values": {"cooldownSlots": 16}, "signers": ["ab"]}
     changes = [{"parameter": "cooldownSlots", "value": 20}, {"signers": ["aa", "bb", "cc"]}]
@@ -49,7 +51,7 @@ def test_a_vote_can_be_given_while_it_is_voted_on(state: str) -> None:
     assert "&lt;b&gt;why" in page
 
 
-def test_payouts_tell_what_became_of_them() -> None:
+def test_earnings_page_shows_the_status_of_each_payout() -> None:
     due = {"month": 3, "ends": AT, "due": 12 * USDT, "paid": None, "txid": None, "time": None, "rolls_on": False}
     paid = due | {"paid": 11 * USDT, "txid": "ab" * 32, "time": AT}
     sums = dict.fromkeys(("income", "tax", "management", "vault", "shared", "due", "rolled_due"), 1_234_567_890)
@@ -74,7 +76,7 @@ def test_payouts_tell_what_became_of_them() -> None:
         assert said in page
 
 
-def test_a_session_tells_its_gaps_guests_incidents_and_deletion() -> None:
+def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
     made = small()
     manifest = replace(
         made.manifest,
@@ -120,7 +122,7 @@ def test_a_session_tells_its_gaps_guests_incidents_and_deletion() -> None:
     assert ["/proof" in shown("session.html", role, **facts) for role in ROLES] == [False, True, True]
 
 
-def test_a_drill_tells_its_faults() -> None:
+def test_keys_page_shows_restore_test_faults() -> None:
     drill = Drill(AT, "keys.backup", 1, 3, 1, ("it holds another node's identity",))
     page = shown("keys.html", node="ab" * 32, account=None, drill=drill, findings=[])
     assert "it holds another node&#39;s identity" in page

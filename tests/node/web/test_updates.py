@@ -1,4 +1,4 @@
-"""The page of updates: what it says of them, and that the owner's wish takes a new code."""
+"""The updates page: its status display, and the fresh TOTP code required to change update preferences."""
 
 import time
 from dataclasses import replace
@@ -16,7 +16,7 @@ from tests.node.web.test_app import csrf_of, served, signed_in
 pytestmark = pytest.mark.component
 
 
-async def test_the_page_says_how_it_stands_and_an_update_takes_a_new_code(
+async def test_page_shows_update_status_and_changes_need_a_fresh_totp_code(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     versions = Versions(tmp_path / "opt")
