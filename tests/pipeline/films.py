@@ -1,6 +1,4 @@
-"""Recordings made of boxes for tests of playing, and a reader of MP4 files that shares no line with what writes
-them.
-"""
+"""Synthetic MP4 recordings for playback tests, and an MP4 reader that shares no code with the writer."""
 
 import struct
 import subprocess
@@ -11,17 +9,17 @@ from pipeline.video.boxes import box, frame, segment_header
 
 CONTAINERS = {b"moov", b"trak", b"mdia", b"minf", b"stbl", b"edts"}
 SETS = {size: [bytes((0x67, 0x42, 0xC0, size)), bytes((0x68, size))] for size in (1, 2, 3)}
-"""Parameter sets, which differ."""
+"""Three distinct H.264 parameter sets."""
 
 
 def recorded(times: Mapping[int, bytes], size: int = 1) -> bytes:
-    """An epoch as this program records it: a frame each at its ms, of which those that begin with K are keyframes."""
+    """Build a segment in the recorder's format. `times` maps ms to frame data; keyframes start with K."""
     frames = (frame(n, ms, data, key=data[:1] == b"K") for n, (ms, data) in enumerate(times.items(), 1))
     return segment_header(SETS[size], 100 * size, 80 * size) + b"".join(frames)
 
 
 def encoded(scale: int, lasts: int, frames: Sequence[bytes], *, wide: bool = True, size: int = 1) -> bytes:
-    """An epoch as FFmpeg wrote it: a time scale of its own, times from its own beginning, two frames a fragment."""
+    """Build a segment in FFmpeg's format: its own time scale, times starting at 0, and two frames per fragment."""
     head = segment_header(SETS[size], 100 * size, 80 * size).replace(b"lucd", b"isom")
     at = head.index(b"mdhd") + 16
     parts = [head[:at] + struct.pack(">I", scale) + head[at + 4 :]]
@@ -40,7 +38,7 @@ def encoded(scale: int, lasts: int, frames: Sequence[bytes], *, wide: bool = Tru
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """A track as a player finds it."""
+    """A track as a player sees it."""
 
     scale: int
     delay_ms: int
@@ -48,7 +46,7 @@ class Shown:
     sides: tuple[int, int]
     entries: list[bytes]
     samples: list[tuple[int, bytes, bool]]
-    """When each is decoded, its bytes, whether it stands alone."""
+    """The decode time, data and sync flag of each sample."""
 
 
 def leaves(data: bytes, at: int, end: int) -> Iterator[tuple[bytes, bytes]]:
@@ -71,7 +69,7 @@ def numbers(body: bytes, at: int, kind: str = "I") -> list[int]:
 
 
 def tracks(film: bytes) -> list[Shown]:
-    """What a film shows, by its tables alone."""
+    """Parse the tracks of an MP4 file using only its sample tables."""
     boxes = list(leaves(film, 0, len(film)))
     assert [name for name, _ in boxes if name in {b"ftyp", b"moov", b"mdat"}] == [b"ftyp", b"moov", b"mdat"]
     starts = [place for place, (name, _) in enumerate(boxes) if name == b"trak"]
@@ -110,26 +108,26 @@ def pairs(values: list[int]) -> list[tuple[int, int]]:
 
 
 def ffmpeg(*options: str) -> bytes:
-    """Fragmented MP4 as the FFmpeg of released recorders wrote it."""
+    """Run FFmpeg and return fragmented MP4 in the format that released recorders wrote."""
     fragmented = ["-f", "mp4", "-movflags", "+frag_keyframe+empty_moov+default_base_moof+skip_trailer"]
     command = ["ffmpeg", "-v", "error", "-nostdin", *options, *fragmented, "-frag_duration", "500000", "-"]
     return subprocess.run(command, check=True, capture_output=True).stdout
 
 
 def picture(size: str, rate: int, seconds: int) -> bytes:
-    """A test picture, encoded as a desktop is."""
+    """Return a test pattern, encoded with the settings for a desktop."""
     source = f"testsrc=size={size}:rate={rate}:duration={seconds}"
     encoder = ["-c:v", "libx264", "-preset", "ultrafast", "-tune", "zerolatency", "-pix_fmt", "yuv420p", "-g", "30"]
     return ffmpeg("-f", "lavfi", "-i", source, *encoder)
 
 
 def tone(frequency: int, seconds: int, codec: str) -> bytes:
-    """A steady tone in stereo."""
+    """Return a constant stereo tone."""
     return ffmpeg("-f", "lavfi", "-i", f"sine={frequency}:r=48000:d={seconds}", "-ac", "2", "-c:a", codec)
 
 
 def since_opening(recording: bytes, ms: int) -> bytes:
-    """FFmpeg's output with times that count from the opening, `ms` before its first sample."""
+    """Shift FFmpeg's timestamps to count from the session's opening, `ms` before the first sample."""
     (scale,) = struct.unpack_from(">I", recording, recording.index(b"mdhd") + 16)
     assert recording[20:24] == b"iso6", "a compatible brand that nobody asks for"
     data, at = bytearray(recording[:20] + b"lucd" + recording[24:]), 0

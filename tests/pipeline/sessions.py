@@ -1,7 +1,7 @@
-"""Small sessions for tests, with fixed keys: sealed at once and open to any lie, or recorded on virtual time.
+"""Small test sessions with fixed keys, either built directly (and easy to falsify) or recorded in virtual time.
 
-`seal` makes a session without a clock or a disk; `retold` changes what it says and signs it again as its owner could.
-`recording` runs the real thing on trio's mock clock, with threads inline, so that each step comes when it is due.
+`seal` builds a session without a clock or a disk. `retold` changes its records and signs them again, as the owner
+could. `recording` runs the real recorder on trio's mock clock with threads inlined, so that timing is exact.
 """
 
 import copy
@@ -62,7 +62,7 @@ def seed(name: str) -> bytes:
 def terms(
     name: str = "one", *, streams: tuple[Stream, ...] = BOTH, bounds: Bounds = BOUNDS, signer: str = "owner"
 ) -> RecordingParams:
-    """The terms of a session whose owner, keys and secret follow from its name."""
+    """Return recording parameters that are derived deterministically from `name` and `signer`."""
     owner, uuid, ephemeral = (
         Address(seed("address")[:20]),
         seed(name)[:16],
@@ -96,7 +96,7 @@ def keys(of: RecordingParams) -> SessionKeys:
 
 @dataclass(frozen=True, slots=True)
 class Made:
-    """A session: its records unsigned, for a test to change, and its sealed files."""
+    """A session: its sealed files and its records, unsigned so that a test can change them."""
 
     terms: RecordingParams
     heads: tuple[Head, ...]
@@ -114,7 +114,7 @@ class Made:
         return pack(sign(self.manifest, key, self.opening.network))
 
     def records(self) -> dict[str, bytes]:
-        """The files of a bundle, without its chunks."""
+        """Return the files of a bundle, without the chunks."""
         network, leaves = self.opening.network, [chunk.leaf() for chunk in self.chunks]
         return {
             VERSION_NAME: VERSION,
@@ -127,7 +127,7 @@ class Made:
         }
 
     def parts(self) -> dict[str, bytes]:
-        """The files of a bundle with its chunks."""
+        """Return the files of a bundle, including the chunks."""
         return self.records() | {chunk_name(chunk): self.files[chunk.file] for chunk in self.chunks}
 
     def evidence(self, **changed: Any) -> Evidence:
@@ -146,7 +146,7 @@ class Made:
 
 
 def archived(parts: Mapping[str, bytes] | Iterable[tuple[str, bytes]]) -> bytes:
-    """A bundle of these files."""
+    """Pack the files into a bundle."""
     pairs = parts.items() if isinstance(parts, Mapping) else parts
     return b"".join(header(name, len(data)) + data + padding(len(data)) for name, data in pairs) + end()
 
@@ -154,9 +154,10 @@ def archived(parts: Mapping[str, bytes] | Iterable[tuple[str, bytes]]) -> bytes:
 def seal(
     of: RecordingParams, plain: Mapping[Stream, Sequence[bytes]], gaps: Mapping[tuple[Stream, int], int] | None = None
 ) -> Made:
-    """A complete session of these chunks; `gaps` says how many gaps begin in a chunk.
+    """Build a complete session from these chunks. `gaps` gives the number of gaps that start in each chunk.
 
-    Two heads name them by halves in order of index; the first vouches for half of what is then open.
+    The session has two heads, each listing half of the chunks in index order. The first head also attests half of each
+    chunk that is still open at that point.
     """
     chunks, files, notes = [], {}, []
     for stream, datas in plain.items():
@@ -193,7 +194,7 @@ def seal(
 def told(
     of: RecordingParams, heads: Sequence[Head], chunks: Sequence[Chunk], files: Mapping[Digest, bytes], **manifest: Any
 ) -> Made:
-    """A session that says this, its heads chained anew and its manifest made to fit, then changed as told."""
+    """Build a session from these records: chain the heads, compute a matching manifest, then apply `manifest`."""
     opening, chained = of.opening, []
     previous = identity(opening, opening.network)
     for number, head in enumerate(heads):
@@ -227,9 +228,9 @@ def retold(
     files: Mapping[Digest, bytes] | None = None,
     **manifest: Any,
 ) -> Made:
-    """The session with another story, signed again with its own keys wherever a signature stands.
+    """Return the session with changed records, signed again with its own keys.
 
-    Heads follow changed chunks: a leaf of the old listing becomes that of the new one in the same place.
+    The heads follow changed chunks: each old leaf is replaced by the new leaf with the same stream and index.
     """
     changed = made.chunks if chunks is None else tuple(chunks)
     new = {(chunk.stream, chunk.index): chunk.leaf() for chunk in changed}
@@ -242,12 +243,12 @@ def retold(
 
 
 def replaced(made: Made, name: str, **changed: Any) -> Made:
-    """The session with one entry of its listing changed, and everything signed anew to fit."""
+    """Return the session with one listing entry changed and all records signed again."""
     return retold(made, chunks=[replace(c, **changed) if c.name == name else c for c in made.chunks])
 
 
 def small(name: str = "one") -> Made:
-    """Two streams of 3 chunks, ~10 kB: video raw, audit compressed, a gap in each."""
+    """Return a session of about 10 kB: raw video and compressed audit, each with three chunks and one gap."""
     rng = random.Random(name)
     video = [rng.randbytes(size) for size in (900, 1700, 400)]
     audit = [b"".join(b'{"at":%d,"key":"letter"}\n' % rng.randrange(10**6) for _ in range(n)) for n in (20, 30, 5)]
@@ -255,7 +256,7 @@ def small(name: str = "one") -> Made:
 
 
 class MemoryLedger:
-    """A Ledger in memory that insists on the order that the protocol states."""
+    """An in-memory record sink that asserts the call order required by the protocol."""
 
     def __init__(self) -> None:
         self.opening: Signed | None = None
@@ -289,14 +290,14 @@ class MemoryLedger:
         return Interrupted(opening, self.chunks, [gap for _, gaps in self.rows for gap in gaps], self.heads)
 
     def made(self, of: RecordingParams, chunks: MemoryChunks) -> Made:
-        """What was kept, as a session that can be verified; raises if it is not closed."""
+        """Return the stored records as a verifiable session. The session must be closed."""
         assert self.manifest is not None
         heads = tuple(unpack(Head, head.body) for head in self.heads)
         files = {digest: chunks.read(digest) for digest in chunks.digests()}
         return Made(of, heads, self.chunks, unpack(Manifest, self.manifest.body), files)
 
     def evidence(self, chunks: MemoryChunks) -> Evidence:
-        """Exactly the bytes that were kept."""
+        """Return exactly the stored bytes as evidence."""
         assert self.opening is not None
         assert self.manifest is not None
 
@@ -308,21 +309,21 @@ class MemoryLedger:
 
 
 class Crash(BaseException):
-    """The recorder was killed here."""
+    """A simulated kill of the recorder."""
 
 
 def now() -> Millis:
-    """The wall clock of virtual time."""
+    """Return the wall-clock time that corresponds to the virtual time."""
     return Millis(STARTED + round(trio.current_time() * 1000))
 
 
 @contextmanager
 def inline(delay: Callable[[object], float] = lambda _job: 0.0) -> Iterator[None]:
-    """Threads run as a part of their task, after so many virtual seconds; needs a mock clock."""
+    """Run thread jobs inline in their task, after `delay(job)` virtual seconds. Requires a mock clock."""
 
     async def run_sync(job: Callable[..., Any], *args: object, **_options: object) -> Any:
         if seconds := delay(job):
-            with trio.CancelScope(shield=True):  # a thread cannot be cancelled either
+            with trio.CancelScope(shield=True):  # a real thread cannot be cancelled either
                 await trio.sleep(seconds)
         await trio.lowlevel.checkpoint()
         return job(*args)
@@ -334,9 +335,9 @@ def inline(delay: Callable[[object], float] = lambda _job: 0.0) -> Iterator[None
 
 @dataclass
 class Disk:
-    """Everything that lasts, with a count of the steps that change it; the step `dies_at` and all after it raise Crash.
+    """All persistent state, with a count of the steps that change it. Steps from `dies_at` onwards raise Crash.
 
-    `journalled` lists what the journals took and when, `syncs` how much of it each sync made safe.
+    `journalled` lists each journal write with its time, and `syncs` the number of bytes durable after each sync.
     """
 
     folder: Path
@@ -354,7 +355,7 @@ class Disk:
         return SessionStorage(self, self, self.folder)
 
     def copy(self, folder: Path, dies_at: int | None = None) -> "Disk":
-        """Another disk that holds the same."""
+        """Return a copy of this disk in `folder`."""
         shutil.copytree(self.folder, folder)
         ledger, chunks = copy.deepcopy(self.ledger), MemoryChunks()
         for digest in self.chunks.digests():
@@ -363,11 +364,11 @@ class Disk:
         return Disk(folder, dies_at, chunks=chunks, ledger=ledger, synced=synced)
 
     def reborn(self) -> "Disk":
-        """The same disk after the crash."""
+        """Return this disk as it is after a restart."""
         return Disk(self.folder, chunks=self.chunks, ledger=self.ledger)
 
     def cut_power(self) -> None:
-        """What was not synced is gone."""
+        """Discard all journal data that was not synced."""
         for file in self.folder.glob("*.journal"):
             with file.open("r+b") as out:
                 out.truncate(self.synced.get(file, 0))
@@ -406,7 +407,7 @@ class Disk:
 
     @contextmanager
     def watched(self) -> Iterator[None]:
-        """What is done to journals are steps of this disk."""
+        """Count journal operations as steps of this disk for the duration of the context."""
         create, append, append_gap, sync, unlink = (
             Journal.create,
             Journal.append,
@@ -448,7 +449,7 @@ class Disk:
 
 
 def script(*pieces: Piece | float) -> Source:
-    """A source that sends these pieces, stamped with the time, and waits so many seconds where a number stands."""
+    """Return a source that sends these pieces with the current time. A number is a delay in seconds."""
 
     async def source(send: trio.MemorySendChannel[Piece]) -> None:
         for piece in pieces:
@@ -472,7 +473,7 @@ def gap(reason: str = "it died") -> Gap:
 
 
 def steady(data: bytes, piece: int, every: float) -> list[Piece | float]:
-    """The data in pieces of one size, so many seconds apart."""
+    """Split `data` into fragments of `piece` bytes, `every` seconds apart."""
     cuts = range(0, len(data), piece)
     return list(itertools.chain.from_iterable((fragment(data[at : at + piece]), every) for at in cuts))
 
@@ -484,5 +485,5 @@ async def recording(
     stop: trio.Event | None = None,
     **options: Any,
 ) -> Manifest:
-    """`record` with a stop event of its own and virtual time."""
+    """Call `record` with virtual time and, by default, a new stop event."""
     return await record(of, places, sources, stop=trio.Event() if stop is None else stop, **({"now": now} | options))

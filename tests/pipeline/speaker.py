@@ -1,4 +1,4 @@
-"""A sound server with one output that nobody hears, and a player whose every beep is known to the moment."""
+"""A sound server with a null output, and a player that beeps at precisely known times."""
 
 import fcntl
 import math
@@ -19,7 +19,7 @@ SLICE = RATE // 100
 
 @asynccontextmanager
 async def sound_server(folder: Path) -> AsyncIterator[str]:
-    """The socket of a pulseaudio of our own, which ends with the context."""
+    """Run a private PulseAudio server for the duration of the context, and yield its socket path."""
     place = folder / "native"
     command = ["env", f"HOME={folder}", f"XDG_RUNTIME_DIR={folder}", "pulseaudio", "-n", "--daemonize=no"]
     command += ["--exit-idle-time=-1", "--use-pid-file=no"]
@@ -36,10 +36,10 @@ async def sound_server(folder: Path) -> AsyncIterator[str]:
 
 
 async def beep(place: str, beeps: list[int], now: Callable[[], int], every_s: int = 2) -> None:
-    """Play a tenth of a second of tone every so often, and note when each began, until cancelled."""
+    """Play a 0.1 s tone every `every_s` seconds until cancelled, and append each start time to `beeps`."""
     tone = b"".join(struct.pack("<h", int(12_000 * math.sin(math.tau * 1000 * n / RATE))) for n in range(SLICE))
     reading, writing = os.pipe()
-    fcntl.fcntl(writing, fcntl.F_SETPIPE_SZ, 4096)  # 43 ms: what waits in it is late for ever
+    fcntl.fcntl(writing, fcntl.F_SETPIPE_SZ, 4096)  # 43 ms: buffered data adds permanent latency
     command = ["env", f"PULSE_SERVER=unix:{place}", "pacat", "--latency-msec=20", f"--rate={RATE}", "--channels=1"]
     command += ["--format=s16le", "--raw", f"/dev/fd/{reading}"]
     async with trio.lowlevel.FdStream(writing) as out, child(command, pass_fds=(reading,)):
@@ -51,12 +51,12 @@ async def beep(place: str, beeps: list[int], now: Callable[[], int], every_s: in
                 beeps.append(now())
             await out.send_all(tone if 50 <= turn < 60 else bytes(2 * SLICE))
             number += 1
-            begun = max(begun, trio.current_time() - number / 100)  # the player has its own pace at the start
+            begun = max(begun, trio.current_time() - number / 100)  # the player's rate is uneven at startup
             await trio.sleep(max(0.0, begun + number / 100 - trio.current_time()))
 
 
 async def onsets(file: Path) -> list[int]:
-    """When the tones in a recording begin, in ms of its own time line."""
+    """Return the start times of the tones in a recording, in ms on the recording's timeline."""
     command = ["ffmpeg", "-hide_banner", "-nostats", "-copyts", "-i", str(file), "-vn"]
     command += ["-af", "silencedetect=n=-30dB:d=0.2", "-f", "null", "-"]
     heard = await trio.run_process(command, capture_stderr=True)

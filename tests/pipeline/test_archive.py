@@ -1,4 +1,4 @@
-"""The container against an independent reader and writer of ustar: Python's tarfile."""
+"""The bundle container compared with an independent ustar implementation, Python's tarfile."""
 
 import io
 import tarfile
@@ -15,19 +15,17 @@ names = st.text("abcdefghijklmnopqrstuvwxyz-./0123456789", min_size=1, max_size=
 
 
 @given(names, st.integers(0, 8**11 - 1))
-def test_headers_are_those_of_tarfile(name: str, size: int) -> None:
+def test_headers_match_tarfile(name: str, size: int) -> None:
     known = tarfile.TarInfo(name)
     known.size = size
     raw = bytearray(known.tobuf(tarfile.USTAR_FORMAT))
-    raw[329:345] = (
-        b"0000000\0" * 2
-    )  # device numbers as GNU tar writes them; tarfile leaves them blank or not, by version
+    raw[329:345] = b"0000000\0" * 2  # device numbers as GNU tar writes them; tarfile's vary by version
     raw[148:154] = b"%06o" % tarfile.calc_chksums(bytes(raw))[0]  # type: ignore[attr-defined]
     assert header(name, size) == raw
 
 
 @given(st.dictionaries(names, st.binary(max_size=1100), max_size=4))
-def test_files_come_back_in_order_by_tarfile_and_by_us(files: dict[str, bytes]) -> None:
+def test_files_round_trip_in_order_with_both_readers(files: dict[str, bytes]) -> None:
     data = archived(files)
     assert [(entry.name, bytes(entry.data)) for entry in entries(memoryview(data))] == list(files.items())
     with tarfile.open(fileobj=io.BytesIO(data)) as tar:
@@ -43,14 +41,14 @@ def test_tarfile_reads_a_bundle() -> None:
         assert all(not member.name.startswith("/") and ".." not in member.name for member in tar)
 
 
-def test_a_file_that_ends_early_is_told_with_what_is_there() -> None:
+def test_truncated_file_error_gives_name_and_size() -> None:
     data = header("chunks/video-00000000.sealed", 2000) + bytes(700)
     with pytest.raises(MalformedError, match=r"truncated inside chunks/video-00000000.sealed: only 700 of 2000 bytes"):
         list(entries(memoryview(data)))
 
 
 @given(st.binary(max_size=1500))
-def test_bytes_that_are_no_archive_are_malformed_and_nothing_else(data: bytes) -> None:
+def test_arbitrary_bytes_raise_only_malformed_error(data: bytes) -> None:
     for prefix in (b"", header("a", 3) + b"abc" + padding(3)):
         if data != end():
             with pytest.raises(MalformedError):

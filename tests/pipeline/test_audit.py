@@ -15,7 +15,7 @@ texts = st.text(max_size=20)
     st.integers(0, 1 << 48),
     st.dictionaries(texts.filter(lambda name: name not in {"kind", "t", "k"}), texts | st.integers()),
 )
-def test_a_line_is_one_line_and_says_what_was_put_in(t: int, fields: dict[str, str | int]) -> None:
+def test_entry_is_one_json_line_with_the_given_fields(t: int, fields: dict[str, str | int]) -> None:
     try:
         text = line("focus", Millis(t), **fields)
     except UnicodeEncodeError:
@@ -25,7 +25,7 @@ def test_a_line_is_one_line_and_says_what_was_put_in(t: int, fields: dict[str, s
     assert json.loads(text) == {**fields, "t": t, "k": "focus"}
 
 
-def test_a_line_has_one_spelling() -> None:
+def test_entry_encoding_is_canonical() -> None:
     assert (
         line("focus", Millis(5), title="a Ü\n", pid=None)
         == '{"k":"focus","pid":null,"t":5,"title":"a Ü\\n"}\n'.encode()
@@ -39,7 +39,7 @@ presses = st.lists(
 
 
 @given(presses)
-def test_keys_are_counted_in_windows_and_none_is_lost_or_timed(events: list[tuple[int, str, bool, bool]]) -> None:
+def test_keys_are_counted_per_window_without_loss_or_timestamps(events: list[tuple[int, str, bool, bool]]) -> None:
     time = 1_700_000_000_123
     log = AuditBuffer(lambda: Millis(time), 500)
     fragments, truth, held = [], Counter[str](), Counter[str]()
@@ -54,13 +54,13 @@ def test_keys_are_counted_in_windows_and_none_is_lost_or_timed(events: list[tupl
     assert sum((Counter(entry["n"]) for entry in told), Counter()) == truth
     assert sum((Counter(entry["m"]) for entry in told), Counter()) == +held
     assert [set(entry) for entry in told] == [{"t", "k", "w", "n", "m"}] * len(told)
-    # Windows lie on the wall clock's grid, and each is told once, when it is over: no key's own time shows.
+    # Windows are aligned to the wall clock and emitted once, when they end, so no keystroke time is revealed.
     starts = [entry["t"] for entry in told]
     assert starts == sorted(set(starts))
     assert all(start % 500 == 0 for start in starts)
 
 
-def test_a_window_is_told_when_it_is_over_and_not_before() -> None:
+def test_window_is_emitted_only_after_it_ends() -> None:
     time = 1_000
     log = AuditBuffer(lambda: Millis(time), 500)
     log.count("button", "1")
@@ -80,7 +80,7 @@ def test_a_window_is_told_when_it_is_over_and_not_before() -> None:
     )
 
 
-def test_a_flood_is_cut_and_the_cut_is_told() -> None:
+def test_excess_entries_are_dropped_and_counted() -> None:
     log = AuditBuffer(lambda: Millis(7), 500)
     for _ in range(LINES_MAX + 5):
         log.add("focus", pid=1)
@@ -100,5 +100,5 @@ def test_a_flood_is_cut_and_the_cut_is_told() -> None:
         (0xFF1B, "other"), (0, "other"), (0x1008FF11, "other"),
     ],
 )  # fmt: skip
-def test_a_key_is_known_by_its_class(keysym: int, name: str) -> None:
+def test_keysyms_are_classified(keysym: int, name: str) -> None:
     assert key_class(keysym) == name

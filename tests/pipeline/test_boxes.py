@@ -1,4 +1,4 @@
-"""What we write is what FFmpeg reads: each box against its own demuxer, the units against laws."""
+"""MP4 boxes checked against FFmpeg's demuxer, and property tests for splitting NAL units."""
 
 import json
 import struct
@@ -17,13 +17,13 @@ SPS, PPS = bytes.fromhex("6742c00ad90b09a8"), bytes.fromhex("68cb83cb20")
 units = st.binary(min_size=1, max_size=30).map(lambda data: bytes((data[0] | 1,)) + data.replace(b"\0", b"\1") + b"\1")
 
 
-def test_a_box_is_its_length_its_name_and_its_parts() -> None:
+def test_box_is_length_name_and_payload() -> None:
     assert box(b"free") == b"\0\0\0\x08free"
     assert box(b"test", 1, b"ab") == b"\0\0\0\x0etest\0\0\0\1ab"
 
 
 @given(st.integers(1, 2**32 - 1), st.integers(0, 2**63), st.binary(max_size=50), st.booleans())
-def test_a_frame_says_where_its_picture_is_and_when(number: int, ms: int, picture: bytes, key: bool) -> None:
+def test_frame_encodes_number_time_offset_and_flags(number: int, ms: int, picture: bytes, key: bool) -> None:
     data = frame(number, ms, picture, key=key)
     assert int.from_bytes(data[data.index(b"mfhd") + 8 :][:4], "big") == number
     assert struct.unpack_from(">IQ", data, data.index(b"tfdt") + 4) == (1 << 24, ms)
@@ -32,7 +32,7 @@ def test_a_frame_says_where_its_picture_is_and_when(number: int, ms: int, pictur
     assert bool(flags & 0x10000) is not key
 
 
-def test_each_frame_is_a_piece_and_the_first_has_its_epochs_beginning() -> None:
+def test_segment_is_header_followed_by_one_fragment_per_frame() -> None:
     head, frames = segment_header([SPS, PPS], 64, 48), [frame(n, 10 * n, b"x" * n, key=n == 1) for n in range(1, 4)]
     assert [name for name, _, _, _ in boxes([head, *frames])] == [b"ftyp", b"moov", *[b"moof", b"mdat"] * 3]
     assert list(segment_offsets([head, *frames, head, *frames])) == [0, len(head + b"".join(frames))]
@@ -41,7 +41,7 @@ def test_each_frame_is_a_piece_and_the_first_has_its_epochs_beginning() -> None:
 
 
 @given(st.lists(units, max_size=6), st.data())
-def test_no_unit_is_lost_however_its_start_is_marked(parts: list[bytes], data: st.DataObject) -> None:
+def test_no_nal_unit_is_lost_with_either_start_code(parts: list[bytes], data: st.DataObject) -> None:
     stream = b"".join(data.draw(st.sampled_from([b"\0\0\1", b"\0\0\0\1"])) + unit for unit in parts)
     parameters, picture, key = split_access_unit(stream)
     kinds = [unit[0] & 31 for unit in parts]
@@ -95,6 +95,6 @@ def test_ffmpeg_reads_size_colours_times_and_keyframes(profile: str, tmp_path: P
 
 
 @given(st.binary(max_size=50), st.booleans(), st.booleans())
-def test_a_fragment_comes_apart_into_its_epochs_beginning_and_its_frame(picture: bytes, key: bool, first: bool) -> None:
+def test_fragment_splits_into_segment_header_and_frame(picture: bytes, key: bool, first: bool) -> None:
     head, one = segment_header([SPS, PPS], 64, 48) if first else b"", frame(1, 10, picture, key=key)
     assert split_fragment(head + one) == (head, one, key)

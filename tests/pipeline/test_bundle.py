@@ -1,6 +1,4 @@
-"""The verifier against a forger: whatever differs from what was sealed is a fault, and a chunk's fault names the
-chunk.
-"""
+"""The verifier against forgeries: any difference from what was sealed is a fault, and chunk faults name the chunk."""
 
 import json
 import random
@@ -58,7 +56,7 @@ def chunk_of(made: Made, name: str) -> Any:
     return next(chunk for chunk in made.chunks if chunk.name == name)
 
 
-def test_what_was_sealed_is_valid_and_says_what_that_proves() -> None:
+def test_intact_bundle_is_valid_and_lists_what_is_proven() -> None:
     with_chunks, without = judged(BUNDLE), judged(archived(SOUND.records()))
     assert with_chunks.faults == without.faults == ()
     assert verify(SOUND.evidence()).faults == verify(SOUND.evidence(read=None)).faults == ()
@@ -71,7 +69,7 @@ def test_what_was_sealed_is_valid_and_says_what_that_proves() -> None:
 
 
 @pytest.mark.component
-def test_every_flipped_byte_of_a_bundle_is_a_fault_and_those_in_a_chunk_name_it() -> None:
+def test_every_flipped_byte_is_a_fault_and_names_its_chunk() -> None:
     made = seal(terms(), {Stream.VIDEO: [b"frames"], Stream.AUDIT: [b"keys"]})
     parts, changed, rng = made.parts(), bytearray(archived(made.parts())), random.Random(1)
     names = {chunk_name(chunk): chunk.name for chunk in made.chunks}
@@ -83,7 +81,7 @@ def test_every_flipped_byte_of_a_bundle_is_a_fault_and_those_in_a_chunk_name_it(
         at += 512 + len(data) + -len(data) % 512
     for at in range(len(changed)):
         if contents.get(at) == "manifest.json" and at % 8:
-            continue  # it is compared as a whole, and takes half of the time
+            continue  # it is compared as a whole, and would take half of the test's time
         bit = 1 << rng.randrange(8)
         changed[at] ^= bit
         if at in contents:
@@ -91,7 +89,7 @@ def test_every_flipped_byte_of_a_bundle_is_a_fault_and_those_in_a_chunk_name_it(
             assert faults, at
             if contents[at] in names:
                 assert [fault.chunk for fault in faults] == [names[contents[at]]], at
-        else:  # the container's own; `verify_bundle` makes a fault of it, as the tests below show
+        else:  # a container byte; the tests below show that `verify_bundle` reports this as a fault
             with pytest.raises(MalformedError):
                 list(entries(memoryview(changed)))
         changed[at] ^= bit
@@ -99,7 +97,7 @@ def test_every_flipped_byte_of_a_bundle_is_a_fault_and_those_in_a_chunk_name_it(
 
 
 @pytest.mark.component
-def test_flips_all_over_a_chunk_of_many_segments_name_it() -> None:
+def test_flips_in_multi_segment_chunk_name_the_chunk() -> None:
     rng = random.Random(2)
     made = seal(terms(streams=(Stream.VIDEO,)), {Stream.VIDEO: [rng.randbytes(100_000), rng.randbytes(70_000)]})
     second = made.chunks[1]
@@ -119,7 +117,7 @@ def test_flips_all_over_a_chunk_of_many_segments_name_it() -> None:
     assert verify(evidence) == whole
 
 
-def test_a_bundle_cut_off_anywhere_or_continued_is_a_fault() -> None:
+def test_truncated_or_extended_bundle_is_invalid() -> None:
     for at in range(0, len(BUNDLE), 512):
         assert not judged(BUNDLE[:at]).valid, at
     for at in (1, 511, len(BUNDLE) - 1, len(BUNDLE) - 1025):
@@ -130,7 +128,7 @@ def test_a_bundle_cut_off_anywhere_or_continued_is_a_fault() -> None:
 
 
 @pytest.mark.parametrize("name", list(SOUND.parts()))
-def test_each_file_of_a_bundle_has_its_one_place(name: str) -> None:
+def test_missing_moved_duplicated_or_replaced_file_is_a_fault(name: str) -> None:
     parts = list(SOUND.parts().items())
     at = [key for key, _ in parts].index(name)
     entry = parts[at]
@@ -145,7 +143,7 @@ def test_each_file_of_a_bundle_has_its_one_place(name: str) -> None:
         twice = judged(archived([*parts[:place], entry, *parts[place:]]))
         assert any(fault.reason == f"{name} is in the bundle twice" for fault in twice.faults)
     for other in range(len(parts)):
-        if other != at:  # its bytes under another's name
+        if other != at:  # swap the two files' names
             names = [key for key, _ in parts]
             names[at], names[other] = names[other], names[at]
             swapped = judged(archived(zip(names, [data for _, data in parts], strict=True)))
@@ -154,8 +152,8 @@ def test_each_file_of_a_bundle_has_its_one_place(name: str) -> None:
         assert not judged(archived([*parts[:at], (name, data), *parts[at + 1 :]])).valid, data
 
 
-def test_headers_have_one_spelling() -> None:
-    """Another owner, time, mode or spelling of a number is another file to tar, and no bundle of ours."""
+def test_tar_headers_must_be_canonical() -> None:
+    """A header with a different owner, time, mode or number format is valid tar, but not a valid bundle."""
     raw = header("lucid-bundle", 2)
     for start, field in [
         (100, b"0000755\0"),
@@ -192,12 +190,12 @@ VIDEO_2 = sealed_as(SOUND, "video/2")
         ("video/2", VIDEO_2[:-1] + bytes([VIDEO_2[-1] ^ 1]), "its bytes were changed"),
     ],
 )
-def test_a_chunk_that_is_not_itself_is_named_with_what_it_is(name: str, data: bytes | None, reason: str) -> None:
+def test_wrong_chunk_file_is_named_with_reason(name: str, data: bytes | None, reason: str) -> None:
     verdict = verify(SOUND.evidence(read=lambda chunk: data if chunk.name == name else SOUND.read(chunk)))
     assert verdict.faults == (Fault("chunk", reason, name),)
 
 
-def test_a_chunk_that_cannot_be_read_is_a_fault() -> None:
+def test_unreadable_chunk_is_a_fault() -> None:
     def read(chunk: Chunk) -> bytes | None:
         if chunk.name == "audit/1":
             raise OSError(5, "Input/output error")
@@ -208,7 +206,7 @@ def test_a_chunk_that_cannot_be_read_is_a_fault() -> None:
     )
 
 
-def test_a_stranger_can_neither_close_nor_head_an_owners_session() -> None:
+def test_records_signed_by_another_key_are_rejected() -> None:
     stranger = replace(
         SOUND.terms, identity=KeyPair.from_seed(seed("stranger")), ephemeral=KeyPair.from_seed(seed("x"))
     )
@@ -223,14 +221,14 @@ def test_a_stranger_can_neither_close_nor_head_an_owners_session() -> None:
     assert [fault.part for fault in verify(SOUND.evidence(heads=heads)).faults] == ["head 0", "head 1"]
     opening = pack(sign(SOUND.opening, stranger.identity, network))
     assert [fault.part for fault in verify(SOUND.evidence(opening=opening)).faults] == ["opening"]
-    # A manifest signed as something else, and an opening as a manifest.
+    # A manifest signed in the wrong domain, and an opening passed as a manifest.
     cross = pack(Signed(pack(SOUND.manifest), SOUND.terms.ephemeral.sign("head", network, pack(SOUND.manifest))))
     assert not verify(SOUND.evidence(manifest=cross)).valid
     assert not verify(SOUND.evidence(manifest=parts["opening.cbor"], opening=parts["manifest.cbor"])).valid
 
 
-def test_a_stranger_who_claims_the_session_is_valid_only_as_another_signer() -> None:
-    """Nothing in a bundle binds an owner's address to an identity, so whoever trusts has to compare the signer."""
+def test_session_claimed_by_another_key_shows_that_signer() -> None:
+    """A bundle does not bind the owner's address to an identity, so the auditor must compare the signer."""
     thief = KeyPair.from_seed(seed("thief"))
     claimed = replace(SOUND.terms, identity=thief, opening=replace(SOUND.opening, identity=NodeId(thief.public)))
     taken = told(claimed, [], SOUND.chunks, SOUND.files, gaps=SOUND.manifest.gaps)
@@ -256,7 +254,7 @@ STRANGE = Participant(Role.CLIENT, SOUND.terms.ephemeral.public, bytes(64))
 @pytest.mark.parametrize(
     ("lie", "part", "reason"),
     [
-        # What the owner itself may not say, all signatures being right.
+        # Inconsistent records with valid signatures by the owner.
         (partial(retold, opening=replace(SOUND.opening, uuid=bytes(16))), "opening", "session ID does not match"),
         (
             partial(retold, opening=replace(SOUND.opening, owner=Address(bytes(20)))),
@@ -299,7 +297,7 @@ STRANGE = Participant(Role.CLIENT, SOUND.terms.ephemeral.public, bytes(64))
         (partial(retold, participants=(STRANGE,)), "manifest", "client's signature"),
     ],
 )
-def test_an_owners_lie_is_a_fault_of_its_part(lie: Callable[[Made], Made], part: str, reason: str) -> None:
+def test_inconsistent_signed_record_is_a_fault_of_its_part(lie: Callable[[Made], Made], part: str, reason: str) -> None:
     faults = verify(lie(SOUND).evidence()).faults
     assert any(fault.part == part and reason in fault.reason for fault in faults), faults
 
@@ -315,13 +313,13 @@ def test_an_owners_lie_is_a_fault_of_its_part(lie: Callable[[Made], Made], part:
         {"file": chunk_of(SOUND, "audit/0").file},
     ],
 )
-def test_an_entry_that_misstates_its_chunk_names_it(lie: dict[str, Any]) -> None:
+def test_wrong_listing_entry_names_its_chunk(lie: dict[str, Any]) -> None:
     faults = verify(replaced(SOUND, "video/0", **lie).evidence()).faults
     assert "video/0" in {fault.chunk for fault in faults}
 
 
-def test_a_head_that_vouches_for_more_than_is_there_names_the_chunk() -> None:
-    """As when the journal was cut between the recorder's death and its recovery."""
+def test_head_attesting_missing_bytes_names_the_chunk() -> None:
+    """This happens if the journal is truncated between the recorder's crash and recovery."""
     for tail, held in [
         (Tail(Stream.VIDEO, 2, VIDEO_LAST.plain + 1, Digest(bytes(32))), VIDEO_LAST.plain),
         (Tail(Stream.VIDEO, 3, 1, Digest(bytes(32))), 0),
@@ -332,7 +330,7 @@ def test_a_head_that_vouches_for_more_than_is_there_names_the_chunk() -> None:
         assert verify(made.evidence()).faults == (Fault("head 1", reason, name),)
 
 
-def test_a_head_dropped_added_or_unsigned_is_a_fault() -> None:
+def test_dropped_added_or_reordered_head_is_a_fault() -> None:
     network, key = SOUND.opening.network, SOUND.terms.ephemeral
     signed = [sign(head, key, network) for head in SOUND.heads]
     more = Head(SOUND.opening.session, 2, Millis(STARTED + 3), identity(SOUND.heads[1], network), (), ())
@@ -340,7 +338,7 @@ def test_a_head_dropped_added_or_unsigned_is_a_fault() -> None:
         assert not verify(SOUND.evidence(heads=pack_heads(heads))).valid
 
 
-def test_an_unfinished_session_closed_by_its_signer_is_valid_and_says_so() -> None:
+def test_session_closed_by_identity_key_is_valid_but_incomplete() -> None:
     made = retold(SOUND, heads=SOUND.heads[:1], complete=False, closer=Closer.IDENTITY)
     verdict = verify(made.evidence())
     assert verdict.valid
@@ -353,7 +351,7 @@ def test_an_unfinished_session_closed_by_its_signer_is_valid_and_says_so() -> No
     assert not verify(made.evidence(manifest=pack(Signed(pack(flipped), kept)))).valid
 
 
-def test_a_participants_consent_is_checked() -> None:
+def test_participant_consent_is_verified() -> None:
     client, opening = KeyPair.from_seed(seed("client")), SOUND.opening
     said = consent(opening.session, opening.policy, opening.started)
     signature = client.sign("consent", opening.network, said)
@@ -363,7 +361,7 @@ def test_a_participants_consent_is_checked() -> None:
     assert not verify(consented(participants=(other,)).evidence()).valid
 
 
-def test_the_rendering_and_the_proofs_are_those_of_the_signed_records() -> None:
+def test_json_rendering_and_proofs_must_match_signed_records() -> None:
     parts = SOUND.parts()
     for name, data in [
         ("manifest.json", parts["manifest.json"].replace(b"true", b"false")),
@@ -377,14 +375,14 @@ def test_the_rendering_and_the_proofs_are_those_of_the_signed_records() -> None:
         assert [fault.part for fault in faults] == [name.removesuffix(".cbor")]
 
 
-def test_each_of_anothers_records_is_a_fault() -> None:
+def test_record_from_another_session_is_a_fault() -> None:
     for name in RECORDS:
         for source in (OTHER, retold(SOUND, ended=Millis(STARTED + 5), gaps=())):
             if source.parts()[name] != SOUND.parts()[name]:
                 assert not judged(archived(SOUND.parts() | {name: source.parts()[name]})).valid, name
 
 
-def test_the_layout_of_another_version_asks_for_a_newer_program() -> None:
+def test_unknown_or_mismatched_layout_version_is_explained() -> None:
     (fault,) = judged(archived(SOUND.parts() | {VERSION_NAME: b"3\n"})).faults
     assert "use a newer version" in fault.reason
     (fault,) = judged(archived(SOUND.parts() | {VERSION_NAME: b"2\n"})).faults
@@ -394,7 +392,7 @@ def test_the_layout_of_another_version_asks_for_a_newer_program() -> None:
 
 
 @given(st.binary(max_size=2000), st.integers(0, 4))
-def test_no_bytes_make_the_verifier_raise(data: bytes, place: int) -> None:
+def test_verifier_never_raises_on_arbitrary_bytes(data: bytes, place: int) -> None:
     assert not judged(data).valid
     fields = ("opening", "heads", "listing", "manifest", "rendered")
     assert not verify(SOUND.evidence(**{fields[place]: data})).valid
@@ -412,8 +410,8 @@ Part = tuple[str, bytes]
 
 @settings(max_examples=examples(120))
 @given(st.data())
-def test_no_mutation_of_a_record_makes_the_verifier_raise(data: st.DataObject) -> None:
-    """Records whose canonical form is sound and whose meaning is not: a field replaced by anything of any type."""
+def test_verifier_never_raises_on_mutated_records(data: st.DataObject) -> None:
+    """Replace one field with a value of any type, keeping the encoding canonical."""
     parts = SOUND.parts()
     name = data.draw(st.sampled_from([name for name in RECORDS if name.endswith(".cbor")]))
     value = decode(parts[name])
@@ -443,7 +441,7 @@ def test_no_mutation_of_a_record_makes_the_verifier_raise(data: st.DataObject) -
 
 @settings(max_examples=examples(100))
 @given(st.data())
-def test_no_damage_to_a_bundle_makes_the_verifier_raise(data: st.DataObject) -> None:
+def test_verifier_never_raises_on_damaged_bundle(data: st.DataObject) -> None:
     damaged = bytearray(BUNDLE)
     for _ in range(data.draw(st.integers(1, 4))):
         start = data.draw(st.integers(0, len(damaged)))
@@ -456,7 +454,7 @@ HANDED_ON = Handover(SOUND.opening.session, (Recipient(b"r" * 32, 0, 0, b"", b"s
 
 
 def with_handover(handover: bytes, *, anchors: bytes | None = None, version: bytes | None = None) -> bytes:
-    """The bundle with more behind its records."""
+    """Return the bundle with a handover, and optionally anchors, after its records."""
     parts = SOUND.parts()
     added = ({} if anchors is None else {ANCHORS: anchors}) | {HANDOVER: handover}
     records = {name: parts.pop(name) for name in (VERSION_NAME, *RECORDS)}
@@ -464,7 +462,7 @@ def with_handover(handover: bytes, *, anchors: bytes | None = None, version: byt
 
 
 @pytest.mark.component
-def test_a_bundle_says_who_can_play_it_and_a_changed_handover_is_a_fault() -> None:
+def test_handover_is_reported_and_any_change_is_a_fault() -> None:
     signed = sign_handover(HANDED_ON, SOUND.terms.identity, SOUND.opening)
     assert judged(with_handover(signed)).handover == HANDED_ON
     for anchors in (None, b"anchors"):
@@ -477,7 +475,7 @@ def test_a_bundle_says_who_can_play_it_and_a_changed_handover_is_a_fault() -> No
         assert not judged(with_handover(bytes(changed))).valid
 
 
-def test_only_the_owner_hands_a_session_on_and_only_this_one() -> None:
+def test_handover_must_be_signed_by_owner_for_this_session() -> None:
     forged = sign_handover(HANDED_ON, SOUND.terms.ephemeral, SOUND.opening)
     other = sign_handover(replace(HANDED_ON, session=OTHER.opening.session), SOUND.terms.identity, SOUND.opening)
     nobody = sign_handover(replace(HANDED_ON, recipients=()), SOUND.terms.identity, SOUND.opening)
@@ -486,7 +484,7 @@ def test_only_the_owner_hands_a_session_on_and_only_this_one() -> None:
         assert fault.part == HANDOVER
 
 
-def test_what_stands_behind_the_records_is_what_the_layout_names() -> None:
+def test_optional_files_must_match_the_layout() -> None:
     signed = sign_handover(HANDED_ON, SOUND.terms.identity, SOUND.opening)
     assert [layout(added) for added in ([], [ANCHORS])] == [b"1\n", b"2\n"], "as released"
     for version in (b"1\n", b"2\n", layout([ANCHORS, HANDOVER]), b"3\n", b"3\nanchors.cbor\n", b"3\nhandover.cbor\n\n"):
@@ -499,7 +497,7 @@ VECTORS = Path(__file__).parents[1] / "vectors"
 
 
 @pytest.mark.parametrize("golden", ["session_v1", "session_v2"])
-def test_the_golden_sessions_verify_for_ever_and_open_to_what_was_recorded(golden: str) -> None:
+def test_golden_sessions_verify_and_decrypt(golden: str) -> None:
     facts = json.loads((VECTORS / golden / "session.json").read_text())
     bundle = (VECTORS / golden / "bundle.tar").read_bytes()
     assert blake3(bundle).hexdigest() == facts["bundle"]
@@ -523,7 +521,7 @@ def test_the_golden_sessions_verify_for_ever_and_open_to_what_was_recorded(golde
         assert blake3(b"".join(plain)).hexdigest() == facts["plain"][stream.name.lower()]
 
 
-def test_the_golden_bundle_of_layout_3_verifies_for_ever() -> None:
+def test_golden_bundle_of_layout_3_verifies() -> None:
     stored = vector("handover_v1")
     bundle = handed_on(bytes.fromhex(stored["handover"]))
     assert blake3(bundle).hexdigest() == stored["bundle"]
@@ -532,7 +530,7 @@ def test_the_golden_bundle_of_layout_3_verifies_for_ever() -> None:
     assert verdict.handover
 
 
-def test_the_segment_root_of_a_chunk_of_version_1_is_checked() -> None:
+def test_segment_root_of_version_1_chunk_is_checked() -> None:
     bundle = (VECTORS / "session_v1" / "bundle.tar").read_bytes()
     verdict, held = judged(bundle), {entry.name: bytes(entry.data) for entry in entries(memoryview(bundle))}
     assert verdict.manifest

@@ -1,6 +1,4 @@
-"""The supervision of the process that sees the screen, with small programs in its place; tests/system has the real
-one.
-"""
+"""Supervision of the screen capture process, using small fake programs. tests/system covers the real one."""
 
 import itertools
 import os
@@ -61,7 +59,7 @@ Fake = Callable[[str], None]
 
 @pytest.fixture
 def fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Fake:
-    """Puts a program of a few lines in the place of the process that sees the screen."""
+    """A function that installs a short script in place of the capture process."""
     runs, program, body = tmp_path / "runs", tmp_path / "python", tmp_path / "fake.py"
     runs.mkdir()
     monkeypatch.setattr(sys, "executable", str(program))
@@ -75,7 +73,7 @@ def fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Fake:
 
 
 async def record(enough: int, limits: Limits | None = None, **options: object) -> list[Piece]:
-    """What the capture sends, stopped when `enough` fragments are there; its clock counts its readings."""
+    """Capture until `enough` fragments have arrived, and return all pieces. The clock advances on each reading."""
     send, receive = trio.open_memory_channel[Piece](0)
     stop, ticks, pieces = trio.Event(), itertools.count(1), list[Piece]()
 
@@ -101,7 +99,7 @@ async def record(enough: int, limits: Limits | None = None, **options: object) -
 
 
 def told(pieces: list[Piece]) -> list[bytes | str]:
-    """Beginnings with the pictures after them, pictures, and the reasons of gaps."""
+    """Summarise the pieces: the segment header and frame data of each fragment, and the reason of each gap."""
     return [
         piece.data[: piece.data.find(b"\0\0\0\x64moof")] + piece.data.rpartition(b"mdat")[2]
         if isinstance(piece, Fragment)
@@ -113,7 +111,7 @@ def told(pieces: list[Piece]) -> list[bytes | str]:
 KILLED = "the process that sees the screen was killed by SIGKILL"
 
 
-async def test_a_death_tells_a_gap_before_the_next_epoch(fake: Fake) -> None:
+async def test_crash_produces_gap_before_next_segment(fake: Fake) -> None:
     fake("""
 out(head, picture(1)); out(picture(2), picture(3).pack()[:11])
 if run == 0:
@@ -128,7 +126,7 @@ until_stopped()
     assert gap.first < gap.last
 
 
-async def test_times_count_from_the_sessions_opening_and_never_go_back(fake: Fake) -> None:
+async def test_times_are_relative_to_opening_and_monotonic(fake: Fake) -> None:
     fake("""
 out(head, picture(0), picture(-60_000), picture(-50_000, Flag.KEY))
 if run == 0:
@@ -145,7 +143,7 @@ until_stopped(); out(picture(0, Flag.LAST))
         assert fragment.data.endswith(expected)
 
 
-async def test_a_late_first_picture_leaves_a_gap(fake: Fake) -> None:
+async def test_late_first_frame_leaves_a_gap(fake: Fake) -> None:
     fake("""
 out(head, picture(0), picture(0))
 until_stopped()
@@ -159,29 +157,29 @@ until_stopped()
     assert [type(piece) for piece in pieces[1:]] == [Fragment, Fragment]
 
 
-async def test_what_a_stop_lets_the_process_finish_is_delivered(fake: Fake) -> None:
+async def test_frames_flushed_after_stop_are_delivered(fake: Fake) -> None:
     fake("out(head, picture(1)); until_stopped(); out(picture(2)); out(picture(3))")
     assert told(await record(1)) == [b"head0picture1", b"picture2", b"picture3"]
 
 
-async def test_a_process_deaf_to_stop_is_killed_and_its_loss_told(fake: Fake) -> None:
+async def test_process_ignoring_stop_is_killed_and_gap_is_reported(fake: Fake) -> None:
     fake("out(head, picture(1), picture(2).pack()[:9]); signal.pause()")
     assert told(await record(1)) == [b"head0picture1", KILLED]
 
 
-async def test_a_process_that_falls_silent_is_replaced(fake: Fake) -> None:
+async def test_silent_process_is_restarted(fake: Fake) -> None:
     fake("""
 out(head, picture(1))
 if run == 0:
     signal.pause()
 until_stopped()
 """)
-    pieces = await record(2, Limits(silent_s=3, failing_s=0.1))  # after a suspend there is much time, and one failure
+    pieces = await record(2, Limits(silent_s=3, failing_s=0.1))  # as after a suspend: a long time, but one failure
     silent = "neither the X server nor the encoder answered for 3 s"
     assert told(pieces) == [b"head0picture1", silent, b"head1picture1"]
 
 
-async def test_garbage_ends_a_process_and_not_the_recording(fake: Fake) -> None:
+async def test_malformed_output_restarts_process(fake: Fake) -> None:
     fake("""
 out(head, picture(1))
 if run == 0:
@@ -192,7 +190,7 @@ until_stopped()
     assert told(await record(2)) == [b"head0picture1", nonsense, b"head1picture1"]
 
 
-async def test_failures_in_a_row_are_one_gap_with_the_last_complaint(fake: Fake) -> None:
+async def test_consecutive_failures_form_one_gap_with_last_error(fake: Fake) -> None:
     fake("""
 if run in (1, 2):
     sys.exit("trouble number %d" % run)
@@ -208,7 +206,7 @@ until_stopped()
     ]
 
 
-async def test_a_process_that_keeps_failing_ends_the_capture_after_telling_the_gap(fake: Fake) -> None:
+async def test_persistent_failure_reports_gap_and_ends_capture(fake: Fake) -> None:
     fake("sys.exit('no codec')")
     send, receive = trio.open_memory_channel[Piece](10)
     now, stop = (lambda: Millis(0)), trio.Event()
@@ -220,8 +218,8 @@ async def test_a_process_that_keeps_failing_ends_the_capture_after_telling_the_g
     assert receive.statistics().current_buffer_used == 0
 
 
-async def test_a_display_that_is_away_is_waited_for_and_leaves_one_gap(fake: Fake) -> None:
-    """Longer than a failing process of ours would be."""
+async def test_temporary_display_loss_leaves_one_gap(fake: Fake) -> None:
+    """The display is given more time than a failing capture process."""
     fake("""
 out(head, picture(1))
 for n in range(10):
@@ -236,7 +234,7 @@ out(head, picture(2)); until_stopped()
     assert seen == [True, True]
 
 
-async def test_a_display_that_never_comes_back_ends_the_capture(fake: Fake) -> None:
+async def test_permanent_display_loss_ends_capture(fake: Fake) -> None:
     fake("""
 out(head, picture(1))
 while True:
@@ -246,13 +244,13 @@ while True:
         await record(2, Limits(away_s=0.2))
 
 
-async def test_a_display_that_is_not_there_to_begin_with_is_told_at_once(fake: Fake) -> None:
+async def test_display_missing_at_start_fails_immediately(fake: Fake) -> None:
     fake("out(lost('it belongs to a Wayland session')); until_stopped()")
     with pytest.RaisesGroup(pytest.RaisesExc(NoDisplayError, match="Wayland"), flatten_subgroups=True):
         await record(1)
 
 
-async def test_a_display_that_is_lost_before_its_first_picture_is_encoded_is_waited_for(fake: Fake) -> None:
+async def test_display_lost_before_first_encoded_frame_is_awaited(fake: Fake) -> None:
     fake("""
 out(ScreenMessage(MessageKind.LOST, 0, b"it did not answer", Flag.SEEN)); time.sleep(0.1)
 out(head, picture(1))
@@ -261,12 +259,12 @@ until_stopped()
     assert told(await record(1)) == ["it did not answer", b"head0picture1"]
 
 
-async def test_endless_complaints_never_block_the_picture(fake: Fake) -> None:
+async def test_stderr_flood_does_not_block_frames(fake: Fake) -> None:
     fake("os.write(2, b'complaint' * 100_000); out(head, picture(1)); until_stopped()")
     assert told(await record(1)) == [b"head0picture1"]
 
 
-async def test_wishes_reach_the_process_and_the_pace_also_the_one_after_it(fake: Fake) -> None:
+async def test_controls_reach_process_and_frame_rate_survives_restart(fake: Fake) -> None:
     fake("""
 out(head, picture(1))
 if run == 0:
@@ -284,7 +282,7 @@ out(picture(2 + os.read(wishes, 1)[0])); until_stopped()
     ended = "the process that sees the screen ended with status 0: it says nothing"
     pieces = await record(4, view=CaptureView(seen=seen), steering=steering)
     assert told(pieces) == [b"head0picture1", b"picture9", ended, b"head1picture1", b"picture9"]
-    steering.keyframe()  # nobody is there, which is no error
+    steering.keyframe()  # not an error without a running process
 
 
 async def test_cancellation_leaves_no_process_behind(fake: Fake) -> None:
@@ -301,7 +299,7 @@ async def test_cancellation_leaves_no_process_behind(fake: Fake) -> None:
         os.kill(pids[0], 0)
 
 
-async def test_the_first_encoder_that_works_is_chosen_and_a_forced_one_is_not_replaced(fake: Fake) -> None:
+async def test_probe_picks_first_working_encoder_unless_one_is_forced(fake: Fake) -> None:
     fake("""
 if "h264_vaapi" not in sys.argv:
     sys.exit("noise\\nno such device\\n")
@@ -313,7 +311,7 @@ if "h264_vaapi" not in sys.argv:
         await probe(["divx"])
 
 
-async def test_a_screen_that_cannot_be_seen_is_refused_in_its_own_words(fake: Fake) -> None:
+async def test_unsupported_screen_fails_with_the_process_error(fake: Fake) -> None:
     fake("sys.exit(':7 has colours of 30 bits') if '--monitor=' in sys.argv else print('[640, 480]')")
     assert await screen_size(":7") == (640, 480)
     with pytest.raises(NoDisplayError, match=r"^:7 has colours of 30 bits$"):

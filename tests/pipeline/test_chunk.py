@@ -1,6 +1,4 @@
-"""Cuts are a function of the bytes and the seed, within their bounds; compression gives back what it took or says
-no.
-"""
+"""Chunk boundaries depend only on the data and the seed and respect their bounds. Compression is lossless."""
 
 import random
 import struct
@@ -28,25 +26,25 @@ LINES = b'{"at":1700000000000,"kind":"key","class":"char"}\n' * 20_000
     ("low", "high", "age_ms"),
     [(0, 1, 1), (-1, 1, 1), (5, 5, 1), (6, 5, 1), (1, 2, 0), (1, 2, -1), (1, PLAIN_BYTES_MAX + 1, 1)],
 )
-def test_bounds_that_no_chunk_could_keep_are_refused(low: int, high: int, age_ms: int) -> None:
+def test_invalid_bounds_are_rejected(low: int, high: int, age_ms: int) -> None:
     with pytest.raises(ValueError, match="chunk bounds must satisfy"):
         Bounds(low, high, age_ms)
 
 
-def test_the_default_bounds_are_those_of_the_design() -> None:
+def test_default_bounds_match_the_design() -> None:
     assert Bounds() == Bounds(8_000_000, 16_000_000, 300_000)
     assert Bounds(1, PLAIN_BYTES_MAX, 1).high == PLAIN_BYTES_MAX
 
 
 @given(st.sampled_from(Stream), st.integers(0, (1 << 64) - 1))
-def test_a_target_is_the_seeds_draw_for_that_place(stream: Stream, index: int) -> None:
+def test_target_is_derived_from_seed_stream_and_index(stream: Stream, index: int) -> None:
     hashed = blake3(bytes([stream]) + index.to_bytes(8, "big"), key=SEED).digest()
     drawn = int.from_bytes(hashed[:8], "big")
     assert Bounds().target(SEED, stream, index) == 8_000_000 + drawn % 4_000_001
     assert SMALL.target(SEED, stream, index) == 20 + drawn % 21
 
 
-def test_targets_fill_the_lower_half_of_the_bounds_and_no_more() -> None:
+def test_targets_cover_exactly_the_lower_half_of_the_bounds() -> None:
     targets = [SMALL.target(SEED, Stream.VIDEO, index) for index in range(1000)]
     assert set(targets) == set(range(20, 41))
     assert targets != [SMALL.target(OTHER, Stream.VIDEO, index) for index in range(1000)]
@@ -59,13 +57,13 @@ def frame(plain: bytes, *, sized: bool = True) -> bytes:
 
 
 def cut(fragments: Sequence[bytes], bounds: Bounds, seed: bytes) -> tuple[list[bytes], bytes]:
-    """The chunks that were cut, and what is left open: as a writer of whole fragments drives the cutter."""
+    """Drive the cutter as a writer of whole fragments does. Return the finished chunks and the open remainder."""
     cutter, chunks, opened = Cutter(bounds, seed, Stream.VIDEO), [], b""
     for fragment in fragments:
         rest = fragment
         while rest:
             taken, full = cutter.take(len(rest))
-            assert taken or full  # else the caller would offer it for ever
+            assert taken or full  # otherwise the caller would loop forever
             opened, rest = opened + rest[:taken], rest[taken:]
             assert cutter.size == len(opened)
             if full:
@@ -77,9 +75,7 @@ def cut(fragments: Sequence[bytes], bounds: Bounds, seed: bytes) -> tuple[list[b
 
 
 def cut_exactly(fragments: Sequence[bytes], bounds: Bounds, seed: bytes) -> tuple[list[bytes], bytes]:
-    """The same for bytes without structure: as an exact writer drives the cutter, which waits for the byte behind a
-    cut.
-    """
+    """Like `cut`, but as an exact writer of unstructured bytes, which cuts only when the next byte arrives."""
     cutter, chunks, opened = Cutter(bounds, seed, Stream.VIDEO), [], b""
     for fragment in fragments:
         rest = fragment
@@ -105,7 +101,7 @@ def fragments_of(sizes: Sequence[int]) -> list[bytes]:
 
 
 @given(sizes, bounds, st.binary(min_size=32, max_size=32))
-def test_chunks_are_the_stream_in_pieces_within_the_bounds(sizes: list[int], limits: Bounds, seed: bytes) -> None:
+def test_chunks_partition_the_stream_within_bounds(sizes: list[int], limits: Bounds, seed: bytes) -> None:
     fragments = fragments_of(sizes)
     chunks, opened = cut(fragments, limits, seed)
     assert b"".join([*chunks, opened]) == b"".join(fragments)
@@ -115,9 +111,7 @@ def test_chunks_are_the_stream_in_pieces_within_the_bounds(sizes: list[int], lim
 
 
 @given(sizes, bounds, st.binary(min_size=32, max_size=32))
-def test_a_chunk_ends_with_the_first_fragment_past_its_target_that_fits(
-    sizes: list[int], limits: Bounds, seed: bytes
-) -> None:
+def test_chunk_ends_at_first_fitting_fragment_past_target(sizes: list[int], limits: Bounds, seed: bytes) -> None:
     fragments = fragments_of(sizes)
     chunks, _ = cut(fragments, limits, seed)
     ends, at = set(), 0
@@ -131,14 +125,14 @@ def test_a_chunk_ends_with_the_first_fragment_past_its_target_that_fits(
         before = [at for at in ends if start + limits.low <= at < target]
         if past:
             assert end == min(past)
-        # the next fragment is too long: it stays whole when what is there suffices, and is split at the bound else
+        # The next fragment is too long: cut before it if the chunk is large enough, otherwise at the upper bound.
         else:
             assert end == (max(before) if before else start + limits.high)
         start = end
 
 
 @given(sizes, sizes, bounds, st.binary(min_size=32, max_size=32))
-def test_exact_cuts_do_not_depend_on_how_the_bytes_arrive(
+def test_exact_cuts_are_independent_of_fragmentation(
     sizes: list[int], others: list[int], limits: Bounds, seed: bytes
 ) -> None:
     stream = NOISE[: sum(sizes)]
@@ -155,13 +149,13 @@ def test_exact_cuts_do_not_depend_on_how_the_bytes_arrive(
     ]
 
 
-def test_another_seed_cuts_elsewhere() -> None:
+def test_different_seed_gives_different_cuts() -> None:
     fragments = [bytes([byte]) for byte in NOISE[:1000]]
     assert cut(fragments, SMALL, SEED) != cut(fragments, SMALL, OTHER)
 
 
 @given(st.binary(max_size=2000) | st.binary(max_size=50).map(lambda data: data * 50), st.booleans())
-def test_compression_gives_back_what_it_took_and_only_when_it_is_shorter(plain: bytes, always: bool) -> None:
+def test_compression_round_trips_and_is_used_only_if_shorter(plain: bytes, always: bool) -> None:
     packed = compress(memoryview(plain), always=always)
     assert packed == compress(memoryview(plain), always=always)
     if packed is not None:
@@ -171,11 +165,9 @@ def test_compression_gives_back_what_it_took_and_only_when_it_is_shorter(plain: 
 
 
 @pytest.mark.parametrize("always", [False, True])
-def test_what_compresses_to_its_own_length_stays_raw(always: bool) -> None:
+def test_data_that_compresses_to_same_length_stays_raw(always: bool) -> None:
     plain = next(plain for end in range(20) if len(frame(plain := NOISE[:20] + bytes(end))) == len(plain))
-    assert (
-        compress(memoryview(plain), always=always) is None
-    )  # a reader refuses a compressed payload that gains nothing
+    assert compress(memoryview(plain), always=always) is None  # readers reject a compressed payload that is not shorter
 
 
 @pytest.mark.parametrize("always", [False, True])
@@ -188,10 +180,10 @@ def test_text_is_compressed_and_noise_is_not(always: bool) -> None:
     assert compress(memoryview(b""), always=always) is None
 
 
-def test_large_video_is_compressed_only_when_probes_gain() -> None:
+def test_large_video_is_compressed_only_if_samples_compress() -> None:
     probe = 65536
     room = len(NOISE) // 2
-    # Zeros between the probes gain much, but not where the probes look.
+    # The zeros compress well, but are outside the sampled ranges.
     unseen = NOISE[:probe] + bytes(200_000) + NOISE[probe : 3 * probe] + bytes(200_000) + NOISE[3 * probe : 4 * probe]
     assert compress(memoryview(unseen), always=False) is None
     found = compress(memoryview(unseen), always=True)
@@ -204,7 +196,7 @@ def test_large_video_is_compressed_only_when_probes_gain() -> None:
     assert compress(memoryview(slight), always=False) is None
     enough = NOISE[: probe - 8000] + bytes(8000) + NOISE[probe:]  # 4 %
     assert compress(memoryview(enough), always=False) is not None
-    small = NOISE[: 4 * probe - 4000] + bytes(4000)  # too small for probes: any gain will do
+    small = NOISE[: 4 * probe - 4000] + bytes(4000)  # too small to sample: any gain is enough
     assert compress(memoryview(small), always=False) is not None
     probed = NOISE[: 4 * probe - 3999] + bytes(4000)
     assert compress(memoryview(probed), always=False) is None
@@ -233,14 +225,14 @@ def test_large_video_is_compressed_only_when_probes_gain() -> None:
         (b"not Zstandard at all", 20),
     ],
 )
-def test_what_is_not_one_frame_of_that_length_is_malformed(packed: bytes, size: int) -> None:
+def test_anything_but_one_zstd_frame_of_given_size_is_malformed(packed: bytes, size: int) -> None:
     with pytest.raises(MalformedError):
         decompress(packed, size)
 
 
-def test_a_frame_that_lies_about_its_length_is_malformed_and_never_inflates_past_it() -> None:
+def test_zstd_frame_with_wrong_declared_size_is_malformed() -> None:
     packed = bytearray(frame(bytes(100_000)))
-    assert packed[4] == 0xA0  # a single segment, its length in the next four bytes
+    assert packed[4] == 0xA0  # single segment; the next four bytes are its length
     for size in (99_999, 100_001, 70_000, 200_000):
         packed[5:9] = size.to_bytes(4, "little")
         assert zstandard.get_frame_parameters(bytes(packed)).content_size == size
@@ -248,7 +240,7 @@ def test_a_frame_that_lies_about_its_length_is_malformed_and_never_inflates_past
             decompress(bytes(packed), size)
 
 
-def test_damaged_frames_give_the_length_asked_for_or_are_malformed() -> None:
+def test_damaged_zstd_frame_has_expected_size_or_is_malformed() -> None:
     rng = random.Random(3)
     sound = frame(LINES[:3000])
     opened = 0
@@ -259,4 +251,4 @@ def test_damaged_frames_give_the_length_asked_for_or_are_malformed() -> None:
             opened += len(decompress(bytes(packed), 3000)) == 3000
         except MalformedError:
             continue
-    assert 0 < opened < 2000  # a frame has no checksum: the AEAD around it is what authenticates
+    assert 0 < opened < 2000  # frames have no checksum: the enclosing AEAD authenticates them

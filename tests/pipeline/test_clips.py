@@ -1,4 +1,4 @@
-"""A clip lasts as long as was asked, and a decoder that ignores edit lists finds nothing from outside its span."""
+"""A clip has the requested duration and contains nothing from outside its span, even if edit lists are ignored."""
 
 import subprocess
 from array import array
@@ -65,7 +65,7 @@ def test_a_clip_has_exactly_the_frames_of_its_span(encoder: str, since: int, unt
     assert duration_ms(file) == pytest.approx(end - since, abs=1)
 
 
-def test_frames_after_the_next_keyframe_are_copied_also_across_a_change_of_size(tmp_path: Path) -> None:
+def test_frames_from_next_keyframe_are_copied_across_resize(tmp_path: Path) -> None:
     video = since_opening(numbered(3), 0) + since_opening(numbered(2, size="96x64"), 3000)
     takes = [RecordedStream(lambda: [video], piece=lambda place, size: video[place : place + size])]
     (whole,) = tracks(b"".join(movie(takes).parts))
@@ -79,7 +79,7 @@ def test_frames_after_the_next_keyframe_are_copied_also_across_a_change_of_size(
 @pytest.mark.parametrize(
     ("span", "expected"), [((3000, 5200), [None, 0, 1]), ((3000, 4000), [None]), ((4950, 5100), [None, 0])]
 )
-def test_a_clip_that_starts_in_a_gap_does_not_show_the_frame_before_the_gap(
+def test_clip_starting_in_gap_omits_frame_before_gap(
     span: tuple[int, int], expected: list[int | None], tmp_path: Path
 ) -> None:
     video = since_opening(numbered(1), 0) + since_opening(numbered(1), 5000)

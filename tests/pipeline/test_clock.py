@@ -1,4 +1,4 @@
-"""The session's clock against a kernel whose three clocks are moved by hand."""
+"""The session clock against a fake kernel with three manually advanced clocks."""
 
 import time
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ MS = 1_000_000
 
 @dataclass
 class Kernel:
-    """Three clocks in ns; `slow` is how long each reading keeps the reader waiting."""
+    """Three clocks in ns. `slow` yields the delay of each reading in ms."""
 
     wall: int = BEGUN * MS
     awake: int = 5_000 * MS
@@ -41,7 +41,7 @@ class Kernel:
         self.asleep += ms * MS
 
 
-def test_the_time_of_a_session_is_what_has_passed_since_its_opening_whatever_the_wall_clock_does() -> None:
+def test_session_time_is_elapsed_time_and_ignores_clock_changes() -> None:
     kernel = Kernel()
     clock = SessionClock(kernel.read)
     assert clock.now() == BEGUN
@@ -59,7 +59,7 @@ steps = st.lists(
 
 
 @given(steps)
-def test_it_never_goes_back_and_every_suspend_and_every_setting_is_told_once(
+def test_time_is_monotonic_and_each_suspend_or_change_reported_once(
     steps: list[tuple[str, int, bool]],
 ) -> None:
     kernel = Kernel()
@@ -87,7 +87,7 @@ def test_it_never_goes_back_and_every_suspend_and_every_setting_is_told_once(
     assert sum(one.shows - one.was for one in told if isinstance(one, ClockSet)) == moved
 
 
-def test_small_steps_are_told_when_they_add_up() -> None:
+def test_small_clock_changes_are_reported_when_they_add_up() -> None:
     kernel = Kernel()
     clock = SessionClock(kernel.read)
     told: list[object] = []
@@ -98,7 +98,7 @@ def test_small_steps_are_told_when_they_add_up() -> None:
 
 
 @pytest.mark.parametrize("wait", range(18))
-def test_a_reader_that_is_kept_waiting_between_two_readings_sees_no_change(wait: int) -> None:
+def test_delay_between_readings_is_not_reported_as_change(wait: int) -> None:
     kernel = Kernel()
     clock = SessionClock(kernel.read)
     kernel.slow = iter([0] * wait + [900])
@@ -107,7 +107,7 @@ def test_a_reader_that_is_kept_waiting_between_two_readings_sees_no_change(wait:
     assert clock.poll() == ()
 
 
-def test_the_machines_own_clocks_are_read() -> None:
+def test_system_clocks_are_used_by_default() -> None:
     clock = SessionClock()
     assert abs(clock.now() - time.time_ns() // MS) < 60_000
     assert clock.now() <= clock.now()

@@ -1,4 +1,4 @@
-"""The signed record of a deletion: read by anyone, believed of the session's signer alone."""
+"""The signed deletion record: readable without keys, and valid only if the session's signer signed it."""
 
 from dataclasses import replace
 
@@ -33,7 +33,7 @@ FOUND = Deletion(
 SIGNED = sign_deletion(FOUND, OF.identity, OPENING)
 
 
-def test_its_spelling_is_version_1() -> None:
+def test_encoding_matches_version_1() -> None:
     one = Deletion(SessionId(b"s" * 32), Digest(b"m" * 32), NodeId(b"n" * 32), Millis(1), Cause.OWNER, "é", 2, 3)
     assert pack(one).hex() == (
         "a9"
@@ -49,7 +49,7 @@ def test_its_spelling_is_version_1() -> None:
     )  # fmt: skip
 
 
-def test_the_signers_own_is_believed_and_told() -> None:
+def test_deletion_by_session_signer_is_accepted_and_reported() -> None:
     assert verify_deletion(SIGNED, OPENING, MANIFEST) == FOUND
     verdict = with_deletion(Verdict((), OPENING, MANIFEST), SIGNED)
     assert (verdict.valid, verdict.deletion) == (True, FOUND)
@@ -73,7 +73,7 @@ def test_the_signers_own_is_believed_and_told() -> None:
         (b"", "."),
     ],
 )
-def test_anybody_elses_is_a_fault(signed: bytes, reason: str) -> None:
+def test_deletion_by_other_signer_or_for_other_session_is_a_fault(signed: bytes, reason: str) -> None:
     with pytest.raises(MalformedError, match=reason):
         verify_deletion(signed, OPENING, MANIFEST)
     verdict = with_deletion(Verdict((), OPENING, MANIFEST), signed)
@@ -82,7 +82,7 @@ def test_anybody_elses_is_a_fault(signed: bytes, reason: str) -> None:
 
 @settings(max_examples=examples(200))
 @given(st.integers(0, len(SIGNED) - 1), st.integers(1, 255))
-def test_a_changed_byte_is_malformed_or_unsigned(at: int, by: int) -> None:
+def test_changing_any_byte_invalidates_record(at: int, by: int) -> None:
     changed = bytearray(SIGNED)
     changed[at] ^= by
     with pytest.raises(MalformedError):

@@ -15,7 +15,7 @@ LIMIT_S = 20
 
 
 @pytest.mark.system
-async def test_a_desktop_is_reachable_by_us_alone_and_leaves_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_virtual_display_is_private_and_cleaned_up(monkeypatch: pytest.MonkeyPatch) -> None:
     before = os.environ.get("XAUTHORITY")
     with trio.fail_after(LIMIT_S):
         async with virtual_display(320, 240) as first, virtual_display(200, 100) as second:
@@ -35,14 +35,14 @@ async def test_a_desktop_is_reachable_by_us_alone_and_leaves_nothing_behind(monk
 
 
 @pytest.mark.component
-async def test_a_server_that_does_not_start_says_why() -> None:
+async def test_xvfb_startup_failure_is_reported_with_reason() -> None:
     with pytest.raises(NoDisplayError, match="Xvfb did not start: Unrecognized option: -nonsense"):
         async with virtual_display(320, 240, options=["-nonsense"]):
             pytest.fail("no desktop should open")
 
 
 @pytest.mark.component
-async def test_a_missing_server_names_its_package(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+async def test_missing_xvfb_error_names_its_package(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(NoDisplayError, match="Xvfb is not installed: apt-get install xvfb"):
         async with virtual_display(320, 240):
@@ -73,7 +73,8 @@ async def test_a_child_dies_with_a_parent_that_is_killed() -> None:
             while not said.endswith(b"\n"):
                 said += await pids.receive_some(32)
             sleeper = os.pidfd_open(int(said))
-            while Path(f"/proc/{int(said)}/comm").read_text() != "sleep\n":  # before, nothing ties it to its parent
+            # the parent-death signal is not set until then
+            while Path(f"/proc/{int(said)}/comm").read_text() != "sleep\n":
                 await trio.sleep(0.01)
             parent.signal(signal.SIGKILL)
             await trio.lowlevel.wait_readable(sleeper)
@@ -81,7 +82,7 @@ async def test_a_child_dies_with_a_parent_that_is_killed() -> None:
 
 
 @pytest.mark.component
-async def test_a_child_that_ignores_its_ending_is_killed() -> None:
+async def test_child_that_ignores_sigterm_is_killed() -> None:
     shell = shutil.which("sh")
     assert shell is not None
     reading, writing = os.pipe()

@@ -1,4 +1,4 @@
-"""Who is let in to an X display: our search for the cookie beside libXau's own, and what a refused display says."""
+"""X display authorisation: our cookie lookup compared with libXau's, and the errors for a refused display."""
 
 import ctypes
 import os
@@ -50,7 +50,7 @@ class Xauth(ctypes.Structure):
 
 
 def of_libxau(number: bytes) -> bytes | None:
-    """What libXau answers to libxcb for a local display; it reads the file that XAUTHORITY names."""
+    """Return the cookie that libXau gives libxcb for a local display. It reads the file named by XAUTHORITY."""
     library = ctypes.CDLL("libXau.so.6")
     best = library.XauGetBestAuthByAddr
     best.restype = ctypes.POINTER(Xauth)
@@ -65,7 +65,7 @@ def of_libxau(number: bytes) -> bytes | None:
 
 @pytest.mark.component
 @given(st.lists(drawn, max_size=5), st.sampled_from([b"0", b"1", b"10", b"7"]), st.integers(0, 60))
-def test_the_cookie_is_the_one_that_libxau_finds(known: list[AuthEntry], number: bytes, cut: int) -> None:
+def test_cookie_lookup_matches_libxau(known: list[AuthEntry], number: bytes, cut: int) -> None:
     data = b"".join(entry.pack() for entry in known)
     data = data[: max(0, len(data) - cut)] if cut > 30 else data
     file = Path(f"/tmp/lucid-test-xauthority-{os.getpid()}")
@@ -78,7 +78,7 @@ def test_the_cookie_is_the_one_that_libxau_finds(known: list[AuthEntry], number:
             file.unlink()
 
 
-def test_a_file_comes_back_from_its_entries() -> None:
+def test_authority_file_round_trips() -> None:
     known = [
         AuthEntry(FAMILY_LOCAL, HOST, b"0", COOKIE, b"k" * 16),
         AuthEntry(FAMILY_WILD, b"", b"", COOKIE, b"w" * 16),
@@ -90,13 +90,13 @@ def test_a_file_comes_back_from_its_entries() -> None:
 
 
 @pytest.mark.parametrize("name", ["desk.example:0", "192.168.1.7:0", "tcp/desk:0", "0", "", ":x", "/tmp/x:0"])
-def test_a_display_elsewhere_is_not_asked(name: str) -> None:
+def test_remote_display_is_rejected(name: str) -> None:
     with pytest.raises(NoDisplayError, match="is not a display on this machine"):
         open_display(name)
 
 
 async def _opened(monkeypatch: pytest.MonkeyPatch, place: Path, door: list[AuthEntry], known: list[AuthEntry]) -> None:
-    """Open a server that lets in by one file with the cookies of another."""
+    """Start an X server that accepts the entries in `door`, and connect with the entries in `known`."""
     server, ours = place / "server", place / "ours"
     server.write_bytes(b"".join(entry.pack() for entry in door))
     ours.write_bytes(b"".join(entry.pack() for entry in known))
@@ -127,16 +127,14 @@ FORMER = AuthEntry(FAMILY_LOCAL, b"former-name", b"N", COOKIE, KEY)
     ],
     ids=["a renamed host", "any display of any host", "any display of this host", "a stale key behind"],
 )
-async def test_a_display_opens_with_every_cookie_that_others_take(
+async def test_display_opens_with_any_cookie_that_other_clients_accept(
     known: list[AuthEntry], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     await _opened(monkeypatch, tmp_path, known, known)
 
 
 @pytest.mark.component
-async def test_a_key_under_the_former_name_of_the_machine_is_named(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+async def test_cookie_under_former_host_name_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     with pytest.raises(
         NoDisplayError, match=r"under this machine's former name former-name; log in again, or type xauth add"
     ):

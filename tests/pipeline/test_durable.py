@@ -1,6 +1,4 @@
-"""A file comes into its place whole, under a name that was free, or not at all; also where the filesystem has neither
-links nor more.
-"""
+"""Files are created atomically and never overwrite anything, even on filesystems without hard links."""
 
 import errno
 import os
@@ -20,7 +18,7 @@ REAL_OPEN = os.open
 
 @pytest.fixture(params=["ext4", "FAT by the kernel", "exFAT by FUSE"])
 def disk(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
-    """What each has: links and unnamed files; a rename to free names alone; a rename that replaces."""
+    """A simulated filesystem. ext4 has links and unnamed files, FAT a no-replace rename, exFAT only plain rename."""
 
     def refuse(*_: object, **__: object) -> None:
         raise PermissionError(errno.EPERM, "Operation not permitted")
@@ -39,7 +37,7 @@ def disk(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str
     return name
 
 
-def test_a_new_file_is_whole_and_alone(disk: str, tmp_path: Path) -> None:
+def test_create_writes_complete_file_and_no_temporary_file(disk: str, tmp_path: Path) -> None:
     durable.create(tmp_path / "new", DATA, 0o640)
     assert (tmp_path / "new").read_bytes() == DATA
     assert (tmp_path / "new").stat().st_mode & 0o777 == 0o640
@@ -47,7 +45,7 @@ def test_a_new_file_is_whole_and_alone(disk: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("there", ["file", "folder", "link to nothing"])
-def test_what_is_there_is_never_replaced(there: str, disk: str, tmp_path: Path) -> None:
+def test_existing_path_is_never_replaced(there: str, disk: str, tmp_path: Path) -> None:
     place, late = tmp_path / "taken", tmp_path / "late"
     if there == "file":
         place.write_text("mine")
@@ -64,14 +62,14 @@ def test_what_is_there_is_never_replaced(there: str, disk: str, tmp_path: Path) 
     assert sorted(os.listdir(tmp_path)) == ["late", "taken"]
 
 
-def test_a_block_that_fails_leaves_nothing(disk: str, tmp_path: Path) -> None:
+def test_failure_in_block_leaves_no_file(disk: str, tmp_path: Path) -> None:
     with pytest.raises(KeyboardInterrupt), durable.new(tmp_path / "new") as out:
         out.write(DATA)
         raise KeyboardInterrupt
     assert os.listdir(tmp_path) == []
 
 
-def test_what_cannot_fit_is_refused_before_it_is_written(disk: str, tmp_path: Path) -> None:
+def test_oversized_file_is_refused_before_writing(disk: str, tmp_path: Path) -> None:
     for size, refused in ((1 << 62, errno.EFBIG), (1 << 43, errno.ENOSPC)):
         with pytest.raises(OSError) as error, durable.new(tmp_path / "new", size=size):
             pytest.fail("it was begun")
@@ -79,8 +77,8 @@ def test_what_cannot_fit_is_refused_before_it_is_written(disk: str, tmp_path: Pa
     assert os.listdir(tmp_path) == []
 
 
-def test_a_kill_at_any_moment_leaves_no_half_file(disk: str, tmp_path: Path) -> None:
-    """Killed before each of its calls into C in turn; only the filesystem that has nothing else shows an empty name."""
+def test_kill_at_any_point_leaves_no_partial_file(disk: str, tmp_path: Path) -> None:
+    """Kill the process before each C call in turn. Only the filesystem with plain rename may leave an empty file."""
     place, call = tmp_path / "new", 0
     while True:
         call += 1
@@ -106,7 +104,7 @@ def test_a_kill_at_any_moment_leaves_no_half_file(disk: str, tmp_path: Path) -> 
     assert place.read_bytes() == DATA
 
 
-def test_a_file_is_replaced_behind_its_link(tmp_path: Path) -> None:
+def test_replace_follows_symlink(tmp_path: Path) -> None:
     (tmp_path / "elsewhere").mkdir()
     (tmp_path / "elsewhere" / "file").write_text("old")
     (tmp_path / "file").symlink_to("elsewhere/file")
@@ -115,7 +113,7 @@ def test_a_file_is_replaced_behind_its_link(tmp_path: Path) -> None:
     assert (tmp_path / "elsewhere" / "file").read_text() == "new"
 
 
-def test_a_filesystem_that_does_not_sync_folders_is_no_failure(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_unsupported_directory_sync_is_not_an_error(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     def refuse(_fd: int) -> None:
         raise OSError(code, os.strerror(code))
 

@@ -47,7 +47,7 @@ def portions(draw: st.DrawFn, data: bytes) -> list[bytes]:
         (16).to_bytes(4, "big") + b"\x00\x01\x02\x03" + bytes(8),
     ],
 )
-def test_garbage_is_refused_after_what_was_complete(garbage: bytes) -> None:
+def test_garbage_is_rejected_after_complete_boxes_are_yielded(garbage: bytes) -> None:
     good = box(b"ftyp") + box(b"moov") + box(b"moof") + box(b"mdat", b"frame")
     found = boxes([good + garbage])
     assert [name for name, _, _, _ in islice(found, 4)] == [b"ftyp", b"moov", b"moof", b"mdat"]
@@ -56,12 +56,12 @@ def test_garbage_is_refused_after_what_was_complete(garbage: bytes) -> None:
 
 
 @given(st.data(), st.lists(st.tuples(heads, st.lists(fragments, max_size=3)), max_size=4), st.binary(max_size=7))
-def test_epochs_are_found_at_each_ftyp_and_nowhere_else(
+def test_segments_start_only_at_top_level_ftyp_boxes(
     data: st.DataObject, parts: list[tuple[bytes, list[bytes]]], tail: bytes
 ) -> None:
     whole, starts = b"", []
     for head, body in parts:
         starts.append(len(whole))
-        # The bytes of a ftyp box inside a frame are a frame's bytes.
+        # An ftyp box inside frame data does not start a segment.
         whole += head + b"".join(body) + box(b"moof") + box(b"mdat", box(b"ftyp", b"isom"))
     assert list(segment_offsets(data.draw(portions(whole + tail)))) == starts

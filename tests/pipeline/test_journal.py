@@ -1,4 +1,6 @@
-"""The journal's law: a cut leaves whole records and no damage, a change costs the record it is in and is reported."""
+"""Journal guarantees: truncation leaves whole records and is not damage; corruption costs one record and is
+reported.
+"""
 
 import itertools
 import os
@@ -45,7 +47,7 @@ def folder() -> Iterator[Path]:
 
 
 def written(where: Path, items: list[Record], index: int = 3) -> tuple[bytes, list[int]]:
-    """The bytes of a journal of these records, and where each record begins and the last one ends."""
+    """Write a journal of these records. Return its bytes and the offsets of the record boundaries."""
     book = Journal.create(where, KEYS, Stream.AUDIT, index)
     starts = [HEADER_BYTES]
     for number, item in enumerate(items):
@@ -62,7 +64,7 @@ def written(where: Path, items: list[Record], index: int = 3) -> tuple[bytes, li
 
 
 def read(data: bytes, index: int = 3, stream: Stream = Stream.AUDIT) -> Recovered:
-    file = cast("Path", SimpleNamespace(read_bytes=lambda: data))  # a thousand files would take the whole test's time
+    file = cast("Path", SimpleNamespace(read_bytes=lambda: data))  # a thousand real files would dominate the run time
     return recover(file, KEYS, stream, index)
 
 
@@ -73,7 +75,7 @@ def holds(found: Recovered, items: list[Record]) -> bool:
 
 @settings(max_examples=examples(12))
 @given(records)
-def test_a_journal_cut_anywhere_gives_a_beginning_of_whole_records_and_no_damage(items: list[Record]) -> None:
+def test_truncated_journal_yields_prefix_of_whole_records(items: list[Record]) -> None:
     with folder() as where:
         data, starts = written(where, items)
         for cut in range(len(data) + 1):
@@ -90,7 +92,7 @@ def test_a_journal_cut_anywhere_gives_a_beginning_of_whole_records_and_no_damage
 @pytest.mark.component
 @settings(max_examples=examples(8))
 @given(records, st.integers(0, 7))
-def test_a_flipped_byte_costs_the_record_it_is_in_and_is_reported(items: list[Record], bit: int) -> None:
+def test_flipped_byte_loses_only_its_record_and_is_reported(items: list[Record], bit: int) -> None:
     with folder() as where:
         data, starts = written(where, items)
         for at in range(len(data)):
@@ -102,9 +104,7 @@ def test_a_flipped_byte_costs_the_record_it_is_in_and_is_reported(items: list[Re
 
 @settings(max_examples=examples(40))
 @given(st.data(), records.filter(lambda items: len(items) > 1))
-def test_removed_repeated_and_moved_records_are_reported_and_never_misplaced(
-    data: st.DataObject, items: list[Record]
-) -> None:
+def test_removed_repeated_and_reordered_records_are_reported(data: st.DataObject, items: list[Record]) -> None:
     with folder() as where:
         raw, starts = written(where, items)
         pieces = [raw[a:b] for a, b in itertools.pairwise(starts)]
@@ -115,7 +115,7 @@ def test_removed_repeated_and_moved_records_are_reported_and_never_misplaced(
         assert bool(found.damage) == (order != list(range(len(order))))
 
 
-def test_a_journal_of_another_place_or_session_gives_nothing_and_is_reported() -> None:
+def test_journal_of_other_chunk_or_session_is_rejected() -> None:
     with folder() as where:
         raw, _ = written(where, [b"keys of chunk 3", b"more"])
         for index, stream, of in [(4, Stream.AUDIT, KEYS), (3, Stream.VIDEO, KEYS), (3, Stream.AUDIT, OTHER)]:
@@ -129,7 +129,7 @@ def test_a_journal_of_another_place_or_session_gives_nothing_and_is_reported() -
 
 
 @given(st.binary(max_size=400))
-def test_no_bytes_make_recovery_raise_or_yield(data: bytes) -> None:
+def test_arbitrary_bytes_neither_raise_nor_yield_data(data: bytes) -> None:
     with folder() as where:
         raw, _ = written(where, [b"one"])
         assert read(data).data == b""
@@ -147,7 +147,7 @@ def test_no_plaintext_is_in_the_file() -> None:
         assert len(set(raw[HEADER_BYTES:])) > 200
 
 
-def test_the_same_bytes_are_never_sealed_alike() -> None:
+def test_equal_plaintexts_give_different_ciphertexts() -> None:
     with folder() as where:
         raw, starts = written(where, [b"same" * 20] * 2)
         other, _ = written(where, [b"same" * 20] * 2, index=4)
@@ -155,14 +155,14 @@ def test_the_same_bytes_are_never_sealed_alike() -> None:
         assert len({one, two, other[starts[0] + HEAD_BYTES : starts[0] + HEAD_BYTES + 80]}) == 3
 
 
-def test_a_machine_rolled_back_to_a_snapshot_meets_no_nonce_again() -> None:
+def test_nonce_is_not_reused_after_snapshot_rollback() -> None:
     with folder() as where:
         (one, starts), (other, _) = written(where, [b"one way"]), written(where, [b"another"])
         nonces = {raw[starts[0] + 4 : starts[0] + 12] + raw[starts[0] + 13 : starts[0] + 29] for raw in (one, other)}
         assert len(nonces) == 2
 
 
-def test_the_golden_journal_is_read_and_written_to_the_byte() -> None:
+def test_golden_journal_round_trips_exactly() -> None:
     golden = vector("journal_v1")
     with folder() as where:
         at = path(where, Stream.VIDEO, golden["index"])
@@ -175,7 +175,7 @@ def test_the_golden_journal_is_read_and_written_to_the_byte() -> None:
     assert journal_v1()["file"] == golden["file"]
 
 
-def test_a_journal_is_private_and_never_replaces_one() -> None:
+def test_journal_is_private_and_never_overwritten() -> None:
     with folder() as where:
         book = Journal.create(where, KEYS, Stream.VIDEO, 0)
         assert book.file.stat().st_mode & 0o777 == 0o600
@@ -186,7 +186,7 @@ def test_a_journal_is_private_and_never_replaces_one() -> None:
         book.discard()
 
 
-def test_a_journal_that_cannot_be_begun_is_not_there(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_creation_leaves_no_file(monkeypatch: pytest.MonkeyPatch) -> None:
     with folder() as where:
         with monkeypatch.context() as patch:
             patch.setattr(os, "write", _full)
@@ -200,8 +200,8 @@ def _full(_fd: int, _data: memoryview) -> int:
     raise OSError(28, "No space left on device")
 
 
-def test_after_a_failed_write_a_journal_takes_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A record behind the torn one would be sealed under the same nonce, and would look like damage."""
+def test_journal_rejects_appends_after_failed_write(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A record after the torn one would reuse its nonce and would look like damage."""
     with folder() as where:
         book = Journal.create(where, KEYS, Stream.VIDEO, 0)
         book.append(b"first", Millis(1), Millis(2))
@@ -228,7 +228,7 @@ def test_after_a_failed_write_a_journal_takes_no_more(monkeypatch: pytest.Monkey
         book.discard()
 
 
-def test_journals_are_found_by_stream_and_index_and_other_names_are_refused() -> None:
+def test_find_sorts_journals_and_rejects_invalid_names() -> None:
     with folder() as where:
         for stream, index in [(Stream.AUDIT, 0), (Stream.VIDEO, 10), (Stream.VIDEO, 9)]:
             Journal.create(where, KEYS, stream, index).close()

@@ -1,4 +1,4 @@
-"""Records of a session: one spelling each, bound to their network and kind."""
+"""Session records have one canonical encoding and are bound to their network and kind."""
 
 import json
 from dataclasses import fields, replace
@@ -31,7 +31,7 @@ MADE = small()
 
 
 @pytest.mark.parametrize("record", [MADE.opening, MADE.heads[0], MADE.manifest, Listing(MADE.chunks), MADE.chunks[0]])
-def test_records_come_back_from_their_bytes_and_from_no_others(
+def test_records_round_trip_and_reject_truncation_or_trailing_data(
     record: Opening | Head | Manifest | Listing | Chunk,
 ) -> None:
     kind, data = type(record), pack(record)
@@ -43,7 +43,7 @@ def test_records_come_back_from_their_bytes_and_from_no_others(
         unpack(kind, data + b"\0")
 
 
-def test_a_signature_holds_for_one_record_of_one_kind_on_one_network_by_one_key() -> None:
+def test_signature_is_bound_to_record_kind_network_and_key() -> None:
     key, network = MADE.terms.ephemeral, MADE.opening.network
     signed = sign(MADE.heads[0], key, network)
     assert signed_by(signed, Head, key.public, network)
@@ -56,14 +56,14 @@ def test_a_signature_holds_for_one_record_of_one_kind_on_one_network_by_one_key(
         assert not signed_by(replace(signed, signature=wrong), Head, key.public, network)
 
 
-def test_identities_tell_records_kinds_and_networks_apart() -> None:
+def test_identities_differ_by_record_kind_and_network() -> None:
     network, other = MADE.opening.network, Network(bytes(31) + b"\1")
     listings = [Listing(MADE.chunks), Listing(MADE.chunks[1:])]
     records: list[Opening | Head | Manifest | Listing] = [MADE.opening, *MADE.heads, MADE.manifest, *listings]
     assert len({identity(record, of) for record in records for of in (network, other)}) == 2 * len(records)
 
 
-def test_a_leaf_binds_place_and_content_of_a_chunk() -> None:
+def test_leaf_binds_chunk_position_and_content() -> None:
     chunk, digest = MADE.chunks[0], MADE.chunks[1].file
     changed = {"stream": Stream.AUDIT, "index": 9, "file": digest, "commitment": digest, "segments": digest, "size": 1}
     leaves = {chunk.leaf()} | {replace(chunk, **{name: value}).leaf() for name, value in changed.items()}  # type: ignore[arg-type]
@@ -72,7 +72,7 @@ def test_a_leaf_binds_place_and_content_of_a_chunk() -> None:
     assert {field.name for field in fields(Chunk)} == changed.keys() | bound_by_the_file
 
 
-def test_order_is_by_stream_and_index_and_heads_are_one_array() -> None:
+def test_chunks_sort_by_stream_and_index_and_heads_pack_as_array() -> None:
     assert order(MADE.chunks[::-1]) == MADE.chunks
     signed = [sign(head, MADE.terms.ephemeral, MADE.opening.network) for head in MADE.heads]
     assert unpack_heads([]) == ()
@@ -83,7 +83,7 @@ def test_order_is_by_stream_and_index_and_heads_are_one_array() -> None:
     assert unpack_heads(decode(pack_heads(signed))) == tuple(signed)
 
 
-def test_the_rendering_is_json_with_every_field_and_bytes_in_hex() -> None:
+def test_rendering_is_json_with_all_fields_and_hex_bytes() -> None:
     told = json.loads(render(MADE.opening, MADE.manifest))
     assert told["opening"]["session"] == MADE.opening.session.hex()
     assert told["manifest"]["gaps"][0]["reason"] == "it died"
@@ -91,7 +91,7 @@ def test_the_rendering_is_json_with_every_field_and_bytes_in_hex() -> None:
     assert told["manifest"].keys() == {field.name for field in fields(Manifest)} | {"v"}
 
 
-def test_an_opening_is_read_from_signed_bytes_only() -> None:
+def test_open_opening_accepts_only_a_signed_opening() -> None:
     signed = sign(MADE.opening, MADE.terms.identity, MADE.opening.network)
     assert open_opening(unpack(Signed, pack(signed))) == MADE.opening
     with pytest.raises(MalformedError):

@@ -20,9 +20,7 @@ messages = st.lists(
 
 
 @given(st.data(), messages)
-def test_messages_come_out_as_they_went_in_however_their_bytes_arrive(
-    data: st.DataObject, sent: list[ScreenMessage]
-) -> None:
+def test_messages_round_trip_with_any_fragmentation(data: st.DataObject, sent: list[ScreenMessage]) -> None:
     stream = b"".join(message.pack() for message in sent)
     cuts = [0, *sorted(data.draw(st.lists(st.integers(0, len(stream)), max_size=9))), len(stream)]
     inbox, found = ScreenMessageParser(), list[ScreenMessage]()
@@ -32,7 +30,7 @@ def test_messages_come_out_as_they_went_in_however_their_bytes_arrive(
 
 
 @given(st.lists(st.binary(max_size=60), max_size=6))
-def test_other_bytes_are_malformed_and_nothing_else(portions: list[bytes]) -> None:
+def test_arbitrary_bytes_raise_only_malformed_error(portions: list[bytes]) -> None:
     inbox = ScreenMessageParser()
     for portion in portions:
         try:
@@ -41,6 +39,6 @@ def test_other_bytes_are_malformed_and_nothing_else(portions: list[bytes]) -> No
             return
 
 
-def test_a_claim_of_gigabytes_is_refused_before_they_are_waited_for() -> None:
+def test_huge_declared_length_is_rejected_immediately() -> None:
     with pytest.raises(MalformedVideoError):
         list(ScreenMessageParser().feed(b"\2\0" + bytes(8) + b"\xff\xff\xff\xff"))

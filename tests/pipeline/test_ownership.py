@@ -39,7 +39,7 @@ NAMED = frozenset({"browser"})
         (WindowProperties(WindowRole.MAIN, NAMED, program=BROWSER), False),
     ],
 )
-def test_a_window_and_its_submenu_are_covered_if_they_may_belong_to_a_covered_one(
+def test_popup_and_submenu_are_covered_if_owner_may_be_covered(
     policy: RedactionRules, window: WindowProperties, is_covered: bool
 ) -> None:
     submenu = WindowProperties(WindowRole.MENU, NAMED, program=window.program, owner=POPUP, in_use=True)
@@ -48,6 +48,6 @@ def test_a_window_and_its_submenu_are_covered_if_they_may_belong_to_a_covered_on
     assert covered_windows(policy, windows) == expected
 
 
-def test_a_popup_of_an_unknown_program_is_covered_only_under_a_list_of_applications() -> None:
+def test_unknown_popup_is_covered_only_with_application_allowlist() -> None:
     windows = {**DESKTOP, POPUP: WindowProperties(WindowRole.MENU, program=HELPER, owner=NEWS, in_use=True)}
     assert [POPUP in covered_windows(policy, windows) for policy in POLICIES] == [False, False, True]

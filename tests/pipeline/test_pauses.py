@@ -1,4 +1,4 @@
-"""Pauses and suspends between sources and writers, on virtual time and a kernel whose machine sleeps when told."""
+"""Pauses and suspends between sources and writers, tested in virtual time with a fake kernel."""
 
 import time
 from collections.abc import Awaitable, Callable
@@ -15,7 +15,7 @@ BEGUN = 1_700_000_000_000
 
 
 class Machine:
-    """Virtual time, with sleep and a wall clock of its own."""
+    """A machine in virtual time that can be suspended and whose wall clock can be set."""
 
     def __init__(self) -> None:
         self.slept = self.ahead = 0.0
@@ -33,11 +33,11 @@ class Machine:
         return round(seconds * 1e9)
 
     def at(self) -> int:
-        """Milliseconds since the opening."""
+        """Return the milliseconds since the opening."""
         return self.clock.now() - self.opened
 
     def steady(self, every: float, runs: list[tuple[int, int]]) -> RestartableSource:
-        """A source that has something every so many seconds; `runs` learns from when to when it captured."""
+        """Return a source that sends a fragment every `every` seconds and appends its capture intervals to `runs`."""
 
         async def source(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
             began = self.at()
@@ -50,7 +50,7 @@ class Machine:
         return source
 
     async def play(self, *sources: RestartableSource, act: Callable[[], Awaitable[None]]) -> list[list[Piece]]:
-        """What comes of each source while something is done to the machine."""
+        """Run the sources while `act` runs, and return the pieces from each."""
         pieces: list[list[Piece]] = [[] for _ in sources]
         async with trio.open_nursery() as watching:
             watching.start_soon(self.breaks.watch)
@@ -79,7 +79,7 @@ def gaps(pieces: list[Piece], opened: int) -> list[tuple[int, int, str]]:
     return [(one.first - opened, one.last - opened, one.reason) for one in pieces if isinstance(one, Gap)]
 
 
-async def test_nothing_is_captured_in_a_pause_and_each_stream_has_a_gap_of_its_length(
+async def test_pause_stops_capture_and_leaves_gap_in_every_stream(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     machine, runs = Machine(), [list[tuple[int, int]](), list[tuple[int, int]]()]
@@ -102,12 +102,12 @@ async def test_nothing_is_captured_in_a_pause_and_each_stream_has_a_gap_of_its_l
         assert gaps(pieces, machine.opened) == [(3_200, 63_200, "lunch")]
         times = [one.first - machine.opened for one in pieces if isinstance(one, Fragment)]
         assert not [at for at in times if 3_200 < at < 63_200]
-        # The gap stands where it belongs: everything before it was there before the pause.
+        # The gap is in order: all earlier pieces were captured before the pause.
         place = next(number for number, one in enumerate(pieces) if isinstance(one, Gap))
         assert all(one.last - machine.opened <= 3_200 for one in pieces[:place])
 
 
-async def test_a_session_that_ends_in_a_pause_tells_it(autojump_clock: trio.testing.MockClock) -> None:
+async def test_session_ending_in_a_pause_records_the_gap(autojump_clock: trio.testing.MockClock) -> None:
     machine = Machine()
 
     async def act() -> None:
@@ -119,12 +119,12 @@ async def test_a_session_that_ends_in_a_pause_tells_it(autojump_clock: trio.test
     assert gaps(pieces, machine.opened) == [(1_000, 11_000, "lunch")]
 
 
-async def test_a_pause_that_is_taken_back_at_once_ends_no_stream(autojump_clock: trio.testing.MockClock) -> None:
+async def test_immediate_resume_does_not_end_stream(autojump_clock: trio.testing.MockClock) -> None:
     machine, runs = Machine(), list[tuple[int, int]]()
 
     async def slow(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
         await machine.steady(0.5, runs)(send, ending)
-        await trio.sleep(0.3)  # as an encoder that finishes
+        await trio.sleep(0.3)  # like an encoder that flushes
 
     async def act() -> None:
         await trio.sleep(1)
@@ -138,7 +138,7 @@ async def test_a_pause_that_is_taken_back_at_once_ends_no_stream(autojump_clock:
     assert len([one for one in pieces if isinstance(one, Gap)]) == 1
 
 
-async def test_a_suspend_is_a_gap_in_every_stream_even_in_one_that_has_nothing_to_tell(
+async def test_suspend_leaves_gap_in_every_stream_even_if_idle(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     machine = Machine()
@@ -162,7 +162,7 @@ async def test_a_suspend_is_a_gap_in_every_stream_even_in_one_that_has_nothing_t
     assert 3_604_250 <= last <= 3_605_250
 
 
-async def test_what_a_source_itself_misses_in_a_suspend_is_the_same_gap(autojump_clock: trio.testing.MockClock) -> None:
+async def test_source_gap_spanning_a_suspend_is_merged_with_it(autojump_clock: trio.testing.MockClock) -> None:
     machine = Machine()
 
     async def source(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
@@ -182,7 +182,7 @@ async def test_what_a_source_itself_misses_in_a_suspend_is_the_same_gap(autojump
     assert gaps(pieces, machine.opened) == [(0, 65_000, f"{SUSPENDED}; no pictures came")]
 
 
-async def test_a_wall_clock_that_is_set_is_told_and_leaves_no_gap(autojump_clock: trio.testing.MockClock) -> None:
+async def test_wall_clock_change_is_reported_and_leaves_no_gap(autojump_clock: trio.testing.MockClock) -> None:
     machine = Machine()
 
     async def act() -> None:
@@ -198,7 +198,7 @@ async def test_a_wall_clock_that_is_set_is_told_and_leaves_no_gap(autojump_clock
     assert (found.at - machine.opened, found.shows - found.was) == (3_000, -3_600_000)
 
 
-async def test_a_suspend_that_a_source_tells_again_is_one_gap(autojump_clock: trio.testing.MockClock) -> None:
+async def test_suspend_also_reported_by_source_is_one_gap(autojump_clock: trio.testing.MockClock) -> None:
     machine = Machine()
 
     async def source(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:

@@ -38,7 +38,7 @@ pictures = st.tuples(st.integers(1, 3000), st.sampled_from([b"K", b"p"]), st.bin
 
 
 @given(st.lists(pictures, min_size=1, max_size=30), st.integers(0, 10_000), st.lists(st.integers(0, 9000), max_size=9))
-def test_each_picture_is_shown_at_its_time_whatever_portions_it_came_in(
+def test_frames_keep_their_times_with_any_input_fragmentation(
     steps: list[tuple[int, bytes, bytes]], opened: int, sizes: list[int]
 ) -> None:
     times = list(accumulate((step for step, _, _ in steps), initial=opened))
@@ -48,7 +48,7 @@ def test_each_picture_is_shown_at_its_time_whatever_portions_it_came_in(
     assert (found.scale, found.delay_ms, found.duration) == (1000, 0, times[len(frames) - 1] - times[0] + 500)
 
 
-def test_a_screen_of_another_size_goes_on_in_the_same_track_and_every_keyframe_brings_its_settings() -> None:
+def test_resize_continues_track_with_parameter_sets_in_keyframes() -> None:
     first, second = recorded({40: b"Ka", 90: b"pb"}), recorded({900: b"Kc", 950: b"pd", 990: b"Ke"}, 3)
     found = shown(first + second + recorded({2000: b"Kf"}))
     expected = [(0, sets(1) + b"Ka", True), (50, b"pb", False), (860, sets(3) + b"Kc", True), (910, b"pd", False)]
@@ -56,14 +56,14 @@ def test_a_screen_of_another_size_goes_on_in_the_same_track_and_every_keyframe_b
     assert (found.sides, len(found.entries)) == ((100, 80), 1)
 
 
-def test_an_encoder_that_was_started_anew_with_the_same_settings_needs_none_of_that() -> None:
+def test_encoder_restart_with_same_settings_adds_no_parameter_sets() -> None:
     found = shown(recorded({0: b"Ka"}) + recorded({700: b"Kb"}))
     assert found.samples == [(0, b"Ka", True), (700, b"Kb", True)]
 
 
 @pytest.mark.parametrize("wide", [False, True])
-def test_epochs_of_ffmpeg_keep_their_speed_though_each_has_its_own_time_scale(wide: bool) -> None:
-    """30 s were played as 37.6 where the first one's scale was taken for all."""
+def test_ffmpeg_segments_with_different_time_scales_keep_their_speed(wide: bool) -> None:
+    """Applying the first segment's time scale to all segments would change the duration, from 30 s to 37.6 s."""
     first = encoded(15_360, 1024, [b"Ka", b"pb", b"pc"], wide=wide)
     second = encoded(12_288, 1024, [b"Kd", b"pe", b"pf"], wide=wide)
     third = encoded(90_000, 9000, [b"Kg"], wide=wide)
@@ -77,7 +77,7 @@ def test_epochs_of_ffmpeg_keep_their_speed_though_each_has_its_own_time_scale(wi
 
 
 @given(st.lists(pictures, min_size=1, max_size=30), st.integers(0, 4_000), st.integers(0, 4_000), st.integers(1, 50))
-def test_any_part_can_be_read_without_what_is_before_it(
+def test_any_byte_range_can_be_read_independently(
     steps: list[tuple[int, bytes, bytes]], first: int, length: int, most: int
 ) -> None:
     times = accumulate(step for step, _, _ in steps)
@@ -88,7 +88,7 @@ def test_any_part_can_be_read_without_what_is_before_it(
     assert b"".join(made.read(first, first + length)) == whole[first : first + length]
 
 
-def test_times_never_go_back() -> None:
+def test_times_are_monotonic() -> None:
     first, second = encoded(1000, 100, [b"Ka", b"pb"]), encoded(1000, 100, [b"Kc", b"pd"])
     assert [time for time, _, _ in shown(first + second, {0: 0, len(first): 50}).samples] == [0, 100, 101, 201]
     assert [time for time, _, _ in shown(first + second).samples] == [0, 100, 200, 300], "one follows the other"
@@ -96,7 +96,7 @@ def test_times_never_go_back() -> None:
     assert [time for time, _, _ in shown(back).samples] == [0, 100, 101, 251]
 
 
-def test_a_gap_of_weeks_is_told_in_ms_where_finer_ticks_have_no_number_for_it() -> None:
+def test_gap_of_weeks_falls_back_to_millisecond_time_scale() -> None:
     first, weeks = encoded(90_000, 6000, [b"Ka", b"pb", b"pc"]), 30 * 86_400_000
     found = shown(first + encoded(90_000, 6000, [b"Kd"]), {0: 0, len(first): weeks})
     assert (found.scale, [time for time, _, _ in found.samples]) == (1000, [0, 67, 133, weeks])
@@ -104,14 +104,14 @@ def test_a_gap_of_weeks_is_told_in_ms_where_finer_ticks_have_no_number_for_it() 
 
 
 @given(st.integers(1, 200))
-def test_a_fragment_that_the_recording_breaks_off_in_is_left_out(less: int) -> None:
+def test_truncated_last_fragment_is_omitted(less: int) -> None:
     whole = recorded({0: b"Ka", 70: b"pb" * 20, 1100: b"pc" * 20})
     kept = 2 if less <= 148 else 1
     assert [time for time, _, _ in shown(whole[:-less]).samples] == [0, 70][:kept]
 
 
 @given(st.binary(max_size=300))
-def test_bytes_that_are_no_video_are_malformed_and_nothing_else(data: bytes) -> None:
+def test_arbitrary_bytes_raise_only_malformed_error(data: bytes) -> None:
     for prefix in (b"", recorded({0: b"Ka"}), recorded({}) * 2, encoded(1000, 9, [b"K"])):
         try:
             film(prefix + data)
@@ -120,7 +120,7 @@ def test_bytes_that_are_no_video_are_malformed_and_nothing_else(data: bytes) -> 
 
 
 @given(st.integers(0, 3000), st.integers(1, 255), st.integers(0, 60))
-def test_damage_to_a_box_is_malformed_and_nothing_else(at: int, change: int, less: int) -> None:
+def test_damaged_box_raises_only_malformed_error(at: int, change: int, less: int) -> None:
     data = bytearray(recorded({0: b"Ka", 2**32 - 1: b"pb"}) + encoded(1000, 9, [b"K", b"p", b"p"], size=2))
     data[at % len(data)] ^= change
     try:
@@ -129,7 +129,7 @@ def test_damage_to_a_box_is_malformed_and_nothing_else(at: int, change: int, les
         return
 
 
-def test_a_box_that_claims_more_than_there_can_be_is_refused_at_once() -> None:
+def test_excessive_sample_count_is_rejected_immediately() -> None:
     whole = encoded(1000, 9, [b"K", b"p"])
     at = whole.index(b"trun") + 4
     for flags in (b"\0\0\0\1", b"\0\0\2\5"):
@@ -138,7 +138,7 @@ def test_a_box_that_claims_more_than_there_can_be_is_refused_at_once() -> None:
             film(whole[:at] + claim + whole[at + 8 :])
 
 
-def test_a_clip_that_starts_while_a_keyframe_is_shown_is_copied() -> None:
+def test_clip_starting_during_a_keyframe_is_copied() -> None:
     first = recorded({ms: (b"K" if ms % 1000 == 500 else b"p") + b"%d" % ms for ms in range(500, 6500, 250)})
     second = recorded({ms: (b"K" if ms % 1000 == 500 else b"p") + b"%d" % ms for ms in range(6500, 9000, 250)}, 2)
 
@@ -156,14 +156,14 @@ def test_a_clip_that_starts_while_a_keyframe_is_shown_is_copied() -> None:
         part(9000, 10_000)
 
 
-def test_bytes_in_memory_are_joined_as_well() -> None:
+def test_segments_in_memory_can_be_joined() -> None:
     first, second = encoded(1000, 100, [b"Ka"]), encoded(500, 50, [b"Kb"])
     (found,) = tracks(b"".join(join_epochs([first, second], [0, 400])))
     assert found.samples == [(0, b"Ka", True), (400, b"Kb", True)]
 
 
 @pytest.mark.component
-def test_players_find_the_chapters_however_long_their_titles(tmp_path: Path) -> None:
+def test_chapters_are_readable_and_long_titles_are_truncated(tmp_path: Path) -> None:
     chapters = [(0, "recording"), (700, "nothing for 0:02: " + "é" * 200), (2700, "recording")]
     file = tmp_path / "film.mp4"
     file.write_bytes(b"".join(movie([RecordedStream(lambda: [recorded({500: b"Ka", 3000: b"Kb"})])], chapters).parts))
@@ -175,7 +175,7 @@ def test_players_find_the_chapters_however_long_their_titles(tmp_path: Path) -> 
 
 
 def probed(file: Path) -> tuple[dict[str, list[float]], float]:
-    """When the packets of each codec are shown, and how long all of it lasts."""
+    """Return the presentation times of the packets by codec, and the total duration."""
     command = ["ffprobe", "-v", "error", "-show_packets", "-show_format", "-show_streams", "-of", "json", str(file)]
     done = subprocess.run(command, check=True, capture_output=True)
     assert done.stderr == b""
@@ -187,7 +187,7 @@ def probed(file: Path) -> tuple[dict[str, list[float]], float]:
 
 
 def decoded(file: Path, *options: str) -> str:
-    """What FFmpeg says while it decodes everything; it ends at the first thing that is wrong."""
+    """Decode the file with FFmpeg, failing on the first error, and return its stderr."""
     command = [
         "ffmpeg",
         "-nostdin",
@@ -219,8 +219,8 @@ def test_recordings_of_two_sizes_and_speeds_play_as_one(tmp_path: Path) -> None:
 
 @pytest.mark.component
 @pytest.mark.parametrize("codec", ["aac", "libopus"])
-def test_sound_stands_beside_the_picture_and_its_gaps_are_silent(codec: str, tmp_path: Path) -> None:
-    """Silence is there as sound: browsers skip a gap that only the table tells."""
+def test_audio_is_in_sync_with_video_and_gaps_are_silent(codec: str, tmp_path: Path) -> None:
+    """Gaps must contain encoded silence: browsers skip a gap that exists only in the sample table."""
     video = since_opening(picture("64x48", 10, 4), 300)
     sound = since_opening(tone(440, 1, codec), 100) + since_opening(tone(880, 1, codec), 3100)
     file = tmp_path / "film.mp4"
@@ -238,8 +238,8 @@ def test_sound_stands_beside_the_picture_and_its_gaps_are_silent(codec: str, tmp
 
 @pytest.mark.component
 @pytest.mark.parametrize("drift", [-480, 480])
-def test_a_sound_card_that_counts_otherwise_does_not_lead_the_sound_away_from_the_picture(drift: int) -> None:
-    """Browsers play each frame as long as it is, so frames are left out or added where the clocks part."""
+def test_sound_card_clock_drift_does_not_desynchronise_audio(drift: int) -> None:
+    """Browsers play every audio frame in full, so frames are dropped or inserted where the clocks diverge."""
     sound, at = bytearray(since_opening(tone(440, 20, "aac"), 0)), 0
     times = list[int]()
     while (at := sound.find(b"tfdt", at + 1)) >= 0:
@@ -252,8 +252,8 @@ def test_a_sound_card_that_counts_otherwise_does_not_lead_the_sound_away_from_th
 
 
 @pytest.mark.component
-def test_any_part_plays_of_a_recording_that_outgrows_the_index(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Both tracks have a gap and several epochs; a part is the same bytes as with a table that holds everything."""
+def test_clips_play_from_recording_too_long_for_the_index(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both tracks have a gap and several segments. Each clip must equal the one made with a full index."""
     epochs = ((range(300, 15_300, 20), 1), (range(15_300, 30_000, 20), 2), (range(50_000, 70_000, 20), 1))
     video = b"".join(
         recorded({ms: (b"p" if (ms - times[0]) % 1000 else b"K") + b"%d" % ms for ms in times}, size)
@@ -273,7 +273,7 @@ def test_any_part_plays_of_a_recording_that_outgrows_the_index(monkeypatch: pyte
             movie(takes, (), span)
 
 
-def test_the_last_chapter_that_fits_says_how_many_do_not() -> None:
+def test_last_chapter_counts_the_chapters_that_do_not_fit() -> None:
     chapters = [(10 * number, f"gap {number}") for number in range(300)]
     made = b"".join(movie([RecordedStream(lambda: [recorded({0: b"Ka", 3000: b"Kb"})])], chapters).parts)
     assert b"(45 later chapters do not fit into an MP4) gap 254" in made
