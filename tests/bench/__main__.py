@@ -91,7 +91,7 @@ def _count(text: str) -> int:
 
 
 def main() -> int:
-    """Run what was asked for, by default all of the pipeline."""
+    """Run the requested benchmarks, by default those of the pipeline."""
     parser = argparse.ArgumentParser(prog="./lucid bench", description="Run benchmarks on this machine.")
     parser.add_argument(
         "what",

@@ -21,7 +21,7 @@ SIZE = 2_000_000_000
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the figures."""
+    """Run the benchmark, print its table and return the measurements."""
     if shutil.which("restic") is None:
         raise SystemExit(f"restic is not installed: apt-get install {PACKAGES}")
     out, home, tool = folder / "backup", folder / "backup-home", str(Path(sys.executable).with_name("rclone"))
@@ -76,7 +76,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
                 run(before, cwd=folder, environment=environment)
                 first, again = (run(there, cwd=folder, environment=environment) for _ in range(2))
                 stored = sum(path.stat().st_size for path in (out / "server").rglob("*") if path.is_file())
-                os.sync()  # what the server still writes is not this restore's
+                os.sync()  # flush the server's pending writes, so that they do not count towards the restore
                 came = run(back, cwd=folder, environment=environment)
             if len(list((home / "chunks").rglob("*"))) > len(list((out / "new").rglob("*"))):
                 raise RuntimeError(f"{name} did not restore everything")

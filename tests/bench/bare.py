@@ -9,7 +9,7 @@ from hypercorn.trio import serve
 
 
 async def app(scope: Any, _receive: Any, send: Any) -> None:
-    """Says yes; raises ValueError to say that it has no more to do at the server's start and end."""
+    """Respond with `true`. Raises ValueError to decline ASGI lifespan events."""
     if scope["type"] != "http":
         raise ValueError(scope["type"])
     headers = [(b"content-type", b"application/json"), (b"content-length", b"4")]

@@ -53,7 +53,7 @@ SECRETS: Final = [bytes([number]) * 32 for number in range(1, 9)]
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the figures."""
+    """Run the benchmark, print its table and return the measurements."""
     late = [one for number in range(rounds) for one in trio.run(_lateness, folder / f"late{number}")]
     waited, memory = trio.run(_devnet)
     rows: list[tuple[str, ...]] = [("", "p50", "p99", "most", "wanted")]
@@ -123,7 +123,7 @@ async def _asked(home: Path) -> dict[str, Any]:
 
 
 def _memory(daemon: int) -> dict[str, float]:
-    """PSS in MB of a daemon and its children."""
+    """Return the PSS of a daemon and its children, in MB."""
     children = subprocess.run(["pgrep", "-P", str(daemon)], capture_output=True, text=True, check=False).stdout.split()
     found = {"daemon": _pss(daemon), "worker": sum(_pss(int(one)) for one in children)}
     return {**found, "all": sum(found.values())}
@@ -134,7 +134,7 @@ def _pss(pid: int) -> float:
     return sum(int(line.split()[1]) for line in lines if line.startswith("Pss:")) / 1_000
 
 
-# ------------------------------------------------------------------ an import
+# ------------------------------------------------------------------ block import
 
 
 def _openings(first: int, count: int, nonces: dict[bytes, int]) -> list[bytes]:
@@ -189,8 +189,9 @@ async def _lateness(folder: Path) -> list[float]:
 
 
 def _year(folder: Path, count: int) -> tuple[float, float, float, float]:
-    """Hours of process time, GB of rows, of those that stay, and of payloads of a year of blocks with so many
-    openings.
+    """Extrapolate one year of blocks with `count` openings each.
+
+    Return the CPU hours, and the GB of rows before pruning, of rows after pruning, and of payloads.
     """
     with open_rows(folder) as rows:
         evm, nonces = Evm(rows, LAW), dict[bytes, int]()
@@ -202,7 +203,7 @@ def _year(folder: Path, count: int) -> tuple[float, float, float, float]:
             made = _openings(1_000_000 + count * number, count, nonces)
             says = attributes(2)._replace(timestamp=first.timestamp + 120 * (number + 1))
             name, payload = evm.build(parent, says, made)
-            evm._built.clear()  # executed as by who did not build it
+            evm._built.clear()  # execute it like a node that did not build it
             began = time.process_time()
             evm.execute(parent, says, payload)
             evm.follow(name)

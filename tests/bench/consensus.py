@@ -45,7 +45,7 @@ HOURS: Final = 168
 
 
 def main(_folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the figures in ms."""
+    """Run the benchmark, print its table and return the times in ms."""
     rng = random.Random(1)
     entities = [rng.randbytes(32) for _ in range(ENTITIES)]
     heavy = {entity: rng.randrange(1, 1 << 50) for entity in entities}
@@ -101,7 +101,7 @@ def _times(rounds: int, what: Callable[[], object]) -> list[float]:
 
 
 def _full_block() -> tuple[Rules, State, bytes]:
-    """A block in HOUR 1 that carries as much as one may."""
+    """Build a block in epoch 1 with the maximum number of votes and reports."""
     society = SharedConsensusSetup(1, 400, 400, replace(MAINNET, voter_hours=0))
     law, network = society.law, society.law.network
     rules = Rules(law, verify_as_is)
@@ -127,9 +127,7 @@ def _full_block() -> tuple[Rules, State, bytes]:
 
 
 def _settled_state(hours: list[EpochCredits]) -> tuple[ConsensusConfig, State]:
-    """A state of 10,000 nodes with a full window, and the eight checkpoints that it remembers, an HOUR of credits
-    apart.
-    """
+    """Build a state with 10,000 nodes, a full credit window, and its eight retained checkpoints, one epoch apart."""
     society = SharedConsensusSetup(1, ENTITIES, 128, MAINNET)
     whole = recompute(hours)
     names = tuple(Digest(one.hour.to_bytes(32, "big")) for one in hours)
@@ -147,7 +145,7 @@ def _settled_state(hours: list[EpochCredits]) -> tuple[ConsensusConfig, State]:
 
 
 def _validate(rules: Rules, parent: State, data: bytes) -> None:
-    """As a node meets it for the first time: nothing of it was read or checked before."""
+    """Validate a block with cold caches, as a node that sees it for the first time does."""
     for cached in (read_block, report.report_signable, finality.vote_signable):
         cached.cache_clear()
     block = read_block(data)

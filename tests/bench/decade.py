@@ -30,7 +30,7 @@ def resident_mb(pid: int) -> float:
 
 
 async def _idle(pid: int) -> tuple[float, float]:
-    """Per cent of a core, with the health checks that the daemon starts, and the most resident memory."""
+    """Return the idle daemon's CPU use in % of a core, including its health checks, and its peak resident memory."""
     before, most = cpu_of(pid, children=True), 0.0
     for _ in range(IDLE_S // 10):
         await trio.sleep(10)
@@ -39,7 +39,9 @@ async def _idle(pid: int) -> tuple[float, float]:
 
 
 async def _renewal_s(restored: Restored) -> float:
-    """CPU seconds of the owner for one renewed receipt; a holder signs them again for the present epoch."""
+    """Return the owner's CPU seconds per renewed receipt, by making a storage node re-sign them for the current
+    epoch.
+    """
     holder = restored.holders[0]
     machine, before, count = holder.peer.replicate, cpu_of(restored.pid), 0
     held = [one for one in machine.inventory.held_replicas(RENEWED) if one.size == 64]
@@ -80,6 +82,6 @@ async def _measure(folder: Path, rounds: int) -> None:
 
 
 def main(folder: Path, rounds: int) -> None:
-    """Measure and print."""
+    """Run the benchmark and print its table."""
     with tempfile.TemporaryDirectory(dir=folder) as place:
         trio.run(_measure, Path(place), rounds)

@@ -27,19 +27,21 @@ FRAMES = 25
 SCREENS, LINE = 8, 18
 ROOT = Path(__file__).parents[2]
 SQUARES, SIDE = 18, 32
-"""Of the band, and their pixels."""
+"""The number of squares in the band, and their side in pixels."""
 
 
 def squares(letter: int, picture: int) -> list[bool]:
-    """A white and a black one, then eight for each number in Gray code: neighbours differ in one, so that half a band
-    is no third number.
+    """Encode the band: a white and a black square, then eight for each number.
+
+    The numbers use Gray code. Consecutive values differ in one square, so a half-updated band never shows a third
+    value.
     """
     value = (letter ^ letter >> 1) << 8 | (picture % 256) ^ (picture % 256) >> 1
     return [True, False, *(bool(value >> shift & 1) for shift in reversed(range(16)))]
 
 
 def told(lit: Sequence[bool]) -> tuple[int, int] | None:
-    """What `squares` was given; None for what it never makes."""
+    """Decode the numbers that `squares` encoded. Return None for an invalid band."""
     if lit[:2] != [True, False]:
         return None
     numbers = []
@@ -53,7 +55,7 @@ def told(lit: Sequence[bool]) -> tuple[int, int] | None:
 
 
 class Desk(Card):
-    """A page of the licence, which takes SCREENS to scroll through."""
+    """A desktop showing the licence text, which is SCREENS screens long."""
 
     def __init__(self, display: str) -> None:
         super().__init__(open_display(display), 0)
@@ -62,20 +64,20 @@ class Desk(Card):
         self._connection.sync()
 
     def rest(self, _frame: int) -> None:
-        """Nothing happens."""
+        """Leave the screen unchanged."""
 
     def typing(self, frame: int) -> None:
-        """One more letter, in lines of 80."""
+        """Draw one more letter, 80 to a line."""
         self._gc.change(foreground=0x202020)
         self._window.fill_rectangle(self._gc, 40 + frame % 80 * 9, 60 + frame // 80 * 18 % 600, 6, 10)
 
     def scrolling(self, frame: int) -> None:
-        """The page moves by two lines."""
+        """Scroll the page by two lines."""
         offset = frame * 2 * LINE % (self._height * (SCREENS - 1))
         self._window.copy_area(self._gc, self._page, 0, offset, self._width, self._height, 0, 0)
 
     def _printed(self) -> object:
-        """Text as browsers show it, with soft edges."""
+        """Render the page with anti-aliased text, as browsers do."""
         width, height = self._width, self._height * SCREENS
         picture = Image.new("L", (width, height), 245)
         pen, words = ImageDraw.Draw(picture), (ROOT / "LICENSE").read_text().split()
@@ -86,7 +88,7 @@ class Desk(Card):
         return self._kept(np.repeat(np.asarray(picture)[..., None], 4, 2))
 
     def _kept(self, pixels: np.ndarray) -> object:
-        """A picture that the server keeps."""
+        """Upload an image to a server-side pixmap."""
         height, width, _ = pixels.shape
         picture = self._window.create_pixmap(width, height, self._depth)
         rows = 200_000 // (4 * width)
@@ -97,7 +99,7 @@ class Desk(Card):
         return picture
 
     def film(self) -> list[object]:
-        """Smooth waves of colour, as pictures that the server keeps."""
+        """Render smooth colour waves as server-side pixmaps."""
         width, height = self._width * 3 // 5, self._height * 3 // 5
         y, x = np.mgrid[0:height, 0:width].astype(np.float32)
         pictures = []
@@ -111,7 +113,7 @@ class Desk(Card):
         return pictures
 
     def answer(self) -> None:
-        """Begin to tell what is typed."""
+        """Create the band and give it the keyboard focus."""
         self._band = self._window.create_window(
             0, 0, SQUARES * SIDE, SIDE, 0, self._depth, X.CopyFromParent, event_mask=X.KeyPressMask
         )
@@ -121,7 +123,7 @@ class Desk(Card):
         self._letter = 0
 
     def tell(self, picture: int) -> None:
-        """Show the band, at one stroke."""
+        """Draw the band in a single operation."""
         for colour, which in ((0, False), (0xFFFFFF, True)):
             self._gc.change(foreground=colour)
             places = [n * SIDE for n, lit in enumerate(squares(self._letter, picture)) if lit is which]
@@ -129,7 +131,7 @@ class Desk(Card):
         self._band.copy_area(self._gc, self._drawn, 0, 0, SQUARES * SIDE, SIDE, 0, 0)
 
     def hear(self, until: float, picture: int) -> None:
-        """Answer each letter at once until then."""
+        """Show each typed letter in the band immediately, until the deadline."""
         connection = self._connection
         while (left := until - time.monotonic()) > 0:
             select.select([connection.fileno()], [], [], left)
@@ -142,7 +144,7 @@ class Desk(Card):
 
 
 def main() -> None:
-    """Work until somebody ends it."""
+    """Run the workload until the process is killed."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench.desk")
     parser.add_argument("--display", required=True)
     parser.add_argument("--answer", action="store_true")

@@ -16,7 +16,7 @@ NODES: Final = (100, 300, 1000)
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the figures."""
+    """Run the benchmark, print its table and return the measurements."""
     rows: list[tuple[str, ...]] = [("nodes", "slots", "wall s", "CPU s", "ms per slot", "MB")]
     figures: dict[str, object] = {}
     for nodes in NODES:

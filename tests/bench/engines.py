@@ -32,11 +32,11 @@ NODES: Final = (100, 1_000)
 NODE_SECONDS: Final = 120_000
 RUMOURS: Final = 10
 Schedule = Callable[[int, int, Event], None]
-"""So many ms from now, at that node, this event."""
+"""Schedules an event, given a delay in ms, a node index and the event."""
 
 
 class Toys:
-    """The toys of one run, for an engine that does nothing but call them."""
+    """The toy state machines of one run, for an engine that only dispatches events to them."""
 
     def __init__(self, nodes: int) -> None:
         make = gossipers(nodes)
@@ -50,14 +50,14 @@ class Toys:
         self.events = 0
 
     def begin(self, schedule: Schedule) -> None:
-        """Start everybody, and have the rumours come."""
+        """Start all nodes and schedule the rumours."""
         for index, one in enumerate(self.machines):
             self._do(index, 0, one.start(Millis(0)), schedule)
         for number in range(RUMOURS):
             schedule(1_000 * number, number % len(self.machines), Command(0, Publish(number.to_bytes(8))))
 
     def handle(self, now: int, index: int, event: Event, schedule: Schedule) -> None:
-        """Have an event handled, and what follows scheduled."""
+        """Dispatch an event and schedule the resulting ones."""
         self.events += 1
         self._do(index, now, self.machines[index].handle(Millis(now), event), schedule)
 
@@ -76,12 +76,12 @@ class Toys:
                     pass
 
     def known(self) -> int:
-        """Rumours that all nodes together know."""
+        """Return the number of rumours known, summed over all nodes."""
         return sum(len(one.known) for one in self.machines)
 
 
 def on_heap(nodes: int, ms: int) -> Toys:
-    """On a heap of tuples."""
+    """Run on a bare heap of tuples."""
     toys, agenda, order = Toys(nodes), list[tuple[int, int, int, Event]](), count()
     now = 0
 
@@ -96,7 +96,7 @@ def on_heap(nodes: int, ms: int) -> Toys:
 
 
 def on_callbacks(nodes: int, ms: int) -> Toys:
-    """On SimPy's environment, a timeout with a callback for each event."""
+    """Run on SimPy, using a timeout with a callback for each event."""
     toys, env = Toys(nodes), simpy.Environment()
 
     def schedule(delay: int, index: int, event: Event) -> None:
@@ -112,7 +112,7 @@ def on_callbacks(nodes: int, ms: int) -> Toys:
 
 
 def on_processes(nodes: int, ms: int) -> Toys:
-    """On SimPy as its manual has it: each node a process that takes what comes from a store of its own."""
+    """Run on SimPy in the style of its manual: each node is a process that reads events from its own store."""
     toys, env = Toys(nodes), simpy.Environment()
     boxes = [simpy.Store(env) for _ in range(nodes)]
 
@@ -135,7 +135,7 @@ def on_processes(nodes: int, ms: int) -> Toys:
 
 
 def in_world(nodes: int, ms: int) -> tuple[int, int]:
-    """In our world: events, and what all nodes know at the end."""
+    """Run in Lucid's simulator, and return the event count and the total number of rumours known."""
     world, _ = gossip_world(Recipe("gossip", SEED, nodes, ms), links=STEADY)
     judge(world, world.now + ms, ())
     return world.events, sum(len(node.machine.known) for node in world.nodes if isinstance(node.machine, Gossiper))
@@ -150,7 +150,7 @@ OURS: Final = "our world"
 
 
 def measured(engine: str, nodes: int) -> dict[str, float]:
-    """One run in this process."""
+    """Measure one run in this process."""
     ms = max(30, NODE_SECONDS // nodes) * 1_000
     began = resource.getrusage(resource.RUSAGE_SELF).ru_utime
     if engine == OURS:
@@ -163,8 +163,9 @@ def measured(engine: str, nodes: int) -> dict[str, float]:
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print, engines in turn in each round; raises RuntimeError where not all rumours came, or the others
-    disagree.
+    """Run the engines in turn in each round, and print the table.
+
+    Raises RuntimeError if a rumour was not delivered, or if the other engines' event counts differ.
     """
     rows, found = [("nodes", "engine", "events", "events/CPU-s", "relative to ours")], {}
     for nodes in NODES:

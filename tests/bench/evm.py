@@ -17,11 +17,11 @@ from tests.node.chain.test_evm import attributes, signed
 
 COUNT: Final = 300
 WANTED: Final = 300
-"""Openings a second."""
+"""The required number of openings per second."""
 
 
 def main(_folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the figures in transactions a second."""
+    """Run the benchmark, print its table and return the rates in transactions per second."""
     openings = [_opening(number) for number in range(COUNT)]
     heads = [_head(number) for number in range(COUNT)]
     measured: dict[str, list[float]] = {"open, built": [], "open": [], "head": [], "empty block, ms": []}
@@ -63,7 +63,7 @@ def _opening(number: int) -> bytes:
 
 
 def _head(number: int) -> bytes:
-    """A head of the session that the same account opened in its own number."""
+    """Return a transaction that anchors a head for the session of `_opening(number)`, from the same account."""
     who = ACCOUNTS[number % len(ACCOUNTS)]
     before = -(-(COUNT - number % len(ACCOUNTS)) // len(ACCOUNTS))
     session = _session(who.address, number)

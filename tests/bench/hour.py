@@ -16,11 +16,11 @@ WIDTH, HEIGHT, LINE = 1280, 720, 16
 LETTERS, LINES, MINUTES = 80, HEIGHT // LINE, 60
 DRAW: Final = random.Random(7)
 TEXTS: Final = ["".join(DRAW.choices("abcdefghijklmnopqrstuvwxyz ", k=LETTERS)) for _ in range(60)]
-"""What is printed in each second of a minute. A full screen is cleared, and so is each minute's first."""
+"""The line printed in each second of a minute. The screen is cleared when it is full and when a minute starts."""
 
 
 def _glyph(letter: str) -> list[bytes]:
-    """A letter as rows of eight grey pixels: up to five strokes, another set for each."""
+    """Render a letter as rows of eight grey pixels, with a unique combination of up to five strokes."""
     strokes = 0 if letter == " " else ord(letter) - 96
     rows = [bytearray(8) for _ in range(LINE)]
     for number, at in enumerate((1, 5)):
@@ -34,13 +34,13 @@ def _glyph(letter: str) -> list[bytes]:
 
 @cache
 def _rows(text: str) -> list[bytes]:
-    """A line of text as rows of grey pixels."""
+    """Render a line of text as rows of grey pixels."""
     glyphs = [_glyph(letter) for letter in text]
     return [b"".join(glyph[row] for glyph in glyphs) for row in range(LINE)]
 
 
 def as_film(folder: Path) -> bytes:
-    """A minute as this program records it, with two pictures a second and a keyframe after 20 s."""
+    """Encode one minute as Lucid records it, with two frames per second and a keyframe every 20 s."""
     screen, raw = [bytes(WIDTH)] * HEIGHT, folder / "minute.raw"
     with raw.open("wb") as file:
         for second, text in enumerate(TEXTS):
@@ -57,7 +57,7 @@ def as_film(folder: Path) -> bytes:
 
 
 def as_instructions() -> Iterator[str]:
-    """As guacd writes it: pictures of what has changed."""
+    """Yield the hour in guacd's format: images of the changed areas."""
     yield _instruction("size", 0, WIDTH, HEIGHT)
     for second in range(60 * MINUTES):
         text = TEXTS[second % 60]
@@ -70,7 +70,7 @@ def as_instructions() -> Iterator[str]:
 
 
 def as_cast() -> Iterator[str]:
-    """As asciinema writes it: what a terminal was sent."""
+    """Yield the hour in asciinema's format: the terminal's output."""
     yield json.dumps({"version": 2, "width": WIDTH // 8, "height": LINES}) + "\n"
     for second in range(60 * MINUTES):
         clear = "" if second % 60 % LINES else "\x1b[2J\x1b[H"
@@ -83,7 +83,7 @@ def _instruction(*words: str | int) -> str:
 
 @cache
 def _png(text: str) -> str:
-    """A line of text as PNG (ISO/IEC 15948) in base64."""
+    """Render a line of text as a base64-encoded PNG (ISO/IEC 15948)."""
     rows = _rows(text)
     size = struct.pack(">IIBBBBB", len(rows[0]), len(rows), 8, 0, 0, 0, 0)
     content = zlib.compress(b"".join(b"\0" + row for row in rows))

@@ -38,7 +38,7 @@ HEADS_EACH: Final = 7
 
 
 def _session(number: int, random: Random, files: ChunkFiles) -> Iterator[Put]:
-    """Write a session's chunks and dossier, and yield its rows, which are about as large as real ones."""
+    """Write a session's chunks and metadata archive, and yield its rows, which are about as large as real ones."""
 
     def stored(size: int) -> Digest:
         data = random.randbytes(size)
@@ -63,7 +63,7 @@ def _session(number: int, random: Random, files: ChunkFiles) -> Iterator[Put]:
 
 
 async def grow(home: Home, sessions: range) -> None:
-    """Add synthetic sessions to a home, which is created if need be."""
+    """Add synthetic sessions to a data directory, creating it if necessary."""
     if not home.vault.exists():
         home.create({})
         home.vault.write_bytes(seal_vault(Secrets.generate(), None))
@@ -76,7 +76,7 @@ async def grow(home: Home, sessions: range) -> None:
 
 
 def main(folder: Path, rounds: int) -> None:
-    """Print the table."""
+    """Run the benchmark and print its table."""
     root = folder / "largebackup"
     home, to = Home(root / "home"), ("--to", root / "disk")
     lines = [["sessions", "chunks", "", "CPU-s", "seconds", "MB"]]

@@ -32,7 +32,7 @@ TABLES: Final = ("sessions", "manifests", "summaries", "chunks", "files", "place
 
 
 def rows_of(number: int, random: Random) -> Iterator[Put]:
-    """The 50 rows of one session, about as large as real ones."""
+    """Yield the 50 rows of one session, about as large as real ones."""
     session = random.randbytes(32)
     yield Put("sessions", (session,), bytes(400))
     yield Put("manifests", (session,), bytes(400))
@@ -49,7 +49,7 @@ def rows_of(number: int, random: Random) -> Iterator[Put]:
 
 @asynccontextmanager
 async def opened(folder: Path) -> AsyncIterator[LoggedStore]:
-    """The store as a starting daemon opens it."""
+    """Open the store as the daemon does at start-up."""
     async with LmdbStore.open(folder / "store", stays=True) as plain:
         store = await LoggedStore.open(plain, folder / "redo")
         await summarise(store)
@@ -94,7 +94,7 @@ async def scan(folder: Path) -> float:
 
 
 def crash(folder: Path) -> None:
-    """Leave an entry in the redo log whose commit did not happen."""
+    """Leave an uncommitted entry in the redo log."""
     header, size = redofile.header_and_size(folder / "redo")
     redofile.append(folder / "redo", header, {row_key("journal", ()): b"%d" % size})
 
@@ -116,7 +116,7 @@ STEPS: Final[dict[str, tuple[Callable[[Path], object], Callable[[Path], Awaitabl
 
 
 def main(folder: Path, rounds: int) -> None:
-    """Print the table."""
+    """Run the benchmark and print its table."""
     place = folder / "largestore"
     shutil.rmtree(place, ignore_errors=True)
     place.mkdir()

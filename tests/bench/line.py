@@ -21,19 +21,19 @@ from node.tor.supervisor import open_tor
 QUEUE: Final = 500_000
 PART: Final = 4096
 KERNEL: Final = 32_768
-"""Of its own buffers, which would be a longer queue."""
+"""The size of the kernel's socket buffers, kept small because they add to the queue."""
 
 
 class Line:
-    """One line, for any number of connections."""
+    """A simulated link for any number of connections."""
 
     def __init__(self, dial: Callable[[], Awaitable[Any]], rtt_ms: int, mbit: float) -> None:
         self.port, self.down, self.opened = 0, 0, 0.0
-        """Bytes to the guest so far, and when the first connection came."""
+        """The bytes sent to the guest so far, and the time of the first connection."""
         self._dial, self._delay, self._rate = dial, rtt_ms / 2000, mbit * 125_000
 
     async def serve(self, near: trio.SocketStream) -> None:
-        """Carry one connection, until an end closes it."""
+        """Forward one connection until either end closes it."""
         self.opened = self.opened or time.monotonic()
         with suppress(OSError, trio.BrokenResourceError, trio.ClosedResourceError):
             async with near, await self._dial() as far, trio.open_nursery() as nursery:
@@ -69,7 +69,7 @@ class Line:
 
 @asynccontextmanager
 async def line(dial: Callable[[], Awaitable[Any]], rtt_ms: int, mbit: float) -> AsyncIterator[Line]:
-    """A line to what `dial` reaches, which ends with the block."""
+    """Run a link to the target of `dial` during the block."""
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     one = Line(dial, rtt_ms, mbit)
     one.port = listener.socket.getsockname()[1]
@@ -83,14 +83,14 @@ LOOPBACK_MBIT: Final = 1e4
 
 
 class Onions:
-    """Two machines on a private Tor network: one has the desktops, the other the guests."""
+    """Two hosts on a private Tor network, one for the desktops and one for the guests."""
 
     def __init__(self, place: Path, host: Tor, guest: Tor) -> None:
         self._place, self._host, self._guest = place, host, guest
 
     @asynccontextmanager
     async def line(self, dial: Callable[[], Awaitable[Any]]) -> AsyncIterator[Line]:
-        """A line to what `dial` reaches, by way of an onion of its own."""
+        """Run a link to the target of `dial` through a new onion service."""
         door = self._place / secrets.token_hex(4)
         listening = trio.socket.socket(trio.socket.AF_UNIX)
         await listening.bind(str(door))
@@ -106,7 +106,7 @@ class Onions:
 
 @asynccontextmanager
 async def onions(place: Path) -> AsyncIterator[Onions]:
-    """The network and both machines, in this folder."""
+    """Run the Tor network and both hosts in this directory."""
     async with (
         tor_network(place / "net") as net,
         open_tor(ManagedTor(place / "a", net.torrc), TorLimits()) as host,

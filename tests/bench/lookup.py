@@ -34,7 +34,7 @@ K: Final = 20
 
 
 class Case(NamedTuple):
-    """Whose look-up, how many questions at a time, on how many disjoint paths."""
+    """A lookup configuration: the implementation, its concurrent queries and its disjoint paths."""
 
     name: str
     alpha: int
@@ -51,7 +51,7 @@ CASES: Final = (
 
 
 class Network:
-    """Nodes whose tables hold up to k contacts of each distance, twice: in our table and in the package's."""
+    """Nodes with up to k contacts per distance, stored both in Lucid's routing table and in the package's."""
 
     def __init__(self, size: int, seed: int) -> None:
         self.rng = random.Random(seed)
@@ -75,11 +75,11 @@ class Network:
         return made
 
     def closest(self, at: int, target: int) -> list[NodeId]:
-        """What a node of ours answers."""
+        """Return a Lucid node's response to a query."""
         return self.ours[at].closest(target, K)
 
     def look_up(self, case: Case, me: int, target: int, ms: Callable[[], int]) -> tuple[list[int], int, int]:
-        """The places found, how many questions it took, and how long."""
+        """Run a lookup, and return the positions found, the number of queries and the duration."""
         if not case.paths:
             found, queries, _, took = crawl(self.theirs, me, target, K, case.alpha, ms)
             return found, queries, took
@@ -90,7 +90,7 @@ class Network:
 
 
 def _contacts(everybody: Sequence[int], at: int, rng: random.Random) -> list[int]:
-    """Up to k nodes of each distance from a place, by its highest bit, in random order; everybody is sorted."""
+    """Return up to k nodes per distance bucket of `at`, in random order. `everybody` must be sorted."""
     found: list[int] = []
     for bit in range(255, 225, -1):
         low = ((at >> bit) ^ 1) << bit
@@ -101,7 +101,7 @@ def _contacts(everybody: Sequence[int], at: int, rng: random.Random) -> list[int
 
 
 def _built(make: Callable[[], dict[int, Any]]) -> tuple[dict[int, Any], tuple[float, float]]:
-    """What make builds, with its CPU in ms and its memory in KB."""
+    """Return the result of `make`, with its CPU time in ms and its memory in KB."""
     gc.collect()
     memory, began = _resident_kb(), time.process_time()
     made = make()
@@ -115,14 +115,14 @@ def _resident_kb() -> float:
 
 
 def measure(size: int, seed: int) -> dict[str, Any]:
-    """One round at one size: for each case its figures."""
+    """Run one round at one size, and return the measurements of each case."""
     network = Network(size, seed)
     places = list(network.by_place)
     tasks: list[tuple[int, int, list[int]]] = []
     while len(tasks) < LOOK_UPS:
         me, target = network.rng.choice(places), network.rng.getrandbits(256)
         truth = [place(node) for node in true_nearest(network.nodes, target, K)]
-        if me not in truth:  # nobody has itself for a contact
+        if me not in truth:  # a node is never its own contact
             tasks.append((me, target, truth))
     figures: dict[str, Any] = {"contacts": network.contacts}
     for case in CASES:
@@ -151,14 +151,14 @@ def measure(size: int, seed: int) -> dict[str, Any]:
 
 
 def _recall(done: Sequence[tuple[list[int], int, int]], truths: Sequence[list[int]]) -> float:
-    """The per cent of the k nearest that look-ups found, in the mean."""
+    """Return the mean percentage of the k nearest nodes that the lookups found."""
     return 100 * statistics.mean(len({*found} & {*truth}) / K for (found, *_), truth in zip(done, truths, strict=True))
 
 
 def _answer_recall(network: Network, side: str, at: int, target: int) -> float:
-    """The share of the k nearest among a node's contacts that one answer of it names.
+    """Return the share of a node's k nearest contacts that its response contains.
 
-    Only near the target is that a question: from afar the target's own bucket holds all k.
+    This matters only near the target. Far from it, the target's bucket holds all k.
     """
     contacts = [node.long_id for bucket in network.theirs[at].buckets for node in bucket.get_nodes()]
     truth = {*sorted(contacts, key=target.__xor__)[:K]}
@@ -182,7 +182,7 @@ COLUMNS: Final = {
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the figures."""
+    """Run the benchmark, print its table and return the measurements."""
     whole: dict[str, object] = {}
     for size in SIZES:
         runs = [

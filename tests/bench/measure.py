@@ -14,7 +14,7 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """One run."""
+    """The resources used by one run."""
 
     wall: float
     cpu: float
@@ -22,7 +22,7 @@ class Cost:
 
 
 def run(command: Sequence[str] | str, *, cwd: Path, environment: dict[str, str]) -> Cost:
-    """Run a command (a string goes to sh) and return its cost; raises RuntimeError when it fails."""
+    """Run a command and return its cost. A string is passed to sh. Raises RuntimeError if the command fails."""
     words = ["sh", "-c", command] if isinstance(command, str) else command
     starter = [sys.executable, "-I", "-S", str(Path(__file__).with_name("alone.py"))]
     done = subprocess.run(
@@ -44,33 +44,31 @@ def run(command: Sequence[str] | str, *, cwd: Path, environment: dict[str, str])
 
 
 def own_peak_mb() -> float:
-    """The most memory that this process had at once. Not `ru_maxrss`, which begins with that of whoever started it."""
+    """Return this process's peak memory. `ru_maxrss` is unsuitable, because it starts at the parent's value."""
     status = Path("/proc/self/status").read_text()
     return int(status.partition("VmHWM:")[2].split()[0]) / 1000
 
 
 def answer_of(command: Sequence[str], *, cwd: Path) -> Any:
-    """What a command that measures itself prints as JSON on its last line; its stderr is ours. Raises
-    CalledProcessError.
-    """
+    """Run a command and return the JSON on its last line. stderr is inherited. Raises CalledProcessError."""
     done = subprocess.run(command, check=True, cwd=cwd, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL, text=True)
     return json.loads(done.stdout.splitlines()[-1])
 
 
 def cpu_of(pid: int, *, children: bool = False) -> float:
-    """CPU seconds of a process so far; with `children`, also of those that have exited."""
+    """Return a process's CPU seconds so far. With `children`, include its exited children."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return sum(map(int, fields[11 : 15 if children else 13])) / os.sysconf("SC_CLK_TCK")
 
 
 def spread(values: Sequence[float], form: str = "{:.2f}") -> str:
-    """Median, minimum and maximum."""
+    """Format the median, minimum and maximum."""
     median, low, high = (form.format(value) for value in (statistics.median(values), min(values), max(values)))
     return f"{median} [{low} … {high}]"
 
 
 def machine() -> str:
-    """What this was measured on, in a line."""
+    """Describe this machine in one line."""
     model = "unknown CPU"
     for line in Path("/proc/cpuinfo").read_text().splitlines():
         if line.startswith(("model name", "Model")):
@@ -86,7 +84,7 @@ def machine() -> str:
 
 
 def table(rows: Sequence[Sequence[str]]) -> None:
-    """Print rows in columns, the first row being their heads."""
+    """Print rows in aligned columns. The first row is the header."""
     widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
     for row in rows:
         print("  " + "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())

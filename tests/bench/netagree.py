@@ -57,17 +57,17 @@ SHARES_APART: Final = 0.10
 
 
 class Outcome(NamedTuple):
-    """What became of the messages on one side."""
+    """The delivery results of one side."""
 
     delivered: int
-    """Of MESSAGES · (NODES − 1)."""
+    """Out of MESSAGES · (NODES − 1)."""
     hops: Counter[int]
     mesh: float
     links: float
 
 
 def _hops(brought: Mapping[int, Mapping[int, int]], authors: Sequence[int]) -> Counter[int]:
-    """Deliveries by hops; brought: for each message, who had it first from whom."""
+    """Count deliveries by hops. `brought` maps each message and node to the peer that delivered it first."""
     found: Counter[int] = Counter()
     for message, sources in brought.items():
         for node in sources:
@@ -79,12 +79,12 @@ def _hops(brought: Mapping[int, Mapping[int, int]], authors: Sequence[int]) -> C
 
 
 def simulated(seed: int) -> Outcome:
-    """The scenario in netsim."""
+    """Run the scenario in netsim."""
     verify = CachedVerify()
     numbers = {NodeId(keys_of(number).public): number for number in range(NODES)}
 
     def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
-        del records  # nobody restarts
+        del records  # no node restarts
         return peer_of(numbers[me], rng, verify, lambda _node: (), LIMITS, SEED_KEYS)
 
     world = World(seed, make, LINKS)
@@ -114,7 +114,7 @@ def simulated(seed: int) -> Outcome:
 
 
 def real(seed: int) -> Outcome:
-    """The scenario in processes."""
+    """Run the scenario in real processes."""
     rng = random.Random(seed)
     with Crowd((*PYTHON, "tests.bench.netagree"), NODES) as crowd:
         crowd.ask({number: {"do": "meet", "all": crowd.addresses} for number in range(NODES)})
@@ -145,7 +145,7 @@ def _means(values: Iterable[tuple[int, int]]) -> tuple[float, float]:
 
 
 def main(_: Path, rounds: int) -> None:
-    """Measure and print; raises RuntimeError when the two sides do not agree."""
+    """Run both sides and print the table. Raises RuntimeError if they disagree."""
     sides = {
         "netsim": [simulated(seed) for seed in range(1, rounds + 1)],
         "processes": [real(seed) for seed in range(1, rounds + 1)],

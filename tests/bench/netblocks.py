@@ -32,26 +32,26 @@ EVERY_S: Final = 20
 
 
 PLAIN: Final = GossipLimits(long_bytes=BLOCK_BYTES * 2, turns_bytes=BLOCK_BYTES * 2)
-"""As gossipsub 1.1 does it: without IDONTWANT, and to the whole mesh at once."""
+"""The behaviour of gossipsub 1.1: no IDONTWANT, and sending to the whole mesh at once."""
 
 
 class Outcome(NamedTuple):
-    """What became of the blocks of one run."""
+    """The delivery results of one run."""
 
     copies: float
-    """Bytes that a node received for a block, by the block's."""
+    """The bytes that a node received per block, divided by the block size."""
     median_s: float
     last_s: float
     mesh: float
 
 
 def simulated(seed: int, nodes: int, links: LinkModel, limits: GossipLimits | None = None) -> Outcome:
-    """The blocks in netsim; raises RuntimeError when one does not arrive everywhere."""
+    """Publish the blocks in netsim. Raises RuntimeError if one does not reach every node."""
     verify, bounds = CachedVerify(), PeerLimits(gossip=limits or GossipLimits())
     numbers = {NodeId(keys_of(number).public): number for number in range(nodes)}
 
     def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
-        del records  # nobody restarts
+        del records  # no node restarts
         return peer_of(numbers[me], rng, verify, lambda _node: (), bounds, SEED_KEYS)
 
     world, waits, began = World(seed, make, links), list[float](), 0
@@ -79,8 +79,8 @@ def simulated(seed: int, nodes: int, links: LinkModel, limits: GossipLimits | No
 
 
 def real(seed: int) -> Outcome:
-    """The blocks in processes."""
-    del seed  # the processes draw their own
+    """Publish the blocks between real processes."""
+    del seed  # the processes seed themselves
     with Crowd((*PYTHON, "tests.bench.netagree"), NODES) as crowd:
         crowd.ask({number: {"do": "meet", "all": crowd.addresses} for number in range(NODES)})
         time.sleep(SETTLE_S)
@@ -112,7 +112,7 @@ def _outcome(came: int, waits: list[float], nodes: int, mesh: float) -> Outcome:
 
 
 def main(_: Path, rounds: int) -> None:
-    """Measure and print."""
+    """Run the benchmark and print its table."""
     seeds = range(1, rounds + 1)
     sides = {
         f"netsim, Tor, {NODES} nodes": [simulated(seed, NODES, TOR) for seed in seeds],

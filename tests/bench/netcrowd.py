@@ -25,12 +25,12 @@ ROOT: Final = Path(__file__).parents[2]
 PYTHON: Final = (sys.executable, "-P", "-m")
 JS: Final = (f"{ROOT_DIR}/bin/node", "--preserve-symlinks", "--preserve-symlinks-main")
 PACKAGES: Final = ROOT / ".venv" / "interop"
-"""Where js-libp2p is installed, and links to the programs that import it."""
+"""The directory with js-libp2p and the links to the scripts that import it."""
 PATIENCE_S: Final = 600.0
 
 
 def js(program: str) -> tuple[str, ...]:
-    """The command of a program of tests/bench/js, beside the packages that it imports."""
+    """Link the scripts of tests/bench/js next to their packages, and return the command that runs one."""
     for file in (ROOT / "tests" / "bench" / "js").glob("*.mjs"):
         link = PACKAGES / file.name
         if not link.is_symlink():
@@ -39,7 +39,7 @@ def js(program: str) -> tuple[str, ...]:
 
 
 class Crowd:
-    """Running nodes; a context that ends them."""
+    """A group of node processes, which are killed when the context exits."""
 
     def __init__(self, command: Sequence[str], count: int) -> None:
         self._processes = [
@@ -48,7 +48,7 @@ class Crowd:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 bufsize=0,
-                # the scheduler shares a machine out by sessions: each is to count like a daemon
+                # the scheduler divides CPU time by session, and each node should get a daemon's share
                 start_new_session=True,
             )
             for number in range(count)
@@ -72,7 +72,7 @@ class Crowd:
         return len(self._processes)
 
     def ask(self, requests: Mapping[int, Mapping[str, object]]) -> dict[int, Any]:
-        """The answers of some nodes to a request each."""
+        """Send one request to each of the given nodes, and return their responses."""
         for number, request in requests.items():
             pipe = self._processes[number].stdin
             assert pipe is not None
@@ -80,7 +80,7 @@ class Crowd:
         return {number: self._answer(number) for number in requests}
 
     def ask_all(self, what: str) -> list[Any]:
-        """Every node's answer to a request without arguments."""
+        """Send a request without arguments to every node, and return the responses."""
         return list(self.ask({number: {"do": what} for number in range(len(self))}).values())
 
     def _answer(self, number: int) -> Any:
@@ -99,9 +99,9 @@ class Crowd:
         return json.loads(line)
 
     def link(self, seed: int, cycles: int) -> None:
-        """Connect everybody to 2 · cycles others or a few less, on paths through all nodes in random order.
+        """Connect each node to up to 2 · cycles others, along random cycles through all nodes.
 
-        One node dials at a time, so that no dial of a busy machine meets an implementation's time-out.
+        Nodes dial one at a time, so that no dial hits an implementation's timeout on a busy machine.
         """
         rng, count = random.Random(seed), len(self)
         pairs: dict[tuple[int, int], None] = {}
@@ -119,7 +119,7 @@ class Crowd:
 
 
 def wait_until(holds: Callable[[], bool], most_s: float) -> bool:
-    """Whether it held within so many seconds."""
+    """Poll a condition, and return whether it became true within `most_s` seconds."""
     until = time.monotonic() + most_s
     while not (held := holds()) and time.monotonic() < until:
         time.sleep(0.5)

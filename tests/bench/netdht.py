@@ -29,21 +29,21 @@ OURS, JS = "ours", "js-libp2p"
 
 
 class Round(NamedTuple):
-    """One implementation once."""
+    """The results of one round of one implementation."""
 
     found: float
-    """Of a hundred gets, those with the right value."""
+    """The percentage of gets that returned the right value."""
     p50_ms: float
     p90_ms: float
     cpu_ms: float
-    """Of all nodes, a get."""
+    """Per get, summed over all nodes."""
     contacts: float
     kept: float
-    """Nodes that kept a value."""
+    """The mean number of nodes that stored a value."""
 
 
 def measure(command: Sequence[str], seed: int) -> Round:
-    """One round of one implementation."""
+    """Run one round of one implementation."""
     rng = random.Random(seed)
     with Crowd(command, NODES) as crowd:
         for number in range(NODES):
@@ -82,7 +82,7 @@ def measure(command: Sequence[str], seed: int) -> Round:
 
 
 def main(_: Path, rounds: int) -> dict[str, list[Round]]:
-    """Measure and print; returns the rounds of each implementation."""
+    """Run the benchmark, print its table and return the rounds of each implementation."""
     commands = {OURS: (*PYTHON, "tests.bench.netdht"), JS: js("dht.mjs")}
     seen: dict[str, list[Round]] = {name: [] for name in commands}
     for number in range(1, rounds + 1):

@@ -22,44 +22,44 @@ from tests.bench.netload import DEGREE_LOW
 
 NODES: Final = 20
 CYCLES: Final = 4
-"""So 8 links a node, or a few less."""
+"""This gives up to 8 links per node."""
 SETTLE_S: Final = 8.0
 QUIET_S: Final = 15.0
 BURST: Final = 500
 WARM_UP_RATE: Final = 20
 PHASES: Final = {"4/s": (4, 60), "20/s": (20, 200)}
-"""Messages a second from random nodes, and how many."""
+"""The rate per second and the total number of messages, which random nodes publish."""
 OURS, STOCK, JS = "ours", "py-libp2p", "js-libp2p"
 WARM_UP: Final = {OURS: 400, STOCK: 20, JS: 400}
-"""Messages before any is counted: JavaScript is compiled while it runs. py-libp2p is not, and would take minutes for so
-many.
+"""The number of uncounted warm-up messages, for JavaScript's JIT. py-libp2p has no JIT, and would need minutes for
+400.
 """
 
 
 class Phase(NamedTuple):
-    """What came of the messages of one phase."""
+    """The results of one phase."""
 
     delivered: float
-    """Of a hundred deliveries."""
+    """The percentage of expected deliveries."""
     cpu_ms: float
-    """A message and node."""
+    """Per message and node."""
     p50_ms: float
     p99_ms: float
     took_s: float
 
 
 class Round(NamedTuple):
-    """One implementation once."""
+    """The results of one round of one implementation."""
 
     idle: float
-    """Per cent of a core, a node."""
+    """The percentage of a core per node."""
     mb: float
     mesh: float
     phases: Mapping[str, Phase]
 
 
 def measure(command: Sequence[str], seed: int, warm_up: int) -> Round:
-    """One round of one implementation."""
+    """Run one round of one implementation."""
     rng = random.Random(seed)
     with Crowd(command, NODES) as crowd:
         crowd.link(seed, CYCLES)
@@ -109,7 +109,7 @@ def _phase(crowd: Crowd, plan: Mapping[int, Sequence[tuple[int, float]]]) -> Pha
         if (got := sum(one["got"] for one in states)) > last:
             last, moved = got, max(moved, time.monotonic())
             end, cpu = time.monotonic(), sum(one["cpu"] for one in states)
-    ours = {message for part in plan.values() for message, _ in part}  # and not what is left of the phase before
+    ours = {message for part in plan.values() for message, _ in part}  # excludes late messages of the previous phase
     came = [each for got in crowd.ask_all("results") for each in got if each[0] in ours]
     waits = sorted(wait for _, wait, _ in came) or [float("nan")]
     return Phase(
@@ -122,7 +122,7 @@ def _phase(crowd: Crowd, plan: Mapping[int, Sequence[tuple[int, float]]]) -> Pha
 
 
 def main(_: Path, rounds: int) -> dict[str, list[Round]]:
-    """Measure and print; returns the rounds of each implementation."""
+    """Run the benchmark, print its tables and return the rounds of each implementation."""
     commands = {
         OURS: (*PYTHON, "tests.bench.netours"),
         STOCK: (*PYTHON, "tests.bench.netstock"),

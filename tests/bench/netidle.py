@@ -26,9 +26,7 @@ STARTS: Final = 10
 
 
 async def _idle(folder: Path) -> tuple[list[tuple[int, float, float]], dict[str, list[tuple[float, float]]]]:
-    """Of each daemon its peers, per cent of a core, MB; and of each command its seconds, of the clock and of a
-    processor.
-    """
+    """Return each daemon's peer count, % of a core and MB, and each command's wall and CPU seconds."""
     async with devnet(folder, NODES, Carrier.LOOPBACK, TIMINGS[Mode.MAINNET]) as net:
         with trio.fail_after(JOIN_S):
             while not net.said or len(net.said) < NODES or len(net.said[0]["peers"]) < NODES - 1:
@@ -48,7 +46,7 @@ async def _idle(folder: Path) -> tuple[list[tuple[int, float, float]], dict[str,
 def _starts(net: Devnet) -> dict[str, list[tuple[float, float]]]:
     found: dict[str, list[tuple[float, float]]] = {" ".join(words): [] for words in COMMANDS}
     environment = {**os.environ, "LUCID_HOME": str(net.nodes[0].home.path)}
-    for number in range(STARTS + 1):  # the first one warms up
+    for number in range(STARTS + 1):  # the first round is a warm-up
         for words in COMMANDS:
             cost = run(
                 [str(Path(sys.executable).parent / "lucid-node"), *words], cwd=net.folder, environment=environment
@@ -63,7 +61,7 @@ def _resident_mb(pid: int) -> float:
 
 
 def main(folder: Path, _: int) -> None:
-    """Measure and print."""
+    """Run the benchmark and print its table."""
     with tempfile.TemporaryDirectory(dir=folder) as place:
         daemons, starts = trio.run(_idle, Path(place))
     first, rest = daemons[0], daemons[1:]

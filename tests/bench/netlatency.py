@@ -10,17 +10,17 @@ from node.net.swarm import Transport
 
 
 class Late(trio.abc.Stream):
-    """A stream on which everything that comes is held back for a time; `pump` has to run."""
+    """A stream that delays all received data. `pump` must be running."""
 
     def __init__(self, inner: trio.abc.Stream, seconds: float, rate: float = math.inf) -> None:
         self._inner, self._seconds, self._rate = inner, seconds, rate
         self._free = 0.0
-        """When the line has carried all that came so far."""
+        """The time at which the link finishes transmitting the data received so far."""
         self._held: deque[tuple[float, bytes]] = deque()
         self._came = trio.Event()
 
     async def pump(self) -> None:
-        """Read at once what comes, until the end."""
+        """Read data as it arrives and queue it, until EOF."""
         data = b"to begin with"
         while data:
             try:
@@ -50,7 +50,7 @@ class Late(trio.abc.Stream):
 
 
 class Latency:
-    """A Transport around another; its pumps run in a nursery that has to outlive it."""
+    """A Transport wrapper. Its pump tasks run in a nursery that must outlive it."""
 
     def __init__(
         self, inner: Transport, seconds: float, pumps: Callable[[], trio.Nursery], rate: float = math.inf
@@ -64,7 +64,7 @@ class Latency:
         return late
 
     async def dial(self, address: bytes, isolation: bytes) -> trio.abc.Stream:
-        """As the transport below, both ways later."""
+        """Dial through the inner transport, and delay the stream."""
         return self._late(await self._inner.dial(address, isolation))
 
     async def listen(
@@ -73,7 +73,7 @@ class Latency:
         *,
         task_status: "trio.TaskStatus[tuple[bytes, ...]]",
     ) -> None:
-        """As the transport below."""
+        """Listen on the inner transport, and delay the accepted streams."""
 
         async def taken(stream: trio.abc.Stream) -> None:
             await accept(self._late(stream))

@@ -34,16 +34,16 @@ NETWORK: Final = Network(bytes(range(32)))
 
 
 SEED_KEYS: Final = 3
-"""The first nodes, by whom those that `meet` begin."""
+"""The number of initial nodes that `meet` uses as bootstrap nodes."""
 
 
 def keys_of(number: int) -> KeyPair:
-    """The keys of a node by its number, the same in every bench."""
+    """Return a node's keys, which are the same in every benchmark."""
     return KeyPair.from_seed((1 + number).to_bytes(32, "big"))
 
 
 def peer_of(number: int, rng: Random, verify: Verify, locate: Locate, limits: PeerLimits, seeds: int) -> Peer:
-    """The machine of a node, in the topic of the bench if it subscribes; `seeds` of the first nodes are its bootstrap
+    """Create a node's state machine, which accepts the benchmark topic. The first `seeds` nodes are its bootstrap
     nodes.
     """
     first = tuple(NodeId(keys_of(one).public) for one in range(seeds))
@@ -53,7 +53,7 @@ def peer_of(number: int, rng: Random, verify: Verify, locate: Locate, limits: Pe
 
 
 class OurNode:
-    """One node, its answers to requests by their name."""
+    """One node, with a method for each request."""
 
     def __init__(self, number: int, limits: PeerLimits, seeds: int = 0, latency_s: float = 0) -> None:
         keys = keys_of(number)
@@ -77,7 +77,7 @@ class OurNode:
             self.got.append((number, time.monotonic() - sent, fact.source.hex()[:8]))
 
     async def run(self) -> None:
-        """Answer until stdin ends."""
+        """Serve requests until stdin is closed."""
         async with trio.open_nursery() as self.nursery:
             (address,) = await self.nursery.start(self.host.run)
             await self.host.request(Subscribe(TOPIC))
@@ -86,7 +86,7 @@ class OurNode:
             self.nursery.cancel_scope.cancel()
 
     async def meet(self, request: Mapping[str, Any]) -> object:
-        """Know everybody's address, and be connected to the bootstrap nodes."""
+        """Learn all addresses, and connect to the bootstrap nodes."""
         self.book = {NodeId(bytes.fromhex(one[:64])): (bytes.fromhex(one[65:]),) for one in request["all"]}
         return await self._reach({*list(self.book)[:SEED_KEYS]} - {self.me})
 
@@ -97,9 +97,9 @@ class OurNode:
         return await self._reach({*wanted})
 
     async def _reach(self, nodes: set[NodeId]) -> int:
-        """Be connected to these, or to those that answer within a minute; to how many we are then.
+        """Connect to the nodes for up to a minute, and return the number of connected peers.
 
-        Asked for again: a peer whose address was not known when the machine first wanted it is left alone for a while.
+        It retries, because the state machine backs off from a peer whose address was unknown at the first attempt.
         """
         with trio.move_on_after(60):
             while missing := nodes - {*self.peer.connected}:
@@ -109,7 +109,7 @@ class OurNode:
         return len(self.peer.connected)
 
     async def state(self, _request: Mapping[str, Any]) -> object:
-        """Figures of this process."""
+        """Return this process's metrics."""
         await trio.lowlevel.checkpoint()
         return {
             "mesh": len(self.peer.gossip.mesh(TOPIC)),
@@ -122,7 +122,7 @@ class OurNode:
         }
 
     async def publish(self, request: Mapping[str, Any]) -> object:
-        """Have messages published at their times, in the background."""
+        """Publish messages at their planned times, in the background."""
         self.nursery.start_soon(on_time, request["plan"], self._publish, request.get("bytes", MESSAGE_BYTES))
         await trio.lowlevel.checkpoint()
         return None
@@ -132,12 +132,12 @@ class OurNode:
         assert not isinstance(said, GossipRefused), said
 
     async def fill(self, _request: Mapping[str, Any]) -> object:
-        """Fill the table by looking ourselves up; how many contacts it has."""
+        """Fill the routing table with a self-lookup, and return its size."""
         await self.host.request(Bootstrap())
         return len(self.peer.dht.table)
 
     async def put(self, request: Mapping[str, Any]) -> object:
-        """Put a value of a name."""
+        """Put a value under a name."""
         body = f"the value of {request['name']}".encode()
         value = NamedValue(self.me, request["name"].encode(), 1, Millis(self.clock.now() + HOUR_MS), body)
         key = key_of(self.me, value.name)
@@ -157,7 +157,7 @@ class OurNode:
         return {"ms": ms, "found": value.body.decode()}
 
     async def results(self, _request: Mapping[str, Any]) -> object:
-        """What came since the last time: message, seconds, and from whom."""
+        """Return the deliveries since the last call, as message number, delay in seconds and sender."""
         await trio.lowlevel.checkpoint()
         got, self.got = self.got, []
         return got

@@ -30,11 +30,11 @@ from tests.netsim.toys import gossip_world
 
 SEED: Final = 7
 TOY_NODE_SECONDS: Final = 120_000
-"""Virtual seconds of all toys together, some three events each; at least half a minute for each."""
+"""Virtual seconds summed over all toy nodes, with about three events each. Each node runs for at least 30 s."""
 
 
 class Series(NamedTuple):
-    """Runs that differ in nothing but the number of nodes."""
+    """Runs that differ only in the number of nodes."""
 
     name: str
     minutes: int
@@ -52,7 +52,7 @@ LARGEST: Final = Series(
 
 
 def peers(nodes: int, minutes: int, options: Mapping[str, int], *, counts: bool = False) -> dict[str, Any]:
-    """One run of the whole peer in this process; counts: with the processor time of the machines."""
+    """Simulate full peers once in this process. With `counts`, also measure the state machines' CPU time."""
     empty = _peak_kb()
     what = recipe(named("bootstrap"), nodes, SEED, minutes, {key: str(value) for key, value in options.items()}, Plan())
     made = stage(what, cpu_ns=time.thread_time_ns if counts else None)
@@ -75,7 +75,7 @@ def peers(nodes: int, minutes: int, options: Mapping[str, int], *, counts: bool 
 
 
 def toys(nodes: int) -> dict[str, Any]:
-    """One run of the toy machines in this process."""
+    """Simulate the toy state machines once in this process."""
     ms = max(30, TOY_NODE_SECONDS // nodes) * 1000
     world, _ = gossip_world(Recipe("gossip", SEED, nodes, ms))
     began = resource.getrusage(resource.RUSAGE_SELF).ru_utime
@@ -108,7 +108,7 @@ def _derived(run: dict[str, Any]) -> dict[str, Any]:
 
 
 def _runs(series: Series, nodes: int, rounds: int, folder: Path) -> list[dict[str, Any]]:
-    """The rounds of one size, which differ in time and memory alone."""
+    """Run the rounds of one size, which may differ only in time and memory."""
     command = [sys.executable, "-P", "-m", "tests.bench.netsim"]
     what = [str(nodes), str(series.minutes), json.dumps(series.options)]
     share = answer_of([*command, "counted", *what], cwd=folder)["machine_percent"]
@@ -126,7 +126,7 @@ def _runs(series: Series, nodes: int, rounds: int, folder: Path) -> list[dict[st
 
 
 def main(folder: Path, rounds: int, *, large: bool = False, out: Path | None = None) -> dict[str, object]:
-    """Measure and print, with out as netsim.csv and a figure too; returns the figures."""
+    """Run the benchmark, print its table and return the measurements. With `out`, also write netsim.csv and a chart."""
     if out is not None:
         out.mkdir(parents=True, exist_ok=True)
     rows: list[dict[str, Any]] = []
@@ -170,7 +170,7 @@ def _row(series: Series, runs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
 
 
 def _panel(rows: Sequence[Mapping[str, Any]], key: str, unit: str, more: Sequence[Drawn] = ()) -> Panel:
-    """A column against the nodes, medians and the ends of their range, a line for each series."""
+    """Plot a column against the number of nodes, with a line of medians and the extremes for each series."""
     series = []
     for name in dict.fromkeys(row["series"] for row in rows):
         chosen = [row for row in rows if row["series"] == name]
@@ -181,7 +181,7 @@ def _panel(rows: Sequence[Mapping[str, Any]], key: str, unit: str, more: Sequenc
 
 
 def figure(rows: Sequence[Mapping[str, Any]]) -> Figure:
-    """What it costs, as a figure."""
+    """Return the chart of the simulation's cost."""
     toy = sorted({row["nodes"]: row["toy_events_per_cpu_s"] for row in rows}.items())
     panels = (
         _panel(rows, "events_per_cpu_s", "events per CPU second", [Drawn("toy machines", "line", toy)]),

@@ -25,12 +25,12 @@ TIMING: Final = Timing(slot_s=4, hour_slots=30, era_hours=3, month_hours=12, ran
 FROM: Final = TIMING.era_hours * TIMING.hour_slots + 20
 WATCHED: Final = 100
 A_YEAR: Final = 262_800
-"""Slots of mainnet."""
+"""The number of mainnet slots in a year."""
 DATABASES: Final = {"execution state": "chain/data.mdb", "consensus, with payloads": "store/data.mdb"}
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure once and print; returns bytes a slot."""
+    """Measure once, print the table and return the bytes per slot."""
     del folder, rounds
     with tempfile.TemporaryDirectory(prefix="bd-") as name:
         kept = trio.run(_watched, Path(name))
@@ -43,7 +43,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
 
 
 async def _watched(folder: Path) -> dict[str, float]:
-    """What the databases of one daemon grow by in a slot."""
+    """Return the growth of one daemon's databases per slot."""
     async with devnet(folder, NODES, Carrier.LOOPBACK, TIMING) as net:
         home = net.nodes[1].home.path
         await trio.sleep(FROM * TIMING.slot_s)
@@ -57,7 +57,7 @@ def _sizes(home: Path) -> dict[str, int]:
 
 
 def _consensus() -> float:
-    """Bytes a slot that the simulator has such nodes keep of the consensus."""
+    """Return the simulator's estimate of the consensus bytes that such a node stores per slot."""
     options = {"slot_ms": 1_000 * TIMING.slot_s, "era_hours": TIMING.era_hours, "month_hours": TIMING.month_hours}
     texts = {
         key: str(value) for key, value in (options | {"rank_ms": TIMING.rank_ms, "vote_ms": TIMING.vote_ms}).items()

@@ -40,12 +40,12 @@ from tests.bench.netload import (
 
 
 class StockNode:
-    """One node, its answers to requests by their name."""
+    """One node, with a method for each request."""
 
     def __init__(self) -> None:
         keys = create_new_key_pair()
         noise = Transport(keys, noise_privkey=new_noise_keys().private_key)
-        # Its own seconds are too few for twenty processes on two cores.
+        # The default timeouts are too short for twenty processes on two cores.
         patient = ConnectionConfig(
             outbound_upgrade_timeout=60,
             inbound_upgrade_timeout=60,
@@ -75,7 +75,7 @@ class StockNode:
         self.nursery: trio.Nursery
 
     async def run(self) -> None:
-        """Answer until stdin ends."""
+        """Serve requests until stdin is closed."""
         async with (
             self.host.run([Multiaddr("/ip4/127.0.0.1/tcp/0")]),
             background_trio_service(self.pubsub),
@@ -104,7 +104,7 @@ class StockNode:
         return len(self.host.get_connected_peers())
 
     async def state(self, _request: Mapping[str, Any]) -> object:
-        """Figures of this process."""
+        """Return this process's metrics."""
         await trio.lowlevel.checkpoint()
         return {
             "mesh": len(self.router.mesh.get(TOPIC, ())),
@@ -115,13 +115,13 @@ class StockNode:
         }
 
     async def publish(self, request: Mapping[str, Any]) -> object:
-        """Have messages published at their times, in the background."""
+        """Publish messages at their planned times, in the background."""
         self.nursery.start_soon(on_time, request["plan"], partial(self.pubsub.publish, TOPIC))
         await trio.lowlevel.checkpoint()
         return None
 
     async def results(self, _request: Mapping[str, Any]) -> object:
-        """What came since the last time: message, seconds."""
+        """Return the deliveries since the last call, as message number and delay in seconds."""
         await trio.lowlevel.checkpoint()
         got, self.got = self.got, []
         return got

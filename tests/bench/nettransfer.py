@@ -31,18 +31,18 @@ from tests.bench.measure import spread, table
 from tests.bench.netlatency import Latency
 
 BYTES: Final = 16 << 20
-"""A chunk at its largest; one fetch is of REPLICAS of them, one after the other."""
+"""The maximum chunk size. Each measurement fetches REPLICAS chunks in sequence."""
 REPLICAS: Final = 8
 HOLDER, ASKER = (KeyPair.from_seed(bytes([number]) * 32) for number in (1, 2))
 MEMORY, DISK, PLAIN = "memory", "disk", "plain TCP"
 CHUNKS: Final = {MEMORY: Digest(bytes(32)), DISK: Digest(bytes([1]) * 32)}
 FAR_S, FAR_RATE, FAR_REPLICAS = 0.6, 2.4 * (1 << 20), 4
-"""Round trip and bytes a second of a far line, and what is restored over it."""
+"""The slow link's round-trip time and bytes per second, and the number of replicas fetched over it."""
 NAME: Final = Digest(bytes([2]) * 32)
 
 
 async def _hold(folder: Path) -> None:
-    """Serve the replica until killed; prints the ports of both services."""
+    """Print the ports of both services, and serve the replica until killed."""
     replica = os.urandom(BYTES)
     files = ReplicaFiles(folder)
     files.append(NAME, 0, replica)
@@ -79,7 +79,7 @@ async def _hold(folder: Path) -> None:
 
 @contextmanager
 def _holder(folder: Path) -> Iterator[tuple[bytes, int, int]]:
-    """A holder's address, its port for plain TCP and its pid, while it runs."""
+    """Run a storage node, and yield its address, its plain TCP port and its PID."""
     command = [
         "setpriv",
         "--pdeathsig",
@@ -101,7 +101,7 @@ def _holder(folder: Path) -> Iterator[tuple[bytes, int, int]]:
 
 
 def _cpu(pid: int) -> tuple[float, float]:
-    """CPU seconds of the holder, and of us."""
+    """Return the CPU seconds of the storage node and of this process."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     own = resource.getrusage(resource.RUSAGE_SELF)
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK"), own.ru_utime + own.ru_stime
@@ -133,7 +133,7 @@ async def _measure(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...
 
             kept: list[bytes] = []
             ways = {MEMORY: lambda: over_swarm(MEMORY, keep), DISK: lambda: over_swarm(DISK, write), PLAIN: plain}
-            for number in range(rounds + 1):  # the first one warms up
+            for number in range(rounds + 1):  # the first round is a warm-up
                 for name in random.sample(sorted(ways), len(ways)):
                     cpu, began = _cpu(pid), time.perf_counter()
                     for _ in range(REPLICAS):
@@ -152,7 +152,7 @@ async def _measure(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...
 
 
 async def _far(folder: Path) -> float:
-    """Seconds in which 64 MiB come over a far line, one replica after the other."""
+    """Return the seconds needed to fetch 64 MiB over the slow link, one replica at a time."""
     with _holder(folder) as (address, _port, _pid):
         async with trio.open_nursery() as nursery:
             line = Latency(Loopback(), FAR_S, lambda: nursery, FAR_RATE)
@@ -176,7 +176,7 @@ async def _far(folder: Path) -> float:
 
 
 def main(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...]]]:
-    """Measure and print; returns the figures of each round."""
+    """Run the benchmark, print its table and return the measurements of each round."""
     with tempfile.TemporaryDirectory(dir=folder) as place:
         found = trio.run(_measure, Path(place), rounds)
         far = [trio.run(_far, Path(place) / f"far-{number}") for number in range(rounds)]

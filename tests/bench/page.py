@@ -43,9 +43,9 @@ from tests.system.homes import Homes, typed
 
 OTHERS: Final = Path(sys.prefix) / "others"
 SEEKS: Final = (1800, 600, 1500)
-"""Seconds of the hour: the further ones lie in what players that begin at the beginning have read by then."""
+"""Seek positions in seconds. The later seeks land in data that sequential players have already loaded."""
 CALLS: Final = 100
-"""A token has 200 at once."""
+"""Within a token's burst limit of 200."""
 MANY: Final = 10_000
 OTHER: Final = """<!doctype html><link rel="stylesheet" href="/node_modules/asciinema-player/dist/bundle/asciinema-player.css">
 <div id="screen" style="width: 1280px"></div>
@@ -58,13 +58,13 @@ OURS: Final = """window.opened = (async () => {
 SEEK: Final = """window.took = 0
 opened.then(async seek => { const began = performance.now(); await seek(%d); window.took = performance.now() - began })"""  # noqa: E501
 PATIENCE_S: Final = 600
-"""With one seek."""
+"""The timeout for one seek."""
 LOADED: Final = """const [page] = performance.getEntriesByType("navigation")
 return [page.loadEventEnd, 1 + performance.getEntriesByType("resource").length]"""
 
 
 async def _played(tab: Browser, relay: Relay, url: str, script: str = "") -> dict[str, float]:
-    """What one player does with the hour: seconds, megabytes, and the memory of its tab."""
+    """Measure one player's load and seek times, the megabytes transferred, and its tab's memory."""
     relay.bytes, began = 0, time.perf_counter()
     await tab.show(url)
     await tab.run(f"{script}return opened.then(() => true)")
@@ -80,7 +80,7 @@ async def _played(tab: Browser, relay: Relay, url: str, script: str = "") -> dic
 
 
 async def _sought(tab: Browser, second: int) -> float:
-    """Seconds until the picture of a moment is there."""
+    """Seek, and return the seconds until the frame is shown."""
     await tab.run(SEEK % second)
     with trio.fail_after(PATIENCE_S):
         while not (took := await tab.run("return took")):
@@ -89,7 +89,7 @@ async def _sought(tab: Browser, second: int) -> float:
 
 
 def _memory(words: str) -> float:
-    """Megabytes of the largest process of ours whose command has these words."""
+    """Return the resident MB of the largest descendant process whose command line contains `words`."""
     found = [0]
     for folder in Path("/proc").glob("[0-9]*"):
         try:
@@ -97,7 +97,7 @@ def _memory(words: str) -> float:
                 status = (folder / "status").read_text()
                 found.append(int(status.partition("VmRSS:")[2].split()[0]))
         except (OSError, IndexError):
-            continue  # it has just ended
+            continue  # the process has just exited
     return max(found) / 1000
 
 
@@ -110,14 +110,14 @@ def _is_ours(folder: Path) -> bool:
 
 
 def _made(homes: Homes) -> None:
-    """The first of them, without a word."""
+    """Create the first data directory, with output suppressed."""
     with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
         homes.make([0])
 
 
 @asynccontextmanager
 async def _paged(homes: Homes, more: str = "") -> AsyncIterator[int]:
-    """The daemon of the first home, with a page at a port."""
+    """Run the first node's daemon with the web UI enabled, and yield its port."""
     port, settings = free_port(), homes.path(0) / "config.toml"
     settings.write_text(f'{settings.read_text()}\n[web]\nlisten = "127.0.0.1:{port}"\n{more}')
     async with homes.daemon(0):
@@ -127,13 +127,13 @@ async def _paged(homes: Homes, more: str = "") -> AsyncIterator[int]:
 
 @contextmanager
 def _files(folder: Path) -> Iterator[int]:
-    """A server of what the others play, and of themselves."""
+    """Serve the other players and their recordings, and yield the port."""
 
     class Quiet(SimpleHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
 
         def log_message(self, *_: object) -> None:
-            """Nothing."""
+            """Suppress request logging."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(Quiet, directory=str(folder))) as server:
         Thread(target=server.serve_forever, daemon=True).start()
@@ -150,7 +150,7 @@ async def _signed_in(tab: Browser, where: str, home: Home) -> None:
 
 
 async def _players(folder: Path, homes: Homes, rounds: int) -> Mapping[str, list[dict[str, float]]]:
-    """Each of them in turn, in a browser that was never used."""
+    """Measure each player in turn, in a fresh browser."""
     record = [sys.executable, "-P", "-m", "node", "--home", str(homes.path(0)), "record", "--input", "-"]
     with subprocess.Popen(
         record, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
@@ -167,7 +167,7 @@ async def _players(folder: Path, homes: Homes, rounds: int) -> Mapping[str, list
     seen: dict[str, list[dict[str, float]]] = {"Lucid": [], "guacamole": [], "asciinema": []}
     with _files(folder) as files:
         for _ in range(rounds):
-            async with _paged(homes) as port:  # its recordings are opened anew
+            async with _paged(homes) as port:  # restart, so that the recording is not already open
                 for name, found in seen.items():
                     opens = partial(trio.open_tcp_stream, "127.0.0.1", port if name == "Lucid" else files)
                     async with relayed(opens) as (relay, where), browser("chromium") as tab:
@@ -181,7 +181,7 @@ async def _players(folder: Path, homes: Homes, rounds: int) -> Mapping[str, list
 
 
 def _rate(port: int, path: str, token: str) -> float:
-    """Calls a second on one connection."""
+    """Return the requests per second on one connection."""
     with socket.create_connection(("127.0.0.1", port)) as connection, connection.makefile("rb") as answers:
         asked = f"GET {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n\r\n".encode()
         began = time.perf_counter()
@@ -196,7 +196,7 @@ def _rate(port: int, path: str, token: str) -> float:
 
 
 async def _calls(homes: Homes, rounds: int) -> Mapping[str, list[float]]:
-    """Calls a second of a node with many sessions, and of what does nothing."""
+    """Measure the requests per second of a node with many sessions, and of an empty application."""
     bare, accounts = free_port(), Accounts(Home(homes.path(0)).web)
     asked = {
         "an application that does nothing": "/",
@@ -225,7 +225,7 @@ async def _listens(port: int) -> bool:
 
 
 async def _over_tor(place: Path, rounds: int) -> list[dict[str, float]]:
-    """The overview through the node's own onion, in a browser that was never used, once the circuit stands."""
+    """Measure loading the overview through the node's onion service, in a fresh browser, once the circuit is built."""
     seen, secret = [], secrets.token_bytes(32)
     async with (
         tor_network(place / "net") as net,
@@ -249,7 +249,7 @@ async def _over_tor(place: Path, rounds: int) -> list[dict[str, float]]:
 
 
 def _columns(head: str, seen: Mapping[str, Sequence[Mapping[str, float]]]) -> list[list[str]]:
-    """What was measured as rows, a column for each that was."""
+    """Return table rows with a row per metric and a column per subject."""
     names = next(iter(seen.values()))[0]
     rows = [
         [name, *(spread([one[name] for one in found]) if name in found[0] else "–" for found in seen.values())]
@@ -259,7 +259,7 @@ def _columns(head: str, seen: Mapping[str, Sequence[Mapping[str, float]]]) -> li
 
 
 def main(folder: Path, rounds: int) -> dict[str, Any]:
-    """Measure and print; returns the figures."""
+    """Run the benchmark, print its table and return the measurements."""
     with tempfile.TemporaryDirectory(dir=folder) as name:
         homes, many = Homes(Path(name) / "one"), Homes(Path(name) / "many")
         for one in (homes, many):
@@ -274,7 +274,7 @@ def main(folder: Path, rounds: int) -> dict[str, Any]:
                 *([what, spread(found, "{:.0f}")] for what, found in calls.items()),
             ]
         )
-    with tempfile.TemporaryDirectory(prefix="bp") as name:  # short: sockets have 107 bytes
+    with tempfile.TemporaryDirectory(prefix="bp") as name:  # short, because socket paths are limited to 107 bytes
         over_tor = trio.run(_over_tor, Path(name), rounds)
         table(_columns("the overview", {"over Tor": over_tor}))
     return {"played": played, "calls": calls, "over_tor": over_tor}

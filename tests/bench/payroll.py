@@ -35,7 +35,7 @@ _TOKEN: Final = PLACES["LucidToken"]
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the figures in seconds."""
+    """Run the benchmark, print its table and return the times in seconds."""
     hall = _month()
     measured: dict[str, list[float]] = {"computed": [], "checked": []}
     for _ in range(rounds):
@@ -63,7 +63,9 @@ def _node(hall: Any, folder: Path) -> PayrollCalculator:
 
 
 def _month() -> Hall:
-    """A chain whose MONTH 0 is over: a block with a reward in each slot, and a last one after which all have LUCID."""
+    """Build a chain whose payout period 0 has ended, with a reward in every slot and a last block that funds all
+    holders.
+    """
     hall = Hall()
     hall.earn(1, ME, 50)
     usual = hall.head
@@ -94,7 +96,7 @@ def _month() -> Hall:
 
 
 def _write(vm: Any, place: bytes, amount: int) -> None:
-    """One entry in a trace of balances, of block 1: how many there are, and the entry."""
+    """Append an entry to a balance history in the token's storage, and increment its length."""
     at = int.from_bytes(place, "big")
     before = vm.state.get_storage(_TOKEN, at)
     vm.state.set_storage(_TOKEN, at, before + 1)

@@ -24,11 +24,11 @@ from tests.players import BROWSERS, watched
 HOURS: Final = 12
 MINUTES: Final = HOURS * 60
 SEEKS: Final = (HOURS * 3600 / 2, HOURS * 3600 - 600, 900)
-"""To the middle, near the end, and back to the beginning."""
+"""To the middle, near the end, and back near the start."""
 
 
 def of_fragments(minute: bytes) -> Iterator[bytes]:
-    """A minute again and again as FFmpeg's command would have recorded it: two fragments a second."""
+    """Repeat one minute of video as the ffmpeg command would record it, with two fragments per second."""
     places = [place for name, place, _, _ in boxes([minute]) if name == b"moof"]
     (scale,) = struct.unpack_from(">I", minute, minute.index(b"mdhd") + 16)
     times = [minute.index(b"tfdt", place) + 8 for place in places]
@@ -42,7 +42,7 @@ def of_fragments(minute: bytes) -> Iterator[bytes]:
 
 
 def of_frames(minute: bytes, minutes: int = MINUTES) -> Iterator[bytes]:
-    """The same as this program records it: a fragment each frame, its times in ms."""
+    """Repeat one minute of video as Lucid records it, with one fragment per frame and timestamps in ms."""
     samples = read([minute], {})
     keys, times = set(samples.keys), list[int]()
     for duration in samples.durations:
@@ -63,7 +63,7 @@ def of_frames(minute: bytes, minutes: int = MINUTES) -> Iterator[bytes]:
 
 
 def played(folder: Path, name: str, parts: Iterable[bytes], options: list[str]) -> Path:
-    """The recording sealed in a home of its own and played again, which is measured."""
+    """Record the video in a new data directory, then extract it and print the cost of extracting."""
     home, out = folder / "play-home", folder / f"{name}.mp4"
     shutil.rmtree(home, ignore_errors=True)
     out.unlink(missing_ok=True)
@@ -90,7 +90,7 @@ def played(folder: Path, name: str, parts: Iterable[bytes], options: list[str]) 
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the figures."""
+    """Run the benchmark, print its table and return the measurements."""
     minute = picture("480x360", 15, 60)
     films = {
         "as recorded, without an index": played(folder, "without", of_fragments(minute), ["--raw"]),
@@ -123,7 +123,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
 
 
 def _figures(told: list[dict[str, Any]]) -> list[str]:
-    """Medians; a seek is the slowest of its round."""
+    """Format the medians. Each round contributes its slowest seek."""
     good = [one for one in told if "error" not in one]
     if not good:
         return [told[0]["error"], "", "", "", ""]

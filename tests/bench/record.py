@@ -24,7 +24,7 @@ WAYS = ("nobody", "FFmpeg", "Lucid")
 
 
 def _cpu(*pids: int) -> float:
-    """CPU seconds of processes so far, without their children's."""
+    """Return the processes' CPU seconds so far, excluding their children."""
     total = 0
     for pid in pids:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
@@ -37,7 +37,7 @@ def _children(pid: int) -> list[int]:
 
 
 def _sees(pid: int) -> bool:
-    """Whether it is the process that looks at the screen for the recording."""
+    """Return whether this is the recorder's screen capture process."""
     return b"--wishes" in Path(f"/proc/{pid}/cmdline").read_bytes()
 
 
@@ -59,7 +59,7 @@ def _command(way: str, home: str, display: str, size: tuple[int, int]) -> list[s
 
 
 async def _record(way: str, home: str, display: str, size: tuple[int, int]) -> dict[str, float]:
-    """Percent of a core, of the recording processes and of the X server, and bytes a second."""
+    """Measure the CPU use of the recorder and the X server in % of a core, and the data rate."""
     server = next(pid for pid in _children(os.getpid()) if b"Xvfb" in Path(f"/proc/{pid}/cmdline").read_bytes())
     if way == "nobody":
         before = _cpu(server)
@@ -104,7 +104,7 @@ async def _measure(rounds: int) -> dict[tuple[str, str, str], dict[str, list[flo
 
 
 def main(_folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the medians."""
+    """Run the benchmark, print its table and return the medians."""
     found = trio.run(_measure, rounds)
     rows = [["15 fps", "load", "", "% of a core", "X server %, beyond the desktop's own", "kB/s"]]
     result: dict[str, object] = {}

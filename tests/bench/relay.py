@@ -8,13 +8,13 @@ import trio
 
 
 class Relay:
-    """Opens a connection to the server for each that comes."""
+    """A proxy that opens a connection to the server for each incoming one."""
 
     def __init__(self, opens: Callable[[], Awaitable[trio.abc.Stream]]) -> None:
         self._opens, self.bytes = opens, 0
 
     async def pass_on(self, inner: trio.SocketStream) -> None:
-        """One connection, until an end has enough."""
+        """Forward one connection until either end closes it."""
         try:
             async with inner, await self._opens() as outer, trio.open_nursery() as nursery:
                 nursery.start_soon(self._back, outer, inner, nursery.cancel_scope)
@@ -33,7 +33,7 @@ class Relay:
 
 @asynccontextmanager
 async def relayed(opens: Callable[[], Awaitable[trio.abc.Stream]]) -> AsyncIterator[tuple[Relay, str]]:
-    """A relay on loopback, and its address."""
+    """Run a relay on loopback, and yield it with its URL."""
     relay, listeners = Relay(opens), await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(partial(trio.serve_listeners, relay.pass_on, listeners))

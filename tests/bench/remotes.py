@@ -32,12 +32,12 @@ SIZE: Final = (1280, 720)
 LOOK_S: Final = 0.004
 START_S: Final = 20
 NOTHING: Final = (-1, -1)
-"""What is seen of a desktop without the band."""
+"""The reading for a desktop without the band."""
 
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """What the band at the top of the desktop told a guest, from this moment on."""
+    """A reading of the band at the top of the desktop, with the time at which the guest first saw it."""
 
     at: float
     letter: int
@@ -45,7 +45,7 @@ class Seen:
 
 
 class Guest(Protocol):
-    """Who works at the desktop from far away."""
+    """The remote user of the desktop."""
 
     seen: list[Seen]
 
@@ -55,19 +55,19 @@ class Guest(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """A desktop that can be reached: by TCP or however `dial` does it."""
+    """A shared desktop, reachable through `dial`."""
 
     display: str
     dial: Callable[[], Awaitable[trio.SocketStream]]
     processes: Sequence[int]
-    """Its own, without what they start, and without the X server."""
+    """The product's own processes, excluding their children and the X server."""
     visit: Callable[[int], AbstractAsyncContextManager[Guest]]
-    """A guest who comes by way of this port."""
+    """Connects a guest through the given port."""
 
 
 @dataclass(frozen=True, slots=True)
 class Remote:
-    """A product."""
+    """A remote desktop product."""
 
     name: str
     programs: Sequence[str]
@@ -75,19 +75,19 @@ class Remote:
 
     @property
     def lacks(self) -> list[str]:
-        """What is not installed of it."""
+        """The required programs that are not installed."""
         return [one for one in self.programs if shutil.which(one) is None]
 
 
 def noted(seen: list[Seen], lit: list[bool]) -> None:
-    """Add what a picture shows, if that is another thing than before."""
+    """Append a frame's reading if it differs from the previous one."""
     numbers = told(lit) or NOTHING
     if (seen[-1].letter, seen[-1].picture) != numbers if seen else numbers != NOTHING:
         seen.append(Seen(time.monotonic(), *numbers))
 
 
 class AtScreen:
-    """A guest before a display on which a viewer shows him the desktop."""
+    """A guest at a display on which a viewer shows the desktop."""
 
     def __init__(self, display: str) -> None:
         self.seen: list[Seen] = []
@@ -103,14 +103,14 @@ class AtScreen:
             noted(self.seen, [row[4 * (n * SIDE + SIDE // 2) + 1] > 127 for n in range(SQUARES)])
 
     async def press(self, letter: str) -> None:
-        """By the keyboard of this display."""
+        """Type a letter on this display's keyboard."""
         code = self._hands.keysym_to_keycode(XK.string_to_keysym(letter))
         for kind in (X.KeyPress, X.KeyRelease):
             xtest.fake_input(self._hands, kind, code)
         self._hands.flush()
 
     def close(self) -> None:
-        """Look no more."""
+        """Stop sampling and close the display."""
         self._over.set()
         self._thread.join()
         self._eyes.close()
@@ -119,7 +119,7 @@ class AtScreen:
 
 @asynccontextmanager
 async def _viewer(command: Sequence[str], log: Path, port: int) -> AsyncIterator[Guest]:
-    """A viewer on a display of its own; PORT in its command is where the desktop is."""
+    """Run a viewer on its own display. PORT in its command is replaced by the desktop's port."""
     async with virtual_display(*SIZE) as display:
         words = ["env", f"DISPLAY={display}", *(word.replace("PORT", str(port)) for word in command)]
         with log.open("ab") as out:
@@ -132,7 +132,7 @@ async def _viewer(command: Sequence[str], log: Path, port: int) -> AsyncIterator
 
 
 async def _listening(port: int, name: str, log: Path) -> None:
-    """Returns when somebody takes connections there."""
+    """Wait until the port accepts connections."""
     with trio.move_on_after(START_S):
         while True:
             try:
@@ -147,7 +147,7 @@ async def _listening(port: int, name: str, log: Path) -> None:
 async def _server(
     command: Sequence[str], viewer: Sequence[str], display: str, place: Path, port: int
 ) -> AsyncIterator[Host]:
-    """A program that serves a display on a port."""
+    """Run a program that serves a display on a port."""
     log = place / "server.log"
     with log.open("ab") as out:
         async with child(command, stdout=out.fileno(), stderr=out.fileno(), ending=signal.SIGTERM) as serving:
@@ -156,8 +156,7 @@ async def _server(
             yield Host(display, dial, [serving.pid], partial(_viewer, viewer, place / "viewer.log"))
 
 
-# With "lan" xrdp encodes by RemoteFX; on any line that is called slower it sends plain bitmaps, and a key takes
-# seconds.
+# With "lan", xrdp uses RemoteFX. With any slower network type it sends plain bitmaps, and a keystroke takes seconds.
 XFREERDP: Final = (
     "xfreerdp", "/v:127.0.0.1:PORT", "/cert-ignore", "/u:guest", "/p:guest", f"/size:{SIZE[0]}x{SIZE[1]}", "/bpp:32",
     "/network:lan", "-grab-keyboard",
@@ -244,12 +243,12 @@ username=guest
 password=guest
 code=20
 """
-"""It goes straight to a running Xorg, without sesman, which would log a user of the machine in."""
+"""Connects directly to a running Xorg, bypassing sesman, which would log in a local user."""
 
 
 @asynccontextmanager
 async def _xorg(place: Path) -> AsyncIterator[str]:
-    """xrdp's own X server, for those who know the cookie."""
+    """Run xrdp's X server, protected by the cookie."""
     reading, writing = os.pipe()
     # fmt: off
     command = [
@@ -280,7 +279,7 @@ async def _xrdp(place: Path) -> AsyncIterator[Host]:
         (place / "xrdp.ini").write_text(XRDP.format(port=port, place=place, number=display[1:]))
         command = ["xrdp", "-n", "-c", str(place / "xrdp.ini")]
         async with _server(command, [*XFREERDP, "/sec:tls", "/rfx"], display, place, port) as host:
-            async with host.visit(port):  # its display has the size of the first who came
+            async with host.visit(port):  # the first client sets the display's size
                 with trio.fail_after(START_S):
                     while screen_size(display) != SIZE:
                         await trio.sleep(0.2)
@@ -288,7 +287,7 @@ async def _xrdp(place: Path) -> AsyncIterator[Host]:
 
 
 def let_in(place: Path) -> None:
-    """From now on X servers and clients of this process share a cookie, whatever the display's number."""
+    """Make the X servers and clients of this process share one cookie for all display numbers."""
     known = AuthEntry(FAMILY_LOCAL, socket.gethostname().encode(), b"", COOKIE, secrets.token_bytes(16))
     (place / "keys").write_bytes(known.pack())
     (place / "keys").chmod(0o600)

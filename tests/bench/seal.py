@@ -21,7 +21,7 @@ PACKAGES = "zstd age restic borgbackup"
 
 
 def make_input(folder: Path) -> Path:
-    """The input, made once: H.264 by libx264 of a moving noisy picture, audit lines in our own format, random bytes."""
+    """Generate the input file once: libx264 video of a moving noisy pattern, audit trail lines, and random bytes."""
     whole = folder / "input.bin"
     if whole.exists() and whole.stat().st_size >= sum(SHARES.values()):
         return whole
@@ -67,7 +67,7 @@ def _event(draw: random.Random, at: int) -> bytes:
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the figures."""
+    """Run the benchmark, print its table and return the measurements."""
     if missing := [name for name in PEERS if shutil.which(name) is None]:
         raise SystemExit(f"{', '.join(missing)} not installed: apt-get install {PACKAGES}")
     whole = make_input(folder)

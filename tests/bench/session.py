@@ -36,7 +36,7 @@ RTTS: Final = (0, 300, 700)
 LOADS: Final = ("rest", "scrolling", "video")
 KEYS: Final = "abcdefghijklmnopqrst"
 APART_S: Final = (0.2, 0.4)
-"""Between two keys."""
+"""The range of intervals between keystrokes."""
 IDLE_S, SETTLE_S, LAST_S, FIRST_S = 2.5, 1.0, 4.0, 30.0
 Lines = Callable[[Callable[[], Awaitable[Any]]], AbstractAsyncContextManager[Line]]
 REMOTES: Final = (LUCID, *PEERS)
@@ -44,25 +44,25 @@ REMOTES: Final = (LUCID, *PEERS)
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A product under a load."""
+    """The results of one product under one workload."""
 
     product: str
     line: str
     load: str
     first_picture_s: float
-    """Since the viewer's first byte on the line."""
+    """Measured from the viewer's first byte on the link."""
     key_ms: int
     key_worst_ms: int
     keys_seen: int
     pictures_s: float
     kb_s: float
-    """To the guest; at rest nobody types."""
+    """Sent to the guest. For the idle workload it is measured without typing."""
     cpu: float
-    """% of a core at the owner's end, beyond what his X server takes for the load itself."""
+    """The % of a core on the owner's machine, excluding the X server's cost for the workload itself."""
 
 
 def _tree(pid: int) -> list[int]:
-    """A process and all that it started, as far as they still run."""
+    """Return the PIDs of a process and its running descendants."""
     with suppress(OSError):
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
         return [pid, *(one for started in children for one in _tree(int(started)))]
@@ -79,7 +79,7 @@ def _cpu(pids: Sequence[int]) -> float:
 
 
 def _server(display: str) -> int:
-    """The X server of a display."""
+    """Return the PID of a display's X server."""
     with socket.socket(socket.AF_UNIX) as asking:
         asking.connect(f"/tmp/.X11-unix/X{display[1:]}")
         credentials = asking.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
@@ -88,7 +88,7 @@ def _server(display: str) -> int:
 
 @asynccontextmanager
 async def _working(display: str, load: str) -> AsyncIterator[None]:
-    """Somebody works there, from now on."""
+    """Run a workload on the display during the block."""
     reading, writing = os.pipe()
     command = [sys.executable, "-P", "-m", "tests.bench.desk", "--display", display, "--answer", load]
     async with trio.lowlevel.FdStream(reading) as said, child(command, stdout=writing, stderr=2):
@@ -99,7 +99,7 @@ async def _working(display: str, load: str) -> AsyncIterator[None]:
 
 
 async def _own_cost() -> dict[str, float]:
-    """What the X server takes for each load while nobody looks."""
+    """Return the X server's CPU use for each workload without a viewer."""
     found = {}
     async with virtual_display(*SIZE) as display:
         for load in LOADS:
@@ -111,7 +111,7 @@ async def _own_cost() -> dict[str, float]:
 
 
 async def _until(guest: Guest, letter: int, seconds: float = FIRST_S) -> bool:
-    """Whether this was the last thing that he saw, within the time."""
+    """Wait until the guest's latest reading is this letter. Return False on timeout."""
     with trio.move_on_after(seconds):
         while not guest.seen or guest.seen[-1].letter != letter:
             await trio.sleep(0.01)
@@ -120,7 +120,7 @@ async def _until(guest: Guest, letter: int, seconds: float = FIRST_S) -> bool:
 
 
 async def _type(guest: Guest, chance: random.Random) -> list[float]:
-    """Types all KEYS; ms until each showed, or a later one did, for those that did."""
+    """Type all KEYS, and return the ms until each one, or a later one, appeared. Keys that never appear are omitted."""
     pressed, began = list[float](), len(guest.seen) - 1
     for letter in KEYS:
         pressed.append(time.monotonic())
@@ -136,7 +136,7 @@ async def _type(guest: Guest, chance: random.Random) -> list[float]:
 
 
 async def _visit(remote: Remote, host: Host, kind: str, over: Lines, own: dict[str, float]) -> AsyncIterator[Row]:
-    """One guest's visit, a row for each load."""
+    """Connect one guest, and yield a row for each workload."""
     pids, chance = [*host.processes, _server(host.display)], random.Random(kind)
     async with over(host.dial) as way, AsyncExitStack() as until:
         guest: Guest | None = None
@@ -190,7 +190,7 @@ async def _measure(remotes: Sequence[Remote], rtts: Sequence[int], place: Path, 
 
 
 def _print(rows: Sequence[Row], kind: str) -> None:
-    """One table: a line each product, and in each cell the figures of its loads."""
+    """Print one table, with a row per product and the values for all workloads in each cell."""
     found: dict[str, list[Row]] = {}
     for row in rows:
         if row.line == kind:
@@ -219,7 +219,7 @@ def main(
     over_tor: bool = False,
     as_json: bool = False,
 ) -> None:
-    """Measure and print: all products, or those whose name begins with one of `only`."""
+    """Measure and print all products, or those whose name starts with an entry of `only`."""
     remotes = [one for one in REMOTES if not only or one.name.lower().startswith(tuple(map(str.lower, only)))]
     with tempfile.TemporaryDirectory(prefix="sb-") as place:
         let_in(Path(place))

@@ -60,7 +60,7 @@ Programs = Mapping[str, str]
 
 
 async def fill(home: Home, count: int) -> None:
-    """Give a home so many closed sessions of 40 minutes, an hour apart."""
+    """Add `count` closed sessions to a data directory, each 40 minutes long and an hour apart."""
     secrets = unlock(home, None)
     address = secrets.address
     async with open_store(home) as store:
@@ -73,7 +73,9 @@ async def fill(home: Home, count: int) -> None:
 
 
 def rows_of(secrets: Secrets, address: Address, number: int) -> Iterator[Put]:
-    """The rows of one session: an opening, a chunk of each stream, a head, a manifest, and where its dossier lies."""
+    """Yield one session's rows: an opening, a chunk per stream, a head, a manifest and its metadata archive's
+    placement.
+    """
     one_use, ephemeral, started = os.urandom(16), KeyPair.from_seed(os.urandom(32)), BEGAN_MS + number * EVERY_MS
     session = session_id(address, one_use, ephemeral.public)
     opening = Opening(
@@ -125,7 +127,7 @@ def rows_of(secrets: Secrets, address: Address, number: int) -> Iterator[Put]:
 
 
 def _lists(home: Path, programs: Programs, rounds: int) -> Iterator[tuple[str, ...]]:
-    """CPU seconds of each list by each program, in turns; the first turn warms up."""
+    """Yield the CPU seconds of each listing for each program. Rounds are interleaved, and the first is a warm-up."""
     environment = {**os.environ, "LUCID_HOME": str(home)}
     for words in LISTS:
         costs: dict[str, list[float]] = {name: [] for name in programs}
@@ -138,9 +140,7 @@ def _lists(home: Path, programs: Programs, rounds: int) -> Iterator[tuple[str, .
 
 
 async def _beside(home: Path, program: str) -> tuple[float, float, int]:
-    """The daemon of a home while nothing happens, and beside a recorder: per cent of a core; and how many records it
-    kept.
-    """
+    """Return a daemon's % of a core when idle and during a recording, and the number of chunks that it stored."""
     with (home / "log").open("ab") as log:
         async with child([program, "run", "--home", str(home)], stderr=log.fileno(), ending=signal.SIGTERM) as daemon:
             with trio.fail_after(600):
@@ -168,7 +168,7 @@ def _youngest(reader: Reader) -> Iterator[SessionId]:
 
 
 async def _feed(stdin: trio.abc.SendStream) -> None:
-    """Two chunks a second."""
+    """Write about two chunks per second."""
     while True:
         await stdin.send_all(os.urandom(98_304))
         await trio.sleep(0.5)
@@ -181,7 +181,7 @@ async def _percent(pid: int) -> float:
 
 
 def main(folder: Path, rounds: int, before: str | None = None) -> None:
-    """Measure and print, beside another lucid-node if one is named."""
+    """Run the benchmark and print its tables, comparing with the lucid-node in `before` if given."""
     programs = {THIS: str(Path(sys.executable).parent / "lucid-node")} | ({} if before is None else {"before": before})
     with tempfile.TemporaryDirectory(dir=folder) as place:
         rows, home = [("CPU-s", "sessions", *programs)], Path(place)

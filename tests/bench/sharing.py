@@ -37,7 +37,7 @@ BEFORE_PICTURE = 108
 
 
 class Decoding:
-    """A guest's program: what comes is decoded, made into pixels, and confirmed."""
+    """A guest client that decodes each frame to pixels and acknowledges it."""
 
     def __init__(self, stream: trio.SocketStream, invitation: Invitation, keys: KeyPair) -> None:
         self.seen: list[Seen] = []
@@ -46,7 +46,7 @@ class Decoding:
         self._telling = trio.Lock()
 
     async def press(self, letter: str) -> None:
-        """As the page tells it."""
+        """Send a letter as the viewer does."""
         await self._say(SharingMessageKind.INPUT, json.dumps([["t", letter]]).encode())
 
     async def _say(self, kind: SharingMessageKind, content: bytes) -> None:
@@ -54,7 +54,7 @@ class Decoding:
             await self._stream.send_all(SharingMessage(kind, content).pack())
 
     async def watch(self) -> None:
-        """From the first word to the end."""
+        """Run the session protocol from the greeting to the end."""
         await self._say(SharingMessageKind.HELLO, self._invitation.secret)
         async for message in SharingMessageReader(self._stream.receive_some, PIECE_BYTES_MAX):
             match message.kind:
@@ -98,7 +98,7 @@ async def _guest(invitation: Invitation, keys: KeyPair, port: int) -> AsyncItera
 
 
 async def _brought(place: Path, node: NodeId) -> trio.SocketStream:
-    """As the daemon brings a guest: it says first who he is."""
+    """Connect to the session's socket and send the guest's node ID first, as the daemon does."""
     with short_socket_path(place) as path:
         stream: Any = await trio.open_unix_socket(path)
     await stream.send_all(node)

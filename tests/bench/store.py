@@ -30,7 +30,7 @@ CALLERS: Final = 50
 
 @asynccontextmanager
 async def opened(folder: Path, url: str | None) -> AsyncIterator[tuple[Store, MongoRows | None]]:
-    """An empty store, in MongoDB where a URL is given."""
+    """Open an empty store, in MongoDB if a URL is given."""
     shutil.rmtree(folder, ignore_errors=True)
     if url is None:
         async with LmdbStore.open(folder) as store:
@@ -46,9 +46,7 @@ async def opened(folder: Path, url: str | None) -> AsyncIterator[tuple[Store, Mo
 
 
 async def measured(store: Store, rows: MongoRows | None) -> list[float]:
-    """Records a second: of one caller, of fifty, of one with a hundred in each commit; rows read here, and from
-    MongoDB.
-    """
+    """Return the records per second for one writer, fifty writers, batches of 100, local reads and MongoDB reads."""
     figures, begun = [], time.perf_counter()
 
     def note(count: int) -> None:
@@ -83,7 +81,7 @@ async def measured(store: Store, rows: MongoRows | None) -> list[float]:
 
 
 def main(folder: Path, rounds: int) -> None:
-    """Print the table."""
+    """Run the benchmark and print its table."""
 
     async def once(url: str | None) -> list[float]:
         async with opened(folder / "store", url) as (store, rows):

@@ -30,7 +30,7 @@ from pipeline.sealing.replica import encode
 from tests.bench.measure import spread, table
 
 BYTES: Final = 16 << 20
-"""A chunk at its largest."""
+"""The maximum chunk size."""
 HOLDERS: Final = 4
 LIMITS: Final = TorLimits(dial_s=60, slow_s=5)
 
@@ -80,7 +80,7 @@ async def _rounds(place: Path, rounds: int) -> dict[int, list[float]]:
         for one in holders:
             async for _ in pieces(swarms[0], one.node, one.source.what, 0, 1):
                 pass
-        for number in range(1 + rounds):  # the first one warms up
+        for number in range(1 + rounds):  # the first round is a warm-up
             for count in random.sample(sorted(rates), len(rates)):
                 began = trio.current_time()
                 whole = await gather(swarms[0], BYTES, [one.source for one in random.sample(holders, count)], count)
@@ -93,8 +93,8 @@ async def _rounds(place: Path, rounds: int) -> dict[int, list[float]]:
 
 
 def main(_: Path, rounds: int) -> None:
-    """Print MiB/s by the number of holders, and what each adds to one."""
-    with tempfile.TemporaryDirectory(prefix="ts") as place:  # short: sockets have 107 bytes
+    """Print the MiB/s for each number of storage nodes, and the speed-up over one node."""
+    with tempfile.TemporaryDirectory(prefix="ts") as place:  # short, because socket paths are limited to 107 bytes
         rates = trio.run(_rounds, Path(place), rounds)
     alone = rates[1]
     rows = [

@@ -12,7 +12,7 @@ from tests.bench.measure import own_peak_mb, run
 pytestmark = pytest.mark.component
 
 
-def test_a_program_is_not_charged_with_the_memory_of_the_bench(tmp_path: Path) -> None:
+def test_peak_memory_excludes_benchmark_process(tmp_path: Path) -> None:
     held = bytearray(300_000_000)
     assert own_peak_mb() > 300
     assert run(["true"], cwd=tmp_path, environment=dict(os.environ)).rss_mb < 30
@@ -21,12 +21,12 @@ def test_a_program_is_not_charged_with_the_memory_of_the_bench(tmp_path: Path) -
     assert len(held) == 300_000_000
 
 
-def test_a_command_that_fails_is_told_with_what_it_said(tmp_path: Path) -> None:
+def test_failed_command_error_includes_stderr(tmp_path: Path) -> None:
     with pytest.raises(RuntimeError, match=r"exited with 3: gone\n"):
         run("echo gone >&2; exit 3", cwd=tmp_path, environment=dict(os.environ))
 
 
-def test_the_band_of_a_desktop_tells_what_was_typed_and_half_of_it_is_no_other_number() -> None:
+def test_band_round_trips_and_partial_update_shows_old_or_new_value() -> None:
     for letter in range(21):
         for picture in (0, 127, 255):
             band = squares(letter, picture)

@@ -31,7 +31,7 @@ SEED = bytes(32)
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the figures."""
+    """Run the benchmark, print its table and return the measurements."""
     out = folder / "tier"
     shutil.rmtree(out, ignore_errors=True)
     (out / "destination").mkdir(parents=True)
@@ -89,7 +89,8 @@ async def _measure(out: Path, rounds: int) -> dict[str, list[float]]:
         figures = {"local": await measured()}
         for subfolder in home.chunks.glob("??"):
             subfolder.rename(home.moved / subfolder.name)
-        # A dossier never moves, so the home stays over its limit, which is the expensive case.
+        # Metadata archives are never offloaded, so the data directory stays over its limit, which is the expensive
+        # case.
         chunks_of(home).put(Digest(blake3(b"dossier").digest()), memoryview(b"dossier"))
         home.write_settings({"store_chunks_here_gb": 0})
         return figures | {"moved": await measured()}

@@ -32,14 +32,14 @@ LIMITS: Final = TorLimits()
 
 
 class Laps:
-    """Seconds between marks, by name."""
+    """A stopwatch with named laps."""
 
     def __init__(self) -> None:
         self.began = self.last = trio.current_time()
         self.seconds: dict[str, float] = {}
 
     def mark(self, name: str) -> None:
-        """The time since the mark before."""
+        """Record the time since the previous mark."""
         now = trio.current_time()
         self.seconds[name] = now - self.last
         self.last = now
@@ -110,6 +110,6 @@ def main(_: Path, rounds: int) -> None:
     """Print the seconds of each stage."""
     seen = []
     for _number in range(rounds):
-        with tempfile.TemporaryDirectory(prefix="tb") as place:  # short: sockets have 107 bytes
+        with tempfile.TemporaryDirectory(prefix="tb") as place:  # short, because socket paths are limited to 107 bytes
             seen.append(trio.run(_round, Path(place)))
     table([("stage", "seconds"), *((name, spread([laps[name] for laps in seen])) for name in seen[0])])

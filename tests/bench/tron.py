@@ -29,17 +29,17 @@ ME, MY_KEY = PEOPLE[0], KEYS[0]
 
 
 class Figure(NamedTuple):
-    """What a piece of work takes here and on the mainnet."""
+    """The cost of an operation in the sandbox and on mainnet."""
 
     work: str
     sandbox: int
     mainnet: int
     is_same: bool = True
-    """Whether it has to be: it does not hang on a contract's code."""
+    """Whether the two costs must be equal, because they do not depend on a contract's code."""
 
 
 def figures(path: Path) -> Iterator[Figure]:
-    """What payouts are made of, done once in a new sandbox."""
+    """Perform each operation of a payout once in a new sandbox, and yield its cost."""
     stage, limit = Stage(path), {"fee_limit": 100 * TRX}
     yield Figure("a new account, sun", stage.done(TrxTransfer(FAUCET_ADDRESS, ME, 10**10), FAUCET)["fee"], 1_100_000)
     made = stage.done(Deploy(ME, routers.worthless_usdt(10**12)), MY_KEY, **limit)
@@ -68,7 +68,7 @@ def figures(path: Path) -> Iterator[Figure]:
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the sandbox's figures, which are the same each time."""
+    """Print the comparison, and return the sandbox's costs, which are deterministic."""
     with TemporaryDirectory(dir=folder) as made:
         found = [*figures(Path(made) / "blocks")]
         paying = tronpay.main(Path(made), rounds)

@@ -29,7 +29,7 @@ PAYEE: Final = Address(b"\x07" * 20)
 
 
 async def _paid(asked: Tron, outbox: TronOutbox, token: Address, key: bytes, number: int) -> float:
-    """Milliseconds of one payment; its journal is on the disk before it is sent."""
+    """Return the milliseconds for one payment, including writing its journal to disk before sending."""
     began, me = perf_counter(), address_of(key)
     data = routers.call("transfer(address,uint256)", PAYEE, 1)
     (has, prices, newest), tried = await run_concurrently(
@@ -65,7 +65,7 @@ async def _measured(folder: Path, rounds: int) -> dict[str, list[float]]:
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print."""
+    """Run the benchmark and print its table."""
     found = trio.run(_measured, folder, max(20, rounds))
     rows = [(name, *(f"{one:.0f}" for one in (min(ms), statistics.median(ms), max(ms)))) for name, ms in found.items()]
     table([("time to broadcast a payment, ms", "minimum", "median", "maximum"), *rows])

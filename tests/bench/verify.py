@@ -12,7 +12,7 @@ from tests.bench.measure import run, spread
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print; returns the figures."""
+    """Run the benchmark, print the results and return the medians."""
     whole = seal.make_input(folder)
     home = folder / "verify-home"
     lucid = [sys.executable, "-m", "node", "--home", str(home), "--json"]

@@ -1,6 +1,6 @@
-"""A js-libp2p node as a child process: `tests/interop/peer.mjs`, asked and heard by lines of JSON.
+"""A js-libp2p node in a child process (`tests/interop/peer.mjs`), controlled through JSON lines.
 
-Its packages are pinned in package-lock.json, which `npm install --package-lock-only` in this folder makes anew.
+Its packages are pinned in package-lock.json. Regenerate it with `npm install --package-lock-only` in this directory.
 """
 
 import json
@@ -20,26 +20,24 @@ from tests.system.waiting import awaited
 
 ROOT: Final = Path(__file__).parent.parent.parent
 PROGRAM: Final = ROOT / ".venv" / "interop" / "peer.mjs"
-"""A link to the program beside the packages that it imports, which `./lucid test` installs."""
+"""A link to the script, placed next to the packages that it imports. `./lucid test` installs them."""
 
 
 PATIENCE_S: Final = 90.0
-"""After which something that should come about counts as never coming; generous, for machines that do other things as
-well.
-"""
+"""The timeout for an expected event, long enough for a busy machine."""
 
 
 async def until(holds: Callable[[], object], what: str = "") -> None:
-    """Return once it holds; meanwhile the processor is the js node's, most of the time."""
+    """Poll until a condition holds, sleeping in between so that the js node gets the CPU."""
     await awaited(what or "expected state", holds)
 
 
 class Refused(Exception):
-    """What the js node could not do; its own words."""
+    """An error reported by the js node, with its message."""
 
 
 class JsNode:
-    """A running node; `events` is all that it told by itself."""
+    """A running node. `events` holds its unsolicited messages."""
 
     def __init__(self, keys: KeyPair, process: "subprocess.Popen[bytes]") -> None:
         assert process.stdin is not None
@@ -56,7 +54,7 @@ class JsNode:
         self._said = trio.Event()
 
     async def listen(self) -> None:
-        """Hear it out until it ends."""
+        """Read the node's output until it exits."""
         rest = b""
         async for data in self._output:
             *lines, rest = (rest + data).split(b"\n")
@@ -76,7 +74,7 @@ class JsNode:
         raise AssertionError(f"never came about: {what}, after {self.events!r:.2000}")
 
     async def asks(self, action: str, **arguments: object) -> Any:
-        """What it answers; raises Refused."""
+        """Send a request and return its result. Raises `Refused`."""
         self._number += 1
         number = self._number
         await self._input.send_all(json.dumps({"id": number, "do": action, **arguments}).encode() + b"\n")
@@ -87,7 +85,7 @@ class JsNode:
         return answer["value"]
 
     async def hears(self, kind: str, holds: Callable[[dict[str, Any]], object] = lambda _event: True) -> dict[str, Any]:
-        """The first event of a kind for which it holds."""
+        """Wait for the first event of a kind that meets the condition."""
 
         def found() -> list[dict[str, Any]]:
             return [event for event in self.events if event["event"] == kind and holds(event)]
@@ -102,7 +100,7 @@ class JsNode:
 
 @asynccontextmanager
 async def js_node(keys: KeyPair, network: Network, *topics: str) -> AsyncIterator[JsNode]:
-    """A node with those keys that has joined the gossip topics and listens on loopback."""
+    """Run a node with these keys that listens on loopback and subscribes to the gossip topics."""
     command = [f"{ROOT_DIR}/bin/node", "--preserve-symlinks-main", str(PROGRAM)]
     command += [keys.secret[:32].hex(), network.hex(), *topics]
     process = subprocess.Popen(

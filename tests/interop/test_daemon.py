@@ -1,6 +1,4 @@
-"""Stock js-libp2p nodes that join two real daemons: what one of them says reaches all, and what it leaves is there for
-the other.
-"""
+"""Stock js-libp2p nodes join two real daemons: their gossip reaches every node, and their DHT values outlive them."""
 
 import tempfile
 import time
@@ -42,14 +40,14 @@ async def until(node: DevNode, holds: Callable[[dict[str, Any]], object]) -> Non
 
 @pytest.fixture
 async def net() -> AsyncIterator[Devnet]:
-    with tempfile.TemporaryDirectory(prefix="dj-") as folder:  # a short path: sockets have names of 107 bytes
+    with tempfile.TemporaryDirectory(prefix="dj-") as folder:  # socket paths are limited to 107 bytes
         async with devnet(Path(folder), 2, Carrier.LOOPBACK) as net:
             await connected(net)
             yield net
 
 
 async def joined(js: JsNode, first: DevNode, all_of: list[DevNode]) -> None:
-    """Have it dial one, and wait until it is connected with everybody, by its own look-ups, and they with it."""
+    """Dial one daemon from the js node, and wait until its own lookups have connected it to all of them."""
     await js.asks("dial", address=(await status(first))["addresses"][0])
     for one in all_of:
         await js.hears("identify", lambda event, one=one: event["peer"] == one.node.hex())  # type: ignore[misc]
@@ -58,7 +56,7 @@ async def joined(js: JsNode, first: DevNode, all_of: list[DevNode]) -> None:
         await trio.sleep(0.1)
 
 
-async def test_js_nodes_take_part_in_a_network_of_daemons(net: Devnet) -> None:
+async def test_js_nodes_gossip_and_store_values_through_daemons(net: Devnet) -> None:
     first, second = net.nodes
     network = Network(bytes.fromhex((await status(first))["network_id"]))
     expiry = Millis(time.time_ns() // 1_000_000 + DAY_MS)
@@ -82,7 +80,7 @@ async def test_js_nodes_take_part_in_a_network_of_daemons(net: Devnet) -> None:
         value = write(keys, network, NamedValue(one.id, b"name", 1, expiry, b"left here")).hex()
         put = await one.asks("put", name=name.hex(), value=value)
         assert {node.node.hex() for node in net.nodes} <= set(put["kept"])
-    async with js_node(keys_of(79), network) as late:  # both have gone: only the daemons can have it
+    async with js_node(keys_of(79), network) as late:  # both js nodes have exited, so only the daemons have the value
         await joined(late, second, net.nodes)
         found = await late.asks("get", name=name.hex())
         assert {each["value"] for each in found} == {value}

@@ -1,9 +1,8 @@
-"""A stock js-libp2p node among three peers of ours, over loopback: what we say is understood by those who never read
-our code.
+"""Interoperability of a stock js-libp2p node with three Lucid peers over loopback.
 
-It dials one of the three and finds the others by itself. Needed of it: `/lucid/kad/1.0.0` as its DHT's name, addresses
-of loopback not dropped, the rules of the namespace `signed`, and names of messages as the specification has them
-(tests/interop/peer.mjs); all the rest is as it comes.
+The js node dials one peer and discovers the others. It uses default settings except for the DHT protocol name
+`/lucid/kad/1.0.0`, keeping loopback addresses, the rules of the `signed` namespace, and the message IDs of the
+specification (tests/interop/peer.mjs).
 """
 
 from collections.abc import AsyncIterator
@@ -44,7 +43,7 @@ JS: Final = keys_of(77)
 
 
 class OurPeer:
-    """A peer as the daemon runs it, without the daemon around it."""
+    """A peer configured as in the daemon, but running standalone."""
 
     def __init__(self, number: int, book: dict[NodeId, tuple[bytes, ...]]) -> None:
         self.keys = keys_of(number)
@@ -79,17 +78,17 @@ class OurPeer:
 
 
 class Company:
-    """Three peers of ours that know each other, and the js node, which has dialled the first."""
+    """Three Lucid peers that know each other, and the js node, which has dialled the first."""
 
     def __init__(self, ours: list[OurPeer], js: JsNode) -> None:
         self.ours, self.js = ours, js
 
     def rejected(self) -> set[str]:
-        """Why anything of the js node's was rejected by any of ours."""
+        """Return the reasons for which any Lucid peer rejected a message from the js node."""
         return {fact.reason for one in self.ours for fact in one.rejected if fact.peer == self.js.id}
 
     async def settled(self) -> None:
-        """Return once everybody is in everybody's table, and everybody knows who is in the room."""
+        """Wait until every node is in every routing table and knows the topic's subscribers."""
         names = {one.id.hex() for one in self.ours}
         while await self.js.asks("contacts") < len(names) or set(await self.js.asks("subscribers", topic=ROOM)) < names:
             await trio.sleep(0.02)
@@ -118,7 +117,7 @@ async def company(nursery: trio.Nursery) -> AsyncIterator[Company]:
     nursery.cancel_scope.cancel()
 
 
-async def test_it_identifies_us_and_we_answer_its_pings(company: Company) -> None:
+async def test_identify_and_ping_work_from_js_node(company: Company) -> None:
     first, js = company.ours[0], company.js
     said = await js.hears("identify", lambda event: event["peer"] == first.id.hex())
     where = [format_multiaddr(address) for address in first.addresses]
@@ -126,13 +125,13 @@ async def test_it_identifies_us_and_we_answer_its_pings(company: Company) -> Non
     assert (said["addresses"], said["signed"]) == (where, where)
     assert set(said["protocols"]) == {*FRAME_PROTOCOLS, *EXCHANGE_PROTOCOLS, PING, IDENTIFY}
     answered = 0
-    while answered < 3:  # it has one stream for pings at a time, and the one before must have ended on both sides
+    while answered < 3:  # js-libp2p allows one ping stream at a time, and the previous one must be closed at both ends
         with suppress(Refused):
             assert await js.asks("ping", peer=first.id.hex()) >= 0
             answered += 1
 
 
-async def test_gossip_is_heard_both_ways_and_signed(company: Company) -> None:
+async def test_signed_gossip_is_delivered_in_both_directions(company: Company) -> None:
     await company.settled()
     js = company.js
     for number, one in enumerate(company.ours):
@@ -142,7 +141,7 @@ async def test_gossip_is_heard_both_ways_and_signed(company: Company) -> None:
             heard = await js.hears("message", lambda event, body=body: event["data"] == body.hex())  # type: ignore[misc]
             assert (heard["type"], heard["topic"], heard["from"]) == ("signed", ROOM, one.id.hex())
             assert heard["name"] == name.hex(), "else it would ask us for what it has, and take us for liars"
-    for turn in range(5):  # its sequence numbers rise, else we would take the later ones for replays
+    for turn in range(5):  # its sequence numbers must increase, or later messages would count as replays
         body = b"from js %d" % turn
         await js.asks("publish", topic=ROOM, data=body.hex())
         for one in company.ours:
@@ -153,8 +152,8 @@ async def test_gossip_is_heard_both_ways_and_signed(company: Company) -> None:
     assert not company.rejected()
 
 
-async def test_it_says_that_it_has_a_long_message_and_is_not_sent_it_again(company: Company) -> None:
-    """By IDONTWANT of gossipsub 1.2, which it says to who accepts `/meshsub/1.2.0` alone."""
+async def test_idontwant_from_js_node_suppresses_large_duplicates(company: Company) -> None:
+    """IDONTWANT is part of gossipsub 1.2, and js-libp2p sends it only to peers that accept `/meshsub/1.2.0`."""
     await company.settled()
     first, *others = company.ours
     name = await first.host.request(Publish(ROOM, bytes(300_000)))
@@ -168,7 +167,7 @@ async def test_it_says_that_it_has_a_long_message_and_is_not_sent_it_again(compa
     assert not company.rejected()
 
 
-async def test_values_put_on_either_side_are_got_on_the_other(company: Company) -> None:
+async def test_dht_values_are_exchanged_in_both_directions(company: Company) -> None:
     await company.settled()
     js, (first, second, third) = company.js, company.ours
 
@@ -192,15 +191,13 @@ async def test_values_put_on_either_side_are_got_on_the_other(company: Company) 
     assert not company.rejected()
 
 
-async def test_a_value_that_its_author_did_not_sign_is_kept_by_none_of_ours(
-    company: Company, nursery: trio.Nursery
-) -> None:
+async def test_forged_dht_value_is_rejected_by_all_peers(company: Company, nursery: trio.Nursery) -> None:
     await company.settled()
     js, first = company.js, company.ours[0]
     key = key_of(first.id, b"name")
     forged = first.value(first.keys, b"truth").replace(b"truth", b"false")
     put = partial(js.asks, "put", name=key.hex(), value=forged.hex())
-    nursery.start_soon(put)  # nobody answers it, and its patience is long
+    nursery.start_soon(put)  # it gets no response, and its timeout is long
     for one in company.ours:
         await until(lambda one=one: one.rejected)  # type: ignore[misc]
         assert not len(one.peer.dht._values)

@@ -1,6 +1,6 @@
-"""`./lucid page [--check]`: build the auditor's page anew, or compare it with the one that is committed.
+"""`./lucid page [--check]`: rebuild the auditor's page, or compare it with the committed one.
 
-Exit codes: 0 done, or as it is committed; 1 it differs.
+Exit codes: 0 written or up to date; 1 the committed page differs.
 """
 
 import argparse
@@ -10,7 +10,7 @@ from tests.page.build import PAGE, built
 
 
 def main() -> int:
-    """Write or compare."""
+    """Write or compare the page, and return the exit code."""
     parser = argparse.ArgumentParser(prog="lucid page", description=__doc__)
     parser.add_argument("--check", action="store_true", help="write nothing; exit 1 if it differs")
     check, made = parser.parse_args().check, built()

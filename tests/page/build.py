@@ -1,6 +1,4 @@
-"""The auditor's page, built: its modules and libraries in one script, and that with its style in one file that loads
-nothing.
-"""
+"""Builds the auditor's page: one self-contained HTML file with the bundled script and the style sheet."""
 
 import json
 import re
@@ -47,7 +45,7 @@ READ: Final = (
 
 
 def built() -> str:
-    """The page, the same on every machine."""
+    """Return the page's HTML. The build is reproducible."""
     records = dict[str, Any]()
     for kind in READ:
         records |= dict(described(kind))
@@ -57,7 +55,7 @@ def built() -> str:
         f"--define:RECORDS={json.dumps(records)}",
     ]
     made = subprocess.run(command, env={"NODE_PATH": str(LIBRARIES)}, check=True, capture_output=True, text=True).stdout
-    made = re.sub(r" \(https://[^)]*\)", "", made)  # where a library is from, in the notice of its licence
+    made = re.sub(r" \(https://[^)]*\)", "", made)  # strip the URLs from the libraries' licence notices
     style = (SOURCES / "page.css").read_text()
     if "</" in style or "</script" in made:
         raise ValueError("a style or a script that would end its own element")
@@ -69,7 +67,7 @@ def built() -> str:
 
 
 def described(kind: Any) -> Iterator[tuple[str, Any]]:
-    """A record's version and fields, and those of the records in it, as `records.mjs` reads them."""
+    """Yield the version and fields of a record type and its nested records, in the format of `records.mjs`."""
     hints = get_type_hints(kind, include_extras=True)
     told = []
     for field in fields(kind):
@@ -81,7 +79,7 @@ def described(kind: Any) -> Iterator[tuple[str, Any]]:
 
 
 def _type(hint: Any, limits: tuple[Any, ...] = ()) -> tuple[dict[str, Any], list[Any]]:
-    """What a field holds, and the records in it."""
+    """Return the description of a field's type, and the record types nested in it."""
     if get_origin(hint) is Annotated:
         inner, *more = get_args(hint)
         return _type(inner, (*limits, *more))

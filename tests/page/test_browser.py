@@ -22,14 +22,14 @@ SHOWN = "const result = document.getElementById('result'); return result.hidden 
 
 
 async def found(page: Browser, name: str) -> str:
-    """What the page says of a file, as soon as it does."""
+    """Wait until the page's result mentions `name`, and return its text."""
     with trio.fail_after(90):
         while name not in (said := str(await page.run(SHOWN))):
             await trio.sleep(0.1)
     return said
 
 
-async def test_a_page_says_what_a_bundle_proves_loads_nothing_and_leaves_text_as_text(tmp_path: Path) -> None:
+async def test_page_shows_verdict_loads_no_resources_and_escapes_html(tmp_path: Path) -> None:
     sound, told = small(), "<img src=x onerror=alert(1)>"
     noted, damaged = tmp_path / "noted.tar", tmp_path / "damaged.tar"
     noted.write_bytes(archived(retold(sound, incidents=(Incident(Millis(1), False, told),)).parts()))

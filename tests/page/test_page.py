@@ -1,4 +1,4 @@
-"""The auditor's page says what `lucid-node verify` says: of good bundles, and of every damage, word for word."""
+"""The auditor's page gives exactly the same results as `lucid-node verify`, for valid and corrupted bundles."""
 
 import json
 import random
@@ -41,7 +41,7 @@ DAMAGED = 1_000
 
 
 def hosted() -> Made:
-    """A session with a guest and a policy."""
+    """Return a session with a guest and a policy."""
     policy = unpack(Policy, bytes.fromhex(vector("policy_v1")["body"]))
     opening = replace(SOUND.opening, policy=policy_digest(policy, NETWORK))
     incidents = policy_incidents(sign_policy(policy, SOUND.terms.identity, NETWORK), Millis(STARTED))
@@ -55,7 +55,7 @@ HOSTED = hosted()
 
 
 def deleted() -> bytes:
-    """What is left of it once its owner has deleted it."""
+    """Return the bundle of the hosted session after its owner has deleted it."""
     name, by = identity(HOSTED.manifest, NETWORK), HOSTED.opening.identity
     deletion = Deletion(HOSTED.opening.session, name, by, Millis(STARTED), Cause.OWNER, "asked for", 6, 10_000)
     more = {DELETION: sign_deletion(deletion, SOUND.terms.identity, HOSTED.opening)}
@@ -63,7 +63,7 @@ def deleted() -> bytes:
 
 
 def page_says(name: str, questions: Iterable[Sequence[bytes]]) -> list[Any]:
-    """What a function of the committed page's script answers to each."""
+    """Call a function of the committed page's script with each argument list, and return the results."""
     lines = "\n".join([json.dumps([name, *(b64encode(one).decode() for one in given)]) for given in questions])
     command = [NODE, ROOT / "tests" / "page" / "check.mjs", PAGE]
     done = subprocess.run(command, input=lines, check=True, capture_output=True, text=True)
@@ -71,7 +71,7 @@ def page_says(name: str, questions: Iterable[Sequence[bytes]]) -> list[Any]:
 
 
 def agreed(bundles: Sequence[bytes], home: Home, network: Path | None = None) -> Iterator[dict[str, Any]]:
-    """What both say of each bundle, once it was seen that they say the same."""
+    """Verify each bundle with the page and with the CLI, assert that they agree, and yield the result."""
     terms = None if network is None else load(network)[1]
     more = [] if network is None else [network.read_bytes()]
     answers = page_says("verify", [(bundle, *more) for bundle in bundles])
@@ -79,7 +79,7 @@ def agreed(bundles: Sequence[bytes], home: Home, network: Path | None = None) ->
         said = verify_session_or_bundle(memoryview(bundle), home, network=terms)
         policy = None if said.verdict.policy is None else [*describe_policy(said.verdict.policy)]
         expected = json.loads(json.dumps({**said.to_json(), "policy": policy}, default=bytes.hex))
-        for fault in expected["faults"]:  # which of its exceptions a library raised is its own affair
+        for fault in expected["faults"]:  # the exception text depends on the library
             fault["reason"] = re.sub("(are not valid RLP|lead to a receipt): .+", r"\1", fault["reason"])
         assert found == {name: expected[name] for name in found}, f"bundle {number}"
         yield found
@@ -90,7 +90,7 @@ def home(tmp_path: Path) -> Home:
     return Home(tmp_path)
 
 
-def test_the_golden_bundles_are_judged_as_the_program_does(home: Home) -> None:
+def test_golden_bundles_get_same_verdict_as_cli(home: Home) -> None:
     golden = [(FOLDER / name / "bundle.tar").read_bytes() for name in ("session_v1", "session_v2", "anchored_v1")]
     given = handed_on(bytes.fromhex(vector("handover_v1")["handover"]))
     for found in agreed([*golden, given, BUNDLE, archived(SOUND.records()), archived(HOSTED.parts()), deleted()], home):
@@ -109,14 +109,14 @@ def test_the_golden_bundles_are_judged_as_the_program_does(home: Home) -> None:
     ],
     ids=["Windows", "UTF-16", "UTF-16 without a mark", "a mail", "a QR code"],
 )
-def test_a_networks_file_is_read_however_it_came(saved: Callable[[str], bytes]) -> None:
+def test_network_file_is_read_in_any_encoding_or_wrapping(saved: Callable[[str], bytes]) -> None:
     folder = FOLDER / "anchored_v1"
     file = saved((folder / "network").read_text())
     (found,) = page_says("verify", [((folder / "bundle.tar").read_bytes(), file)])
     assert found["anchored"] == "final"
 
 
-def test_signatures_count_where_they_do_for_every_node() -> None:
+def test_signature_verification_matches_ed25519_vectors() -> None:
     of = vector("ed25519")
     signed = [*of["signatures"], *of["edges"]]
     questions = [[bytes.fromhex(one[name]) for name in ("public", "signature", "message")] for one in signed]
@@ -124,7 +124,7 @@ def test_signatures_count_where_they_do_for_every_node() -> None:
 
 
 def spliced(rng: random.Random) -> bytes:
-    """A bundle with bytes changed, cut out or put in."""
+    """Return a bundle with bytes changed, removed or inserted."""
     damaged = bytearray(BUNDLE)
     for _ in range(rng.randint(1, 3)):
         start = rng.randrange(len(damaged))
@@ -134,7 +134,7 @@ def spliced(rng: random.Random) -> bytes:
 
 
 def misspoken(rng: random.Random) -> bytes:
-    """A bundle in which a field of a record is something else, signed again with the right key."""
+    """Return a bundle in which one field of a record is changed, re-signed with the correct key."""
     parts = rng.choice([SOUND, HOSTED]).parts()
     name = rng.choice([name for name in RECORDS if name.endswith(".cbor")])
     outer: Any = decode(parts[name])
@@ -149,7 +149,7 @@ def misspoken(rng: random.Random) -> bytes:
 
 
 def changed_field(record: Any, rng: random.Random) -> bytes:
-    """The encoding of a record in which one field, however deep, is another one."""
+    """Change one field of a record, at any depth, and return the encoded record."""
     at = record
     while True:
         key = rng.choice(list(at) if isinstance(at, dict) else range(len(at)))
@@ -173,7 +173,7 @@ def another(value: Value, rng: random.Random) -> Value:
 
 
 def rearranged(rng: random.Random) -> bytes:
-    """A bundle with files of another session, or with files missing, doubled or in another order."""
+    """Return a bundle with files from another session, or with files missing, duplicated or reordered."""
     parts, strange = (
         list(SOUND.parts().items()),
         [*OTHER.parts().items(), ("a'b", b"x"), (HANDOVER, b""), (DELETION, b"\xa0")],
@@ -202,12 +202,12 @@ def damaged() -> list[bytes]:
     return [kinds[number % 3](rng) for number in range(DAMAGED)]
 
 
-def test_a_thousand_damaged_bundles_have_the_same_faults(home: Home) -> None:
+def test_1000_corrupted_bundles_get_same_faults_as_cli(home: Home) -> None:
     valid = [found["valid"] for found in agreed(damaged(), home)]
     assert valid.count(False) > 0.9 * DAMAGED
 
 
-def test_damaged_anchors_show_as_much_as_they_do_to_the_program(home: Home) -> None:
+def test_corrupted_anchors_get_same_verdict_as_cli(home: Home) -> None:
     rng, folder = random.Random(24), FOLDER / "anchored_v1"
     whole = (folder / "bundle.tar").read_bytes()
     parts = {one.name: bytes(one.data) for one in entries(memoryview(whole))}
@@ -218,14 +218,14 @@ def test_damaged_anchors_show_as_much_as_they_do_to_the_program(home: Home) -> N
 
 
 def shown(proof: bytes, trust: TrustPoint) -> list[str] | str:
-    """What the program says that a proof shows, or what is wrong with it."""
+    """Return the claims that the Python verifier accepts for a proof, or its error message."""
     try:
         return [*check(read_proof(proof), trust, verify_as_is).proven]
     except (MalformedError, InvalidProofError) as error:
         return str(error)
 
 
-def test_votes_make_a_block_final_by_the_programs_own_rules() -> None:
+def test_finality_proofs_get_same_verdict_as_cli() -> None:
     rng = random.Random(25)
     for stored in vector("chain_proof_v1")["proofs"]:
         proof, spelled, verdict = bytes.fromhex(stored["proof"]), bytes.fromhex(stored["trust"]), stored["verdict"]
@@ -237,6 +237,6 @@ def test_votes_make_a_block_final_by_the_programs_own_rules() -> None:
             assert found.get("wrong", found.get("proven")) == shown(one, unpack(TrustPoint, spelled))
 
 
-def test_the_page_is_what_its_sources_make() -> None:
+def test_committed_page_matches_its_sources() -> None:
     assert PAGE.read_text() == built()
     assert PAGE.stat().st_size < 200_000

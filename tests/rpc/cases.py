@@ -1,13 +1,12 @@
-"""The cases of ethereum/execution-apis, answered by our JSON-RPC on the chain that they were recorded on: `./lucid
-audit apis CHECKOUT`.
+"""`./lucid audit apis CHECKOUT`: run the ethereum/execution-apis test cases against Lucid's JSON-RPC server.
 
-    genesis.json, chain.rlp ── py-evm, fork by fork ──→ rows as our node keeps them ── `RpcServer` ──→ the answer of each .io file
+    genesis.json, chain.rlp ── py-evm, fork by fork ──→ store rows ── `RpcServer` ──→ response to each .io file
 
-A case passes where the result is the same, byte for byte; one that is marked `speconly` where it has the same shape,
-and an error where it has the same code. That chain runs through all of Ethereum's forks, and ours is at Prague from its
-genesis: what only older blocks, blobs, delegations and creations have is left out, by name. Nothing of the checkout is
-kept here.
-"""  # noqa: E501
+The cases run on the chain on which they were recorded. A case passes if the result is identical. One marked `speconly`
+needs only the same shape, and an error the same code. That chain passes through all Ethereum forks, while Lucid's
+starts at Prague, so cases specific to older blocks, blobs, delegations and contract creation are excluded by name.
+Nothing from the checkout is stored in this repository.
+"""
 
 import json
 import re
@@ -38,10 +37,10 @@ from node.chain.execution.transactions import Transaction, read
 from node.chain.jsonrpc.server import RpcServer
 from node.chain.mempool import Mempool
 
-forks: Any = _forks  # which names its classes for no type checker
+forks: Any = _forks  # the module does not export its classes to type checkers
 FORKS: Final = {
-    # By the number of their first block, as genesis.json has it; a block each 10 s. Later ones change nothing that
-    # these blocks use.
+    # Keyed by first block number, as in genesis.json, with one block every 10 s. Later forks change nothing that these
+    # blocks use.
     0: forks.HomesteadVM.configure(support_dao_fork=False),
     3: forks.TangerineWhistleVM,
     6: forks.SpuriousDragonVM,
@@ -62,7 +61,7 @@ FORKS: Final = {
 
 
 LEFT_OUT: Final = {
-    # Why, and which: names begin so.
+    # Maps the reason for an exclusion to a pattern that matches the start of case names.
     "eth_simulateV1 is not here": "eth_simulateV1/",
     "testing_ and eth_config are not here": "testing_|eth_config/",
     "blocks of forks before Prague": r"debug_getRawBlock/get-genesis|debug_getRawReceipts/get-block-n"
@@ -82,7 +81,7 @@ def _bytes(text: str) -> bytes:
 
 
 class ForeignEvm(Evm):
-    """Our EVM on a chain that began elsewhere."""
+    """Lucid's EVM on an imported chain."""
 
     def __init__(self, folder: Path) -> None:
         told = json.loads((folder / "genesis.json").read_text())
@@ -107,7 +106,7 @@ class ForeignEvm(Evm):
         return FORKS[max(first for first in FORKS if first <= number)]
 
     def header(self, name: Digest) -> Any:
-        """By the fork of its number; before London there was no base fee."""
+        """Decode a header using the fork of its block number. There was no base fee before London."""
         raw = self._rows.get(name)
         if raw is None:
             raise KeyError(name)
@@ -116,12 +115,12 @@ class ForeignEvm(Evm):
         return rlp.decode(raw, header if "base_fee_per_gas" in header._meta.field_names else _free(header))
 
     def block(self, name: Digest) -> Any:
-        """By the fork of its number."""
+        """Decode a block using the fork of its number."""
         raw = self.payload(name)
         return None if raw is None else rlp.decode(raw, self._fork(raw).get_block_class())
 
     def rerun_transaction(self, name: Digest, at: int, watch: Any = None) -> Any:
-        """By the fork of its number."""
+        """Re-execute a transaction using the fork of its block number."""
         block = self.block(name)
         before, chaindb = self.header(Digest(block.header.parent_hash)), ChainDB(AtomicDB(UncommittedRows(self._rows)))
         header = block.header.copy(gas_used=0, state_root=before.state_root)
@@ -137,7 +136,7 @@ class ForeignEvm(Evm):
 
 @cache
 def _free(kind: Any) -> Any:
-    """The headers of a fork before London, with the base fee that there was not."""
+    """Return a subclass of a pre-London header class with a base fee of zero."""
     return type("Free", (kind,), {"base_fee_per_gas": 0})
 
 
@@ -174,7 +173,7 @@ def _items(data: bytes) -> Iterator[bytes]:
 
 
 class Recorded:
-    """What the server asks, at the head of that chain."""
+    """The server's chain backend, at the head of the imported chain."""
 
     def __init__(self, folder: Path) -> None:
         self.evm = ForeignEvm(folder)
@@ -203,7 +202,7 @@ class Recorded:
 
 
 class Case(NamedTuple):
-    """One file: what is asked, and what was answered."""
+    """A request and its recorded response."""
 
     name: str
     asked: bytes
@@ -212,7 +211,7 @@ class Case(NamedTuple):
 
 
 def cases(folder: Path) -> Iterator[Case]:
-    """Those of a checkout's folder."""
+    """Yield the cases in a checkout's test directory."""
     for file in sorted(folder.glob("*/*.io")):
         text = file.read_text()
         asked, answer = (re.findall(rf"^{mark} (.*)$", text, flags=re.MULTILINE) for mark in (">>", "<<"))
@@ -222,18 +221,18 @@ def cases(folder: Path) -> Iterator[Case]:
 
 
 def agrees(found: Any, wanted: Any, *, is_shape: bool) -> bool:
-    """Whether an answer is the recorded one, or of its shape."""
+    """Return whether a response matches the recorded one, or with `is_shape`, has its shape."""
     if "error" in wanted:
         return "error" in found and found["error"]["code"] == wanted["error"]["code"]
     return "result" in found and _holds(found["result"], wanted["result"], is_shape=is_shape)
 
 
 OPTIONAL: Final = {"deleteStrategy"}
-"""Of a shape: what the specification lets a node leave out."""
+"""The fields that the specification lets a node omit, in shape comparisons."""
 
 
 def _holds(found: Any, wanted: Any, *, is_shape: bool) -> bool:
-    """Whether all that was recorded is there; what is there besides is nobody's harm."""
+    """Return whether everything recorded is present. Extra fields are allowed."""
     if isinstance(wanted, dict) and isinstance(found, dict):
         names = wanted.keys() - (OPTIONAL if is_shape else set())
         return names <= found.keys() and all(_holds(found[name], wanted[name], is_shape=is_shape) for name in names)
@@ -247,18 +246,18 @@ def _holds(found: Any, wanted: Any, *, is_shape: bool) -> bool:
 
 
 async def answered(folder: Path) -> list[tuple[Case, Any]]:
-    """Each case with our answer."""
+    """Return each case with Lucid's response."""
     server = RpcServer(Recorded(folder), 0)
     return [(case, json.loads(await server.answer(case.asked))) for case in cases(folder)]
 
 
 def reason_of(case: Case) -> str | None:
-    """Why a case does not fit our chain; None for one that does."""
+    """Return why a case is excluded, or None if it applies."""
     return next((reason for reason, names in LEFT_OUT.items() if re.match(names, case.name)), None)
 
 
 def main(checkout: str) -> int:
-    """Prints what differs and how much does not; exit code 1 if anything does."""
+    """Print the mismatches and the totals, and return 1 if any case fails."""
     found = trio.run(answered, Path(checkout) / "tests")
     fitting = [(case, answer) for case, answer in found if reason_of(case) is None]
     wrong = [one for one in fitting if not agrees(one[1], one[0].answer, is_shape=one[0].is_shape)]

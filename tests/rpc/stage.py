@@ -1,5 +1,5 @@
-"""A chain with a JSON-RPC server in this process: blocks are made as soon as a transaction waits, by the worker's own
-engine.
+"""An in-process chain with a JSON-RPC server. The worker's engine builds a block as soon as a transaction is
+pending.
 """
 
 from collections.abc import AsyncIterator
@@ -29,7 +29,7 @@ LEADER: Final = Address(b"\x99" * 20)
 
 
 class Served:
-    """What the server asks: an engine, and a mempool that becomes a block at once."""
+    """The server's chain backend: an engine, and a mempool whose transactions are included immediately."""
 
     def __init__(self) -> None:
         self.engine = Engine(Evm(MemoryRows(), LAW), LAW)
@@ -41,7 +41,7 @@ class Served:
         self.block(tuple(ACCOUNTS))
 
     def block(self, grants: tuple[Address, ...] = ()) -> None:
-        """One more block with what waits."""
+        """Append a block with the pending transactions."""
         self.slot += 1
         terms = PayloadAttributes(self.head, self.slot, named(self.slot), LEADER, named(self.slot), grants, None, ())
         name, payload = self.engine.verbs["build"](encode_terms(terms), self.mempool.best(7))
@@ -77,7 +77,7 @@ class Served:
 
 @asynccontextmanager
 async def served(chain: Served, *origins: str) -> AsyncIterator[str]:
-    """The address of a server that runs for as long as this lasts."""
+    """Run a server during the block, and yield its URL."""
     server = RpcServer(chain, 0, origins=origins)
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run)

@@ -1,6 +1,4 @@
-"""Questions that change nothing: at the block that is named, with what is asked to be otherwise, for the gas that a
-block would take.
-"""
+"""Read-only JSON-RPC methods: block parameters, state overrides, gas estimates, logs and filters."""
 
 from typing import Any
 
@@ -20,7 +18,7 @@ ANCHORS = "0x" + PLACES["LucidAnchors"].hex()
 ME, OTHER = ("0x" + one.hex() for one in ACCOUNTS[:2])
 STRANGE = "0x" + "aa" * 20
 NUMBER, TIMESTAMP, SLOT_1 = ("0x" + code + "5f5260205ff3" for code in ("43", "42", "600154"))
-"""Code that answers with the block's number, its time, or a word of its storage."""
+"""Bytecode that returns the block number, the timestamp, or a storage word."""
 
 
 def word(number: int) -> str:
@@ -43,7 +41,7 @@ def opening(number: int) -> dict[str, str]:
 
 
 def opened(chain: Served, number: int, nonce: int) -> str:
-    """Have a session opened in the next block; the transaction's hash."""
+    """Open a session in the next block, and return the transaction hash."""
     order = open_session(bytes([number]) * 16, bytes(32), bytes(32))
     return sent(chain, sign(SECRETS[0], LAW.chain_id, nonce, order.to, order.data, order.gas))
 
@@ -64,7 +62,7 @@ def grown(blocks: int) -> Served:
 
 
 @pytest.mark.parametrize("at", [0, 1, 3])
-def test_a_call_at_a_block_sees_that_block_and_as_pending_the_next(at: int) -> None:
+def test_eth_call_uses_requested_block_and_pending_uses_next(at: int) -> None:
     chain = grown(2)
     block = asked(chain, "eth_getBlockByNumber", hex(at))
     for code, field in ((NUMBER, "number"), (TIMESTAMP, "timestamp")):
@@ -74,7 +72,7 @@ def test_a_call_at_a_block_sees_that_block_and_as_pending_the_next(at: int) -> N
     assert int(asked(chain, "eth_call", {"to": STRANGE}, "pending", {STRANGE: {"code": NUMBER}}), 16) == 4
 
 
-def test_what_shall_be_otherwise_is_or_is_refused() -> None:
+def test_overrides_are_applied_and_unsupported_ones_rejected() -> None:
     chain = Served()
     call = {"to": STRANGE}
     for said in ({"state": {word(1): word(9)}}, {"stateDiff": {word(1): word(9)}}):
@@ -93,7 +91,7 @@ def test_what_shall_be_otherwise_is_or_is_refused() -> None:
         assert (fault.code, word_ in fault.message) == (-32602, True)
 
 
-def test_a_refusal_is_told_from_other_failures() -> None:
+def test_revert_is_distinguished_from_other_failures() -> None:
     chain = Served()
     codes = {
         "0x5f5ffd": (3, "execution reverted"),
@@ -101,7 +99,7 @@ def test_a_refusal_is_told_from_other_failures() -> None:
         "0x5b5f56": (-32000, "out of gas"),
     }
     for code, (number, words) in codes.items():
-        call = {"to": STRANGE, "gas": hex(100_000)}  # the last of them uses up whatever there is
+        call = {"to": STRANGE, "gas": hex(100_000)}  # the last one loops until it runs out of gas
         fault = refused(chain, "eth_call", call, "latest", {STRANGE: {"code": code}})
         assert (fault.code, fault.message.startswith(words)) == (number, True)
     panic = "0x634e487b715f5260116020526024601cfd"
@@ -110,7 +108,7 @@ def test_a_refusal_is_told_from_other_failures() -> None:
 
 
 @pytest.mark.parametrize("listed", [[], [{"address": ANCHORS, "storageKeys": [word(0), word(7)]}]])
-def test_an_estimate_is_the_least_gas_that_a_block_takes_access_lists_included(listed: list[Any]) -> None:
+def test_gas_estimate_is_exact_minimum_including_access_list(listed: list[Any]) -> None:
     for spare, status in ((0, "0x1"), (-1, "0x0")):
         chain = Served()
         call = opening(1) | {"accessList": listed}
@@ -121,7 +119,7 @@ def test_an_estimate_is_the_least_gas_that_a_block_takes_access_lists_included(l
         assert asked(chain, "eth_getTransactionReceipt", sent(chain, bytes(raw)))["status"] == status
 
 
-def test_a_list_that_was_made_for_a_call_is_what_it_touches_and_what_it_then_costs() -> None:
+def test_created_access_list_matches_touched_state_and_gas_used() -> None:
     chain = Served()
     made = asked(chain, "eth_createAccessList", opening(1))
     assert {one["address"] for one in made["accessList"]} == {ANCHORS}
@@ -137,7 +135,7 @@ def test_a_list_that_was_made_for_a_call_is_what_it_touches_and_what_it_then_cos
     assert asked(chain, "eth_createAccessList", opening(1))["error"].startswith("execution reverted")
 
 
-def test_a_range_of_logs_that_cannot_be_answered_whole_is_an_error() -> None:
+def test_invalid_log_queries_are_rejected() -> None:
     chain = Served()
     opened(chain, 1, 0)
     there = asked(chain, "eth_getBlockByNumber", "latest")["hash"]
@@ -154,7 +152,7 @@ def test_a_range_of_logs_that_cannot_be_answered_whole_is_an_error() -> None:
     assert refused(chain, "eth_getLogs", {"blockHash": word(5)}).message == "unknown block"
 
 
-def test_a_filter_tells_of_both_branches_after_a_fork() -> None:
+def test_filters_report_removed_and_new_entries_after_reorg() -> None:
     chain = Served()
     fork = chain.head
     logs, blocks = asked(chain, "eth_newFilter", {"address": ANCHORS}), asked(chain, "eth_newBlockFilter")
@@ -176,7 +174,7 @@ def test_a_filter_tells_of_both_branches_after_a_fork() -> None:
     assert asked(chain, "eth_getBalance", ME, left) != asked(chain, "eth_getBalance", ME, "earliest")
 
 
-def test_a_filter_that_cannot_be_answered_keeps_what_is_new(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_filter_poll_keeps_pending_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     chain = Served()
     logs = asked(chain, "eth_newFilter", {})
     opened(chain, 1, 0)
@@ -186,7 +184,7 @@ def test_a_filter_that_cannot_be_answered_keeps_what_is_new(monkeypatch: pytest.
     assert len(asked(chain, "eth_getFilterChanges", logs)) == 1
 
 
-def test_fees_of_the_past_are_what_publishers_got() -> None:
+def test_fee_history_reports_tip_percentiles() -> None:
     chain = Served()
     for nonce, (tip, number) in enumerate([(5, 1), (9, 2)]):
         order = open_session(bytes([number]) * 16, bytes(32), bytes(32))
@@ -200,7 +198,7 @@ def test_fees_of_the_past_are_what_publishers_got() -> None:
     assert len(found["baseFeePerGas"]) == 3
 
 
-def test_params_that_are_too_few_or_too_many_are_counted() -> None:
+def test_wrong_parameter_count_is_reported() -> None:
     chain = Served()
     assert refused(chain, "eth_getBalance").message == "missing value for required argument 0"
     assert refused(chain, "eth_chainId", 1).message == "too many arguments, want at most 0"

@@ -1,6 +1,4 @@
-"""web3.py, cast, ethers and viem, unchanged, against a node: they read, send what they sign, and see what came of
-it.
-"""
+"""Unmodified web3.py, cast, ethers and viem read from a node, send signed transactions and fetch receipts."""
 
 import json
 import platform
@@ -28,7 +26,7 @@ CASTS = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def beside(work: Any) -> Any:
-    """Do blocking work beside a server in this process; what it answers."""
+    """Run a blocking function in a thread against an in-process server, and return its result."""
 
     async def main() -> Any:
         async with served(Served()) as url:
@@ -75,7 +73,7 @@ def test_web3_reads_sends_and_decodes() -> None:
     beside(work)
 
 
-def test_cast_reads_sends_and_sees_the_receipt() -> None:
+def test_cast_reads_sends_and_gets_receipt() -> None:
     kind = CASTS.get(platform.machine())
     if kind is None:
         pytest.skip(f"foundry has no cast for {platform.machine()}")
@@ -108,14 +106,14 @@ def test_cast_reads_sends_and_sees_the_receipt() -> None:
 
 
 def in_node(program: str, url: str, *words: str) -> Any:
-    """What a program of ours prints that has a client of npm do its work."""
+    """Run a Node.js script that drives an npm client, and return its JSON output."""
     command = [str(NODE), "--preserve-symlinks-main", str(INSTALLED / program), url, *words]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
 
 
-def test_viem_sends_subscribes_simulates_and_names_refusals() -> None:
+def test_viem_sends_subscribes_simulates_and_classifies_errors() -> None:
     chain = Served()
     chain.makes_blocks = False
     data = "0x" + open_session(b"v" * 16, b"k" * 32, bytes(32)).data.hex()
@@ -128,7 +126,7 @@ def test_viem_sends_subscribes_simulates_and_names_refusals() -> None:
                 while True:
                     await trio.sleep(0.02)
                     if len(chain.mempool):
-                        await trio.sleep(1)  # it is asked for while it waits
+                        await trio.sleep(1)  # so that the client can query the pending transaction
                         chain.block()
 
             nursery.start_soon(blocks)
@@ -150,7 +148,7 @@ def test_viem_sends_subscribes_simulates_and_names_refusals() -> None:
     assert told["signed"]
 
 
-def test_ethers_sends_and_waits_for_its_receipt() -> None:
+def test_ethers_sends_and_waits_for_receipt() -> None:
     def work(url: str) -> None:
         data = "0x" + open_session(b"e" * 16, b"k" * 32, bytes(32)).data.hex()
         told = in_node("client.mjs", url, "0x" + SECRETS[2].hex(), ANCHORS, data)

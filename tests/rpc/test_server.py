@@ -1,4 +1,4 @@
-"""The JSON-RPC server: whatever it is sent it answers by the rules, within its limits, and goes on."""
+"""The JSON-RPC server follows the protocol, enforces its limits and survives any input."""
 
 import json
 import socket
@@ -24,7 +24,7 @@ def call(method: str, *params: Any, number: Any = 1) -> dict[str, Any]:
 
 
 async def said(url: str, raw: bytes) -> bytes:
-    """What comes back for bytes on a connection of their own, until it is closed or nothing more is to come."""
+    """Send bytes on a new connection, and return everything received until it closes."""
     host, _, port = url.removeprefix("http://").rpartition(":")
     stream = await trio.open_tcp_stream(host, int(port))
     async with stream:
@@ -70,7 +70,7 @@ def asked_of(chain: Served, *bodies: Any) -> list[Any]:
     return trio.run(main)
 
 
-def test_calls_and_batches_are_answered_by_their_ids_and_notifications_are_not() -> None:
+def test_responses_carry_request_ids_and_notifications_get_none() -> None:
     single, batch, note, notes = asked(
         call("eth_chainId", number="a"),
         [call("eth_blockNumber", number=7), call("no_such", number=8), call("eth_getBalance", "0x12", number=9), 5],
@@ -85,7 +85,7 @@ def test_calls_and_batches_are_answered_by_their_ids_and_notifications_are_not()
     assert notes is None
 
 
-def test_too_much_is_refused_with_one_sentence() -> None:
+def test_oversized_or_malformed_requests_get_single_error() -> None:
     many, none, deep, junk, wrong = asked(
         [call("eth_chainId")] * 10_000,
         [],
@@ -102,7 +102,7 @@ def test_too_much_is_refused_with_one_sentence() -> None:
     assert "beyond current head block" in wrong["error"]["message"]
 
 
-def test_a_range_of_logs_that_is_too_long_says_how_much_is_allowed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_range_error_states_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.chain.jsonrpc.logs.BLOCKS_MAX", 3)
     chain = Served()
     for _ in range(5):
@@ -115,12 +115,12 @@ def test_a_range_of_logs_that_is_too_long_says_how_much_is_allowed(monkeypatch: 
     assert "request at most 3 at a time" in trio.run(main)["error"]["message"]
 
 
-def test_more_logs_than_a_question_may_have_are_refused_and_not_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_many_logs_is_an_error_not_truncated(monkeypatch: pytest.MonkeyPatch) -> None:
     chain = Served()
 
     async def main() -> None:
         async with served(chain) as url:
-            for nonce in range(3):  # each in a block of its own
+            for nonce in range(3):  # one block each
                 order = open_session(bytes([nonce]) * 16, bytes(32), bytes(32))
                 raw = sign(SECRETS[0], LAW.chain_id, nonce, order.to, order.data, order.gas)
                 await posted(url, call("eth_sendRawTransaction", "0x" + raw.hex()))
@@ -133,7 +133,7 @@ def test_more_logs_than_a_question_may_have_are_refused_and_not_cut_off(monkeypa
     trio.run(main)
 
 
-def test_web_pages_other_hosts_other_methods_and_long_bodies_are_turned_away() -> None:
+def test_foreign_origin_host_get_and_large_body_are_rejected() -> None:
     async def main() -> None:
         async with served(Served()) as url:
             host, body = url.removeprefix("http://"), json.dumps(call("eth_chainId")).encode()
@@ -153,7 +153,7 @@ def test_web_pages_other_hosts_other_methods_and_long_bodies_are_turned_away() -
 
 
 @given(st.lists(st.binary(max_size=300), max_size=4))
-def test_garbage_on_the_wire_ends_its_connection_and_nothing_else(given_: list[bytes]) -> None:
+def test_garbage_input_affects_only_its_connection(given_: list[bytes]) -> None:
     async def main() -> None:
         async with served(CHAIN) as url:
             for raw in given_:
@@ -183,7 +183,7 @@ METHODS = sorted(CHAIN.engine._ethereum._methods)
 
 
 @given(st.sampled_from([*METHODS, "eth_sendRawTransaction"]), st.lists(VALUES, max_size=4))
-def test_any_params_have_a_result_or_an_error_with_a_code(method: str, params: list[Any]) -> None:
+def test_arbitrary_params_yield_result_or_known_error_code(method: str, params: list[Any]) -> None:
     async def main() -> Any:
         from node.chain.jsonrpc.server import RpcServer
 
@@ -195,7 +195,7 @@ def test_any_params_have_a_result_or_an_error_with_a_code(method: str, params: l
         assert found["error"]["code"] in {-32602, -32601, -32000, -32001, -32005, 3}
 
 
-def test_a_transaction_is_sent_once_counted_while_it_waits_and_refused_with_its_reason() -> None:
+def test_transaction_lifecycle_duplicates_and_sync_status() -> None:
     chain = Served()
     chain.makes_blocks = False
     order = open_session(bytes(16), bytes(32), bytes(32))
@@ -228,7 +228,7 @@ def test_a_transaction_is_sent_once_counted_while_it_waits_and_refused_with_its_
     trio.run(main)
 
 
-def test_a_transaction_that_waits_is_found_and_told_of() -> None:
+def test_pending_transaction_is_visible_to_queries_and_filters() -> None:
     chain = Served()
     chain.makes_blocks = False
     order = open_session(bytes(16), bytes(32), bytes(32))
@@ -252,7 +252,7 @@ def test_a_transaction_that_waits_is_found_and_told_of() -> None:
     trio.run(main)
 
 
-def test_refusals_are_in_the_words_that_clients_look_for() -> None:
+def test_rejections_use_messages_that_clients_match() -> None:
     def signed(secret: bytes, nonce: int, **says: int) -> str:
         order = open_session(bytes([nonce]) * 16, bytes(32), bytes(32))
         return "0x" + sign(secret, LAW.chain_id, nonce, order.to, order.data, order.gas, **says).hex()
@@ -289,7 +289,7 @@ def test_refusals_are_in_the_words_that_clients_look_for() -> None:
         assert said_ is None or answer["error"]["message"].startswith(said_)
 
 
-def test_a_page_is_answered_where_its_origin_is_listed() -> None:
+def test_cors_allows_only_configured_origins() -> None:
     wallet = "chrome-extension://nkbihfbeogaeaoehlefnkodbefgpgknn"
 
     async def main() -> None:
@@ -317,7 +317,7 @@ def test_a_page_is_answered_where_its_origin_is_listed() -> None:
     trio.run(main)
 
 
-def test_a_batch_of_a_thousand_is_answered_until_its_answers_are_too_large(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batch_of_1000_is_served_up_to_response_size_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     batch = [call("eth_getBlockByNumber", "latest", number=number) for number in range(1_000)]
     (answers,) = asked(batch)
     assert [one["id"] for one in answers] == [*range(1_000)]
@@ -328,7 +328,7 @@ def test_a_batch_of_a_thousand_is_answered_until_its_answers_are_too_large(monke
     assert 2 <= sum("result" in one for one in answers) <= 5
 
 
-def test_a_port_that_is_taken_is_a_sentence() -> None:
+def test_port_in_use_gives_actionable_error() -> None:
     from node.chain.jsonrpc.server import RpcServer
 
     with socket.socket() as taken:

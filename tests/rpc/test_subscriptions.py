@@ -1,6 +1,4 @@
-"""eth_subscribe over a WebSocket: what is new is told as it comes, what a fork took back too, and garbage ends its own
-connection.
-"""
+"""eth_subscribe over WebSocket: new heads and logs, logs removed by a reorg, and malformed input."""
 
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -42,7 +40,7 @@ async def told(socket: WebSocketConnection, *, raw: bool = False) -> Any:
     return message if raw else json.loads(message)["params"]
 
 
-def test_heads_and_logs_come_as_they_are_and_go_with_a_fork() -> None:
+def test_heads_and_logs_are_pushed_including_reorg_removals() -> None:
     async def main() -> None:
         chain = Served()
         async with socket_to(chain) as (socket, ask):
@@ -70,7 +68,7 @@ def test_heads_and_logs_come_as_they_are_and_go_with_a_fork() -> None:
     trio.run(main)
 
 
-def test_a_socket_answers_what_http_answers_and_names_what_is_not_here() -> None:
+def test_websocket_serves_calls_and_rejects_bad_subscriptions() -> None:
     async def main() -> None:
         chain = Served()
         async with socket_to(chain) as (socket, ask):
@@ -94,7 +92,7 @@ CHAIN = Served()
 
 
 @given(st.binary(max_size=200), st.sampled_from([("13", "dGhlIHNhbXBsZSBub25jZQ=="), ("7", "x"), ("13", "")]))
-def test_garbage_on_a_socket_ends_its_connection_and_nothing_else(garbage: bytes, handshake: tuple[str, str]) -> None:
+def test_websocket_garbage_affects_only_its_connection(garbage: bytes, handshake: tuple[str, str]) -> None:
     async def main() -> None:
         async with served(CHAIN) as url:
             host = url.removeprefix("http://")
@@ -106,7 +104,7 @@ def test_garbage_on_a_socket_ends_its_connection_and_nothing_else(garbage: bytes
     trio.run(main)
 
 
-def test_a_message_that_is_too_long_ends_the_connection_and_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_message_closes_connection_with_1009(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.chain.jsonrpc.server.BODY_BYTES_MAX", 1_000)
 
     async def main() -> None:

@@ -1,4 +1,4 @@
-"""debug_traceTransaction: the calls of a transaction, as the same transaction made them in its block."""
+"""debug_traceTransaction replays a transaction exactly as it executed in its block."""
 
 from itertools import pairwise
 from typing import Any
@@ -27,7 +27,7 @@ LAW = ChainLaw(1_280, 1_800_000_000, (ME,), 5)
 
 
 def chain() -> tuple[Engine, list[bytes]]:
-    """A block with an opening, the same again, which is refused, and a minting."""
+    """Build a block that opens a session, opens it again (which reverts), and mints a reward."""
     engine = Engine(Evm(MemoryRows(), LAW), LAW)
     payout = BlockReward(1, ME, 7)
     told = Facts(named(1), payout, EMPTY_LIST, EMPTY_LIST)
@@ -56,7 +56,7 @@ def receipt(engine: Engine, name: bytes) -> Any:
 CALLS = {"tracer": "callTracer"}
 
 
-def test_a_call_is_a_frame_with_the_gas_of_its_receipt() -> None:
+def test_call_frame_gas_matches_receipt() -> None:
     engine, (opening, _, _) = chain()
     found = traced(engine, opening, CALLS)
     assert (found["type"], found["from"], found["value"]) == ("CALL", "0x" + ME.hex(), "0x0")
@@ -68,7 +68,7 @@ def test_a_call_is_a_frame_with_the_gas_of_its_receipt() -> None:
     assert len(found["output"]) == 2 + 64
 
 
-def test_a_call_that_is_refused_says_so_with_its_reason_in_the_output() -> None:
+def test_reverted_call_has_error_and_reason_in_output() -> None:
     engine, (_, again, _) = chain()
     found = traced(engine, again, CALLS)
     assert found["error"] == "execution reverted"
@@ -82,7 +82,7 @@ def engine_selector(spelled: str) -> str:
     return keccak256(spelled.encode())[:4].hex()
 
 
-def test_without_a_tracer_each_step_is_told_with_the_gas_that_it_took() -> None:
+def test_default_tracer_logs_each_step_with_gas_cost() -> None:
     engine, (opening, again, minting) = chain()
     for name, ok in ((opening, True), (again, False), (minting, True)):
         found, frame = traced(engine, name), traced(engine, name, CALLS)
@@ -103,7 +103,7 @@ def test_without_a_tracer_each_step_is_told_with_the_gas_that_it_took() -> None:
     assert len(traced(engine, opening, {"limit": 7})["structLogs"]) == 7
 
 
-def test_what_a_contract_calls_is_in_its_frame() -> None:
+def test_inner_calls_are_nested_in_frame() -> None:
     engine, (_, _, minting) = chain()
     found = traced(engine, minting, CALLS)
     kinds = [(one["type"], one["from"], one["to"]) for one in found["calls"]]
@@ -115,7 +115,7 @@ def test_what_a_contract_calls_is_in_its_frame() -> None:
     assert receipt(engine, minting)["status"] == "0x1"
 
 
-def test_other_tracers_and_transactions_that_are_not_there_are_told_apart() -> None:
+def test_unsupported_tracer_and_unknown_transaction_errors_differ() -> None:
     engine, (opening, *_) = chain()
     for says, sentence in (
         ({"tracer": "prestateTracer"}, "prestateTracer"),

@@ -1,4 +1,4 @@
-"""Detects a frozen picture: a counter runs on the owner's screen, and is read back from the guest's canvas."""
+"""Detects frozen video: a counter runs on the owner's screen, and is read back from the guest's canvas."""
 
 from contextlib import closing
 from typing import Final
@@ -12,9 +12,9 @@ BITS, SQUARE = 24, 16
 """The counter is a row of black and white squares in the bottom left corner, above a row with its complement."""
 TICK_S: Final = 0.5
 FROZEN_S: Final = 15.0
-"""A picture is frozen when it is this old, not counting the time in which the link was stalled."""
+"""The age at which a frame counts as frozen, not counting the time in which the link was stalled."""
 UNMARKED_S: Final = 8.0
-"""A picture of this age has to be marked as stale."""
+"""The age at which a frame must be marked as stale."""
 _READ: Final = f"""
 const canvas = document.querySelector("canvas")
 const {{data}} = canvas.getContext("2d").getImageData(0, canvas.height - {2 * SQUARE}, {BITS * SQUARE}, {2 * SQUARE})
@@ -26,7 +26,7 @@ return [value, document.body.dataset.stale === "true"]
 
 
 class PictureWatch:
-    """The history of the counter and of the stalls, and what follows for the guest's picture. Times are trio's."""
+    """The history of the counter and the stalls, against which the guest's video is checked. Times are trio's."""
 
     def __init__(self) -> None:
         self.drawn = list[float]()
@@ -39,7 +39,7 @@ class PictureWatch:
         self._shown = 0
 
     def observe(self, now: float, value: int, *, is_stale: bool) -> None:
-        """Judge one reading of the canvas; -1 is an unreadable counter. Raises AssertionError."""
+        """Check one reading of the canvas; -1 is an unreadable counter. Raises AssertionError."""
         assert value < len(self.drawn), f"the guest sees the counter at {value}, which the owner's screen never showed"
         self._shown, self.is_stale = max(self._shown, value), is_stale
         replaced = min(now, self.drawn[self._shown + 1]) if self._shown + 1 < len(self.drawn) else now
@@ -74,7 +74,7 @@ class PictureWatch:
 
     async def run_reader(self, page: Browser) -> None:
         while True:
-            now = trio.current_time()  # before the reading, so that a slow driver does not age the picture
+            now = trio.current_time()  # before the reading, so that a slow driver does not add to the frame's age
             value, is_stale = await page.run(_READ)
             self.observe(now, value, is_stale=is_stale)
             await trio.sleep(TICK_S / 2)

@@ -81,7 +81,7 @@ async def click_button(display: str, name: str) -> None:
 
 @dataclass
 class Calls:
-    """What an OwnerDesktop has reported."""
+    """The callbacks that an OwnerDesktop has made."""
 
     actions: list[object] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)

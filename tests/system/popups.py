@@ -53,7 +53,8 @@ def qt() -> None:
         window = kit.QWidget(windowTitle=title)
         choice, ask, drag = kit.QComboBox(), kit.QPushButton("ask"), kit.QPushButton("drag")
         choice.addItems([TEXT] * 3)
-        ask.clicked.connect(lambda: kit.QMessageBox.information(None, "Details", TEXT))  # it names no owner
+        # a dialog without a parent window
+        ask.clicked.connect(lambda: kit.QMessageBox.information(None, "Details", TEXT))
         drag.pressed.connect(lambda: start_drag(drag))
         rows = kit.QVBoxLayout(window)
         for row in (choice, kit.QLineEdit(toolTip=TEXT), ask, drag):

@@ -31,7 +31,7 @@ class SlowLink:
         self._stalled_until = dict.fromkeys(DIRECTIONS, 0.0)
 
     def daemon(self) -> list[str]:
-        """Return the command that stands for lucid-node."""
+        """Return the command to run instead of lucid-node."""
         return [sys.executable, "-P", "-m", __name__, str(self.port)]
 
     def stall(self, seconds: float, directions: tuple[str, ...] = DIRECTIONS) -> None:

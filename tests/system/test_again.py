@@ -1,5 +1,5 @@
-"""Meeting again: a guest of a former session comes to a later one by a phrase and his node's key, until the owner ends
-that.
+"""Reconnect grants: an earlier guest joins a later session with a passphrase and node key, until the grant is
+revoked.
 """
 
 import tempfile
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.system
 
 @asynccontextmanager
 async def page(visiting: Program) -> AsyncIterator[WebSocketConnection]:
-    """The guest's page, as his browser opens it."""
+    """Open the viewer's WebSocket, as the guest's browser does."""
     url = urlsplit((await visiting.until("The desktop is at ")).split()[-1])
     # open_websocket_url leaks its socket when the server goes away first.
     async with await trio.open_tcp_stream("127.0.0.1", url.port or 0) as stream, trio.open_nursery() as nursery:
@@ -38,7 +38,7 @@ async def page(visiting: Program) -> AsyncIterator[WebSocketConnection]:
 
 
 async def shared(sharing: Program, visiting: Program, guest: DevNode) -> str:
-    """What the owner reads when the guest is there, and what the guest does when he is asked to come again."""
+    """Connect the guest, have the owner issue a grant, and return the passphrase shown to the guest."""
     async with page(visiting):
         await sharing.until(f"{guest.node.hex()[:12]} has connected.")
         await sharing.type(f"again {guest.node.hex()[:6].upper()} 90")
@@ -47,7 +47,7 @@ async def shared(sharing: Program, visiting: Program, guest: DevNode) -> str:
     return phrase
 
 
-async def test_a_guest_comes_again_by_what_he_wrote_down_until_the_owner_ends_it(tmp_path: Path) -> None:
+async def test_guest_reconnects_with_passphrase_until_grant_is_revoked(tmp_path: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="ag-") as name:
         async with devnet(Path(name), 2, Carrier.LOOPBACK) as net, virtual_display(320, 240) as display:
             await connected(net)
@@ -75,7 +75,7 @@ async def test_a_guest_comes_again_by_what_he_wrote_down_until_the_owner_ends_it
 
 
 @pytest.mark.parametrize("ending", ["owner, before the page opens", "owner, during the visit", "guest"])
-async def test_ending_an_agreement_ends_a_connect_that_is_already_running(ending: str, tmp_path: Path) -> None:
+async def test_revoking_grant_ends_running_connect(ending: str, tmp_path: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="ag-") as name:
         async with devnet(Path(name), 2, Carrier.LOOPBACK) as net, virtual_display(320, 240) as display:
             await connected(net)

@@ -1,6 +1,4 @@
-"""A recording is anchored while its node, and the process that executes its blocks, are killed, and is verified offline
-from a bundle.
-"""
+"""A recording is anchored despite kills of the daemon and its execution worker, then verified offline from a bundle."""
 
 import os
 import shutil
@@ -22,12 +20,12 @@ pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
 
 async def anchors(home: Path, holds: Callable[[Facts], bool]) -> Facts:
-    """What a daemon says of the anchors of its sessions, as soon as it is so."""
+    """Wait until the daemon's `anchors` response meets the condition, and return it."""
     return (await told(home, holds, "anchors"))[-1]
 
 
 def workers(daemon: int) -> list[int]:
-    """The processes of a daemon that execute payloads."""
+    """Return the PIDs of a daemon's execution workers."""
     found = []
     for folder in Path("/proc").iterdir():
         if folder.name.isdecimal():
@@ -41,8 +39,8 @@ def workers(daemon: int) -> list[int]:
     return found
 
 
-async def test_a_session_is_anchored_whatever_dies_and_verified_with_nothing_but_the_networks_file() -> None:
-    """HOURs of 3 s; node 0 is the Server, node 1 records."""
+async def test_anchoring_survives_kills_and_verifies_with_network_file() -> None:
+    """Epochs last 3 s. Node 0 is the fallback proposer, and node 1 records."""
     with tempfile.TemporaryDirectory(prefix="an") as name:
         homes, folder = Homes(Path(name)), Path(name)
         homes.make(range(2), "slot_s=1", "hour_slots=3", "era_hours=3", "rank_ms=100", "vote_ms=650")
@@ -56,9 +54,7 @@ async def test_a_session_is_anchored_whatever_dies_and_verified_with_nothing_but
                 await anchors(home, lambda facts: int(facts["wei"] or 0) > 0)
                 made = await typed(home, "record", "--input", str(source))
                 session = made["session"]
-                await awaited(
-                    "a process that executes", lambda: workers(running.pid)
-                )  # it may be beginning anew just now
+                await awaited("a process that executes", lambda: workers(running.pid))  # the worker may be restarting
                 (worker,) = workers(running.pid)
                 os.kill(worker, signal.SIGKILL)
                 await anchors(
@@ -67,7 +63,7 @@ async def test_a_session_is_anchored_whatever_dies_and_verified_with_nothing_but
                 running.signal(signal.SIGKILL)
                 await running.wait()
             await awaited("end of its worker", lambda: not workers(running.pid))
-            shutil.rmtree(home / "chain")  # as a disk might lose it
+            shutil.rmtree(home / "chain")  # simulate losing the chain data
             async with homes.daemon(1):
                 final = await anchors(home, lambda facts: facts["sessions"].get(session, {}).get("state") == "final")
                 assert "chain.replayed" in (home / "log").read_text()
@@ -86,7 +82,7 @@ async def test_a_session_is_anchored_whatever_dies_and_verified_with_nothing_but
                 assert (row["chain"]["state"], row["chain"]["opened"]["block"]) == ("final", opened)
                 (seen,) = (await typed(server, "sessions", "--chain", "--hours", "1000"))["sessions"]
                 assert (seen["session"], seen["owner"], seen["state"]) == (session, final["account"], "closed")
-            shutil.rmtree(home / "store")  # the records come back from `redo`, the calls from nowhere but the chain
+            shutil.rmtree(home / "store")  # records are rebuilt from `redo`, the anchor calls only from the chain
             shutil.rmtree(home / "chain")
             async with homes.daemon(1):
                 await anchors(home, lambda facts: facts["sessions"].get(session, {}).get("state") == "final")

@@ -1,4 +1,4 @@
-"""Recorders, commands and a daemon in one home, each killed and started at random moments: nothing that was sealed is
+"""Recorders, commands and a daemon share a data directory and are killed and started at random. No sealed data is
 lost.
 """
 
@@ -24,7 +24,7 @@ STEPS = 10
 
 
 class Beside:
-    """What goes on in one home."""
+    """The processes that use one data directory, and the random actions on them."""
 
     def __init__(self, homes: Homes, stack: ExitStack, dice: random.Random) -> None:
         self.homes, self.stack, self.dice = homes, stack, dice
@@ -52,7 +52,7 @@ class Beside:
                 was_opened = reader.get("sessions", (bytes.fromhex(recorder.session),)) is not None
             recorder.process.kill()
             recorder.process.communicate()
-            if was_opened:  # else the daemon, which was starting, had not taken the opening yet
+            if was_opened:  # otherwise the daemon was starting and had not stored the opening yet
                 self.killed.append(recorder)
 
     def say(self) -> None:
@@ -66,7 +66,7 @@ class Beside:
             assert done.returncode == 0, done.stderr
 
     def turn(self) -> None:
-        """Start the daemon, or end it one way or the other."""
+        """Start the daemon, or stop it with SIGKILL or SIGTERM."""
         if self.daemon is not None:
             self.daemon.send_signal(self.dice.choice([signal.SIGKILL, signal.SIGTERM]))
             self.daemon.wait(30)
@@ -86,7 +86,7 @@ def beside(folder: Path, seed: int) -> Iterator[Beside]:
 
 
 @pytest.mark.parametrize("seed", [int(os.environ.get("LUCID_SEED", "1"))])
-def test_whatever_is_killed_or_started_meanwhile_no_recording_is_lost(seed: int, tmp_path: Path) -> None:
+def test_random_kills_and_restarts_lose_no_recording(seed: int, tmp_path: Path) -> None:
     with beside(tmp_path, seed) as scene:
         acts: list[Callable[[], None]] = [
             scene.record,

@@ -45,7 +45,7 @@ def _tools() -> None:
 
 
 class Heard:
-    """The audit's lines so far, and waiting for one of them."""
+    """The audit trail's lines received so far, with a wait helper."""
 
     def __init__(self, receive: "trio.MemoryReceiveChannel[Piece]") -> None:
         self._receive = receive
@@ -64,7 +64,7 @@ class Heard:
 
 
 async def audited(display: str, act: Callable[[Heard], Awaitable[None]], *, titles: bool = True) -> Heard:
-    """What the audit of a display tells while something is done there."""
+    """Run `act` while auditing a display, and return the trail."""
     send, receive = trio.open_memory_channel[Piece](100)
     heard, stop = Heard(receive), trio.Event()
     async with trio.open_nursery() as nursery:
@@ -86,7 +86,7 @@ async def xdotool(display: str, *words: str) -> None:
     await trio.run_process(["xdotool", *words], env={**os.environ, "DISPLAY": display}, stderr=subprocess.DEVNULL)
 
 
-async def test_typing_is_counted_by_class_and_nothing_of_it_is_kept() -> None:
+async def test_keys_are_counted_by_class_and_text_is_not_stored() -> None:
     async with virtual_display(*SCREEN) as display:
 
         async def act(heard: Heard) -> None:
@@ -106,7 +106,7 @@ async def test_typing_is_counted_by_class_and_nothing_of_it_is_kept() -> None:
     assert all(isinstance(entry["t"], int) and entry["t"] % 500 == 0 for entry in keys)
     assert b"hunter" not in heard.raw
     assert b"secret" not in heard.raw
-    # One spelling: sorted keys and no spaces.
+    # The encoding is canonical: sorted keys and no spaces.
     for text in heard.raw.splitlines():
         assert text == json.dumps(json.loads(text), sort_keys=True, separators=(",", ":")).encode()
 
@@ -121,7 +121,7 @@ def _own_clipboard(display: str) -> Display:
 
 
 @pytest.mark.parametrize("titles", [True, False])
-async def test_the_active_window_and_the_clipboards_owner_are_told(titles: bool) -> None:
+async def test_focused_window_and_clipboard_owner_are_logged(titles: bool) -> None:
     async with virtual_display(*SCREEN) as display, window_manager(display):
 
         async def act(heard: Heard) -> None:
@@ -158,7 +158,7 @@ def counted_kinds(lines: list[dict[str, object]]) -> Counter[object]:
     return Counter(entry["k"] for entry in lines)
 
 
-async def test_a_server_without_record_is_told_as_a_gap_and_the_rest_goes_on() -> None:
+async def test_missing_record_extension_logs_gap_and_auditing_continues() -> None:
     async with virtual_display(*SCREEN, options=["-extension", "RECORD"]) as display:
 
         async def act(heard: Heard) -> None:
@@ -177,7 +177,7 @@ async def test_a_server_without_record_is_told_as_a_gap_and_the_rest_goes_on() -
 
 @asynccontextmanager
 async def x_server(number: int, place: Path) -> AsyncIterator[int]:
-    """A server of a fixed number, which another can take over, with a new key in `place`; its pid."""
+    """Run an X server on a fixed, reusable display number with a new cookie in `place`, and yield its PID."""
     key = AuthEntry(FAMILY_LOCAL, socket.gethostname().encode(), b"", COOKIE, os.urandom(16)).pack()
     place.write_bytes(key)
     door = place.with_suffix(f".{os.urandom(4).hex()}")
@@ -199,7 +199,7 @@ async def x_server(number: int, place: Path) -> AsyncIterator[int]:
 
 
 class Trail:
-    """The audit of a display that outlives its servers."""
+    """The audit trail of a display across X server restarts."""
 
     def __init__(self) -> None:
         self.send, self.receive = trio.open_memory_channel[Piece](1_000)
@@ -221,9 +221,7 @@ class Trail:
                         self.raw += data
 
 
-async def test_the_trail_returns_with_the_x_server_and_a_gap_tells_how_long_it_was_away(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+async def test_trail_resumes_after_x_server_restart_with_gap(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     number, trail, lost = free_display(), Trail(), list[str]()
     lose = _AuditSender.lose
 
@@ -234,7 +232,7 @@ async def test_the_trail_returns_with_the_x_server_and_a_gap_tells_how_long_it_w
     monkeypatch.setattr(_AuditSender, "lose", noted)
     monkeypatch.setenv("XAUTHORITY", str(tmp_path / "keys"))
     async with trio.open_nursery() as nursery:
-        for turn in range(3):  # each server has another key
+        for turn in range(3):  # each server has a different cookie
             left = now()
             async with x_server(number, tmp_path / "keys"):
                 back = now()
@@ -250,14 +248,12 @@ async def test_the_trail_returns_with_the_x_server_and_a_gap_tells_how_long_it_w
         await awaited("notice that the last one has gone", lambda: len(lost) >= 3)
         trail.stop.set()
         await trail.until(lambda: len(trail.gaps) == 3)
-    # A connection can outlive its server by some milliseconds: the gap begins with what it heard last.
+    # A connection can outlive its server by a few milliseconds. The gap starts at the last data received.
     assert gone - 5_000 <= trail.gaps[-1].first <= trail.gaps[-1].last
     assert gone <= trail.gaps[-1].last
 
 
-async def test_a_stalled_server_leaves_a_gap_and_is_heard_again(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+async def test_stalled_x_server_leaves_gap_and_trail_resumes(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("pipeline.sources.audit.BEAT_S", 0.1)
     monkeypatch.setattr("pipeline.sources.audit.SILENT_S", 1.0)
     monkeypatch.setenv("XAUTHORITY", str(tmp_path / "keys"))
@@ -279,7 +275,7 @@ async def test_a_stalled_server_leaves_a_gap_and_is_heard_again(
     assert resumed <= gap.last <= resumed + 2_000
 
 
-async def test_a_watcher_that_dies_alone_is_replaced(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+async def test_crashed_watcher_is_restarted(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("XAUTHORITY", str(tmp_path / "keys"))
     number, trail, killed = free_display(), Trail(), list[str]()
 

@@ -1,4 +1,4 @@
-"""Real daemons publish and finalise blocks on what they witnessed of each other; one that is killed catches up."""
+"""Real daemons publish and finalise blocks with their observations of each other, and a killed daemon catches up."""
 
 import signal
 import tempfile
@@ -14,10 +14,10 @@ from tests.system.homes import Facts, connected, told, typed
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
 TIMING = replace(TIMINGS[Mode.DEVNET], slot_s=2, rank_ms=150, vote_ms=1_200)
-"""HOURs of 8 s."""
+"""Epochs of 8 s."""
 
 
-async def test_daemons_agree_on_blocks_and_on_what_each_has_done() -> None:
+async def test_daemons_agree_on_blocks_and_credited_work() -> None:
     with tempfile.TemporaryDirectory(prefix="dn-") as name:
         async with devnet(Path(name) / "net", 3, Carrier.LOOPBACK, TIMING) as net:
             await connected(net)
@@ -30,7 +30,7 @@ async def test_daemons_agree_on_blocks_and_on_what_each_has_done() -> None:
             refused = await typed(homes[0], "governance", "propose", "cooldownSlots", "24", expected=1)
             assert "three complete payout periods" in refused["error"], "a network of minutes has nobody who may vote"
 
-            # One is killed, misses blocks, and has the others' chain again; it contradicts nothing that it signed.
+            # One node is killed, misses blocks and catches up, without contradicting anything that it signed.
             killed = net.nodes[2]
             killed.running.signal(signal.SIGKILL)
             await killed.running.wait()
@@ -49,5 +49,5 @@ async def test_daemons_agree_on_blocks_and_on_what_each_has_done() -> None:
 
 
 def is_credited(facts: Facts) -> bool:
-    """Whether it is registered, and was there for all of some HOUR."""
+    """Return whether the node is registered and had full uptime in some epoch."""
     return facts["registered"] and any(row["uptime"] == 1_000 for row in [*facts["hours"], *facts["not_settled"]])

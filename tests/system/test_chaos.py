@@ -1,4 +1,4 @@
-"""Less than a minute of what `./lucid chaos` does for an hour."""
+"""A short run of `./lucid chaos`: under a minute instead of an hour."""
 
 import subprocess
 import sys
@@ -8,7 +8,7 @@ import pytest
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
 
-def test_a_network_keeps_its_promises_after_a_full_disk_lost_packets_and_a_release_that_crashes() -> None:
+def test_guarantees_hold_after_full_disk_packet_loss_and_bad_release() -> None:
     command = [sys.executable, "-P", "-m", "tests.system.chaos", "--loopback", "3", "0", "41"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

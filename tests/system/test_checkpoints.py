@@ -1,6 +1,4 @@
-"""A node that keeps a part of the chain still shows all that is its own; a newcomer begins at a checkpoint that it
-saved.
-"""
+"""A pruned node still proves its own sessions and earnings, and a new node starts from its checkpoint."""
 
 import re
 import shutil
@@ -20,15 +18,16 @@ from tests.system.waiting import awaited
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
 
-async def test_a_newcomer_begins_at_a_file_and_has_the_chain_of_the_others() -> None:
-    """HOURs of 3 s and ERAs of three: some have handed over to each other when the file is made."""
+async def test_new_node_syncs_from_checkpoint_file() -> None:
+    """With epochs of 3 s and eras of three epochs, several handovers have occurred before the file is saved."""
     with tempfile.TemporaryDirectory(prefix="cp") as name:
         homes = Homes(Path(name))
         timing = "slot_s=1", "hour_slots=3", "era_hours=3", "month_hours=3", "rank_ms=100", "vote_ms=650"
         homes.make(range(2), *timing)
         first, newcomer, file = homes.path(0), homes.path(1), Path(name) / "file.checkpoint"
         settings = (first / "config.toml").read_text()
-        (first / "config.toml").write_text(f'{settings}[chain]\nkeep = "1 block"\n')  # two MONTHs are the least: 18
+        # raised to the minimum of two payout periods: 18 blocks
+        (first / "config.toml").write_text(f'{settings}[chain]\nkeep = "1 block"\n')
         async with homes.daemon(0):
             recorded = await typed(first, "record", "--input", str(first / "config.toml"))
             session = recorded["session"]
@@ -51,12 +50,12 @@ async def test_a_newcomer_begins_at_a_file_and_has_the_chain_of_the_others() -> 
                     "peer that keeps too little", lambda: "chain.begins_later" in (newcomer / "log").read_text()
                 )
 
-        (first / "config.toml").write_text(settings)  # or its window would move on beyond a slow newcomer
+        (first / "config.toml").write_text(settings)  # otherwise pruning could overtake a slow new node
         async with homes.daemon(0) as running:
             tried = list[Facts]()
 
             def saves() -> bool:
-                """Where an HOUR missed its votes, a later one has a checkpoint that is final."""
+                """Try to save a checkpoint. If an epoch missed its votes, a later one has a final checkpoint."""
                 done = lucid(first, "checkpoint", "save", str(file))
                 tried.append(answer(done))
                 return done.returncode == 0
@@ -65,17 +64,17 @@ async def test_a_newcomer_begins_at_a_file_and_has_the_chain_of_the_others() -> 
             saved = tried[-1]
             assert saved["hour"] >= 6
             assert saved["bytes"] == file.stat().st_size
-            await typed(first, "checkpoint", "load", str(file), "--json", expected=3)  # a node runs there
+            await typed(first, "checkpoint", "load", str(file), "--json", expected=3)  # refused while the daemon runs
             assert running.process.poll() is None
 
             shown = await typed(newcomer, "checkpoint", "show", str(file), "--json")
             assert {**shown, "file": ""} == {**saved, "file": ""}
-            assert shown["trust"] == "server"  # a network of one
+            assert shown["trust"] == "server"  # a single-node network
             loaded = await typed(newcomer, "checkpoint", "load", str(file), "--json")
             assert loaded["block"] == saved["block"]
             await typed(newcomer, "checkpoint", "load", str(file), "--json", expected=1)
             shutil.rmtree(newcomer / "chain")
-            await typed(newcomer, "checkpoint", "load", str(file), "--json")  # it brings lost accounts back
+            await typed(newcomer, "checkpoint", "load", str(file), "--json")  # restores the lost account state
             async with homes.daemon(1):
                 wanted = saved["hour"] + 6
                 said = [
@@ -84,13 +83,13 @@ async def test_a_newcomer_begins_at_a_file_and_has_the_chain_of_the_others() -> 
                 ]
             assert said[0]["chain"]["height"] > saved["height"]
             log = (newcomer / "log").read_text()
-            assert f"chain.final hour={saved['hour']} " not in log  # it was final before the node began
+            assert f"chain.final hour={saved['hour']} " not in log  # it was final before the node started
 
-        await typed(first, "checkpoint", "load", str(file), "--json", expected=1)  # it knows more itself
+        await typed(first, "checkpoint", "load", str(file), "--json", expected=1)  # the node is ahead of the checkpoint
         async with engine(Home(first)) as store:
             steps = [row async for row in store.scan(HAND_OVERS)]
             await store.commit([Delete(HAND_OVERS, key) for key, _ in steps])
-        await typed(first, "checkpoint", "load", str(file), "--json")  # it brings lost hand-overs back
+        await typed(first, "checkpoint", "load", str(file), "--json")  # restores the lost handovers
         async with engine(Home(first)) as store:
             back = [row async for row in store.scan(HAND_OVERS)]
         assert back

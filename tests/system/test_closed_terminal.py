@@ -1,4 +1,4 @@
-"""However the terminal of `record` or `share` goes away, the session is sealed and the command ends."""
+"""When the terminal of `record` or `share` closes in any way, the session is sealed and the command exits."""
 
 import os
 import pty
@@ -29,7 +29,7 @@ def home() -> Iterator[Path]:
 
 
 class Terminal:
-    """The far end of a command's terminal or pipe."""
+    """The test's end of a command's terminal or pipe."""
 
     def __init__(self, process: trio.Process, stream: trio.lowlevel.FdStream) -> None:
         self.process, self.stream, self.printed = process, stream, ""
@@ -38,7 +38,7 @@ class Terminal:
         with within(lambda: f"no {text!r} in {self.printed!r}"):
             while text not in self.printed:
                 more = b""
-                with suppress(trio.BrokenResourceError):  # a terminal reports its end as an error
+                with suppress(trio.BrokenResourceError):  # a pty reports EOF as an error
                     more = await self.stream.receive_some()
                 assert more, self.printed
                 self.printed += more.decode(errors="replace")
@@ -83,7 +83,7 @@ async def test_record_is_sealed_when_its_output_closes(home: Path, how: str) -> 
 
 
 @pytest.mark.parametrize("signals", [[signal.SIGQUIT], [signal.SIGTERM, signal.SIGHUP]], ids=["quit", "logout"])
-async def test_record_is_sealed_after_signals_that_are_one_request(home: Path, signals: list[signal.Signals]) -> None:
+async def test_record_is_sealed_after_quit_or_logout_signals(home: Path, signals: list[signal.Signals]) -> None:
     async with virtual_display(320, 240) as display, started(home, "record", "--display", display) as terminal:
         await terminal.until("Ctrl-C stops the recording")
         for number in signals:
@@ -93,7 +93,7 @@ async def test_record_is_sealed_after_signals_that_are_one_request(home: Path, s
     assert await is_sealed(home)
 
 
-async def test_with_hangups_ignored_the_recording_continues(home: Path) -> None:
+async def test_recording_continues_under_nohup(home: Path) -> None:
     async with virtual_display(320, 240) as display:
         async with started(home, "record", "--display", display, how="nohup") as terminal:
             await terminal.until("Ctrl-C stops the recording")

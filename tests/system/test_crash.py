@@ -1,4 +1,4 @@
-"""Kill −9 the recorder of a real desktop; `./lucid crash` does it more often."""
+"""Kill the recorder of a real desktop with SIGKILL. `./lucid crash` runs more rounds."""
 
 import pytest
 
@@ -7,13 +7,13 @@ from tests.system.crash import PROMISE_MS, crash_rounds
 pytestmark = pytest.mark.system
 
 
-async def test_a_killed_recorder_leaves_a_valid_session() -> None:
+async def test_killed_recorder_leaves_valid_session() -> None:
     outcome = await crash_rounds(2, seed=20261123)
     assert (outcome.broken, outcome.rounds) == ([], 2)
 
 
 @pytest.mark.long
-async def test_nothing_older_than_two_seconds_is_lost_when_the_recorder_is_killed() -> None:
+async def test_killed_recorder_loses_at_most_two_seconds() -> None:
     outcome = await crash_rounds(8, seed=20261123)
     assert outcome.broken == []
     assert outcome.rounds == 8

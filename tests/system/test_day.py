@@ -1,4 +1,4 @@
-"""A short day at a desktop; `./lucid desktop` makes it longer."""
+"""A short run of the desktop soak test. `./lucid desktop` runs it for longer."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from tests.system.day import EVENTS, run
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
 
-async def test_a_recording_is_true_through_all_that_happens_to_a_desktop() -> None:
+async def test_recording_is_accurate_across_resize_suspend_lock_and_logout() -> None:
     day = await run(0, seed=18, rest=(1, 2))
     assert day.wrong == [], day.summary()
     assert sorted(event for event, _, _ in day.done) == sorted(EVENTS), day.summary()

@@ -1,5 +1,5 @@
-"""The ten-year check, scaled down: more sessions than an index log holds, a log that has expired, a network grown past
-every rank.
+"""The ten-year check, scaled down: more sessions than an index log holds, an expired log, and a network that has
+outgrown every placement rank.
 """
 
 import pytest
@@ -10,7 +10,7 @@ from tests.decade.scenario import decade, typed
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
 
-async def test_every_session_comes_back_from_the_key_export_and_the_network_file(tmp_path):
+async def test_all_sessions_are_restored_from_key_export_and_network_file(tmp_path):
     size = Size(sessions=2700, chunks_each=1, nodes=80)
     async with decade(tmp_path, size, lambda _sentence: None) as restored:
         again = await typed(restored.home, "restore", "--all")

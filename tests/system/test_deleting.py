@@ -1,4 +1,4 @@
-"""Real daemons: what an owner deletes leaves the disks of its holders, that of one who was away too, and stays
+"""With real daemons, a deleted session is removed from the storage nodes, even one that was offline, and stays
 provable.
 """
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """A short path: sockets have names of 107 bytes."""
+    """A directory with a short path, because socket paths are limited to 107 bytes."""
     with tempfile.TemporaryDirectory(prefix="de-") as name:
         yield Path(name)
 
@@ -28,7 +28,7 @@ def held(folder: Path) -> int:
     return sum(1 for _ in folder.glob("net/*/replicas/??/*.replica"))
 
 
-async def test_a_deleted_session_leaves_its_holders_and_an_older_store_brings_nothing_back(folder: Path) -> None:
+async def test_deleted_session_is_removed_from_replicas_and_not_restored(folder: Path) -> None:
     source = folder / "input"
     source.write_bytes(os.urandom(3_000_000))
     async with devnet(folder / "net", 4, Carrier.LOOPBACK) as net:
@@ -38,7 +38,7 @@ async def test_a_deleted_session_leaves_its_holders_and_an_older_store_brings_no
         going, staying = (await typed(home, *record))["session"], (await typed(home, *record))["session"]
         await told(home, lambda facts: facts["sessions_replicated"] == 2)
         before = held(folder)
-        assert before >= 12  # a chunk and a dossier of each, on three
+        assert before >= 12  # one chunk and one metadata archive per session, with three replicas each
         done = await typed(home, "delete", going, "--yes", "--reason", "asked for")
         assert [one["session"] for one in done["deleted"]] == [going]
         await awaited("six replicas less", lambda: held(folder) <= before - 6)

@@ -1,6 +1,4 @@
-"""Somebody else at a desktop: two nodes, a real browser, and a terminal on an X server that takes what the guest
-types.
-"""
+"""Desktop sharing with two nodes, a real browser, and an X terminal that receives the guest's input."""
 
 import subprocess
 import tempfile
@@ -29,19 +27,19 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """A short path: sockets have names of 107 bytes."""
+    """A directory with a short path, because socket paths are limited to 107 bytes."""
     with tempfile.TemporaryDirectory(prefix="dk-") as name:
         yield Path(name)
 
 
 class Program:
-    """A program with somebody at its terminal."""
+    """An interactive program whose stdin and stdout the test controls."""
 
     def __init__(self, process: trio.Process) -> None:
         self._process, self.said = process, ""
 
     async def until(self, part: str) -> str:
-        """What it says up to the end of the line with this part."""
+        """Wait for output containing `part`, and return it from there to the end of the line."""
         assert self._process.stdout is not None
         with trio.fail_after(PATIENCE_S):
             while part not in self.said or "\n" not in self.said.partition(part)[2]:
@@ -70,7 +68,7 @@ class Program:
 
 @asynccontextmanager
 async def program(home: Path, *words: str, **settings: str) -> AsyncIterator[Program]:
-    """`settings` are the program's environment beside ours."""
+    """Run lucid-node during the block, with `settings` as additional environment variables."""
     given = [f"{name}={value}" for name, value in settings.items()]
     whole = ["env", *given, *(one for one in command(home, words) if one != "--json")]
     process = await trio.lowlevel.open_process(whole, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
@@ -84,18 +82,18 @@ async def program(home: Path, *words: str, **settings: str) -> AsyncIterator[Pro
 
 
 async def holds(page: Browser, script: str) -> Any:
-    """What a script returns as soon as that is true."""
+    """Poll a script, and return its first true result."""
     return await awaited(f"true result of {script}", lambda: page.run(script))
 
 
 async def passes_text(page: Browser, sharing: Program, display: str, received: Path) -> None:
-    """What the guest pastes gets into the terminal, and what a program copies there gets to him."""
+    """Check that the text clipboard works in both directions."""
     for right in ("paste", "copy"):
         await sharing.type(f"allow {right}")
         await sharing.until("Guests may use: ")
     await holds(page, "return allowed.length === 4")
     await page.run(
-        # a browser's own is empty
+        # the browser's own clipboard is empty
         'const event = new Event("paste"); event.clipboardData = {getData: () => "von hier"};'
         "text.dispatchEvent(event);"
         'act("k", "Insert", "s"); take = copied => { window.copied = copied }'
@@ -111,7 +109,7 @@ async def passes_text(page: Browser, sharing: Program, display: str, received: P
 
 
 async def passes_files(page: Browser, sharing: Program, kept: Path) -> None:
-    """What the guest drops on his page lies in the owner's folder, and what the owner puts there the guest fetches."""
+    """Check that the guest can upload to and download from the owner's transfer directory."""
     await page.run("offer([new File([new Uint8Array(3e6).fill(7)], '../Größe.bin')])")
     await sharing.until("asks for the upload")
     await sharing.type("allow upload download")
@@ -128,7 +126,7 @@ async def passes_files(page: Browser, sharing: Program, kept: Path) -> None:
 
 
 async def passes_pictures(page: Browser, display: str, folder: Path) -> None:
-    """What the guest pastes is in the desktop's clipboard as a picture, and one that is copied there gets to him."""
+    """Check that images pass through the clipboard in both directions."""
     clipboard = ["xclip", "-display", display, "-selection", "clipboard", "-t", "image/png"]
     await page.run(
         "const file = new File([new Uint8Array([137, 80, 78, 71, 13, 10, 26, 10]), 'a'.repeat(3e5)], 'image.png', "
@@ -146,7 +144,7 @@ async def passes_pictures(page: Browser, display: str, folder: Path) -> None:
 
 
 async def hears_sound(page: Browser, sharing: Program, place: str) -> None:
-    """What the desktop plays gets to the guest: a tone of 1,000 Hz."""
+    """Check that the guest receives a 1,000 Hz tone played on the desktop."""
     await page.run(
         "window.pitch = []; play = heard => {"
         "  const ups = []; samples(heard).forEach((now, at, all) => at > 1 && at % 2 && now > 0 && all[at - 2] <= 0 "
@@ -156,14 +154,14 @@ async def hears_sound(page: Browser, sharing: Program, place: str) -> None:
     await sharing.type("allow sound")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(beep, place, list[int](), lambda: 0)
-        # A busy machine drops pieces of it, and what was put together there sounds otherwise.
+        # A busy machine drops parts of the audio, and the pitch measured across such a splice is wrong.
         assert await holds(page, "return pitch.filter(one => one > 990 && one < 1010).length > 3")
         nursery.cancel_scope.cancel()
     await sharing.type("deny sound")
 
 
 async def breaks_a_policy(owner: Path, guest: Path, page: Browser, display: str) -> None:
-    """A guest agrees to a policy in words, and the session ends when the owner opens what it does not allow."""
+    """Check that the guest accepts a readable policy, and that opening a forbidden application ends the session."""
     policy = owner / "office.policy"
     policy.write_text(
         '[rights]\nmay = "mouse, paste"\nbegin = "mouse"\n[screen]\napplications = "xterm"\nothers = "end"\n'
@@ -189,7 +187,7 @@ async def breaks_a_policy(owner: Path, guest: Path, page: Browser, display: str)
     assert 'Only these applications are visible: "xterm"; the session ends' in " ".join(verdict["policy"])
 
 
-async def test_a_guest_sees_types_and_loses_the_keyboard_and_the_manifest_has_his_signature(folder: Path) -> None:
+async def test_shared_session_enforces_rights_and_records_guest_signature(folder: Path) -> None:
     received = folder / "received"
     received.touch()
     async with (

@@ -1,5 +1,5 @@
-"""What breaks while somebody is at a desktop: he is back in the same session, no button stays pressed, nothing recorded
-is lost.
+"""Faults during a shared session: the guest rejoins the same session, no button stays pressed, and no recording is
+lost.
 """
 
 import json
@@ -27,7 +27,7 @@ LEFT_BUTTON = 1 << 8
 
 
 class Page:
-    """A guest's page that shows every frame at once, and comes back as his browser does."""
+    """A simulated viewer that acknowledges every frame immediately and reconnects like the real one."""
 
     def __init__(self, url: str) -> None:
         self._port, self._path = int(url.split(":")[2].partition("/")[0]), f"/{url.split('/', 3)[3]}desk"
@@ -37,7 +37,7 @@ class Page:
     async def run(self) -> None:
         while True:
             try:
-                stream = await trio.open_tcp_stream("127.0.0.1", self._port)  # closed here, whatever comes of it
+                stream = await trio.open_tcp_stream("127.0.0.1", self._port)  # always closed by the block below
                 async with stream, trio.open_nursery() as nursery:
                     self._socket = await wrap_client_stream(nursery, stream, f"127.0.0.1:{self._port}", self._path)
                     while True:
@@ -76,7 +76,7 @@ async def guest(home: Path, invitation: str) -> AsyncIterator[tuple[Program, Pag
         nursery.cancel_scope.cancel()
 
 
-async def test_lines_programs_and_nodes_that_fail_leave_the_session_whole(tmp_path: Path) -> None:
+async def test_session_survives_connection_process_and_node_failures(tmp_path: Path) -> None:
     homes = Homes(tmp_path)
     homes.make([0, 1])
     async with AsyncExitStack() as stack:

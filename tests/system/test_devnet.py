@@ -1,6 +1,4 @@
-"""Real daemons over loopback and over a private Tor network: a recording that outlives its machine, and daemons that
-stop.
-"""
+"""Real daemons over loopback and a private Tor network: recovery after a machine is lost, and daemon shutdown."""
 
 import os
 import shutil
@@ -24,12 +22,12 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """A short path: sockets have names of 107 bytes."""
+    """A directory with a short path, because socket paths are limited to 107 bytes."""
     with tempfile.TemporaryDirectory(prefix="dn-") as name:
         yield Path(name)
 
 
-async def test_a_recording_is_played_from_the_others_after_its_machine_is_lost(folder: Path) -> None:
+async def test_recording_plays_from_replicas_after_machine_is_lost(folder: Path) -> None:
     source = folder / "input"
     source.write_bytes(os.urandom(9_000_000))
     async with devnet(folder / "net", 5, Carrier.LOOPBACK) as net:
@@ -39,7 +37,7 @@ async def test_a_recording_is_played_from_the_others_after_its_machine_is_lost(f
         made = await typed(home, "record", "--input", str(source), "--chunk-bytes", "2000000:4000000")
         await told(home, lambda facts: facts["sessions_replicated"] == 1)
 
-        # The machine is gone, but for the exported keys and what joins the network.
+        # Only the key export and the network configuration survive.
         lost.running.signal(signal.SIGKILL)
         await lost.running.wait()
         (folder / "phrase").write_text("correct horse battery\n")
@@ -74,19 +72,19 @@ async def test_a_recording_is_played_from_the_others_after_its_machine_is_lost(f
 
 
 @pytest.mark.long
-async def test_so_it_is_over_a_private_tor_network(folder: Path) -> None:
+async def test_loss_drill_passes_over_private_tor_network(folder: Path) -> None:
     said = await typed(folder, "devnet", "--nodes", "5", "--dir", str(folder / "net"), "--drill", seconds=420)
     assert said["same"]
     assert all(node["addresses"][0].startswith("/onion3/") for node in said["nodes"])
     assert said["recorded_s"] < said["replicated_s"] < said["lost_s"] < said["found_s"] < said["played_s"]
 
 
-async def test_the_loss_drill_needs_four_nodes(folder: Path) -> None:
+async def test_loss_drill_requires_four_nodes(folder: Path) -> None:
     few = await typed(folder, "devnet", "--nodes", "3", "--drill", expected=2)
     assert "4 nodes" in few["error"]
 
 
-async def test_a_daemon_stops_when_it_is_told_and_leaves_nothing_behind(folder: Path) -> None:
+async def test_sigterm_stops_daemon_and_removes_control_socket(folder: Path) -> None:
     async with devnet(folder, 2, Carrier.LOOPBACK) as net:
         await connected(net)
         one = net.nodes[0]
@@ -100,7 +98,7 @@ async def test_a_daemon_stops_when_it_is_told_and_leaves_nothing_behind(folder: 
         assert "lucid-node run" in said["reason"]
 
 
-async def test_a_home_has_one_daemon(folder: Path) -> None:
+async def test_second_daemon_in_data_directory_is_refused(folder: Path) -> None:
     async with devnet(folder, 2, Carrier.LOOPBACK) as net:
         await connected(net)
         said = await typed(net.nodes[0].home.path, "run", expected=3)
@@ -108,7 +106,7 @@ async def test_a_home_has_one_daemon(folder: Path) -> None:
         await told(net.nodes[0].home.path, lambda facts: len(facts["peers"]) == 1)
 
 
-async def test_a_home_that_joined_no_network_is_told_how(folder: Path) -> None:
+async def test_run_without_network_suggests_network_join(folder: Path) -> None:
     await typed(folder / "home", "init", "--insecure-plaintext-keys")
     said = await typed(folder / "home", "run", expected=2)
     assert "network join" in said["error"]

@@ -1,5 +1,5 @@
-"""`./lucid drill`, whole: from a Debian package over good and bad releases and a lost disk to the same node, and what
-its owner heard of it.
+"""The full `./lucid drill`: a Debian package, good and bad releases, a lost disk, the restore, and the resulting
+alerts.
 """
 
 import json
@@ -13,8 +13,8 @@ from node.exits import UNAVAILABLE
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
 
-@pytest.mark.timeout(1200)  # which its waits together may take on a busy machine
-def test_a_node_lives_through_updates_a_bad_release_and_the_loss_of_its_disk_and_tells_its_owner() -> None:
+@pytest.mark.timeout(1200)  # the sum of its waits on a busy machine
+def test_node_survives_bad_release_and_disk_loss_and_sends_alerts() -> None:
     done = subprocess.run(
         [sys.executable, "-P", "-m", "node.testbed.drill", "--json"], capture_output=True, text=True, check=False
     )

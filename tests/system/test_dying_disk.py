@@ -1,4 +1,4 @@
-"""A disk that takes nothing more is when a backup is wanted most."""
+"""Backups must work from a disk that no longer accepts writes, because that is when they are needed most."""
 
 import json
 import subprocess
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.system
 
 
 @pytest.mark.parametrize("fault", ["mount -o remount,ro disk", "! cat /dev/zero >disk/rest"], ids=["read-only", "full"])
-def test_a_home_is_backed_up_from_a_disk_that_takes_nothing(tmp_path, fault):
+def test_backup_works_from_read_only_or_full_disk(tmp_path, fault):
     if why := refusal():
         pytest.skip(f"no disk can be mounted here: {why}")
     script = f"""

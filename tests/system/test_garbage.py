@@ -1,4 +1,4 @@
-"""A running daemon and strangers that send garbage under every protocol that it says it serves."""
+"""Untrusted peers send garbage to a running daemon on every protocol that it advertises."""
 
 import tempfile
 from collections.abc import Iterator
@@ -33,7 +33,7 @@ GROWTH_KB_MAX: Final = 64 * 1024
 
 
 def nested(head: bytes, depth: int) -> bytes:
-    """A protobuf message within a message, and so on, under the field of that head."""
+    """Return a protobuf message nested `depth` times in the field with the tag `head`."""
     body = b""
     for _ in range(depth):
         body = head + prefix_length(body)
@@ -56,13 +56,13 @@ GARBAGE: Final = {
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """A short path: sockets have names of 107 bytes."""
+    """A directory with a short path, because socket paths are limited to 107 bytes."""
     with tempfile.TemporaryDirectory(prefix="dg-") as name:
         yield Path(name)
 
 
 class Strangers:
-    """Connections to one daemon, each by somebody that it has not met before."""
+    """Opens connections to one daemon, each with a new identity."""
 
     def __init__(self, node: NodeId, port: int) -> None:
         self._node, self._port = node, port
@@ -85,7 +85,7 @@ def memory_kb(node: DevNode) -> int:
 
 
 async def served(strangers: Strangers) -> list[str]:
-    """The protocols that the daemon names in its identify."""
+    """Return the protocols that the daemon advertises through identify."""
     one = await strangers.one()
     await one.open(1, IDENTIFY)
     await one.receives(frame(WINDOW, FIN, 1, 0))
@@ -97,7 +97,7 @@ async def served(strangers: Strangers) -> list[str]:
     return [name.decode() for name in _IDENTIFY.FromString(said).protocols]
 
 
-async def test_garbage_under_each_protocol_that_a_daemon_names_leaves_it_as_it_was(folder: Path) -> None:
+async def test_daemon_survives_garbage_on_every_advertised_protocol(folder: Path) -> None:
     async with devnet(folder, 2, Carrier.LOOPBACK) as net, AsyncExitStack() as until:
         await connected(net)
         victim, friend = net.nodes
@@ -109,7 +109,7 @@ async def test_garbage_under_each_protocol_that_a_daemon_names_leaves_it_as_it_w
         )
         before = memory_kb(victim)
 
-        silent = await strangers.one()  # opens a stream for each and says nothing
+        silent = await strangers.one()  # opens a stream for each protocol and sends nothing
         until.push_async_callback(silent.raw.aclose)
         for place, protocol in enumerate(protocols):
             await silent.open(2 * place + 1, protocol)
@@ -119,7 +119,7 @@ async def test_garbage_under_each_protocol_that_a_daemon_names_leaves_it_as_it_w
                 one = await strangers.one()
                 await one.open(1, protocol, garbage)
                 await one.send(frame(WINDOW, FIN, 1, 0), frame(YAMUX_PING, SYN, 0, 7))
-                await one.hears(frame(YAMUX_PING, ACK, 0, 7))  # or is hung up on
+                await one.hears(frame(YAMUX_PING, ACK, 0, 7))  # or is disconnected
                 await one.raw.aclose()
             said = await status(victim)
             assert friend.node.hex() in said["peers"], protocol

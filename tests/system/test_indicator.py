@@ -45,7 +45,7 @@ async def full_screen_terminal(display: str) -> AsyncIterator[str]:
         yield await xdotool(display, "search", "--sync", "--onlyvisible", "--class", "Work")
 
 
-async def test_buttons_work_and_the_keyboard_focus_stays_with_the_owners_window() -> None:
+async def test_buttons_work_without_taking_keyboard_focus() -> None:
     async with virtual_display(800, 600) as display, window_manager(display), full_screen_terminal(display) as terminal:
         await xdotool(display, "windowactivate", "--sync", terminal)
         async with owner_desktop(display) as (desktop, calls):
@@ -79,12 +79,12 @@ async def test_buttons_work_and_the_keyboard_focus_stays_with_the_owners_window(
         assert calls.warnings == []
 
 
-async def test_a_grant_needs_a_deliberate_click(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_grant_requires_deliberate_click(monkeypatch: pytest.MonkeyPatch) -> None:
     async with virtual_display(800, 600) as display, owner_desktop(display) as (desktop, calls):
         desktop.show(asking(1))
         await xdotool(display, "mousemove", *await enabled_button(display, "allow"), "mousedown", 1)
         first = await indicator(display)
-        desktop.show(asking(2))  # under the pressed button
+        desktop.show(asking(2))  # replace the prompt while the button is pressed
         await indicator(display, lambda found: found.pixels != first.pixels and not found.disabled)
         await xdotool(display, "mouseup", 1)
         await xdotool(display, "mousedown", 1, "mousemove", 5, 500, "mouseup", 1)  # released elsewhere
@@ -108,7 +108,7 @@ async def test_a_grant_needs_a_deliberate_click(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.parametrize("is_composited", [False, True])
-async def test_the_indicator_returns_whatever_is_done_to_it(is_composited: bool) -> None:
+async def test_indicator_is_restored_after_being_hidden_moved_or_killed(is_composited: bool) -> None:
     async with resizable("800x600") as display, window_manager(display), AsyncExitStack() as stack:
         if is_composited:
             await stack.enter_async_context(child(["xcompmgr", "-d", display]))
@@ -141,7 +141,7 @@ async def test_the_indicator_returns_whatever_is_done_to_it(is_composited: bool)
         assert calls.warnings == []
 
 
-async def test_the_hotkey_works_with_every_lock_key_and_layout() -> None:
+async def test_hotkey_works_with_every_lock_key_and_layout() -> None:
     async with virtual_display(800, 600) as display, owner_desktop(display) as (desktop, calls):
         assert desktop.hotkey == "Ctrl+Alt+End"
         desktop.show(WATCHED)
@@ -154,7 +154,7 @@ async def test_the_hotkey_works_with_every_lock_key_and_layout() -> None:
 
 
 @pytest.mark.parametrize(("taken", "hotkey"), [(KEYS[:1], "Ctrl+Alt+Insert"), (KEYS, "")])
-async def test_a_hotkey_of_another_program_is_left_alone(taken: tuple[str, ...], hotkey: str) -> None:
+async def test_hotkey_grabbed_by_another_program_is_not_taken(taken: tuple[str, ...], hotkey: str) -> None:
     async with virtual_display(800, 600) as display:
         with closing(open_display(display)) as other:
             for key in taken:
@@ -166,7 +166,7 @@ async def test_a_hotkey_of_another_program_is_left_alone(taken: tuple[str, ...],
                 assert ["other programs have taken" in warning for warning in calls.warnings] == [True] * (not hotkey)
 
 
-async def test_a_missing_display_or_library_is_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_missing_display_or_library_causes_warning(monkeypatch: pytest.MonkeyPatch) -> None:
     async with owner_desktop("wayland-9") as (desktop, calls):
         desktop.show(asking(1))
         assert desktop.hotkey == ""
@@ -181,7 +181,7 @@ async def test_a_missing_display_or_library_is_a_warning(monkeypatch: pytest.Mon
         assert "apt-get install libpangocairo-1.0-0" in warning
 
 
-async def test_sway_shows_the_indicator_above_a_full_screen_window() -> None:
+async def test_sway_shows_indicator_above_full_screen_window() -> None:
     assert shutil.which("grim"), "install grim to run the system tests"
     with tempfile.TemporaryDirectory(prefix="lucid-indicator-") as name:
         folder = Path(name)

@@ -1,4 +1,4 @@
-"""Questions as desktop notifications, against dunst on a private bus."""
+"""Permission prompts as desktop notifications, tested against dunst on a private bus."""
 
 import json
 import shutil
@@ -79,7 +79,7 @@ def asking(key: int, text: str, *, offers_once: bool = True) -> DesktopView:
     return DesktopView((), Question(key, text, offers_once), "")
 
 
-async def test_a_notification_answers_its_own_question(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_notification_action_answers_matching_prompt(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(view, "ARMING_S", 0)
     async with (
         virtual_display(800, 600) as display,
@@ -110,7 +110,7 @@ async def test_a_notification_answers_its_own_question(tmp_path: Path, monkeypat
             ["busctl", "--user", "emit", SERVER[1], SERVER[0], "ActionInvoked", "us", number, "allow"]
         )
         await click_notification(display)
-        await calls.expect((4, "deny"))  # and not the answer of a program that is not the server
+        await calls.expect((4, "deny"))  # the signal sent by a program other than the server was ignored
 
         monkeypatch.setattr(view, "ARMING_S", 3600)
         await ask(5, "click: allow")
@@ -131,7 +131,7 @@ async def test_stopping_closes_the_notification(tmp_path: Path, monkeypatch: pyt
         await until_displayed(0)
 
 
-async def test_the_indicator_suffices_without_a_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_indicator_works_without_notification_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with virtual_display(800, 600) as display, owner_desktop(display) as (desktop, calls):
         async with private_bus(tmp_path, monkeypatch):
             desktop.show(asking(1, "Allow?"))

@@ -68,7 +68,7 @@ async def survives_a_stall(window, daemon, received):
 
 
 async def survives_a_broken_connection(window, received):
-    """The page believes that it has sent keys which never reach the desktop, and then its connection breaks."""
+    """Drop keys that the viewer considers sent, break its connection, and check that it resends them."""
     await window.page.run("socket.send = () => { window.swallowed = (window.swallowed ?? 0) + 1 }")
     await window.xdotool("type", "lost ")
     await window.until("window.swallowed > 4")
@@ -114,7 +114,7 @@ async def moves_to_a_second_tab_and_back(window, url):
 
 
 @pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
-async def test_a_guest_signs_only_what_they_agreed_to_and_saw_and_works_only_on_a_live_picture(folder, kind):
+async def test_guest_signs_only_seen_frames_and_input_needs_live_video(folder, kind):
     received, policy = folder / "received", folder / "policy"
     received.touch()
     policy.write_text('[rights]\nmay = "keyboard, mouse"\nbegin = "keyboard, mouse"\n')
@@ -152,7 +152,7 @@ async def test_a_guest_signs_only_what_they_agreed_to_and_saw_and_works_only_on_
         assert seen["same"] == seen["signed"] > 0
 
 
-async def test_a_guest_who_types_into_the_owners_terminal_gains_nothing(folder):
+async def test_guest_cannot_gain_rights_through_owners_terminal(folder):
     log = folder / "terminal"
     log.touch()
 
@@ -196,7 +196,7 @@ async def test_a_guest_who_types_into_the_owners_terminal_gains_nothing(folder):
             await shown("To verify it")
 
 
-async def test_the_owner_answers_and_stops_on_the_indicator_and_a_guest_cannot_answer_there(folder):
+async def test_indicator_accepts_clicks_from_owner_but_not_guest(folder):
     async with (
         two_nodes(folder) as (owner, guest, _),
         windowed("chromium") as window,
@@ -240,7 +240,7 @@ async def test_the_owner_answers_and_stops_on_the_indicator_and_a_guest_cannot_a
         (("--files", "x", "--policy", "POLICY"), "no file transfers"),
     ],
 )
-async def test_options_that_cannot_be_obeyed_are_refused(folder, options, cause):
+async def test_conflicting_share_options_are_rejected(folder, options, cause):
     (policy := folder / "policy").write_text('[rights]\nmay = "mouse"\n')
     homes = Homes(folder)
     homes.make([0])
@@ -249,7 +249,7 @@ async def test_options_that_cannot_be_obeyed_are_refused(folder, options, cause)
     assert (done.returncode, cause in done.stderr.decode()) == (2, True)
 
 
-async def test_share_obeys_the_settings_for_frame_rate_and_audit_trail(folder):
+async def test_share_applies_frame_rate_and_audit_settings(folder):
     homes = Homes(folder)
     homes.make([0])
     homes.set(0, "[record]\nfps = 15\naudit = false\n")
@@ -268,7 +268,7 @@ async def test_share_obeys_the_settings_for_frame_rate_and_audit_trail(folder):
         assert b"15 fps" in (folder / "bundle").read_bytes()
 
 
-async def test_a_pause_disconnects_an_rdp_client_and_its_user_is_told_why(folder, walls):
+async def test_pause_disconnects_rdp_client_and_reports_reason(folder, walls):
     async with (
         two_nodes(folder) as (owner, guest, _),
         virtual_display(1100, 800) as display,

@@ -1,4 +1,4 @@
-"""A node that goes for good: whoever relied on it never has a copy less."""
+"""A node leaves the network permanently without reducing any owner's replica count."""
 
 import os
 from pathlib import Path
@@ -11,7 +11,7 @@ from tests.system.homes import Homes, typed
 pytestmark = pytest.mark.system
 
 
-async def test_a_holder_leaves_when_others_have_what_it_held(tmp_path: Path) -> None:
+async def test_storage_node_leaves_after_transferring_replicas(tmp_path: Path) -> None:
     homes, source = Homes(tmp_path), tmp_path / "source"
     source.write_bytes(os.urandom(500_000))
     homes.make(range(5))

@@ -1,6 +1,4 @@
-"""A holder that lies about everything that it holds, among daemons over loopback: nothing is lost by it, and it is
-replaced.
-"""
+"""A dishonest storage node among daemons over loopback causes no data loss and is replaced."""
 
 import os
 import shutil
@@ -23,15 +21,15 @@ HONEST: Final = (0, 2, 4)
 
 @pytest.fixture
 def homes() -> Iterator[Homes]:
-    with tempfile.TemporaryDirectory(prefix="li") as name:  # short: sockets have names of 107 bytes
+    with tempfile.TemporaryDirectory(prefix="li") as name:  # short, because socket paths are limited to 107 bytes
         yield Homes(Path(name), programs={LIAR: [sys.executable, "-P", "-m", "tests.system.liar"]})
 
 
-async def test_a_holder_that_lies_spoils_no_restore_and_is_replaced(homes: Homes) -> None:
-    """HOURs of 3 s, so that it is replaced after 72 s, and at once by whom it has shown a false segment.
+async def test_dishonest_storage_node_cannot_corrupt_restore_and_is_replaced(homes: Homes) -> None:
+    """With epochs of 3 s it is replaced after 72 s, or immediately by a node to which it sent a false segment.
 
-    Of the four nodes besides the owner three take each file, the liar among them for some; in the end it is the honest
-    three.
+    Each file goes to three of the four nodes other than the owner, for some files including the dishonest one. In the
+    end the three honest nodes hold everything.
     """
     homes.make(range(5), "slot_s=1", "hour_slots=3", "era_hours=100", "rank_ms=100", "vote_ms=650", "month_hours=100")
     source, out = homes.folder / "input", homes.folder / "out"

@@ -1,4 +1,4 @@
-"""Lip-sync: a flash on the screen with each beep, and both in the one MP4 that `play` writes."""
+"""Lip sync: the screen flashes with each beep, and both must coincide in the MP4 that `play` writes."""
 
 import os
 import re
@@ -24,11 +24,11 @@ pytestmark = pytest.mark.system
 
 BRIGHT = 128
 APART_MS = 250
-"""Of two processes on a busy machine; `-s` shows what it was."""
+"""The allowed offset between two processes on a busy machine. `-s` prints the measured values."""
 
 
 class Lamp:
-    """A screen that can be lit."""
+    """A screen that can be filled with a colour."""
 
     def __init__(self, display: str) -> None:
         self._connection = open_display(display)
@@ -37,7 +37,7 @@ class Lamp:
         self.light(0x101010)
 
     def light(self, colour: int) -> int:
-        """Light it, and tell the time."""
+        """Fill the screen, and return the time in Unix milliseconds."""
         self._gc.change(foreground=colour)
         self._root.fill_rectangle(self._gc, 0, 0, 320, 240)
         self._connection.sync()
@@ -48,7 +48,7 @@ class Lamp:
 
 
 async def flashes(video: Path) -> list[int]:
-    """When the picture becomes bright, ms."""
+    """Return the times at which the video turns bright, in ms."""
     shown = ["-vf", "signalstats,metadata=print:key=lavfi.signalstats.YAVG:file=-", "-f", "null", "-"]
     done = await trio.run_process(
         ["ffmpeg", "-v", "error", "-copyts", "-i", str(video), "-an", "-fps_mode", "passthrough", *shown],
@@ -60,7 +60,7 @@ async def flashes(video: Path) -> list[int]:
     return [round(1000 * at) for (at, now), (_, before) in zip(lit[1:], lit, strict=False) if now and not before]
 
 
-async def test_a_beep_is_heard_when_its_flash_is_seen(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_audio_and_video_are_in_sync(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     home, beeps = tmp_path / "home", list[int]()
     assert lucid(home, "init", "--insecure-plaintext-keys").returncode == 0
     async with virtual_display(320, 240) as display, sound_server(tmp_path) as place, trio.open_nursery() as nursery:

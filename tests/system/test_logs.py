@@ -1,6 +1,4 @@
-"""What a daemon logs, in both forms and with all it has to say, holds no secret: none that it was given, none that it
-made.
-"""
+"""The daemon's debug log, as text or JSON, contains no supplied or generated secret."""
 
 import base64
 import json
@@ -25,7 +23,7 @@ pytestmark = pytest.mark.system
 PHRASE = "canary-passphrase-5193"
 TITLE = "canary-of-a-session-title-8842"
 BRIDGE = "192.0.2.77:443 4352C5A2D7B1E0F94352C5A2D7B1E0F94352C5A2"
-"""In the network that is for documentation, and tor's proxy keeps it from there."""
+"""An address in the documentation range. tor's proxy setting prevents connections to it."""
 
 
 @pytest.fixture
@@ -51,7 +49,7 @@ def spellings(secret: bytes) -> set[str]:
     "torrc", [f"UseBridges 1\nBridge {BRIDGE}\n", f"Bridge {BRIDGE} nonsense\n"], ids=["good", "bad"]
 )
 @pytest.mark.parametrize("form", ["text", "json"])
-async def test_no_secret_gets_into_the_log(folder: Path, form: str, torrc: str, no_network: str) -> None:
+async def test_log_contains_no_secrets(folder: Path, form: str, torrc: str, no_network: str) -> None:
     home, log = folder / "home", folder / "log"
     (folder / "phrase").write_text(PHRASE + "\n")
     (folder / "input").write_text(TITLE * 1000)

@@ -172,7 +172,7 @@ async def prepare(needs: Prerequisites, directory: Path) -> AsyncIterator[Termin
 @pytest.mark.parametrize(
     "name", [name for name in PAGES if any(command.is_run for command in commands((ROOT / name).read_text()))]
 )
-async def test_each_command_works_and_prints_what_the_page_shows(name: str, tmp_path: Path) -> None:
+async def test_manual_commands_run_and_print_documented_output(name: str, tmp_path: Path) -> None:
     page = (ROOT / name).read_text()
     outdated = dict[tuple[int, int], str]()
     async with prepare(PREREQUISITES.get(name, Prerequisites()), tmp_path) as terminal:

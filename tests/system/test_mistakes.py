@@ -1,4 +1,4 @@
-"""What owners do to their nodes by mistake: each is survived, and told with its mend."""
+"""The node survives operator mistakes, and reports each with a fix."""
 
 import os
 import shutil
@@ -21,7 +21,7 @@ __all__ = ["no_network"]
 pytestmark = pytest.mark.system
 
 
-async def test_a_frozen_daemon_holds_up_neither_status_nor_a_recording(tmp_path: Path) -> None:
+async def test_frozen_daemon_blocks_neither_status_nor_recording(tmp_path: Path) -> None:
     homes = Homes(tmp_path)
     homes.make([0])
     home, source = homes.path(0), tmp_path / "source"
@@ -47,7 +47,7 @@ async def test_a_frozen_daemon_holds_up_neither_status_nor_a_recording(tmp_path:
         assert answer(lucid(home, "verify", str(made["session"])))["valid"]
 
 
-async def test_a_node_that_reaches_no_network_records_and_says_how_far_it_is(tmp_path: Path, no_network: str) -> None:
+async def test_offline_node_records_and_reports_bootstrap_state(tmp_path: Path, no_network: str) -> None:
     homes = Homes(tmp_path, torrc=no_network)
     homes.make([0])
     home, source = homes.path(0), tmp_path / "source"
@@ -56,7 +56,7 @@ async def test_a_node_that_reaches_no_network_records_and_says_how_far_it_is(tmp
         await awaited("daemon", lambda: answers(home))
         asleep = lucid(home, "status")
         told: Any = answer(asleep)
-        if asleep.returncode:  # its first second or two
+        if asleep.returncode:  # during its first second or two
             assert (asleep.returncode, told["running"], told["daemon"]) == (3, False, "starting")
         else:
             assert (told["running"], told["tor"]["state"]) == (True, "bootstrapping")
@@ -113,7 +113,7 @@ sys.exit(main(sys.argv[2:]))
 """
 
 
-async def test_what_nobody_foresaw_ends_a_part_and_neither_the_node_nor_a_recording(tmp_path: Path) -> None:
+async def test_unexpected_exception_restarts_component_and_recording_survives(tmp_path: Path) -> None:
     (unharmed := tmp_path / "unharmed").mkdir()
     program = (sys.executable, "-P", "-c", FAILING)
     homes = Homes(tmp_path, programs={0: (*program, str(tmp_path)), 1: (*program, str(unharmed))})
@@ -143,7 +143,7 @@ async def test_what_nobody_foresaw_ends_a_part_and_neither_the_node_nor_a_record
     assert log.count("node.up") == 3
 
 
-async def test_an_identity_that_runs_twice_is_told_by_both_of_its_nodes(tmp_path: Path) -> None:
+async def test_duplicate_identity_is_reported_by_both_nodes(tmp_path: Path) -> None:
     homes = Homes(tmp_path)
     homes.make([0, 1])
     shutil.copytree(homes.path(1), homes.path(2))

@@ -1,6 +1,4 @@
-"""Daemons of the release 7bd35fb and of this checkout in one network: each replicates to the other and restores from
-it.
-"""
+"""Daemons of release 7bd35fb and of this checkout in one network replicate to and restore from each other."""
 
 import shutil
 import sys
@@ -23,7 +21,7 @@ OLD_OWNER, NEW_OWNER, OLD_HOLDER = 1, 2, 3
 
 @pytest.fixture
 def released(tmp_path):
-    """The command that runs the release, in this environment."""
+    """The command that runs the old release in this environment."""
     with tarfile.open(SOURCE) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none
         archive.extractall(tmp_path / "release")
@@ -33,7 +31,7 @@ def released(tmp_path):
 @pytest.mark.parametrize(
     "lose_disks", [False, pytest.param(True, marks=pytest.mark.long)], ids=["replicate", "restore"]
 )
-async def test_both_versions_replicate_to_each_other_and_restore_after_a_lost_disk(tmp_path, released, lose_disks):
+async def test_old_and_new_versions_replicate_and_restore_mutually(tmp_path, released, lose_disks):
     homes = Homes(tmp_path, programs={OLD_OWNER: released, OLD_HOLDER: released})
     homes.make(range(4), *FAST)
     (passphrase := tmp_path / "passphrase").write_text("correct horse battery\n")
@@ -105,7 +103,7 @@ async def test_both_versions_replicate_to_each_other_and_restore_after_a_lost_di
 
         await lose_disk_and_restore(OLD_OWNER)
 
-    # Only a daemon of the release is left to restore from; and the release's home is upgraded.
+    # Restore with only old-release daemons running, then upgrade the old release's data directory.
     homes.programs = {0: released, OLD_HOLDER: released}
     async with AsyncExitStack() as stack:
         for number in (0, OLD_HOLDER):

@@ -1,4 +1,4 @@
-"""A daemon moves to another onion on a private Tor network: both are dialled by a stranger, also after a kill."""
+"""Onion address rotation on a private Tor network: the old and new addresses both work, even after a kill."""
 
 import signal
 import tempfile
@@ -13,8 +13,8 @@ from tests.system.test_torfaults import answers
 pytestmark = pytest.mark.system
 
 
-async def test_a_node_is_met_at_its_new_onion_and_at_the_old_one(private_tor: PrivateTor) -> None:
-    with tempfile.TemporaryDirectory(prefix="on") as name:  # short: sockets have names of 107 bytes
+async def test_old_and_new_onion_addresses_are_reachable_after_rotation(private_tor: PrivateTor) -> None:
+    with tempfile.TemporaryDirectory(prefix="on") as name:  # short, because socket paths are limited to 107 bytes
         homes = Homes(Path(name), private_tor.torrc)
         homes.make(range(2))
         async with homes.daemon(0):

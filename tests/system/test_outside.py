@@ -62,7 +62,7 @@ USES: dict[str, Callable[[Path], None]] = {
 
 
 @pytest.mark.parametrize("name", USES)
-def test_no_program_tries_an_outside_host_and_a_planted_query_is_noticed(name: str, tmp_path: Path) -> None:
+def test_no_external_connections_and_planted_query_is_detected(name: str, tmp_path: Path) -> None:
     if shutil.which("strace") is None or subprocess.run([*UNSHARE, "sh", "-c", DEAD_END], check=False).returncode:
         pytest.skip("this needs strace, and a network namespace with veth interfaces")
     if name == "mongodb":
@@ -75,14 +75,14 @@ def test_no_program_tries_an_outside_host_and_a_planted_query_is_noticed(name: s
     ("torrc", "is_allowed"),
     [("DisableNetwork 1\n#DirAuthority a 127.0.0.1:1 F\n", False), ("DisableNetwork 1\nHTTPSProxy 127.0.0.1:1", True)],
 )
-def test_tor_is_not_started_for_the_public_network(torrc: str, is_allowed: bool, tmp_path: Path) -> None:
+def test_tests_may_not_start_tor_for_public_network(torrc: str, is_allowed: bool, tmp_path: Path) -> None:
     (tmp_path / "torrc").write_text(torrc)
     command = ["tor", "--verify-config", "--defaults-torrc", "/dev/null", "-f", str(tmp_path / "torrc")]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode == 0, "may not start tor" not in done.stdout) == (is_allowed, is_allowed)
 
 
-def test_outside_addresses_are_found_in_a_trace() -> None:
+def test_external_addresses_are_parsed_from_trace() -> None:
     v4 = '{{sa_family=AF_INET, sin_port=htons(443), sin_addr=inet_addr("{}")}}'.format
     v6 = (
         '{{sa_family=AF_INET6, sin6_port=htons(443), sin6_flowinfo=htonl(0), inet_pton(AF_INET6, "{}", &sin6_addr)}}'

@@ -1,5 +1,5 @@
-"""A node's page and API beside a daemon that runs: signed in by a link, read by a program, and a proof taken that
-verifies elsewhere.
+"""The web UI and API of a running daemon: sign-in by link, access by token, and a proof bundle that verifies
+elsewhere.
 """
 
 import json
@@ -19,7 +19,7 @@ from tests.system.homes import Homes, typed
 pytestmark = pytest.mark.system
 
 
-async def test_a_recording_is_seen_labelled_and_proven_by_the_page_of_its_node(tmp_path: Path) -> None:
+async def test_web_api_lists_labels_and_exports_recording(tmp_path: Path) -> None:
     homes, port, source = Homes(tmp_path), free_port(), tmp_path / "source"
     source.write_bytes(os.urandom(100_000))
     homes.make([0])
@@ -64,7 +64,7 @@ async def test_a_recording_is_seen_labelled_and_proven_by_the_page_of_its_node(t
 
 
 def first_events(url: str, token: str, count: int) -> list[Any]:
-    """What the first so many events say."""
+    """Return the data of the first `count` server-sent events."""
     with httpx.stream("GET", url, headers={"authorization": f"Bearer {token}"}, timeout=60) as events:
         told = (json.loads(line[6:]) for line in events.iter_lines() if line.startswith("data: "))
         return list(islice(told, count))

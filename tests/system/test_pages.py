@@ -1,6 +1,4 @@
-"""The pages of a real daemon: a person looks at each, says something of a session, and takes its proof; all without a
-script.
-"""
+"""The web UI of a real daemon: view every page, annotate a session and download its proof, all without JavaScript."""
 
 import re
 import tempfile
@@ -29,7 +27,7 @@ AXE = PROGRAM.parent / "node_modules" / "axe-core" / "axe.min.js"
 LABEL = "<img src=x onerror=alert(1)>"
 LOOK = "return axe.run().then(found => found.violations.map(one => one.id + ': ' + one.nodes[0].html))"
 LOADED_MAX = 12, 150_000
-"""Requests and bytes of a page that was never shown before: over Tor each takes its time."""
+"""The limits on requests and bytes for an uncached page, because both are slow over Tor."""
 SIZE = """const loaded = [...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")]
 return [loaded.length, loaded.reduce((sum, one) => sum + one.transferSize, 0)]"""
 PAGES = (
@@ -53,7 +51,7 @@ def folder() -> Iterator[Path]:
         yield Path(name)
 
 
-async def test_a_person_gets_along_with_every_page(folder: Path) -> None:
+async def test_every_page_loads_is_accessible_and_its_forms_work(folder: Path) -> None:
     homes, port = Homes(folder), free_port()
     homes.make([0])
     settings = (homes.path(0) / "config.toml").read_text()
@@ -91,7 +89,7 @@ async def test_a_person_gets_along_with_every_page(folder: Path) -> None:
         await homes.until(0, lambda facts: facts["account"]["address"] != made_by)
 
 
-async def test_a_recording_plays_in_the_browser_from_any_moment_on(folder: Path) -> None:
+async def test_recording_plays_and_seeks_in_browser(folder: Path) -> None:
     homes, port = Homes(folder), free_port()
     homes.make([0])
     settings = (homes.path(0) / "config.toml").read_text()
@@ -121,7 +119,7 @@ async def test_a_recording_plays_in_the_browser_from_any_moment_on(folder: Path)
             await homes.until(0, lambda facts: facts["web"] is not None)
             await _signed_in(tab, where, Home(homes.path(0)))
             await _sought(tab, f"{where}/play/{made['session']}")
-        await tab.run("video.dispatchEvent(new Event('error'))")  # as when the rest of a long film does not come
+        await tab.run("video.dispatchEvent(new Event('error'))")  # as when loading a long video fails midway
         await _until(tab, "return lost.textContent === lost.dataset.says")
         async with homes.daemon(0):
             await _until(tab, "return !lost.textContent && video.readyState > 1 && video.currentTime > 4")
@@ -138,7 +136,7 @@ async def _signed_in(tab: Browser, where: str, home: Home) -> None:
 
 
 async def _sought(tab: Browser, page: str) -> None:
-    """A recording is shown, and its last event's moment; its audit trail is searched."""
+    """Play a recording, seek to its last event, and search its audit trail."""
     await tab.show(page)
     await _until(tab, "return video.readyState > 1 && video.videoWidth === 640")
     await tab.run("document.querySelector('#events li:last-child a').click()")
@@ -153,7 +151,7 @@ async def _until(tab: Browser, holds: str) -> None:
 
 
 async def _handed_to_an_auditor(tab: Browser, where: str, place: str) -> None:
-    """One link opens a proof that checks itself, to somebody who has not signed in, until it is taken back."""
+    """Check that an auditor link opens a self-verifying proof without sign-in, until the link is revoked."""
     await tab.show(where + place)
     await tab.send(f"{place}/link")
     await tab.says("Link for an auditor")
@@ -172,7 +170,7 @@ async def _handed_to_an_auditor(tab: Browser, where: str, place: str) -> None:
 
 
 async def _looked_at(where: str, pages: list[str], home: Home, folder: Path) -> None:
-    """Each page in a browser: nothing is in the way of keyboards and screen readers. Then somebody sees to his keys."""
+    """Check each page's size and accessibility in a browser, then export, test and rotate the keys."""
     axe, secret = await trio.Path(AXE).read_text(), Accounts(home.web).add("ann", "operator", b"correct horse")
     async with browser("chromium", folder) as tab:
         await tab.show(f"{where}/login")

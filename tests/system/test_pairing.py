@@ -1,6 +1,4 @@
-"""Two real daemons of one owner over loopback: paired by a file and a code, edited while both are down, and the same
-when they meet.
-"""
+"""Two devices of one owner are paired by file and code, edited while offline, and converge when they reconnect."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -27,13 +25,13 @@ async def running(*homes: Path) -> AsyncIterator[None]:
 
 
 async def said(home: Path, holds: Callable[[Facts], bool]) -> Facts:
-    """What a daemon's annotations say of the one session as soon as it is so."""
+    """Wait until the only session's annotations meet the condition, and return them."""
     facts = await told(home, lambda facts: any(map(holds, facts["sessions"])), "annotations")
     (row,) = facts[-1]["sessions"]
     return dict(row)
 
 
-async def test_edits_of_two_devices_made_apart_merge_when_they_meet(folder: Path) -> None:
+async def test_offline_edits_of_paired_devices_merge_on_reconnect(folder: Path) -> None:
     desk, laptop, port = folder / "desk", folder / "laptop", free_port()
     await typed(desk, "init", "--insecure-plaintext-keys")
     settings = desk / "config.toml"

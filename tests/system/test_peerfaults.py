@@ -1,4 +1,4 @@
-"""Half of a network's nodes gone at once, and what the others make of it: real daemons over loopback."""
+"""Half of a network's nodes fail at once, with real daemons over loopback."""
 
 import os
 import signal
@@ -17,21 +17,21 @@ pytestmark = pytest.mark.system
 OWNER: Final = 1
 STAY: Final = (0, OWNER, 2)
 GO: Final = {3: signal.SIGKILL, 4: signal.SIGKILL, 5: signal.SIGSTOP}
-"""The last of them is the most silent: its connections stay open, and nothing comes through them."""
+"""The frozen node is the hardest to detect: its connections stay open but carry no data."""
 NEW: Final = 6
 
 
 @pytest.fixture
 def homes() -> Iterator[Homes]:
-    with tempfile.TemporaryDirectory(prefix="pf") as name:  # short: sockets have names of 107 bytes
+    with tempfile.TemporaryDirectory(prefix="pf") as name:  # short, because socket paths are limited to 107 bytes
         yield Homes(Path(name))
 
 
-async def test_the_nodes_that_are_left_notice_go_on_and_replicate_again(homes: Homes) -> None:
-    """HOURs of 3 s, so that a holder without a passed challenge for a day is replaced after 72 s.
+async def test_surviving_nodes_detect_failures_and_re_replicate(homes: Homes) -> None:
+    """Epochs last 3 s, so a storage node that passes no challenge for a network day is replaced after 72 s.
 
-    Of five others three held each file, so three gone have held some of all; three are left with a newcomer, and each
-    has to hold all in the end.
+    Each file is on three of the five other nodes, so losing three costs every file a replica. With a new node, three
+    remain, and each must hold every file in the end.
     """
     homes.make(range(7), "slot_s=1", "hour_slots=3", "era_hours=100", "rank_ms=100", "vote_ms=650", "month_hours=100")
     source = homes.folder / "input"
@@ -51,7 +51,7 @@ async def test_the_nodes_that_are_left_notice_go_on_and_replicate_again(homes: H
             await homes.until(number, lambda facts: not gone & set(facts["peers"]))
         await homes.met(STAY)
         await until.enter_async_context(homes.daemon(NEW))
-        for number in STAY:  # what the newcomer says of itself reaches them all
+        for number in STAY:  # the new node's directory entry reaches them all
             await homes.until(number, lambda facts: facts["directory"] == 7)
         for number in {*STAY, NEW} - {OWNER}:
             await homes.until(number, lambda facts: facts["replicas_held"] == files)

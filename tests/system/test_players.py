@@ -1,6 +1,4 @@
-"""A real browser plays what `play` writes: at the right length and speed, in each size, with the pictures that were
-recorded.
-"""
+"""A real browser plays the output of `play` with the right duration, speed, resolutions and frames."""
 
 import io
 import subprocess
@@ -19,7 +17,7 @@ pytestmark = pytest.mark.system
 
 
 def frame(recording: bytes, second: float) -> Image.Image:
-    """What FFmpeg shows of one epoch at a time."""
+    """Return the frame at a given time of one segment, decoded by FFmpeg."""
     command = [
         "ffmpeg",
         "-v",
@@ -44,7 +42,7 @@ def difference(one: Image.Image, other: Image.Image) -> float:
     return max(ImageStat.Stat(ImageChops.difference(one.convert("RGB"), other.convert("RGB"))).mean)
 
 
-async def test_a_browser_follows_a_screen_that_changed_its_size(tmp_path: Path) -> None:
+async def test_browser_plays_video_with_resolution_change(tmp_path: Path) -> None:
     small, large = picture("320x240", 10, 4), picture("640x360", 10, 4)
     film = movie([RecordedStream(lambda: [since_opening(small, 500) + since_opening(large, 6500)])])
     file = tmp_path / "film.mp4"
@@ -63,7 +61,7 @@ async def test_a_browser_follows_a_screen_that_changed_its_size(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("browser", BROWSERS)
-async def test_a_browser_plays_the_reencoded_start_of_a_clip_and_the_copied_rest(browser: str, tmp_path: Path) -> None:
+async def test_browser_plays_clip_with_reencoded_start(browser: str, tmp_path: Path) -> None:
     recording = picture("320x240", 10, 6)
     file = tmp_path / "clip.mp4"
     file.write_bytes(b"".join(movie([RecordedStream(lambda: [since_opening(recording, 500)])], (), (1500, 5000)).parts))

@@ -1,4 +1,4 @@
-"""Pop-ups that a real mouse opens in a covered window of a real program are covered in every picture."""
+"""Pop-ups opened with a real mouse from a redacted window of a real program are redacted in every frame."""
 
 import json
 from collections.abc import AsyncIterator, Callable
@@ -38,7 +38,7 @@ PAGE = f"""<title>My Bank</title><style>body > * {{ display: block; margin: 10px
 
 
 class Watch:
-    """Pictures of a screen under several policies."""
+    """Grabs frames of a screen under several redaction policies."""
 
     def __init__(self, display: str, policies: list[RedactionRules], stack: ExitStack) -> None:
         self.display, self._connection = display, stack.enter_context(closing(open_display(display)))
@@ -65,7 +65,7 @@ class Watch:
         return found
 
     def visible(self) -> dict[RedactionRules, int]:
-        """Count, for each policy, the bytes of a picture that are neither stripes nor background."""
+        """Count, for each policy, the bytes of a frame that are neither stripes nor background."""
         pictures = {policy: bytearray(grabber.grab().planes[0]) for policy, grabber in self._grabbers.items()}
         for picture in pictures.values():
             del picture[3::4]
@@ -78,7 +78,7 @@ class Watch:
                 await trio.sleep(0.02)
 
     async def opens(self, what: str, *actions: object, then: tuple[object, ...] = ("key", "Escape")) -> None:
-        """Open a pop-up and close it again. No picture in between may show anything."""
+        """Open and close a pop-up, asserting that every frame in between is fully redacted."""
         before, pictures = self.windows(), iter(range(8, -1, -1))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(xdotool, self.display, *actions)
@@ -131,7 +131,7 @@ async def act_on(display: str, title: str, action: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
-async def test_the_popups_of_a_covered_browser_window_are_covered(kind: str, tmp_path: Path) -> None:
+async def test_popups_of_redacted_browser_window_are_redacted(kind: str, tmp_path: Path) -> None:
     (tmp_path / "bank.html").write_text(PAGE)
     async with windowed(kind) as window:
         await window.page.show(tmp_path / "bank.html")
@@ -147,7 +147,7 @@ async def test_the_popups_of_a_covered_browser_window_are_covered(kind: str, tmp
 
 
 @pytest.mark.parametrize("toolkit", ["gtk", "qt"])
-async def test_the_popups_and_dialogs_of_a_covered_window_are_covered(toolkit: str) -> None:
+async def test_popups_and_dialogs_of_redacted_window_are_redacted(toolkit: str) -> None:
     async with program(toolkit) as display:
         await act_on(display, "News", "windowminimize")
         await act_on(display, "My Bank", "windowactivate")
@@ -163,7 +163,7 @@ async def test_the_popups_and_dialogs_of_a_covered_window_are_covered(toolkit: s
 
 
 @pytest.mark.parametrize("toolkit", ["gtk", "qt"])
-async def test_the_menu_of_another_window_of_the_same_program_stays_visible(toolkit: str) -> None:
+async def test_menu_of_sibling_window_stays_visible(toolkit: str) -> None:
     async with program(toolkit) as display:
         await act_on(display, "News", "windowactivate")
         with ExitStack() as stack:
@@ -173,7 +173,7 @@ async def test_the_menu_of_another_window_of_the_same_program_stays_visible(tool
             await watch.until("the menu shows", lambda: watch.visible()[BY_TITLE] > whole_window, covered=False)
 
 
-async def test_the_audit_trail_has_no_title_of_a_covered_window_or_of_its_dialog() -> None:
+async def test_audit_trail_omits_titles_of_redacted_window_and_dialog() -> None:
     send, receive = trio.open_memory_channel[Piece](100)
 
     async def next_title() -> object:
@@ -196,7 +196,7 @@ async def test_the_audit_trail_has_no_title_of_a_covered_window_or_of_its_dialog
         stop.set()
 
 
-async def test_windows_without_a_class_and_popups_that_outlive_their_owner_stay_covered() -> None:
+async def test_classless_windows_and_orphaned_popups_stay_redacted() -> None:
     async with virtual_display(1000, 700) as display, window_manager(display):
         with ExitStack() as stack:
             watch = Watch(display, [RedactionRules(windows=("überweisung",))], stack)

@@ -27,12 +27,12 @@ NAMES = {
     for name in re.findall(r"`(\w+)`", names)
 }
 SCREEN = "3ac80aae46b8b381bb3e2b886aeb1de884ebeb3288bce565c23929db19a9f467"
-"""The released home's recording of a screen."""
+"""The ID of the screen recording in the released data directory."""
 
 
-def test_the_page_has_every_released_name_and_each_that_an_example_takes() -> None:
+def test_docs_list_every_released_and_imported_name() -> None:
     lines = [line.split()[:2] for line in (RELEASED / "names.txt").read_text().splitlines()]
-    released = {(import_module(module).__name__, name) for module, name in lines}  # under today's name of its module
+    released = {(import_module(module).__name__, name) for module, name in lines}  # under the module's current name
     assert sorted(released - NAMES) == []
     assert [(module, name) for module, name in sorted(NAMES) if not hasattr(import_module(module), name)] == []
     packages = "consensus|pipeline|node|netsim"
@@ -40,8 +40,10 @@ def test_the_page_has_every_released_name_and_each_that_an_example_takes() -> No
     assert {(module, name) for module, names in taken for name in names.split(", ")} <= NAMES
 
 
-async def test_each_example_says_what_its_remarks_say(tmp_path: Path) -> None:
-    """In a folder with a proof and its network's file, and a home whose node runs."""
+async def test_example_output_matches_its_comments(tmp_path: Path) -> None:
+    """The examples run in a directory with a proof bundle, its network file, and the data directory of a running
+    node.
+    """
     released, homes = tmp_path / "released", Homes(tmp_path / "homes")
     packed = (RELEASED / "b870cf2.tar.zst").read_bytes()
     with zstandard.ZstdDecompressor().stream_reader(packed) as plain, tarfile.open(fileobj=plain, mode="r|") as whole:

@@ -1,5 +1,5 @@
-"""Somebody at a fresh desktop with a stock RDP client: Remmina and xfreerdp on a screen of their own, two nodes, xrdp
-at the owner's.
+"""Sharing a fresh desktop over RDP: stock Remmina and xfreerdp on a separate display, two nodes, and the owner's
+xrdp.
 """
 
 import sys
@@ -27,7 +27,7 @@ __all__ = ["walls"]  # a fixture
 pytestmark = pytest.mark.system
 
 CLICK = b"\x1b[M "
-"""How a terminal begins to tell a program of a click."""
+"""The start of the escape sequence with which a terminal reports a click."""
 TAKES = "stty -icanon; printf '\\033[?1000h'; cat > {}"
 ANSWERS = """
 import os, sys
@@ -46,7 +46,7 @@ trio.run(main)
 
 
 class Eyes:
-    """The guest's own screen, with the client on it."""
+    """The guest's display, on which the RDP client runs."""
 
     def __init__(self, display: str, folder: Path) -> None:
         self._display, self._folder = display, folder
@@ -60,7 +60,7 @@ class Eyes:
 
     @asynccontextmanager
     async def client(self, *command: str) -> AsyncIterator[None]:
-        """A client, from the moment at which its keys arrive."""
+        """Run a client during the block, which starts once its keystrokes reach the desktop."""
         there = self._folder / command[0]
         async with child(["env", f"DISPLAY={self._display}", f"HOME={self._folder}", *command]):
             with within(lambda: f"{command[0]} types nothing"):
@@ -72,7 +72,7 @@ class Eyes:
 
 
 async def text_passes(eyes: str, sharing: Program) -> None:
-    """What the guest copies gets to the desktop, where a program answers, which gets to him."""
+    """Check that text copied by the guest reaches a program on the desktop, and that its reply comes back."""
     came = list[str]()
     own = await trio.to_thread.run_sync(Clipboard, eyes)
     async with trio.open_nursery() as nursery:
@@ -89,7 +89,7 @@ async def text_passes(eyes: str, sharing: Program) -> None:
 
 
 async def one_at_a_time(sharing: Program, other: Path) -> None:
-    """Another guest's client is turned away, while his browser would not be."""
+    """Check that a second guest's RDP client is refused. A browser would be accepted."""
     await sharing.type("invite")
     invitation = (await sharing.until("lucid-node connect ")).split()[-1]
     async with program(other, "connect", invitation, "--rdp") as visiting:
@@ -98,7 +98,7 @@ async def one_at_a_time(sharing: Program, other: Path) -> None:
             assert await visiting.wait() == 1
 
 
-async def test_a_guest_with_an_rdp_client_types_and_loses_the_keyboard_and_the_manifest_has_his_signature(
+async def test_rdp_session_enforces_rights_and_records_guest_signature(
     walls: None,
 ) -> None:
     with tempfile.TemporaryDirectory(prefix="rd-") as name:

@@ -1,4 +1,4 @@
-"""What a guest types in xfreerdp arrives in a program behind xrdp, whatever happened while the keyboard was denied."""
+"""Text typed in xfreerdp reaches a program behind xrdp, regardless of changes made while the keyboard was denied."""
 
 from contextlib import suppress
 from functools import partial
@@ -38,7 +38,7 @@ async def forward(door: Path, client: trio.SocketStream) -> None:
 
 
 @pytest.mark.parametrize(("layout", "text"), [("de", "Öl für zy@€ê"), ("ru", "Привет, 1")], ids=["de", "ru"])
-async def test_text_and_ctrl_c_arrive_with_locks_that_were_set_while_the_keyboard_was_denied(
+async def test_input_is_correct_with_lock_keys_set_while_keyboard_denied(
     layout: str, text: str, walls: None, tmp_path: Path
 ) -> None:
     async with (
@@ -52,7 +52,7 @@ async def test_text_and_ctrl_c_arrive_with_locks_that_were_set_while_the_keyboar
         nursery.start_soon(trio.serve_listeners, partial(forward, server.door), [listener])
         guest, desktop, hands = Keyboard(display), Keyboard(server.display), InputInjector(server.display)
         await guest.set(Setting(layout, caps_lock=True, num_lock=True))
-        guest.press(F9)  # makes the layout that of XTEST's keyboard
+        guest.press(F9)  # applies the layout to the XTEST keyboard
 
         async def allow(*rights: str) -> None:
             server.allow(["mouse", *rights])

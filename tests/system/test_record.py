@@ -1,4 +1,4 @@
-"""The main job on real components: a desktop recorded by the command line, and what goes wrong on real machines."""
+"""Recording a real desktop from the command line, including the failures that occur on real machines."""
 
 import json
 import os
@@ -58,7 +58,7 @@ def _screen(recorder: "subprocess.Popen[str]") -> int | None:
 
 
 def _caused(notes: list[dict[str, object]]) -> list[dict[str, object]]:
-    """The gaps but for those of a busy machine, which misses pictures and says so."""
+    """Return the gaps, except those that report frames missed because the machine was busy."""
     return [note for note in notes if not BUSY.search(str(note["reason"]))]
 
 
@@ -67,7 +67,7 @@ async def _ended(recorder: "subprocess.Popen[str]") -> tuple[int, dict[str, Any]
     return recorder.returncode, json.loads(out.splitlines()[-1]), err
 
 
-async def test_a_desktop_is_recorded_until_sigterm_and_plays_with_what_it_showed(home: Path, display: str) -> None:
+async def test_desktop_is_recorded_until_sigterm_and_plays_back(home: Path, display: str) -> None:
     began = time.time_ns() // 1_000_000
     with _record(home, display, "--chunk-bytes", "65536:131072") as recorder:
         await awaited("chunk", lambda: _chunks(home) >= 1)
@@ -100,7 +100,7 @@ async def test_a_desktop_is_recorded_until_sigterm_and_plays_with_what_it_showed
     assert (kinds[0], kinds[-1]) == ("start", "end")
 
 
-async def test_a_killed_encoder_leaves_a_marked_gap_and_the_recording_goes_on(home: Path, display: str) -> None:
+async def test_killed_encoder_leaves_gap_and_recording_continues(home: Path, display: str) -> None:
     with _record(home, display, "--chunk-bytes", "65536:131072") as recorder:
         await awaited("chunk", lambda: _chunks(home) >= 1)
         killed = _screen(recorder)
@@ -131,7 +131,7 @@ async def test_a_killed_encoder_leaves_a_marked_gap_and_the_recording_goes_on(ho
     assert last_clock(video) is not None
 
 
-def test_a_missing_program_is_named_with_its_mend(home: Path, tmp_path: Path) -> None:
+def test_missing_program_error_names_package_to_install(home: Path, tmp_path: Path) -> None:
     command = [sys.executable, "-m", "node", "--home", str(home), "record", "--display", ":0"]
     with subprocess.Popen(
         ["Xvfb", "-displayfd", "1", "-nolisten", "tcp"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
@@ -145,11 +145,11 @@ def test_a_missing_program_is_named_with_its_mend(home: Path, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("others", [0, 99])
-def test_a_full_disk_ends_the_session_with_everything_sealed_so_far(others: int, tmp_path: Path) -> None:
-    """Of 90 MB the reserve for winding up suffices, unless others take it meanwhile: then the session waits for
-    `recover`.
+def test_full_disk_ends_session_and_keeps_sealed_data(others: int, tmp_path: Path) -> None:
+    """On a 90 MB disk the reserve is enough to close the session, unless other programs use it up. The session then
+    stays open until `recover`.
 
-    By then 7 MB are in its journal, more than the records' own reserve would give back.
+    At that point its journal holds 7 MB, more than releasing the records' own reserve would free.
     """
     whole, place = tmp_path / "input", tmp_path / "disk"
     whole.write_bytes(os.urandom(60_000_000))
@@ -199,7 +199,7 @@ def _is_away(recorder: "subprocess.Popen[str]") -> bool:
     return Path(f"/proc/{recorder.pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
 
 
-async def test_a_paused_session_captures_nothing_and_each_stream_says_so(home: Path, display: str) -> None:
+async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, display: str) -> None:
     assert "nothing is being recorded" in lucid(home, "pause").stderr
     with _record(home, display) as recorder:
         await awaited("picture", lambda: _children(recorder) and list(home.rglob("0-*.journal")))
@@ -213,7 +213,7 @@ async def test_a_paused_session_captures_nothing_and_each_stream_says_so(home: P
         resumed = answer(lucid(home, "resume"))
         assert (resumed["session"], resumed["state"], resumed["changed"]) == (session, "recording", True)
         await awaited("picture after the pause", lambda: _children(recorder))
-        # Ctrl-Z in a terminal pauses as well, and `fg` goes on.
+        # Ctrl-Z in a terminal also pauses, and `fg` resumes.
         recorder.send_signal(signal.SIGTSTP)
         await awaited("pause by ctrl-Z", lambda: _is_away(recorder))
         assert _children(recorder) == ""
@@ -241,7 +241,7 @@ async def test_a_paused_session_captures_nothing_and_each_stream_says_so(home: P
         assert gap["t"] <= left <= back <= gap["until"]
 
 
-async def test_a_recorder_that_is_killed_in_a_pause_keeps_what_it_had(home: Path, display: str) -> None:
+async def test_recorder_killed_while_paused_keeps_recorded_data(home: Path, display: str) -> None:
     with _record(home, display) as recorder:
         await awaited("picture", lambda: list(home.rglob("0-*.journal")))
         assert lucid(home, "pause").returncode == 0

@@ -1,6 +1,4 @@
-"""An owner at his node's page while a guest is at his desktop: he hears what is asked, allows it there, and takes it
-back.
-"""
+"""The owner manages a shared desktop from the web UI: sees the guest's requests, grants rights and revokes them."""
 
 import tempfile
 from collections.abc import Iterator
@@ -37,7 +35,7 @@ SAYS = "return document.querySelector('main').innerText"
 
 
 async def look_on(guest: WebSocketConnection) -> None:
-    """The guest's page while he only looks: it confirms what comes, until the visit is over."""
+    """Act as a passive viewer: acknowledge each frame until the connection closes."""
     with suppress(ConnectionClosed):
         while data := await guest.get_message():
             if data[:1] == b"F":
@@ -45,13 +43,13 @@ async def look_on(guest: WebSocketConnection) -> None:
 
 
 async def presses(tab: Browser, button: str) -> None:
-    """Press a button by its name, as soon as there is one."""
+    """Wait for a button with this label, and click it."""
     named = f"[...document.querySelectorAll('main button')].find(one => one.textContent.trim() === '{button}')"
     await holds(tab, f"const one = {named}; one?.click(); return !!one")
 
 
 async def answers_a_guest(tab: Browser, sharing: Program, guest: WebSocketConnection, received: Path) -> None:
-    """A request comes by itself, also while something is typed, and what is allowed on the page the guest may do."""
+    """Check that requests appear live without disturbing a form being edited, and that granted rights take effect."""
     await tab.run("document.querySelector('.desk details').open = true; film = document.querySelector('.film')")
     await holds(tab, "return film.videoWidth === 640 && film.currentTime > 0")
     await guest.send_message(b"Akeyboard")
@@ -84,7 +82,7 @@ async def answers_a_guest(tab: Browser, sharing: Program, guest: WebSocketConnec
     await tab.run("film.closest('details').open = false")
 
 
-async def test_the_owner_hears_who_asks_allows_it_on_his_page_and_switches_it_off(folder: Path) -> None:
+async def test_owner_grants_and_revokes_guest_rights_in_web_ui(folder: Path) -> None:
     homes, port, received = Homes(folder), free_port(), folder / "received"
     received.touch()
     homes.make([GUEST, OWNER])

@@ -1,4 +1,4 @@
-"""A chunk that rots on its owner's disk is replaced from a replica when it is exported or played."""
+"""A chunk corrupted on its owner's disk is repaired from a replica when it is exported or played."""
 
 import tempfile
 from pathlib import Path

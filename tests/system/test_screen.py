@@ -1,4 +1,4 @@
-"""What a recording shows, compared with what was on real X servers while it was made."""
+"""Compare recorded video with the contents of real X servers."""
 
 import os
 import re
@@ -42,7 +42,7 @@ Colour = tuple[int, int, int]
 
 
 class Film:
-    """A recording that is being made: pieces as they come."""
+    """A capture in progress, which collects pieces as they arrive."""
 
     def __init__(self) -> None:
         self.pieces: list[Piece] = []
@@ -71,7 +71,7 @@ class Film:
                 await self._more.wait()
 
     async def pictures(self, count: int = 3) -> None:
-        """So many more."""
+        """Wait for `count` more frames."""
         before = len(self.fragments)
         await self.until(lambda: len(self.fragments) >= before + count)
 
@@ -84,7 +84,7 @@ class Film:
         return [piece for piece in self.pieces if isinstance(piece, Gap)]
 
     def epochs(self) -> list[list[Fragment]]:
-        """Fragments by the beginning that they follow."""
+        """Return the fragments grouped by segment."""
         found: list[list[Fragment]] = []
         for fragment in self.fragments:
             if fragment.data[4:8] == b"ftyp":
@@ -96,7 +96,7 @@ class Film:
 async def filmed(
     display: str, act: Callable[[Film], Awaitable[None]], *, encoder: Encoder = ENCODERS[0], **part: str
 ) -> Film:
-    """What the capture sends while something is done on a display."""
+    """Capture a display while `act` runs, and return the result."""
     film, stop = Film(), trio.Event()
     send, receive = trio.open_memory_channel[Piece](0)
     view = CaptureView(missing=film.lose, **part)  # type: ignore[arg-type]
@@ -120,13 +120,13 @@ async def filmed(
 
 
 def times(fragments: list[Fragment], film: Film) -> list[Millis]:
-    """When each picture was on the screen, as its own box says."""
+    """Return each frame's timestamp, read from its `tfdt` box."""
     found = [struct.unpack_from(">Q", one.data, one.data.index(b"tfdt") + 8)[0] for one in fragments]
     return [Millis(film.since + ms) for ms in found]
 
 
 def decoded(fragments: list[Fragment], form: str = "rgb24") -> tuple[int, int, list[bytes]]:
-    """Width, height and pixels of an epoch's pictures; the decoder must not complain about one of them."""
+    """Decode a segment, and return its width, height and frames. Any decoder error fails the test."""
     file = Path(os.environ["PYTEST_TMP"]) / "epoch.mp4"
     file.write_bytes(b"".join(fragment.data for fragment in fragments))
     asked = ["ffprobe", "-v", "error", "-show_entries", "stream=width,height", "-of", "csv=p=0", str(file)]
@@ -149,7 +149,7 @@ def _ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @asynccontextmanager
 async def resizable(size: str, number: str = "", depth: int = 24, options: Sequence[str] = ()) -> AsyncIterator[str]:
-    """A display that takes any size, as a laptop's does that is docked; `number` is a reserved display."""
+    """Run a resizable display, like that of a laptop with a dock. `number` is a reserved display."""
     reading, writing = os.pipe()
     which = [*([number] if number else []), "-displayfd", str(writing)]
     # fmt: off
@@ -171,7 +171,7 @@ async def xrandr(display: str, *words: str) -> None:
 
 
 def paint(display: str, colour: Colour, corner: Colour = (255, 255, 255)) -> None:
-    """All of the screen in a colour, its last corner in another."""
+    """Fill the screen with one colour, and its bottom right corner with another."""
     with closing(open_display(display)) as connection:
         root, shape = connection.screen().root, connection.screen().root.get_geometry()
         gc = root.create_gc(subwindow_mode=X.IncludeInferiors)
@@ -204,7 +204,7 @@ def check_timestamps(drawn: list[int], stamped: list[int], film: Film) -> None:
     assert stamped[-1] <= film.now()
 
 
-async def test_each_picture_shows_the_time_that_it_is_recorded_with() -> None:
+async def test_frame_timestamps_match_on_screen_clock() -> None:
     async with virtual_display(*SCREEN) as display, card(display):
         film = await filmed(display, lambda film: film.pictures(25))
     (reel,) = film.epochs()
@@ -219,13 +219,13 @@ async def test_each_picture_shows_the_time_that_it_is_recorded_with() -> None:
     assert shown == sorted(shown)
 
 
-async def test_a_still_screen_is_told_twice_a_second_and_costs_nothing() -> None:
+async def test_idle_screen_produces_only_tiny_frames() -> None:
     async with virtual_display(*SCREEN) as display:
         film = await filmed(display, lambda film: film.pictures(5))
     assert [len(fragment.data) < 400 for fragment in film.fragments[1:]] == [True] * (len(film.fragments) - 1)
 
 
-async def test_a_keyframe_comes_when_somebody_needs_one() -> None:
+async def test_keyframe_is_sent_on_request() -> None:
     async def act(film: Film) -> None:
         await film.pictures(2)
         film.steering.keyframe()
@@ -239,7 +239,7 @@ async def test_a_keyframe_comes_when_somebody_needs_one() -> None:
     assert len(film.epochs()) == 1
 
 
-async def test_a_killed_process_costs_a_gap_and_what_follows_plays_by_itself() -> None:
+async def test_killed_capture_leaves_gap_and_starts_new_segment() -> None:
     async def act(film: Film) -> None:
         await film.pictures(5)
         os.kill(film.pids[0], signal.SIGKILL)
@@ -259,7 +259,7 @@ async def test_a_killed_process_costs_a_gap_and_what_follows_plays_by_itself() -
             assert shown is None or -30 <= at - shown <= 2_000
 
 
-async def test_a_screen_that_changes_its_size_is_recorded_whole_in_every_size() -> None:
+async def test_resized_screen_is_recorded_in_full_at_each_size() -> None:
     sizes = {"800x600": (200, 30, 30), "1280x720": (30, 160, 30), "1001x701": (30, 30, 200)}
 
     async def act(film: Film) -> None:
@@ -280,12 +280,12 @@ async def test_a_screen_that_changes_its_size_is_recorded_whole_in_every_size() 
     for reel, (mode, colour) in zip(reels, sizes.items(), strict=True):
         wide, high = map(int, mode.split("x"))
         width, height, pictures = decoded(reel)
-        assert (width, height) == (wide + wide % 2, high + high % 2)  # H.264 takes even sizes
+        assert (width, height) == (wide + wide % 2, high + high % 2)  # H.264 requires even dimensions
         assert near(pixel(pictures[-1], width, 5, 5), colour)
         assert near(pixel(pictures[-1], width, wide - CORNER // 2, high - CORNER // 2), (255, 255, 255))
 
 
-async def test_an_x_server_that_ends_and_comes_back_is_one_gap_also_in_another_size() -> None:
+async def test_x_server_restart_with_new_size_leaves_one_gap() -> None:
     async def act(film: Film) -> None:
         await film.pictures(2)
         await first.__aexit__(None, None, None)
@@ -294,7 +294,7 @@ async def test_an_x_server_that_ends_and_comes_back_is_one_gap_also_in_another_s
             await film.until(lambda: len(film.epochs()) == 2)
             await film.pictures(2)
             last.append(film.now())
-            # What comes after it belongs to the end of the test.
+            # Later gaps are caused by the test's teardown.
             film.gaps_then = len(film.gaps)  # type: ignore[attr-defined]
 
     last: list[Millis] = []
@@ -317,14 +317,14 @@ async def test_an_x_server_that_ends_and_comes_back_is_one_gap_also_in_another_s
         ("1x1x24", "shows 1×1 pixels, which is no picture: connect a screen"),
     ],
 )
-async def test_a_screen_that_would_leave_no_picture_is_refused_with_its_mend(screen: str, why: str) -> None:
+async def test_unusable_screen_is_rejected_with_fix(screen: str, why: str) -> None:
     async with virtual_display(1, 1, options=["-screen", "0", screen]) as display:
         with pytest.raises(NoDisplayError, match=why):
             await screen_size(display)
 
 
-async def test_colours_are_those_of_the_standard() -> None:
-    """ITU-R BT.709 in limited range, by its formula."""
+async def test_colours_follow_bt709() -> None:
+    """The expected values come from the ITU-R BT.709 formula, in limited range."""
     colours = [(255, 0, 0), (0, 255, 0), (0, 0, 255), (255, 255, 255), (12, 120, 200), (128, 128, 128)]
 
     async def act(film: Film) -> None:
@@ -351,7 +351,7 @@ async def test_colours_are_those_of_the_standard() -> None:
         )
 
 
-async def test_a_window_is_recorded_without_what_is_in_front_of_it_until_it_is_closed() -> None:
+async def test_window_is_recorded_without_overlapping_windows_until_closed() -> None:
     async def listed(count: int) -> str:
         said = ""
         with within(lambda: f"not {count} windows: {said}"):
@@ -382,7 +382,7 @@ async def test_a_window_is_recorded_without_what_is_in_front_of_it_until_it_is_c
     assert near(pixel(pictures[2], width, width - 30, height - 10), (0x20, 0x40, 0x80))
 
 
-async def test_servers_that_number_their_extensions_otherwise_are_open_side_by_side() -> None:
+async def test_servers_with_different_extension_opcodes_work_together() -> None:
     # Without an early extension, the later ones get different numbers.
     async with resizable("640x360") as one, resizable("640x360", options=("-extension", "MIT-SHM")) as other:
         for names in ((one, other), (other, one)):
@@ -396,7 +396,7 @@ async def test_servers_that_number_their_extensions_otherwise_are_open_side_by_s
                 assert second.xfixes_query_version().major_version >= 4
 
 
-async def test_a_monitor_is_chosen_by_name_or_number_and_errors_list_what_there_is() -> None:
+async def test_monitor_is_chosen_by_name_or_number_and_error_lists_choices() -> None:
     async with resizable("1280x720") as display:
         await xrandr(display, "--setmonitor", "left", "500/100x720/100+0+0", "none")
         await xrandr(display, "--setmonitor", "right", "780/100x720/100+500+0", "none")
@@ -410,10 +410,8 @@ async def test_a_monitor_is_chosen_by_name_or_number_and_errors_list_what_there_
     assert decoded(film.fragments)[:2] == (780, 720)
 
 
-async def test_an_encoder_that_only_ffmpegs_program_has_is_fed_by_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """No machine of the tests has VA-API: its command runs with libx264 in its place, all else as it is."""
+async def test_ffmpeg_only_encoder_runs_through_ffmpeg_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No test machine has VA-API, so its command runs with libx264 substituted and is otherwise unchanged."""
     ffmpeg = tmp_path / "ffmpeg"
     ffmpeg.write_text(
         '#!/bin/bash\nset -- "${@/h264_vaapi/libx264}"; set -- "${@/,hwupload/}"\n'

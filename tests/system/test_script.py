@@ -1,6 +1,4 @@
-"""The script `lucid` on a machine made of stubs: dpkg-query, apt-get, id, sudo and a Python that write down how they
-were called.
-"""
+"""The `lucid` script, run against stubs of dpkg-query, apt-get, id, sudo and Python that log their calls."""
 
 import os
 import re
@@ -53,7 +51,7 @@ echo "sudo $*" >>"$CALLS"
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """A project with nothing but the script and what it reads, and the programs that the script finds."""
+    """A minimal checkout with the script and the files that it reads, plus the stub programs."""
 
     project: Path
     programs: Path
@@ -109,7 +107,7 @@ def machine(tmp_path: Path) -> Machine:
     return Machine(project, programs, tmp_path / "calls")
 
 
-def test_help_names_every_command_and_an_unknown_one_is_refused(machine: Machine) -> None:
+def test_help_lists_every_command_and_unknown_command_is_rejected(machine: Machine) -> None:
     told = machine.lucid("help")
     assert told.returncode == 0
     dispatch = (ROOT / "lucid").read_text().rpartition("\ncase ${1:-help} in")[2].replace("\\\n", "")
@@ -128,7 +126,7 @@ def test_help_names_every_command_and_an_unknown_one_is_refused(machine: Machine
     assert machine.called() == []
 
 
-def test_the_first_start_makes_the_environment_and_later_ones_only_start(machine: Machine, tmp_path: Path) -> None:
+def test_environment_is_created_once_and_updated_when_inputs_change(machine: Machine, tmp_path: Path) -> None:
     link, elsewhere = tmp_path / "my link", tmp_path / "else where"
     link.symlink_to(machine.project / "lucid")
     elsewhere.mkdir()
@@ -149,7 +147,7 @@ def test_the_first_start_makes_the_environment_and_later_ones_only_start(machine
     assert run() == ["venv", "pip requirements.lock", "pip the project", start]
 
 
-def test_tests_add_to_an_environment_that_run_made_and_run_keeps_it(machine: Machine) -> None:
+def test_test_command_extends_environment_and_run_keeps_it(machine: Machine) -> None:
     test = f"{machine.project}||-P -m tests unit -k x"
     machine.lucid("run")
     assert machine.lucid("test", "unit", "-k", "x").returncode == 0
@@ -167,7 +165,7 @@ echo "npm $1 in $(pwd)" >>"$CALLS"
 """
 
 
-def test_the_packages_of_node_js_are_installed_once_for_the_tests_that_start_programs(machine: Machine) -> None:
+def test_npm_packages_are_installed_once_for_component_tests(machine: Machine) -> None:
     names = ("tests/interop", "contracts", "pipeline/proofs/page", "tests/rpc")
     folders, programs = (
         [machine.project / name for name in names],
@@ -203,7 +201,7 @@ def test_the_packages_of_node_js_are_installed_once_for_the_tests_that_start_pro
     assert machine.called() == [npm[0], test]
 
 
-def test_the_oracle_has_an_environment_of_its_own_made_when_it_is_asked(machine: Machine) -> None:
+def test_oracle_environment_is_separate_and_created_on_demand(machine: Machine) -> None:
     oracle = machine.project / ".venv" / "oracle"
     audit = f"{machine.project}||-P -m tests.oracle 3"
     away = machine.lucid("audit", "oracle", "3", PIP_BREAKS="yes")
@@ -222,13 +220,13 @@ def test_the_oracle_has_an_environment_of_its_own_made_when_it_is_asked(machine:
     assert machine.called() == ["venv", "pip requirements.lock", audit]
 
 
-def test_a_hunt_goes_by_the_day_and_leaves_its_tapes_in_the_project(machine: Machine) -> None:
+def test_hunt_uses_date_as_seed_and_writes_into_checkout(machine: Machine) -> None:
     assert machine.lucid("audit", "hunt", "5").returncode == 0
     called = machine.called()[-1]
     assert f"-P -m netsim hunt --minutes 5 --seed {time.strftime('%Y%m%d')} --out {machine.project}/.hunt" in called
 
 
-def test_a_half_made_or_moved_environment_is_made_anew(machine: Machine) -> None:
+def test_incomplete_or_moved_environment_is_rebuilt(machine: Machine) -> None:
     away = machine.lucid("run", PIP_BREAKS="yes")
     assert away.returncode == 3
     assert "the index is away" in away.stderr
@@ -245,13 +243,13 @@ def test_a_half_made_or_moved_environment_is_made_anew(machine: Machine) -> None
     assert machine.called()[:2] == ["venv", "pip requirements.lock"]
 
 
-def test_a_python_that_cannot_serve_is_named(machine: Machine) -> None:
+def test_unusable_python_is_named_in_error(machine: Machine) -> None:
     refused = machine.lucid("run", LUCID_PYTHON="/bin/false")
     assert refused.returncode == 2
     assert "LUCID_PYTHON=/bin/false is not a Python 3.11" in refused.stderr
 
 
-def test_a_python_that_is_too_new_is_refused_before_anything_is_installed(machine: Machine) -> None:
+def test_too_new_python_is_rejected_before_installing(machine: Machine) -> None:
     newer = machine.programs / "python3.14"
     newer.write_text(f"""#!/bin/sh
 [ "$1" = -c ] && exec {sys.executable} -c "import sys; sys.version_info = (3, 14, 0); $2"
@@ -267,9 +265,9 @@ echo "$*" >>"$CALLS"
 @pytest.mark.parametrize(
     ("sudo", "typed"), [(True, "sudo sh -c"), (False, "su -c")], ids=["sudo asks for a password", "there is no sudo"]
 )
-def test_who_may_not_install_is_told_what_to_type(machine: Machine, sudo: bool, typed: str) -> None:
+def test_unprivileged_user_is_shown_install_command(machine: Machine, sudo: bool, typed: str) -> None:
     path = f"{machine.programs}:{os.environ['PATH']}"
-    if not sudo:  # nor any of the machine that runs this test
+    if not sudo:  # also hide the host's real sudo
         (machine.programs / "sudo").unlink()
         for name in ("sh", "readlink", "dirname"):
             (machine.programs / name).symlink_to(str(shutil.which(name)))
@@ -281,7 +279,7 @@ def test_who_may_not_install_is_told_what_to_type(machine: Machine, sudo: bool, 
     assert machine.called() == []
 
 
-def test_only_the_packages_of_the_tests_need_a_compiler(machine: Machine) -> None:
+def test_only_test_packages_need_a_compiler(machine: Machine) -> None:
     def installs(*arguments: str) -> list[str]:
         machine.lucid(*arguments, MISSING="gcc python3-dev")
         return [line.rpartition("recommends ")[2] for line in machine.called() if " install " in line]
@@ -291,7 +289,7 @@ def test_only_the_packages_of_the_tests_need_a_compiler(machine: Machine) -> Non
 
 
 @pytest.mark.parametrize("user", ["0", "1000"], ids=["root", "sudo without a password"])
-def test_what_is_missing_is_installed_and_nothing_else(machine: Machine, user: str) -> None:
+def test_only_missing_packages_are_installed(machine: Machine, user: str) -> None:
     done = machine.lucid("run", ID=user, MISSING="xvfb", SUDO_WORKS="yes")
     assert done.returncode == 0, done.stderr
     (install,) = [line for line in machine.called() if line.startswith("apt-get") and " install " in line]
@@ -303,7 +301,7 @@ def test_what_is_missing_is_installed_and_nothing_else(machine: Machine, user: s
 
 
 @pytest.mark.parametrize("fate", ["0", "100"], ids=["apt works", "apt fails"])
-def test_installing_tor_starts_no_service_and_leaves_it_off(machine: Machine, fate: str) -> None:
+def test_installing_tor_leaves_its_service_stopped_and_disabled(machine: Machine, fate: str) -> None:
     done = machine.lucid("run", MISSING="tor xvfb", APT_EXIT=fate)
     assert (done.returncode, "service stays disabled" in done.stderr) == (0 if fate == "0" else 3, True)
     calls = [line for line in machine.called() if line.startswith(("apt-get", "systemctl"))]
@@ -318,14 +316,14 @@ def test_installing_tor_starts_no_service_and_leaves_it_off(machine: Machine, fa
     assert not any(line.startswith("systemctl") for line in machine.called())
 
 
-def test_an_apt_that_fails_is_tried_with_new_lists_and_then_reported(machine: Machine) -> None:
+def test_failed_apt_install_updates_lists_then_reports_error(machine: Machine) -> None:
     failed = machine.lucid("run", MISSING="xvfb", APT_EXIT="100")
     assert failed.returncode == 3
     assert "apt could not install xvfb" in failed.stderr.splitlines()[-1]
     assert machine.called()[-1].endswith(" update")
 
 
-def test_install_links_into_a_folder_and_keeps_a_file_of_others(machine: Machine, tmp_path: Path) -> None:
+def test_install_creates_links_and_never_overwrites_foreign_files(machine: Machine, tmp_path: Path) -> None:
     done = machine.lucid("install", ID="1000")
     link = machine.project.parent / "home" / ".local" / "bin" / "lucid-node"
     assert done.returncode == 0
@@ -341,7 +339,7 @@ def test_install_links_into_a_folder_and_keeps_a_file_of_others(machine: Machine
         assert {one.name: one.read_text() for one in folder.iterdir()} == {name: "somebody's"}
 
 
-def test_uninstall_leaves_the_home_and_says_where_it_is(machine: Machine, tmp_path: Path) -> None:
+def test_uninstall_keeps_data_directory_and_prints_its_path(machine: Machine, tmp_path: Path) -> None:
     home = machine.project.parent / "home"
     programs = home / ".local" / "bin"
     machine.lucid("install", ID="1000")
@@ -358,7 +356,7 @@ def test_uninstall_leaves_the_home_and_says_where_it_is(machine: Machine, tmp_pa
     assert (again.returncode, machine.called()) == (0, [])
 
 
-def test_a_service_is_taken_out_first_and_by_root_alone(machine: Machine, tmp_path: Path) -> None:
+def test_uninstall_removes_service_first_and_requires_root(machine: Machine, tmp_path: Path) -> None:
     unit = tmp_path / "lucid-node.service"
     script = machine.project / "lucid"
     script.write_text(script.read_text().replace("/etc/systemd/system/lucid-node.service", f"'{unit}'"))
@@ -396,19 +394,19 @@ def test_a_service_is_taken_out_first_and_by_root_alone(machine: Machine, tmp_pa
         ("fuzz 7 -x", "pytest -q -m hypothesis and not system -n auto --dist worksteal -x"),
     ],
 )
-def test_a_task_starts_its_module_with_the_arguments(machine: Machine, typed: str, started: str) -> None:
+def test_task_runs_its_module_with_arguments(machine: Machine, typed: str, started: str) -> None:
     done = machine.lucid(*typed.split())
     assert done.returncode == 0, done.stderr
     assert machine.called()[-1].endswith(f"|-P -m {started}")
 
 
-def test_a_task_exits_with_the_code_of_its_module_or_of_a_failed_setup(machine: Machine) -> None:
+def test_task_exits_with_code_of_module_or_failed_setup(machine: Machine) -> None:
     assert machine.lucid("docs", PIP_BREAKS="yes").returncode == 3
     assert machine.lucid("docs", "--check", MODULE_EXIT="1").returncode == 1
     assert machine.lucid("audit", "apis").returncode == 2
 
 
-def test_lint_runs_every_check_and_names_those_that_failed(machine: Machine) -> None:
+def test_lint_runs_every_check_and_lists_failures(machine: Machine) -> None:
     machine.lucid("setup", "lint")
     for name, code in {"ruff": 0, "mypy": 1, "lint-imports": 0, "pytest": 1}.items():
         program = machine.project / ".venv" / "bin" / name
@@ -418,7 +416,7 @@ def test_lint_runs_every_check_and_names_those_that_failed(machine: Machine) -> 
     assert (done.returncode, done.stderr.splitlines()[-1]) == (1, "lucid: failed checks: mypy, pytest")
 
 
-def test_setup_installs_and_starts_nothing(machine: Machine) -> None:
+def test_setup_installs_without_starting_anything(machine: Machine) -> None:
     assert machine.lucid("setup").returncode == 0
     assert machine.called() == ["venv", "pip requirements.lock", "pip the project"]
     assert machine.lucid("setup", "frobnicate").returncode == 2

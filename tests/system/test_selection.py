@@ -1,6 +1,4 @@
-"""The window, monitor or sound device that was chosen is recorded for the whole session, and nothing takes its
-place.
-"""
+"""The selected window, monitor or audio device is recorded for the whole session, and is never replaced by another."""
 
 import os
 import signal
@@ -79,7 +77,7 @@ async def shown(display: str, window: Any) -> None:
             await trio.sleep(0.02)
 
 
-async def test_a_window_is_followed_through_a_new_title_minimising_and_a_pause() -> None:
+async def test_window_is_tracked_across_rename_minimise_and_pause() -> None:
     async with virtual_display(*SCREEN) as display, window_manager(display):
         with closing(open_display(display)) as connection:
             chosen = a_window(connection, "report", OPEN, PLACE)
@@ -104,7 +102,7 @@ async def test_a_window_is_followed_through_a_new_title_minimising_and_a_pause()
     assert (b"report window" in titles, b"salaries" in titles) == (True, False)
 
 
-async def test_a_new_window_with_the_id_and_title_of_the_closed_one_is_not_recorded() -> None:
+async def test_new_window_reusing_id_and_title_is_not_recorded() -> None:
     async def act(film: Film) -> None:
         chosen.destroy()
         connection.display.free_resource_id(chosen.id)
@@ -124,8 +122,8 @@ async def test_a_new_window_with_the_id_and_title_of_the_closed_one_is_not_recor
     assert [gap.reason for gap in film.gaps] == [CLOSED]
 
 
-async def test_a_program_that_is_slow_to_paint_does_not_show_what_overlaps_its_window() -> None:
-    """Like those of GTK and Qt, the window has no background, so the server leaves in it what was on the screen."""
+async def test_slow_repaint_does_not_leak_overlapping_window() -> None:
+    """Like GTK and Qt windows, this one has no background, so the server leaves the previous screen contents in it."""
 
     async def act(film: Film) -> None:
         for change in (partial(chosen.configure, width=300), lambda: (chosen.unmap(), chosen.map())):
@@ -151,7 +149,7 @@ async def test_a_program_that_is_slow_to_paint_does_not_show_what_overlaps_its_w
     assert near(pixel(pictures[-1], width, 250, 100), OPEN)
 
 
-async def test_an_ambiguous_name_is_refused_with_its_candidates() -> None:
+async def test_ambiguous_window_name_is_rejected_with_candidates() -> None:
     async with virtual_display(*SCREEN) as display:
         with closing(open_display(display)) as connection:
             first, _, second = (a_window(connection, name, OPEN, PLACE) for name in ("report", "mail", "old report"))
@@ -163,7 +161,7 @@ async def test_an_ambiguous_name_is_refused_with_its_candidates() -> None:
             assert (await resolve(display, CaptureView(window=hex(second.id)))).identity.startswith(f"{second.id}:")
 
 
-async def test_a_monitor_chosen_by_number_is_not_replaced_by_the_next_one() -> None:
+async def test_monitor_chosen_by_number_is_not_replaced_when_unplugged() -> None:
     async with resizable("640x360") as display:
         left = partial(xrandr, display, "--setmonitor", "left", "200/100x360/100+0+0", "none")
         await left()
@@ -178,7 +176,7 @@ async def test_a_monitor_chosen_by_number_is_not_replaced_by_the_next_one() -> N
     assert {decoded(epoch)[:2] for epoch in films[Stream.VIDEO].epochs()} == {(200, 360)}
 
 
-async def test_a_sound_device_that_is_unplugged_leaves_a_gap_until_it_is_back(
+async def test_unplugged_audio_device_leaves_gap_until_reconnected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def pactl(*words: str) -> str:

@@ -1,6 +1,4 @@
-"""The unit under a real systemd, confined as it will be: the daemon lives, is revived, and can do no more than it
-should.
-"""
+"""The sandboxed unit under a real systemd: the daemon runs, is restarted after failures, and has minimal privileges."""
 
 import json
 import re
@@ -34,7 +32,9 @@ def machine() -> Iterator[SystemdContainer]:
 
 @pytest.fixture(scope="module")
 def torrc(machine: SystemdContainer) -> Iterator[str]:
-    """Lines for a tor of a private network inside the machine; its first client has the sockets of a system's tor."""
+    """torrc lines for a private Tor network in the container. Its first client's sockets stand in for the system
+    tor's.
+    """
     command = machine.enters(sys.executable, "-P", "-m", "node.tor.network", "/run/net", "--clients", "1")
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as net:
         assert net.stdout is not None
@@ -45,14 +45,14 @@ def torrc(machine: SystemdContainer) -> Iterator[str]:
             machine.run("chown", f"{USER}:{USER}", path)
         machine.run("chmod", "711", "/run/net", "/run/net/client0")
         machine.run("chown", USER, "/run/net/client0/control_auth_cookie")
-        # A consensus that comes later lists the authority too, whose own descriptor no relay has yet.
+        # A later consensus also lists the authority, whose descriptor no relay has yet.
         yield said["torrc"].replace("PathsNeededToBuildCircuits 0.67", "PathsNeededToBuildCircuits 0.25")
         net.send_signal(signal.SIGTERM)
 
 
 @pytest.fixture(scope="module")
 def home(machine: SystemdContainer, torrc: str) -> Path:
-    """A home of a user's, with a closed vault, in a network of its own over Tor."""
+    """A user's data directory with an encrypted vault, joined to its own network over Tor."""
     at = ("--home", HOME, "--passphrase-file", "/run/phrase")
     for file in (Path("/run/phrase"), Path(f"/home/{USER}/phrase")):
         _write(machine, file, PHRASE + "\n")
@@ -83,7 +83,7 @@ def _said(machine: SystemdContainer) -> str:
 
 
 def _status(machine: SystemdContainer, home: Path) -> dict[str, Any]:
-    """What the daemon says to its own user, empty as long as it says nothing."""
+    """Return the daemon's status, queried as its user, or an empty dict if it does not respond."""
     command = machine.enters("setpriv", "--reuid", USER, "--regid", USER, "--clear-groups")
     command += [sys.executable, "-P", "-m", "node", "status", "--json", "--home", str(home)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -96,7 +96,7 @@ def _active(machine: SystemdContainer) -> bool:
 
 
 def _main(machine: SystemdContainer) -> str:
-    """The daemon's process inside, never 0: signals to that go to whoever sends them."""
+    """Return the daemon's PID in the container. It must not be 0, because signalling 0 would hit the sender."""
     pid = machine.show(NAME)["MainPID"]
     assert pid != "0", machine.log()
     return pid
@@ -109,7 +109,7 @@ def _replaced(machine: SystemdContainer, old: str) -> bool:
 
 @pytest.fixture
 def confined(machine: SystemdContainer, home: Path, request: pytest.FixtureRequest) -> Path:
-    """The node as a service, up in the Tor network; installed anew where an earlier test had it otherwise."""
+    """The node running as a service and connected to Tor. It is reinstalled if an earlier test changed it."""
     wanted = getattr(request, "param", "")
     if not _active(machine) or machine.run("cat", home / "config.toml") != wanted:
         _write(machine, home / "config.toml", wanted)
@@ -120,14 +120,14 @@ def confined(machine: SystemdContainer, home: Path, request: pytest.FixtureReque
 
 
 def _is_up(machine: SystemdContainer, home: Path) -> bool:
-    """Whether the node's onion is published; relays that lack a descriptor, and who waits for it, ask again."""
+    """Return whether the onion service is published. While bootstrapping, make every tor retry missing descriptors."""
     state = (_status(machine, home).get("tor") or {}).get("state")
     if state == "bootstrapping":
-        machine.run("sh", "-c", "kill -HUP $(pidof tor)")  # all that run inside: relays and clients
+        machine.run("sh", "-c", "kill -HUP $(pidof tor)")  # every tor in the container: relays and clients
     return bool(state == "up")
 
 
-def test_a_node_with_a_tor_of_its_own_lives_in_its_unit(machine: SystemdContainer, confined: Path) -> None:
+def test_node_with_own_tor_runs_in_sandboxed_unit(machine: SystemdContainer, confined: Path) -> None:
     pid = _main(machine)
     status = machine.run("cat", f"/proc/{pid}/status")
     assert re.search(r"^NoNewPrivs:\s1$", status, re.MULTILINE)
@@ -140,7 +140,7 @@ def test_a_node_with_a_tor_of_its_own_lives_in_its_unit(machine: SystemdContaine
     tried = ("/", "/etc", "/usr", "/var", "/var/lib", "/home", "/root", "/run", "/opt", "/srv", confined)
     asked = 'for path; do if [ -w "$path" ]; then echo "$path"; fi; done'
     inside = ("nsenter", f"--target={pid}", "--mount", "setpriv", "--reuid", USER, "--regid", USER, "--clear-groups")
-    # /home and /root are small ones of its own, and gone with it.
+    # /home and /root are small private mounts that vanish with the service.
     assert machine.run(*inside, "sh", "-c", asked, "sh", *tried).split("\n") == ["/home", "/root", str(confined), ""]
     assert machine.run(*inside, "ls", "/root", "/home") == f"/home:\n{USER}\n\n/root:\n"
     made = machine.enters(
@@ -152,8 +152,8 @@ def test_a_node_with_a_tor_of_its_own_lives_in_its_unit(machine: SystemdContaine
     assert _status(machine, confined)["sessions"] == 1
 
 
-def test_doctor_sees_the_sockets_of_a_service(machine: SystemdContainer, confined: Path) -> None:
-    """Others are nobody here: the machine has a network of its own."""
+def test_doctor_detects_listening_sockets_of_service(machine: SystemdContainer, confined: Path) -> None:
+    """The container has its own network namespace, so the listener is not exposed to any other host."""
 
     def leaks() -> list[str]:
         said = machine.run("sh", "-c", '"$0" -P -m node doctor --json --home "$1" || true', sys.executable, confined)
@@ -167,27 +167,27 @@ def test_doctor_sees_the_sockets_of_a_service(machine: SystemdContainer, confine
         machine.until(lambda found=found: leaks() == found)
 
 
-def test_a_node_that_was_killed_or_is_stuck_is_started_again(machine: SystemdContainer, confined: Path) -> None:
+def test_killed_or_hung_node_is_restarted(machine: SystemdContainer, confined: Path) -> None:
     first = _main(machine)
     machine.run("kill", "-KILL", first)
     machine.until(lambda: _replaced(machine, first))
     second = _main(machine)
-    machine.run("kill", "-STOP", second)  # it says nothing more, and does not end: only the watchdog replaces it
+    machine.run("kill", "-STOP", second)  # it hangs without exiting, so only the watchdog can replace it
     machine.until(lambda: _replaced(machine, second))
     assert int(machine.show(NAME)["NRestarts"]) >= 2
 
 
-def test_a_node_comes_up_with_its_machine(machine: SystemdContainer, confined: Path) -> None:
+def test_node_starts_at_boot(machine: SystemdContainer, confined: Path) -> None:
     machine.run("systemctl", "stop", NAME)
     assert json.loads(machine.lucid("service", "status", code=1))["state"] == "inactive (dead)"
     machine.run("systemctl", "stop", "multi-user.target")
-    machine.run("systemctl", "start", "multi-user.target")  # as a boot does
+    machine.run("systemctl", "start", "multi-user.target")  # simulate a boot
     machine.until(lambda: _active(machine))
     facts = json.loads(machine.lucid("service", "status"))
     assert (facts["active"], facts["enabled"]) == (True, True)
 
 
-def test_a_service_that_is_taken_out_leaves_the_home(machine: SystemdContainer, confined: Path) -> None:
+def test_service_uninstall_keeps_data_directory(machine: SystemdContainer, confined: Path) -> None:
     assert json.loads(machine.lucid("service", "uninstall"))["removed"]
     assert json.loads(machine.lucid("service", "status", code=1))["installed"] is False
     assert machine.run("sh", "-c", 'ls /etc/credstore.encrypted; test -e "$0/vault" && echo kept', confined) == "kept\n"
@@ -197,7 +197,7 @@ SYSTEMS_TOR = '[tor]\nmode = "system"\ncontrol = "/run/tor/control"\n'
 
 
 @pytest.mark.parametrize("confined", [SYSTEMS_TOR], indirect=True)
-def test_behind_the_systems_tor_a_node_has_no_network_at_all(machine: SystemdContainer, confined: Path) -> None:
+def test_node_using_system_tor_has_only_loopback(machine: SystemdContainer, confined: Path) -> None:
     interfaces = machine.run("cat", f"/proc/{_main(machine)}/net/dev").splitlines()[2:]
     assert [line.split(":")[0].strip() for line in interfaces] == ["lo"]
     own, outer = (machine.run("readlink", f"/proc/{pid}/ns/net") for pid in (_main(machine), "1"))
@@ -225,12 +225,12 @@ for case in sys.argv[1:]:
             print(errno.errorcode[error.errno], flush=True)
     os._exit(0)
 """
-"""Nobody listens there: whoever gets through is refused by the other machine, and that answer comes back."""
+"""Nothing listens on the port, so ECONNREFUSED from the other host shows that a packet got through."""
 
 
 @contextmanager
 def _other_machine(machine: SystemdContainer) -> Iterator[None]:
-    """One cable away, at 10.0.0.2."""
+    """Run a second host at 10.0.0.2, connected by a veth pair."""
     at_home = ["nsenter", f"--target={machine.pid}", "--net"]
     with subprocess.Popen(
         [*at_home, "unshare", "--net", "sh", "-c", "echo up; exec cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE
@@ -257,15 +257,15 @@ def _load(machine: SystemdContainer, text: str) -> None:
 
 
 def _finding(machine: SystemdContainer, home: Path) -> str:
-    """What doctor's check of the firewall finds, as the node's user."""
+    """Return the result of doctor's firewall check, run as the node's user."""
     asked = "import sys; from node.appliance.firewall import *; print(*check_loaded(Home(Path(sys.argv[1]))))"
     user = ("setpriv", "--reuid", USER, "--regid", USER, "--clear-groups")
     return machine.run(*user, sys.executable, "-P", "-c", asked, home).strip()
 
 
 @pytest.mark.parametrize("confined", [SYSTEMS_TOR], indirect=True)
-def test_nothing_of_the_nodes_user_gets_out_but_by_tor(machine: SystemdContainer, confined: Path) -> None:
-    """Another machine is one cable away; the rules of a firewall that was there before stay."""
+def test_firewall_blocks_node_traffic_except_through_tor(machine: SystemdContainer, confined: Path) -> None:
+    """The traffic goes to a directly connected host. Existing firewall rules must be preserved."""
     tor, near, far = machine.run("id", "-u", "debian-tor").strip(), "127.0.0.1", "10.0.0.2"
 
     def tried(*cases: str) -> list[str]:
@@ -278,13 +278,14 @@ def test_nothing_of_the_nodes_user_gets_out_but_by_tor(machine: SystemdContainer
         assert _finding(machine, confined) == ""
         assert tried(f"64001 udp {far}", f"64001 begun {far}") == ["EPERM", "EINPROGRESS"]
         counted = machine.run("nft", "list", "chain", "inet", "lucid_node", "node").splitlines()[-3]
-        assert int(counted.split()[2]) >= 2  # TCP tries again after a second
+        assert int(counted.split()[2]) >= 2  # TCP retransmits after a second
         machine.run("nft", "delete", "table", "inet", "lucid_node")
         assert "systemctl restart lucid-firewall" in _finding(machine, confined)
         machine.run("systemctl", "restart", "lucid-firewall")
         assert tried(f"64001 udp {far}") == ["EPERM"]
         _load(machine, rules(64001, Reach.INTERNET))
-        assert tried(f"64001 tcp {far}", f"64001 udp {far}") == ["ECONNREFUSED", "EPERM"]  # a tor of its own speaks TCP
+        # the node's own tor needs TCP
+        assert tried(f"64001 tcp {far}", f"64001 udp {far}") == ["ECONNREFUSED", "EPERM"]
         machine.lucid("service", "uninstall")
         assert machine.run("nft", "list", "ruleset") == "table inet theirs {\n\tchain kept {\n\t}\n}\n"
 
@@ -298,7 +299,7 @@ print(watch_service(service.state, dict, 0, 1, time.monotonic, lambda _seconds: 
 """
 
 
-def test_a_version_is_not_blamed_for_the_crashes_of_the_one_before_nor_for_waiting_its_turn(
+def test_health_check_ignores_earlier_crashes_and_queued_start(
     machine: SystemdContainer,
 ) -> None:
     units = Path("/etc/systemd/system")
@@ -306,7 +307,7 @@ def test_a_version_is_not_blamed_for_the_crashes_of_the_one_before_nor_for_waiti
     _write(machine, units / "slow.service", "[Service]\nType=oneshot\nExecStart=sleep 1\n")
     crashes = "[Service]\nRestart=on-failure\nRestartSec=5\nExecStartPre=test -e /run/good\nExecStart=sleep 600\n"
     _write(machine, units / NAME, f"[Unit]\nWants=slow.service\nAfter=slow.service\n{crashes}")
-    machine.run("systemctl", "add-wants", "multi-user.target", NAME)  # systemd forgets a unit that nothing wants
+    machine.run("systemctl", "add-wants", "multi-user.target", NAME)  # systemd unloads a unit that no other unit wants
     assert "exited unexpectedly" in machine.run(sys.executable, "-P", "-c", _SWITCHED)
     machine.until(lambda: (facts := machine.show(NAME))["NRestarts"] != "0" and facts["SubState"] == "auto-restart")
     machine.run("touch", "/run/good")

@@ -1,6 +1,4 @@
-"""Films of real windows that nobody shall see: no picture has a colour that they alone have, whatever happens to
-them.
-"""
+"""Redaction of real windows: their unique colour appears in no frame, whatever happens to them."""
 
 from collections.abc import Callable
 from contextlib import closing
@@ -18,19 +16,19 @@ from pipeline.video.boxes import STILL_MS
 from tests.system.test_screen import SCREEN, Film, _ready, decoded, filmed, near, pixel
 from tests.system.windows import window_manager
 
-__all__ = ["_ready"]  # its tools are ours
+__all__ = ["_ready"]  # this module needs the same tools
 
 pytestmark = pytest.mark.system
 
 SECRET, OPEN, BACKGROUND = (255, 0, 255), (0, 120, 0), (0, 0, 120)
 COMPOSITORS = (128, 128, 128)
-"""A background of its own, where it knows of no picture for it."""
+"""The compositor's default background, used when there is no wallpaper."""
 
 
 def a_window(
     connection: Any, name: str, colour: tuple[int, int, int], place: tuple[int, int, int, int], **more: Any
 ) -> Any:
-    """One that the server itself paints, of a class."""
+    """Create and map a window with the given class and a background colour that the server paints."""
     shade = int.from_bytes(bytes(colour), "big")
     screen = connection.screen()
     window = screen.root.create_window(*place, 0, screen.root_depth, background_pixel=shade, **more)
@@ -42,7 +40,7 @@ def a_window(
 
 
 def secrets(film: Film) -> int:
-    """How many pixels of all pictures have the colour, or one near it."""
+    """Count the pixels in all frames that are close to the secret colour."""
     much, little = (bytes(is_one(value) for value in range(256)) for is_one in (lambda v: v > 150, lambda v: v < 90))
     found = 0
     for epoch in film.epochs():
@@ -54,7 +52,7 @@ def secrets(film: Film) -> int:
 
 
 def moves(display: str, step: Callable[[], None]) -> None:
-    """A window that comes, goes, grows and moves faster than pictures are taken, over and below others."""
+    """Create, move, resize, restack and destroy a secret window, faster than frames are captured."""
     with closing(open_display(display)) as connection:
         for round_ in range(2):
             window = a_window(connection, "secret", SECRET, (40, 30, 120, 90))
@@ -95,7 +93,7 @@ async def film_of(hidden: RedactionRules, *, managed: bool) -> Film:
             async def act(film: Film) -> None:
                 def step() -> None:
                     for _ in range(2):
-                        film.steering.keyframe()  # at once, also where nothing changes
+                        film.steering.keyframe()  # force a frame now, even if nothing has changed
                         trio.from_thread.run(film.pictures, 1)
 
                 await trio.to_thread.run_sync(moves, display, step)
@@ -109,7 +107,7 @@ async def film_of(hidden: RedactionRules, *, managed: bool) -> Film:
 
 
 @pytest.mark.parametrize("managed", [True, False])
-async def test_a_hidden_window_is_in_no_picture_while_it_comes_moves_grows_and_goes(managed: bool) -> None:
+async def test_redacted_window_never_appears_while_moved_or_resized(managed: bool) -> None:
     film = await film_of(RedactionRules(windows=("secret",)), managed=managed)
     assert secrets(film) == 0
     width, _, pictures = decoded(film.epochs()[-1])
@@ -117,7 +115,7 @@ async def test_a_hidden_window_is_in_no_picture_while_it_comes_moves_grows_and_g
     assert near(pixel(pictures[-1], width, 100, 330), COMPOSITORS if managed else BACKGROUND)
 
 
-async def test_with_a_list_of_applications_all_else_is_covered() -> None:
+async def test_application_allowlist_redacts_everything_else() -> None:
     film = await film_of(RedactionRules(applications=("open",), zones=((200, 100, 50, 50),)), managed=True)
     assert secrets(film) == 0
     width, _, pictures = decoded(film.epochs()[-1])
@@ -127,5 +125,5 @@ async def test_with_a_list_of_applications_all_else_is_covered() -> None:
         assert max(red, green, blue) - min(red, green, blue) < 12 < red  # grey stripes
 
 
-async def test_without_a_shield_the_colour_is_found() -> None:
+async def test_secret_colour_is_detected_without_redaction() -> None:
     assert secrets(await film_of(RedactionRules(), managed=False)) > 10_000

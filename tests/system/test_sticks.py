@@ -1,4 +1,4 @@
-"""A USB stick as it is sold, exFAT: no hard links, no files without a name, no permissions, no sockets."""
+"""A factory-formatted exFAT USB stick, which has no hard links, unnamed temporary files, permissions or sockets."""
 
 import json
 import os
@@ -36,7 +36,7 @@ ls -A stick >listed
 """
 
 
-def test_everything_can_be_written_onto_a_stick(tmp_path: Path) -> None:
+def test_all_outputs_can_be_written_to_exfat(tmp_path: Path) -> None:
     (tmp_path / "input").write_bytes(os.urandom(100_000))
     (tmp_path / "passphrase").write_text("correct horse battery\n")
     env = {

@@ -1,5 +1,5 @@
-"""Whole daemons on a private Tor network: tors that die and freeze under them, namespaces apart, and nothing past
-tor.
+"""Daemons on a private Tor network: crashed and frozen tor processes, isolated namespaces, and no traffic outside
+Tor.
 """
 
 import os
@@ -32,12 +32,12 @@ STRACE: Final = ("strace", "-D", "-f", "-qq", "-e", "signal=none", "--seccomp-bp
 CALLS: Final = "connect,sendto,sendmsg,sendmmsg,bind"
 FAMILY: Final = re.compile(r"^(\d+) +(\w+)\(.*?\{sa_family=(AF_\w+)(?:, sin6?_port=htons\(\d+\))?(?:.*?\"([^\"]*)\")?")
 LOOKS: Final = {("bind", "AF_INET6", "::1")}
-"""urllib3, which py-libp2p brings, looks when it is imported whether this machine has IPv6."""
+"""urllib3, a dependency of py-libp2p, probes for IPv6 support on import."""
 
 
 @pytest.fixture
 def homes(private_tor: PrivateTor) -> Iterator[Homes]:
-    with tempfile.TemporaryDirectory(prefix="tf") as name:  # short: sockets have names of 107 bytes
+    with tempfile.TemporaryDirectory(prefix="tf") as name:  # short, because socket paths are limited to 107 bytes
         yield Homes(Path(name), private_tor.torrc)
 
 
@@ -50,7 +50,7 @@ def namespaces() -> None:
 
 @pytest.fixture
 def tracing(tmp_path: Path) -> None:
-    """strace works here, and what it tells of a call that would leave this machine is recognised."""
+    """Requires a working strace, and checks that a call to an external address is recognised in its output."""
     leak = "import socket; socket.socket(socket.AF_INET, socket.SOCK_DGRAM).connect(('192.0.2.1', 9))"
     command = [*STRACE, "-e", f"trace={CALLS}", "-o", str(tmp_path / "t"), "--", sys.executable, "-I", "-c", leak]
     refused = subprocess.run(command, capture_output=True, check=False, text=True)
@@ -60,16 +60,14 @@ def tracing(tmp_path: Path) -> None:
 
 
 def addressed(trace: Path) -> list[tuple[str, ...]]:
-    """Process, call, family and address of each traced call that names one."""
+    """Return the PID, call, family and address of each traced call that has an address."""
     return [found.groups("") for line in trace.read_text().splitlines() if (found := FAMILY.match(line))]
 
 
 @pytest.mark.usefixtures("namespaces", "tracing")
-async def test_a_session_is_replicated_past_no_wall_by_nodes_of_which_one_has_no_interface(
-    homes: Homes, private_tor: PrivateTor
-) -> None:
-    """Node 1 is traced from its first call on; node 3 is in a namespace where even lo is down, and uses the system's
-    tor.
+async def test_replication_uses_only_tor_even_without_network_interface(homes: Homes, private_tor: PrivateTor) -> None:
+    """Node 1 is traced from its first system call. Node 3 uses the system tor from a namespace where even lo is
+    down.
     """
     homes.make(range(4))
     for number, client in ((1, 0), (3, 1)):
@@ -99,7 +97,7 @@ async def test_a_session_is_replicated_past_no_wall_by_nodes_of_which_one_has_no
 
 
 async def answers(net: PrivateTor, address: str) -> None:
-    """A stranger's tor dials a node's onion, and the node begins to speak."""
+    """Dial a node's onion address through an unrelated tor, and assert that it starts the libp2p handshake."""
     onion, port = address.removeprefix("/onion3/").split(":")
     async with open_tor(SystemTor(net.controls[2], net.socks[2], private=True)) as tor:
         with within(lambda: f"{address} does not begin to speak"):
@@ -113,10 +111,10 @@ FAULTS: Final = {
     1: (signal.SIGTERM, "tor exited and was restarted"),
     2: (signal.SIGSTOP, "tor is not responding: it is frozen"),
 }
-"""By node, what is done to its tor, and what `status` tells of it."""
+"""For each node, the signal sent to its tor and the reason that `status` must report."""
 
 
-async def test_tors_that_are_killed_stopped_or_frozen_under_daemons_are_replaced_and_told_of(homes: Homes) -> None:
+async def test_killed_or_frozen_tor_is_restarted_and_reported(homes: Homes) -> None:
     homes.make(list(FAULTS))
     async with AsyncExitStack() as until:
         for number in FAULTS:
@@ -129,19 +127,19 @@ async def test_tors_that_are_killed_stopped_or_frozen_under_daemons_are_replaced
             for number, (_, reason) in FAULTS.items():
                 nursery.start_soon(mended, homes, number, reason)
         assert not set(before.values()) & {await homes.tor_pid(number) for number in FAULTS}
-        await homes.met(list(FAULTS))  # anew: whatever went through those tors has ended with them
+        await homes.met(list(FAULTS))  # they must reconnect, because all connections ended with the old tor processes
 
 
 async def mended(homes: Homes, number: int, reason: str) -> None:
-    """Until the daemon has a tor that serves its onion again; it has told meanwhile that it had none, and why."""
+    """Wait until the onion service is served again, and assert that the outage was reported with its reason."""
     lost = await homes.until(number, lambda facts: facts["tor"]["state"] != "up")
     said = [lost[-1]["tor"], *(facts["tor"] for facts in await homes.until(number, is_served))]
     assert any(reason in tor["reason"] for tor in said), said
     assert all(tor["reason"] for tor in said if tor["state"] not in {"up", "publishing"}), said
 
 
-async def test_a_node_that_moved_to_another_network_notices_it_and_is_met_again(homes: Homes) -> None:
-    """Its connections stay open, and nobody answers on them any more."""
+async def test_node_detects_network_change_and_reconnects(homes: Homes) -> None:
+    """The old connections stay open, but receive no more responses."""
     homes.make(range(3))
     async with road() as way, AsyncExitStack() as until:
         (homes.path(1) / "torrc").write_text(homes.torrc + way.torrc)
@@ -160,12 +158,8 @@ def is_served(facts: Facts) -> bool:
 
 
 @pytest.mark.usefixtures("namespaces")
-async def test_two_nodes_that_share_only_the_tor_network_meet_again_without_the_bootstrap_node(
-    homes: Homes, private_tor: PrivateTor
-) -> None:
-    """Each in a namespace of its own, with a tor of its own that reaches the relays of the private network and nothing
-    else.
-    """
+async def test_isolated_nodes_reconnect_over_tor_without_bootstrap_node(homes: Homes, private_tor: PrivateTor) -> None:
+    """Each node has its own namespace and its own tor, which can reach only the private network's relays."""
     homes.make(range(3))
     relays = relays_of(private_tor.folder)
     async with homes.daemon(0) as server:

@@ -1,6 +1,4 @@
-"""A Wayland session of wlroots' kind, without a monitor of its own: what it shows is recorded through its
-compositor.
-"""
+"""Recording a headless wlroots Wayland session through its compositor."""
 
 import os
 import shutil
@@ -38,7 +36,7 @@ exec foot -o colors.background={bytes(RED).hex()} sh -c 'sleep 2; touch "$XDG_RU
 
 @asynccontextmanager
 async def session(folder: Path) -> AsyncIterator[str]:
-    """The X display of a fresh session whose sockets are in the folder; root has to run it as somebody else."""
+    """Start a session with its sockets in `folder`, and yield its X display. As root, run it as another user."""
     missing = [tool for tool in ("sway", "foot", "Xwayland", "xhost") if not shutil.which(tool)]
     assert not missing, f"install {', '.join(missing)} to run the system tests"
     program = folder / "session"
@@ -57,10 +55,10 @@ async def session(folder: Path) -> AsyncIterator[str]:
         yield (folder / "x").read_text().strip()
 
 
-async def test_a_wayland_session_is_recorded_also_by_the_name_of_its_x_display(
+async def test_wayland_session_is_recorded_via_its_x_display_name(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    folder = Path("/tmp") / f"lucid-wayland-{os.getpid()}"  # others than root have to reach it
+    folder = Path("/tmp") / f"lucid-wayland-{os.getpid()}"  # must be accessible to a non-root user
     folder.mkdir(mode=0o700)
     monkeypatch.setenv("PYTEST_TMP", str(tmp_path))
     try:
@@ -84,7 +82,7 @@ async def test_a_wayland_session_is_recorded_also_by_the_name_of_its_x_display(
                 await film.pictures(2)
                 (folder / "go").touch()
                 await awaited("red screen", (folder / "red").exists)
-                await film.pictures(4)  # one every half second, while nothing changes
+                await film.pictures(4)  # an idle screen produces two frames per second
                 for number, wish in enumerate(("mode --custom 801x601", "transform 90"), 2):
                     words = [
                         "swaymsg",
@@ -109,5 +107,5 @@ async def test_a_wayland_session_is_recorded_also_by_the_name_of_its_x_display(
     assert any(near(one, RED) for one in shown[-2:]), "a monitor may turn black while it changes its size"
     for reel, size in zip(others, ((802, 602), (602, 802)), strict=True):
         width, height, pictures = decoded(reel)
-        assert (width, height) == size  # H.264 takes even ones
+        assert (width, height) == size  # H.264 requires even dimensions
         assert near(pixel(pictures[-1], width, 590, 590), RED)

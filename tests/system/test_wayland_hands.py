@@ -1,6 +1,4 @@
-"""A guest's hands and clipboard in a Wayland session: Sway without a monitor, and a terminal that keeps what it is
-told.
-"""
+"""Input injection and clipboard on Wayland, using headless Sway and a terminal that saves its input."""
 
 import os
 import shutil
@@ -32,7 +30,7 @@ exec foot sh -c 'stty -icanon -echo; printf "\\033[?1000h"; cat > received'
 
 @pytest.fixture
 def folder(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    place = Path("/tmp") / f"lucid-hands-{os.getpid()}"  # others than root have to reach it
+    place = Path("/tmp") / f"lucid-hands-{os.getpid()}"  # must be accessible to a non-root user
     place.mkdir(mode=0o700)
     monkeypatch.setattr(test_wayland, "SESSION", TERMINAL)
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(place))
@@ -40,9 +38,7 @@ def folder(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     shutil.rmtree(place)
 
 
-async def test_a_guest_types_points_and_pastes_in_a_wayland_session(
-    folder: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_keyboard_mouse_and_clipboard_work_on_wayland(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     received, copied, picture = folder / "received", list[str | bytes](), b"\x89PNG" + bytes(300_000)
     async with test_wayland.session(folder) as display, trio.open_nursery() as nursery:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
@@ -81,7 +77,7 @@ async def test_a_guest_types_points_and_pastes_in_a_wayland_session(
 
 
 @pytest.mark.parametrize("terminal", ["foot", "xterm -u8 -e"])
-async def test_a_stopped_wayland_or_x_program_reads_every_character(
+async def test_suspended_wayland_or_x_program_receives_every_character(
     terminal: str, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     script = TERMINAL.replace("exec foot", f"echo $$ >process; LC_ALL=C.UTF-8 exec {terminal}")
@@ -94,13 +90,13 @@ async def test_a_stopped_wayland_or_x_program_reads_every_character(
         await awaited("first key", lambda: hands.inject([["t", "."]], lambda _right: True) or received.read_bytes())
         with stopped(int((folder / "process").read_text())):
             await trio.to_thread.run_sync(hands.inject, [["t", RARE + "\n"]], lambda _right: True)
-            await trio.sleep(1.5)  # time in which a spare key could be given away too early
+            await trio.sleep(1.5)  # long enough for a spare keycode to be reused too early
         await awaited("text", lambda: received.read_bytes().endswith(b"\n"))
         assert received.read_text().lstrip(".") == RARE + "\n"
         hands.close()
 
 
-async def test_xwayland_is_recognised_by_its_extension_whatever_its_monitors_are_called(
+async def test_xwayland_is_detected_by_extension_not_monitor_name(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Debian 12's Xwayland is too old to have the extension, so Xvfb is made to report it."""

@@ -1,4 +1,4 @@
-"""One round of the long check of a shared desktop, and the rules by which it judges the picture."""
+"""One round of the shared-desktop soak test, and its rules for detecting frozen video."""
 
 import pytest
 
@@ -9,7 +9,7 @@ pytestmark = pytest.mark.system
 
 
 @pytest.mark.long
-async def test_a_guest_works_through_delay_and_stalls() -> None:
+async def test_guest_can_work_despite_latency_and_stalls() -> None:
     day = await run(0, seed=1, browser="chromium")
     assert day.faults == [], day.summary()
     assert day.watch.recoveries, day.summary()
@@ -21,7 +21,7 @@ def watch_with_a_stall() -> PictureWatch:
     return watch
 
 
-def test_a_picture_that_returns_after_a_stall_is_timed() -> None:
+def test_recovery_time_after_stall_is_measured() -> None:
     watch = watch_with_a_stall()
     for now, value, is_stale in ((10, 9, False), (21, 9, True), (22, 15, True), (23, 21, False)):
         watch.observe(now, value, is_stale=is_stale)
@@ -32,6 +32,6 @@ def test_a_picture_that_returns_after_a_stall_is_timed() -> None:
     ("now", "value", "is_stale", "fault"),
     [(36, 9, True, "frozen"), (36, -1, True, "frozen"), (19, 9, False, "not marked"), (30, 100, False, "never showed")],
 )
-def test_a_wrong_picture_is_noticed(now: float, value: int, is_stale: bool, fault: str) -> None:
+def test_frozen_unmarked_or_impossible_frame_is_detected(now: float, value: int, is_stale: bool, fault: str) -> None:
     with pytest.raises(AssertionError, match=fault):
         watch_with_a_stall().observe(now, value, is_stale=is_stale)

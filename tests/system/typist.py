@@ -16,7 +16,7 @@ from tests.system.waiting import within
 from tests.windowed import Window
 
 LAYOUT: Final = "de"
-"""The guest's. The owner's is us, which has no keys for some of these words."""
+"""The guest's keyboard layout. The owner's is `us`, which has no keys for some of these words."""
 WORDS: Final = (
     *("the", "report", "is", "due", "on", "Monday", "and", "all", "Invoices", "follow", "quickly", "lazy", "zebra"),
     *("Größe", "für", "Äpfel", "schön", "12,50€", "ann@example.org", "(draft)", "[x]", "a|b", "C:\\tmp", "100%"),
@@ -25,13 +25,13 @@ WORDS: Final = (
 PASTED_WORDS: Final = (*WORDS, "привет", "日本語", "naïve", "→", "🙂", "\t")
 KEY_MS: Final = 70
 PREAMBLE: Final = "".join(f"Line {number} was here before the guest. {'=' * (number % 23)}\n" for number in range(60))
-"""Enough to scroll through from the start."""
+"""Initial text, long enough to scroll from the first round."""
 TEXT_AREA: Final = (10, 80, 400, 100)
 """A part of the owner's screen with text in it, and without the caret, the counter or the indicator."""
 
 
 class Typist:
-    """Works in rounds, and keeps the text that the document should have. A wrong result raises AssertionError."""
+    """A simulated guest that works in rounds and tracks the expected text. A mismatch raises AssertionError."""
 
     def __init__(self, window: Window, owner_display: str, document: Path, draw: random.Random) -> None:
         self.source, self.counts = PREAMBLE, Counter[str]()
@@ -42,7 +42,7 @@ class Typist:
         await self._keys("ctrl+End")
 
     async def work_one_round(self) -> None:
-        """Type, use the clipboard in both directions, save and scroll. Only clicks wait for a live picture."""
+        """Type, use the clipboard in both directions, save and scroll. Only clicks wait for live video."""
         await self._type_lines()
         steps = [self._paste, self._copy]
         self._draw.shuffle(steps)
@@ -97,7 +97,7 @@ class Typist:
                 await trio.sleep(0.2)
 
     async def _scroll(self) -> None:
-        """Turn the wheel until the owner's editor has scrolled: the viewer drops it while the picture is stale."""
+        """Turn the wheel until the owner's editor scrolls: the viewer drops wheel events while the video is stale."""
         for button in (4, 5):
             before = await self._settled_text_area()
             with within(lambda: "the owner's editor does not scroll"):
@@ -108,7 +108,7 @@ class Typist:
             self.counts["scrolls"] += 1
 
     async def _settled_text_area(self) -> bytes:
-        """Wait for the editor to finish scrolling, which it animates; that must not pass for the wheel's effect."""
+        """Wait for the editor's scroll animation to end, so that it is not mistaken for the wheel's effect."""
         before = b""
         with within(lambda: "the owner's editor keeps scrolling"):
             while before != (before := self._text_area()):

@@ -1,7 +1,7 @@
-"""The long check of a shared desktop: `python -m tests.system.workday [MINUTES] [SEED] [--browser firefox]`.
+"""Soak test of a shared desktop: `python -m tests.system.workday [MINUTES] [SEED] [--browser firefox]`.
 
 A guest types, scrolls and uses the clipboard in a real browser window, against `share` and `connect` on two real nodes.
-Their link has a round trip of 300 to 1,500 ms and stalls of up to 10 s. The check passes if the picture never freezes,
+Their link has a round trip of 300 to 1,500 ms and stalls of up to 10 s. The check passes if the video never freezes,
 the document in the owner's editor equals the source after every round, and `verify --seen` passes.
 """
 
@@ -57,7 +57,7 @@ class Workday:
     faults: list[str] = field(default_factory=list)
 
     def draw(self, purpose: str) -> random.Random:
-        """Give each task its own generator, so that timing does not change what it draws."""
+        """Return a separate random generator for each task, so that timing does not change its values."""
         return random.Random(f"{self.seed} {purpose}")
 
     def figures(self) -> str:
@@ -89,7 +89,7 @@ async def editor(display: str, document: Path) -> AsyncIterator[None]:
 
 
 def serialise_scripts(page: Browser) -> None:
-    """Let the typist and the picture's reader share a page. Firefox's driver mixes up concurrent replies."""
+    """Let the typist and the canvas reader share a page. Firefox's driver mixes up concurrent replies."""
     lock, run_script = trio.Lock(), page.run
 
     async def run_alone(script: str) -> Any:
@@ -200,7 +200,7 @@ def messages(error: BaseException) -> list[str]:
 
 
 async def run(seconds: float, seed: int, browser: str, report: Callable[[str], None] = print) -> Workday:
-    """Work for at least one round. A run that fails keeps its folder, with the nodes' logs and both screens."""
+    """Work for at least one round. A failed run keeps its directory, with the nodes' logs and both screenshots."""
     day = Workday(seconds, seed, browser, Path(tempfile.mkdtemp(prefix="workday-")), report)
     try:
         await hold_session(day)
