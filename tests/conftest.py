@@ -17,12 +17,14 @@ from hypothesis import HealthCheck, settings
 from node.net.leaks import forbid_leaks
 from tests.alarm import cancel_first
 from tests.examples import EXAMPLES
+from tests.repeatable import hold_clock_for_threads, seed_scheduler
 from tests.selection import LONG, MARKERS, TIERS, is_traced
 
 # Argon2id is a pure function, and the tests unlock the same vaults again and again. The modules that use it are
 # imported after this line.
 nacl.bindings.crypto_pwhash_alg = functools.lru_cache(maxsize=256)(nacl.bindings.crypto_pwhash_alg)
 
+hold_clock_for_threads()
 forbid_leaks()
 _GUARDED = Path(__file__).with_name("guarded")
 if shutil.which("tor") not in {None, str(_GUARDED / "tor")}:  # the wrapper keeps tor off the public network
@@ -62,6 +64,10 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker("traced")
         if {"EXAMPLES", "run_state_machine_as_test"} & vars(item.module).keys():  # type: ignore[attr-defined]
             item.add_marker("scaled")
+
+
+def pytest_runtest_setup() -> None:
+    seed_scheduler()
 
 
 @pytest.hookimpl(wrapper=True)
