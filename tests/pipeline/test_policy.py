@@ -1,4 +1,4 @@
-"""A session's policy: what its manifest spells is the one that the opening names, or the verdict says so."""
+"""A session's policy: the copy in the manifest must match the hash in the opening, or verification reports it."""
 
 import random
 from collections.abc import Callable
@@ -37,7 +37,7 @@ def incidents(policy: Policy = POLICY, key: KeyPair = OF.identity) -> tuple[Inci
     return (*policy_incidents(sign_policy(policy, key, OPENING.network), Millis(STARTED)), NOTE)
 
 
-def test_a_bundle_shows_the_policy_that_its_opening_names() -> None:
+def test_verdict_contains_policy_named_by_opening() -> None:
     made = retold(MADE, opening=OPENING, incidents=incidents())
     verdict = verify_bundle(memoryview(archived(made.records())))
     assert (verdict.faults, verdict.policy) == ((), POLICY)
@@ -58,20 +58,20 @@ def test_a_bundle_shows_the_policy_that_its_opening_names() -> None:
         (lambda: incidents(key=KeyPair.from_seed(bytes(32))), "the session's signer did not sign it"),
     ],
 )
-def test_another_policy_is_a_fault(change: Callable[[], tuple[Incident, ...]], reason: str) -> None:
+def test_missing_or_different_policy_is_a_fault(change: Callable[[], tuple[Incident, ...]], reason: str) -> None:
     (fault,) = verify(retold(MADE, opening=OPENING, incidents=change()).evidence()).faults
     assert fault.part == "policy"
     assert reason in fault.reason
 
 
-def test_a_session_whose_recorder_died_may_lack_it_and_the_verdict_says_so() -> None:
+def test_policy_missing_after_crash_is_listed_as_not_proven() -> None:
     verdict = verify(retold(MADE, opening=OPENING, complete=False, closer=Closer.IDENTITY).evidence())
     assert (verdict.faults, verdict.policy) == ((), None)
     assert any("its policy" in sentence for sentence in verdict.not_proven)
 
 
 @pytest.mark.parametrize(("left", "found"), [(POLICY, POLICY), (replace(POLICY, rights=()), None), (None, None)])
-async def test_recovery_takes_the_policy_that_lies_beside_the_journals(
+async def test_recovery_includes_policy_stored_with_journals(
     left: Policy | None, found: Policy | None, tmp_path: Path
 ) -> None:
     of = terms()
@@ -88,7 +88,7 @@ async def test_recovery_takes_the_policy_that_lies_beside_the_journals(
     assert not list(tmp_path.iterdir())
 
 
-def test_damaged_bytes_of_a_policy_are_never_more_than_malformed() -> None:
+def test_damaged_policy_raises_only_malformed_error() -> None:
     rng, signed = random.Random(5), sign_policy(POLICY, OF.identity, OPENING.network)
     for _ in range(500):
         changed = bytearray(signed)

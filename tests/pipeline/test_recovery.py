@@ -1,4 +1,4 @@
-"""A recorder killed at each of its steps in turn, and its recovery at each of its own."""
+"""Crash recovery: the recorder is killed at each of its steps, and so is recovery itself."""
 
 import random
 from collections.abc import Awaitable, Callable
@@ -45,7 +45,7 @@ SCRIPTS: dict[Stream, list[Piece | float]] = {
         *steady(VIDEO[:2600], 400, 0.4),
         gap("it died"),
         0.3,
-        *steady(VIDEO[2600:9000], 800, 0.01),  # faster than a journal is begun
+        *steady(VIDEO[2600:9000], 800, 0.01),  # too fast for a journal to be created
         gap(),
         *steady(VIDEO[9000:10_000], 500, 0.3),
         29.7,
@@ -57,12 +57,12 @@ CONTENT = {Stream.VIDEO: VIDEO, Stream.AUDIT: AUDIT}
 
 
 def slow(job: object) -> float:
-    """Sealing takes a while, and some chunks longer than those after them."""
+    """Return a job's delay. Sealing is slow, and some chunks finish after later ones."""
     return (0.6, 0.2, 0.7)[job.place[1] % 3] if isinstance(job, _SealJob) else 0.001
 
 
 async def crashed(disk: Disk, run: Callable[[], Awaitable[object]]) -> None:
-    """Run until the disk's crash, or to the end."""
+    """Run to completion or until the disk's simulated crash."""
     with disk.watched():
         try:
             await run()
@@ -75,7 +75,7 @@ async def recorded(disk: Disk) -> None:
 
 
 def unrecorded(disk: Disk) -> dict[tuple[Stream, int], list[Digest]]:
-    """The sealed files that the ledger does not know, by what their headers say."""
+    """Return the sealed files that have no record, keyed by the stream and index in their headers."""
     known, found = {chunk.file for chunk in disk.ledger.chunks}, dict[tuple[Stream, int], list[Digest]]()
     for digest in disk.chunks.digests():
         if digest not in known:
@@ -99,7 +99,7 @@ def streams(disk: Disk) -> dict[Stream, bytes]:
 
 
 def checked(disk: Disk) -> Manifest:
-    """The manifest of the closed session, which is valid, lacks no journal and is a beginning of what was recorded."""
+    """Check that the closed session is valid, is a prefix of the input and left no journal. Return its manifest."""
     verdict = verify(disk.ledger.evidence(disk.chunks))
     assert verdict.faults == ()
     assert verdict.manifest
@@ -111,7 +111,7 @@ def checked(disk: Disk) -> Manifest:
 
 
 def sent(stream: Stream, by: float) -> int:
-    """How many bytes of a stream its script had sent by a time."""
+    """Return the number of bytes that the stream's script had sent after `by` seconds."""
     at, total = 0.0, 0
     for piece in SCRIPTS[stream]:
         if at > by:
@@ -127,10 +127,8 @@ def sent(stream: Stream, by: float) -> int:
 
 
 @pytest.mark.component
-async def test_a_recorder_killed_at_any_step_loses_two_seconds_at_most(
-    tmp_path: Path, autojump_clock: MockClock
-) -> None:
-    """By SIGKILL, and by a power cut, which takes all that was not synced."""
+async def test_recorder_killed_at_any_step_loses_at_most_two_seconds(tmp_path: Path, autojump_clock: MockClock) -> None:
+    """Covers SIGKILL and power failure, which also loses all unsynced data."""
     with inline(slow):
         whole = Disk(tmp_path / "whole")
         whole.folder.mkdir()
@@ -158,7 +156,7 @@ async def test_a_recorder_killed_at_any_step_loses_two_seconds_at_most(
 
 
 @pytest.mark.parametrize("dies_at", [25, 50])
-async def test_recovery_killed_at_any_step_and_done_again_comes_to_the_same_end(
+async def test_recovery_killed_at_any_step_gives_same_result_on_retry(
     tmp_path: Path, autojump_clock: MockClock, dies_at: int
 ) -> None:
     with inline(slow):
@@ -176,7 +174,7 @@ async def test_recovery_killed_at_any_step_and_done_again_comes_to_the_same_end(
                 await recovered(dying.reborn())
                 checked(dying)
             assert dying.ledger.manifest
-            # Which chunks were taken in without their times is known to the recovery alone that did it.
+            # Only the recovery run that adopted chunks without their times can report that as an incident.
             assert replace(unpack(Manifest, dying.ledger.manifest.body), incidents=expected.incidents) == expected
             assert verify(dying.ledger.evidence(dying.chunks)).valid
 
@@ -186,7 +184,7 @@ LINES = [b"first " * 50, b"second " * 50, b"third " * 50]
 
 
 def journalled(folder: Path, index: int, *data: bytes, gaps: int = 0) -> Path:
-    """The journal that a recorder left of a chunk."""
+    """Write the journal that a killed recorder would leave for a chunk."""
     book = Journal.create(folder, keys(VIDEO_ONLY), Stream.VIDEO, index)
     for number in range(gaps):
         book.append_gap(GapNote(Stream.VIDEO, 0, Millis(STARTED), Millis(STARTED + 1), f"gap {number}"))
@@ -203,7 +201,7 @@ async def opened(folder: Path) -> Disk:
 
 
 async def closed(disk: Disk, sealed: recovery.SealedFiles = MappingProxyType({})) -> tuple[Manifest, list[str]]:
-    """Recovery's manifest, and what a verifier then finds."""
+    """Run recovery. Return the manifest and the reasons of any verification faults."""
     found = disk.ledger.interrupted(VIDEO_ONLY.opening)
     at = lambda: Millis(STARTED + 9)  # noqa: E731
     manifest = await recovery.close(found, VIDEO_ONLY.secret, VIDEO_ONLY.identity, disk.places, at, sealed)
@@ -232,7 +230,7 @@ async def test_each_journal_becomes_the_chunk_of_its_index(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("left", [None, b"", b"LUCJ", "header", "gap"])
-async def test_a_session_that_had_taken_nothing_yet_is_closed_empty(tmp_path: Path, left: bytes | str | None) -> None:
+async def test_session_without_data_is_closed_empty(tmp_path: Path, left: bytes | str | None) -> None:
     disk = await opened(tmp_path)
     if isinstance(left, bytes):
         path(tmp_path, Stream.VIDEO, 0).write_bytes(left)
@@ -245,7 +243,7 @@ async def test_a_session_that_had_taken_nothing_yet_is_closed_empty(tmp_path: Pa
     assert len(manifest.gaps) == (left == "gap")
 
 
-async def test_a_lost_chunk_is_replaced_by_an_empty_one_and_told_however_often_it_is_tried(tmp_path: Path) -> None:
+async def test_lost_chunk_becomes_empty_and_is_reported_on_every_retry(tmp_path: Path) -> None:
     (tmp_path / "a").mkdir()
     first = await opened(tmp_path / "a")
     for index in (0, 3):
@@ -263,7 +261,7 @@ async def test_a_lost_chunk_is_replaced_by_an_empty_one_and_told_however_often_i
         assert [bool(chunk.flags & Flags.LAST) for chunk in disk.ledger.chunks] == [False, False, False, True]
 
 
-async def test_records_that_lack_a_chunk_are_told_and_recovered_all_the_same(tmp_path: Path) -> None:
+async def test_missing_chunk_record_is_reported_and_recovery_continues(tmp_path: Path) -> None:
     disk = await opened(tmp_path)
     for index, line in enumerate(LINES):
         journalled(tmp_path, index, line)
@@ -276,8 +274,8 @@ async def test_records_that_lack_a_chunk_are_told_and_recovered_all_the_same(tmp
     assert [chunk.index for chunk in disk.ledger.chunks] == [0, 2, 3]
 
 
-async def test_sealed_files_without_a_record_are_taken_in_with_what_their_headers_tell(tmp_path: Path) -> None:
-    """The records end before the last chunks: a store was put back from an older copy."""
+async def test_sealed_files_without_records_are_adopted_from_headers(tmp_path: Path) -> None:
+    """The last chunks have no records, as after restoring an older copy of the store."""
     disk = await opened(tmp_path)
     for index, line in enumerate(LINES):
         journalled(tmp_path, index, line, gaps=index)
@@ -296,7 +294,7 @@ async def test_sealed_files_without_a_record_are_taken_in_with_what_their_header
     assert [gap.reason for gap in manifest.gaps] == ["the recorder noted a gap; its record was lost"] * 3
 
 
-async def test_a_file_that_only_claims_to_be_a_chunk_of_the_session_is_passed_over(tmp_path: Path) -> None:
+async def test_unauthentic_chunk_file_is_ignored(tmp_path: Path) -> None:
     disk = await opened(tmp_path)
     journalled(tmp_path, 0, LINES[0])
     await closed(disk)
@@ -312,7 +310,7 @@ async def test_a_file_that_only_claims_to_be_a_chunk_of_the_session_is_passed_ov
     assert played(disk) == [b""]
 
 
-async def test_a_damaged_journal_gives_what_it_holds_and_the_verdict_says_so(tmp_path: Path) -> None:
+async def test_damaged_journal_yields_intact_records_and_a_fault(tmp_path: Path) -> None:
     disk = await opened(tmp_path)
     file = journalled(tmp_path, 0, *LINES)
     raw = bytearray(file.read_bytes())
@@ -327,7 +325,7 @@ async def test_a_damaged_journal_gives_what_it_holds_and_the_verdict_says_so(tmp
     )
 
 
-async def test_damage_without_end_is_summed_up(tmp_path: Path) -> None:
+async def test_excess_incidents_are_summarised(tmp_path: Path) -> None:
     disk = await opened(tmp_path)
     file = journalled(tmp_path, 0, b"!")
     raw = file.read_bytes()
@@ -338,8 +336,8 @@ async def test_damage_without_end_is_summed_up(tmp_path: Path) -> None:
     assert faults[-1] == "and 5744 more"
 
 
-async def test_a_journal_that_nobody_with_the_key_wrote_adds_nothing(tmp_path: Path) -> None:
-    """An index in a name or a header is anybody's to write: no empty chunks are made up to it."""
+async def test_unauthenticated_journal_adds_no_chunks(tmp_path: Path) -> None:
+    """Anyone can write an index into a file name or header, so it must not cause padding with empty chunks."""
     disk = await opened(tmp_path)
     raw = journalled(tmp_path, 0, LINES[0]).read_bytes()
     header = raw[:8] + (10**11).to_bytes(8, "big") + raw[16:80]
@@ -350,8 +348,8 @@ async def test_a_journal_that_nobody_with_the_key_wrote_adds_nothing(tmp_path: P
     assert faults[0] == "the header of the journal of video/5 was changed"
 
 
-async def test_the_journal_of_a_sealed_chunk_is_passed_over(tmp_path: Path) -> None:
-    """Killed between the ledger and the end of the journal."""
+async def test_journal_of_already_sealed_chunk_is_ignored(tmp_path: Path) -> None:
+    """The recorder was killed after it stored the chunk's record but before it removed the journal."""
     disk = await opened(tmp_path)
     journalled(tmp_path, 0, LINES[0])
     await closed(disk)
@@ -362,7 +360,7 @@ async def test_the_journal_of_a_sealed_chunk_is_passed_over(tmp_path: Path) -> N
     assert not list(tmp_path.iterdir())
 
 
-async def test_a_journal_cut_short_by_someone_is_betrayed_by_the_last_head(tmp_path: Path) -> None:
+async def test_last_head_exposes_truncated_journal(tmp_path: Path) -> None:
     disk = await opened(tmp_path)
     file = journalled(tmp_path, 0, *LINES)
     size, of = sum(map(len, LINES)), VIDEO_ONLY
@@ -377,8 +375,8 @@ async def test_a_journal_cut_short_by_someone_is_betrayed_by_the_last_head(tmp_p
     assert faults == [f"head 0 attests {size} bytes of video/0, which has only {size - len(LINES[2])}"]
 
 
-async def test_a_journal_that_holds_other_bytes_than_a_head_vouched_for_is_reported(tmp_path: Path) -> None:
-    """Someone with the session's key wrote another journal of the same length before recovery."""
+async def test_journal_that_differs_from_head_is_reported(tmp_path: Path) -> None:
+    """An attacker with the session key replaced the journal with another of the same length before recovery."""
     disk = await opened(tmp_path)
     journalled(tmp_path, 0, *LINES)
     size, of = sum(map(len, LINES)), VIDEO_ONLY
@@ -388,7 +386,7 @@ async def test_a_journal_that_holds_other_bytes_than_a_head_vouched_for_is_repor
     assert (await closed(disk))[1] == ["the journal of video/0 holds other bytes than a head vouches for"]
 
 
-async def test_a_sealed_file_that_holds_other_bytes_than_a_head_vouched_for_is_reported(tmp_path: Path) -> None:
+async def test_sealed_file_that_differs_from_head_is_reported(tmp_path: Path) -> None:
     disk = await opened(tmp_path)
     journalled(tmp_path, 0, *LINES)
     await closed(disk)
@@ -403,7 +401,7 @@ async def test_a_sealed_file_that_holds_other_bytes_than_a_head_vouched_for_is_r
     ]
 
 
-async def test_recovery_does_not_sign_for_a_file_that_was_put_in_a_chunks_place(tmp_path: Path) -> None:
+async def test_recovery_reports_substituted_chunk_file(tmp_path: Path) -> None:
     disk = await opened(tmp_path)
     journalled(tmp_path, 0, LINES[0])
     await closed(disk)
@@ -415,8 +413,8 @@ async def test_recovery_does_not_sign_for_a_file_that_was_put_in_a_chunks_place(
     assert "not those that were sealed" in incident
 
 
-async def test_no_plaintext_is_on_the_disk_while_it_records_or_after(tmp_path: Path, autojump_clock: MockClock) -> None:
-    """Journals and sealed chunks are searched at every step, the compressed audit trail too."""
+async def test_no_plaintext_reaches_disk_during_or_after_recording(tmp_path: Path, autojump_clock: MockClock) -> None:
+    """Search the journals and sealed chunks throughout, including the compressed audit trail."""
     marker, seen = b"a window's title", [0]
     audit: list[Piece | float] = [fragment(b'{"title":"%s"}\n' % marker), 0.7] * 20
     video: list[Piece | float] = [fragment(marker * 20), 0.4] * 30

@@ -1,4 +1,4 @@
-"""What nobody shall see is covered before it is encoded: the geometry as laws, and films of real windows that move."""
+"""Redaction before encoding: rectangle geometry, window stacking and matching rules."""
 
 import random
 from collections.abc import Iterable
@@ -20,7 +20,7 @@ def drawn(rng: random.Random) -> Rect:
     return Rect(left, top, rng.randrange(left, SIDE + 1), rng.randrange(top, SIDE + 1))
 
 
-def test_rectangles_are_cut_as_their_cells_are() -> None:
+def test_rectangle_operations_match_set_operations_on_cells() -> None:
     rng = random.Random(1)
     for _ in range(500):
         one, other = drawn(rng), drawn(rng)
@@ -31,7 +31,7 @@ def test_rectangles_are_cut_as_their_cells_are() -> None:
         assert cells([one]) <= cells([one.rounded()])
 
 
-def test_what_can_be_seen_of_hidden_windows_is_covered_and_nothing_else() -> None:
+def test_exactly_the_visible_parts_of_hidden_windows_are_covered() -> None:
     rng, screen = random.Random(2), Rect(0, 0, SIDE, SIDE)
     for _ in range(300):
         stack, top = Stack(alone=rng.random() < 0.5), dict[tuple[int, int], bool]()
@@ -46,7 +46,7 @@ def test_what_can_be_seen_of_hidden_windows_is_covered_and_nothing_else() -> Non
         assert cells(stack.covers(screen)) == {cell for cell, hides in (shown | top).items() if hides}
 
 
-def test_windows_are_put_above_one_another_as_the_server_says() -> None:
+def test_windows_are_restacked_as_the_server_reports() -> None:
     stack = Stack(alone=False)
     stack.windows = {number: _Window(Rect(0, 0, 1, 1)) for number in (1, 2, 3, 4)}
     for window, above, order in (
@@ -59,14 +59,14 @@ def test_windows_are_put_above_one_another_as_the_server_says() -> None:
         assert [*stack.windows] == order
 
 
-def test_windows_are_hidden_by_class_or_title_and_with_a_list_of_applications_all_others() -> None:
+def test_windows_are_hidden_by_class_title_or_application_allowlist() -> None:
     some = RedactionRules(windows=("KeePass*", "*my bank*"))
     assert some.hides(["keepassxc"], [""])
     assert some.hides(["firefox"], ["My Bank – Firefox"])
     assert not some.hides(["firefox"], ["News"])
     only = RedactionRules(applications=("firefox",))
     assert not only.hides(["Firefox"], [""])
-    assert only.hides(["xterm"], ["firefox"])  # a title is what any program writes
+    assert only.hides(["xterm"], ["firefox"])  # any program can set any title
     assert only.hides([], [""])
     for one in (some, only, RedactionRules(zones=((1, 2, 3, 4),))):
         assert RedactionRules.read(one.text()) == one

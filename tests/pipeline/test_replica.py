@@ -14,41 +14,41 @@ SECRET, CHUNK = bytes(range(32)), Digest(bytes(32))
 
 
 @given(st.binary(max_size=1000))
-def test_encoding_undoes_itself(data: bytes) -> None:
+def test_encoding_is_its_own_inverse(data: bytes) -> None:
     key = replica_key(SECRET, CHUNK, 1)
     assert encode(encode(data, key), key) == data
 
 
 @given(st.integers(1, 20), st.integers(1, 5 * BLOCK), st.integers(0, 5 * BLOCK))
-def test_any_part_that_begins_with_a_block_is_encoded_alone(blocks: int, size: int, after: int) -> None:
+def test_block_aligned_range_can_be_encoded_independently(blocks: int, size: int, after: int) -> None:
     key, start = replica_key(SECRET, CHUNK, 1), blocks * BLOCK
     data = Random(size).randbytes(start + size + after)
     assert encode(data[start : start + size], key, start) == encode(data, key)[start : start + size]
 
 
 @pytest.mark.parametrize("offset", [1, BLOCK - 1, BLOCK + 1])
-def test_no_part_begins_within_a_block(offset: int) -> None:
+def test_unaligned_offset_is_rejected(offset: int) -> None:
     with pytest.raises(ValueError, match="a multiple of 64 bytes"):
         encode(b"x", bytes(32), offset)
 
 
 @given(st.binary(min_size=1, max_size=300))
-def test_the_cipher_is_chacha20_as_another_library_has_it(data: bytes) -> None:
+def test_cipher_matches_independent_chacha20(data: bytes) -> None:
     key = replica_key(SECRET, CHUNK, 0)
     assert encode(data, key) == ChaCha20.new(key=key, nonce=bytes(8)).encrypt(data)
 
 
-def test_each_replica_has_a_root_of_its_own_over_its_own_bytes() -> None:
+def test_each_replica_has_a_distinct_root() -> None:
     sealed = bytes(3 * SEGMENT + 5)
     found = roots(sealed, SECRET, CHUNK)
     assert len(set(found)) == 3
     assert found[2] == segment_root(encode(sealed, replica_key(SECRET, CHUNK, 2)))
 
 
-def test_sessions_have_secrets_of_their_own() -> None:
+def test_replica_secret_differs_per_session() -> None:
     assert replica_secret(SECRET, bytes(32)) != replica_secret(SECRET, bytes(31) + b"\1")
 
 
-def test_the_keystream_is_the_one_of_rfc_8439_appendix_a_1() -> None:
+def test_keystream_matches_rfc_8439_appendix_a_1() -> None:
     keystream = encode(bytes(64), bytes(32)).hex()
     assert keystream.startswith("76b8e0ada0f13d90405d6ae55386bd28bdd219b8a08ded1aa836efcc8b770dc7")

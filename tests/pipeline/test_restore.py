@@ -1,4 +1,4 @@
-"""The way back: exactly what was recorded, or the name of the chunk that is at fault."""
+"""Reading a stream back yields exactly the recorded data, or an error that names the damaged chunk."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -27,12 +27,12 @@ def played(made: Made, stream: Stream, secret: bytes = MADE.terms.secret) -> lis
     return list(stream_bytes(made.opening, made.chunks, stream, secret, lambda chunk: made.files[chunk.file]))
 
 
-def test_each_stream_comes_back_chunk_by_chunk() -> None:
+def test_each_stream_round_trips_chunk_by_chunk() -> None:
     assert {stream: played(MADE, stream) for stream in BOTH} == PLAIN
 
 
 @pytest.mark.parametrize("secret", [seed("another"), bytes(32), MADE.terms.secret[::-1]])
-def test_a_wrong_secret_opens_nothing(secret: bytes) -> None:
+def test_wrong_secret_is_rejected(secret: bytes) -> None:
     with pytest.raises(DamagedChunkError, match="video/0 cannot be played: it was sealed under another session's key"):
         played(MADE, Stream.VIDEO, secret)
 
@@ -42,7 +42,7 @@ def dropped(made: Made, name: str) -> Made:
 
 
 def resealed(made: Made, name: str, change: Callable[[bytes], bytes]) -> Made:
-    """The chunk's bytes changed and listed as if they had been so."""
+    """Return the session with one chunk's bytes changed and the listing updated to match."""
     data = change(made.files[next(chunk.file for chunk in made.chunks if chunk.name == name)])
     file = Digest(blake3(data).digest())
     return replaced(replace(made, files={**made.files, file: data}), name, file=file)
@@ -76,7 +76,7 @@ def test_damage_names_the_chunk(damage: Callable[[Made], Made], name: str, reaso
     assert caught.value.chunk == name
 
 
-def test_bytes_that_are_not_the_listed_ones_give_nothing_out() -> None:
+def test_chunk_with_wrong_digest_is_rejected() -> None:
     files = dict(MADE.files)
     first = MADE.chunks[0]
     files[first.file] = flip(200, files[first.file])
@@ -84,14 +84,14 @@ def test_bytes_that_are_not_the_listed_ones_give_nothing_out() -> None:
         played(replace(MADE, files=files), Stream.VIDEO)
 
 
-def test_a_stream_without_chunks_is_not_an_empty_stream() -> None:
+def test_stream_without_chunks_is_an_error() -> None:
     made = small()
     with pytest.raises(DamagedChunkError, match="audit/0"):
         played(replace(made, chunks=made.chunks[:3]), Stream.AUDIT, made.terms.secret)
 
 
-def test_a_chunk_opens_under_its_own_key_only() -> None:
-    """Its place, its session and its flags are part of what is authenticated."""
+def test_chunk_decrypts_only_with_its_own_key() -> None:
+    """The chunk's position, session and flags are authenticated."""
     right = keys(MADE.terms)
     chunk = next(chunk for chunk in MADE.chunks if chunk.name == "audit/0")
     sealed = MADE.files[chunk.file]
@@ -105,7 +105,7 @@ def test_a_chunk_opens_under_its_own_key_only() -> None:
             open_sealed(right.chunk(Stream.AUDIT, 0).key, flip(at, sealed))
 
 
-def test_damage_stops_the_stream_before_the_chunk_and_not_before_the_stream() -> None:
+def test_chunks_before_the_damaged_one_are_yielded() -> None:
     bad = replaced(MADE, "video/1", file=Digest(bytes(32)))
     given: list[bytes] = []
 

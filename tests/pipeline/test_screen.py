@@ -1,4 +1,4 @@
-"""What is told of a screen, on a clock of its own: the screen and the time are played, the encoder is real."""
+"""The messages of the screen capture loop, with a simulated screen and clock and a real encoder."""
 
 import time
 from collections import deque
@@ -25,7 +25,7 @@ Script = dict[int, Callable[["World"], None]]
 
 @dataclass
 class World:
-    """A screen of one colour; `script` says what happens at which moment, in ms from the beginning."""
+    """A simulated single-colour screen. `script` maps a time in ms from the start to an action."""
 
     script: Script
     until: int
@@ -35,7 +35,7 @@ class World:
     shade: int = 10
     black: bool = False
     honest: bool = True
-    """Whether the server says that something changed."""
+    """Whether the X server reports changes."""
     grabbing_ms: int = 0
     away: str = ""
     fps: int = 1000 // INTERVAL
@@ -48,7 +48,7 @@ class World:
 
     @property
     def tells(self) -> bool:
-        """Whether the server has said that something changed since it was asked."""
+        """Whether the X server has reported a change since the last query."""
         return self.honest and self._known != self.shade
 
     def clock(self, which: int = time.CLOCK_BOOTTIME) -> int:
@@ -124,7 +124,7 @@ def losses(world: World) -> list[str]:
 
 
 def kinds(world: World) -> str:
-    """Each message's letter, repeated ones once."""
+    """Return the initial of each message's kind, with repeats collapsed."""
     letters = deque[str]()
     for one in world.told:
         if not letters or letters[-1] != one.kind.name[0]:
@@ -132,7 +132,7 @@ def kinds(world: World) -> str:
     return "".join(letters)
 
 
-def test_a_still_screen_is_looked_at_and_told_twice_a_second(played: Callable[..., World]) -> None:
+def test_static_screen_is_captured_twice_a_second(played: Callable[..., World]) -> None:
     world = played(10_000)
     times = [at for at, _ in pictures(world)]
     assert all(0 < later - earlier <= STILL_MS for earlier, later in pairwise(times))
@@ -143,7 +143,7 @@ def test_a_still_screen_is_looked_at_and_told_twice_a_second(played: Callable[..
     assert kinds(world) == "EP"
 
 
-def test_a_change_is_told_at_once_when_it_is_drawn_and_many_at_the_pace(played: Callable[..., World]) -> None:
+def test_change_is_captured_promptly_and_bursts_are_rate_limited(played: Callable[..., World]) -> None:
     changes = [1_010, 1_020, 3_333]
     script: Script = {at: lambda world: setattr(world, "shade", world.shade + 20) for at in changes}
     shown = [at for at, flags in pictures(played(5_000, script))[1:] if flags & Flag.CHANGED]
@@ -155,7 +155,7 @@ def test_a_change_is_told_at_once_when_it_is_drawn_and_many_at_the_pace(played: 
     assert 0 <= len(shown) - 9_000 // INTERVAL <= 1 + screen.AHEAD
 
 
-def test_a_server_that_does_not_tell_of_changes_is_looked_at_all_the_time_once_that_shows(
+def test_server_that_misses_change_events_is_polled_continuously(
     played: Callable[..., World],
 ) -> None:
     changes = range(2_010, 4_000, 100)
@@ -166,7 +166,7 @@ def test_a_server_that_does_not_tell_of_changes_is_looked_at_all_the_time_once_t
     assert len(shown) >= len(changes) - STILL_MS // 100
 
 
-def test_keyframes_come_when_asked_for_and_often_enough_for_a_seek(played: Callable[..., World]) -> None:
+def test_keyframes_are_sent_on_request_and_periodically(played: Callable[..., World]) -> None:
     script: Script = {7_000: lambda world: setattr(world, "key", True)}
     keys = [at for at, flags in pictures(played(60_000, script)) if flags & Flag.KEY]
     assert keys[0] == 0
@@ -181,7 +181,7 @@ def test_keyframes_come_when_asked_for_and_often_enough_for_a_seek(played: Calla
     assert len(places) == 3
 
 
-def test_another_size_begins_an_epoch_without_a_gap(played: Callable[..., World]) -> None:
+def test_resize_starts_new_segment_without_gap(played: Callable[..., World]) -> None:
     world = played(4_000, {2_000: lambda world: setattr(world, "area", Area(0, 0, 101, 33))})
     assert kinds(world) == "EPEP"
     first = next(one for one in world.told if one.kind is MessageKind.PICTURE and one.at >= BOOTED + 2_000)
@@ -189,7 +189,7 @@ def test_another_size_begins_an_epoch_without_a_gap(played: Callable[..., World]
     assert first.at - BOOTED <= 2_000 + INTERVAL
 
 
-def test_what_kept_pictures_away_is_told_before_a_new_epoch(played: Callable[..., World]) -> None:
+def test_cause_of_gap_is_reported_before_new_segment(played: Callable[..., World]) -> None:
     def slow(world: World) -> None:
         world.grabbing_ms = 3_000
 
@@ -200,14 +200,14 @@ def test_what_kept_pictures_away_is_told_before_a_new_epoch(played: Callable[...
     world = played(5_000, {2_000: slow})
     assert losses(world) == ["the X server of :7 did not answer"]
     assert kinds(world) == "EPLEP"
-    # A picture is never older than it says.
+    # A frame is never older than its timestamp.
     assert [at for at, _ in pictures(world) if 2_000 + INTERVAL < at < 5_000] == []
     world = played(70_000, {2_000: sleep})
     assert losses(world) == ["the machine was suspended"]
     assert kinds(world) == "EPLEP"
 
 
-def test_a_server_that_returns_is_recorded_anew_and_its_end_is_the_reason(played: Callable[..., World]) -> None:
+def test_recording_resumes_after_server_loss_which_is_reported(played: Callable[..., World]) -> None:
     script: Script = {
         1_000: lambda world: setattr(world, "away", "connection refused"),
         9_000: lambda world: setattr(world, "away", ""),
@@ -219,7 +219,7 @@ def test_a_server_that_returns_is_recorded_anew_and_its_end_is_the_reason(played
     assert all(later - earlier <= 2_500 for earlier, later in pairwise(lost)), "silence would mean something else"
 
 
-def test_a_screen_that_stays_black_is_no_picture_until_there_is_light(played: Callable[..., World]) -> None:
+def test_persistently_black_screen_is_a_gap_until_it_changes(played: Callable[..., World]) -> None:
     def light(world: World) -> None:
         world.black, world.shade = False, 99
 
@@ -231,13 +231,13 @@ def test_a_screen_that_stays_black_is_no_picture_until_there_is_light(played: Ca
     assert any(50_000 <= at <= 50_000 + 2 * STILL_MS for at, _ in pictures(world))
 
 
-def test_a_display_that_was_never_there_is_told_and_no_picture(played: Callable[..., World]) -> None:
+def test_missing_display_is_reported_and_yields_no_frames(played: Callable[..., World]) -> None:
     world = played(3_000, away="connection refused")
     assert set(losses(world)) == {"connection refused"}
     assert pictures(world) == []
     assert issubclass(NoXServerError, NoDisplayError)
 
 
-def test_a_wayland_session_is_refused_where_something_has_to_be_covered() -> None:
+def test_wayland_is_refused_if_redaction_is_required() -> None:
     with pytest.raises(NoDisplayError, match="nothing can be covered on wayland-0"):
         screen.open_screen("wayland-0", CaptureTarget(), RedactionRules(windows=("x",)))

@@ -1,4 +1,4 @@
-"""Sealing, against published vectors, libsodium, and a second implementation from the formats' description."""
+"""Chunk encryption, checked against published vectors, libsodium and a second implementation of the format."""
 
 import random
 from dataclasses import replace
@@ -63,7 +63,7 @@ def sealed(
 
 
 def by_hand(keys: SessionKeys, stream: int, index: int, payload: bytes, flags: int, gaps: int, plain: int) -> bytes:
-    """A sealed chunk from docs/formats.md, on libsodium and the standard library alone."""
+    """Build a sealed chunk as docs/formats.md describes it, without the production code."""
     place = bytes([stream]) + index.to_bytes(8, "big")
     counts = gaps.to_bytes(4, "big") + plain.to_bytes(8, "big")
     _, both = make.hkdf(keys.session, keys.secret, b"lucid/chunk/v1" + place, 64)
@@ -76,7 +76,7 @@ def by_hand(keys: SessionKeys, stream: int, index: int, payload: bytes, flags: i
 
 
 @pytest.mark.parametrize("case", vector("hkdf")["cases"], ids=lambda case: case["okm"][:8])
-def test_hkdf_has_the_stored_values(case: dict[str, Any]) -> None:
+def test_hkdf_matches_stored_vectors(case: dict[str, Any]) -> None:
     prk = extract(bytes.fromhex(case["salt"]), bytes.fromhex(case["secret"]))
     assert prk.hex() == case["prk"]
     assert expand(prk, bytes.fromhex(case["info"]), case["size"]).hex() == case["okm"]
@@ -88,7 +88,7 @@ def test_hkdf_is_rfc_5869_over_hmac_blake2b(salt: bytes, secret: bytes, info: by
     assert (prk, expand(prk, info, size)) == make.hkdf(salt, secret, info, size)
 
 
-def test_xchacha_has_the_values_of_the_draft() -> None:
+def test_xchacha_matches_draft_vectors() -> None:
     for case in XCHACHA["hchacha20"]:
         assert hchacha20(bytes.fromhex(case["key"]), bytes.fromhex(case["nonce"])).hex() == case["subkey"]
     for case in XCHACHA["aead"]:
@@ -100,7 +100,9 @@ def test_xchacha_has_the_values_of_the_draft() -> None:
 
 
 @given(st.binary(min_size=32, max_size=32), st.binary(min_size=24, max_size=24), st.binary(max_size=200), st.data())
-def test_xchacha_is_libsodiums_both_ways(key: bytes, nonce: bytes, associated: bytes, data: st.DataObject) -> None:
+def test_xchacha_matches_libsodium_in_both_directions(
+    key: bytes, nonce: bytes, associated: bytes, data: st.DataObject
+) -> None:
     plain = data.draw(st.binary(max_size=300))
     out = bytearray(len(plain) + TAG_BYTES)
     encrypt_into(key, nonce, memoryview(plain), associated, memoryview(out))
@@ -116,7 +118,7 @@ def test_xchacha_is_libsodiums_both_ways(key: bytes, nonce: bytes, associated: b
 
 
 @pytest.mark.parametrize("size", [0, 1, TAG_BYTES - 1])
-def test_what_is_shorter_than_a_tag_is_unauthentic(size: int) -> None:
+def test_ciphertext_shorter_than_tag_fails_authentication(size: int) -> None:
     with pytest.raises(ChunkAuthenticationError):
         decrypt(bytes(32), bytes(24), bytes(size), b"")
 
@@ -126,9 +128,7 @@ places = st.tuples(st.sampled_from(Stream), st.integers(0, (1 << 64) - 1))
 
 
 @given(plains, places, st.booleans(), st.integers(0, (1 << 32) - 1))
-def test_a_sealed_chunk_opens_to_what_was_sealed(
-    plain: bytes, place: tuple[Stream, int], last: bool, gaps: int
-) -> None:
+def test_sealed_chunk_round_trips(plain: bytes, place: tuple[Stream, int], last: bool, gaps: int) -> None:
     stream, index = place
     data = sealed(plain, stream, index, last=last, gaps=gaps)
     assert data == sealed(plain, stream, index, last=last, gaps=gaps)
@@ -142,7 +142,7 @@ def test_a_sealed_chunk_opens_to_what_was_sealed(
 
 @settings(max_examples=examples(50))
 @given(st.binary(max_size=300), places, st.booleans(), st.integers(0, (1 << 32) - 1))
-def test_sealed_bytes_are_those_of_a_second_implementation(
+def test_sealed_bytes_match_second_implementation(
     plain: bytes, place: tuple[Stream, int], last: bool, gaps: int
 ) -> None:
     stream, index = place
@@ -161,16 +161,16 @@ def test_sealed_bytes_are_those_of_a_second_implementation(
     assert zstandard.ZstdDecompressor().decompress(payload) == lines
 
 
-def test_audit_is_compressed_whenever_it_gains_and_large_video_when_a_probe_does() -> None:
+def test_audit_always_tries_compression_but_large_video_is_sampled() -> None:
     probe = 65536
     noise = blake3(b"video").digest(length=8 * probe)
-    between = noise[:probe] + bytes(probe) + noise[2 * probe :]  # zeros where no probe looks
+    between = noise[:probe] + bytes(probe) + noise[2 * probe :]  # zeros outside the sampled ranges
     assert len(sealed(between)) == len(between) + OVERHEAD
     assert len(sealed(between, Stream.AUDIT)) < len(between)
 
 
 def refused(key: bytes, data: bytes) -> bool:
-    """Whether the chunk does not open, for one of the two reasons that there are."""
+    """Return whether the chunk is rejected as malformed or unauthentic."""
     try:
         open_sealed(key, data)
     except (MalformedError, ChunkAuthenticationError):
@@ -179,7 +179,7 @@ def refused(key: bytes, data: bytes) -> bool:
 
 
 @pytest.mark.parametrize("plain", [NOISE, LINES, b""], ids=["raw", "compressed", "empty"])
-def test_no_bit_of_a_sealed_chunk_can_change(plain: bytes) -> None:
+def test_changed_bit_or_header_byte_is_rejected(plain: bytes) -> None:
     key = KEYS.chunk(Stream.AUDIT, 5).key
     data = sealed(plain, Stream.AUDIT, 5, last=True, gaps=2)
     assert not refused(key, data)
@@ -194,7 +194,7 @@ def test_no_bit_of_a_sealed_chunk_can_change(plain: bytes) -> None:
             assert refused(key, replaced) == (replaced != data), f"byte {byte}"
 
 
-def test_a_sealed_chunk_cannot_be_cut_or_grown() -> None:
+def test_truncated_or_extended_chunk_is_rejected() -> None:
     for plain in (NOISE, LINES, b""):
         key, data = KEYS.chunk(Stream.VIDEO, 0).key, sealed(plain)
         assert all(refused(key, data[:size]) for size in range(len(data)))
@@ -202,7 +202,7 @@ def test_a_sealed_chunk_cannot_be_cut_or_grown() -> None:
         assert refused(key, data + data)
 
 
-def test_random_bytes_are_refused_and_nothing_else() -> None:
+def test_random_bytes_and_keys_are_rejected_cleanly() -> None:
     rng = random.Random(6)
     key, data = KEYS.chunk(Stream.VIDEO, 0).key, sealed(NOISE)
     for _ in range(150):
@@ -211,8 +211,8 @@ def test_random_bytes_are_refused_and_nothing_else() -> None:
         assert refused(rng.randbytes(32), data)
 
 
-def test_a_payload_that_its_own_key_holder_forged_is_malformed() -> None:
-    # Whoever has the key can authenticate anything: the format still has one reading, and no bomb in it.
+def test_authentic_but_invalid_payload_is_malformed() -> None:
+    # The key holder can authenticate any payload. The format must still be unambiguous and reject decompression bombs.
     frame = zstandard.ZstdCompressor().compress
     key = KEYS.chunk(Stream.AUDIT, 0).key
     for payload, plain in (
@@ -229,7 +229,7 @@ def test_a_payload_that_its_own_key_holder_forged_is_malformed() -> None:
     assert open_sealed(key, by_hand(KEYS, Stream.AUDIT, 0, frame(bytes(5000)), 0, 0, 5000))[1] == bytes(5000)
 
 
-def test_a_chunk_opens_under_no_other_places_or_sessions_key() -> None:
+def test_key_of_other_position_or_session_is_rejected() -> None:
     data = sealed(NOISE, Stream.VIDEO, 5)
     others = [
         KEYS.chunk(Stream.VIDEO, 4),
@@ -244,7 +244,7 @@ def test_a_chunk_opens_under_no_other_places_or_sessions_key() -> None:
             open_sealed(key.commitment, data)
 
 
-def test_every_key_of_a_session_is_its_own() -> None:
+def test_all_derived_keys_are_distinct() -> None:
     keys = [KEYS, replace(KEYS, secret=b"\x04" * 32), replace(KEYS, session=SessionId(b"\x04" * 32))]
     derived = [key for one in keys for key in (one.nonce_key, one.cut_seed)]
     committed = []
@@ -260,7 +260,7 @@ def test_every_key_of_a_session_is_its_own() -> None:
     assert len(set(committed)) == len(committed)
 
 
-def test_keys_are_hkdf_of_their_label_and_place() -> None:
+def test_keys_are_hkdf_of_label_and_position() -> None:
     def derived(info: bytes, size: int) -> bytes:
         return make.hkdf(KEYS.session, KEYS.secret, info, size)[1]
 
@@ -274,7 +274,7 @@ def test_keys_are_hkdf_of_their_label_and_place() -> None:
 
 
 @given(st.binary(min_size=1, max_size=100), st.data())
-def test_a_nonce_is_new_whenever_anything_else_is(payload: bytes, data: st.DataObject) -> None:
+def test_nonce_changes_with_any_input(payload: bytes, data: st.DataObject) -> None:
     header = Header(KEYS.network, KEYS.session, Stream.VIDEO, 7, Flags.NONE, 3, 200)
     flipped = bytearray(payload)
     flipped[data.draw(st.integers(0, len(payload) - 1))] ^= 1 << data.draw(st.integers(0, 7))
@@ -295,13 +295,13 @@ def test_a_nonce_is_new_whenever_anything_else_is(payload: bytes, data: st.DataO
     assert KEYS.nonce(header, memoryview(payload)) == nonces[0]
 
 
-def test_a_sealed_chunk_carries_its_own_nonce() -> None:
+def test_sealed_chunk_contains_its_nonce() -> None:
     header = Header(KEYS.network, KEYS.session, Stream.VIDEO, 7, Flags.RAW, 3, len(NOISE))
     assert sealed(NOISE, index=7, gaps=3)[92:116] == KEYS.nonce(header, NOISE)
 
 
 def in_file(plain: bytes) -> Plaintext:
-    """Plain bytes that are lent for a moment, as those of a file are."""
+    """Return a Plaintext that reuses one buffer for every read, as a file-backed one does."""
     lent = bytearray(len(plain))
 
     def read(at: int, size: int) -> memoryview:
@@ -314,7 +314,7 @@ def in_file(plain: bytes) -> Plaintext:
 
 @settings(max_examples=examples(30))
 @given(st.binary(min_size=32, max_size=32), st.integers(0, 3 * PIECE_BYTES), st.data())
-def test_what_is_sealed_in_pieces_is_what_libsodium_seals_at_once(key: bytes, size: int, data: st.DataObject) -> None:
+def test_sealing_in_pieces_matches_one_shot_libsodium(key: bytes, size: int, data: st.DataObject) -> None:
     payload = blake3(key).digest(length=size)
     cuts = sorted(data.draw(st.lists(st.integers(0, size), max_size=5)))
     pieces = [memoryview(payload[start:end]) for start, end in pairwise([0, *cuts, size])]
@@ -326,7 +326,7 @@ def test_what_is_sealed_in_pieces_is_what_libsodium_seals_at_once(key: bytes, si
 
 
 @pytest.mark.parametrize("size", [0, 1, PIECE_BYTES - HEADER_BYTES, PIECE_BYTES, 3 * PIECE_BYTES + 5])
-def test_a_file_is_sealed_as_the_same_bytes_in_memory_are(size: int) -> None:
+def test_sealing_from_file_matches_sealing_from_memory(size: int) -> None:
     for plain in (blake3(b"video").digest(length=size), (LINES * (size // len(LINES) + 1))[:size]):
         out = memoryview(bytearray(size + OVERHEAD))
         end, file = seal(out, KEYS, (Stream.VIDEO, 4), in_file(plain), last=False, gaps=1)
@@ -335,19 +335,19 @@ def test_a_file_is_sealed_as_the_same_bytes_in_memory_are(size: int) -> None:
 
 
 def drawn_nonce(plain: bytes) -> bytes:
-    """The nonce under which bytes are sealed that no journal holds."""
+    """Seal data that has no journal, which uses a random nonce, and return that nonce."""
     out = memoryview(bytearray(len(plain) + OVERHEAD))
     end, _ = seal(out, KEYS, (Stream.VIDEO, 4), in_file(plain), last=False, gaps=0, draw=True)
     assert open_sealed(KEYS.chunk(Stream.VIDEO, 4).key, out[:end])[1] == plain
     return bytes(out[92:116])
 
 
-def test_a_drawn_nonce_is_another_each_time() -> None:
+def test_random_nonces_are_distinct() -> None:
     assert len({drawn_nonce(plain) for plain in (NOISE, LINES, b"") for _ in range(20)}) == 60
 
 
-def test_a_machine_whose_memory_was_put_back_draws_another_nonce(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each of clock and content is enough, should all else repeat."""
+def test_random_nonce_differs_after_memory_snapshot_rollback(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A different clock or different content is enough on its own, even if everything else repeats."""
     video = random.Random(8).randbytes(2 * PIECE_BYTES)
     monkeypatch.setattr("os.urandom", bytes)
     assert len({drawn_nonce(video) for _ in range(20)}) == 20
@@ -358,7 +358,7 @@ def test_a_machine_whose_memory_was_put_back_draws_another_nonce(monkeypatch: py
     assert len({drawn_nonce(other) for other in others}) == 20
 
 
-def test_no_secret_is_printed() -> None:
+def test_repr_of_keys_contains_no_secrets() -> None:
     chunk = KEYS.chunk(Stream.VIDEO, 0)
     assert repr(chunk) == "ChunkKey()"
     assert repr(KEYS) == f"SessionKeys(network={KEYS.network!r}, session={KEYS.session!r})"
@@ -372,7 +372,7 @@ def golden_keys(version: int) -> SessionKeys:
 @pytest.mark.parametrize(
     ("version", "case"), [(version, case) for version, held in GOLDEN.items() for case in held["chunks"]]
 )
-def test_chunks_of_every_version_open_for_ever(version: int, case: dict[str, Any]) -> None:
+def test_golden_chunks_of_every_version_decrypt(version: int, case: dict[str, Any]) -> None:
     keys, stream, plain = golden_keys(version), Stream(case["stream"]), bytes.fromhex(case["plain"])
     data = bytes.fromhex(case["sealed"])
     header, opened = open_sealed(keys.chunk(stream, case["index"]).key, data)
@@ -387,7 +387,7 @@ def test_chunks_of_every_version_open_for_ever(version: int, case: dict[str, Any
         assert again == data
 
 
-def test_the_golden_chunks_are_of_every_kind() -> None:
+def test_golden_chunks_cover_raw_compressed_and_last() -> None:
     for held in GOLDEN.values():
         flags = [bytes.fromhex(case["sealed"])[6] for case in held["chunks"]]
         assert flags == [Flags.RAW, Flags.LAST, Flags.RAW | Flags.LAST]

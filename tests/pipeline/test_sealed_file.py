@@ -1,4 +1,4 @@
-"""The header of a sealed chunk, byte by byte, and everything that is not one."""
+"""The header of a sealed chunk: its exact layout, and the rejection of invalid headers."""
 
 import random
 from typing import Any
@@ -27,7 +27,7 @@ def changed(at: int, new: bytes, data: bytes = SOUND) -> bytes:
     return data[:at] + new + data[at + len(new) :]
 
 
-def test_the_layout_is_the_documented_one() -> None:
+def test_layout_matches_documentation() -> None:
     assert (HEADER_BYTES, TAG_BYTES, OVERHEAD, PLAIN_BYTES_MAX) == (116, 16, 132, 64_000_000)
     assert header().spell(NONCE) == (
         b"LUCD\x02\x01\x03\x00"
@@ -64,7 +64,7 @@ headers = st.builds(
 
 
 @given(headers, st.binary(min_size=24, max_size=24), st.integers(0, 300))
-def test_parsing_gives_back_what_was_spelt(spelt: Header, nonce: bytes, packed: int) -> None:
+def test_header_round_trips(spelt: Header, nonce: bytes, packed: int) -> None:
     payload = spelt.plain if spelt.flags & Flags.RAW else min(packed, spelt.plain - 1)
     data = spelt.spell(nonce) + bytes(payload + TAG_BYTES)
     found, found_nonce = parse(data)
@@ -79,7 +79,7 @@ def test_different_headers_have_different_associated_data(one: Header, other: He
 
 
 @pytest.mark.parametrize("size", [0, 1, 4, HEADER_BYTES - 1, HEADER_BYTES, OVERHEAD - 1])
-def test_what_is_too_short_is_malformed(size: int) -> None:
+def test_short_input_is_malformed(size: int) -> None:
     with pytest.raises(MalformedError, match=f"^{size} bytes are too few"):
         parse(SOUND[:size])
 
@@ -105,13 +105,13 @@ def test_what_is_too_short_is_malformed(size: int) -> None:
         (SOUND + b"\x00", "size does not match"),
     ],
 )
-def test_a_field_out_of_its_range_is_malformed(data: bytes, sentence: str) -> None:
+def test_out_of_range_field_is_malformed(data: bytes, sentence: str) -> None:
     parse(SOUND)
     with pytest.raises(MalformedError, match=sentence):
         parse(data)
 
 
-def test_a_compressed_payload_is_shorter_than_its_plain_bytes() -> None:
+def test_compressed_payload_must_be_shorter_than_plaintext() -> None:
     spelt = header(Flags.NONE, 5).spell(NONCE)
     for size in range(5):
         assert parse(spelt + bytes(size + TAG_BYTES))[0].plain == 5
@@ -124,7 +124,7 @@ def test_a_compressed_payload_is_shorter_than_its_plain_bytes() -> None:
 
 
 def survives(data: bytes) -> bool:
-    """Whether the bytes parse, in which case the header has to spell them."""
+    """Return whether the data parses. If it does, check that the header encodes to the same bytes."""
     try:
         found, nonce = parse(data)
     except MalformedError:
@@ -134,7 +134,7 @@ def survives(data: bytes) -> bool:
     return True
 
 
-def test_of_the_headers_first_eight_bytes_only_the_documented_ones_parse() -> None:
+def test_first_eight_bytes_accept_only_documented_values() -> None:
     sound: list[Any] = [(at, byte) for at in range(8) for byte in range(256) if survives(changed(at, bytes([byte])))]
     flags = [(6, 2), (6, 3)]  # without RAW the payload would have to be shorter
     assert sound == [(0, 0x4C), (1, 0x55), (2, 0x43), (3, 0x44), (4, 1), (4, 2), (5, 0), (5, 1), (5, 2), *flags, (7, 0)]

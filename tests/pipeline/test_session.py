@@ -1,6 +1,4 @@
-"""A recording on virtual time: what is journalled, cut, headed and listed when, and what becomes of it when something
-fails.
-"""
+"""Recording in virtual time: when data is journalled, chunked, attested and listed, and how failures are handled."""
 
 import itertools
 import json
@@ -49,20 +47,20 @@ VIDEO = (Stream.VIDEO,)
 
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[Disk]:
-    """A place for a session, with threads inline."""
+    """A simulated disk for a session, with thread jobs run inline."""
     made = Disk(tmp_path)
     with inline(), made.watched():
         yield made
 
 
 def plain(disk: Disk, of: RecordingParams, stream: Stream = Stream.VIDEO) -> list[bytes]:
-    """The stream as its player gets it."""
+    """Return the decrypted chunks of a stream."""
     chunks = disk.ledger.chunks
     return list(stream_bytes(of.opening, chunks, stream, of.secret, lambda chunk: disk.chunks.read(chunk.file)))
 
 
 def sound(disk: Disk) -> Manifest:
-    """The manifest of a session that verifies without a fault."""
+    """Check that the session verifies without faults, and return its manifest."""
     verdict = verify(disk.ledger.evidence(disk.chunks))
     assert verdict.faults == ()
     assert verdict.manifest
@@ -70,15 +68,13 @@ def sound(disk: Disk) -> Manifest:
 
 
 async def recovered(disk: Disk, of: RecordingParams) -> Manifest:
-    """What recovery makes of what is left."""
+    """Run recovery on the disk and return the manifest."""
     again = disk.reborn()
     with again.watched():
         return await recovery.close(again.ledger.interrupted(of.opening), of.secret, of.identity, again.places, now)
 
 
-async def test_pieces_are_journalled_within_a_quarter_second_and_synced_each_second(
-    autojump_clock: MockClock, disk: Disk
-) -> None:
+async def test_data_is_journalled_within_250_ms_and_synced_every_second(autojump_clock: MockClock, disk: Disk) -> None:
     of, sent = terms(streams=VIDEO), list[tuple[float, int]]()
 
     async def source(send: trio.MemorySendChannel[Piece]) -> None:
@@ -98,7 +94,7 @@ async def test_pieces_are_journalled_within_a_quarter_second_and_synced_each_sec
         assert min(at for at, kept in disk.syncs if kept >= size) <= time + 1.2501
     times = [time for time, _ in disk.syncs]
     assert all(later - time >= 0.9999 for time, later in itertools.pairwise(times[:-1]))
-    assert not any(sent[-1][0] + 1.26 < time < sent[-1][0] + 19 for time in times)  # nothing to do, nothing done
+    assert not any(sent[-1][0] + 1.26 < time < sent[-1][0] + 19 for time in times)  # no syncs while idle
     assert plain(disk, of) == [DATA[:3600]]
     assert sound(disk).complete
     assert not list(disk.folder.iterdir())
@@ -121,7 +117,7 @@ async def test_chunks_are_cut_at_their_target_or_after_300_seconds(autojump_cloc
     sound(disk)
 
 
-async def test_heads_every_30_seconds_tell_what_is_sealed_and_what_is_safe(
+async def test_heads_every_30_seconds_attest_sealed_and_synced_data(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, disk: Disk
 ) -> None:
     of = terms()
@@ -140,7 +136,7 @@ async def test_heads_every_30_seconds_tell_what_is_sealed_and_what_is_safe(
             data = plain_of(chunk) if chunk else safe[tail.stream]
             key = keys(of).chunk(tail.stream, tail.index).commitment
             assert tail.digest == blake3(data[: tail.size], key=key).digest()
-            assert chunk or len(data) - tail.size <= 200  # what came since the last sync
+            assert chunk or len(data) - tail.size <= 200  # data since the last sync
         heads.append(head)
         await headed(signed)
 
@@ -160,7 +156,7 @@ async def test_heads_every_30_seconds_tell_what_is_sealed_and_what_is_safe(
     assert sound(disk).heads == 7
 
 
-async def test_a_clock_that_is_set_back_makes_no_session_invalid(autojump_clock: MockClock, disk: Disk) -> None:
+async def test_clock_set_back_does_not_invalidate_session(autojump_clock: MockClock, disk: Disk) -> None:
     of = terms(streams=VIDEO)
     await recording(
         of,
@@ -172,7 +168,7 @@ async def test_a_clock_that_is_set_back_makes_no_session_invalid(autojump_clock:
     sound(disk)
 
 
-async def test_gaps_are_counted_in_their_chunk_listed_and_told(autojump_clock: MockClock, disk: Disk) -> None:
+async def test_gaps_are_counted_per_chunk_listed_and_reported(autojump_clock: MockClock, disk: Disk) -> None:
     of, told = terms(streams=VIDEO), list[GapNote]()
     pieces: list[Piece | float] = [
         gap("late"),
@@ -194,8 +190,8 @@ async def test_gaps_are_counted_in_their_chunk_listed_and_told(autojump_clock: M
     assert [len(gaps) for _, gaps in disk.ledger.rows] == [2, *[0] * (len(counts) - 2), 1]
 
 
-async def test_too_many_gaps_end_the_session_with_what_was_taken(autojump_clock: MockClock, disk: Disk) -> None:
-    """Also while the source is still sending: the channel that breaks under it is no failure of its own."""
+async def test_gap_limit_ends_session_and_keeps_recorded_data(autojump_clock: MockClock, disk: Disk) -> None:
+    """The source is still sending at that point. Its broken channel must not count as a source failure."""
     of = terms(streams=VIDEO)
     pieces: list[Piece | float] = [fragment(b"first"), *[gap()] * (GAPS_MAX + 50), fragment(b"never")]
     manifest = await recording(of, disk.places, {Stream.VIDEO: script(*pieces)})
@@ -218,7 +214,7 @@ async def test_an_empty_stream_is_one_empty_last_chunk(autojump_clock: MockClock
 
 
 def delays(*seconds: float) -> Callable[[object], float]:
-    """Sealing chunk n takes so many seconds, no time where nothing is said."""
+    """Return a delay function: sealing chunk n takes `seconds[n]`, and any other job takes no time."""
 
     def delay(job: object) -> float:
         if isinstance(job, _SealJob):
@@ -229,7 +225,7 @@ def delays(*seconds: float) -> Callable[[object], float]:
     return delay
 
 
-async def test_chunks_enter_the_ledger_in_order_whatever_order_they_are_stored_in(
+async def test_chunks_are_listed_in_order_even_if_stored_out_of_order(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     disk, of = Disk(tmp_path), terms(streams=VIDEO)
@@ -237,26 +233,24 @@ async def test_chunks_enter_the_ledger_in_order_whatever_order_they_are_stored_i
         await recording(of, disk.places, {Stream.VIDEO: script(*steady(DATA[:40_000], 500, 0))})
     assert len(disk.ledger.rows) > 5
     assert disk.steps.index("put") < disk.steps.index("sealed")
-    assert disk.steps[: disk.steps.index("sealed")].count("put") >= 2  # chunk 1 was stored before chunk 0 was
+    assert disk.steps[: disk.steps.index("sealed")].count("put") >= 2  # chunk 1 was stored before chunk 0
     assert b"".join(plain(disk, of)) == DATA[:40_000]
     sound(disk)
 
 
-async def test_no_journal_is_begun_behind_a_chunk_that_could_still_be_lost(
-    tmp_path: Path, autojump_clock: MockClock
-) -> None:
-    """Else a crash would leave a hole in the middle instead of an end a little earlier."""
+async def test_no_journal_is_created_until_previous_chunk_is_durable(tmp_path: Path, autojump_clock: MockClock) -> None:
+    """Otherwise a crash would leave a hole in the middle instead of a slightly earlier end."""
     disk, of = Disk(tmp_path), terms(streams=VIDEO)
     pieces: list[Piece | float] = [fragment(DATA[:8000]), 0.1, *steady(DATA[8000:9000], 50, 0.2), 5]
     with inline(delays(2)), disk.watched():
         await recording(of, disk.places, {Stream.VIDEO: script(*pieces)})
     assert disk.steps.index("sealed") < disk.steps.index("create")
     first = disk.journalled[0][0]
-    assert 2 <= first <= 2.06  # as soon as chunk 0 is in the ledger
+    assert 2 <= first <= 2.06  # as soon as chunk 0 has its record
     assert b"".join(plain(disk, of)) == DATA[:9000]
 
 
-async def test_a_chunk_that_has_a_journal_is_whole_in_it_before_it_is_sealed(
+async def test_journal_holds_whole_chunk_before_it_is_sealed(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, disk: Disk
 ) -> None:
     of = terms(streams=VIDEO)
@@ -274,7 +268,7 @@ async def test_a_chunk_that_has_a_journal_is_whole_in_it_before_it_is_sealed(
 
 
 class Failing:
-    """A step of a disk that raises these errors in turn, then does what it does."""
+    """A wrapper that raises the given errors in turn, then calls the wrapped function."""
 
     def __init__(self, do: Callable[..., object], *errors: Exception) -> None:
         self.do, self.errors = do, list(errors)
@@ -289,7 +283,7 @@ PIECES = steady(DATA[:20_000], 100, 0.02)
 NO_ROOM, BROKEN = NoSpaceError("the disk is full"), OSError(5, "Input/output error")
 
 
-async def test_a_full_disk_ends_the_session_with_everything_sealed_from_the_reserve(
+async def test_full_disk_ends_session_and_seals_rest_using_reserve(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, disk: Disk
 ) -> None:
     of = terms(streams=VIDEO)
@@ -304,10 +298,10 @@ async def test_a_full_disk_ends_the_session_with_everything_sealed_from_the_rese
 
 @pytest.mark.parametrize("step", ["put", "sealed"])
 @pytest.mark.parametrize("error", [NO_ROOM, BROKEN])
-async def test_what_cannot_be_stored_waits_in_the_journal_and_recovery_closes_it(
+async def test_unstorable_chunk_stays_in_journal_for_recovery(
     autojump_clock: MockClock, disk: Disk, step: str, error: Exception
 ) -> None:
-    """Every chunk after it waits too, since none may enter the ledger out of order."""
+    """All later chunks wait too, because chunk records must be stored in order."""
     of, owner = terms(streams=VIDEO), disk.chunks if step == "put" else disk.ledger
     works = getattr(owner, step)
     calls = [0]
@@ -333,7 +327,7 @@ async def test_what_cannot_be_stored_waits_in_the_journal_and_recovery_closes_it
     assert len(found) > disk.ledger.rows[0][0].plain
 
 
-async def test_a_chunk_that_fails_early_does_not_hold_up_those_before_it(
+async def test_failing_chunk_does_not_block_earlier_chunks(
     tmp_path: Path, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     disk, of = Disk(tmp_path), terms(streams=VIDEO)
@@ -351,10 +345,10 @@ async def test_a_chunk_that_fails_early_does_not_hold_up_those_before_it(
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_the_last_room_is_for_the_earliest_chunk(
+async def test_reserve_goes_to_the_earliest_chunk(
     tmp_path: Path, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    """Two workers find no room, and the reserve has it for one: a later chunk there would help nobody."""
+    """Two workers run out of space and the reserve fits one chunk. A later chunk would be useless on its own."""
     disk, of = Disk(tmp_path), terms(streams=VIDEO)
     put, room = disk.chunks.put, [1]
 
@@ -371,7 +365,7 @@ async def test_the_last_room_is_for_the_earliest_chunk(
 
 
 @pytest.mark.parametrize("step", ["create", "append", "sync"])
-async def test_a_journal_that_fails_ends_the_session_and_loses_nothing(
+async def test_journal_failure_ends_session_without_data_loss(
     autojump_clock: MockClock, disk: Disk, step: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     of = terms(streams=VIDEO)
@@ -384,10 +378,10 @@ async def test_a_journal_that_fails_ends_the_session_and_loses_nothing(
     assert not list(disk.folder.iterdir())
 
 
-async def test_a_journal_that_failed_takes_nothing_more(
+async def test_failed_journal_gets_no_further_writes(
     autojump_clock: MockClock, disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What comes behind a hole would be taken for what belongs there; and the tail keeps to what is safe."""
+    """Data after a hole would be recovered at the wrong offset. The head's tail must cover only durable data."""
     of = terms(streams=VIDEO)
     append, calls = Journal.append, [0]
 
@@ -399,7 +393,7 @@ async def test_a_journal_that_failed_takes_nothing_more(
 
     monkeypatch.setattr(Journal, "append", ninth_fails)
     scope = trio.CancelScope(deadline=trio.current_time() + 45)
-    with scope:  # a source that is deaf to `stop` keeps it open across a head
+    with scope:  # a source that ignores `stop` keeps the session open until after a head
         await recording(of, disk.places, {Stream.VIDEO: script(*steady(DATA[:3000], 10, 0.2), 100)})
     assert scope.cancelled_caught
     assert calls[0] == 9
@@ -412,7 +406,7 @@ async def test_a_journal_that_failed_takes_nothing_more(
     sound(disk)
 
 
-async def test_a_failing_ledger_leaves_the_session_open(
+async def test_failure_to_store_manifest_leaves_session_open(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, disk: Disk
 ) -> None:
     of = terms(streams=VIDEO)
@@ -424,7 +418,7 @@ async def test_a_failing_ledger_leaves_the_session_open(
     assert b"".join(plain(disk, of)) == DATA[:20_000]
 
 
-async def test_a_head_that_cannot_be_kept_ends_the_session_and_breaks_no_chain(
+async def test_failure_to_store_head_ends_session_with_intact_chain(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, disk: Disk
 ) -> None:
     of, stop = terms(streams=VIDEO), trio.Event()
@@ -441,7 +435,7 @@ async def test_a_head_that_cannot_be_kept_ends_the_session_and_breaks_no_chain(
 
 
 @pytest.mark.parametrize("error", [SourceLostError("the screen is gone"), OSError(5, "the screen is gone")])
-async def test_a_lost_source_ends_every_stream_with_its_reason(
+async def test_lost_source_ends_all_streams_with_its_reason(
     autojump_clock: MockClock, disk: Disk, error: Exception
 ) -> None:
     of, stop = terms(), trio.Event()
@@ -482,7 +476,7 @@ async def test_stop_ends_a_session_as_complete(autojump_clock: MockClock, disk: 
     assert (manifest.complete, manifest.reason, manifest.ended) == (True, "closed by the recorder", STARTED + 7000)
 
 
-async def test_a_session_is_in_the_ledger_before_its_first_byte_is_taken(
+async def test_opening_is_stored_before_sources_start(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, disk: Disk
 ) -> None:
     of = terms(streams=VIDEO)
@@ -500,7 +494,7 @@ async def test_a_session_is_in_the_ledger_before_its_first_byte_is_taken(
 
 
 def pipe(data: bytes, sizes: Sequence[int]) -> Source:
-    """The data in reads of these sizes, over and over."""
+    """Return a source that sends `data` in pieces, cycling through `sizes`."""
 
     async def source(send: trio.MemorySendChannel[Piece]) -> None:
         at = turn = 0
@@ -522,13 +516,11 @@ def file(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
 
 
 def cut(disk: Disk) -> list[Chunk]:
-    """The listing without its times, and without the files' names, which follow from drawn nonces."""
+    """Return the listing without times and without file digests, which depend on random nonces."""
     return [replace(chunk, file=Digest(bytes(32)), first=Millis(0), last=Millis(0)) for chunk in disk.ledger.chunks]
 
 
-async def test_bytes_are_cut_alike_from_a_pipe_in_any_reads_and_from_a_file(
-    autojump_clock: MockClock, disk: Disk, file: int
-) -> None:
+async def test_pipe_and_file_input_give_same_chunk_boundaries(autojump_clock: MockClock, disk: Disk, file: int) -> None:
     of = terms(streams=VIDEO)
     targets = [of.bounds.target(keys(of).cut_seed, Stream.VIDEO, index) for index in range(3)]
     for length in (0, 1, targets[0] - 1, targets[0], targets[0] + 1, sum(targets), 100_000):
@@ -549,7 +541,7 @@ async def test_bytes_are_cut_alike_from_a_pipe_in_any_reads_and_from_a_file(
     assert not list(disk.folder.iterdir())
 
 
-async def test_a_file_that_shrinks_leaves_a_session_that_recovery_closes(
+async def test_shrinking_input_file_leaves_recoverable_session(
     autojump_clock: MockClock, disk: Disk, file: int
 ) -> None:
     of = terms(streams=VIDEO)
@@ -567,7 +559,7 @@ async def test_a_file_that_shrinks_leaves_a_session_that_recovery_closes(
     assert DATA.startswith(found)
 
 
-async def test_stop_ends_a_file_between_two_chunks(autojump_clock: MockClock, disk: Disk, file: int) -> None:
+async def test_stop_ends_file_input_at_chunk_boundary(autojump_clock: MockClock, disk: Disk, file: int) -> None:
     of, stop = terms(streams=VIDEO), trio.Event()
     manifest = await recording(
         of, disk.places, {Stream.VIDEO: file}, stop, exact=True, stored=lambda _chunk: stop.set()
@@ -579,7 +571,7 @@ async def test_stop_ends_a_file_between_two_chunks(autojump_clock: MockClock, di
     assert "before the end of the file" in manifest.reason
 
 
-async def test_a_cancelled_recording_leaves_its_journal_and_no_manifest(autojump_clock: MockClock, disk: Disk) -> None:
+async def test_cancelled_recording_leaves_journal_and_no_manifest(autojump_clock: MockClock, disk: Disk) -> None:
     of = terms(streams=VIDEO, bounds=Bounds(4096, 8192, 300_000))
     with trio.move_on_after(31.5) as scope:
         await recording(of, disk.places, {Stream.VIDEO: script(*steady(DATA[:20_000], 100, 0.5))})
@@ -591,10 +583,8 @@ async def test_a_cancelled_recording_leaves_its_journal_and_no_manifest(autojump
     assert b"".join(plain(disk, of)) == DATA[:6300]
 
 
-async def test_the_golden_session_recorded_again_is_cut_and_sealed_alike(
-    autojump_clock: MockClock, tmp_path: Path
-) -> None:
-    """To the byte where the chunk is raw; another Zstandard may pack the others in another way."""
+async def test_rerecording_golden_session_gives_same_chunks(autojump_clock: MockClock, tmp_path: Path) -> None:
+    """Only raw chunks are compared byte for byte: another Zstandard version may compress differently."""
     facts = json.loads((make_session.FOLDER / "session.json").read_text())
     disk = await make_session.made(tmp_path)
     assert [chunk.name for chunk in disk.ledger.chunks] == facts["chunks"]
@@ -604,10 +594,10 @@ async def test_the_golden_session_recorded_again_is_cut_and_sealed_alike(
     assert sound(disk).heads == facts["heads"]
     for stream, data in make_session.content().items():
         assert b"".join(plain(disk, make_session.golden_terms(), stream)) == data
-    assert make_session.main() == 1  # it is never made anew
+    assert make_session.main() == 1  # the golden session is never regenerated
 
 
-async def test_a_session_is_closed_before_it_has_more_chunks_than_a_manifest_lists(
+async def test_session_is_closed_before_reaching_chunk_limit(
     autojump_clock: MockClock, disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pipeline.session.CHUNKS_MAX", 12)

@@ -1,4 +1,4 @@
-"""Sound beside the picture: where frames belong in time, and what a real sound server gives."""
+"""Audio capture: frame timestamps relative to the video, and recording from a real sound server."""
 
 import random
 import statistics
@@ -36,7 +36,7 @@ def adts(body: bytes) -> bytes:
 
 
 @given(st.lists(st.binary(max_size=1500), max_size=8), st.integers(1, 700))
-def test_frames_come_out_whole_in_whatever_portions_they_arrive(bodies: list[bytes], portion: int) -> None:
+def test_aac_frames_are_reassembled_from_any_fragmentation(bodies: list[bytes], portion: int) -> None:
     data, pending, found = b"".join(map(adts, bodies)), bytearray(), list[bytes]()
     for at in range(0, len(data), portion):
         pending += data[at : at + portion]
@@ -46,15 +46,13 @@ def test_frames_come_out_whole_in_whatever_portions_they_arrive(bodies: list[byt
 
 
 @pytest.mark.parametrize("data", [b"RIFF....", b"\xff\xf1\x4c\x80\x00\x00\x00.", b"\xff\x00" * 8])
-def test_what_is_not_aac_is_refused(data: bytes) -> None:
+def test_non_aac_data_is_rejected(data: bytes) -> None:
     with pytest.raises(ValueError, match="something else than AAC"):
         list(frames(bytearray(data)))
 
 
 def heard(clock: SoundClock, at: float, number: int, rate: float, wait: float = 0) -> int:
-    """Give the clock a fragment of a card that runs at another rate; how far its place is from the truth, in
-    samples.
-    """
+    """Feed the clock one fragment from a card with relative speed `rate`. Return the placement error in samples."""
     for frame in range(FRAMES):
         truth = at + (number * FRAMES + frame) * SAMPLES * rate
         clock.arrive(1, round(truth + LATE + wait), at_once=not wait)
@@ -63,16 +61,16 @@ def heard(clock: SoundClock, at: float, number: int, rate: float, wait: float = 
 
 
 @pytest.mark.parametrize("rate", [1, 1 + 2e-4, 1 - 2e-4])
-def test_sound_stays_beside_the_picture_for_hours_whatever_its_card_counts(rate: float) -> None:
+def test_audio_stays_in_sync_for_an_hour_despite_clock_drift(rate: float) -> None:
     rng, clock = random.Random(5), SoundClock(0)
     away = []
     for number in range(3600 * RATE // (FRAMES * SAMPLES)):
-        wait = rng.choice([0, 0, 0, 0, rng.randrange(20 * RATE)])  # now and then nobody listened for a while
+        wait = rng.choice([0, 0, 0, 0, rng.randrange(20 * RATE)])  # occasionally the reader stalls
         away.append(heard(clock, 7_000, number, rate, wait))
     assert max(map(abs, away)) < RATE // 50
 
 
-def test_sound_that_is_missing_moves_what_follows_and_a_backlog_does_not() -> None:
+def test_missing_audio_shifts_later_frames_but_backlog_does_not() -> None:
     clock = SoundClock(0)
     assert heard(clock, 9_000, 0, 1) == 0
     assert heard(clock, 9_000, 1, 1, wait=8 * RATE) == 0
@@ -83,13 +81,13 @@ def test_sound_that_is_missing_moves_what_follows_and_a_backlog_does_not() -> No
     assert heard(clock, 9_000 + 5 * RATE + LEAP // 2, 4, 1) < 0, "a little late is held up, and not missing"
 
 
-def test_a_new_epoch_never_goes_back() -> None:
+def test_new_segment_never_starts_before_previous_end() -> None:
     clock = SoundClock(50_000)
     clock.arrive(1, LATE + 10, at_once=True)
     assert clock.place(1) == (50_000, 0)
 
 
-def test_the_sound_server_is_one_of_this_machine(tmp_path: Path) -> None:
+def test_only_local_sound_server_is_accepted(tmp_path: Path) -> None:
     (tmp_path / "pulse").mkdir()
     ours, other = tmp_path / "pulse" / "native", tmp_path / "other"
     with pytest.raises(NoSoundError, match=r"no sound server is running for this user \(.*pulse/native is missing\)"):
@@ -104,13 +102,13 @@ def test_the_sound_server_is_one_of_this_machine(tmp_path: Path) -> None:
 
 
 @pytest.mark.component
-async def test_a_server_that_is_not_there_is_a_sentence(tmp_path: Path) -> None:
+async def test_missing_sound_server_raises_no_sound_error(tmp_path: Path) -> None:
     with pytest.raises(NoSoundError, match="delivers no sound"):
         await check(str(tmp_path / "none"), "desktop")
 
 
 @pytest.mark.system
-async def test_beeps_are_recorded_when_they_were_heard_and_a_server_that_returns_is_heard_again(tmp_path: Path) -> None:
+async def test_beeps_are_recorded_in_sync_across_server_restart(tmp_path: Path) -> None:
     clock, stop, pieces, beeps = SessionClock(), trio.Event(), list[Piece](), list[int]()
     since = clock.now()
     send, receive = trio.open_memory_channel[Piece](0)
@@ -124,7 +122,7 @@ async def test_beeps_are_recorded_when_they_were_heard_and_a_server_that_returns
 
     async def run(place: str) -> None:
         async with send:
-            live = FRAMES_LIVE  # test_lips has the longer fragments
+            live = FRAMES_LIVE  # test_lips covers the longer fragments
             await listen(send, place=place, source="desktop", now=clock.now, since=since, stop=stop, count=live)
 
     died = since

@@ -19,7 +19,7 @@ def paint(ms: Millis, width: int, height: int) -> bytearray:
 
 
 @given(times, st.integers(128, 700), st.integers(0, 1 << 32))
-def test_the_clock_is_read_at_any_size_through_noise(ms: Millis, width: int, seed: int) -> None:
+def test_clock_is_readable_at_any_size_despite_noise(ms: Millis, width: int, seed: int) -> None:
     height = width // 16
     noise = random.Random(seed).randbytes(width * height)
     noisy = bytes(
@@ -29,7 +29,7 @@ def test_the_clock_is_read_at_any_size_through_noise(ms: Millis, width: int, see
 
 
 @given(times, st.integers(0, 55))
-def test_one_wrong_square_is_no_time(ms: Millis, which: int) -> None:
+def test_one_wrong_square_invalidates_the_time(ms: Millis, which: int) -> None:
     gray = paint(ms, 256, 16)
     x, y, w, h = squares(256)[which]
     for row in range(y, y + h):
@@ -39,11 +39,11 @@ def test_one_wrong_square_is_no_time(ms: Millis, which: int) -> None:
 
 
 @pytest.mark.parametrize("level", [0, 128, 255])
-def test_a_plain_picture_shows_no_time(level: int) -> None:
+def test_blank_frame_has_no_time(level: int) -> None:
     assert read_clock(bytes((level,)) * (640 * 360), 640, 360) is None
 
 
-def test_a_picture_too_small_or_cut_short_shows_no_time() -> None:
+def test_small_or_truncated_frame_has_no_time() -> None:
     whole = bytes(paint(Millis(1_700_000_000_000), 256, 16))
     assert read_clock(whole, 256, 16) == 1_700_000_000_000
     assert read_clock(whole[:-1], 256, 16) is None
@@ -52,6 +52,6 @@ def test_a_picture_too_small_or_cut_short_shows_no_time() -> None:
 
 
 @pytest.mark.parametrize("ms", [-1, 1 << 48])
-def test_a_time_that_does_not_fit_is_refused(ms: int) -> None:
+def test_out_of_range_time_is_rejected(ms: int) -> None:
     with pytest.raises(ValueError, match="the clock shows"):
         clock_bits(Millis(ms))

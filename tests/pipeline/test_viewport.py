@@ -1,4 +1,4 @@
-"""What a real X server tells of its pixels."""
+"""Change notifications from a real X server."""
 
 import select
 
@@ -11,7 +11,7 @@ from pipeline.sources.viewport import CaptureTarget, Viewport
 pytestmark = pytest.mark.component
 
 
-async def test_each_change_is_told_once_and_wakes_who_waits_for_it() -> None:
+async def test_each_change_is_reported_once_and_wakes_the_waiter() -> None:
     async with virtual_display(320, 240) as display:
         view, drawing = Viewport(display, CaptureTarget()), open_display(display)
         root = drawing.screen().root
