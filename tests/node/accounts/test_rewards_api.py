@@ -1,6 +1,4 @@
-"""Rewards are counted by the month in which they came, those of this node alone, and a spreadsheet reads the file as it
-is.
-"""
+"""This node's own rewards are grouped by the month they arrived in, and the CSV opens in a spreadsheet unchanged."""
 
 import argparse
 from io import StringIO
@@ -30,10 +28,12 @@ from tests.node.payouts.test_month_close import CALENDAR
 pytestmark = pytest.mark.component
 OTHER = Address(b"\x55" * 20)
 LATER = 20 * 86_400 // LAW.slot_s
-"""Slots of twenty days: the chain begins on 15 January 2027."""
+"""Twenty days in slots. The chain starts on 15 January 2027."""
 
 
-def test_a_table_a_month_and_a_line_a_reward(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_earnings_table_has_a_row_per_month_and_csv_a_row_per_reward(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     hall = Hall()
     hall.earn(1, ME, 5)
     hall.earn(2, OTHER, 3)
@@ -72,10 +72,10 @@ def test_a_table_a_month_and_a_line_a_reward(tmp_path: Path, monkeypatch: pytest
         ["2027-02-04T08:00:30Z", "2027-02", "no", str(3 + LATER + 2), f"0x{ME.hex()}", "1"],
     ]
     with pytest.raises(UsageError):
-        earnings.earnings(said, Home(tmp_path), Console(out=out))  # the file is there
+        earnings.earnings(said, Home(tmp_path), Console(out=out))  # the file already exists
 
     height = int(hall.evm.header(hall.head).block_number)
-    for begin, end in ((0, 2), (2, height)):  # what is kept of blocks that go says the same
+    for begin, end in ((0, 2), (2, height)):  # the archive of pruned blocks gives the same result
         trio.run(known.archive, begin, end)
         hall.evm._rows.commit((number_key(number), None) for number in range(1, end))
         again, said.csv = StringIO(), str(tmp_path / f"{end}.csv")

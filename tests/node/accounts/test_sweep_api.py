@@ -1,4 +1,4 @@
-"""What former accounts have goes to the present one, whole and once, also from an account that cannot pay for it."""
+"""Funds of former accounts move to the current one, in full and once, even from an account that cannot pay the fee."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -22,7 +22,7 @@ RICH, POOR = b"\3" * 32, b"\4" * 32
 LUCID = 10**18
 
 
-async def test_all_is_moved_but_what_pays_for_closing_sessions() -> None:
+async def test_sweep_moves_everything_except_the_reserve_for_closing_sessions() -> None:
     hall, store = Hall(), MemoryStore()
     hall.grant(Grant(address_of(RICH), 10**9))
     hall.earn(1, address_of(RICH), 5)

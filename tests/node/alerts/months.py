@@ -1,6 +1,6 @@
-"""Ordinary months of owners who record in different ways, and how often they are told that something is unusual.
+"""Simulate ordinary months for different recording habits, and count the anomaly alerts that they cause.
 
-.venv/bin/python -P -m tests.node.alerts.months 40        so many owners of each kind, for half a year each
+`.venv/bin/python -P -m tests.node.alerts.months 40` simulates 40 owners of each kind, for half a year each.
 """
 
 import math
@@ -20,12 +20,12 @@ LONGEST_H = 16
 
 class Owner(NamedTuple):
     usual_min: tuple[float, ...]
-    """The medians of his kinds of sessions."""
+    """The median length of each kind of session, in minutes."""
     spread: float
-    """Of a length's logarithm."""
+    """The standard deviation of the logarithm of the length."""
     a_day: float
     broken: float
-    """The part of his sessions that breaks off, or was begun by mistake."""
+    """The fraction of sessions that are interrupted or started by mistake."""
 
 
 OWNERS = {
@@ -38,7 +38,7 @@ OWNERS = {
 
 
 def sessions(owner: Owner, rng: random.Random, days: int) -> Iterator[PastSession]:
-    """His sessions, a fifth of them at weekends."""
+    """Yield the owner's sessions. Weekend days have a fifth of the weekday rate."""
     for day in range(days):
         chance = owner.a_day / (40 if day % 7 < 5 else 200)
         for hour in sorted(rng.uniform(7, 20) for _ in range(40) if rng.random() < chance):
@@ -51,7 +51,7 @@ def sessions(owner: Owner, rng: random.Random, days: int) -> Iterator[PastSessio
 
 
 def alarms(owner: Owner, seed: int, months: int = 6) -> Counter[str]:
-    """What he is told in so many months, after one in which nobody knows him."""
+    """Count the alerts raised in `months` months, after a warm-up month."""
     past = list(sessions(owner, random.Random(seed), 30 * (months + 1)))
     told = Counter[str]()
     for at, one in enumerate(past):

@@ -1,4 +1,4 @@
-"""A receiver that is written for Prometheus' Alertmanager, and may have a bad day."""
+"""A webhook receiver for the Prometheus Alertmanager format that can simulate failures."""
 
 import json
 import threading
@@ -9,14 +9,14 @@ from typing import Any
 
 
 class Receiver:
-    """What was posted to it, and how it answers."""
+    """The posts received, and the HTTP status to respond with."""
 
     def __init__(self) -> None:
         self.port, self.answers = 0, 200
         self.posts: list[tuple[str, dict[str, Any]]] = []
 
     def names(self) -> list[str]:
-        """The alerts that it has taken, in their order."""
+        """Return the names of the accepted alerts, in order."""
         return [one["labels"]["alertname"] for _, body in self.posts for one in body["alerts"]]
 
 

@@ -1,4 +1,4 @@
-"""What is unusual for an owner is told, and ordinary months tell nothing."""
+"""Unusual activity for an owner raises an alert, and ordinary months raise none."""
 
 import random
 
@@ -11,7 +11,7 @@ from tests.node.alerts.months import OWNERS, alarms, sessions
 
 
 @pytest.mark.parametrize("kind", OWNERS)
-def test_half_a_year_of_an_ordinary_owner_tells_nothing_and_a_forgotten_recording_is_told(kind: str) -> None:
+def test_ordinary_use_raises_no_alert_but_a_forgotten_recording_does(kind: str) -> None:
     assert alarms(OWNERS[kind], seed=1) == {}
     past = list(sessions(OWNERS[kind], random.Random(1), 100))
     began = past[-1].ended
@@ -20,7 +20,7 @@ def test_half_a_year_of_an_ordinary_owner_tells_nothing_and_a_forgotten_recordin
     assert alert.says.startswith("a session lasted 62 hours, but yours usually last ")
 
 
-def test_many_that_break_off_in_a_day_are_told_unless_that_is_usual() -> None:
+def test_many_aborted_sessions_in_a_day_alert_unless_that_is_usual() -> None:
     now = Millis(1_790_000_000_000)
 
     def broken(day: int, count: int) -> list[PastSession]:
@@ -34,7 +34,7 @@ def test_many_that_break_off_in_a_day_are_told_unless_that_is_usual() -> None:
     assert check_interrupted([PastSession(now, Millis(now + 3 * HOUR_MS), False)]) is not None
 
 
-def test_guests_that_are_turned_away_are_told_once_a_day_and_only_if_they_are_many() -> None:
+def test_refused_guests_alert_only_when_many_and_once_a_day() -> None:
     def told(every_ms: int, count: int) -> list[int]:
         now, found = DAY_MS, list[int]()
         refused = RefusedGuests(lambda: Millis(now), lambda _alert: found.append((now - DAY_MS) // every_ms))

@@ -1,4 +1,4 @@
-"""The periodic checks and the weekly report of a home with many sessions and years of rewards."""
+"""The periodic checks and the weekly report of a node with many sessions and years of rewards."""
 
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -43,12 +43,12 @@ def commit(home: Home, rows: list[Put]) -> None:
 
 
 def add_closed(home: Home, starts: Iterable[int], length_ms: int) -> None:
-    """Add closed sessions, of which the checks read nothing but the summaries."""
+    """Add closed sessions. Only summaries are needed, because the checks read nothing else."""
     made = [Summary(SessionId(named(at)), Millis(at), True, (), Millis(at + length_ms), root=named(0)) for at in starts]
     commit(home, [row for one in made for row in (one.row(), Put("sessions", (one.session,), b""))])
 
 
-def test_a_session_that_was_left_running_behind_many_newer_ones_is_reported(home: Home) -> None:
+def test_session_left_running_behind_many_newer_ones_is_reported(home: Home) -> None:
     made = recorded(home, "forgotten", [part(0)], count=1)
     trio.run(lambda: kept(home, made, close=False))
     _, figures = session_alerts(home, {}, STARTED)
@@ -62,7 +62,7 @@ def test_a_session_that_was_left_running_behind_many_newer_ones_is_reported(home
     assert figures == {"ended": now}
 
 
-def test_short_sessions_that_are_usual_at_a_busy_desk_raise_no_alert(home: Home) -> None:
+def test_habitual_short_sessions_raise_no_alert(home: Home) -> None:
     now = Millis(STARTED + 30 * DAY_MS)
     add_closed(home, range(STARTED, now, HOUR_MS), 5_000)
     assert session_alerts(home, {"ended": now}, now)[0] == []

@@ -1,6 +1,4 @@
-"""An alert waits until each channel has taken it, through failures and restarts, and no channel has it twice without
-need.
-"""
+"""An alert stays queued until every channel has accepted it, across failures and restarts, without needless repeats."""
 
 import json
 from pathlib import Path
@@ -62,7 +60,7 @@ def lines(file: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in file.read_text().splitlines()]
 
 
-def test_an_alert_comes_to_each_channel_in_the_form_that_its_readers_know(tmp_path: Path) -> None:
+def test_each_channel_receives_alerts_in_its_format(tmp_path: Path) -> None:
     home, file = Home(tmp_path), tmp_path / "alerts.jsonl"
     over = Alert("BackupLate", "made", Severity.WARNING, AlertState.RESOLVED, LATE.since, Millis(1_790_000_060_000))
     with receiver() as there:
@@ -98,7 +96,7 @@ def test_an_alert_comes_to_each_channel_in_the_form_that_its_readers_know(tmp_pa
     assert first["commonLabels"] == labels
 
 
-def test_a_receiver_that_is_away_gets_all_of_it_at_once_when_it_is_back_and_the_file_has_it_once(
+def test_recovered_webhook_gets_backlog_at_once_and_file_has_no_repeats(
     tmp_path: Path,
 ) -> None:
     home, file, clock = Home(tmp_path), tmp_path / "alerts.jsonl", Clock()
@@ -116,7 +114,7 @@ def test_a_receiver_that_is_away_gets_all_of_it_at_once_when_it_is_back_and_the_
         assert pauses[:4] == [15, 30, 60, 120]
         assert pauses[-1] == PAUSE_MOST_S
         there.answers = 200
-        again = AlertSender(home, ME, channels_of(config, nowhere), QUIET, clock)  # the node was begun anew
+        again = AlertSender(home, ME, channels_of(config, nowhere), QUIET, clock)  # the node restarted
         again.flush()
         again.flush()
         assert there.names() == [f"Number{number}" for number in range(15)]
@@ -125,7 +123,7 @@ def test_a_receiver_that_is_away_gets_all_of_it_at_once_when_it_is_back_and_the_
     assert all(one.told for one in load_alerts(home))
 
 
-def test_an_onion_is_asked_through_the_homes_tor_by_its_name(tmp_path: Path) -> None:
+def test_onion_webhook_is_reached_by_name_through_the_nodes_tor(tmp_path: Path) -> None:
     onion = "b" * 56 + ".onion"
     with receiver() as there, socks_to(there.port, tmp_path) as (socks, asked):
         config = Config(alerts_webhook=f"http://{onion}/hook")
@@ -134,7 +132,7 @@ def test_an_onion_is_asked_through_the_homes_tor_by_its_name(tmp_path: Path) -> 
         assert (asked, there.names()) == ([onion], ["BackupLate"])
 
 
-def test_without_channels_the_newest_stay_to_be_shown_and_none_is_sent_late(
+def test_without_channels_newest_alerts_are_kept_and_never_sent_late(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home = Home(tmp_path)
@@ -150,7 +148,7 @@ def test_without_channels_the_newest_stay_to_be_shown_and_none_is_sent_late(
         assert there.posts == []
 
 
-def test_any_text_is_one_line_and_a_torn_one_spoils_no_other(tmp_path: Path) -> None:
+def test_each_alert_is_one_line_and_a_torn_line_affects_no_other(tmp_path: Path) -> None:
     file, says = tmp_path / "alerts.jsonl", 'a "label"\nof\u2028mine \ud800 </script>'
     file.write_text('{"alert": "Torn')
     queue_alert(Home(tmp_path), Alert("Text", says))
@@ -172,7 +170,7 @@ ANYTHING = st.recursive(
 
 @settings(max_examples=examples(20))
 @given(st.dictionaries(st.sampled_from(NAMES), ANYTHING).map(json.dumps).map(str.encode) | st.binary(max_size=200))
-def test_whatever_lies_where_alerts_are_kept_hinders_none(data: bytes) -> None:
+def test_garbage_in_the_alert_directory_is_tolerated(data: bytes) -> None:
     with TemporaryDirectory() as folder:
         home = Home(Path(folder))
         (home.alerts / "kept").mkdir(parents=True)
@@ -185,15 +183,13 @@ def test_whatever_lies_where_alerts_are_kept_hinders_none(data: bytes) -> None:
 @pytest.mark.parametrize(
     "url", ["https://hooks.example/x", "http://192.0.2.7/", "http://a.onion/", "http://127.0.0.1.example/", "http://me@127.0.0.1/"]
 )  # fmt: skip
-def test_a_webhook_past_tor_is_refused_with_a_sentence(url: str, tmp_path: Path) -> None:
+def test_webhook_that_bypasses_tor_is_rejected(url: str, tmp_path: Path) -> None:
     (tmp_path / "config.toml").write_text(f"[alerts]\nwebhook = '{url}'\n")
     with pytest.raises(UsageError, match=r"alerts\.webhook .* alerts leave this machine only through tor"):
         Home(tmp_path).config()
 
 
-def test_a_channel_that_is_back_learns_that_alerts_were_dropped(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_recovered_channel_is_notified_of_dropped_alerts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     home, clock, file = Home(tmp_path), Clock(), tmp_path / "absent" / "alerts.jsonl"
     monkeypatch.setattr(alerts, "WAITING_MAX", 3)
     sending = AlertSender(home, ME, {"file": AlertFile(str(file))}, QUIET, clock)

@@ -1,4 +1,4 @@
-"""Each finding of doctor provoked for real, once; and what is fine is not complained about."""
+"""Each `doctor` finding is triggered by its real cause, and a healthy setup has no findings."""
 
 import json
 import os
@@ -30,13 +30,13 @@ ONION = f"/onion3/{onion_of(bytes(32))}:4001"
 
 
 def codes(check: Check, home: Path) -> dict[str, bool]:
-    """What a check finds: codes, and whether they stop the node."""
+    """Run a check and return its finding codes, each with whether it stops the node."""
     return {one.code: one.stops for one in check(Home(home))}
 
 
 @pytest.fixture
 def joined(home: Path, typed: Typed, tmp_path: Path) -> Path:
-    """A home in a public network over Tor."""
+    """A data directory that has joined a public network over Tor."""
     made = ("network", "create", "trial", "--mode", "sandbox", "--bootstrap", ONION, "--out", tmp_path / "trial")
     assert typed(*made)[0] == 0
     assert typed("network", "join", tmp_path / "trial")[0] == 0
@@ -45,7 +45,7 @@ def joined(home: Path, typed: Typed, tmp_path: Path) -> Path:
 
 @pytest.fixture
 def on_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
-    """Makes these the only programs there are, each printing a text."""
+    """A function that makes the given stub programs the only ones on PATH. Each prints a fixed text."""
 
     def put(**programs: str) -> None:
         folder = tmp_path / "bin"
@@ -60,7 +60,7 @@ def on_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., No
 
 @pytest.fixture
 def listening(tmp_path: Path) -> Iterator[Callable[[Path, bytes], None]]:
-    """Listens at a path as a tor or a daemon would, and gives whoever comes one answer and no more."""
+    """A function that listens on a Unix socket, like tor or the daemon, and sends each client one fixed response."""
     opened: list[socket.socket] = []
 
     def listen(path: Path, answer: bytes) -> None:
@@ -77,7 +77,7 @@ def listening(tmp_path: Path) -> Iterator[Callable[[Path, bytes], None]]:
                     return
                 opened.append(connection)
                 if answer:
-                    with connection, suppress(OSError):  # who only looks whether we are here has gone
+                    with connection, suppress(OSError):  # a liveness probe disconnects at once
                         connection.recv(4096)
                         connection.sendall(answer)
 
@@ -88,7 +88,7 @@ def listening(tmp_path: Path) -> Iterator[Callable[[Path, bytes], None]]:
         one.close()
 
 
-def test_a_fine_home_is_told_from_one_that_cannot_run(joined: Path, typed: Typed) -> None:
+def test_healthy_data_directory_passes_and_invalid_settings_fail(joined: Path, typed: Typed) -> None:
     _, facts, _ = typed("doctor")
     about_home = {"home and settings", "permissions", "network", "libraries", "Python"}
     assert about_home <= set(facts["checked"])
@@ -105,7 +105,7 @@ def test_warnings_alone_exit_0(joined: Path, typed: Typed, monkeypatch: pytest.M
     assert (code, facts["ok"], [one["code"] for one in facts["findings"]]) == (0, True, ["vault.plaintext"])
 
 
-def test_what_is_wrong_with_the_home(home: Path, tmp_path: Path) -> None:
+def test_data_directory_and_vault_findings(home: Path, tmp_path: Path) -> None:
     assert codes(check_exposure.permissions, home) == {}
     home.chmod(0o755)
     assert codes(check_exposure.permissions, home) == {"home.open": False}
@@ -123,17 +123,17 @@ def test_what_is_wrong_with_the_home(home: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
-def test_what_belongs_to_others(home: Path) -> None:
+def test_file_owned_by_another_user_is_reported(home: Path) -> None:
     os.chown(home / "vault", 65534, 65534)
     assert codes(check_exposure.permissions, home) == {"file.foreign": True}
 
 
-def test_an_export_that_was_never_tried(recorded: str, home: Path) -> None:
+def test_missing_restore_test_is_reported(recorded: str, home: Path) -> None:
     del recorded
     assert codes(at_home.check_restore_test, home) == {"drill.due": False}
 
 
-def test_what_is_wrong_with_the_network(home: Path, typed: Typed, request: pytest.FixtureRequest) -> None:
+def test_network_membership_findings(home: Path, typed: Typed, request: pytest.FixtureRequest) -> None:
     assert codes(check_network.membership, home) == {"network.none": False}
     request.getfixturevalue("joined")
     assert codes(check_network.membership, home) == {}
@@ -142,7 +142,7 @@ def test_what_is_wrong_with_the_network(home: Path, typed: Typed, request: pytes
     assert codes(check_network.membership, home) == {"network.invalid": True}
 
 
-def test_what_is_wrong_with_a_tor_of_our_own(joined: Path, on_path: Callable[..., None]) -> None:
+def test_managed_tor_findings(joined: Path, on_path: Callable[..., None]) -> None:
     on_path()
     assert codes(check_network.tor, joined) == {"tor.missing": True}
     on_path(tor="Tor version 0.4.8.10.")
@@ -154,7 +154,7 @@ def test_what_is_wrong_with_a_tor_of_our_own(joined: Path, on_path: Callable[...
     assert codes(check_network.tor, joined) == {}
 
 
-def test_a_tor_that_says_nothing_and_a_bridge_without_its_program(
+def test_hanging_tor_and_missing_bridge_transport_are_reported(
     joined: Path, on_path: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(check_network, "ANSWER_S", 0.2)
@@ -166,7 +166,7 @@ def test_a_tor_that_says_nothing_and_a_bridge_without_its_program(
     assert (found.code, found.mend.endswith("apt-get install obfs4proxy")) == ("tor.bridges", True)
 
 
-def test_what_is_wrong_with_the_systems_tor(
+def test_system_tor_findings(
     joined: Path, tmp_path: Path, listening: Callable[[Path, bytes], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     control, socks = tmp_path / "control", tmp_path / "socks"
@@ -184,13 +184,13 @@ def test_what_is_wrong_with_the_systems_tor(
     listening(control, said)
     assert codes(check_network.tor, joined) == {"tor.socks": True, "tor.old": True, "tor.open": False}
     listening(socks, b"")
-    (joined / "torrc").write_text("UseBridges 1\nBridge 192.0.2.7:443\n")  # another way into the same network
+    (joined / "torrc").write_text("UseBridges 1\nBridge 192.0.2.7:443\n")  # bridges still lead to the public network
     assert codes(check_network.tor, joined) == {"tor.old": True, "tor.open": False}
-    (joined / "torrc").write_text("DirAuthority a 127.0.0.1:1 F\n")  # a private one, which takes that version
+    (joined / "torrc").write_text("DirAuthority a 127.0.0.1:1 F\n")  # a private network accepts that version
     assert codes(check_network.tor, joined) == {"tor.open": False}
 
 
-def test_a_daemon_that_is_not_there_or_does_not_answer(
+def test_absent_or_unresponsive_daemon_is_reported(
     home: Path, listening: Callable[[Path, bytes], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert codes(examination.check_daemon, home) == {"daemon.absent": False}
@@ -199,9 +199,7 @@ def test_a_daemon_that_is_not_there_or_does_not_answer(
     assert codes(examination.check_daemon, home) == {"daemon.frozen": True}
 
 
-def test_a_daemon_whose_tor_is_not_up_passes_its_reason_on(
-    home: Path, listening: Callable[[Path, bytes], None]
-) -> None:
+def test_degraded_tor_is_reported_with_the_daemons_reason(home: Path, listening: Callable[[Path, bytes], None]) -> None:
     status = {"result": {"tor": {"state": "degraded", "reason": "this machine's clock is 9000 s off"}}}
     listening(home / "control", json.dumps(status).encode() + b"\n")
     (found,) = examination.check_daemon(Home(home))
@@ -226,8 +224,8 @@ print(found())
 """
 
 
-def test_sockets_that_lead_off_the_machine_are_found() -> None:
-    """In a network namespace, where they lead nowhere."""
+def test_non_loopback_sockets_are_reported_as_leaks() -> None:
+    """Run in a network namespace, so that the sockets cannot reach anything."""
     command = ["unshare", "--user", "--map-root-user", "--net", sys.executable, "-P", "-c", LEAKING]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode and "unshare" in done.stderr.split(":")[0]:
@@ -240,8 +238,8 @@ def test_sockets_that_lead_off_the_machine_are_found() -> None:
     ]
 
 
-def test_no_disk_is_left(tmp_path: Path) -> None:
-    """On a disk of 60 MB."""
+def test_full_disk_is_reported(tmp_path: Path) -> None:
+    """Run on a 60 MB file system."""
     code = f"from node.cli import main; main(['doctor', '--json', '--home', {str(tmp_path)!r}])"
     mounted = f'mount -t tmpfs -o size=60m tmpfs {tmp_path} && exec {sys.executable} -P -c "$0"'
     command = ["unshare", "--user", "--map-root-user", "--mount", "sh", "-c", mounted, code]
@@ -252,17 +250,17 @@ def test_no_disk_is_left(tmp_path: Path) -> None:
     assert found["disk.full"] is True
 
 
-def test_quotas_that_are_used_up_or_promise_more_than_there_is(home: Path) -> None:
+def test_exhausted_and_overcommitted_quotas_are_reported(home: Path) -> None:
     digest = "ab" * 32
     (home / "chunks" / "ab").mkdir(parents=True)
     with (home / "chunks" / "ab" / digest).open("wb") as file:
-        file.truncate(1_000_000_000)  # a hole
+        file.truncate(1_000_000_000)  # a sparse file
     (home / "config.toml").write_text("[store]\nquota_gb = 1\nreplicas_gb = 1000000\n")
     found = codes(check_system.disk, home)
     assert found.keys() - {"disk.low", "disk.full"} == {"quota.full", "quota.promised"}
 
 
-def test_a_clock_that_is_behind_what_others_signed(home: Path) -> None:
+def test_clock_behind_the_tor_consensus_is_reported(home: Path) -> None:
     folder = home / "tor" / "data"
     folder.mkdir(parents=True)
     for ahead, found in ((-7200, {}), (7200, {"clock.behind": True})):
@@ -273,7 +271,7 @@ def test_a_clock_that_is_behind_what_others_signed(home: Path) -> None:
         } == found
 
 
-def test_what_systemd_says_of_clock_and_service(
+def test_systemd_clock_and_service_findings(
     home: Path, tmp_path: Path, on_path: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service, "BOOTED", tmp_path)
@@ -285,7 +283,7 @@ def test_what_systemd_says_of_clock_and_service(
     assert codes(check_system.clock, home) == codes(check_system.boot, home) == {}
 
 
-def test_programs_and_libraries_that_are_missing_or_old(
+def test_missing_or_outdated_programs_and_libraries_are_reported(
     home: Path, on_path: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert codes(check_system.packages, home) == codes(check_system.python, home) == {}

@@ -1,5 +1,5 @@
-"""A look at a home finds what `doctor` finds, and what lasts is told by the next node that runs and shown by
-`lucid-node alerts`.
+"""The periodic health check has the findings of `doctor`. Persistent ones become alerts, which the next running daemon
+sends and `lucid-node alerts` shows.
 """
 
 import os
@@ -25,13 +25,11 @@ BEGAN = 1_790_000_000_000
 
 
 def told(home: Home, *names: str) -> list[tuple[str, AlertState]]:
-    """What was told, of these: the machine that tests may have troubles of its own."""
+    """Return the stored alerts with these names. Others are ignored, since the test machine may have real problems."""
     return [(one.alert.alert, one.alert.state) for one in load_alerts(home) if one.alert.alert in names]
 
 
-def test_a_backup_that_is_late_for_an_hour_is_told_once_and_once_more_when_there_is_one(
-    home: Path, tmp_path: Path, typed: Typed
-) -> None:
+def test_backup_overdue_for_an_hour_fires_once_and_resolves_once(home: Path, tmp_path: Path, typed: Typed) -> None:
     ours, now = Home(home), BEGAN
     ours.write_settings({"backup_to": str(tmp_path / "place")})
 
@@ -57,7 +55,7 @@ def test_a_backup_that_is_late_for_an_hour_is_told_once_and_once_more_when_there
     assert (name, state) == ("NodeDown", AlertState.RESOLVED)
 
 
-def test_once_a_week_there_is_a_report_of_what_was(recorded: str, home: Path, typed: Typed) -> None:
+def test_report_is_generated_weekly(recorded: str, home: Path, typed: Typed) -> None:
     ours, now = Home(home), int(time.time() * 1000) - DAY_MS
     ours.write_settings({"alerts_report": 1})
     for day in range(15):
@@ -69,7 +67,7 @@ def test_once_a_week_there_is_a_report_of_what_was(recorded: str, home: Path, ty
     assert "You recorded 1 session" in typed("report")[1]["report"]
 
 
-def test_damaged_records_are_told_though_nothing_else_can_be_asked(recorded: str, home: Path) -> None:
+def test_damaged_store_alerts_even_when_other_checks_cannot_run(recorded: str, home: Path) -> None:
     ours, now = Home(home), Millis(BEGAN)
     check_once(ours, now)
     check_once(ours, Millis(now + MINUTE_MS))
@@ -81,8 +79,8 @@ def test_damaged_records_are_told_though_nothing_else_can_be_asked(recorded: str
     assert told(ours, "StoreDamaged") == [("StoreDamaged", AlertState.FIRING)]
 
 
-def test_what_the_disk_cannot_keep_is_sent_at_once_and_not_at_every_look(recorded: str, home: Path) -> None:
-    Home(home).alerts.write_bytes(b"")  # no folder, and none can be made: as on a disk that takes nothing
+def test_unstorable_alert_is_sent_at_once_and_not_on_every_check(recorded: str, home: Path) -> None:
+    Home(home).alerts.write_bytes(b"")  # the directory cannot be created, as on an unwritable disk
     for file in (home / "store").glob("*.mdb"):
         file.write_bytes(b"nonsense" * 4096)
     with receiver() as there:
@@ -93,7 +91,7 @@ def test_what_the_disk_cannot_keep_is_sent_at_once_and_not_at_every_look(recorde
         assert len(there.posts) == 1
 
 
-def test_a_test_says_what_came_back_from_each_channel(home: Path, tmp_path: Path, typed: Typed) -> None:
+def test_alerts_test_command_reports_each_channels_result(home: Path, tmp_path: Path, typed: Typed) -> None:
     assert typed("alerts", "test")[0] == 2
     with receiver() as there:
         Home(home).write_settings({"alerts_file": str(tmp_path), "alerts_webhook": f"http://127.0.0.1:{there.port}/"})
@@ -107,12 +105,12 @@ def test_a_test_says_what_came_back_from_each_channel(home: Path, tmp_path: Path
 
 
 @pytest.mark.parametrize(("held", "expected"), [(8192, []), (8193, ["ReplicasUncredited"])])
-def test_a_holder_is_alerted_when_its_replicas_no_longer_fit_into_a_claim(held, expected):
+def test_storage_node_is_alerted_when_replicas_exceed_the_claim_limit(held, expected):
     found = {one.code: one.mend for one in check_uncredited(held)}
     assert [one.alert for one in evaluate_rules({}, found, Millis(0), Millis(1))[1]] == expected
 
 
-def test_a_file_system_that_counts_errors_is_told(tmp_path: Path) -> None:
+def test_file_system_error_count_is_reported(tmp_path: Path) -> None:
     about = tmp_path.stat().st_dev
     (tmp_path / "dev/block").mkdir(parents=True)
     (tmp_path / f"dev/block/{os.major(about)}:{os.minor(about)}").symlink_to("../../devices/mmcblk0p2")

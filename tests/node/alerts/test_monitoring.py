@@ -1,6 +1,4 @@
-"""Prometheus' own tools read the metrics, the rules and the dashboard; and the rules fire and end when the node's own
-alerts do.
-"""
+"""Prometheus tools accept the metrics, rules and dashboard, and the rules fire and resolve with the node's alerts."""
 
 import json
 import re
@@ -21,12 +19,12 @@ from tests.node.health.test_metrics import FACTS
 pytestmark = pytest.mark.component
 ROOT = Path(__file__).parents[3]
 PROMTOOL = Path(sys.prefix) / "promtool"
-"""As `./lucid test` brings it."""
+"""Installed by `./lucid test`."""
 CHAIN = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -12}
 LAST = HealthState(Millis(1_790_000_000_000), figures={"backup_made": 1_790_000_000_000})
 TOLD = format_metrics({**FACTS, "chain": CHAIN, "failures": {}}, LAST)
 STEP = 5
-"""Minutes from look to look."""
+"""Minutes between health checks."""
 
 
 def promtool(*words: str | Path, typed: str = "") -> str:
@@ -37,20 +35,18 @@ def promtool(*words: str | Path, typed: str = "") -> str:
     return done.stdout
 
 
-def test_promtool_finds_nothing_to_say_of_the_metrics() -> None:
+def test_metrics_pass_promtool() -> None:
     families = re.split(r"(?=^# HELP )", TOLD, flags=re.MULTILINE)
     promtool("check", "metrics", typed="".join(one for one in families if not any(name in one for name in FORMER)))
 
 
-def test_the_rules_are_those_that_the_node_goes_by() -> None:
+def test_rules_file_matches_the_nodes_own_rules() -> None:
     assert (ROOT / "monitoring/alerts.yml").read_text() == alerting_rules()
     assert f"{len(RULES) + 1} rules found" in promtool("check", "rules", ROOT / "monitoring/alerts.yml")
 
 
 def own(rule: AlertRule, ends: int) -> tuple[int, int]:
-    """At which looks the node itself tells that something is wrong, from the first one to one before the last, and that
-    it is over.
-    """
+    """Return the checks at which the node's own alert fires and resolves, for a finding in checks 1 to `ends` - 1."""
     held, told = dict[str, HeldAlert](), dict[AlertState, int]()
     for look in range(ends + 6):
         found = {rule.codes[-1]: "so it is"} if 0 < look < ends else {}
@@ -60,7 +56,7 @@ def own(rule: AlertRule, ends: int) -> tuple[int, int]:
     return told[AlertState.FIRING], told[AlertState.RESOLVED]
 
 
-def test_each_rule_fires_and_ends_at_the_look_at_which_the_node_says_so_by_itself(tmp_path: Path) -> None:
+def test_each_rule_fires_and_resolves_at_the_same_check_as_the_node(tmp_path: Path) -> None:
     all_series, cases = list[dict[str, str]](), list[dict[str, Any]]()
 
     def expect(name: str, by_look: dict[int, list[dict[str, Any]]]) -> None:
@@ -87,12 +83,12 @@ def test_each_rule_fires_and_ends_at_the_look_at_which_the_node_says_so_by_itsel
     all_series.append({"series": 'lucid_look_timestamp_seconds{node="ab"}', "values": "1x3 _x20 1x9"})
     expect("NodeDown", {3: [], 15: [], 18: [off], 29: []})
     tests = [{"interval": f"{STEP}m", "input_series": all_series, "alert_rule_test": cases}]
-    rules, file = ROOT / "monitoring/alerts.yml", tmp_path / "tests.yml"  # what is JSON is YAML
+    rules, file = ROOT / "monitoring/alerts.yml", tmp_path / "tests.yml"  # JSON is valid YAML
     file.write_text(json.dumps({"rule_files": [str(rules)], "evaluation_interval": f"{STEP}m", "tests": tests}))
     promtool("test", "rules", file)
 
 
-def test_each_expression_of_the_dashboard_is_one_and_asks_for_metrics_that_there_are(tmp_path: Path) -> None:
+def test_dashboard_expressions_are_valid_and_use_existing_metrics(tmp_path: Path) -> None:
     board = json.loads((ROOT / "monitoring/dashboard.json").read_text())
     expressions = [target["expr"] for panel in board["panels"] for target in panel.get("targets", ())]
     assert len(expressions) > 10

@@ -1,4 +1,4 @@
-"""What is wrong for long enough is told once, whatever comes and goes meanwhile, and once more when it is over."""
+"""A problem that persists long enough alerts once, even if it flaps, and once more when it is resolved."""
 
 from itertools import pairwise
 
@@ -14,7 +14,7 @@ LOOK = 5 * MINUTE_MS
 
 
 class Node:
-    """A node that is looked at every five minutes."""
+    """A node that is checked every five minutes."""
 
     def __init__(self) -> None:
         self.held: dict[str, HeldAlert] = {}
@@ -30,7 +30,7 @@ class Node:
         return alerts
 
 
-def test_what_lasts_is_told_once_and_once_more_when_it_is_over() -> None:
+def test_persistent_finding_fires_once_and_resolves_once() -> None:
     node = Node()
     assert [node.look("disk.low") for _ in range(6)] == [[]] * 6
     since, seen = BEGAN + LOOK, BEGAN + 11 * LOOK
@@ -49,14 +49,14 @@ def test_what_lasts_is_told_once_and_once_more_when_it_is_over() -> None:
     assert node.look() == []
 
 
-def test_what_comes_and_goes_is_one_alert_and_what_is_short_is_none() -> None:
+def test_flapping_finding_fires_once_and_brief_finding_never() -> None:
     node = Node()
     told = [alert for turn in range(100) for alert in node.look(*["disk.full"] * (turn % 3 == 0))]
     assert [(one.alert, one.state) for one in told] == [("DiskFull", AlertState.FIRING)]
     assert [alert for turn in range(100) for alert in node.look(*["peers.none"] * (turn % 6 > 0))][1:] == []
 
 
-def test_a_node_that_was_off_waits_anew_and_tells_nothing_twice() -> None:
+def test_downtime_restarts_the_hold_period_and_repeats_no_alert() -> None:
     node = Node()
     node.look("disk.full", "disk.low")
     assert node.look("disk.full", "disk.low", after=9 * HOUR_MS) == []
@@ -64,7 +64,7 @@ def test_a_node_that_was_off_waits_anew_and_tells_nothing_twice() -> None:
     assert [one.alert for one in node.look("disk.full", "disk.low")] == ["DiskLow"]
 
 
-def test_nothing_is_over_for_a_daemon_that_cannot_be_asked() -> None:
+def test_daemon_alerts_do_not_resolve_while_the_daemon_is_down() -> None:
     node = Node()
     assert [one.alert for one in node.look("identity.twice")] == ["IdentityTwice"]
     assert [one.alert for _ in range(50) for one in node.look("node.absent")] == ["NodeNotUp"]
@@ -74,7 +74,7 @@ def test_nothing_is_over_for_a_daemon_that_cannot_be_asked() -> None:
     ]
 
 
-def test_what_is_told_when_it_happens_is_shown_and_not_told_again() -> None:
+def test_event_alert_is_shown_but_not_sent_again() -> None:
     node = Node()
     assert node.look("update.failed") == []
     assert node.held["ReleaseFailed"].told
@@ -86,7 +86,7 @@ CODES = sorted({code for rule in RULES for code in rule.codes if not rule.is_eve
 
 
 @given(st.lists(st.tuples(st.sets(st.sampled_from(CODES)), st.integers(-HOUR_MS, 3 * BLIND_MS)), max_size=60))
-def test_whatever_happens_and_however_the_clock_is_set_each_alert_begins_and_ends_by_turns(
+def test_firing_and_resolved_alternate_for_any_findings_and_clock(
     looks: list[tuple[set[str], int]],
 ) -> None:
     node, told = Node(), dict[str, list[Alert]]()
@@ -104,7 +104,7 @@ def test_whatever_happens_and_however_the_clock_is_set_each_alert_begins_and_end
     assert node.held == {}
 
 
-def test_each_code_is_in_one_rule_and_each_rule_has_a_name_of_its_own() -> None:
+def test_each_code_is_in_one_rule_and_rule_names_are_unique() -> None:
     assert len(CODES) == sum(len(rule.codes) for rule in RULES if not rule.is_event)
     assert {rule.alert for rule in RULES} > OF_DAEMON
     assert len({rule.alert for rule in RULES}) == len(RULES)

@@ -1,4 +1,4 @@
-"""A week is told in plain sentences, with what was and nothing else."""
+"""The weekly report uses plain sentences and mentions only what happened."""
 
 from dataclasses import replace
 
@@ -16,7 +16,7 @@ QUIET = NodeWeek(UNTIL - 7 * DAY_MS, UNTIL, (), 0, 0, False, 0, 0, 0, 0, (), ())
 HOUR_LONG = PastSession(BEGAN, Millis(BEGAN + HOUR_MS), True)
 
 
-def test_a_full_week() -> None:
+def test_report_of_a_busy_week() -> None:
     late = Alert("BackupLate", "it is late", since=BEGAN)
     week = replace(
         QUIET,
@@ -78,9 +78,9 @@ def replace_end(complete: bool) -> PastSession:
         (replace(QUIET, blocks=1, lucid=3), "It published 1 block and earned 3 LUCID."),
     ],
 )
-def test_what_was_not_is_not_told(week: NodeWeek, line: str) -> None:
+def test_empty_sections_are_omitted(week: NodeWeek, line: str) -> None:
     assert report(week) == f"Your node from 16 December to 23 December\n\n{line}"
 
 
-def test_a_week_in_which_nothing_was_has_no_report() -> None:
+def test_uneventful_week_has_no_report() -> None:
     assert report(QUIET) == ""

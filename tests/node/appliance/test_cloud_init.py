@@ -1,4 +1,4 @@
-"""The seed of a machine: what cloud-init, netplan and a shell make of it, whatever people typed."""
+"""A machine's cloud-init seed is valid for cloud-init, netplan and the shell, whatever the user typed."""
 
 import json
 import subprocess
@@ -23,14 +23,14 @@ SSH = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ8f me@home"
 
 
 def read(text: str) -> dict[str, Any]:
-    """A file of the seed: a line for each entry, its value in JSON."""
+    """Parse a seed file: one entry per line, with a JSON value."""
     rows = [line.partition(": ") for line in text.splitlines() if not line.startswith("#")]
     return {name: json.loads(value) for name, _, value in rows}
 
 
 @pytest.fixture(scope="module")
 def words(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """What is needed besides the place: a network's file and a package."""
+    """The required options besides the destination: a network file and a package."""
     folder = tmp_path_factory.mktemp("given")
     at, onion = ["--home", str(folder / "home")], f"/onion3/{onion_of(bytes(32))}:4001"
     assert main(["init", "--insecure-plaintext-keys", *at]) == 0
@@ -45,7 +45,7 @@ def words(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     return {"--network": str(folder / "network"), "--package": str(folder / "d.deb")}
 
 
-def test_the_key_of_a_wifi_is_that_of_the_standard() -> None:
+def test_wifi_key_matches_the_standards_vectors() -> None:
     """IEEE 802.11i, annex H.4.1, both test cases."""
     assert derive_wifi_key("IEEE", "password") == "f42c6fc52df0ebef9ebb4b90b38a5f902e83fe1b135a70e23aed762e9710a12e"
     assert (
@@ -58,7 +58,7 @@ def test_the_key_of_a_wifi_is_that_of_the_standard() -> None:
             derive_wifi_key("x", wrong)
 
 
-def test_what_people_type_is_what_the_machine_gets(words: dict[str, str], typed: Typed, tmp_path: Path) -> None:
+def test_user_input_reaches_the_seed_normalised(words: dict[str, str], typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "wifi").write_bytes("\ufeffMein WLAN geheim\r\n".encode("utf-16-le"))
     (tmp_path / "key.pub").write_bytes(f"\ufeff{SSH}\r\n".encode())
     options = {
@@ -94,7 +94,7 @@ def test_what_people_type_is_what_the_machine_gets(words: dict[str, str], typed:
 
 
 def _valid(file: Path, user: dict[str, Any]) -> None:
-    """By cloud-init's own schema, which does not look for names that it does not know."""
+    """Validate against cloud-init's own schema, and check for unknown keys, which the schema ignores."""
     if not CLOUD_INIT.exists():
         pytest.skip("cloud-init is not installed")
     said = subprocess.run(["cloud-init", "schema", "--config-file", file], capture_output=True, text=True, check=False)
@@ -117,7 +117,7 @@ def _valid(file: Path, user: dict[str, Any]) -> None:
         ("--releases", "http://x.onion", "must be used together"),
     ],
 )
-def test_what_no_machine_could_use_is_refused_in_words(
+def test_unusable_option_is_rejected_with_a_message(
     option: str, value: str, said: str, words: dict[str, str], typed: Typed, tmp_path: Path
 ) -> None:
     (tmp_path / "private").write_text("-----BEGIN OPENSSH PRIVATE KEY-----\n")
@@ -130,8 +130,8 @@ def test_what_no_machine_could_use_is_refused_in_words(
     assert not (tmp_path / "card").exists()
 
 
-def test_a_seed_goes_into_an_image_beside_what_is_there(words: dict[str, str], typed: Typed, tmp_path: Path) -> None:
-    """An image as of a card: a table, and a partition with a FAT that begins at 1 MB."""
+def test_seed_is_written_into_an_existing_disk_image(words: dict[str, str], typed: Typed, tmp_path: Path) -> None:
+    """The image is like an SD card's: a partition table and a FAT partition that starts at 1 MB."""
     image, start = tmp_path / "card.img", 2048
     row = bytes([0, 0, 0, 0, 0x0C, 0, 0, 0]) + start.to_bytes(4, "little") + (8192).to_bytes(4, "little")
     with image.open("wb") as file:
@@ -142,7 +142,7 @@ def test_a_seed_goes_into_an_image_beside_what_is_there(words: dict[str, str], t
     (tmp_path / "cmdline.txt").write_text("quiet")
     subprocess.run(["mcopy", "-i", fat, tmp_path / "cmdline.txt", "::/user-data"], check=True)
     assert boot_offset(image) == start * 512
-    for _ in range(2):  # a second seed takes the place of the first one
+    for _ in range(2):  # the second seed replaces the first
         assert typed("image", "seed", image, *(word for pair in words.items() for word in pair))[0] == 0
     listed = subprocess.run(["mdir", "-b", "-i", fat], capture_output=True, text=True, check=True).stdout.split()
     assert sorted(listed) == ["::/lucid-node_arm64.deb", "::/meta-data", "::/network-config", "::/user-data"]
@@ -150,7 +150,7 @@ def test_a_seed_goes_into_an_image_beside_what_is_there(words: dict[str, str], t
     assert read(said)["hostname"] == "lucid"
 
 
-def test_an_image_that_is_packed_or_none_is_named(tmp_path: Path) -> None:
+def test_compressed_or_invalid_image_is_reported(tmp_path: Path) -> None:
     for head, said in ((b"\xfd7zXZ\0", "xz -d"), (bytes(600), "not a disk image"), (b"", "not a disk image")):
         (tmp_path / "x").write_bytes(head)
         with pytest.raises(UsageError, match=said):
@@ -160,7 +160,7 @@ def test_an_image_that_is_packed_or_none_is_named(tmp_path: Path) -> None:
         boot_offset(tmp_path / "x")
 
 
-def test_a_package_that_is_in_the_folder_already_is_not_emptied(
+def test_package_already_in_the_destination_is_not_truncated(
     words: dict[str, str], typed: Typed, tmp_path: Path
 ) -> None:
     card, given = tmp_path / "card", ("--network", words["--network"], "--package")
@@ -170,6 +170,6 @@ def test_a_package_that_is_in_the_folder_already_is_not_emptied(
     assert package.read_bytes() == Path(words["--package"]).read_bytes()
 
 
-def test_another_seed_is_another_first_start() -> None:
+def test_different_seed_triggers_a_new_first_boot() -> None:
     one, same, other = (Seed("p.deb", network).files()["meta-data"] for network in (b"1", b"1", b"2"))
     assert one == same != other

@@ -1,5 +1,5 @@
-"""The first-boot script, run by a real shell with the real program below a temporary root; apt, gpg and systemd are
-stand-ins.
+"""The first-boot script, run by a real shell with the real program under a temporary root. apt, gpg and systemd are
+stubs.
 """
 
 import re
@@ -60,7 +60,7 @@ class Machine:
             (root / "bin" / name).chmod(0o755)
 
     def boot(self, failing: str = "") -> tuple[int, str, list[str]]:
-        """Run the script once, with the calls that contain a text failing; return its exit code, output and calls."""
+        """Run the script once, failing the calls that contain `failing`. Return its exit code, output and calls."""
         (self.root / "failing").write_text(failing)
         (self.root / "calls").write_text("")
         environment = {"PATH": str(self.root / "bin"), "TMPDIR": str(self.root)}
@@ -80,7 +80,7 @@ def machine(words: dict[str, str], typed: Typed, tmp_path: Path) -> Machine:
     return Machine(tmp_path / "pi", tmp_path / "seed")
 
 
-def test_the_kit_cannot_be_skipped_and_brings_everything_back_after_the_card_is_lost(
+def test_recovery_kit_is_mandatory_and_restores_everything_after_card_loss(
     machine: Machine, typed: Typed, tmp_path: Path
 ) -> None:
     assert machine.is_waiting()
@@ -132,7 +132,7 @@ def test_packages_are_installed_only_from_complete_lists_and_stay_up_to_date(mac
     assert 'APT::Periodic::Unattended-Upgrade "1";' in dumped
 
 
-def test_an_export_does_not_silently_get_a_passphrase_that_is_lost_with_the_machine(
+def test_export_never_silently_uses_a_passphrase_stored_only_locally(
     typed: Typed, passphrase: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(recovery, "GENERATED", passphrase)

@@ -1,4 +1,4 @@
-"""What systemd is told: longer time for a start that gets on, and none for one that does not."""
+"""systemd notifications: the start timeout is extended only while startup makes progress."""
 
 import socket
 from pathlib import Path
@@ -10,7 +10,7 @@ from trio.testing import MockClock
 from node.appliance.notify import EXTEND_S, extend, extend_while_busy
 
 
-async def test_a_start_that_gets_on_is_given_more_time(
+async def test_start_timeout_is_extended_while_there_is_progress(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
 ) -> None:
     done = 0
@@ -31,7 +31,7 @@ async def test_a_start_that_gets_on_is_given_more_time(
             except BlockingIOError:
                 break
     assert set(told) == {b"EXTEND_TIMEOUT_USEC=%d" % (EXTEND_S * 1_000_000)}
-    assert 5 <= len(told) <= 7  # twice as often as it has to, and not once it stands still
+    assert 5 <= len(told) <= 7  # twice per extension period, and not after progress stops
 
 
 async def test_a_busy_block_is_given_more_time_until_it_ends(

@@ -1,4 +1,4 @@
-"""The image's archive: every part is what its digest says, and the same files make the same image."""
+"""The OCI image archive: every blob matches its digest, and the same files produce the same image."""
 
 import io
 import json
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.component
 
 
 def made(monkeypatch: pytest.MonkeyPatch, names: list[str]) -> tuple[str, bytes]:
-    """An image of a few files, written in this order."""
+    """Build an image from a few files, written in this order. Return its digest and bytes."""
 
     def fill(root: Path, architecture: str, _package: Path, _python: str) -> None:
         (root / "home/lucid").mkdir(parents=True)
@@ -31,7 +31,7 @@ def made(monkeypatch: pytest.MonkeyPatch, names: list[str]) -> tuple[str, bytes]
     return digest, out.getvalue()
 
 
-def test_an_image_is_the_same_to_the_byte_and_each_part_is_what_it_is_called(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_image_is_reproducible_and_blobs_match_their_digests(monkeypatch: pytest.MonkeyPatch) -> None:
     digest, data = made(monkeypatch, ["b", "a", "c"])
     assert (digest, data) == made(monkeypatch, ["c", "a", "b"])
     with tarfile.open(fileobj=io.BytesIO(data)) as archive:

@@ -1,4 +1,4 @@
-"""service as a command where no systemd runs, and what a unit is made from."""
+"""The `service` command without systemd, and how a unit is derived from the settings."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -23,7 +23,7 @@ def unbooted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("command", ["install", "status", "uninstall"])
 @pytest.mark.usefixtures("unbooted")
-def test_without_systemd_one_sentence_says_what_else_there_is(command: str, home: Path, typed: Typed) -> None:
+def test_without_systemd_the_error_is_a_single_line(command: str, home: Path, typed: Typed) -> None:
     code, facts, said = typed("service", command)
     assert (code, facts["code"]) == (3, 3)
     assert len(said.splitlines()) == 1
@@ -31,7 +31,7 @@ def test_without_systemd_one_sentence_says_what_else_there_is(command: str, home
 
 
 @pytest.mark.usefixtures("unbooted")
-def test_the_unit_is_printed_wherever_it_is_asked_for(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unit_can_be_printed_without_systemd(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["service", "install", "--print", "--user", "daemon", "--home", "/srv/not-there-yet"]) == 0
     text = capsys.readouterr().out
     assert "\nUser=daemon\n" in text
@@ -39,11 +39,11 @@ def test_the_unit_is_printed_wherever_it_is_asked_for(tmp_path: Path, capsys: py
     assert text.endswith("[Install]\nWantedBy=multi-user.target\n")
 
 
-def test_keys_in_the_clear_need_no_credential(home: Path) -> None:
+def test_plaintext_keys_need_no_credential(home: Path) -> None:
     assert service.describe_service(Home(home), "root", closed=False).credential is None
 
 
-def test_a_service_may_write_where_the_settings_have_it_write(home: Path) -> None:
+def test_service_may_write_to_configured_paths(home: Path) -> None:
     (home / "config.toml").write_text('[backup]\nto = "/media/disk"\n[alerts]\nfile = "/srv/told/alerts.jsonl"\n')
     described = service.describe_service(Home(home), "root", closed=False)
     assert described.writes == (Path("/media/disk"), Path("/srv/told"))
@@ -51,7 +51,7 @@ def test_a_service_may_write_where_the_settings_have_it_write(home: Path) -> Non
     assert {'ReadWritePaths="-/media/disk"', 'ReadWritePaths="-/srv/told"', 'ReadWritePaths="/srv/lucid"'} <= {*lines}
 
 
-def test_a_service_gets_at_the_disk_of_older_recordings_and_at_keys_in_its_owners_folder(home: Path) -> None:
+def test_service_can_access_offload_disk_and_user_key_files(home: Path) -> None:
     Home(home).write_settings({"store_chunks_to": "/media/large", "backup_keys_file": "/run/user/1000/bucket.keys"})
     lines = unit(
         replace(service.describe_service(Home(home), "root", closed=False), home=Path("/srv/lucid"))
@@ -89,19 +89,17 @@ SYSTEM_TOR = '\n[tor]\nmode = "system"\ncontrol = "/run/tor/control"'
         ),
     ],
 )
-def test_a_daemon_gets_no_more_of_the_network_than_its_tor_makes_necessary(
-    settings: str, reach: Reach, home: Path
-) -> None:
+def test_service_gets_only_the_network_access_it_needs(settings: str, reach: Reach, home: Path) -> None:
     (home / "config.toml").write_text(settings + "\n")
     assert service.reach(Home(home))[0] is reach
 
 
-def test_a_user_that_there_is_not_is_named(home: Path) -> None:
+def test_unknown_user_is_reported(home: Path) -> None:
     with pytest.raises(UsageError, match="no user nobody-of-that-name"):
         service.account(Home(home), "nobody-of-that-name")
 
 
-def test_the_home_of_the_installed_unit_is_known_by_the_unit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_served_data_directory_is_read_from_the_installed_unit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "UNIT", tmp_path / "unit")
     assert service.served_home() is None
     for path in (Path("/srv/lucid"), Path('/srv/100% "mine"/a\\b')):

@@ -1,6 +1,4 @@
-"""The unit as systemd itself reads it: nothing to complain about, little exposed, and every path the one that was
-meant.
-"""
+"""The unit as systemd reads it: no warnings, low exposure, and every path parsed as intended."""
 
 import json
 import os
@@ -30,7 +28,7 @@ pytestmark = pytest.mark.component
 
 SYSTEMD = Path("/lib/systemd/systemd")
 EXPOSURE = {Reach.NONE: 5, Reach.LOOPBACK: 13, Reach.INTERNET: 14}
-"""In tenths; systemd 252 counts 0.4, 1.2 and 1.3. docs/service.md tells what is left and why."""
+"""In tenths; systemd 252 reports 0.4, 1.2 and 1.3. docs/service.md explains the remaining exposure."""
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -41,7 +39,7 @@ def _systemd() -> None:
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """Readable for another user, which pytest's own are not."""
+    """A temporary directory that other users can read, unlike pytest's own."""
     with tempfile.TemporaryDirectory() as name:
         os.chmod(name, 0o755)
         yield Path(name)
@@ -60,7 +58,7 @@ def analyzed(*words: str | Path, code: int = 0) -> str:
 
 
 @pytest.mark.parametrize("reach", list(Reach))
-def test_systemd_finds_nothing_to_complain_about(reach: Reach, folder: Path) -> None:
+def test_units_pass_systemd_verify(reach: Reach, folder: Path) -> None:
     (folder / NAME).write_text(unit(made(reach)))
     (folder / CLOCK).write_text(CLOCK_UNIT)
     (folder / "lucid-setup.service").write_text(firstboot.UNIT.replace(firstboot.SETUP, "/bin/true"))
@@ -68,7 +66,7 @@ def test_systemd_finds_nothing_to_complain_about(reach: Reach, folder: Path) -> 
 
 
 @pytest.mark.parametrize("socks", [None, Path("/run/tor/socks"), ("127.0.0.1", 9050)])
-def test_nor_about_what_keeps_a_node_up_to_date(socks: Endpoint | None, folder: Path) -> None:
+def test_update_units_pass_systemd_verify(socks: Endpoint | None, folder: Path) -> None:
     versions = Versions(folder / "opt")
     program = versions.proven / "bin" / "lucid-node"
     program.parent.mkdir(parents=True)
@@ -80,7 +78,7 @@ def test_nor_about_what_keeps_a_node_up_to_date(socks: Endpoint | None, folder: 
 
 
 @pytest.mark.parametrize("reach", list(Reach))
-def test_a_node_is_exposed_no_more_than_the_readme_says(reach: Reach, folder: Path) -> None:
+def test_exposure_is_within_the_documented_score(reach: Reach, folder: Path) -> None:
     (folder / NAME).write_text(unit(made(reach)))
     threshold = f"--threshold={EXPOSURE[reach]}"
     found = analyzed("security", "--offline=true", "--json=short", threshold, folder / NAME)
@@ -111,11 +109,11 @@ NAMES = (
 
 
 def dumped(folder: Path) -> dict[str, list[str]]:
-    """The unit in a folder as systemd's own first process understands it; it takes no orders from root in this mode."""
+    """Return the unit's properties as dumped by `systemd --test`, which refuses to run as root."""
     command = [str(SYSTEMD), "--test", "--system", f"--unit={NAME}"]
     if os.geteuid() == 0:
         command = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", *command]
-    # The colon at the end: the machine's own units as well, of which any unit needs some.
+    # The trailing colon adds the system's own units, some of which every unit depends on.
     environment = {"PATH": os.environ["PATH"], "SYSTEMD_UNIT_PATH": f"{folder}:"}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     dump = done.stdout.replace("\t→ ", "\t-> ")  # systemd 257 prints an arrow character
@@ -129,7 +127,7 @@ def dumped(folder: Path) -> dict[str, list[str]]:
 
 
 def words_of(line: str) -> list[str]:
-    """The words of a command line as systemd prints it: in double quotes, with backslashes, where it has to be."""
+    """Split a command line as systemd prints it, with double quotes and backslashes where needed."""
     found = re.findall(r'"((?:\\.|[^"\\])*)"|(\S+)', line)
     return [re.sub(r"\\(.)", r"\1", quoted_one) if quoted_one else plain for quoted_one, plain in found]
 
@@ -154,7 +152,7 @@ def test_systemd_reads_the_paths_that_were_written(names: list[str]) -> None:
     ]
 
 
-def test_the_node_requires_the_disks_of_its_home_and_waits_for_the_others_and_the_clock(folder: Path) -> None:
+def test_unit_requires_data_disks_and_waits_for_other_disks_and_clock(folder: Path) -> None:
     disks = {"home": "/srv", "recordings": "/mnt/large", "backups": "/media/100% mine-ü"}
     names = dict[str, str]()
     for purpose, where in disks.items():
@@ -169,25 +167,25 @@ def test_the_node_requires_the_disks_of_its_home_and_waits_for_the_others_and_th
     assert {*names.values(), CLOCK} <= found["After"]
 
 
-def test_recordings_that_a_link_puts_on_another_disk_are_a_part_of_the_home(tmp_path: Path) -> None:
+def test_symlinked_chunks_disk_counts_as_part_of_the_data_directory(tmp_path: Path) -> None:
     home = Home(tmp_path / "home")
     home.create()
     home.chunks.symlink_to("/mnt/large/chunks")
     assert describe_service(home, None, closed=False).parts == (Path("/mnt/large/chunks"),)
 
 
-def test_a_path_that_no_line_can_hold_is_refused_in_words() -> None:
+def test_path_that_a_unit_cannot_express_is_rejected() -> None:
     for name in ("a\nExecStart=/bin/false", "a\tb", "a\x7f", "\udcff"):
         with pytest.raises(UsageError, match="a systemd unit cannot hold"):
             unit(made(Reach.NONE, Path("/srv") / name))
 
 
-def test_a_home_that_the_service_would_not_find_again_is_refused() -> None:
+def test_data_directory_hidden_from_the_service_is_rejected() -> None:
     with pytest.raises(UsageError, match="move the data directory"):
         unit(made(Reach.NONE, Path("/tmp/home")))
 
 
-def test_the_passphrase_is_a_credential_and_nothing_else(folder: Path) -> None:
+def test_passphrase_is_passed_only_as_a_credential(folder: Path) -> None:
     text = unit(made(Reach.INTERNET))
     assert "Environment" not in text
     assert "LoadCredentialEncrypted=passphrase:/etc/credstore.encrypted/lucid-node.passphrase\n" in text

@@ -1,4 +1,6 @@
-"""The control socket with real sockets: what a command asks is what the call is given, and nothing else gets in."""
+"""The control server over real sockets: handlers receive exactly the client's request, and invalid input is
+rejected.
+"""
 
 import io
 import os
@@ -39,14 +41,14 @@ async def echo(request: Request) -> dict[str, Any]:
     return {"said": dict(request.args), "raw": b"\x01\xff"}
 
 
-async def test_what_is_asked_is_answered_and_bytes_become_hex(tmp_path: Path) -> None:
+async def test_request_gets_a_response_with_bytes_as_hex(tmp_path: Path) -> None:
     async with served(tmp_path, echo=echo):
         assert await asked(tmp_path, "echo", {"a": [1, "ü"]}) == {"said": {"a": [1, "ü"]}, "raw": "01ff"}
         assert (tmp_path / "control").stat().st_mode & 0o777 == 0o600
     assert not (tmp_path / "control").exists()
 
 
-async def test_a_home_deeper_than_a_sockets_address_is_reached_all_the_same(tmp_path: Path) -> None:
+async def test_path_longer_than_a_socket_address_is_reachable(tmp_path: Path) -> None:
     deep = tmp_path / ("d" * 100) / ("e" * 100)
     deep.mkdir(parents=True)
     async with served(deep, echo=echo):
@@ -54,7 +56,7 @@ async def test_a_home_deeper_than_a_sockets_address_is_reached_all_the_same(tmp_
 
 
 @pytest.mark.parametrize("kind", [CheckFailedError, UsageError, UnavailableError])
-async def test_an_ending_arrives_as_it_was_raised(tmp_path: Path, kind: type[Exception]) -> None:
+async def test_errors_reach_the_client_with_their_type(tmp_path: Path, kind: type[Exception]) -> None:
     async def ends(_request: Request) -> dict[str, Any]:
         raise kind("because")
 
@@ -77,7 +79,7 @@ async def test_progress_comes_before_the_result(tmp_path: Path) -> None:
     assert seen == [{"done": 1}, {"done": 2}]
 
 
-async def test_an_open_file_can_be_handed_over(tmp_path: Path) -> None:
+async def test_file_descriptor_can_be_passed(tmp_path: Path) -> None:
     async def reads(request: Request) -> dict[str, Any]:
         with os.fdopen(request.take_fd()) as file:
             return {"text": file.read()}
@@ -90,7 +92,7 @@ async def test_an_open_file_can_be_handed_over(tmp_path: Path) -> None:
             await asked(tmp_path, "reads")
 
 
-async def test_who_hangs_up_ends_its_call(tmp_path: Path) -> None:
+async def test_client_disconnect_cancels_its_call(tmp_path: Path) -> None:
     begun, ended = trio.Event(), trio.Event()
 
     async def waits(_request: Request) -> dict[str, Any]:
@@ -110,7 +112,7 @@ async def test_who_hangs_up_ends_its_call(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("line", [b"\n", b"[]\n", b"{}\n", b'{"call": "echo", "args": 3}\n', b"\xff\n", b"x" * 70_000])
-async def test_nonsense_is_refused_in_words_and_others_are_served(tmp_path: Path, line: bytes) -> None:
+async def test_malformed_request_is_rejected_and_others_are_served(tmp_path: Path, line: bytes) -> None:
     def sent() -> bytes:
         with socket.socket(socket.AF_UNIX) as sock:
             sock.connect(str(tmp_path / "control"))
@@ -122,20 +124,18 @@ async def test_nonsense_is_refused_in_words_and_others_are_served(tmp_path: Path
         assert "said" in await asked(tmp_path, "echo")
 
 
-async def test_without_a_daemon_the_mend_is_named(tmp_path: Path) -> None:
+async def test_missing_daemon_error_names_the_fix(tmp_path: Path) -> None:
     with pytest.raises(NoDaemonError, match="lucid-node run"):
         await asked(tmp_path, "echo")
     with socket.socket(socket.AF_UNIX) as dead:
-        dead.bind(str(tmp_path / "control"))  # its daemon was killed: the socket lies there and nobody listens
+        dead.bind(str(tmp_path / "control"))  # a stale socket left by a killed daemon
     with pytest.raises(NoDaemonError):
         await asked(tmp_path, "echo")
     async with served(tmp_path, echo=echo):
         assert "said" in await asked(tmp_path, "echo")
 
 
-async def test_a_daemon_that_answers_nobody_is_told_from_one_that_works(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_frozen_daemon_is_distinguished_from_a_busy_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "PATIENCE_S", 0.2)
     at_work = trio.Event()
 
@@ -155,7 +155,7 @@ async def test_a_daemon_that_answers_nobody_is_told_from_one_that_works(
     with socket.socket(socket.AF_UNIX) as frozen:
         frozen.bind(str(tmp_path / "control"))
         frozen.listen(0)
-        for _ in range(3):  # the kernel takes the first for it; then nobody is let in any more
+        for _ in range(3):  # the kernel queues the first connection and no more
             with pytest.raises(DaemonUnresponsiveError, match=r"is frozen and does not respond: run `kill -KILL"):
                 await asked(tmp_path, "works")
         with pytest.raises(TimeoutError):
@@ -176,7 +176,7 @@ async def fetched(home: Path, request: bytes) -> bytes:
     return await trio.to_thread.run_sync(fetch)
 
 
-async def test_a_page_is_served_to_whoever_speaks_http(tmp_path: Path) -> None:
+async def test_pages_are_served_to_http_clients(tmp_path: Path) -> None:
     async def figures() -> str:
         return "größe 1\n"
 
@@ -191,7 +191,7 @@ async def test_a_page_is_served_to_whoever_speaks_http(tmp_path: Path) -> None:
         assert b"200" not in await fetched(tmp_path, b"GET \n")
 
 
-async def test_what_nobody_foresaw_ends_its_own_request_and_is_logged_and_counted(tmp_path: Path) -> None:
+async def test_unexpected_error_fails_only_its_request_and_is_logged_and_counted(tmp_path: Path) -> None:
     async def fails(_request: Request) -> dict[str, Any]:
         raise ZeroDivisionError("by zero")
 
@@ -221,7 +221,7 @@ async def test_what_nobody_foresaw_ends_its_own_request_and_is_logged_and_counte
     assert "tests/node/control/test_control.py".removeprefix("tests/") in told[0]
 
 
-async def test_while_it_starts_only_what_needs_the_home_alone_is_answered(tmp_path: Path) -> None:
+async def test_only_early_calls_are_served_during_startup(tmp_path: Path) -> None:
     async def done(_request: Request) -> dict[str, object]:
         return {"done": True}
 
@@ -239,7 +239,7 @@ async def test_while_it_starts_only_what_needs_the_home_alone_is_answered(tmp_pa
         nursery.cancel_scope.cancel()
 
 
-async def test_an_answer_that_lists_ten_years_of_sessions_arrives_whole(tmp_path: Path) -> None:
+async def test_response_with_ten_years_of_sessions_arrives_complete(tmp_path: Path) -> None:
     rows = [f"{number:0400}" for number in range(100_000)]
 
     async def lists(_request: Request) -> dict[str, Any]:
@@ -249,7 +249,7 @@ async def test_an_answer_that_lists_ten_years_of_sessions_arrives_whole(tmp_path
         assert (await asked(tmp_path, "lists"))["sessions"] == rows
 
 
-async def test_a_long_request_is_answered_and_one_above_the_limit_is_refused_by_name(
+async def test_large_request_is_served_and_oversized_one_is_rejected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     named = {"sessions": [f"{number:064}" for number in range(20_000)]}

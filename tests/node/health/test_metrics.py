@@ -1,4 +1,4 @@
-"""The exposition is read by Prometheus' own client, and every figure of it has a help and a type."""
+"""Prometheus' own client parses the exposition, and every metric has a help text and a type."""
 
 import re
 from importlib.metadata import version
@@ -8,7 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from node.health.metrics import FORMER, format_metrics
 
 ABBREVIATED = {"s", "ms", "us", "ns", "sec", "b", "kb", "mb", "gb", "tb", "pb", "m", "h", "d"}
-"""What promtool takes for a unit that is not written out."""
+"""Name parts that promtool treats as abbreviated units."""
 FACTS = {
     "node": "ab" * 32,
     "network": 'so "called" \\ net\nwork',
@@ -34,7 +34,7 @@ FACTS = {
 }
 
 
-def test_prometheus_reads_the_figures_with_their_labels() -> None:
+def test_prometheus_parses_the_metrics_with_their_labels() -> None:
     families = {family.name: family for family in text_string_to_metric_families(format_metrics(FACTS))}
     assert families.pop("lucid_build_info").samples[0].labels["version"] == version("lucid-node")
     assert len(families) == 19
@@ -47,11 +47,11 @@ def test_prometheus_reads_the_figures_with_their_labels() -> None:
     assert families["lucid_tor_up"].samples[0].value == 1
 
 
-def test_a_node_is_labelled_by_its_id_in_hex_as_the_daemon_gives_it() -> None:
+def test_node_label_is_the_hex_node_id() -> None:
     assert f'lucid_peers{{node="{"ab" * 32}",' in format_metrics(FACTS)
 
 
-def test_names_are_as_prometheus_asks_and_former_ones_are_kept_beside_them() -> None:
+def test_names_follow_prometheus_conventions_and_former_names_remain() -> None:
     chain = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -1500}
     kinds = dict(re.findall(r"^# TYPE (\S+) (\S+)$", format_metrics({**FACTS, "chain": chain}), flags=re.MULTILINE))
     assert kinds.keys() >= set(FORMER)
@@ -60,7 +60,7 @@ def test_names_are_as_prometheus_asks_and_former_ones_are_kept_beside_them() -> 
         assert not set(name.split("_")) & ABBREVIATED
 
 
-def test_a_chain_has_six_figures_more() -> None:
+def test_chain_adds_six_metrics() -> None:
     chain = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -12}
     families = {one.name: one for one in text_string_to_metric_families(format_metrics({**FACTS, "chain": chain}))}
     assert len(families) == 26
@@ -70,7 +70,7 @@ def test_a_chain_has_six_figures_more() -> None:
     assert families.keys() - without == told.keys()
 
 
-def test_what_a_node_does_not_have_is_left_out() -> None:
+def test_metrics_of_absent_components_are_omitted() -> None:
     names = {family.name for family in text_string_to_metric_families(format_metrics({**FACTS, "tor": None}))}
     assert "lucid_peers" in names
     assert "lucid_tor_up" not in names

@@ -15,12 +15,12 @@ def genesis(mode: Mode) -> Genesis:
 
 
 @pytest.mark.parametrize("mode", Mode)
-def test_a_genesis_of_usual_timing_has_the_usual_parameters(mode: Mode) -> None:
+def test_genesis_with_default_timing_has_the_default_parameters(mode: Mode) -> None:
     assert params_of(genesis(mode)) == (DEVNET if mode is Mode.DEVNET else MAINNET)
     assert parameter_problem(genesis(mode)) is None
 
 
-def test_the_law_names_the_founders_the_server_first() -> None:
+def test_consensus_parameters_list_founders_with_fallback_proposer_first() -> None:
     terms = NetworkTerms(genesis(Mode.MAINNET), 1, Millis(5), (BootstrapNode(ME, ()),))
     law = law_of(terms)
     assert (law.network, law.server, law.founders, law.difficulty) == (terms.network, ME, (ME, OTHER), 8)
@@ -30,6 +30,6 @@ def test_the_law_names_the_founders_the_server_first() -> None:
     assert state.id == Digest(terms.network)
 
 
-def test_a_network_whose_eras_are_too_short_has_no_chain_and_says_why() -> None:
+def test_too_short_era_is_reported_as_a_parameter_problem() -> None:
     odd = replace(genesis(Mode.DEVNET), timing=replace(TIMINGS[Mode.DEVNET], era_hours=1))
     assert parameter_problem(odd) == "era_hours is 1: must be from 3 to 10000 epochs (docs/protocol.md §1)"

@@ -1,6 +1,4 @@
-"""Network files: one spelling, one author, bounds that are checked by whoever reads, and an id that is the
-genesis's.
-"""
+"""Network files: one encoding, one author, bounds checked by every reader, and an ID derived from the genesis."""
 
 import textwrap
 from base64 import b32decode
@@ -58,8 +56,8 @@ def read(text: str) -> NetworkTerms:
 
 
 @pytest.mark.parametrize("entry", vector("network_v1")["files"], ids=lambda entry: entry["terms"]["genesis"]["name"])
-def test_files_of_version_1_are_read_for_ever(entry: dict[str, Any]) -> None:
-    """The id and the signature by hand, with another CBOR reader and PyNaCl's own verifier."""
+def test_version_1_files_still_parse(entry: dict[str, Any]) -> None:
+    """Check the ID and signature independently, with another CBOR decoder and PyNaCl's own verifier."""
     terms = read(entry["text"])
     genesis, body = bytes.fromhex(entry["genesis"]), bytes.fromhex(entry["body"])
     assert terms.network.hex() == entry["network"] == blake3(b"lucid/genesis/v1" + bytes(32) + genesis).hexdigest()
@@ -73,7 +71,7 @@ def test_files_of_version_1_are_read_for_ever(entry: dict[str, Any]) -> None:
     assert inner["genesis"]["timing"] == entry["terms"]["genesis"]["timing"]
 
 
-def test_new_bootstrap_addresses_leave_the_id_and_count_by_their_sequence() -> None:
+def test_bootstrap_update_keeps_the_id_and_is_ordered_by_sequence() -> None:
     later = replace(TERMS, sequence=2, bootstrap=())
     assert read(write_file(seal_terms(later, AUTHOR), [])) == later
     assert later.network == TERMS.network
@@ -83,7 +81,7 @@ def test_new_bootstrap_addresses_leave_the_id_and_count_by_their_sequence() -> N
 
 
 @pytest.mark.parametrize("name", [field.name for field in fields(Genesis)])
-def test_every_part_of_the_genesis_is_in_the_id(name: str) -> None:
+def test_every_genesis_field_affects_the_id(name: str) -> None:
     other: dict[str, object] = {
         "name": "tesu",
         "mode": Mode.SANDBOX,
@@ -141,12 +139,12 @@ def test_parameters_out_of_bounds_are_refused_by_writer_and_reader(genesis: Gene
     try:
         body = pack(terms)
     except MalformedError:
-        return  # it has no spelling at all
+        return  # it cannot even be encoded
     with pytest.raises(MalformedError, match=part):
         open_terms(Signed(body, AUTHOR.sign("network", terms.network, body)))
 
 
-def test_the_values_of_each_mode_are_within_the_bounds() -> None:
+def test_defaults_of_each_mode_are_within_bounds() -> None:
     for mode, usual in TIMINGS.items():
         seal_terms(replace(TERMS, genesis=replace(GENESIS, mode=mode, timing=usual)), AUTHOR)
 
@@ -164,7 +162,7 @@ def test_the_values_of_each_mode_are_within_the_bounds() -> None:
         (DEVNET, "/ip4/127.0.0.1/tcp/0", "not a loopback address"),
     ],
 )
-def test_an_address_that_leads_around_the_carrier_is_refused(genesis: Genesis, address: str, part: str) -> None:
+def test_address_that_bypasses_the_transport_is_rejected(genesis: Genesis, address: str, part: str) -> None:
     terms = replace(TERMS, genesis=genesis, bootstrap=(BootstrapNode(ME, (address,)),))
     with pytest.raises(MalformedError, match=part):
         seal_terms(terms, AUTHOR)
@@ -177,15 +175,15 @@ def test_a_bootstrap_node_is_listed_once_and_has_an_address() -> None:
             seal_terms(replace(TERMS, bootstrap=wrong), AUTHOR)
 
 
-def test_comments_are_never_read() -> None:
+def test_comments_are_ignored() -> None:
     lines = TEXT.splitlines()
     lied = [lines[0], "# id 00000000", *lines[2:], "", "  # AAAA", ""]
     assert read("\r\n".join(lied)) == TERMS
     assert read(qr_text(read_file(TEXT))) == TERMS
 
 
-def test_a_file_is_the_same_after_a_mail() -> None:
-    """Quoted, with words around it, and all that is longer than 72 letters broken into two lines."""
+def test_file_survives_email_quoting_and_wrapping() -> None:
+    """The file is quoted, surrounded by other text, and wrapped at 72 characters."""
     signed = seal_terms(TERMS, AUTHOR)
     text = write_file(
         signed, ["these words go on for so long that a mail breaks them, here and there, at its width, 14:00 UTC"]
@@ -208,14 +206,14 @@ def test_any_one_character_changed_is_refused_or_changes_nothing(at: int, other:
 
 
 @given(st.one_of(st.text(), st.binary().map(lambda data: TEXT.splitlines()[0] + "\n" + data.decode("latin-1"))))
-def test_whatever_is_no_network_file_is_refused(text: str) -> None:
+def test_arbitrary_text_is_rejected(text: str) -> None:
     with pytest.raises(MalformedError):
         read(text)
 
 
 @given(st.data())
-def test_a_body_cut_or_mutated_behind_a_fresh_signature_is_refused_or_keeps_the_rules(data: st.DataObject) -> None:
-    """The author itself is not trusted to write well: what opens, opens again from its own writing."""
+def test_mutated_and_resigned_body_is_rejected_or_valid(data: st.DataObject) -> None:
+    """Even the author is not trusted to write a valid file: anything that opens must also round-trip."""
     body = bytearray(seal_terms(TERMS, AUTHOR).body)
     for _ in range(data.draw(st.integers(1, 4))):
         at = data.draw(st.integers(0, len(body) - 1))
@@ -230,7 +228,7 @@ def test_a_body_cut_or_mutated_behind_a_fresh_signature_is_refused_or_keeps_the_
     assert open_terms(seal_terms(terms, AUTHOR)) == terms
 
 
-def test_a_file_beyond_its_size_is_refused_before_it_is_decoded() -> None:
+def test_oversized_file_is_rejected_before_decoding() -> None:
     with pytest.raises(MalformedError, match="at most"):
         read_file(TEXT + "\n" * FILE_CHARACTERS_MAX)
 
@@ -239,7 +237,7 @@ A = [Address(bytes([at]) * 20) for at in range(1, 9)]
 PAYOUTS = Payouts(Digest(b"\x01" * 32), *A[:5], signers=(*A[5:],), first_month=3)
 
 
-def test_a_network_takes_an_income_in_by_a_newer_file_and_stays_the_one_it_is() -> None:
+def test_newer_file_adds_payouts_and_keeps_the_network_id() -> None:
     later = PayingTerms(GENESIS, 2, Millis(6), TERMS.bootstrap, PAYOUTS)
     read_again = read(write_file(seal_terms(later, AUTHOR), []))
     assert read_again == later

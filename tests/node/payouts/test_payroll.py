@@ -1,5 +1,5 @@
-"""A payroll has one spelling, which follows from chain, income and the MONTH before, and two of them part where they
-first differ.
+"""A payroll has one encoding, determined by the chain, the income and the previous period. A comparison of two payrolls
+reports their first difference.
 """
 
 from dataclasses import replace
@@ -33,7 +33,7 @@ from tests.vectors.stored import vector
 SPAN = MonthSpan(0, Millis(0), Millis(1))
 
 
-def test_the_shares_of_two_months_by_hand() -> None:
+def test_shares_of_two_periods_match_expected_values() -> None:
     first, later = months()
     assert [(one.account, one.due, one.is_worker) for one in first.rows()] == [
         (POOR, 8 * USDT, True),
@@ -46,7 +46,7 @@ def test_the_shares_of_two_months_by_hand() -> None:
     assert (later.vault, later.dust) == (560 * USDT, 1)
 
 
-def test_the_vectors_are_read_and_made_for_ever_and_taken_apart_by_hand() -> None:
+def test_golden_vectors_round_trip_and_decode_independently() -> None:
     stored = [bytes.fromhex(one) for one in vector("payroll_v1")["payrolls"]]
     assert [read_payroll(one) for one in stored] == months()
     assert [pack(one) for one in months()] == stored
@@ -73,7 +73,7 @@ def drawn(seed: int, before: Payroll | None) -> tuple[Snapshot, int, Payroll | N
     return Snapshot(seed, Digest(lots.randbytes(32)), balances, workers), lots.randrange(10**12), before
 
 
-def test_whatever_the_months_the_money_adds_up_and_their_order_of_arrival_changes_no_byte() -> None:
+def test_amounts_add_up_and_input_order_does_not_change_the_encoding() -> None:
     before = None
     for seed in range(40):
         found, income, before = drawn(seed, before)
@@ -91,13 +91,13 @@ def test_whatever_the_months_the_money_adds_up_and_their_order_of_arrival_change
         before = made
 
 
-def test_dust_sent_to_very_many_keeps_nobody_else_from_his_share() -> None:
+def test_dust_accounts_do_not_displace_larger_token_holders() -> None:
     balances = {Address(bytes([at]) * 20): amount for at, amount in enumerate((1, 7, 1, 900, 7, 1))}
     assert [one[0] for one in largest_holders(balances, 3)] == [3, 1, 4]
     assert largest_holders(balances, 6) == balances
 
 
-def test_no_other_bytes_are_a_payroll() -> None:
+def test_malformed_or_non_canonical_payroll_is_rejected() -> None:
     payroll, lots = months()[1], Random(22)
     data, refused = pack(payroll), 0
     for _ in range(2_000):
@@ -123,7 +123,7 @@ def test_no_other_bytes_are_a_payroll() -> None:
         read_payroll(pack(replace(payroll, holdings=payroll.holdings[:-1])))
 
 
-def test_the_first_difference_is_named_in_the_units_of_people() -> None:
+def test_first_difference_is_reported_in_readable_units() -> None:
     first, later = months()
     assert first_difference(later, later) is None
     assert first_difference(later, replace(later, income=1)) == (

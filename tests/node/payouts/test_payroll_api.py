@@ -1,6 +1,4 @@
-"""A MONTH is shown, written for others and checked by them; whoever reads the table or the file sees the same
-amounts.
-"""
+"""Showing, exporting and checking a payroll: the table and the files contain the same amounts."""
 
 import csv
 import json
@@ -49,7 +47,7 @@ pytestmark = pytest.mark.component
 
 
 class Shell:
-    """The commands of one home, whose daemon answers without a socket."""
+    """Runs commands for one data directory, calling the daemon's handlers without a socket."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         control = ControlServer(folder)
@@ -77,7 +75,7 @@ class Shell:
         return args.handler(args, self.home, Console(out=out, as_json=as_json)), out.getvalue()
 
 
-def test_what_is_shown_written_and_checked_is_one_payroll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_show_export_and_check_agree(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     shell = Shell(tmp_path, monkeypatch)
     sheet, file = tmp_path / "month.csv", tmp_path / "one.payroll"
     code, said = shell.run("payroll", "show", "1", "--csv", str(sheet))
@@ -109,7 +107,9 @@ def test_what_is_shown_written_and_checked_is_one_payroll(tmp_path: Path, monkey
         shell.run("payroll", "export", "1", "--out", str(file))
 
 
-def test_other_lists_are_refused_with_what_is_wrong(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_invalid_payroll_files_and_periods_are_rejected_with_the_cause(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     shell, file = Shell(tmp_path, monkeypatch), tmp_path / "other.payroll"
     for data, sentence in (
         (b"", "is empty"),
@@ -127,9 +127,7 @@ def test_other_lists_are_refused_with_what_is_wrong(tmp_path: Path, monkeypatch:
             shell.run("payroll", "show", wrong)
 
 
-def test_earnings_show_what_is_due_what_tron_showed_and_what_rolls_on(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_earnings_show_due_paid_and_carried_over_amounts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     shell, sheet = Shell(tmp_path, monkeypatch), tmp_path / "earnings.csv"
     name = payment_id(PAYING.network, 1, ME)
     shell.tron.payments = [(ends(1) + 5, PAYOUTS.router, name, 58 * USDT)]

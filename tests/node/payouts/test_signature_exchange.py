@@ -1,6 +1,4 @@
-"""Signers' nodes pass a batch on until all have each other's signatures: real swarms over loopback, and files of real
-homes.
-"""
+"""Signers' nodes relay a batch until all have every signature, using real loopback swarms and real inbox files."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -72,7 +70,7 @@ def signed_by(*keys: bytes) -> BatchFile:
     return merge_batches([FILE, *(BatchFile(NETWORK, BATCH, (approved(BATCH, key),)) for key in keys)])
 
 
-async def test_two_signatures_made_at_different_places_come_together_everywhere(tmp_path: Path) -> None:
+async def test_signatures_made_on_different_nodes_are_merged_everywhere(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         stage = Stage(tmp_path, SocketRig(nursery))
         one, two, three = [await stage.home(number, key) for number, key in enumerate(SIGNERS, 1)]
@@ -80,7 +78,7 @@ async def test_two_signatures_made_at_different_places_come_together_everywhere(
         assert [home.has() for home in (one, two, three)] == [[FILE]] * 3
         for home in (one, two, three):
             nursery.start_soon(home.passing.run)
-        for home, key in ((two, SIGNERS[1]), (three, SIGNERS[2])):  # at the same time, each without the other's
+        for home, key in ((two, SIGNERS[1]), (three, SIGNERS[2])):  # concurrently, neither having the other's
             await home.inbox.take(signed_by(key))
         await two.passing._distribute(list_batches(two.place)[0])
         await three.passing._distribute(list_batches(three.place)[0])
@@ -89,23 +87,23 @@ async def test_two_signatures_made_at_different_places_come_together_everywhere(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_stranger_is_refused_before_he_can_send_anything(tmp_path: Path) -> None:
+async def test_untrusted_peer_is_refused_before_it_can_send_a_batch(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         stage = Stage(tmp_path, SocketRig(nursery))
         signer, stranger = await stage.home(1, SIGNERS[0]), await stage.home(2, STRANGERS_KEY)
-        stage.registry[1] = (stranger.node.id, PAYOUTS.signers[1])  # anybody can register any account
+        stage.registry[1] = (stranger.node.id, PAYOUTS.signers[1])  # anyone can register any account
         assert await stranger.give(FILE) == {signer.node.id: NOT_ADMITTED}
         stream = await stranger.node.swarm.open_stream(signer.node.id, PROTOCOL)
-        await stream.write(b"\0" * 65 + b"x" * 100_000)  # whatever he proves and says
+        await stream.write(b"\0" * 65 + b"x" * 100_000)  # refused regardless of proof and payload
         assert (await stream.read(1000)).startswith(b"\0this node only accepts")
         assert signer.has() == []
-        signer.partners.append(stranger.node.id)  # a preparer whom the signer knows
+        signer.partners.append(stranger.node.id)  # a preparer that the signer trusts
         assert await stranger.give(FILE) == {signer.node.id: None}
         assert signer.has() == [FILE]
         nursery.cancel_scope.cancel()
 
 
-async def test_who_was_away_gets_it_later_and_what_is_no_batch_is_not_kept(tmp_path: Path) -> None:
+async def test_offline_node_gets_the_batch_later_and_garbage_is_not_stored(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         stage = Stage(tmp_path, SocketRig(nursery))
         one, two = await stage.home(1, SIGNERS[0]), await stage.home(2, SIGNERS[1])
@@ -125,7 +123,7 @@ async def test_who_was_away_gets_it_later_and_what_is_no_batch_is_not_kept(tmp_p
         nursery.cancel_scope.cancel()
 
 
-async def test_an_inbox_keeps_signatures_that_are_right_and_batches_that_can_still_be_sent(tmp_path: Path) -> None:
+async def test_inbox_keeps_only_valid_signatures_and_unexpired_batches(tmp_path: Path) -> None:
     now = Millis(0)
 
     async def signers() -> tuple[Address, ...]:
@@ -147,7 +145,7 @@ async def test_an_inbox_keeps_signatures_that_are_right_and_batches_that_can_sti
             await inbox.take(replace(FILE, batch=strange))
     assert list_batches(tmp_path) == []
     assert (await inbox.take(signed_by(SIGNERS[0]))).is_news
-    assert not (await inbox.take(FILE)).is_news  # what it has is not taken away again
+    assert not (await inbox.take(FILE)).is_news  # stored signatures are never removed
     assert [one.file for one in await inbox.batches()] == [signed_by(SIGNERS[0])]
     for number in range(1, BATCHES_MAX):
         await inbox.take(BatchFile(NETWORK, replace(BATCH, made=Millis(number)), ()))
@@ -159,7 +157,7 @@ async def test_an_inbox_keeps_signatures_that_are_right_and_batches_that_can_sti
     assert await inbox.batches() == list_batches(tmp_path) == []
 
 
-async def test_what_is_signed_next_is_the_newest_batch_with_the_most_attestations(tmp_path: Path) -> None:
+async def test_newest_batch_with_most_attestations_is_signed_next(tmp_path: Path) -> None:
     async def signers() -> tuple[Address, ...]:
         return PAYOUTS.signers
 

@@ -1,4 +1,4 @@
-"""The treasury follows the vote: two of its signers sign the change as a file, and TRON takes it."""
+"""The treasury's signers follow the governance vote: two of them sign the change as a file, and TRON accepts it."""
 
 import json
 from collections.abc import AsyncIterator
@@ -40,7 +40,7 @@ PAYOUTS = Payouts(Digest(bytes(32)), OTHER, TREASURY, OTHER, OTHER, OTHER, (), 0
 
 
 class Desk(NamedTuple):
-    """A daemon's answers at one home, and the TRON behind them."""
+    """A data directory with a served treasury API, and the TRON sandbox behind it."""
 
     home: Home
     tron: Tron
@@ -87,7 +87,7 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
 
 
 @pytest.mark.component
-async def test_a_signer_who_was_voted_out_is_replaced_by_two_signatures(
+async def test_voted_out_signer_is_replaced_with_two_signatures(
     desk: Desk, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     async def run(home: Home, *words: str) -> tuple[int, dict]:
@@ -104,12 +104,12 @@ async def test_a_signer_who_was_voted_out_is_replaced_by_two_signatures(
     desk.voted[:] = accounts[1:]
     file = tmp_path / "change.json"
     code, said = await run(desk.home, "signers", "--out", str(file))
-    assert (code, "send it the rest" in said["error"]) == (3, True)  # the first signers have cost 100 TRX
+    assert (code, "send it the rest" in said["error"]) == (3, True)  # setting the first signers cost 100 TRX
     await desk.done(TrxTransfer(FAUCET_ADDRESS, TREASURY, 100 * TRX), FAUCET)
     code, said = await run(desk.home, "signers", "--out", str(file))
     assert (code, said["voted"]) == (1, [one.hex() for one in accounts[1:]])
 
-    assert (await run(people[1][0], "sign", str(file)))[0] == 2  # nobody is there to read it
+    assert (await run(people[1][0], "sign", str(file)))[0] == 2  # no terminal to confirm on
     code, said = await run(people[1][0], "sign", str(file), "--yes")
     assert (code, said["signer"], said["signatures"]) == (0, accounts[1].hex(), 1)
     assert (await run(people[1][0], "sign", str(file), "--yes"))[0] == 1
@@ -126,7 +126,7 @@ async def test_a_signer_who_was_voted_out_is_replaced_by_two_signatures(
     assert (code, said["fee"] > 100 * TRX) == (0, True)
     assert (await run(desk.home, "signers"))[0] == 0
     assert (await desk.tron.account(TREASURY)).owner_permission.keys == tuple((one, 1) for one in accounts[1:])
-    assert (await run(desk.home, "send", str(file)))[1] == said  # once more is the same one
+    assert (await run(desk.home, "send", str(file)))[1] == said  # resending is idempotent
 
 
 JSON = st.recursive(st.none() | st.text() | st.binary().map(bytes.hex), st.lists)
@@ -136,7 +136,7 @@ FIELDS = st.dictionaries(st.sampled_from(["raw_data_hex", "signature"]), JSON).m
 
 
 @given(st.binary(min_size=1, max_size=300) | FIELDS)
-def test_a_file_that_holds_no_transaction_is_refused(data: bytes) -> None:
+def test_file_without_a_transaction_is_rejected(data: bytes) -> None:
     with NamedTemporaryFile() as file:
         file.write(data)
         file.flush()

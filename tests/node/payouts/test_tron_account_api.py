@@ -1,4 +1,4 @@
-"""This node's account on TRON, on a sandbox: what it is told to cost is what it costs, and nothing is sent twice."""
+"""The node's TRON account on a sandbox: quoted fees match actual fees, and nothing is sent twice."""
 
 import json
 import re
@@ -57,7 +57,7 @@ class Bank(NamedTuple):
     purse: TronAccountApi
 
     async def done(self, operation: Operation) -> bytes:
-        """Have the faucet do something."""
+        """Execute an operation from the faucet account and wait until it is solid."""
         newest = await self.tron.newest()
         raw = draft(operation, newest.ref, newest.time, newest.time + 600_000, 10_000 * TRX)
         await self.tron.send(SignedTransaction(raw, (sign_digest(self.box.faucet, txid(raw)),)))
@@ -76,7 +76,7 @@ class Bank(NamedTuple):
             return await checked_call(control_of(self.purse), "tron_order", {"do": does, **args})
 
     async def paid(self, does: str, **args: Any) -> Mapping[str, Any]:
-        """Looked at, agreed to and done: it costs what was told."""
+        """Get a quote, execute the order, and check that it cost exactly the quoted fee."""
         told = await self.order(does, look=True, **args)
         before = (await self.tron.account(ME)).sun
         made = await self.order(does, name=f"{does} {args}", most=told["sun"], **args)
@@ -102,7 +102,7 @@ async def bank(folder: Path) -> AsyncIterator[Bank]:
         nursery.cancel_scope.cancel()
 
 
-async def test_usdt_that_came_are_sent_on_at_the_price_that_was_told(tmp_path: Path) -> None:
+async def test_received_usdt_is_withdrawn_at_the_quoted_fee(tmp_path: Path) -> None:
     async with bank(tmp_path) as on:
         faucet = on.payouts.treasury
         transfer = "transfer(address,uint256)"
@@ -133,7 +133,7 @@ async def test_usdt_that_came_are_sent_on_at_the_price_that_was_told(tmp_path: P
         assert (seen["usdt"], seen["address"], seen["alone"]) == (30 * USDT, format_address(ME), True)
         assert seen["payment"]["stranger"]["full"] > seen["payment"]["holder"]["full"] > TRX
 
-        # staked energy pays for the next one
+        # Staked energy pays for the next withdrawal.
         await on.paid("stake", amount=400 * TRX)
         staked = await on.order("withdraw", to=format_address(PAYEE), look=True)
         assert staked["sun"] < staked["full"]
@@ -157,7 +157,7 @@ async def test_usdt_that_came_are_sent_on_at_the_price_that_was_told(tmp_path: P
 
 
 async def an_account_that_was_replaced_gives_all(on: Bank, faucet: Address) -> None:
-    """PAYEE is the account of now; what ME has is sent on by its own name."""
+    """With PAYEE as the current account, send out the funds of the former account ME by naming it as the source."""
     await on.done(ContractCall(faucet, on.payouts.usdt, routers.call("transfer(address,uint256)", ME, 7 * USDT)))
     now = on._replace(purse=TronAccountApi(on.tron, on.outbox, on.payouts, {PAYEE: b"\x22" * 32, ME: SECRET}))
     (left,) = (await checked_call(control_of(now.purse), "tron_account"))["former"]
@@ -173,12 +173,12 @@ async def an_account_that_was_replaced_gives_all(on: Bank, faucet: Address) -> N
         await now.order("withdraw", look=True, **{**former, "from": format_address(OTHER)})
 
 
-async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: Path) -> None:
+async def test_commands_quote_the_fee_and_act_only_after_confirmation(tmp_path: Path) -> None:
     home = Home(tmp_path / "home")
     home.create()
 
     async def typed(*words: str) -> tuple[int | str, str]:
-        """The exit code and what is said, or the sentence that ends it."""
+        """Run a command. Return its exit code or error message, and its output."""
         args, said = parser().parse_args(words), StringIO()
         command = args.handler
         try:
@@ -230,7 +230,7 @@ def names(on: Bank) -> list[str]:
     return [str(key[1]) for key in on.outbox.with_prefix(("wallet",))]
 
 
-async def test_without_tron_each_call_says_what_is_missing() -> None:
+async def test_calls_report_missing_tron_configuration() -> None:
     payouts = Payouts(Digest(bytes(32)), OTHER, ME, PAYEE, OTHER, OTHER, (ME, PAYEE, OTHER), 0)
     for purse, says in (
         (TronAccountApi(None, None, None, {ME: SECRET}), "has no TRON settings"),

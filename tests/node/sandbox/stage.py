@@ -1,4 +1,4 @@
-"""A sandbox in this process, on a clock that stands until it is told, and a client that signs."""
+"""An in-process sandbox with a manually advanced clock, and a signing client."""
 
 from pathlib import Path
 from typing import Any
@@ -15,11 +15,13 @@ TRX = 1_000_000
 KEYS = [keccak256(bytes([number])) for number in range(6)]
 PEOPLE = [address_of(key) for key in KEYS]
 STORES = bytes.fromhex("602035600035556000356000600" + "0a100")
-"""A contract that stores its second word at its first, and logs the first: 774 energy, and that of the store."""
+"""A contract that stores its second word in the slot given by its first, and logs the first: 774 energy plus
+storage.
+"""
 
 
 def creation(code: bytes) -> bytes:
-    """What makes a contract of that code."""
+    """Return the creation code that deploys this runtime code."""
     return bytes([0x60, len(code), 0x80, 0x60, 0x0B, 0x60, 0, 0x39, 0x60, 0, 0xF3]) + code
 
 
@@ -45,7 +47,7 @@ class Stage:
         return SignedTransaction(raw, tuple(sign_digest(key, txid(raw)) for key in keys))
 
     def broadcast(self, one: SignedTransaction) -> str:
-        """Nothing where it was taken, or why not."""
+        """Broadcast a transaction. Return an empty string if it was accepted, otherwise the reason."""
         said = self.wallet.broadcasthex({"transaction": one.wire.hex()})
         assert said["txid"] == txid(one.raw).hex()
         return "" if said.get("result") else f"{said['code']}: {bytes.fromhex(said['message']).decode()}"
@@ -54,7 +56,7 @@ class Stage:
         return (self.solid if solid else self.wallet).gettransactioninfobyid({"value": txid(one.raw).hex()})
 
     def done(self, operation: Operation, *keys: bytes, **more: Any) -> dict[str, Any]:
-        """What came of it in the next block."""
+        """Broadcast an operation, mine a block, and return the transaction info."""
         one = self.signed(operation, *keys, **more)
         assert self.broadcast(one) == ""
         self.ms += 3_000

@@ -1,4 +1,4 @@
-"""Blocks: what is solid, what a fork takes back, and what a file gives again."""
+"""Sandbox blocks: solidity, forks, and replay from the block file."""
 
 import os
 from pathlib import Path
@@ -28,7 +28,7 @@ def test_a_transaction_is_in_the_next_block_and_solid_some_blocks_later(tmp_path
     assert stage.broadcast(one).startswith("DUP_TRANSACTION_ERROR")
 
 
-def test_a_fork_takes_back_what_is_not_solid_and_nothing_else(tmp_path: Path) -> None:
+def test_fork_reverts_only_non_solid_blocks(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "blocks", lag=2)
     stage.fund(PEOPLE[0])
     one = stage.signed(TrxTransfer(FAUCET_ADDRESS, PEOPLE[1], TRX), FAUCET)
@@ -43,13 +43,13 @@ def test_a_fork_takes_back_what_is_not_solid_and_nothing_else(tmp_path: Path) ->
     assert stage.box.solid == stage.box.head == solid
     stage.ms += 3_000
     stage.box.mine()
-    assert stage.broadcast(one) == ""  # it refers to a block that is still there
+    assert stage.broadcast(one) == ""  # its reference block still exists
     assert stage.box.mine().number == lost.number
     assert stage.box.head.id != lost.id
     assert stage.outcome(one)["blockNumber"] == lost.number
 
 
-def test_a_transaction_that_waits_too_long_is_never_in_a_block(tmp_path: Path) -> None:
+def test_expired_transaction_is_never_included(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "blocks")
     one = stage.signed(TrxTransfer(FAUCET_ADDRESS, PEOPLE[0], TRX), FAUCET)
     stage.box.is_held = True
@@ -60,7 +60,7 @@ def test_a_transaction_that_waits_too_long_is_never_in_a_block(tmp_path: Path) -
     assert stage.broadcast(one).startswith("TRANSACTION_EXPIRATION_ERROR")
 
 
-def test_what_happened_happens_again_from_the_file(tmp_path: Path) -> None:
+def test_state_is_replayed_from_the_file(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "blocks")
     stage.fund(*PEOPLE[:3])
     stage.box.fork(1)
@@ -71,7 +71,7 @@ def test_what_happened_happens_again_from_the_file(tmp_path: Path) -> None:
         Sandbox(stage.path, lambda: stage.ms)
     stage.box.close()
     with stage.path.open("ab") as file:
-        file.write(b'["block", 18000')  # killed while it wrote
+        file.write(b'["block", 18000')  # partial line from a killed writer
     size = os.stat(stage.path).st_size
     again = Sandbox(stage.path, lambda: stage.ms, 2)
     for what in ("blocks", "places", "solid", "ms"):

@@ -1,4 +1,4 @@
-"""tronpy and tronweb, unchanged and at the same time: to them a sandbox is a node of TRON."""
+"""Unmodified tronpy and tronweb clients use the sandbox concurrently as a TRON node."""
 
 import json
 from pathlib import Path
@@ -20,7 +20,7 @@ CLIENTS = {
 }
 
 
-async def test_they_pay_stake_and_sign_together_and_see_the_same(tmp_path: Path) -> None:
+async def test_both_clients_pay_stake_and_multisign_with_the_same_results(tmp_path: Path) -> None:
     said: dict[str, dict[str, Any]] = {}
     async with sandbox(tmp_path, lag=0) as box, trio.open_nursery() as nursery:
 
@@ -37,7 +37,7 @@ async def test_they_pay_stake_and_sign_together_and_see_the_same(tmp_path: Path)
         assert (seen["balance"], seen["energy"]) == (5_000_000, 9_473), name
         assert "permission 2 requires 2" in seen["refused"], name
         together = seen["together"]["receipt"]
-        assert together["net_fee"] == 414_000, name  # a permission's number, and 67 bytes a signature
+        assert together["net_fee"] == 414_000, name  # the permission ID, and 67 bytes per signature
         assert seen["together"]["fee"] == 414_000 + together["energy_fee"] + 1_000_000, name
     (event,) = said["tronweb"]["events"]
     assert (event["event_name"], event["result"]["value"]) == ("Transfer", "5000000")

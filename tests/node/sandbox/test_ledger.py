@@ -1,4 +1,4 @@
-"""What transactions cost and do, in the numbers of TRON's mainnet."""
+"""Transaction fees and effects, with the parameters of TRON mainnet."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -37,7 +37,7 @@ def stage(tmp_path: Path) -> Iterator[Stage]:
     one.box.close()
 
 
-def test_a_transfer_costs_its_bytes_and_a_new_account_more(stage: Stage) -> None:
+def test_transfer_costs_bandwidth_plus_a_fee_for_new_accounts(stage: Stage) -> None:
     first = stage.done(TrxTransfer(FAUCET_ADDRESS, PEOPLE[0], TRX), FAUCET)
     assert (first["fee"], first["receipt"]) == (1_100_000, {"net_fee": 100_000})
     one = stage.signed(TrxTransfer(FAUCET_ADDRESS, PEOPLE[0], TRX), FAUCET)
@@ -50,7 +50,7 @@ def test_a_transfer_costs_its_bytes_and_a_new_account_more(stage: Stage) -> None
     assert stage.done(TrxTransfer(FAUCET_ADDRESS, PEOPLE[0], TRX), FAUCET)["receipt"] == {"net_usage": size}
 
 
-def test_what_cannot_be_is_refused_with_its_reason(stage: Stage) -> None:
+def test_invalid_transaction_is_rejected_with_its_reason(stage: Stage) -> None:
     stage.fund(PEOPLE[0], trx=5)
     someone = TrxTransfer(PEOPLE[0], PEOPLE[1], TRX)
     cases = [
@@ -72,11 +72,11 @@ def test_what_cannot_be_is_refused_with_its_reason(stage: Stage) -> None:
 
 
 def _fee(told: dict[str, Any]) -> int:
-    """Without that of its bytes."""
+    """Return the fee excluding bandwidth."""
     return int(told["fee"]) - int(told["receipt"].get("net_fee", 0))
 
 
-def test_two_of_three_open_an_account_and_the_second_signature_costs_one_trx(stage: Stage) -> None:
+def test_multisig_needs_two_of_three_and_costs_one_trx(stage: Stage) -> None:
     stage.fund(PEOPLE[0])
     keys = tuple((one, 1) for one in PEOPLE[1:4])
     pays = TronPermission("payout", 2, keys, operations_of(TrxTransfer))
@@ -91,7 +91,7 @@ def test_two_of_three_open_an_account_and_the_second_signature_costs_one_trx(sta
     assert _fee(stage.done(staking, KEYS[1], KEYS[2])) == TRX
 
 
-def test_a_stake_gives_energy_and_comes_back_after_fourteen_days(stage: Stage) -> None:
+def test_stake_gives_energy_and_unstakes_after_fourteen_days(stage: Stage) -> None:
     stage.fund(*PEOPLE[:2])
     stage.done(FreezeTrx(PEOPLE[0], 500 * TRX, Staked.ENERGY), KEYS[0])
     worth = 500 * 180_000_000_000 // (19_000_000_000 + 500)
@@ -126,12 +126,12 @@ def _words(*numbers: int) -> bytes:
     return b"".join(one.to_bytes(32, "big") for one in numbers)
 
 
-def test_code_costs_trons_energy_and_a_busy_contract_a_multiple(stage: Stage) -> None:
+def test_execution_costs_tron_energy_and_a_multiple_for_busy_contracts(stage: Stage) -> None:
     stage.fund(PEOPLE[0])
     place = _deployed(stage, 0, STORES)
     call = ContractCall(PEOPLE[0], place, _words(7, 1))
     told = stage.done(call, KEYS[0], fee_limit=100 * TRX)
-    assert told["receipt"]["energy_usage_total"] == 20_774  # a slot that was empty
+    assert told["receipt"]["energy_usage_total"] == 20_774  # writes an empty slot
     assert told["log"] == [{"address": place.hex(), "topics": [_words(7).hex()], "data": ""}]
     assert told["receipt"]["energy_fee"] == 2_077_400
     assert stage.done(call, KEYS[0], fee_limit=100 * TRX)["receipt"]["energy_usage_total"] == 5_774
@@ -143,19 +143,19 @@ def test_code_costs_trons_energy_and_a_busy_contract_a_multiple(stage: Stage) ->
     assert busy["energy_penalty"] == 5_000 * 34 // 10 + 750 * 34 // 10 + 8 * (3 * 34 // 10)
 
 
-def test_payouts_cost_what_they_cost_on_trons_mainnet(tmp_path: Path) -> None:
+def test_payout_costs_match_tron_mainnet(tmp_path: Path) -> None:
     same = [one for one in figures(tmp_path / "payouts") if one.is_same]
     assert len(same) == 7
     assert [one.sandbox for one in same] == [one.mainnet for one in same]
 
 
-def test_a_fee_limit_bounds_staked_energy_too_and_a_failure_is_paid_for(stage: Stage) -> None:
+def test_fee_limit_includes_staked_energy_and_failures_are_charged(stage: Stage) -> None:
     stage.fund(PEOPLE[0])
     place = _deployed(stage, 0, STORES)
     stage.done(FreezeTrx(PEOPLE[0], 500 * TRX, Staked.ENERGY), KEYS[0])
     told = stage.done(ContractCall(PEOPLE[0], place, _words(7, 1)), KEYS[0], fee_limit=TRX)
     assert told["receipt"] | {"net_usage": 0, "net_fee": 0} == {
-        "energy_usage": 4_736,  # all that the stake gives
+        "energy_usage": 4_736,  # all of the staked energy
         "energy_fee": 526_400,
         "energy_usage_total": 10_000,
         "result": "OUT_OF_ENERGY",

@@ -1,4 +1,4 @@
-"""A sandbox as a process: asked over HTTP, killed, started anew, and told to go wrong."""
+"""The sandbox as a process: HTTP requests, kill and restart, and fault injection."""
 
 import json
 import signal
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.component
 
 
 async def _send(box: RunningSandbox, operation: Any, fee_limit: int = 0) -> SignedTransaction:
-    """Signed by the faucet, and said to be taken."""
+    """Sign an operation with the faucet key, broadcast it, and check that it was acknowledged."""
     head = await box.ask("sandbox/head")
     ref = BlockRef(head["head"], Digest(bytes.fromhex(head["id"])))
     raw = draft(operation, ref, head["ms"], head["ms"] + 60_000, fee_limit)
@@ -42,7 +42,7 @@ async def _outcome(box: RunningSandbox, one: SignedTransaction, where: str = "wa
     return await box.ask(f"{where}/gettransactioninfobyid", value=txid(one.raw).hex())
 
 
-async def test_a_killed_sandbox_goes_on_where_it_was(tmp_path: Path) -> None:
+async def test_killed_sandbox_resumes_its_state(tmp_path: Path) -> None:
     async with sandbox(tmp_path, lag=1) as box:
         genesis = box.genesis
         one = await _send(box, TrxTransfer(FAUCET_ADDRESS, PEOPLE[0], TRX))
@@ -57,7 +57,7 @@ async def test_a_killed_sandbox_goes_on_where_it_was(tmp_path: Path) -> None:
         assert (await _outcome(box, one, "walletsolidity"))["blockNumber"] == 1
 
 
-def test_people_start_one_by_a_command(tmp_path: Path) -> None:
+def test_sandbox_command_starts_a_server(tmp_path: Path) -> None:
     command = [sys.executable, "-P", "-m", "node", "sandbox", "--json", "--port", "0", "--dir", str(tmp_path)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
@@ -68,7 +68,7 @@ def test_people_start_one_by_a_command(tmp_path: Path) -> None:
     assert process.returncode == 0
 
 
-async def test_it_goes_wrong_as_it_is_told_and_no_longer(tmp_path: Path) -> None:
+async def test_injected_faults_apply_only_as_requested(tmp_path: Path) -> None:
     transfer = TrxTransfer(FAUCET_ADDRESS, PEOPLE[0], TRX)
     async with sandbox(tmp_path, lag=2) as box:
         await box.fault("wallet/broadcast", lost=True)

@@ -1,4 +1,4 @@
-"""Whatever a client sends, a sandbox answers it with an object, and goes on."""
+"""The sandbox responds to any input with a JSON object and keeps running."""
 
 import json
 from collections.abc import Iterator
@@ -51,12 +51,12 @@ def _told(stage: Stage, path: str, body: bytes) -> Any:
     return told
 
 
-def test_what_is_nested_too_deep_is_refused_and_ends_nothing(stage: Stage) -> None:
+def test_deeply_nested_json_is_rejected(stage: Stage) -> None:
     for deep in (b"[" * 1_900_000, b'{"a":' * 380_000):
         assert "at most 20000 lists and objects" in _told(stage, "wallet/getnowblock", deep)["Error"]
 
 
-async def test_an_answer_comes_as_late_as_was_asked_for(stage: Stage, autojump_clock: object) -> None:
+async def test_response_is_delayed_as_requested(stage: Stage, autojump_clock: object) -> None:
     server = SandboxServer(stage.box, 1_000)
     server._answer("sandbox/fault", {}, b'{"path": "wallet/getnowblock", "late_ms": 40000}')
     ours, theirs = memory_stream_pair()
@@ -72,7 +72,7 @@ async def test_an_answer_comes_as_late_as_was_asked_for(stage: Stage, autojump_c
         nursery.cancel_scope.cancel()
 
 
-def test_ethereums_clients_find_its_events(tmp_path: Path) -> None:
+def test_events_are_served_over_ethereum_json_rpc(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "blocks")
 
     def rpc(method: str, *params: Any) -> Any:
@@ -113,19 +113,19 @@ def test_ethereums_clients_find_its_events(tmp_path: Path) -> None:
 
 
 @given(name=st.sampled_from(ENDPOINTS), asked=JSON)
-def test_nonsense_is_answered_with_what_is_wrong(stage: Stage, name: str, asked: Any) -> None:
+def test_arbitrary_json_gets_a_json_response(stage: Stage, name: str, asked: Any) -> None:
     assert isinstance(_told(stage, f"wallet/{name}", json.dumps(asked).encode()), dict)
     assert isinstance(_told(stage, "jsonrpc", json.dumps(asked).encode()), dict | list)
 
 
 @given(body=st.binary(max_size=200))
-def test_bytes_that_are_no_json_are_no_harm(stage: Stage, body: bytes) -> None:
+def test_non_json_body_gets_a_json_response(stage: Stage, body: bytes) -> None:
     for path in ("wallet/getblock", "jsonrpc", "sandbox/mine/"):
         assert isinstance(_told(stage, path, body), dict | list)
 
 
 @given(at=st.integers(0, 400), flips=st.binary(min_size=1, max_size=4), cut=st.integers(0, 40))
-def test_a_damaged_transaction_moves_nothing(stage: Stage, at: int, flips: bytes, cut: int) -> None:
+def test_damaged_transaction_changes_no_state(stage: Stage, at: int, flips: bytes, cut: int) -> None:
     before = stage.box.world.root
     for operation in (TrxTransfer(FAUCET_ADDRESS, PEOPLE[0], TRX), FreezeTrx(FAUCET_ADDRESS, TRX, Staked.ENERGY)):
         wire = stage.signed(operation, FAUCET).wire

@@ -1,1 +1,1 @@
-"""Tests of node/wallet."""
+"""Tests of node/tron."""

@@ -1,4 +1,4 @@
-"""What was put is sent once, whatever dies, is lost or is taken back meanwhile."""
+"""A queued transaction takes effect exactly once, despite crashes, lost messages and forks."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -34,18 +34,20 @@ def transfer(made_ms: int, lives_ms: int = 10 * HOUR) -> SignedTransaction:
 
 
 class Killed(Exception):
-    """The program ended here."""
+    """A simulated crash."""
 
 
 class Ledger:
-    """A TRON whose blocks an hour apart are solid after three, and which loses, fails and takes back as dice say."""
+    """A fake TRON with hourly blocks that are solid after three more. It randomly drops, fails and reverts
+    transactions.
+    """
 
     def __init__(self, dice: Random, trouble: float) -> None:
         self.dice, self.trouble = dice, trouble
         self.pool: dict[Digest, int] = {}
         self.blocks: list[dict[Digest, bool]] = [{}]
         self.solid = 0
-        """The last block that stays, whatever forks come one after the other."""
+        """The last irreversible block, even across successive forks."""
 
     def bad(self) -> bool:
         return self.dice.random() < self.trouble
@@ -61,7 +63,7 @@ class Ledger:
         self.solid = max(self.solid, number - LAG)
 
     def fork(self) -> None:
-        """What is not solid vanishes, and the mempools have forgotten it."""
+        """Revert some non-solid blocks and clear the mempools."""
         count = self.dice.randint(1, LAG)
         if len(self.blocks) > LAG + 1:
             del self.blocks[max(self.solid + 1, len(self.blocks) - count) :]
@@ -72,7 +74,7 @@ class Ledger:
             raise self.dice.choice(
                 [Killed("before it was sent"), UnavailableError("nobody answers"), BroadcastRefusedError("no")]
             )
-        if not self.bad():  # or it is lost on the way
+        if not self.bad():  # otherwise it is lost in transit
             self.pool[txid(signed.raw)] = read(signed.raw).expires_ms
         if self.bad():
             raise self.dice.choice([Killed("after it was sent"), UnavailableError("the answer did not come")])
@@ -87,7 +89,7 @@ class Ledger:
 
 
 class Disk(MemoryStore):
-    """A store of a program that is killed before or after a commit."""
+    """A store that randomly simulates a crash before or after a commit."""
 
     ledger: Ledger
 
@@ -106,13 +108,13 @@ async def started(store: MemoryStore, tron: Any) -> TronOutbox:
     return box
 
 
-async def test_killed_at_any_point_and_forked_at_any_time_each_payment_is_made_once() -> None:
-    # One run may see no death at all; thirty see them at every point.
+async def test_each_payment_is_made_once_despite_crashes_and_forks() -> None:
+    # A single run may have no crash at all; thirty runs cover every crash point.
     assert sum([await paid_through_trouble(seed) for seed in range(30)]) > 60
 
 
 async def paid_through_trouble(seed: int) -> int:
-    """Eight payments among deaths, lost answers and forks; says how often the program died."""
+    """Make eight payments amid crashes, lost responses and forks. Return the number of crashes."""
     dice = Random(seed)
     ledger, store = Ledger(dice, 0.1), Disk()
     store.ledger = ledger
@@ -145,7 +147,7 @@ async def paid_through_trouble(seed: int) -> int:
     return deaths
 
 
-async def test_beside_one_that_may_still_count_there_is_no_other() -> None:
+async def test_pending_or_confirmed_transaction_cannot_be_replaced() -> None:
     ledger, store = Ledger(Random(1), 0), MemoryStore()
     box = await started(store, ledger)
     key, first, other = (b"x",), transfer(0), transfer(1)
@@ -164,14 +166,14 @@ async def test_beside_one_that_may_still_count_there_is_no_other() -> None:
         await (await started(store, ledger)).put({key: other})
 
 
-async def test_one_that_expired_unsent_is_followed_by_another_and_remembered() -> None:
+async def test_expired_transaction_can_be_replaced_and_is_remembered() -> None:
     ledger, store = Ledger(Random(1), 0), MemoryStore()
     box = await started(store, ledger)
     key, first = (b"x",), transfer(0, lives_ms=HOUR // 2)
     await box.put({key: first})
     for _ in range(LAG + 2):
         ledger.mine()
-    assert await box.settle() == 1  # it is sent before anybody is asked
+    assert await box.settle() == 1  # it is broadcast before its status is queried
     assert await box.settle() == 0
     assert box.status(key).state is OutcomeState.EXPIRED
     await box.put({key: transfer(9)})
@@ -179,14 +181,14 @@ async def test_one_that_expired_unsent_is_followed_by_another_and_remembered() -
     assert list(box.with_prefix((b"x",))) == [key]
 
 
-async def test_what_nobody_signed_is_not_sent() -> None:
+async def test_unsigned_transaction_is_rejected() -> None:
     box = await started(MemoryStore(), Ledger(Random(1), 0))
     for signed in (SignedTransaction(transfer(0).raw, ()), SignedTransaction(transfer(0).raw, (bytes(65),))):
         with pytest.raises(MalformedError):
             await box.put({(b"x",): signed})
 
 
-async def test_it_keeps_at_it_by_itself(autojump_clock: Any) -> None:
+async def test_background_task_sends_and_confirms_automatically(autojump_clock: Any) -> None:
     ledger = Ledger(Random(1), 0)
     box = await started(MemoryStore(), ledger)
     async with trio.open_nursery() as nursery:
@@ -205,7 +207,7 @@ async def test_it_keeps_at_it_by_itself(autojump_clock: Any) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_of_many_few_are_on_their_way_at_once_and_a_later_one_does_not_wait_for_all(autojump_clock: Any) -> None:
+async def test_concurrent_sends_are_limited_and_new_entry_skips_the_backlog(autojump_clock: Any) -> None:
     sent_at = dict[SignedTransaction, float]()
 
     class Far(Ledger):

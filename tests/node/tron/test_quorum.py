@@ -1,4 +1,4 @@
-"""Nodes of TRON that are slow, busy, broken or lying: two of them are believed where they say the same."""
+"""Slow, busy, broken or dishonest TRON nodes: a result is trusted when two nodes agree on it."""
 
 import json
 import ssl
@@ -36,12 +36,12 @@ SIGNED = SignedTransaction(b"raw", (bytes(65),))
 
 
 class FakeTron:
-    """A node of a chain with a block every three seconds, but for every seventh, which is missing."""
+    """A node of a chain with a block every three seconds, and a missed slot after every seventh block."""
 
     def __init__(self, solid: int = 20_000) -> None:
         self.solid, self.asked, self.logs = solid, [], []
         self.changed: dict[str, Any] = {}
-        """By path, what it says instead; a list is said one after another."""
+        """Response overrides by path. A list gives successive responses."""
 
     def time(self, number: int) -> int:
         return BEGAN + 3_000 * (number + number // 7)
@@ -105,7 +105,7 @@ async def asked(*fakes: Callable[[httpx.Request], httpx.Response]) -> AsyncItera
     ],
     ids=range(8),
 )
-async def test_an_answer_that_is_none_is_asked_for_again_and_then_told(bad: Any, autojump_clock: Any) -> None:
+async def test_invalid_response_is_retried_and_then_reported(bad: Any, autojump_clock: Any) -> None:
     fake = FakeTron()
     async with asked(fake) as nodes:
         fake.changed["walletsolidity/getblock"] = [bad] * len(PAUSES_S)
@@ -117,7 +117,7 @@ async def test_an_answer_that_is_none_is_asked_for_again_and_then_told(bad: Any,
             await nodes.head()
 
 
-async def test_one_that_never_answers_is_waited_for_no_longer_than_a_minute_or_two(autojump_clock: Any) -> None:
+async def test_unresponsive_node_times_out_within_two_minutes(autojump_clock: Any) -> None:
     async def silent(request: httpx.Request) -> httpx.Response:
         await trio.sleep_forever()
 
@@ -126,7 +126,7 @@ async def test_one_that_never_answers_is_waited_for_no_longer_than_a_minute_or_t
             await nodes.prices()
 
 
-async def test_two_are_compared_and_the_one_that_is_ahead_waits_for_the_other(autojump_clock: Any) -> None:
+async def test_two_nodes_are_compared_at_the_lower_head(autojump_clock: Any) -> None:
     one, other = FakeTron(20_000), FakeTron(19_990)
     async with asked(one, other) as nodes:
         assert (await nodes.head()).ref.number == 19_990
@@ -135,7 +135,7 @@ async def test_two_are_compared_and_the_one_that_is_ahead_waits_for_the_other(au
             await nodes.head()
 
 
-async def test_two_of_three_are_enough_and_one_of_two_is_not(autojump_clock: Any) -> None:
+async def test_quorum_is_two_of_three_but_not_one_of_two(autojump_clock: Any) -> None:
     broken = FakeTron()
     broken.changed["wallet/getblock"] = httpx.Response(503)
     async with asked(broken, FakeTron(), FakeTron()) as nodes:
@@ -145,7 +145,7 @@ async def test_two_of_three_are_enough_and_one_of_two_is_not(autojump_clock: Any
             await nodes.genesis()
 
 
-async def test_events_are_whole_however_many_a_node_gives_at_once(autojump_clock: Any) -> None:
+async def test_events_are_complete_despite_result_limits(autojump_clock: Any) -> None:
     fake = FakeTron()
     fake.logs = [log(block, place) for block in (99, 100, 101, 6_000, 13_999, 14_000) for place in range(3)]
     async with asked(fake) as nodes:
@@ -161,7 +161,7 @@ async def test_events_are_whole_however_many_a_node_gives_at_once(autojump_clock
             await nodes.logs(TOKEN, [], fake.time(100), fake.time(20_001))
 
 
-async def test_events_that_one_node_leaves_out_are_missed(autojump_clock: Any) -> None:
+async def test_events_omitted_by_one_node_are_detected(autojump_clock: Any) -> None:
     honest, other = FakeTron(), FakeTron()
     honest.logs, other.logs = [log(5), log(6)], [log(5)]
     async with asked(honest, other) as nodes:
@@ -173,13 +173,13 @@ def info(**more: Any) -> Any:
     return {"id": NAME.hex(), "blockNumber": 9, "receipt": {"energy_usage_total": 7}, **more}
 
 
-async def test_a_transaction_is_over_when_both_nodes_say_so(autojump_clock: Any) -> None:
+async def test_transaction_outcome_requires_both_nodes_to_agree(autojump_clock: Any) -> None:
     one, other = FakeTron(), FakeTron()
     path, before, after = "walletsolidity/gettransactioninfobyid", one.time(30_000), one.time(10)
     async with asked(one, other) as nodes:
         assert (await nodes.outcome(NAME, before)).state is OutcomeState.WAITING
         assert (await nodes.outcome(NAME, after)).state is OutcomeState.EXPIRED
-        other.solid = 5  # it lags: there the transaction can still come
+        other.solid = 5  # lagging: this node may still see the transaction
         assert (await nodes.outcome(NAME, after)).state is OutcomeState.WAITING
         other.solid = one.solid
         one.changed[path] = info()
@@ -197,7 +197,7 @@ async def test_a_transaction_is_over_when_both_nodes_say_so(autojump_clock: Any)
             await nodes.outcome(NAME, after)
 
 
-async def test_a_transaction_is_sent_when_one_node_has_taken_it(autojump_clock: Any) -> None:
+async def test_broadcast_succeeds_when_one_node_accepts_it(autojump_clock: Any) -> None:
     one, other = FakeTron(), FakeTron()
     path = "wallet/broadcasthex"
     async with asked(one, other) as nodes:
@@ -213,7 +213,7 @@ async def test_a_transaction_is_sent_when_one_node_has_taken_it(autojump_clock: 
             await nodes.send(SIGNED)
 
 
-def test_what_a_contract_says_when_it_refuses_is_told() -> None:
+def test_contract_revert_reason_is_reported() -> None:
     why = bytes.fromhex("08c379a0") + (32).to_bytes(32, "big") + (6).to_bytes(32, "big") + b"paused".ljust(32, b"\0")
     said = {"result": {"result": True, "message": b"REVERT opcode executed".hex()}, "constant_result": [why.hex()]}
     assert responses.view_in(said | {"energy_used": 5}) == (why, 5, "paused")
@@ -263,7 +263,7 @@ NODES_JSON = st.recursive(
 
 
 @given(NODES_JSON)
-def test_whatever_a_node_says_is_read_or_odd(said: Any) -> None:
+def test_any_response_parses_or_raises_bad_response(said: Any) -> None:
     readers = [responses.block_in, responses.prices_in, responses.view_in, responses.logs_in]
     readers += [lambda one: responses.account_in(one, one), lambda one: responses.outcome_in(one, NAME)]
     for read in readers:
@@ -283,13 +283,13 @@ def test_whatever_a_node_says_is_read_or_odd(said: Any) -> None:
         (["https://api.example.org"] * 2, True, "twice"),
     ],
 )
-def test_a_place_past_tor_is_refused(urls: list[str], may_be_plain: bool, says: str) -> None:
+def test_invalid_url_or_one_that_bypasses_tor_is_rejected(urls: list[str], may_be_plain: bool, says: str) -> None:
     with pytest.raises(UsageError, match=says):
         check_urls(urls, may_be_plain)
     check_urls(["https://api.example.org", f"http://{'a' * 56}.onion/path"], may_be_plain=False)
 
 
-async def test_an_onion_is_asked_through_tor_and_nothing_looks_its_name_up() -> None:
+async def test_onion_is_reached_through_tor_without_dns_lookup() -> None:
     heard: list[bytes] = []
 
     async def serve(stream: trio.SocketStream) -> None:
@@ -322,7 +322,7 @@ def self_made_certificate(host: str, place: Path) -> ssl.SSLContext:
     return context
 
 
-async def test_whoever_is_between_tor_and_a_host_cannot_answer_for_it(tmp_path: Path, monkeypatch: Any) -> None:
+async def test_man_in_the_middle_behind_tor_fails_certificate_check(tmp_path: Path, monkeypatch: Any) -> None:
     monkeypatch.setattr("node.tron.client.PAUSES_S", ())
     context = self_made_certificate("tron.example", tmp_path / "pem")
     asked_for: list[str | None] = []
@@ -343,7 +343,7 @@ async def test_whoever_is_between_tor_and_a_host_cannot_answer_for_it(tmp_path: 
     assert asked_for == ["tron.example"]
 
 
-async def test_a_tor_that_is_not_there_is_named(autojump_clock: Any) -> None:
+async def test_missing_tor_is_reported(autojump_clock: Any) -> None:
     async with open_node("https://api.example.org", Path("/nowhere/socks")) as node:
         with pytest.raises(UnavailableError, match="is tor running"):
             await node.solid()

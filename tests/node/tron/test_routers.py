@@ -1,4 +1,4 @@
-"""What the compliance key signs is what a wallet signs for it."""
+"""The compliance key's attestation matches the message signature that a wallet produces."""
 
 import json
 from pathlib import Path
@@ -10,7 +10,7 @@ from node.tron.routers import Disbursement, attestation, chain_id
 GOLDEN = json.loads((Path(__file__).parents[2] / "vectors" / "tron.json").read_text())
 
 
-def test_tronweb_s_signed_message_is_the_attestation_of_a_payment() -> None:
+def test_attestation_matches_tronwebs_signed_message() -> None:
     said, (compliance, *_) = GOLDEN["attestation"], GOLDEN["addresses"]
     genesis = Digest(bytes(28) + said["chain"].to_bytes(4, "big"))
     assert chain_id(genesis) == said["chain"]

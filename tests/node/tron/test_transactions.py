@@ -41,7 +41,7 @@ BLOCK = BlockRef(0x123DCE, Digest(bytes(8) + bytes.fromhex("20895da42177db00") +
 NOW, LATER = 1_798_758_000_000, 1_798_761_600_000
 TWO_OF_THREE = ((B, 1), (C, 1), (D, 1))
 DRAWN = [
-    # In the order of the golden file: what tronweb was asked for.
+    # The operations given to tronweb, in the order of the golden file.
     (TrxTransfer(OWNER, B, 1_234_567), {}),
     (FreezeTrx(OWNER, 5_000_000, Staked.ENERGY), {}),
     (FreezeTrx(OWNER, 5_000_000, Staked.BANDWIDTH), {}),
@@ -69,7 +69,7 @@ DRAWN = [
 
 
 @pytest.mark.parametrize(("row", "said"), list(zip(GOLDEN["transactions"], DRAWN, strict=True)), ids=range(len(DRAWN)))
-def test_tronweb_writes_names_and_signs_the_same_bytes(row, said) -> None:
+def test_encoding_id_and_signature_match_tronweb(row, said) -> None:
     operation, options = said
     assert type(operation).__name__ == row["operation"]
     raw = draft(operation, BLOCK, NOW, LATER, **options)
@@ -85,12 +85,12 @@ def test_tronweb_writes_names_and_signs_the_same_bytes(row, said) -> None:
     assert {name: getattr(found, name) for name in options} == options
 
 
-def test_a_contract_s_place_is_the_one_that_tronweb_names() -> None:
+def test_contract_address_matches_tronweb() -> None:
     raw = bytes.fromhex(GOLDEN["transactions"][11]["raw"])
     assert deployed_at(raw, OWNER).hex() == GOLDEN["deployed_at"]
 
 
-def test_what_a_ledger_signed_is_read_and_its_signature_names_the_key() -> None:
+def test_ledger_signed_transaction_parses_and_recovers_its_signer() -> None:
     raw, signature = (bytes.fromhex(GOLDEN["ledger"][name]) for name in ("raw", "signature"))
     found = read(raw)
     assert found.memo == b"CryptoChain-TronSR Ledger Transactions Tests"
@@ -99,15 +99,15 @@ def test_what_a_ledger_signed_is_read_and_its_signature_names_the_key() -> None:
     assert format_address(signer_of(raw, signature)) == GOLDEN["ledger"]["signer"]
 
 
-def test_a_transaction_s_size_is_what_bandwidth_is_counted_by() -> None:
-    # A USDT transfer takes 345 on mainnet: its bytes, and 64 for the result.
+def test_transaction_size_matches_mainnet_bandwidth() -> None:
+    # A USDT transfer uses 345 bandwidth on mainnet: its size in bytes, plus 64 for the result.
     data = bytes.fromhex("a9059cbb") + bytes(12) + B + (10_000_001).to_bytes(32, "big")
     raw = draft(ContractCall(OWNER, D, data), BLOCK, NOW, LATER, fee_limit=100_000_000)
     assert len(SignedTransaction(raw, (bytes(65),)).wire) + 64 == 345
 
 
 @pytest.mark.parametrize("row", GOLDEN["addresses"], ids=range(4))
-def test_an_address_has_one_key_on_both_chains_and_several_spellings(row) -> None:
+def test_address_is_shared_by_both_chains_and_parses_in_all_formats(row) -> None:
     address = Address(bytes.fromhex(row["address"]))
     assert address_of(bytes.fromhex(row["secret"])) == address
     assert format_address(address) == row["written"]
@@ -116,12 +116,12 @@ def test_an_address_has_one_key_on_both_chains_and_several_spellings(row) -> Non
 
 
 @given(st.binary(min_size=20, max_size=20))
-def test_every_address_comes_back(data) -> None:
+def test_addresses_round_trip(data) -> None:
     assert parse(format_address(Address(data))) == data
 
 
 @given(st.integers(1, 33), st.sampled_from("123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"))
-def test_one_mistyped_letter_is_noticed(at, letter) -> None:
+def test_one_mistyped_character_is_detected(at, letter) -> None:
     right = format_address(OWNER)
     wrong = right[:at] + letter + right[at + 1 :]
     if wrong != right:
@@ -140,7 +140,7 @@ def test_one_mistyped_letter_is_noticed(at, letter) -> None:
         ("T" * 100_000, "copy the whole address"),
     ],
 )
-def test_what_is_no_address_is_refused_with_the_reason(text, says) -> None:
+def test_invalid_address_is_rejected_with_the_reason(text, says) -> None:
     with pytest.raises(UsageError, match=says) as refusal:
         parse(text)
     assert len(str(refusal.value)) < 250
@@ -150,8 +150,8 @@ RAWS = [bytes.fromhex(row["raw"]) for row in GOLDEN["transactions"]]
 
 
 @given(st.sampled_from(RAWS), st.integers(0, 400), st.binary(max_size=4), st.integers(0, 4))
-def test_changed_bytes_are_another_transaction_or_none(raw, at, put, taken) -> None:
-    """Whatever is read would be written the same: so nothing is signed that was not shown."""
+def test_modified_bytes_are_rejected_or_reencode_identically(raw, at, put, taken) -> None:
+    """Anything that parses must encode to the same bytes, so nothing can be signed that was not shown."""
     changed = raw[:at] + put + raw[at + taken :]
     try:
         found = read(changed)
@@ -167,7 +167,7 @@ def test_changed_bytes_are_another_transaction_or_none(raw, at, put, taken) -> N
     "raw",
     [
         b"",
-        RAWS[0] + b"\x70\x01",  # the time once more
+        RAWS[0] + b"\x70\x01",  # a duplicate timestamp
         RAWS[0] + bytes.fromhex("620101"),  # a script
         RAWS[0][:-8] + RAWS[0][-7:],
         RAWS[0] + RAWS[1],  # two operations
@@ -176,12 +176,12 @@ def test_changed_bytes_are_another_transaction_or_none(raw, at, put, taken) -> N
     ],
     ids=range(7),
 )
-def test_bytes_that_say_more_than_is_shown_are_refused(raw) -> None:
+def test_bytes_with_hidden_or_malformed_content_are_rejected(raw) -> None:
     with pytest.raises(MalformedError):
         read(raw)
 
 
-def test_a_signature_has_one_form() -> None:
+def test_only_canonical_signatures_are_accepted() -> None:
     raw = RAWS[0]
     signature = sign_digest(KEYS[1], txid(raw))
     assert signer_of(raw, signature) == B
@@ -195,6 +195,6 @@ def test_a_signature_has_one_form() -> None:
 
 
 @pytest.mark.parametrize("sun", [-1, 1 << 63])
-def test_no_number_is_written_that_would_be_another_one(sun) -> None:
+def test_out_of_range_amount_is_rejected(sun) -> None:
     with pytest.raises(ValueError, match="out of range"):
         draft(TrxTransfer(OWNER, B, sun), BLOCK, NOW, LATER)

@@ -1,4 +1,4 @@
-"""The process that talks to TRON, and what is sent by it, on a sandbox that loses, forks and lies."""
+"""The TRON worker process and its broadcasts, on a sandbox that drops transactions, forks and lies."""
 
 import os
 import signal
@@ -25,7 +25,7 @@ PAYEE = Address(b"\7" * 20)
 
 
 async def relay(port: int, *, task_status: trio.TaskStatus[str]) -> None:
-    """Another place where the same sandbox is met."""
+    """Serve a second URL for the same sandbox."""
 
     async def serve(stream: trio.SocketStream) -> None:
         async with stream, await trio.open_tcp_stream("127.0.0.1", port) as box:
@@ -36,7 +36,7 @@ async def relay(port: int, *, task_status: trio.TaskStatus[str]) -> None:
     await trio.serve_listeners(serve, [listener])
 
 
-async def test_what_is_lost_forked_or_lied_about_is_seen_and_mended(tmp_path: Path) -> None:
+async def test_lost_forked_and_falsified_data_is_detected_and_recovered(tmp_path: Path) -> None:
     async with sandbox(tmp_path, lag=3) as box, trio.open_nursery() as nursery:
         other = await nursery.start(relay, int(box.url.rpartition(":")[2]))
         async with tron([box.url, other], None, may_be_plain=True) as asked:
@@ -60,7 +60,7 @@ async def test_what_is_lost_forked_or_lied_about_is_seen_and_mended(tmp_path: Pa
             worker = asked.worker
             assert worker is not None
             async with trio.open_nursery() as killing:
-                for _ in range(20):  # it dies while these are under way, and they are asked again
+                for _ in range(20):  # the worker dies during these requests, which are retried
                     killing.start_soon(asked.account, PAYEE)
                 os.kill(worker.pid, signal.SIGKILL)
             assert asked.deaths == 1
@@ -78,7 +78,7 @@ async def test_what_is_lost_forked_or_lied_about_is_seen_and_mended(tmp_path: Pa
         nursery.cancel_scope.cancel()
 
 
-async def test_who_asks_is_told_that_the_process_does_not_come_up() -> None:
+async def test_worker_startup_failure_is_reported_to_callers() -> None:
     asked = Tron(["http://127.0.0.1:1"], None)
     asked._module = "node.tron.nowhere"
 
@@ -95,7 +95,7 @@ async def test_who_asks_is_told_that_the_process_does_not_come_up() -> None:
             await asked.newest()
 
 
-async def test_another_tron_than_the_network_s_is_refused(tmp_path: Path) -> None:
+async def test_wrong_tron_network_is_rejected(tmp_path: Path) -> None:
     async with sandbox(tmp_path) as box, trio.open_nursery() as nursery:
         asked = create_client([box.url], None, may_be_plain=True, genesis=Digest(bytes(32)))
         nursery.start_soon(asked.run)

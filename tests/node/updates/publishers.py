@@ -1,4 +1,4 @@
-"""Publishers with all their keys, and releases so small that a test can make many."""
+"""Release publishers with all their keys, and releases small enough for a test to make many."""
 
 import io
 from collections.abc import Sequence
@@ -27,7 +27,7 @@ def main():
 
 
 def wheel(version: str, *, starts: bool = True) -> tuple[str, bytes]:
-    """The name and content of a program's wheel that does nothing but start, or does not."""
+    """Return the name and content of a minimal wheel whose program starts, or fails if `starts` is false."""
     data = io.BytesIO()
     with ZipFile(data, "w") as archive:
         archive.writestr(ZipInfo("node/__main__.py"), PROGRAM.format(version=version, code=0 if starts else 4))
@@ -39,7 +39,7 @@ def wheel(version: str, *, starts: bool = True) -> tuple[str, bytes]:
 
 
 class Publishers:
-    """Who makes a folder of releases; `days` is how far their clock is ahead."""
+    """The publishers of a release repository. Their clock is ahead by `days`."""
 
     def __init__(self, place: Path) -> None:
         self.days = 0
@@ -66,7 +66,7 @@ class Publishers:
         at: int = 0,
         signed: Sequence[str] = USUAL,
     ) -> Path:
-        """List a release that does nothing but start; where its wheel is."""
+        """Publish a minimal release and return the path of its wheel."""
         name, data = wheel(version, starts=starts)
         (self._wheels / name).write_bytes(data)
         self.release_of(version, [self._wheels / name], stages=stages, at=at, signed=signed)
@@ -81,7 +81,7 @@ class Publishers:
         at: int = 0,
         signed: Sequence[str] = USUAL,
     ) -> None:
-        """List a release of these wheels."""
+        """Publish a release of these wheels."""
         number = 1 + max((one.number for one in self.folder.releases()), default=0)
         spread = tuple(RolloutStage(*stage) for stage in stages)
         house = Wheelhouse(current_platform(), tuple(file.name for file in wheels))

@@ -1,4 +1,4 @@
-"""Releases as they are typed: by their publishers, each with his key, and by who follows them."""
+"""The `release` commands of publishers, each with their own key, and the `update` commands of nodes."""
 
 import os
 from argparse import ArgumentTypeError
@@ -22,14 +22,14 @@ pytestmark = pytest.mark.component
 
 @pytest.fixture
 def closed(passphrase: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A passphrase whose keys are quickly made."""
+    """A passphrase file, with cheap key derivation."""
     monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
     return passphrase
 
 
 @pytest.fixture
 def pins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A lock file of one pin, whose wheel pip finds in a folder."""
+    """A lock file with one pin, whose wheel pip finds in a local directory."""
     index, lock = tmp_path / "index", tmp_path / "lock"
     index.mkdir()
     name, data = wheel("7.0")
@@ -40,9 +40,7 @@ def pins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return lock
 
 
-def test_a_pins_wheel_is_fetched_once_for_each_platform_and_one_that_there_is_not_is_named(
-    pins: Path, tmp_path: Path
-) -> None:
+def test_pinned_wheel_is_fetched_once_and_missing_wheel_is_reported(pins: Path, tmp_path: Path) -> None:
     kept = tmp_path / "kept"
     (file,) = build.wheelhouse(pins, "3.11", "aarch64", kept)
     assert file.name == "lucid_node-7.0-py3-none-any.whl"
@@ -54,7 +52,7 @@ def test_a_pins_wheel_is_fetched_once_for_each_platform_and_one_that_there_is_no
         build.wheelhouse(pins, "3.11", "aarch64", kept)
 
 
-def test_a_release_takes_effect_once_two_people_and_the_online_key_have_signed(
+def test_release_requires_two_publishers_and_the_online_key(
     typed: Typed, closed: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder, keys = tmp_path / "releases", tmp_path / "keys"
@@ -73,7 +71,7 @@ def test_a_release_takes_effect_once_two_people_and_the_online_key_have_signed(
     assert release("publish", folder, *spread, by=("targets-2", "online"))["lacks"] == {"targets": 1}
     assert release("sign", folder, by=("targets-1",))["lacks"] == {"timestamp": 1}
     assert release("sign", folder, by=("online",))["lacks"] == {}
-    assert typed("release", "publish", folder)[0] == 2  # that version is there
+    assert typed("release", "publish", folder)[0] == 2  # that version already exists
     facts = release("show", folder)
     assert [one["version"] for one in facts["releases"]] == [build.version_of(build.Path.cwd())]
     new = release("key", tmp_path / "new.key")["public"]
@@ -92,7 +90,7 @@ def _written(into: Path) -> Path:
     return into / name
 
 
-def test_a_machine_follows_releases_by_one_command(
+def test_one_command_makes_a_machine_follow_releases(
     typed: Typed, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     by, into = Publishers(tmp_path), tmp_path / "opt"
@@ -102,7 +100,7 @@ def test_a_machine_follows_releases_by_one_command(
     assert typed("update", "now")[0] == 2
     assert typed("update", "status")[1]["follows"] is None
     by.release("1.0")
-    before = os.umask(0o077)  # as some give root
+    before = os.umask(0o077)  # root's umask on some systems
     try:
         code, facts, _ = typed("update", "follow", by.folder.path, "--root", tmp_path / "root.json", "--into", into)
     finally:
@@ -126,16 +124,16 @@ def test_a_machine_follows_releases_by_one_command(
 
 
 @pytest.mark.parametrize("text", ["", "5%", "5% soon", "120% 0h", "50% 2h, 20% 4h", "20% 4h, 50% 2h"])
-def test_stages_that_do_not_rise_are_refused(text: str) -> None:
+def test_invalid_or_decreasing_stages_are_rejected(text: str) -> None:
     with pytest.raises(ArgumentTypeError, match=r"stage|rise|not a duration"):
         stages(text)
 
 
-def test_stages_are_read_however_they_are_written() -> None:
+def test_stages_parse_in_any_notation() -> None:
     assert stages("5% 0h, 25 % after 24 hours,100% 3 days") == [(0, 5), (24, 25), (72, 100)]
 
 
-def test_what_is_no_checkout_is_named(tmp_path: Path) -> None:
+def test_directory_that_is_not_a_checkout_is_reported(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="not a checkout"):
         build.version_of(tmp_path)
     assert current_platform().startswith("cp3")

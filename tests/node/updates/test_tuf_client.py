@@ -1,5 +1,5 @@
-"""A node believes a folder of releases only what enough of its publishers' keys have signed, and nothing older than it
-has seen.
+"""A node trusts release metadata only if enough publisher keys signed it and it is not older than what the node has
+seen.
 """
 
 import socketserver
@@ -31,7 +31,7 @@ def by(tmp_path: Path) -> Publishers:
 
 @pytest.fixture
 def node(tmp_path: Path, by: Publishers) -> Any:
-    """What makes the node's eyes anew, as each of its looks does."""
+    """A factory for a fresh release source, as each update check creates one."""
     return lambda: ReleaseSource(str(by.folder.path), tmp_path / "trusted", by.root, None)
 
 
@@ -40,7 +40,7 @@ def versions(source: ReleaseSource) -> list[str]:
 
 
 def forged(by: Publishers, role: str, *names: str) -> None:
-    """Put the next number of a part in force, signed by these alone, as somebody who has their keys could."""
+    """Publish the next version of a role's metadata signed only by these keys, as an attacker holding them could."""
     folder = by.folder.path / "metadata"
     last = max(folder.glob(f"*.{role}.json"), key=lambda file: int(file.name.split(".")[0]))
     made: Metadata[Any] = Metadata.from_file(str(last))
@@ -52,7 +52,7 @@ def forged(by: Publishers, role: str, *names: str) -> None:
     by.sign("online")
 
 
-def test_releases_and_their_wheels_come_as_they_were_signed(by: Publishers, node: Any, tmp_path: Path) -> None:
+def test_releases_and_wheels_are_fetched_as_signed(by: Publishers, node: Any, tmp_path: Path) -> None:
     by.release("1.0")
     by.release("1.1")
     source = node()
@@ -66,7 +66,7 @@ def test_releases_and_their_wheels_come_as_they_were_signed(by: Publishers, node
     assert [one.name for one in file.parent.iterdir()] == [name]
 
 
-def test_of_more_releases_than_a_list_holds_the_oldest_makes_room(by: Publishers, node: Any) -> None:
+def test_oldest_release_is_dropped_from_a_full_list(by: Publishers, node: Any) -> None:
     by.release("1.0")
     (first,) = by.folder.releases()
     by.folder.list_releases(lambda _: tuple(replace(first, version=f"1.{at}", number=at) for at in range(100, 0, -1)))
@@ -74,7 +74,7 @@ def test_of_more_releases_than_a_list_holds_the_oldest_makes_room(by: Publishers
     assert [one.version for one in node().releases()] == ["2.0", *(f"1.{at}" for at in range(100, 1, -1))]
 
 
-def test_each_attack_on_the_folder_is_refused_with_its_cause(by: Publishers, node: Any) -> None:
+def test_each_attack_on_the_repository_is_rejected_with_its_cause(by: Publishers, node: Any) -> None:
     folder = by.folder.path / "metadata"
     by.release("1.0")
     assert versions(node()) == ["1.0"]
@@ -115,14 +115,14 @@ def test_each_attack_on_the_folder_is_refused_with_its_cause(by: Publishers, nod
     fake.signed.snapshot_meta = MetaFile(1)  # type: ignore[attr-defined]
     fake.sign(SIGNERS["online"])
     kept = stamp.read_bytes()
-    fake.to_file(str(stamp))  # by whoever has the online key: an old list under a new date
+    fake.to_file(str(stamp))  # an attacker with the online key: an old snapshot under a new timestamp
     with pytest.raises(CheckFailedError, match="older than what this node has seen"):
         node().releases()
     stamp.write_bytes(kept)
     assert versions(node()) == ["1.1", "1.0"]
 
 
-def test_a_folder_that_nobody_renews_is_no_longer_believed(by: Publishers, node: Any) -> None:
+def test_expired_repository_is_rejected_until_renewed(by: Publishers, node: Any) -> None:
     by.days = -31
     by.release("1.0")
     with pytest.raises(CheckFailedError, match="has expired"):
@@ -132,13 +132,11 @@ def test_a_folder_that_nobody_renews_is_no_longer_believed(by: Publishers, node:
     assert versions(node()) == ["1.0"]
 
 
-def test_keys_are_replaced_by_those_who_are_left_and_a_node_follows_from_its_first_root_on(
-    by: Publishers, node: Any
-) -> None:
+def test_remaining_keys_rotate_a_key_and_node_follows_from_first_root(by: Publishers, node: Any) -> None:
     by.release("1.0")
     assert by.folder.replace_key(KEYS["r3"].keyid[:12], KEYS["thief"]) == ["root"]
     assert by.sign("r1") == {"root": 1}
-    assert by.sign("thief") == {"root": 1}  # the new one does not count for the old root
+    assert by.sign("thief") == {"root": 1}  # the new key does not count for the old root
     assert by.sign("r2") == {}
     assert by.folder.replace_key(KEYS["t1"].keyid, KEYS["r3"]) == ["targets"]
     assert by.sign("r1", "thief") == {"targets": 2}
@@ -154,7 +152,9 @@ def test_keys_are_replaced_by_those_who_are_left_and_a_node_follows_from_its_fir
 
 
 class _Onion(SimpleHTTPRequestHandler):
-    """A tor's SOCKS port behind which one onion serves a folder, and breaks each answer off after so many bytes."""
+    """A fake tor SOCKS port with one onion service that serves a directory and truncates the next `breaks`
+    responses.
+    """
 
     protocol_version = "HTTP/1.1"
     asked: list[str] = []
@@ -196,9 +196,7 @@ def socks(by: Publishers) -> Iterator[Path]:
             server.shutdown()
 
 
-def test_an_onion_is_asked_through_tor_by_its_name_and_a_broken_transfer_goes_on(
-    by: Publishers, socks: Path, tmp_path: Path
-) -> None:
+def test_onion_is_reached_through_tor_and_broken_download_resumes(by: Publishers, socks: Path, tmp_path: Path) -> None:
     by.release("1.0")
     _Onion.asked.clear()
     source = ReleaseSource(f"http://{ONION}.onion", tmp_path / "trusted", by.root, socks)
@@ -227,18 +225,18 @@ def test_an_onion_is_asked_through_tor_by_its_name_and_a_broken_transfer_goes_on
         "",
     ],
 )
-def test_what_leads_past_tor_is_no_source(text: str) -> None:
+def test_source_that_bypasses_tor_is_rejected(text: str) -> None:
     with pytest.raises(UsageError, match="updates are downloaded only through Tor"):
         parse_source(text)
 
 
-def test_a_source_is_read_however_it_was_pasted() -> None:
+def test_pasted_source_is_normalised() -> None:
     assert parse_source(f" HTTP://{ONION.upper()}.ONION/lucid/ ") == f"http://{ONION}.onion/lucid"
     assert parse_source(f"{ONION}.onion:8080") == f"http://{ONION}.onion:8080"
     assert parse_source("file:///media/stick/releases/") == "/media/stick/releases"
 
 
-def test_a_root_that_is_none_is_refused(by: Publishers, tmp_path: Path) -> None:
+def test_invalid_root_is_rejected(by: Publishers, tmp_path: Path) -> None:
     for data in (
         b"",
         b"{}",

@@ -1,6 +1,4 @@
-"""A node takes releases at its turn, goes back by itself from those that do not do well, and ends at a version that
-runs whatever kills it.
-"""
+"""A node updates in its rollout stage, rolls back unhealthy releases, and has a working version after any kill."""
 
 import os
 import signal
@@ -39,7 +37,7 @@ NODE = bytes(32)
 
 
 class Judging:
-    """A node whose bad versions are known; `ran` is what it was started as."""
+    """A fake node with known bad versions. `ran` lists the versions that it was started with."""
 
     def __init__(self, versions: Versions, *bad: str) -> None:
         self._versions, self.bad, self.ran = versions, {*bad}, list[str]()
@@ -54,7 +52,7 @@ class Judging:
 
 @pytest.fixture
 def versions(tmp_path: Path) -> Versions:
-    """1, 2 and 3 did well, one after the other; 4 and 5 are installed."""
+    """Versions 1, 2 and 3 passed the health check in turn; 4 and 5 are only installed."""
     made = Versions(tmp_path / "opt")
     for version in "12345":
         folder = made.program(version).parent
@@ -65,14 +63,14 @@ def versions(tmp_path: Path) -> Versions:
     return made
 
 
-def test_a_version_that_does_well_is_the_one_that_goes_on(versions: Versions) -> None:
+def test_healthy_version_is_kept(versions: Versions) -> None:
     state = versions.state()
     assert (versions.running, state.proven, state.number, state.bad) == ("3", ("3", "2", "1"), 3, ())
     assert os.readlink(versions.proven) == os.readlink(versions.current) == "versions/3"
     assert [(one.before, one.after) for one in state.history] == [("2", "3"), ("1", "2"), ("", "1")]
 
 
-def test_a_node_goes_back_over_several_bad_versions_and_remembers_them(versions: Versions) -> None:
+def test_rollback_skips_several_bad_versions_and_remembers_them(versions: Versions) -> None:
     node = Judging(versions, "4", "3", "2")
     assert not switch(versions, node, "4", 4, NOW)
     state = versions.state()
@@ -83,7 +81,7 @@ def test_a_node_goes_back_over_several_bad_versions_and_remembers_them(versions:
     assert os.readlink(versions.proven) == "versions/1"
 
 
-def test_where_no_version_does_well_the_machine_is_to_blame_and_none_of_them(versions: Versions) -> None:
+def test_no_version_is_marked_bad_when_all_fail(versions: Versions) -> None:
     before = versions.state()
     assert not switch(versions, Judging(versions, *"1234"), "4", 4, NOW)
     after = versions.state()
@@ -93,11 +91,9 @@ def test_where_no_version_does_well_the_machine_is_to_blame_and_none_of_them(ver
 
 
 def steps(work: Callable[[], object], at: int) -> bool:
-    """Do the work in a process of its own that is killed just before its step of that number reaches the disk; whether
-    it was.
-    """
+    """Run `work` in a child that is killed just before disk operation number `at`. Return whether it was killed."""
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)  # of a fork beside threads, none of which the child needs
+        warnings.simplefilter("ignore", DeprecationWarning)  # warns of fork with threads; the child needs none
         pid = os.fork()
     if pid == 0:
         taken = count()
@@ -115,15 +111,13 @@ def steps(work: Callable[[], object], at: int) -> bool:
 
 
 @pytest.mark.parametrize(("bad", "ends"), [("", "4"), ("43", "2")])
-def test_killed_before_any_step_a_switch_leaves_a_version_that_runs_and_comes_to_the_same_end(
-    versions: Versions, bad: str, ends: str
-) -> None:
+def test_switch_killed_at_any_step_stays_runnable_and_ends_the_same(versions: Versions, bad: str, ends: str) -> None:
     kept, killed = versions.state(), 0
     while steps(lambda: switch(versions, Judging(versions, *bad), "4", 4, NOW), killed):
         killed += 1
         assert versions.has(versions.running)
         assert versions.has(os.readlink(versions.proven).rpartition("/")[2])
-        if versions.state().trial is None:  # nothing was begun, or all was done
+        if versions.state().trial is None:  # not started yet, or already finished
             assert versions.running in {"3", ends}
         else:
             settle(versions, Judging(versions, *bad), NOW)
@@ -137,7 +131,7 @@ def test_killed_before_any_step_a_switch_leaves_a_version_that_runs_and_comes_to
 
 
 @given(st.binary(max_size=300))
-def test_a_state_that_was_damaged_is_begun_anew(data: bytes) -> None:
+def test_damaged_state_is_reset(data: bytes) -> None:
     import tempfile
 
     with tempfile.TemporaryDirectory() as folder:
@@ -145,7 +139,7 @@ def test_a_state_that_was_damaged_is_begun_anew(data: bytes) -> None:
         assert Versions(Path(folder)).state().trial is None
 
 
-def test_a_release_reaches_as_many_nodes_as_its_stages_say_and_each_node_has_its_turn() -> None:
+def test_rollout_reaches_each_stages_share_in_a_per_release_order() -> None:
     stages = (RolloutStage(0, 5), RolloutStage(24, 25), RolloutStage(72, 90))
     one = Release("2.0", 2, NOW, stages, ())
     turns = [one.turn(number.to_bytes(32, "big")) for number in range(2_000)]
@@ -157,8 +151,7 @@ def test_a_release_reaches_as_many_nodes_as_its_stages_say_and_each_node_has_its
     assert len([number for number in early if other.turn(number.to_bytes(32, "big")) == NOW]) < len(early) / 3
 
 
-# --- with programs that really start
-# -----------------------------------------------------------------------------------------------
+# Tests with programs that really start.
 
 
 @pytest.fixture
@@ -178,7 +171,7 @@ def node(tmp_path: Path, by: Publishers) -> NodeUpdater:
 
 
 @pytest.mark.parametrize(("days", "ends", "bad"), [(2, "1.1", ()), (3, "1.0", ("1.1",))])
-def test_a_release_under_which_the_line_was_down_is_tried_on_three_days(by, node, days, ends, bad) -> None:
+def test_release_that_fails_by_being_offline_is_tried_on_three_days(by, node, days, ends, bad) -> None:
     by.release("1.0")
     assert node.run(NOW)
     by.release("1.1")
@@ -191,7 +184,7 @@ def test_a_release_under_which_the_line_was_down_is_tried_on_three_days(by, node
     assert (node.versions.running, node.versions.state().bad) == (ends, bad)
 
 
-def test_a_bad_release_is_taken_back_remembered_and_left_for_the_next_one(by: Publishers, node: NodeUpdater) -> None:
+def test_bad_release_is_rolled_back_remembered_and_skipped(by: Publishers, node: NodeUpdater) -> None:
     by.release("1.0")
     assert node.run(NOW)
     by.release("1.1", starts=False)
@@ -209,7 +202,7 @@ def test_a_bad_release_is_taken_back_remembered_and_left_for_the_next_one(by: Pu
     assert [one.alert.alert for one in load_alerts(node.home)] == heard, "each once"
 
 
-def test_nothing_is_taken_before_its_turn_unless_the_owner_wants_it(by: Publishers, node: NodeUpdater) -> None:
+def test_update_waits_for_its_rollout_stage_unless_requested(by: Publishers, node: NodeUpdater) -> None:
     by.release("1.0")
     node.run(NOW)
     by.release("1.1", stages=[(24, 100)], at=NOW)
@@ -223,7 +216,7 @@ def test_nothing_is_taken_before_its_turn_unless_the_owner_wants_it(by: Publishe
     assert not update_status(node.home, node.versions)["asked"]
 
 
-def test_an_older_version_comes_by_the_owners_wish_alone(by: Publishers, node: NodeUpdater) -> None:
+def test_downgrade_happens_only_by_pinning(by: Publishers, node: NodeUpdater) -> None:
     by.release("1.0")
     node.run(NOW)
     by.release("1.1")
@@ -244,7 +237,7 @@ def test_an_older_version_comes_by_the_owners_wish_alone(by: Publishers, node: N
     assert node.versions.running == "1.2"
 
 
-def test_a_recording_that_runs_is_waited_for_but_not_for_ever(by: Publishers, node: NodeUpdater) -> None:
+def test_update_waits_a_limited_time_for_a_running_recording(by: Publishers, node: NodeUpdater) -> None:
     by.release("1.0")
     node.run(NOW)
     by.release("1.1")
@@ -274,9 +267,7 @@ def test_updates_continue_after_the_state_was_damaged(by: Publishers, node: Node
     assert node.versions.running == "1.1"
 
 
-def test_a_state_that_is_damaged_twice_names_the_cause_and_keeps_the_way_back(
-    by: Publishers, node: NodeUpdater
-) -> None:
+def test_damage_to_both_state_files_is_reported_and_rollback_survives(by: Publishers, node: NodeUpdater) -> None:
     by.release("1.0")
     assert node.run(NOW)
     for file in node.versions.path.glob("state*"):
@@ -287,12 +278,12 @@ def test_a_state_that_is_damaged_twice_names_the_cause_and_keeps_the_way_back(
     assert node.versions.state().proven == ("1.0",)
 
 
-def test_two_updates_at_once_are_one(node: NodeUpdater) -> None:
+def test_concurrent_update_is_refused(node: NodeUpdater) -> None:
     with node.versions.lock(), pytest.raises(UnavailableError, match="an update is in progress"), node.versions.lock():
         pass
 
 
-def test_the_owner_is_told_what_waits_what_failed_and_what_cannot_be_seen(
+def test_failed_release_and_unreachable_source_are_reported(
     by: Publishers, node: NodeUpdater, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Versions, "ours", lambda: node.versions)
@@ -309,13 +300,13 @@ def test_the_owner_is_told_what_waits_what_failed_and_what_cannot_be_seen(
     assert [one.code for one in updates(node.home)] == ["update.failed", "update.unseen"]
 
 
-def test_a_version_writes_and_compiles_what_is_new_alone_and_takes_nothing_for_the_same_that_is_not(
+def test_install_reuses_only_identical_files_and_their_bytecode(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     versions, made = Versions(tmp_path), dict[str, dict[str, os.stat_result]]()
     for version, number in (("1", 1), ("2", 2), ("3", 3)):
         wheel = tmp_path / f"some-{version}-py3-none-any.whl"
-        with ZipFile(wheel, "w") as archive:  # all of one date and size, as reproducible builds are
+        with ZipFile(wheel, "w") as archive:  # same date and size, as in reproducible builds
             archive.writestr(ZipInfo("same.py"), "NUMBER = 0\n")
             archive.writestr(ZipInfo("other.py"), f"NUMBER = {number}\n")
         versions.install(version, [wheel])
@@ -324,7 +315,7 @@ def test_a_version_writes_and_compiles_what_is_new_alone_and_takes_nothing_for_t
         assert subprocess.run(command, capture_output=True, text=True, check=True).stdout == f"{number} 0\n"
         made[version] = {file.name: file.stat() for file in folder.rglob("*.py*") if file.is_file()}
         monkeypatch.setattr(sys, "prefix", str(folder))
-        if version != "1":  # after `update follow` the program that ran is none of the versions yet
+        if version != "1":  # after `update follow`, the running program is not an installed version yet
             versions.point(versions.current, version)
     same, compiled = "same.py", f"same.{sys.implementation.cache_tag}.pyc"
     assert made["1"][same].st_ino != made["2"][same].st_ino
