@@ -1,6 +1,6 @@
-"""`./lucid contracts [--check]`: compile the contracts anew, and write or compare their artefacts and what calls cost.
+"""`./lucid contracts [--check]`: recompile the contracts, then write or check their artefacts and call costs.
 
-Exit codes: 0 done, or all as it is committed; 1 something differs, or does not compile.
+Exit codes: 0 if the files were written or are up to date; 1 if a file differs or compilation fails.
 """
 
 import argparse
@@ -15,7 +15,7 @@ from tests.contracts.gas import measured
 
 
 def main() -> int:
-    """Compile into a folder of its own first: what does not compile changes nothing."""
+    """Compile into a temporary directory first, so that a compilation error changes no files."""
     parser = argparse.ArgumentParser(prog="lucid contracts", description=__doc__)
     parser.add_argument("--check", action="store_true", help="write nothing; exit 1 if anything differs")
     check = parser.parse_args().check
@@ -44,7 +44,7 @@ def main() -> int:
 
 
 def _settle(wanted: dict[Path, str], check: bool) -> bool:
-    """Write, or only name, what is not as it should be; whether there was any."""
+    """Write the files that differ, or only list them if `check` is set. Return whether any differed."""
     differ = [file for file, text in sorted(wanted.items()) if not file.exists() or file.read_text() != text]
     for file in differ:
         if not check:

@@ -1,4 +1,4 @@
-"""The contracts, compiled anew: solc from npm, pinned, as `./lucid contracts` and `./lucid test` install it."""
+"""Contract compilation with the pinned solc from npm, which `./lucid contracts` and `./lucid test` install."""
 
 import subprocess
 from pathlib import Path
@@ -13,19 +13,19 @@ ENERGY: Final = ROOT / "contracts" / "energy.json"
 
 
 class Target(NamedTuple):
-    """What contracts are compiled for, and the folder with their sources and artefacts."""
+    """A compilation target and the directory with its sources and artefacts."""
 
     name: str
     folder: Path
 
     @property
     def sources(self) -> Path:
-        """What people read."""
+        """The directory of the Solidity sources."""
         return self.folder / "src"
 
     @property
     def built(self) -> Path:
-        """The artefacts that are committed."""
+        """The directory of the committed artefacts."""
         return self.folder / "built"
 
 
@@ -34,11 +34,11 @@ TRON: Final = Target("tron", ROOT / "contracts" / "tron")
 
 
 class DoesNotCompile(Exception):
-    """What the compiler says of the sources."""
+    """Compilation failed; the message is the compiler's output."""
 
 
 def compile_into(folder: Path, target: Target) -> list[Path]:
-    """Write the artefact of each contract into a folder; about 4 s. Raises DoesNotCompile."""
+    """Write each contract's artefact into a directory, which takes about 4 s. Raise DoesNotCompile on errors."""
     node = Path(ROOT_DIR) / "bin" / "node"
     command = [str(node), str(PACKAGES / "compile.mjs"), str(PACKAGES), str(target.sources), str(folder), target.name]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

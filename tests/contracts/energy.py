@@ -1,4 +1,4 @@
-"""What the calls on TRON cost, in energy: each by itself, and those that pay also while USDT is as dear as it gets."""
+"""Energy costs of the calls on TRON. Payments are also measured at USDT's maximum dynamic energy factor."""
 
 from typing import Final
 
@@ -7,7 +7,7 @@ from node.tron.routers import PAUSE, call, reclaim
 from tests.contracts.tvm import DAY_S, DISBURSER, ISSUER, KYC_ROUTER, PAUSER, USDT, V0, VOLUNTEER, Tron, payment
 
 DEAR: Final = 34_000
-"""The factor that TRON's mainnet puts on its most used contract: 3.4 times the energy on top."""
+"""The factor that TRON mainnet applies to its most used contract: a surcharge of 3.4 times the energy."""
 
 
 def _transfer() -> dict[str, int]:
@@ -19,7 +19,7 @@ def _transfer() -> dict[str, int]:
 
 
 def _paying(router: Address, name: str, factor: int) -> dict[str, int]:
-    """To somebody who has none, and a day later to the same one; the router has paid others before."""
+    """Measure a payment to an empty account, and another to it a day later. The router has already paid others."""
     tron, dear = Tron(), ", USDT at its dearest" if factor else ""
     tron.pay(router, payment(0, DISBURSER))
     tron.now_s += DAY_S
@@ -33,7 +33,7 @@ def _paying(router: Address, name: str, factor: int) -> dict[str, int]:
 
 
 def energies() -> dict[str, int]:
-    """Of each call, by its name."""
+    """Return the energy cost of each call by name."""
     tron = Tron()
     return {
         **{f"{contract}, created": energy for contract, energy in tron.created.items()},

@@ -1,4 +1,4 @@
-"""What the calls of the contracts cost, in gas: a transaction each, in a world of its own."""
+"""Gas costs of the contract calls, each measured as one transaction on a separate chain."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final
@@ -152,5 +152,5 @@ CALLS: Final[Mapping[str, Callable[[], int]]] = {
 
 
 def measured() -> dict[str, int]:
-    """Of each call, by its name."""
+    """Return the gas cost of each call by name."""
     return {name: call() for name, call in CALLS.items()}

@@ -1,4 +1,6 @@
-"""The artefacts are what the pinned compiler makes of the sources, byte for byte, and calls cost what is committed."""
+"""The committed artefacts match the pinned compiler's output byte for byte, and the committed call costs are
+current.
+"""
 
 import hashlib
 import json
@@ -17,7 +19,7 @@ CODE_BYTES_MAX = 24_576  # EIP-170
 
 
 @pytest.mark.parametrize("target", [GENESIS, TRON], ids=lambda target: target.name)
-def test_the_artefacts_are_those_of_the_sources(tmp_path: Path, target: Target) -> None:
+def test_artefacts_match_compiled_sources(tmp_path: Path, target: Target) -> None:
     made = compile_into(tmp_path, target)
     assert {file.name for file in made} == {file.name for file in target.built.glob("*.json")}
     for file in made:
@@ -29,7 +31,7 @@ def test_the_artefacts_are_those_of_the_sources(tmp_path: Path, target: Target) 
     [(GENESIS, "prague", "code"), (TRON, "shanghai", "creation")],
     ids=["genesis", "tron"],
 )
-def test_an_artefact_says_what_it_was_made_of(target: Target, version: str, code: str) -> None:
+def test_artefact_records_its_settings_and_source_hashes(target: Target, version: str, code: str) -> None:
     for file in sorted(target.built.glob("*.json")):
         found = json.loads(file.read_text())
         assert found["contract"] == file.stem
@@ -41,6 +43,6 @@ def test_an_artefact_says_what_it_was_made_of(target: Target, version: str, code
             assert hashlib.sha256(path.read_bytes()).hexdigest() == digest
 
 
-def test_calls_cost_what_is_committed() -> None:
+def test_call_costs_match_committed_values() -> None:
     assert measured() == json.loads(GAS.read_text()), "./lucid contracts writes what they cost now"
     assert energies() == json.loads(ENERGY.read_text()), "./lucid contracts writes what they cost now"

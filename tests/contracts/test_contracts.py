@@ -1,4 +1,4 @@
-"""What the contracts of the genesis do, on py-evm at Prague: who may say what once, and what everybody can look up."""
+"""The genesis contracts on py-evm (Prague): access control, replay protection and views."""
 
 import pytest
 from eth_abi.packed import encode_packed
@@ -27,7 +27,7 @@ def world() -> World:
 # ------------------------------------------------------------------ LucidAnchors
 
 
-def test_a_session_is_opened_followed_and_closed_by_its_owner_alone(world: World) -> None:
+def test_only_owner_anchors_and_closes_opened_session(world: World) -> None:
     opened = world.send(OWNER, "LucidAnchors", "open", UUID, KEY, POLICY)
     assert opened.returned == (ID,)
     who = "0x" + OWNER.address.hex()
@@ -46,8 +46,8 @@ def test_a_session_is_opened_followed_and_closed_by_its_owner_alone(world: World
     assert world.ask("LucidAnchors", "sessionOf", ID) == (who, world.time - SLOT_S, True)
 
 
-def test_an_id_is_used_once_and_by_nobody_who_only_saw_it(world: World) -> None:
-    stolen = world.send(OTHER, "LucidAnchors", "open", UUID, KEY, POLICY)  # in the same block, before the owner's
+def test_session_id_cannot_be_reused_or_front_run(world: World) -> None:
+    stolen = world.send(OTHER, "LucidAnchors", "open", UUID, KEY, POLICY)  # in the same block, before the owner's call
     assert stolen.returned != (ID,)
     world.send(OWNER, "LucidAnchors", "open", UUID, KEY, POLICY)
     assert world.refusal(OWNER, "LucidAnchors", "open", UUID, KEY, bytes(32)) == ("SessionExists", (ID,))
@@ -57,7 +57,7 @@ def test_an_id_is_used_once_and_by_nobody_who_only_saw_it(world: World) -> None:
     assert world.refusal(OWNER, "LucidAnchors", "open", UUID, KEY, POLICY) == ("SessionExists", (ID,))
 
 
-def test_of_a_session_that_nobody_opened_nothing_can_be_said(world: World) -> None:
+def test_calls_for_unknown_session_revert(world: World) -> None:
     for call in (("head", ID, 0, bytes(32)), ("close", ID, bytes(32), bytes(32), 0, 0)):
         assert world.refusal(OWNER, "LucidAnchors", *call) == ("SessionUnknown", (ID,))
     with pytest.raises(Reverted, match="SessionUnknown"):
@@ -65,8 +65,8 @@ def test_of_a_session_that_nobody_opened_nothing_can_be_said(world: World) -> No
 
 
 @given(st.binary(min_size=20, max_size=20), st.binary(min_size=16, max_size=16), st.binary(min_size=32, max_size=32))
-def test_an_id_is_the_one_that_recordings_carry(owner: bytes, uuid: bytes, key: bytes) -> None:
-    """The recorder's own (consensus.ids), the contract's, and eth-abi's packing hashed."""
+def test_contract_session_id_matches_recorder(owner: bytes, uuid: bytes, key: bytes) -> None:
+    """Compare the contract with consensus.ids and with the hash of eth-abi's packed encoding."""
     found = World().ask("LucidAnchors", "idOf", owner, uuid, key)
     packed = encode_packed(["address", "bytes16", "bytes32"], ["0x" + owner.hex(), uuid, key])
     assert found == session_id(Address(owner), uuid, key) == keccak256(packed)
@@ -89,19 +89,19 @@ def committed(*numbers: int) -> tuple[Told, ...]:
     )
 
 
-def test_chunks_are_committed_to_in_their_order_by_the_owner_of_their_session(world: World) -> None:
+def test_owner_commits_chunks_in_order(world: World) -> None:
     world.send(OWNER, "LucidAnchors", "open", UUID, KEY, POLICY)
     done = world.send(OWNER, "LucidChunkStore", "commit", ID, 0, [chunk(1), chunk(2)])
     assert done.events == committed(1, 2)
-    for first in (0, 1, 3):  # what is sent again, or too soon, is refused
+    for first in (0, 1, 3):  # repeated and premature commits revert
         assert world.refusal(OWNER, "LucidChunkStore", "commit", ID, first, [chunk(3)]) == ("OutOfOrder", (ID, 2))
     world.send(OWNER, "LucidAnchors", "close", ID, bytes(32), bytes(32), 3, 0)
-    last = world.send(OWNER, "LucidChunkStore", "commit", ID, 2, [chunk(3)])  # the close cuts a last one
+    last = world.send(OWNER, "LucidChunkStore", "commit", ID, 2, [chunk(3)])  # closing a session seals one last chunk
     assert last.events == committed(3)
     assert world.ask("LucidChunkStore", "committed", ID) == 3
 
 
-def test_nobody_commits_for_another_or_for_nothing(world: World) -> None:
+def test_commit_reverts_for_unknown_session_non_owner_or_no_chunks(world: World) -> None:
     assert world.refusal(OWNER, "LucidChunkStore", "commit", ID, 0, [chunk(1)]) == ("SessionUnknown", (ID,))
     world.send(OWNER, "LucidAnchors", "open", UUID, KEY, POLICY)
     who = "0x" + OWNER.address.hex()
@@ -117,7 +117,7 @@ def committed_to(world: World, count: int) -> None:
         world.send(OWNER, "LucidChunkStore", "commit", ID, first, batch)
 
 
-def test_a_holder_says_which_replicas_it_holds_and_says_it_itself(world: World) -> None:
+def test_hold_emits_replica_bitmap_with_sender_as_holder(world: World) -> None:
     committed_to(world, 300)
     who = "0x" + OTHER.address.hex()
     for first, bits, replica in ((0, 1, 0), (299, 1, 2), (44, 2**255, 1), (0, 2**256 - 1, 2), (290, 2**9 + 4, 0)):
@@ -126,7 +126,7 @@ def test_a_holder_says_which_replicas_it_holds_and_says_it_itself(world: World) 
         assert done.events == (Told("ChunksHeld", said),)
 
 
-def test_whoever_checked_a_holder_says_what_it_found(world: World) -> None:
+def test_probe_emits_result_with_sender_as_prober(world: World) -> None:
     committed_to(world, 3)
     said = {"session": ID, "holder": "0x" + OWNER.address.hex(), "prober": "0x" + OTHER.address.hex()}
     for number, replica, available in ((0, 0, True), (2, 2, False)):
@@ -135,14 +135,14 @@ def test_whoever_checked_a_holder_says_what_it_found(world: World) -> None:
         assert done.events == (Told("ChunkProbed", said | found),)
 
 
-def test_nothing_is_said_of_chunks_or_replicas_that_are_not_there(world: World) -> None:
+def test_hold_and_probe_revert_for_unknown_chunk_or_replica(world: World) -> None:
     def held(first: int, bits: int, replica: int = 0) -> tuple[str, tuple[object, ...]]:
         return world.refusal(OTHER, "LucidChunkStore", "hold", ID, first, bits, replica)
 
     def probed(number: int, replica: int = 0) -> tuple[str, tuple[object, ...]]:
         return world.refusal(OTHER, "LucidChunkStore", "probe", ID, number, replica, OWNER.address, True)
 
-    assert held(0, 1) == probed(0) == ("NotCommitted", (ID, 0))  # of a session that nobody opened
+    assert held(0, 1) == probed(0) == ("NotCommitted", (ID, 0))  # the session is not open yet
     committed_to(world, 3)
     for first, bits in (
         (0, 8),
@@ -170,14 +170,14 @@ def key(name: str) -> bytes:
     return name.encode().ljust(32, b"\0")
 
 
-BOUNDS = {  # of those that are bounded
+BOUNDS = {  # (default, minimum, maximum) of the bounded keys
     "slotTimeoutMs": (5_000, 1_000, 10_000),
     "cooldownSlots": (16, 8, 64),
     "leaderWindowDays": (7, 3, 14),
 }
 
 
-def test_every_key_has_a_usual_value_within_its_bounds(world: World) -> None:
+def test_every_key_has_default_within_bounds(world: World) -> None:
     keys = world.ask("ParamRegistry", "keys")
     assert len({*keys}) == 8
     for name in keys:
@@ -188,7 +188,7 @@ def test_every_key_has_a_usual_value_within_its_bounds(world: World) -> None:
         assert world.ask("ParamRegistry", "boundsOf", key(name)) == bounds
 
 
-def test_only_governance_changes_a_value_and_within_its_bounds(world: World) -> None:
+def test_only_governance_sets_values_and_only_within_bounds(world: World) -> None:
     name = key("cooldownSlots")
     assert world.refusal(OWNER, "ParamRegistry", "set", name, 20) == ("NotGovernance", ())
     for value in (8, 64, 0x10):
@@ -209,7 +209,7 @@ def test_only_governance_changes_a_value_and_within_its_bounds(world: World) -> 
 # ------------------------------------------------------------------ EligibilityManager
 
 
-def test_who_is_eligible_has_one_vote_from_then_on_and_what_was_stays(world: World) -> None:
+def test_eligible_node_has_one_vote_and_history_is_preserved(world: World) -> None:
     nodes = [one.address for one in ACCOUNTS[:3]]
     assert world.refusal(OWNER, "EligibilityManager", "setEligible", nodes, [True] * 3) == ("NotOracle", ())
     done = world.act("EligibilityManager", "WorkCreditsOracle", "setEligible", nodes, [True, True, False])
@@ -229,7 +229,7 @@ def test_who_is_eligible_has_one_vote_from_then_on_and_what_was_stays(world: Wor
         world.ask("EligibilityManager", "getPastVotes", nodes[0], world.block)
 
 
-def test_a_vote_is_nobody_elses(world: World) -> None:
+def test_votes_cannot_be_delegated(world: World) -> None:
     assert world.ask("EligibilityManager", "delegates", OWNER.address) == "0x" + OWNER.address.hex()
     assert world.refusal(OWNER, "EligibilityManager", "delegate", OTHER.address) == ("NoDelegation", ())
     signed = (OTHER.address, 0, 2**64, 27, bytes(32), bytes(32))
@@ -241,7 +241,7 @@ def test_a_vote_is_nobody_elses(world: World) -> None:
 # ------------------------------------------------------------------ LucidToken
 
 
-def test_lucid_is_minted_by_the_minter_alone_and_past_balances_can_be_looked_up(world: World) -> None:
+def test_only_minter_mints_and_past_balances_are_queryable(world: World) -> None:
     assert (world.ask("LucidToken", "name"), world.ask("LucidToken", "symbol")) == ("Lucid", "LUCID")
     assert world.refusal(OWNER, "LucidToken", "mint", OWNER.address, 1) == ("NotMinter", ())
     world.act("LucidToken", "RewardMinter", "mint", OWNER.address, 50)
@@ -261,7 +261,7 @@ def test_lucid_is_minted_by_the_minter_alone_and_past_balances_can_be_looked_up(
 # ------------------------------------------------------------------ SignerRegistry
 
 
-def test_three_signers_are_rotated_by_governance_and_are_three(world: World) -> None:
+def test_only_governance_rotates_three_distinct_signers(world: World) -> None:
     three = [one.address for one in ACCOUNTS[:3]]
     assert world.ask("SignerRegistry", "THRESHOLD") == 2
     assert world.refusal(OWNER, "SignerRegistry", "rotate", three) == ("NotGovernance", ())
@@ -279,6 +279,6 @@ def test_three_signers_are_rotated_by_governance_and_are_three(world: World) -> 
     assert world.ask("SignerRegistry", "generation") == 1
 
 
-def test_no_contract_is_where_another_is_and_none_takes_coins(world: World) -> None:
+def test_contract_addresses_are_distinct_and_prefixed(world: World) -> None:
     assert len({*PLACES.values()}) == len(PLACES)
     assert all(place.startswith(b"Lucid") and len(place) == 20 for place in PLACES.values())

@@ -1,6 +1,4 @@
-"""What nodes vote on is done after its delay if enough of them were for it, once; and nothing else is, by anybody,
-ever.
-"""
+"""Governance: a proposal with quorum and majority executes once, after its delay, and nothing else ever executes."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -34,14 +32,14 @@ class State(IntEnum):
 
 
 class Call(NamedTuple):
-    """What is proposed, and why."""
+    """A proposed call and its description."""
 
     target: bytes
     data: bytes
     description: str = "because"
 
     def by(self, proposer: Account) -> tuple[bytes, bytes, bytes, bytes]:
-        """What `execute` and `idOf` take."""
+        """Return the arguments for `execute` and `idOf`."""
         return self.target, self.data, proposer.address, keccak256(self.description.encode())
 
 
@@ -98,10 +96,10 @@ def cooldown(world: World) -> int:
     return value
 
 
-# ------------------------------------------------------------------ the way of a proposal
+# ------------------------------------------------------------------ proposal lifecycle
 
 
-def test_a_proposal_is_voted_on_waits_and_is_executed_by_anybody_once(world: World) -> None:
+def test_passed_proposal_is_executable_once_by_anyone_after_delay(world: World) -> None:
     call, proposer = setting(20), NODES[0]
     proposal, who = named(call, proposer), "0x" + proposer.address.hex()
     made = world.send(proposer, "Governance", "propose", *call)
@@ -112,7 +110,7 @@ def test_a_proposal_is_voted_on_waits_and_is_executed_by_anybody_once(world: Wor
     cast = world.send(NODES[1], "Governance", "vote", proposal, FOR)  # in the same block
     voter = "0x" + NODES[1].address.hex()
     assert cast.events == (Told("VoteCast", {"proposal": proposal, "voter": voter, "support": FOR}),)
-    world.pass_blocks(VOTING - 1)  # the last block of the vote
+    world.pass_blocks(VOTING - 1)  # the last block of the voting period
     vote(world, proposal, AGAINST, NODES[2])
     vote(world, proposal, FOR, NODES[3])
     vote(world, proposal, ABSTAIN, NODES[4])
@@ -138,12 +136,12 @@ def test_a_proposal_is_voted_on_waits_and_is_executed_by_anybody_once(world: Wor
         world.pass_blocks(passed)
 
 
-def test_times_are_three_days_two_and_fourteen_of_blocks_of_120_s(world: World) -> None:
+def test_periods_are_three_two_and_fourteen_days_at_120_s_blocks(world: World) -> None:
     days = [world.ask("Governance", name) * 120 / 86_400 for name in ("VOTING", "DELAY", "EXECUTION")]
     assert days == [3, 2, 14]
 
 
-def test_signers_are_rotated_by_a_vote(world: World) -> None:
+def test_signers_are_rotated_by_vote(world: World) -> None:
     call = rotating(THREE)
     vote(world, propose(world, NODES[4], call), FOR, *NODES[:3])
     world.pass_blocks(VOTING + DELAY)
@@ -151,7 +149,7 @@ def test_signers_are_rotated_by_a_vote(world: World) -> None:
     assert world.ask("SignerRegistry", "signers") == tuple("0x" + one.hex() for one in THREE)
 
 
-def test_what_nobody_executes_within_fourteen_days_is_never_done(world: World) -> None:
+def test_unexecuted_proposal_expires_after_fourteen_days(world: World) -> None:
     last, late = setting(20), setting(21)
     for proposer, call in ((NODES[0], last), (NODES[1], late)):
         vote(world, propose(world, proposer, call), FOR, *NODES[:3])
@@ -166,7 +164,7 @@ def test_what_nobody_executes_within_fourteen_days_is_never_done(world: World) -
     assert cooldown(world) == 20
 
 
-def test_what_the_target_refuses_is_not_done_and_expires(world: World) -> None:
+def test_proposal_reverted_by_target_stays_ready_until_it_expires(world: World) -> None:
     calls = {
         "OutOfBounds": setting(65),
         "UnknownKey": Call(PARAMS, encoded("ParamRegistry", "set", b"gasLimit".ljust(32, b"\0"), 1)),
@@ -184,10 +182,10 @@ def test_what_the_target_refuses_is_not_done_and_expires(world: World) -> None:
     assert state(world, named(calls["OutOfBounds"], NODES[0])) == State.EXPIRED
 
 
-# ------------------------------------------------------------------ who, and what
+# ------------------------------------------------------------------ access control
 
 
-def test_only_who_was_eligible_in_the_block_before_proposes_and_votes(world: World) -> None:
+def test_proposing_and_voting_require_eligibility_at_snapshot_block(world: World) -> None:
     late, gone = NODES[5], NODES[0]
     elect(world, [late])
     elect(world, [gone], eligible=False)
@@ -204,7 +202,7 @@ def test_only_who_was_eligible_in_the_block_before_proposes_and_votes(world: Wor
     propose(world, late, setting(20))
 
 
-def test_a_vote_is_given_once_and_to_one_of_three(world: World) -> None:
+def test_voter_votes_once_with_one_of_three_options(world: World) -> None:
     proposal = propose(world, NODES[0], setting(20))
     for voter, support in ((NODES[0], FOR), (NODES[1], AGAINST), (NODES[2], ABSTAIN)):
         assert not world.ask("Governance", "hasVoted", proposal, voter.address)
@@ -237,14 +235,14 @@ def test_a_vote_is_given_once_and_to_one_of_three(world: World) -> None:
         Call(bytes(20), setting(20).data),
     ],
 )
-def test_nothing_else_can_be_proposed(world: World, call: Call) -> None:
+def test_call_outside_allowlist_cannot_be_proposed(world: World, call: Call) -> None:
     assert world.refusal(NODES[0], "Governance", "propose", *call) == ("NotAllowed", ("0x" + call.target.hex(),))
 
 
-def test_an_account_has_one_proposal_that_is_voted_on(world: World) -> None:
+def test_account_has_at_most_one_active_proposal(world: World) -> None:
     first, other = setting(20), setting(21)
     proposal = propose(world, NODES[0], first)
-    propose(world, NODES[1], first)  # of another account's, the same call is another proposal
+    propose(world, NODES[1], first)  # the same call from another account is a separate proposal
     for call in (first, other):
         assert world.refusal(NODES[0], "Governance", "propose", *call) == ("OpenAlready", (proposal,))
     world.pass_blocks(VOTING - 1)
@@ -255,7 +253,7 @@ def test_an_account_has_one_proposal_that_is_voted_on(world: World) -> None:
     propose(world, NODES[0], first._replace(description="because, again"))
 
 
-def test_of_a_proposal_that_nobody_made_nothing_can_be_said_or_done(world: World) -> None:
+def test_calls_for_unknown_proposal_revert(world: World) -> None:
     call, proposer = setting(20), NODES[0]
     vote(world, propose(world, proposer, call), FOR, *NODES[:5])
     world.pass_blocks(VOTING + DELAY)
@@ -276,7 +274,7 @@ def test_of_a_proposal_that_nobody_made_nothing_can_be_said_or_done(world: World
     execute(world, proposer, call)
 
 
-# ------------------------------------------------------------------ what carries
+# ------------------------------------------------------------------ quorum and majority
 
 
 @pytest.mark.parametrize(
@@ -287,7 +285,7 @@ def test_of_a_proposal_that_nobody_made_nothing_can_be_said_or_done(world: World
         (1, 0, 0, 1, False),
         (2, 0, 1, 0, True),
         (2, 1, 1, 0, False),
-        (3, 0, 1, 0, False),  # a third is too few
+        (3, 0, 1, 0, False),  # exactly one third is not a quorum
         (3, 0, 1, 1, True),
         (3, 1, 2, 0, True),
         (3, 2, 1, 0, False),
@@ -298,12 +296,12 @@ def test_of_a_proposal_that_nobody_made_nothing_can_be_said_or_done(world: World
         (6, 4, 2, 0, False),
         (6, 2, 2, 2, False),
         (6, 2, 3, 1, True),
-        (7, 1, 2, 0, False),  # those against do not make it carry
+        (7, 1, 2, 0, False),  # votes against do not count towards the quorum
         (7, 2, 3, 0, True),
         (7, 0, 2, 1, True),
     ],
 )
-def test_more_than_a_third_are_for_it_or_abstain_and_more_for_it_than_against(
+def test_proposal_needs_quorum_above_a_third_and_majority(
     eligible: int, against: int, in_favour: int, abstaining: int, carried: bool
 ) -> None:
     world = with_voters(eligible)
@@ -311,7 +309,7 @@ def test_more_than_a_third_are_for_it_or_abstain_and_more_for_it_than_against(
     supports = [AGAINST] * against + [FOR] * in_favour + [ABSTAIN] * abstaining
     for voter, support in zip(NODES, supports, strict=False):
         vote(world, proposal, support, voter)
-    elect(world, NODES, eligible=False)  # who is eligible later does not matter
+    elect(world, NODES, eligible=False)  # later eligibility changes have no effect
     world.pass_blocks(VOTING)
     assert state(world, proposal) == (State.LOCKED if carried else State.DEFEATED)
     world.pass_blocks(DELAY)
@@ -323,28 +321,30 @@ def test_more_than_a_third_are_for_it_or_abstain_and_more_for_it_than_against(
     assert cooldown(world) == (20 if carried else USUAL)
 
 
-# ------------------------------------------------------------------ all of it, in any order
+# ------------------------------------------------------------------ model-based tests
 
 
 class Ballot(NamedTuple):
-    """A proposal as the rules have it."""
+    """A proposal in the reference model."""
 
     call: Call
     proposer: int
     began: int
     roll: frozenset[int]
-    """Who was eligible in the block before."""
+    """The nodes that were eligible in the preceding block."""
     given: dict[int, int]
 
 
 class Model:
-    """The rules in Python, beside a world: what is done to both has to come to the same."""
+    """A Python model of the governance rules that applies each operation to the contract too and compares the
+    results.
+    """
 
     def __init__(self) -> None:
         self.world = World()
         self.eligible: frozenset[int] = frozenset()
         self.before: frozenset[int] = frozenset()
-        """In the block before."""
+        """The nodes that were eligible in the previous block."""
         self.ballots: list[Ballot] = []
         self.done: list[int] = []
         self.value = USUAL
@@ -417,8 +417,10 @@ GIVEN: Final = st.tuples(st.integers(0, 4), st.sampled_from([FOR, FOR, FOR, ABST
 
 @given(st.data())
 @settings(max_examples=examples(100))
-def test_whatever_is_done_the_rules_hold(data: st.DataObject) -> None:
-    """Never executed without quorum, majority and delay, and once; a vote counts once; one proposal at a time."""
+def test_random_operations_match_model(data: st.DataObject) -> None:
+    """Execution needs quorum, majority and delay, and happens once; votes count once; one proposal is active at a
+    time.
+    """
     model = Model()
     for node in range(data.draw(st.integers(1, 4))):
         model.elect(node)
@@ -439,9 +441,7 @@ def test_whatever_is_done_the_rules_hold(data: st.DataObject) -> None:
 
 
 def walked(seed: int, steps: int) -> Counter[tuple[str, State]]:
-    """A walk in which time stops at the edges of what is allowed; what was tried how often, of proposals in which
-    state.
-    """
+    """Run a random walk whose time steps hit the period boundaries; count the attempts by move and proposal state."""
     model, rng, tried = Model(), Random(seed), Counter[tuple[str, State]]()
     for node in rng.sample(range(5), rng.randint(2, 5)):
         model.elect(node)
@@ -454,7 +454,7 @@ def walked(seed: int, steps: int) -> Counter[tuple[str, State]]:
             model.propose(rng.randrange(5), rng.randint(8, 64))
         elif move == "pass":
             model.pass_blocks(rng.choice((1, 1, VOTING - 1, VOTING, DELAY - 1, DELAY, EXECUTION - 1, EXECUTION)))
-            model.check()  # what came of all moves since: whether a move may be made is asserted with it
+            model.check()  # checks the cumulative state; each move asserts its own validity
         elif model.ballots and move in ("vote", "execute"):
             which = rng.randrange(max(0, len(model.ballots) - 3), len(model.ballots))
             tried[move, model.state(model.ballots[which])] += 1
@@ -466,7 +466,7 @@ def walked(seed: int, steps: int) -> Counter[tuple[str, State]]:
     return tried
 
 
-def test_on_long_walks_the_rules_hold_and_all_is_tried_in_every_state() -> None:
-    """The seeds are fixed, so that what they reach can be asked for: a walk that no longer gets there tests nothing."""
+def test_long_random_walks_match_model_and_cover_every_state() -> None:
+    """Fixed seeds allow asserting the coverage, because a walk that stops reaching a state no longer tests it."""
     tried = sum((walked(seed, 150) for seed in (0, 2, 4, 5, 6)), Counter[tuple[str, State]]())
     assert min(tried[move, state] for move in ("vote", "execute") for state in State) >= 3

@@ -1,4 +1,4 @@
-"""What the consensus told a block is minted, committed and enrolled by whoever shows it, once; and nothing else is."""
+"""Anyone can mint, commit or enrol once with a proof of a block's consensus facts, and never without one."""
 
 from collections.abc import Sequence
 from typing import Any, Final
@@ -34,7 +34,7 @@ PAYEES: Final = [Address(node.address) for node in NODES]
 NO_LIST: Final = ListCommitment(0, list_root([]), 0)
 NOTHING: Final = Facts(Digest(b"b" * 32), BlockReward(0, NOBODY, 0), NO_LIST, NO_LIST)
 RING: Final = 8_191
-"""Roots that EIP-4788 keeps."""
+"""The number of roots that EIP-4788 retains."""
 
 
 def shown(account: bytes) -> str:
@@ -56,15 +56,15 @@ def rewarding(slot: int, payee: Address = PAYEES[0], amount: int = 7) -> Facts:
 
 
 def minting(world: World, facts: Facts) -> tuple[Any, ...]:
-    """A call that mints what a block was told, and is told now."""
+    """Start a block with `facts` and return the call that mints their reward."""
     return "RewardMinter", "mint", *facts.reward, world.tell(facts), facts_proof(facts, REWARD)
 
 
-def test_the_minter_knows_the_bound_of_the_consensus(world: World) -> None:
+def test_minter_slot_maximum_matches_consensus(world: World) -> None:
     assert world.ask("RewardMinter", "SLOT_MAX") == SLOT_MAX
 
 
-def test_a_reward_is_minted_by_anybody_in_the_block_that_was_told_of_it_or_later(world: World) -> None:
+def test_anyone_can_mint_reward_in_its_block_or_later(world: World) -> None:
     first = minting(world, rewarding(9, PAYEES[0], 50))
     done = world.send(ANYBODY, *first)
     minted = Told("RewardMinted", {"slot": 9, "payee": shown(PAYEES[0]), "amount": 50})
@@ -81,7 +81,7 @@ def test_a_reward_is_minted_by_anybody_in_the_block_that_was_told_of_it_or_later
     assert world.ask("LucidToken", "totalSupply") == 51 * LUCID
 
 
-def test_a_slot_is_minted_once_whatever_other_blocks_were_told(world: World) -> None:
+def test_slot_is_minted_only_once(world: World) -> None:
     slots = (0, 1, 127, 128, 255, 256, 257, 2**256 - 1)
     for done, slot in enumerate(slots):
         assert [world.ask("RewardMinter", "minted", one) for one in slots] == [at < done for at in range(len(slots))]
@@ -95,7 +95,7 @@ def test_a_slot_is_minted_once_whatever_other_blocks_were_told(world: World) -> 
     assert not world.ask("RewardMinter", "minted", 2)
 
 
-def test_nothing_is_minted_that_no_block_was_told(world: World) -> None:
+def test_mint_without_valid_proof_reverts(world: World) -> None:
     facts = rewarding(9, PAYEES[0], 7)
     _, _, slot, payee, amount, time, proof = minting(world, facts)
     other = world.tell(rewarding(10, PAYEES[0], 7))
@@ -120,13 +120,13 @@ def test_nothing_is_minted_that_no_block_was_told(world: World) -> None:
     world.send(ANYBODY, "RewardMinter", "mint", slot, payee, amount, time, proof)
 
 
-def test_what_a_block_was_told_can_be_shown_until_its_root_is_overwritten(world: World) -> None:
+def test_proof_expires_when_its_root_is_overwritten(world: World) -> None:
     call = minting(world, rewarding(9))
     world.pass_blocks(RING)
     assert world.refusal(ANYBODY, *call) == ("NoBlockAt", (call[5],))
 
 
-def test_no_slot_mints_nothing_for_nobody_or_above_the_bound_whatever_a_block_was_told(world: World) -> None:
+def test_zero_payee_zero_amount_or_excess_amount_reverts_despite_proof(world: World) -> None:
     for facts in (rewarding(9, NOBODY, 7), rewarding(9, PAYEES[0], 0), rewarding(9, NOBODY, 0)):
         assert world.refusal(ANYBODY, *minting(world, facts)) == ("NothingToMint", (9,))
     for amount in (51, 2**256 - 1):
@@ -140,12 +140,12 @@ MINTINGS = st.lists(
     min_size=1,
     max_size=12,
 )
-"""Slot, payee, amount, and which of the calls before, if any, is sent again."""
+"""Steps of (slot, payee, amount, which earlier call to replay, if any)."""
 
 
 @given(MINTINGS)
 @settings(max_examples=examples(200))
-def test_there_is_as_much_lucid_as_distinct_slots_minted(steps: list[tuple[int, int, int, int]]) -> None:
+def test_total_supply_equals_rewards_of_distinct_minted_slots(steps: list[tuple[int, int, int, int]]) -> None:
     world, paid, sent = World(), dict[int, tuple[Address, int]](), list[tuple[Any, ...]]()
     for slot, payee, amount, again in steps:
         call = sent[-again] if 0 < again <= len(sent) else minting(world, rewarding(slot, PAYEES[payee], amount))
@@ -178,7 +178,7 @@ def committing(world: World, facts: Facts) -> tuple[Any, ...]:
 CREDITED: Final = {account: 1_000 * at for at, account in enumerate(PAYEES)}
 
 
-def test_an_hours_credits_are_committed_once_and_each_can_be_shown(world: World) -> None:
+def test_epoch_credits_are_committed_once_and_each_is_provable(world: World) -> None:
     facts = of_hour(3, CREDITED)
     root, count = facts.credits.root, len(PAYEES)
     call = committing(world, facts)
@@ -206,7 +206,7 @@ def test_an_hours_credits_are_committed_once_and_each_can_be_shown(world: World)
     assert world.ask("WorkCreditsOracle", "creditsRoot", 3) == root
 
 
-def test_nothing_is_committed_that_no_block_was_told(world: World) -> None:
+def test_commit_without_valid_proof_reverts(world: World) -> None:
     facts = of_hour(3, CREDITED)._replace(voters=ListCommitment(4, Digest(b"v" * 32), 5))
     _, _, hour, root, count, time, proof = committing(world, facts)
     for said in (
@@ -214,7 +214,7 @@ def test_nothing_is_committed_that_no_block_was_told(world: World) -> None:
         (hour, b"v" * 32, count, time, proof),
         (hour, root, count + 1, time, proof),
         (hour, root, count, time, proof[::-1]),
-        (*facts.voters, time, facts_proof(facts, VOTERS)),  # a list, but not of credits
+        (*facts.voters, time, facts_proof(facts, VOTERS)),  # the voter list instead of the credits
         (*facts.voters, time, proof),
     ):
         assert world.refusal(ANYBODY, "WorkCreditsOracle", "commit", *said) == ("NotAFact", (CREDITS, time))
@@ -222,14 +222,14 @@ def test_nothing_is_committed_that_no_block_was_told(world: World) -> None:
     assert world.refusal(ANYBODY, "WorkCreditsOracle", "commit", *unknown) == ("NoBlockAt", (time + SLOT_S,))
     rootless = facts._replace(credits=ListCommitment(3, Digest(bytes(32)), 0))
     assert world.refusal(ANYBODY, *committing(world, rootless)) == ("NoList", ())
-    world.send(ANYBODY, *committing(world, of_hour(3, {})))  # an HOUR without credits is an HOUR
+    world.send(ANYBODY, *committing(world, of_hour(3, {})))  # an epoch without credits can be committed
     assert not world.ask("WorkCreditsOracle", "hasCredits", 3, PAYEES[0], 0, 0, 0, [])
 
 
 @given(st.integers(1, 20), st.data())
 @settings(max_examples=examples(300))
-def test_the_chain_takes_the_proofs_that_the_consensus_does(count: int, data: st.DataObject) -> None:
-    """Proofs as they are made, and damaged ones; for the place and the count that they are for, and others."""
+def test_contract_accepts_same_proofs_as_reference(count: int, data: st.DataObject) -> None:
+    """Try valid and corrupt proofs, with the correct index and count and with others."""
     credited = {Address(keccak256(bytes([number]))[:20]): number for number in range(count)}
     facts, entries = of_hour(1, credited), credits_entries(credited)
     world = World()
@@ -257,7 +257,7 @@ def of_era(era: int, eligible: dict[Address, bool]) -> Facts:
 
 
 def enrolling(world: World, era: int, eligible: dict[Address, bool], accounts: Sequence[Address]) -> tuple[Any, ...]:
-    """A call that enrols some accounts, in that order, by what a block is told now."""
+    """Start a block with the voter list and return the call that enrols `accounts` in the given order."""
     facts, ordered = of_era(era, eligible), sorted(eligible)
     proofs = list_proofs(voters_entries(eligible))
     places = [ordered.index(account) for account in accounts]
@@ -270,7 +270,7 @@ def votes(world: World) -> list[int]:
     return [world.ask("EligibilityManager", "getVotes", account) for account in PAYEES]
 
 
-def test_whoever_shows_it_makes_nodes_eligible_and_no_longer_so(world: World) -> None:
+def test_anyone_with_proof_can_grant_and_revoke_eligibility(world: World) -> None:
     listed = dict.fromkeys(PAYEES[:4], True) | {PAYEES[4]: False}
     done = world.send(ANYBODY, *enrolling(world, 5, listed, PAYEES[:3]))
     changed = [Told("EligibilityChanged", {"node": shown(node), "eligible": True}) for node in PAYEES[:3]]
@@ -280,11 +280,11 @@ def test_whoever_shows_it_makes_nodes_eligible_and_no_longer_so(world: World) ->
     world.send(NODES[3], *enrolling(world, 5, listed, [PAYEES[3], PAYEES[4]]))
     assert votes(world) == [1, 1, 1, 1, 0, 0, 0]
     world.send(ANYBODY, *enrolling(world, 6, {PAYEES[0]: False, PAYEES[1]: True}, PAYEES[:2]))
-    assert votes(world) == [0, 1, 1, 1, 0, 0, 0]  # who is not in a list stays as he was
+    assert votes(world) == [0, 1, 1, 1, 0, 0, 0]  # unlisted accounts are unchanged
     assert [world.ask("WorkCreditsOracle", "takenFrom", one) for one in PAYEES[:6]] == [7, 7, 6, 6, 6, 0]
 
 
-def test_an_entry_is_taken_once_an_era_and_never_of_an_older_one(world: World) -> None:
+def test_entry_applies_once_per_era_and_never_from_older_era(world: World) -> None:
     world.send(ANYBODY, *enrolling(world, 5, {PAYEES[0]: True, PAYEES[1]: False}, PAYEES[:2]))
     for era, listed in ((4, False), (5, False), (0, False), (5, True)):
         done = world.send(ANYBODY, *enrolling(world, era, {PAYEES[0]: listed}, PAYEES[:1]))
@@ -292,7 +292,7 @@ def test_an_entry_is_taken_once_an_era_and_never_of_an_older_one(world: World) -
     mixed = world.send(
         ANYBODY, *enrolling(world, 4, dict.fromkeys(PAYEES[:4], True), [PAYEES[at] for at in (0, 2, 1, 3)])
     )
-    assert mixed.events[-1].said["taken"] == 2  # older entries do not stop the others
+    assert mixed.events[-1].said["taken"] == 2  # stale entries do not block the others
     assert votes(world) == [1, 0, 1, 1, 0, 0, 0]
     twice = enrolling(world, 7, {PAYEES[0]: False, PAYEES[5]: True}, [PAYEES[5], PAYEES[5], PAYEES[0]])
     assert world.send(ANYBODY, *twice).events[-1].said["taken"] == 2
@@ -301,8 +301,8 @@ def test_an_entry_is_taken_once_an_era_and_never_of_an_older_one(world: World) -
     assert world.ask("EligibilityManager", "getPastTotalSupply", world.block - 1) == 3
 
 
-def test_entries_that_are_passed_over_are_entries_of_nobody(world: World) -> None:
-    """Not even of the address of zeros, which the words that they leave free would name."""
+def test_skipped_entries_affect_no_account(world: World) -> None:
+    """This includes the zero address, which the unused array elements would otherwise denote."""
     listed = {NOBODY: True, PAYEES[0]: True, PAYEES[1]: True}
     world.send(ANYBODY, *enrolling(world, 5, listed, [*listed]))
     again = world.send(ANYBODY, *enrolling(world, 5, listed, [*listed]))
@@ -310,7 +310,7 @@ def test_entries_that_are_passed_over_are_entries_of_nobody(world: World) -> Non
     assert world.ask("EligibilityManager", "getVotes", NOBODY) == 1
 
 
-def test_nobody_is_enrolled_by_anything_else(world: World) -> None:
+def test_enrol_without_valid_proofs_reverts(world: World) -> None:
     listed = {account: at < 4 for at, account in enumerate(PAYEES)}
     contract, function, *fact, entries, proofs = enrolling(world, 5, listed, PAYEES[:5])
     era, root, count, time, proof = fact
@@ -336,15 +336,15 @@ def test_nobody_is_enrolled_by_anything_else(world: World) -> None:
         ((place, account, eligible), proofs[0]),
     ):
         assert refused(*fact, [*entries[:-1], false], [*proofs[:-1], its]) == ("NotListed", (false[0],))
-    assert votes(world) == [0] * 7  # not even those before the one that was wrong
+    assert votes(world) == [0] * 7  # the entries before the invalid one are reverted too
     world.send(ANYBODY, contract, function, *fact, entries, proofs)
     assert votes(world) == [1, 1, 1, 1, 0, 0, 0]
 
 
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(1, 127), st.integers(0, 127)), min_size=1, max_size=6))
 @settings(max_examples=examples(75))
-def test_each_account_is_as_the_latest_era_of_its_entries_said(steps: list[tuple[int, int, int]]) -> None:
-    """ERA, who is listed and who of them is eligible, as bits."""
+def test_eligibility_follows_latest_era_of_each_account(steps: list[tuple[int, int, int]]) -> None:
+    """Each step is an era, a bitmask of the listed accounts and a bitmask of the eligible ones."""
     world, newest = World(), dict[Address, tuple[int, bool]]()
     for era, listed, eligible in steps:
         said = {one: bool(eligible >> at & 1) for at, one in enumerate(PAYEES) if listed >> at & 1}

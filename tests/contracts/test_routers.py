@@ -1,5 +1,5 @@
-"""The routers on TRON's machine: every rule holds and refuses, whatever the order of calls; Python spells what the
-contracts read.
+"""Payout routers on the TRON VM: every rule holds for any order of calls, and the Python encoders match the
+contracts.
 """
 
 import json
@@ -64,13 +64,13 @@ def refused(done: Any) -> str:
     return refusal(done.output)
 
 
-# ------------------------------------------------------------------ what is paid
+# ------------------------------------------------------------------ payments
 
 
 @BOTH
-def test_a_payment_arrives_and_is_told_although_usdt_says_false(tron: Tron, place: Address) -> None:
+def test_payment_succeeds_and_emits_event_although_usdt_returns_false(tron: Tron, place: Address) -> None:
     said = tron.send(ISSUER, USDT, call("transfer(address,uint256)", OTHER.address, 1))
-    assert (said.result, said.output) == ("SUCCESS", bytes(32))  # the quirk itself
+    assert (said.result, said.output) == ("SUCCESS", bytes(32))  # USDT returns false on success
     made = payment(1, amount=123_456_789)._replace(reason=PayoutReason.CORRECTION)
     done = tron.pay(place, made)
     assert done.result == "SUCCESS"
@@ -81,7 +81,7 @@ def test_a_payment_arrives_and_is_told_although_usdt_says_false(tron: Tron, plac
 
 
 @BOTH
-def test_an_id_is_paid_once_even_to_others_and_years_later(tron: Tron, place: Address) -> None:
+def test_payment_id_is_never_paid_twice(tron: Tron, place: Address) -> None:
     assert tron.pay(place, payment(1)).result == "SUCCESS"
     assert tron.ask(place, "paid(bytes32)", payment(1).id) == 1
     tron.now_s += 1_000 * DAY_S
@@ -90,7 +90,7 @@ def test_an_id_is_paid_once_even_to_others_and_years_later(tron: Tron, place: Ad
 
 
 @BOTH
-def test_caps_hold_for_a_payment_a_day_and_a_recipient_until_midnight(tron: Tron, place: Address) -> None:
+def test_payment_daily_and_recipient_caps_apply_until_midnight(tron: Tron, place: Address) -> None:
     assert refused(tron.pay(place, payment(1, amount=CAPS.payment + 1))).startswith(
         "1,000.000001 USDT is more than the router's cap of 1,000 USDT per payment: split the payment"
     )
@@ -110,7 +110,7 @@ def test_caps_hold_for_a_payment_a_day_and_a_recipient_until_midnight(tron: Tron
 
 
 @BOTH
-def test_the_pauser_alone_stops_payments_and_the_disburser_alone_pays_and_reclaims(tron: Tron, place: Address) -> None:
+def test_only_pauser_pauses_and_only_disburser_pays_and_reclaims(tron: Tron, place: Address) -> None:
     for who in (OTHER, DISBURSER, COMPLIANCE):
         assert "only the router's pauser" in refused(tron.send(who, place, PAUSE))
         assert "only the router's pauser" in refused(tron.send(who, place, UNPAUSE))
@@ -125,11 +125,11 @@ def test_the_pauser_alone_stops_payments_and_the_disburser_alone_pays_and_reclai
     assert tron.pay(place, payment(1)).result == "SUCCESS"
 
 
-# ------------------------------------------------------------------ what USDT can do
+# ------------------------------------------------------------------ USDT failure modes
 
 
 @BOTH
-def test_what_usdt_refuses_or_cuts_leaves_the_id_unpaid(tron: Tron, place: Address) -> None:
+def test_rejected_or_reduced_usdt_transfer_leaves_id_unpaid(tron: Tron, place: Address) -> None:
     def owner(function: str, *said: Any) -> None:
         assert tron.send(ISSUER, USDT, call(function, *said)).result == "SUCCESS"
 
@@ -146,7 +146,7 @@ def test_what_usdt_refuses_or_cuts_leaves_the_id_unpaid(tron: Tron, place: Addre
     )
     assert (
         tron.send(DISBURSER, place, reclaim(SUPPLY // 10 - 1)).result == "SUCCESS"
-    )  # a fee does not lock the money in
+    )  # a transfer fee does not block reclaiming
     owner("setParams(uint256,uint256)", 0, 0)
     assert "the router's balance is too low" in refused(tron.pay(place, payment(1)))
     assert tron.ask(place, "paid(bytes32)", payment(1).id) == tron.has(VOLUNTEER.address) == 0
@@ -154,7 +154,7 @@ def test_what_usdt_refuses_or_cuts_leaves_the_id_unpaid(tron: Tron, place: Addre
 
 
 @BOTH
-def test_whoever_is_frozen_is_paid_once_he_can_use_it(tron: Tron, place: Address) -> None:
+def test_payment_to_frozen_recipient_reverts_and_id_stays_usable(tron: Tron, place: Address) -> None:
     tron.send(ISSUER, USDT, call("addBlackList(address)", VOLUNTEER.address))
     assert tron.send(ISSUER, USDT, call("transfer(address,uint256)", VOLUNTEER.address, 1)).result == "SUCCESS"
     assert tron.send(VOLUNTEER, USDT, call("transfer(address,uint256)", OTHER.address, 1)).result == "REVERT"
@@ -162,7 +162,7 @@ def test_whoever_is_frozen_is_paid_once_he_can_use_it(tron: Tron, place: Address
     assert tron.pay(place, payment(1, OTHER)).result == "SUCCESS"
 
 
-def test_a_router_pays_neither_nothing_nor_itself(tron: Tron) -> None:
+def test_zero_amount_and_payment_to_router_revert(tron: Tron) -> None:
     assert refused(tron.pay(V0, payment(1, amount=0))) == "the amount of a payment must not be zero"
     assert "would receive only 0 USDT" in refused(tron.pay(V0, payment(1)._replace(to=V0)))
 
@@ -170,7 +170,7 @@ def test_a_router_pays_neither_nothing_nor_itself(tron: Tron) -> None:
 # ------------------------------------------------------------------ attestations
 
 
-def test_an_attestation_holds_for_one_payment_of_one_router_until_it_expires(tron: Tron) -> None:
+def test_attestation_is_bound_to_payment_and_router_and_expires(tron: Tron) -> None:
     right = payment(1)
     word = tron.attest(right)
 
@@ -199,7 +199,7 @@ def test_an_attestation_holds_for_one_payment_of_one_router_until_it_expires(tro
 # ------------------------------------------------------------------ creation
 
 
-def test_a_router_without_its_parties_is_not_created(tron: Tron) -> None:
+def test_router_creation_requires_token_and_all_roles(tron: Tron) -> None:
     who, nobody = OTHER.address, Address(bytes(20))
     for said in ((who, who, who), (USDT, nobody, who), (USDT, who, nobody)):
         done = tron.create(ISSUER, Address(keccak256(b"another")[12:]), routers.router(*said, CAPS))
@@ -208,7 +208,7 @@ def test_a_router_without_its_parties_is_not_created(tron: Tron) -> None:
     assert "a compliance key" in refused(tron.create(ISSUER, Address(keccak256(b"another")[12:]), code))
 
 
-def test_every_call_event_and_error_is_spelled_as_the_contracts_have_it() -> None:
+def test_error_and_event_signatures_match_contract_abis() -> None:
     def spelled(one: Mapping[str, Any]) -> str:
         return f"{one['name']}({','.join(part['type'] for part in one['inputs'])})"
 
@@ -219,13 +219,13 @@ def test_every_call_event_and_error_is_spelled_as_the_contracts_have_it() -> Non
 
 
 @given(st.binary(max_size=120))
-def test_any_refusal_has_words(output: bytes) -> None:
+def test_any_revert_output_yields_a_message(output: bytes) -> None:
     assert refusal(output)
     for error in routers._REFUSALS:
         assert refusal(keccak256(error.encode())[:4] + output)
 
 
-# ------------------------------------------------------------------ the law
+# ------------------------------------------------------------------ invariants
 
 PARTIES = [DISBURSER, PAUSER, OTHER]
 VOLUNTEERS = [party(f"volunteer {number}") for number in range(3)]
@@ -240,7 +240,7 @@ STEPS = st.one_of(
 
 
 class Books:
-    """What has to be true of a router after its calls, kept by hand."""
+    """A reference model of a router's state."""
 
     def __init__(self) -> None:
         self.got: dict[Address, int] = {}
@@ -249,7 +249,7 @@ class Books:
         self.paused = False
 
     def pays(self, day: int, number: int, to: Party, amount: int, caps: Caps) -> bool:
-        """Whether it has to pay that; it is noted then."""
+        """Return whether the router must accept a payment, and record it if so."""
         all_day, his = self.days.get((day, None), 0) + amount, self.days.get((day, to.address), 0) + amount
         fits = 0 < amount <= caps.payment and all_day <= caps.day and his <= caps.recipient
         if self.paused or number in self.ids or not fits:
@@ -262,7 +262,7 @@ class Books:
 
 @BOTH
 @given(steps=st.lists(STEPS, min_size=25, max_size=25), recipient=st.sampled_from([1_200, 2_000]))
-def test_no_order_of_calls_pays_twice_exceeds_a_cap_or_lets_money_out_another_way(
+def test_no_call_sequence_pays_twice_exceeds_cap_or_leaks_funds(
     place: Address, steps: list[Any], recipient: int
 ) -> None:
     caps = Caps(1_000, 2_000, recipient)
@@ -290,7 +290,7 @@ def test_no_order_of_calls_pays_twice_exceeds_a_cap_or_lets_money_out_another_wa
     assert tron.has(place) == SUPPLY // 10 - back - sum(books.got.values())
 
 
-def test_the_tests_are_on_the_chain_whose_id_the_contracts_see(tron: Tron) -> None:
+def test_attestation_digest_matches_contract_on_test_chain(tron: Tron) -> None:
     said = tron.send(
         OTHER, KYC_ROUTER, call("attestation(bytes32,address,uint256,bytes32,uint64)", *payment(1)[:3], KYC, 5)
     )

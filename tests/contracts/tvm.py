@@ -1,4 +1,4 @@
-"""TRON's machine with a token and the two routers on it, in memory: accounts that call, and time that passes."""
+"""An in-memory TRON VM with a token and both routers, test accounts and a settable clock."""
 
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
@@ -32,14 +32,14 @@ CAPS: Final = Caps(1_000_000_000, 2_000_000_000, 1_500_000_000)
 
 
 class Party(NamedTuple):
-    """Somebody with a key."""
+    """A test account with its secret key."""
 
     secret: bytes
     address: Address
 
 
 def party(name: str) -> Party:
-    """The same one for a name, each time."""
+    """Return the account derived from a name."""
     secret = keccak256(name.encode())
     return Party(secret, address_of(secret))
 
@@ -49,8 +49,9 @@ USDT, V0, KYC_ROUTER = (Address(keccak256(name)[12:]) for name in (b"usdt", b"v0
 
 
 class Tron:
-    """One world; `now_s` is the time of its next calls, `factors` make contracts dearer. The routers have a tenth of
-    all money each.
+    """An isolated TRON state in which each router holds a tenth of the supply.
+
+    `now_s` is the time of the next calls, and `factors` are the dynamic energy factors by contract.
     """
 
     def __init__(self, caps: Caps = CAPS) -> None:
@@ -69,29 +70,29 @@ class Tron:
             self.send(ISSUER, USDT, call("transfer(address,uint256)", place, SUPPLY // 10))
 
     def create(self, who: Party, place: Address, code: bytes) -> CodeRun:
-        """A contract at a place."""
+        """Deploy a contract at the given address."""
         return self._run(who, place, b"", code)
 
     def send(self, who: Party, contract: Address, data: bytes) -> CodeRun:
-        """A call of an account's."""
+        """Call a contract from an account."""
         return self._run(who, contract, data, None)
 
     def ask(self, contract: Address, function: str, *said: Any) -> int:
-        """The number that a view answers, or the first of them."""
+        """Call a view and return its first word as an integer."""
         return int.from_bytes(self.send(OTHER, contract, call(function, *said)).output[:32], "big")
 
     def has(self, account: Address) -> int:
-        """The USDT of an account, in millionths."""
+        """Return an account's balance in micro-USDT."""
         return self.ask(USDT, "balanceOf(address)", account)
 
     def pay(self, place: Address, payment: Disbursement, who: Party = DISBURSER) -> CodeRun:
-        """A payment by a router, attested where that is needed."""
+        """Pay through a router, with an attestation if the router requires one."""
         if place == V0:
             return self.send(who, V0, disburse(payment))
         return self.send(who, place, disburse_kyc(payment, self.attest(payment)))
 
     def attest(self, payment: Disbursement, by: Party = COMPLIANCE, router: Address = KYC_ROUTER) -> Attestation:
-        """The word of a key for a payment, for an hour."""
+        """Return an attestation for a payment, valid for one hour."""
         expires_s = self.now_s + 3_600
         return Attestation(
             KYC, expires_s, sign_digest(by.secret, attestation(GENESIS, router, payment, KYC, expires_s))
@@ -107,5 +108,5 @@ class Tron:
 
 
 def payment(number: int, to: Party = VOLUNTEER, amount: int = 10_000_000) -> Disbursement:
-    """A payment whose id follows from a number."""
+    """Return a payment whose ID is derived from `number`."""
     return Disbursement(Digest(number.to_bytes(32, "big")), to.address, amount)

@@ -1,6 +1,4 @@
-"""A chain of the contracts of the genesis in py-evm at Prague: accounts that send calls, and blocks that pass, in
-memory.
-"""
+"""An in-memory py-evm (Prague) chain with the genesis contracts, test accounts and manual block advancement."""
 
 from collections.abc import Mapping, Sequence
 from functools import cache
@@ -20,12 +18,12 @@ from node.chain.execution.genesis import GAS_LIMIT, PLACES, ChainLaw, allocation
 
 SLOT_S: Final = 120
 CALL_GAS: Final = 10_000_000
-"""What a call may take; py-evm's own default moves a block's limit a little."""
+"""The gas limit of a call, which leaves room because py-evm by default adjusts the block gas limit slightly."""
 BEGAN: Final = 1_800_000_000
 
 
 class Reverted(Exception):
-    """A call that the contract refused: the name of its error, and what that says."""
+    """A reverted call, with the name and arguments of its error."""
 
     def __init__(self, name: str, said: tuple[Any, ...]) -> None:
         super().__init__(f"{name}{said}")
@@ -33,14 +31,14 @@ class Reverted(Exception):
 
 
 class Told(NamedTuple):
-    """An event: its name and its arguments by their names."""
+    """A decoded event: its name and its arguments by name."""
 
     name: str
     said: Mapping[str, Any]
 
 
 class Done(NamedTuple):
-    """A transaction in a block: the gas that it took, what it returned and told."""
+    """The result of a transaction: gas used, return values and events."""
 
     gas: int
     returned: tuple[Any, ...]
@@ -48,7 +46,7 @@ class Done(NamedTuple):
 
 
 def abi_of(contract: str) -> Sequence[Mapping[str, Any]]:
-    """The ABI that is committed of a contract; nothing of one that is not built yet."""
+    """Return a contract's committed ABI, which is empty if the contract has not been built."""
     found = artefact(contract)
     return () if found is None else found["abi"]
 
@@ -65,7 +63,7 @@ def _signature(one: Mapping[str, Any]) -> bytes:
 
 
 class Account:
-    """Somebody with a key."""
+    """A test account with its private key."""
 
     def __init__(self, number: int) -> None:
         self.key = PrivateKey(keccak256(b"account %d" % number))
@@ -79,7 +77,7 @@ LAW: Final = ChainLaw(1_280, BEGAN, tuple(Address(one.address) for one in ACCOUN
 
 
 def signed(who: Account, nonce: int, to: bytes, data: bytes = b"", gas: int = CALL_GAS) -> Any:
-    """A transaction of an account's, as py-evm takes it."""
+    """Return a signed py-evm transaction from an account."""
     unsigned = PragueTransactionBuilder.new_unsigned_dynamic_fee_transaction(
         chain_id=LAW.chain_id,
         nonce=nonce,
@@ -95,7 +93,7 @@ def signed(who: Account, nonce: int, to: bytes, data: bytes = b"", gas: int = CA
 
 
 @cache
-def _genesis() -> Any:  # py-evm's own types say less than it takes
+def _genesis() -> Any:  # py-evm's annotations are narrower than what it accepts
     kind: Any = MiningChain.configure("Lucid", vm_configuration=((0, PragueVM),), chain_id=LAW.chain_id)
     system = {Address(BEACON_ROOTS_ADDRESS): BEACON_ROOTS_CONTRACT_CODE}
     accounts: Any = {place: one._asdict() | {"storage": {}} for place, one in allocation(LAW, system).items()}
@@ -104,7 +102,7 @@ def _genesis() -> Any:  # py-evm's own types say less than it takes
 
 
 class World:
-    """The state after the genesis, and what is done to it; nothing of it is seen by another world."""
+    """An isolated chain state that starts at the genesis."""
 
     def __init__(self) -> None:
         chain = _genesis()
@@ -113,20 +111,18 @@ class World:
 
     @property
     def block(self) -> int:
-        """The number of the block that calls are in now."""
+        """The current block number."""
         number: int = self._vm.get_header().block_number
         return number
 
     @property
     def time(self) -> int:
-        """Its time, in seconds."""
+        """The current block's timestamp in seconds."""
         at: int = self._vm.get_header().timestamp
         return at
 
     def pass_blocks(self, count: int = 1, beacon_root: bytes = bytes(32)) -> None:
-        """The next calls are in a later block, which has that root of the consensus; those between are not even
-        empty.
-        """
+        """Advance `count` blocks and set the new block's beacon root. The blocks in between are not created."""
         vm, header = self._vm, self._vm.get_header()
         root = vm.state.make_state_root()
         vm.state.persist()
@@ -141,14 +137,12 @@ class World:
         self._vm.block_preprocessing(self._vm.get_block())
 
     def tell(self, facts: Facts) -> int:
-        """The next calls are in a block that was told those facts; its time, by which they can be shown."""
+        """Start a block whose beacon root commits to `facts`; return its timestamp, which proofs refer to."""
         self.pass_blocks(1, facts_root(facts))
         return self.time
 
     def send(self, who: Account, contract: str, function: str, *said: Any) -> Done:
-        """A transaction of an account, in the present block; raises Reverted, which changes nothing but its nonce and
-        its coins.
-        """
+        """Send a transaction in the current block. On failure raise Reverted; only the nonce and balance change."""
         found, data = _call(contract, function, said)
         nonce = self._vm.state.get_nonce(who.address)
         transaction = signed(who, nonce, PLACES[contract], data)
@@ -159,7 +153,7 @@ class World:
         return Done(receipt.gas_used, _returned(found, computation.output), _told(receipt.logs))
 
     def refusal(self, who: Account, contract: str, function: str, *said: Any) -> tuple[str, tuple[Any, ...]]:
-        """The error of a transaction that is refused: its name and what it says."""
+        """Send a transaction that must revert, and return the error's name and arguments."""
         try:
             self.send(who, contract, function, *said)
         except Reverted as refused:
@@ -167,7 +161,7 @@ class World:
         raise AssertionError(f"{contract}.{function} was not refused")
 
     def act(self, contract: str, by: str, function: str, *said: Any) -> Done:
-        """The same by a contract of the genesis, which another of its contracts would have call it."""
+        """Call a contract with the genesis contract `by` as the sender."""
         found, data = _call(contract, function, said)
         computation = self._run(PLACES[by], PLACES[contract], data)
         if computation.is_error:
@@ -176,7 +170,7 @@ class World:
         return Done(computation.get_gas_used(), _returned(found, computation.output), _told_of(logs))
 
     def ask(self, contract: str, function: str, *said: Any) -> Any:
-        """What a view answers: the one value, or all of them."""
+        """Call a view and return its single value, or a tuple of several."""
         found, data = _call(contract, function, said)
         computation = self._run(ACCOUNTS[-1].address, PLACES[contract], data)
         if computation.is_error:
@@ -192,7 +186,7 @@ class World:
 
 
 def encoded(contract: str, function: str, *said: Any) -> bytes:
-    """The data of a call."""
+    """Return the ABI-encoded call data."""
     return _call(contract, function, said)[1]
 
 
@@ -209,7 +203,7 @@ def _returned(function: Mapping[str, Any], output: bytes) -> tuple[Any, ...]:
 
 
 def _reverted(contract: str, output: bytes) -> Reverted:
-    """Its own error, or one of whatever it called, or a panic of Solidity's."""
+    """Decode an error of the contract or of any contract it called. Others, such as a panic, are named "unknown"."""
     for name in (contract, *PLACES):
         for one in abi_of(name):
             if one["type"] == "error" and _signature(one)[:4] == output[:4]:

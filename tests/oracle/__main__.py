@@ -1,7 +1,8 @@
-"""`./lucid audit oracle [SEEDS] [--first SEED]`: does EELS come to the state that our Evm comes to, block by block?
+"""`./lucid audit oracle [SEEDS] [--first SEED]`: check block by block that EELS and Lucid's Evm reach the same state.
 
-The recorded chain, two chains of 300 blocks, and for every seed one of calls to what the genesis holds and one of code
-of any kind. Exit codes: 0 the same everywhere, 1 a chain on which they differ, whose seed is said.
+The audit covers the recorded chain, two chains of 300 blocks, and for each seed one chain of calls to the genesis
+contracts and one of random bytecode. It exits with 0 if all agree, or prints the seed of each differing chain and exits
+with 1.
 """
 
 import argparse
@@ -26,7 +27,7 @@ class Trial(NamedTuple):
 
 
 def trials(first: int, seeds: int) -> Iterator[Trial]:
-    """What is compared, in order; the long chains look further back than the 256 blocks that BLOCKHASH knows."""
+    """Yield the chains to compare. The long ones exceed the 256-block window of BLOCKHASH."""
     yield Trial("payloads_v1", lambda oracle: replayed(oracle, recorded("payloads_v1")))
     yield Trial("long calls", partial(fuzz.calls, seed=0, blocks=LONG, size=3))
     yield Trial("long code", partial(fuzz.code, seed=0, blocks=LONG, size=3))
@@ -36,7 +37,7 @@ def trials(first: int, seeds: int) -> Iterator[Trial]:
 
 
 def main() -> int:
-    """Compare all, say of each how it went, and go on after a difference."""
+    """Run all comparisons and print each result, continuing after a difference."""
     parser = argparse.ArgumentParser(prog="./lucid audit oracle", description="Compare our Evm with EELS.")
     parser.add_argument("seeds", nargs="?", type=int, default=30, metavar="SEEDS", help="how many (30)")
     parser.add_argument("--first", type=int, default=0, metavar="SEED", help="the first of them (0)")
@@ -45,7 +46,7 @@ def main() -> int:
     with running() as oracle:
         for trial in trials(options.first, options.seeds):
             start = time.monotonic()
-            print(f"{trial.name}: ", end="", flush=True)  # whatever stops it, its seed is known
+            print(f"{trial.name}: ", end="", flush=True)  # print the seed first in case the run aborts
             try:
                 done = trial.run(oracle)
             except Disagreement as error:

@@ -1,6 +1,4 @@
-"""Code that nobody wrote: instructions with arguments that more often than not are there, in contracts, creations and
-calls.
-"""
+"""Random EVM bytecode for contracts, creations and calls, in which most instructions have their operands."""
 
 from collections.abc import Callable, Sequence
 from random import Random
@@ -10,14 +8,14 @@ from consensus.ids import Address
 from tests.oracle.senders import Senders
 
 COUNT: Final = 24
-"""Contracts of the genesis."""
+"""The number of random contracts in the genesis."""
 PURE: Final = (
     bytes.fromhex("303233343638 3a3d 41424344454647484a 58595a"),
     bytes.fromhex("1519 31353b3f 4049 51545c"),
     bytes.fromhex("01020304050607 0a0b 1011121314161718 1a1b1c1d 20"),
     bytes.fromhex("0809"),
 )
-"""Instructions that leave one word, by how many they take."""
+"""Opcodes that push one word, indexed by the number of words they pop."""
 INITCODE_BYTES_MAX: Final = 49_152  # EIP-3860
 CREATE, CALL, CALLCODE, RETURN, DELEGATECALL = 0xF0, 0xF1, 0xF2, 0xF3, 0xF4
 CREATE2, STATICCALL, REVERT, INVALID, SELFDESTRUCT = 0xF5, 0xFA, 0xFD, 0xFE, 0xFF
@@ -25,29 +23,29 @@ KECCAK256, MLOAD = 0x20, 0x51
 POP, SSTORE, JUMPI, GAS, JUMPDEST, TSTORE, EXTCODECOPY = b"\x50", b"\x55", b"\x57", b"\x5a", b"\x5b", b"\x5d", b"\x3c"
 MEMORY_STORES: Final = (b"\x52", b"\x53")
 COPIES: Final = (b"\x37", b"\x39", b"\x3e", b"\x5e")
-"""Of the call's data, of code, of what was returned, of memory."""
+"""CALLDATACOPY, CODECOPY, RETURNDATACOPY and MCOPY."""
 ALONE: Final = bytes((*range(0x80, 0xA0), *range(0x50, 0x5C), 0x00, 0x0C, 0x21, 0x4B, 0xEF, SELFDESTRUCT))
-"""Instructions that may find no words to take, and some that there are not."""
+"""Opcodes emitted without operands, which may underflow the stack, and some undefined opcodes."""
 
 
 def push(value: int) -> bytes:
-    """The shortest instruction for a number."""
+    """Return the shortest PUSH instruction for a number."""
     size = (value.bit_length() + 7) // 8
     return bytes([0x5F + size]) + value.to_bytes(size, "big")
 
 
 def creates(kind: int, value: int, size: int) -> bytes:
-    """A creation of that many zero bytes of memory, which pays that much."""
+    """Return a creation that uses `size` zero bytes of memory as init code and transfers `value`."""
     return (push(0) if kind == CREATE2 else b"") + push(size) + push(0) + push(value) + bytes([kind])
 
 
 def deploys(code: bytes) -> bytes:
-    """Code for a creation that leaves this one."""
+    """Return init code that deploys `code`."""
     return b"\x61" + len(code).to_bytes(2, "big") + bytes.fromhex("80600c6000396000f3") + code
 
 
 class Bytecode:
-    """An author who draws."""
+    """A generator of random bytecode and transactions."""
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
@@ -55,10 +53,10 @@ class Bytecode:
         self._others = [Address(number.to_bytes(20, "big")) for number in range(0x13)]
 
     def runtime(self) -> bytes:
-        """The code of a contract: some statements and an end, or anything."""
+        """Return contract code: usually some statements and a terminator, sometimes random bytes."""
         rng = self._rng
         if rng.random() < 0.05:
-            return bytes([INVALID])  # which takes all the gas that it is given
+            return bytes([INVALID])  # consumes all gas
         if rng.random() < 0.1:
             return rng.randbytes(rng.randrange(1, 60))
         made = b""
@@ -67,7 +65,7 @@ class Bytecode:
         return made + self._end()
 
     def transaction(self, senders: Senders) -> bytes:
-        """One that creates, calls a contract or a precompile, or only pays."""
+        """Return a transaction that creates a contract, calls a contract or precompile, or transfers coins."""
         rng = self._rng
         who, kind, gas = rng.choice(senders.accounts), rng.random(), rng.choice((60_000, 150_000, 300_000, 600_000))
         value = rng.choice((0, 0, 0, 1, 300))
@@ -86,7 +84,7 @@ class Bytecode:
         return senders.sign(who, rng.choice(self.places), self._input(), value, gas)
 
     def _input(self) -> bytes:
-        """Call data that precompiles, too, make something of now and then."""
+        """Return call data that is occasionally valid input for a precompile."""
         rng = self._rng
         words = [
             rng.choice((0, 1, 2, 3, 32, rng.getrandbits(256))).to_bytes(32, "big") for _ in range(rng.randrange(7))
@@ -112,7 +110,7 @@ class Bytecode:
         return self._rng.choice(self.places if self._rng.random() < 0.7 else self._others)
 
     def _small(self) -> bytes:
-        """A place in memory, or a size; seldom too large to pay for."""
+        """Return a PUSH of a memory offset or size, occasionally too large to pay for."""
         rng = self._rng
         return push(
             rng.choice((0, 0, 1, 32, rng.randrange(200), rng.randrange(200), rng.choice((9_000, 2**40))))
@@ -121,7 +119,7 @@ class Bytecode:
         )
 
     def _expression(self, depth: int = 0) -> bytes:
-        """What leaves one word."""
+        """Return code that pushes one word."""
         rng = self._rng
         if depth > 2 or rng.random() < 0.5:
             return push(self._number())
@@ -132,7 +130,7 @@ class Bytecode:
         return b"".join(self._expression(depth + 1) for _ in range(count)) + bytes([operation])
 
     def _statement(self) -> bytes:
-        """What leaves nothing, or an instruction alone."""
+        """Return code that leaves the stack unchanged, or occasionally a bare opcode."""
         rng = self._rng
         kinds: Sequence[Callable[[], bytes]] = (
             lambda: self._expression() + push(rng.randrange(6)) + rng.choice((SSTORE, TSTORE)),
@@ -162,7 +160,9 @@ class Bytecode:
         return made + rng.choice((POP, push(rng.randrange(6)) + SSTORE))
 
     def _creation(self) -> bytes:
-        """Code from this contract's own code or the call's data, more of it than there may be, or as zeros."""
+        """Return a creation whose init code is copied from code or call data, or is zeros at or above the size
+        limit.
+        """
         rng, kind = self._rng, self._rng.choice((CREATE, CREATE2))
         store = rng.choice((POP, push(rng.randrange(6)) + SSTORE))
         if rng.random() < 0.3:
@@ -173,7 +173,7 @@ class Bytecode:
         return copy + creates(kind, rng.choice((0, 0, 1, 10**7)), size) + store
 
     def _jump(self, at: int) -> bytes:
-        """Over some bytes, if a word says so."""
+        """Return a conditional jump over one statement."""
         condition, skipped = self._expression(1), self._statement()
         target = at + len(condition) + len(b"\x61..") + len(JUMPI) + len(skipped)
         return condition + b"\x61" + target.to_bytes(2, "big") + JUMPI + skipped + JUMPDEST

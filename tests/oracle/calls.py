@@ -1,5 +1,5 @@
-"""Calls of every function of the genesis's contracts: some as their authors meant them, others with arguments or bytes
-of any kind.
+"""Random calls to every function of the genesis contracts: well-formed, with random arguments, or with corrupt call
+data.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,7 @@ PLACE_LIST: Final = (*PLACES.values(), WITHDRAWALS, CONSOLIDATIONS, BEACON_ROOTS
 
 
 class Call(NamedTuple):
-    """What an account says to a contract."""
+    """A contract call by an account."""
 
     who: Account
     to: Address
@@ -30,21 +30,21 @@ class Call(NamedTuple):
 
 
 class Opened:
-    """A session as its owner knows it."""
+    """An opened session, as tracked by its owner."""
 
     def __init__(self, owner: Account, uuid: bytes, key: bytes) -> None:
         self.owner, self.id, self.chunks = owner, session_id(Address(owner.address), uuid, key), 0
 
 
 class Calls:
-    """A caller of everything, who remembers what sessions there are."""
+    """A generator of random calls that tracks the opened sessions."""
 
     def __init__(self, rng: Random, senders: Senders) -> None:
         self._rng, self._senders = rng, senders
         self._sessions: list[Opened] = []
 
     def draw(self, time: int, number: int) -> Call:
-        """A call in the block of that number, whose parent has that time."""
+        """Return a random call for block `number`, whose parent has the timestamp `time`."""
         rng = self._rng
         who = rng.choice(self._senders.accounts)
         kind = rng.random()
@@ -61,7 +61,7 @@ class Calls:
         return Call(who, PLACES[name], data if kind < 0.87 else self._garbled(data), rng.choice((0, 0, 0, 0, 1)))
 
     def _session(self, who: Account) -> Call:
-        """What an owner does to a session; some are not the owner, or do it again."""
+        """Return a session operation, occasionally from a non-owner or repeated."""
         rng = self._rng
         if not self._sessions or rng.random() < 0.3:
             uuid, key = rng.randbytes(16), rng.randbytes(32)
@@ -86,7 +86,9 @@ class Calls:
         return Call(owner, PLACES["LucidAnchors"], data)
 
     def _prague(self, who: Account, time: int, number: int) -> Call:
-        """Prague's own contracts: roots, hashes, and requests of the consensus that this chain has no use for."""
+        """Return a call to a Prague system contract: beacon roots, block hashes, or the requests that this chain
+        ignores.
+        """
         rng = self._rng
         word = rng.choice((time, time - 120, number - 1, number, number - 300, rng.getrandbits(256))) % 2**256
         match rng.randrange(4):
@@ -100,7 +102,7 @@ class Calls:
                 return Call(who, CONSOLIDATIONS, rng.randbytes(rng.choice((0, 96, 96, 96, 97))), rng.choice((0, 1, 50)))
 
     def _value(self, of: Mapping[str, Any]) -> Any:
-        """An argument of a type of the ABI; small and known ones are more likely."""
+        """Return a random value of an ABI type, biased towards small and known values."""
         rng, kind = self._rng, of["type"]
         if kind.endswith("]"):
             size = kind[kind.rindex("[") + 1 : -1]
@@ -127,7 +129,7 @@ class Calls:
                 return rng.choice((0, 1, rng.randrange(10), rng.getrandbits(bits), 2**bits - 1)) % 2**bits
 
     def _garbled(self, data: bytes) -> bytes:
-        """Bytes that the ABI may not allow."""
+        """Return corrupted call data that may violate the ABI."""
         rng = self._rng
         made = bytearray(data)
         match rng.randrange(5):

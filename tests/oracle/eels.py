@@ -1,8 +1,8 @@
-"""A chain that one Evm builds, another executes and EELS replays: at each block all three have the same roots, or it is
-said where not.
+"""Differential testing: one Evm builds a chain, a second executes it and EELS replays it. All roots must agree in every
+block.
 
-EELS (PyPI: ethereum-execution) is a process with a Python of its own, which `./lucid` makes in .venv/oracle; replay.py
-is what it runs.
+EELS (PyPI: ethereum-execution) runs replay.py in a subprocess, using a separate environment that `./lucid` creates in
+.venv/oracle.
 """
 
 import json
@@ -39,11 +39,11 @@ ROOTS: Final = (
 
 
 class Disagreement(AssertionError):
-    """What two implementations come to is not the same; the sentence says where."""
+    """Two implementations computed different results; the message gives the location."""
 
 
 class Oracle:
-    """A running EELS, with one chain at a time."""
+    """A running EELS process that follows one chain at a time."""
 
     def __init__(self, process: "subprocess.Popen[str]") -> None:
         assert process.stdin is not None
@@ -51,7 +51,7 @@ class Oracle:
         self._input, self._output = process.stdin, process.stdout
 
     def begin(self, law: ChainLaw, accounts: Mapping[Address, GenesisAccount]) -> Digest:
-        """Begin a chain with these accounts; returns what its genesis is called."""
+        """Start a chain with the given accounts and return its genesis hash."""
         said = {
             "chain": law.chain_id,
             "timestamp": law.began_s,
@@ -62,12 +62,12 @@ class Oracle:
         return Digest(bytes.fromhex(self._ask(said)["name"]))
 
     def execute(self, payload: bytes, left_out: Sequence[tuple[int, bytes]] = ()) -> Mapping[str, Any]:
-        """What it comes to with a payload on top of the last one, or why it refuses it: see replay.py."""
+        """Execute a payload on top of the last block; return the result or the reason for rejection (see replay.py)."""
         return self._ask({"payload": payload.hex(), "left_out": [(place, data.hex()) for place, data in left_out]})
 
     def agree(self, payload: bytes, left_out: Sequence[tuple[int, bytes]] = ()) -> None:
-        """Raises Disagreement if a payload's header says anything else than EELS comes to, or it could have had what
-        was left out.
+        """Raise Disagreement if the payload's header differs from the EELS result, or EELS accepts an omitted
+        transaction.
         """
         header, found = rlp.decode(payload, PragueBlock).header, self.execute(payload, left_out)
         place = f"block {header.block_number}"
@@ -92,7 +92,7 @@ class Oracle:
 
 @contextmanager
 def running() -> Iterator[Oracle]:
-    """A running oracle, which ends with the context."""
+    """Run an oracle for the duration of the context."""
     with subprocess.Popen([PYTHON, "-I", PROGRAM], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
             yield Oracle(process)
@@ -101,17 +101,17 @@ def running() -> Iterator[Oracle]:
 
 
 class Tally(NamedTuple):
-    """What was compared, without a difference."""
+    """Counts of what was compared without a difference."""
 
     blocks: int = 0
     transactions: int = 0
     failed: int = 0
-    """Of the transactions in blocks."""
+    """Included transactions that failed."""
     left_out: int = 0
-    """Offered, and in no block."""
+    """Transactions that were offered but not included."""
 
     def plus(self, other: "Tally") -> "Tally":
-        """Both together."""
+        """Return the sum of two tallies."""
         return Tally(*(mine + theirs for mine, theirs in zip(self, other, strict=True)))
 
     def __str__(self) -> str:
@@ -122,11 +122,11 @@ class Tally(NamedTuple):
 
 
 class Comparison:
-    """One chain in an Evm that builds it, in another that only executes it, and in EELS."""
+    """One chain followed by a building Evm, an executing Evm and EELS."""
 
     def __init__(self, oracle: Oracle, law: ChainLaw, evm: Callable[[], Evm]) -> None:
-        """Each call of `evm` gives another one that has its genesis alone; raises Disagreement if EELS has another
-        genesis.
+        """Create both Evms with `evm`, which must return a fresh one each time. Raise Disagreement if the genesis
+        differs.
         """
         self.builder, self._node, self._oracle = evm(), evm(), oracle
         self.head, self.tally = self.builder.genesis, Tally()
@@ -134,7 +134,9 @@ class Comparison:
             raise Disagreement("the genesis is another one in EELS")
 
     def block(self, attributes: Attributes, offered: Sequence[bytes]) -> Executed:
-        """The next block, of those transactions that can be in it; raises Disagreement."""
+        """Build and compare the next block from the valid transactions in `offered`. Raise Disagreement on a
+        mismatch.
+        """
         name, payload = self.builder.build(self.head, attributes, offered)
         done = self.builder.execute(self.head, attributes, payload)
         try:
@@ -150,7 +152,7 @@ class Comparison:
         return done
 
     def _is_against_our_rules(self, data: bytes) -> bool:
-        """Whether Ethereum would have it and this chain would not."""
+        """Return whether a Lucid-specific rule rejects a transaction."""
         try:
             self.builder._check(PragueTransactionBuilder().decode(data))
         except InvalidPayloadError:
@@ -161,7 +163,7 @@ class Comparison:
 
 
 def _left_out(payload: bytes, offered: Sequence[bytes]) -> list[tuple[int, bytes]]:
-    """The transactions that are not in a payload, each with how many of it came before."""
+    """Return the offered transactions missing from a payload, each with the number of included ones before it."""
     taken, place, found = [one.encode() for one in rlp.decode(payload, PragueBlock).transactions], 0, []
     for data in offered:
         if place < len(taken) and taken[place] == data:
@@ -174,7 +176,7 @@ def _left_out(payload: bytes, offered: Sequence[bytes]) -> list[tuple[int, bytes
 
 
 def replayed(oracle: Oracle, chain: Recorded) -> Tally:
-    """The payloads of a recorded chain; raises Disagreement."""
+    """Replay a recorded chain in EELS. Raise Disagreement on a mismatch."""
     if oracle.begin(chain.law, chain.accounts) != chain.genesis:
         raise Disagreement("the genesis is another one in EELS")
     tally = Tally()

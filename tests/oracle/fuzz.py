@@ -1,6 +1,4 @@
-"""Chains drawn from a seed: blocks of calls to what the genesis holds, and of code of any kind on a chain without our
-rules.
-"""
+"""Seeded random chains: calls to the genesis contracts, and arbitrary bytecode without Lucid's transaction rules."""
 
 from collections.abc import Callable, Sequence
 from random import Random
@@ -21,19 +19,20 @@ CALL_GAS: Final = (0, 3_000, 40_000, *(300_000,) * 6, 1_500_000)
 
 
 class Lawless(Allotted):
-    """A chain without our rules on transactions: any may create or call precompiles.
+    """A chain without Lucid's transaction rules: any transaction may create contracts or call precompiles.
 
-    None gives an account code (EIP-7702): py-evm takes each frame that such an account calls for the first of its
-    transaction, and has it pay twice for what it creates, 6 gas in 194,813. No block of ours has such a transaction.
+    EIP-7702 transactions, which give an account code, are excluded. py-evm treats each frame called by such an account
+    as the first of its transaction and charges twice for what it creates (6 gas in 194,813). Lucid's blocks never
+    contain such transactions.
     """
 
     def _check(self, one: Any) -> None:
-        if not one.to and len(one.data) > INITCODE_BYTES_MAX:  # which py-evm would see once the nonce is gone
+        if not one.to and len(one.data) > INITCODE_BYTES_MAX:  # py-evm detects this only after using the nonce
             raise InvalidPayloadError("a creation with more code than it may have")
 
 
 def calls(oracle: Oracle, seed: int, blocks: int, size: int) -> Tally:
-    """A chain of our own contracts that are called in all ways; raises Disagreement."""
+    """Compare a chain of random calls to Lucid's contracts. Raise Disagreement on a mismatch."""
     rng = Random(f"calls {seed}")
     senders = Senders(rng, PLACE_LIST, ("legacy", "unprotected", "listed", "priced", "priced"))
     caller = Calls(rng, senders)
@@ -48,7 +47,7 @@ def calls(oracle: Oracle, seed: int, blocks: int, size: int) -> Tally:
 
 
 def code(oracle: Oracle, seed: int, blocks: int, size: int) -> Tally:
-    """A chain of code that nobody wrote; raises Disagreement."""
+    """Compare a chain of random bytecode. Raise Disagreement on a mismatch."""
     rng = Random(f"code {seed}")
     author = Bytecode(rng)
     senders = Senders(rng, author.places, ("legacy", "unprotected", "listed", "priced", "priced"))
@@ -73,7 +72,7 @@ def _run(
     blocks: int,
     offer: Callable[[int], list[bytes]],
 ) -> None:
-    """Blocks in slots that now and then have none, with seeds, leaders and grants of all kinds."""
+    """Compare `blocks` blocks with occasional skipped slots and random seeds, leaders and grants."""
     time = BEGAN
     for _ in range(blocks):
         view = comparison.builder.at(comparison.head)

@@ -1,12 +1,12 @@
-"""Blocks executed by EELS, Ethereum's executable specification, in a Python of its own: lines of JSON in, a line of
-JSON out for each.
+"""Execute blocks with EELS, the Ethereum executable specification. Each JSON input line gets one JSON output line.
 
     {"chain", "timestamp", "gas_limit", "base_fee", "accounts": {address: [balance, nonce, code]}}  ──→  {"name", "state_root"}
     {"payload", "left_out": [[place, transaction], …]}    ──→  {"name", the roots, "gas", "taken"}, or {"refused": why}
 
-A first line begins a chain, the others are blocks on top of the last; bytes are in hex. Roots and gas are what EELS
-comes to, whatever the payload says of them. `left_out` are transactions that another left out before the one at a
-place: `taken` are those of them that EELS could have had there. Of the project nothing is imported here.
+The first form starts a chain and the second adds a block; bytes are in hex. Roots and gas are computed by EELS,
+regardless of the values in the payload. `left_out` lists transactions that the builder skipped before the given index,
+and `taken` those of them that EELS would have accepted there. This module runs in a separate Python environment and
+imports nothing from the project.
 """  # noqa: E501
 
 import json
@@ -46,7 +46,7 @@ EMPTY: Any = root(Trie(secured=False, default=None))
 
 
 def begin(said: Mapping[str, Any]) -> tuple[BlockChain, dict[str, Any]]:
-    """A chain with nothing but its genesis, and what that is called."""
+    """Return a chain that contains only the genesis, and the genesis hash and state root."""
     state = State()
     for address, (balance, nonce, code) in said["accounts"].items():
         account = Account(nonce=Uint(nonce), balance=U256(balance), code=Bytes.fromhex(code))
@@ -80,14 +80,12 @@ def begin(said: Mapping[str, Any]) -> tuple[BlockChain, dict[str, Any]]:
 
 
 def name_of(header: Header) -> str:
-    """What a block is called."""
+    """Return a block's hash."""
     return str(keccak256(rlp.encode(header)).hex())
 
 
 def execute(chain: BlockChain, payload: bytes, left_out: list[tuple[int, bytes]]) -> dict[str, Any]:
-    """What a block on top of the last comes to; the chain goes on from there. Raises EthereumException for one that
-    cannot be.
-    """
+    """Execute a block, append it to the chain and return the results. Raise EthereumException if it is invalid."""
     block = rlp.decode_to(Block, payload)
     validate_header(chain, block.header)
     environment = environment_of(chain, block.header)
@@ -116,7 +114,7 @@ def execute(chain: BlockChain, payload: bytes, left_out: list[tuple[int, bytes]]
 
 
 def environment_of(chain: BlockChain, header: Header) -> vm.BlockEnvironment:
-    """What the transactions of a block see of it."""
+    """Return the execution environment of a block."""
     return vm.BlockEnvironment(
         chain_id=chain.chain_id,
         state=chain.state,
@@ -133,7 +131,7 @@ def environment_of(chain: BlockChain, header: Header) -> vm.BlockEnvironment:
 
 
 def read(environment: vm.BlockEnvironment, spelled: LegacyTransaction | bytes) -> Any:
-    """A transaction; raises InvalidTransaction for one of another chain, which EELS looks at in legacy ones alone."""
+    """Decode a transaction. Raise InvalidTransaction for a wrong chain ID, which EELS checks only in legacy ones."""
     one = decode_transaction(spelled)
     if not isinstance(one, LegacyTransaction) and one.chain_id != environment.chain_id:
         raise InvalidTransaction("another chain")
@@ -141,7 +139,7 @@ def read(environment: vm.BlockEnvironment, spelled: LegacyTransaction | bytes) -
 
 
 def could_have(environment: vm.BlockEnvironment, output: vm.BlockOutput, data: bytes) -> bool:
-    """Whether a transaction could be the next of a block."""
+    """Return whether a transaction would be valid as the block's next."""
     try:
         one = read(environment, data if data and data[0] < 0x80 else rlp.decode_to(LegacyTransaction, data))
         validate_transaction(one)
@@ -152,13 +150,13 @@ def could_have(environment: vm.BlockEnvironment, output: vm.BlockOutput, data: b
 
 
 def receipts(output: vm.BlockOutput) -> Iterator[Receipt]:
-    """The receipts of a block, in their order."""
+    """Yield a block's receipts in order."""
     for key in output.receipt_keys:
         yield decode_receipt(trie_get(output.receipts_trie, key))
 
 
 def main() -> None:
-    """Answer until there is nothing more to read."""
+    """Answer requests until the end of input."""
     chain: BlockChain | None = None
     for line in sys.stdin:
         said = json.loads(line)

@@ -1,6 +1,4 @@
-"""Transactions of types 0, 1 and 2 by accounts with keys, drawn from a seed; some of them can be in no block, for
-reasons of all kinds.
-"""
+"""Seeded random signed transactions of types 0, 1 and 2, some of them invalid for various reasons."""
 
 from collections.abc import Callable, Sequence
 from random import Random
@@ -15,34 +13,34 @@ from tests.contracts.world import ACCOUNTS, LAW, Account
 
 BUILDER: Final[Any] = PragueTransactionBuilder
 ORDER: Final = 0xFFFFFFFF_FFFFFFFF_FFFFFFFF_FFFFFFFE_BAAEDCE6_AF48A03B_BFD25E8C_D0364141
-"""Of secp256k1."""
+"""The group order of secp256k1."""
 FAULTY: Final = 0.1
-"""The share of transactions that can be in no block."""
+"""The share of invalid transactions."""
 
 
 class Senders:
-    """The accounts of the founders, and one that has no coins."""
+    """The founders' accounts and one account without coins."""
 
     def __init__(self, rng: Random, places: Sequence[Address], kinds: Sequence[str]) -> None:
-        """`places` are for access lists; `kinds` of transactions are legacy, unprotected, listed and priced."""
+        """Use `places` in access lists. `kinds` may contain legacy, unprotected, listed and priced."""
         self._rng, self._places, self._kinds = rng, places, kinds
         self._nonces: dict[bytes, int] = {}
         self.accounts = [*ACCOUNTS, *ACCOUNTS, Account(1_000)]
 
     def begin_block(self, nonce_of: Callable[[Address], int]) -> None:
-        """Go on from the nonces that are so."""
+        """Reset the tracked nonces from the chain state."""
         self._nonces = {one.address: nonce_of(Address(one.address)) for one in self.accounts}
 
     def address(self) -> Address:
-        """One of the accounts'."""
+        """Return the address of a random account."""
         return Address(self._rng.choice(self.accounts).address)
 
     def next_creation(self, who: Account) -> Address:
-        """Where the contract will be that an account's next transaction creates."""
+        """Return the address of the contract that an account's next transaction would create."""
         return Address(keccak256(rlp.encode([who.address, self._nonces[who.address]]))[12:])
 
     def sign(self, who: Account, to: bytes, data: bytes, value: int, gas: int) -> bytes:
-        """A transaction with that much gas besides what it costs to begin; now and then it is spoiled."""
+        """Return a transaction with `gas` on top of its intrinsic cost; occasionally it is invalid."""
         rng = self._rng
         nonce, price = self._nonces[who.address], rng.choice((7, 8, 50, 1_000, 100_000))
         said = {"nonce": nonce, "to": to, "value": value, "data": data, "chain_id": LAW.chain_id}
@@ -95,7 +93,7 @@ class Senders:
         ]
 
     def _spoiled(self, made: bytes) -> bytes:
-        """Other bytes, which seldom are a transaction."""
+        """Return corrupted bytes, which rarely still decode as a transaction."""
         rng, at = self._rng, self._rng.randrange(len(made))
         return rng.choice(
             (
@@ -110,7 +108,7 @@ class Senders:
 
 
 def _other_signature(made: bytes) -> bytes:
-    """The other signature that fits a transaction, which EIP-2 forbids."""
+    """Return the transaction with its high-s signature, which EIP-2 forbids."""
     head, body = (made[:1], made[1:]) if made[0] < 0x80 else (b"", made)
     *rest, v, r, s = rlp.decode(body)
     parity = int.from_bytes(v, "big")

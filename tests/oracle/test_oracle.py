@@ -1,5 +1,5 @@
-"""EELS comes to the roots that our Evm comes to: on the recorded chain, on one of today's contracts, and on drawn
-ones.
+"""EELS and Lucid's Evm compute the same roots on the recorded chain, with the current contracts, and on random
+chains.
 """
 
 from collections.abc import Iterator
@@ -31,11 +31,11 @@ def oracle() -> Iterator[Oracle]:
         yield one
 
 
-def test_the_recorded_chain_is_that_of_eels(oracle: Oracle) -> None:
+def test_recorded_chain_matches_eels(oracle: Oracle) -> None:
     assert replayed(oracle, recorded("payloads_v1"))[:2] == (20, 99)
 
 
-def test_a_chain_of_the_present_contracts_is_that_of_eels(oracle: Oracle) -> None:
+def test_chain_with_current_contracts_matches_eels(oracle: Oracle) -> None:
     comparison = Comparison(oracle, LAW, lambda: Evm(MemoryRows(), LAW))
     done = [comparison.block(*slot) for slot in slots()]
     assert comparison.tally.blocks == BLOCKS
@@ -50,7 +50,7 @@ def test_a_chain_of_the_present_contracts_is_that_of_eels(oracle: Oracle) -> Non
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_whatever_is_said_to_the_contracts_eels_comes_to_the_same(oracle: Oracle, seed: int) -> None:
+def test_random_contract_calls_match_eels(oracle: Oracle, seed: int) -> None:
     tally = fuzz.calls(oracle, seed, blocks=4, size=30)
     assert 0.2 < tally.failed / tally.transactions < 0.8
     assert tally.left_out
@@ -58,23 +58,23 @@ def test_whatever_is_said_to_the_contracts_eels_comes_to_the_same(oracle: Oracle
 
 @pytest.mark.filterwarnings("ignore:SELFDESTRUCT:DeprecationWarning")
 @pytest.mark.parametrize("seed", range(6))
-def test_whatever_code_there_were_eels_would_come_to_the_same(oracle: Oracle, seed: int) -> None:
+def test_random_bytecode_matches_eels(oracle: Oracle, seed: int) -> None:
     tally = fuzz.code(oracle, seed, blocks=4, size=30)
     assert 0.2 < tally.failed / tally.transactions < 0.8
 
 
 def _planted(oracle: Oracle, code: bytes, *offered: bytes) -> None:
-    """A block of calls to a contract of that code."""
+    """Compare one block of calls to a contract with the given code."""
     accounts = {**Evm(MemoryRows(), LAW)._accounts(LAW), PLANTED: GenesisAccount(0, 1, code)}
     comparison = Comparison(oracle, LAW, lambda: fuzz.Lawless(MemoryRows(), LAW, accounts))
     assert len(comparison.block(slots()[0].attributes, offered).receipts) == len(offered)
 
 
 @pytest.mark.parametrize("kind", [CREATE, CREATE2], ids=["CREATE", "CREATE2"])
-def test_without_our_mend_py_evm_creates_otherwise_than_eels(
+def test_unpatched_py_evm_differs_from_eels_on_oversized_init_code(
     oracle: Oracle, kind: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """EIP-3860's limit comes before the balance: a contract creates one for more than it has, of that many bytes."""
+    """The EIP-3860 size limit is checked before the balance. The contract here creates with more value than it has."""
 
     def create(size: int) -> None:
         _planted(oracle, creates(kind, 300, size) + b"\0", Author().sign(ACCOUNTS[0], PLANTED))
@@ -89,8 +89,8 @@ def test_without_our_mend_py_evm_creates_otherwise_than_eels(
         create(INITCODE_BYTES_MAX + 1)
 
 
-def test_without_our_mend_py_evm_says_less_gas_than_eels(oracle: Oracle, monkeypatch: pytest.MonkeyPatch) -> None:
-    """EIP-7623's floor and a capped refund: ten slots are set, and cleared with 3,000 bytes of data."""
+def test_unpatched_py_evm_reports_less_gas_than_eels(oracle: Oracle, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Combine the EIP-7623 floor with a capped refund: set ten slots, then clear them with 3,000 bytes of data."""
     code, author = b"".join(b"\x5f\x35\x60" + bytes([slot]) + b"\x55" for slot in range(10)), Author()
     said = (bytes(31) + b"\1", bytes(32) + b"x" * 3_000)
     offered = [author.sign(ACCOUNTS[0], PLANTED, data) for data in said]
@@ -104,7 +104,7 @@ OTHER = {"bloom": 7, "gas_used": 7}
 
 
 @pytest.mark.parametrize("field", ROOTS)
-def test_a_header_with_another_root_is_told(oracle: Oracle, field: str) -> None:
+def test_header_with_wrong_root_is_reported(oracle: Oracle, field: str) -> None:
     chain = recorded("payloads_v1")
     oracle.begin(chain.law, chain.accounts)
     block = rlp.decode(chain.blocks[0][1], PragueBlock)
@@ -113,7 +113,7 @@ def test_a_header_with_another_root_is_told(oracle: Oracle, field: str) -> None:
         oracle.agree(rlp.encode(other))
 
 
-def test_what_eels_refuses_and_what_it_could_have_had_is_told(oracle: Oracle) -> None:
+def test_rejected_block_and_omitted_valid_transaction_are_reported(oracle: Oracle) -> None:
     chain = recorded("payloads_v1")
     oracle.begin(chain.law, chain.accounts)
     with pytest.raises(Disagreement, match="block 2 is refused by EELS: InvalidBlock"):

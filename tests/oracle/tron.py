@@ -1,6 +1,6 @@
-"""tronpy against a sandbox: tron.py URL SECRET ARTEFACT. Does what payouts do with it, and prints what it saw as JSON.
+"""Run the payout operations with tronpy against a sandbox and print the results as JSON: tron.py URL SECRET ARTEFACT.
 
-It runs in .venv/oracle, whose packages are those that tronpy asks for.
+It runs in .venv/oracle, which has the package versions that tronpy requires.
 """
 
 import json
@@ -22,7 +22,7 @@ me, bank = (key.public_key.to_base58check_address() for key in (owner, faucet))
 
 
 def done(builder, *keys):
-    """Signed, sent, and what came of it."""
+    """Sign and broadcast a transaction, and return its result."""
     transaction = builder.fee_limit(100 * TRX).build()
     for key in keys:
         transaction.sign(key)

@@ -23,11 +23,11 @@ COMPUTED: Final = {
 """The codes that are not literals in the source, and whether each stops the node."""
 
 
-def test_the_generated_pages_are_up_to_date(capsys: pytest.CaptureFixture[str]) -> None:
+def test_generated_pages_are_up_to_date(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--check"]) == 0, capsys.readouterr().out
 
 
-def test_a_missing_or_edited_page_is_reported_and_rewritten(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_missing_or_edited_page_is_reported_and_rewritten(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--check"], tmp_path) == 1
     assert list(tmp_path.iterdir()) == []
     assert main([], tmp_path) == 0
@@ -51,7 +51,7 @@ def findings_in(source: str) -> Iterator[tuple[str, bool | None]]:
                 pass
 
 
-def test_every_code_of_doctor_is_explained_with_its_severity() -> None:
+def test_every_doctor_code_is_documented_with_its_severity() -> None:
     found: list[tuple[str, bool | None]] = [*COMPUTED.items()]
     for file in (ROOT / "node").rglob("*.py"):
         if not file.relative_to(ROOT).as_posix().startswith(NOT_DOCTOR) and "Finding(" in (source := file.read_text()):

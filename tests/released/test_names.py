@@ -1,8 +1,7 @@
-"""What programs outside the project stand on: every command, option, module and Python name of a release is there in
-all later ones.
+"""Backward compatibility: every released command, option, module and Python name exists in all later releases.
 
-`surface.txt`, `modules.txt` and `names.txt` cover the releases whose data is stored beside them. A later release
-appends to them; no line goes.
+`surface.txt`, `modules.txt` and `names.txt` cover the releases whose data is stored in this directory. Later releases
+append to them and never remove a line.
 """
 
 import argparse
@@ -29,7 +28,7 @@ EMPTY = inspect.Parameter.empty
 
 
 def offered(command: str, parser: argparse.ArgumentParser) -> Iterator[str]:
-    """A command, its options, and all that is below it, as the help spells them."""
+    """Yield a command, its options and all its subcommands, as written in the help."""
     yield command
     for action in parser._actions:
         yield from (f"{command} {option}" for option in action.option_strings)
@@ -38,7 +37,7 @@ def offered(command: str, parser: argparse.ArgumentParser) -> Iterator[str]:
                 yield from offered(f"{command} {name}", below)
 
 
-def test_every_released_command_and_option_is_there() -> None:
+def test_every_released_command_and_option_exists() -> None:
     now = {*offered("lucid-node", node_parser()), *offered("lucid-netsim", netsim_parser(HANDLERS))}
     released = (HERE / "surface.txt").read_text().splitlines()
     assert len(released) > 1000
@@ -46,13 +45,13 @@ def test_every_released_command_and_option_is_there() -> None:
     assert [line for line in released if line not in now] == []
 
 
-def test_every_released_module_can_be_imported_by_its_name() -> None:
+def test_every_released_module_is_importable() -> None:
     released = (HERE / "modules.txt").read_text().split()
     assert len(released) > 800
     assert [name for name in released if importlib.util.find_spec(name) is None] == []
 
 
-def test_an_old_name_gives_the_very_module_that_bears_the_new_one() -> None:
+def test_old_module_name_is_alias_of_new_module() -> None:
     assert len(MOVED) > 100
     for old, new in MOVED.items():
         module = importlib.import_module(new)
@@ -62,7 +61,7 @@ def test_an_old_name_gives_the_very_module_that_bears_the_new_one() -> None:
         assert module.__spec__.name == new
 
 
-def test_a_program_is_run_by_its_old_name() -> None:
+def test_program_runs_under_its_old_module_name() -> None:
     command = [sys.executable, "-m", "pipeline.testcard", "--help"]
     assert "--display" in subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
@@ -92,7 +91,7 @@ def incompatibility(line: str) -> str:
     return f"requires {sorted(required)}" if required else ""
 
 
-def test_every_released_name_can_be_called_as_it_was() -> None:
+def test_every_released_name_accepts_its_released_parameters() -> None:
     assert len(NAMES) > 250
     assert {line: why for line in NAMES if (why := incompatibility(line))} == {}
 
@@ -107,5 +106,5 @@ def test_every_released_name_can_be_called_as_it_was() -> None:
         ("consensus.records unpack data kind", "another order"),
     ],
 )
-def test_each_kind_of_incompatibility_is_noticed(line: str, why: str) -> None:
+def test_each_kind_of_incompatibility_is_detected(line: str, why: str) -> None:
     assert why in incompatibility(line)

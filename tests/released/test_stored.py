@@ -1,10 +1,10 @@
-"""What users stored with a release opens whole, and a network made then goes on: on a copy of homes as that release
-left them.
+"""Backward compatibility of stored data: copies of a release's data directories open fully, and its network resumes.
 
-`COMMIT.tar.zst` holds an owner's home with four sessions (one a screen), a label, a note and a legal hold, bundles,
-exported keys and what each session played to; and the homes of three nodes with their chain. From 7bd35fb on it also
-has a backup, a deleted session, a policy, an API token, a playable bundle and a guest's receipts. `offered.txt` lists
-the settings, metrics, fields of `status --json` and API routes of the releases.
+`COMMIT.tar.zst` contains an owner's data directory with four sessions (one a screen recording), a label, a note and a
+legal hold, plus bundles, exported keys and each session's playback digest. It also contains the data directories of
+three nodes with their chain. From 7bd35fb on it adds a backup, a deleted session, a policy, an API token, a playable
+bundle and a guest's receipts. `offered.txt` lists the released settings, metrics, `status --json` fields and API
+routes.
 """
 
 import contextlib
@@ -51,7 +51,7 @@ def stored(request: pytest.FixtureRequest) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix=f"lucid-{release_of(request.param)}-") as folder:
         with request.param.open("rb") as packed, zstandard.ZstdDecompressor().stream_reader(packed) as plain:
             with tarfile.open(fileobj=plain, mode="r|") as whole:
-                whole.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none
+                whole.extraction_filter = getattr(tarfile, "data_filter", None)  # not available in Debian 12's Python
                 whole.extractall(folder)
         yield Path(folder)
 
@@ -70,7 +70,7 @@ def played_digest(stored: Path, options: Sequence[str | Path], session: str) -> 
     return sha256((stored / session).read_bytes()).hexdigest()
 
 
-def test_sessions_bundles_and_keys_of_a_release_open_whole(stored: Path) -> None:
+def test_released_sessions_bundles_and_keys_open(stored: Path) -> None:
     owner = stored / "owner"
     ours = ("--home", owner / "home", "--passphrase-file", owner / "passphrase")
     rows = typed(*ours, "sessions")["sessions"]
@@ -81,7 +81,7 @@ def test_sessions_bundles_and_keys_of_a_release_open_whole(stored: Path) -> None
     assert {session for session, _ in played} == {row["session"] for row in rows if row["state"] != "deleted"}
     for session, digest in played:
         assert typed(*ours, "verify", session)["valid"]
-        if digest != "-":  # a screen whose container may be written differently
+        if digest != "-":  # no digest for the screen recording, whose container may differ
             assert played_digest(stored, ours, session) == digest, "it plays otherwise"
     bundles = sorted(owner.glob("*.tar"))
     assert len(bundles) == 2
@@ -92,7 +92,7 @@ def test_sessions_bundles_and_keys_of_a_release_open_whole(stored: Path) -> None
 
 
 @pytest.mark.parametrize("stored", LATER, ids=release_of, indirect=True)
-def test_backups_receipts_playable_bundles_and_policies_of_a_release_open_whole(stored: Path) -> None:
+def test_released_backups_receipts_playable_bundles_and_policies_open(stored: Path) -> None:
     owner, nobody = stored / "owner", ("--home", stored / "nobody")
     opens = ("--passphrase-file", owner / "passphrase")
     typed(*nobody, *opens, "backup", "restore", stored / "restored", "--to", owner / "backup")
@@ -106,11 +106,11 @@ def test_backups_receipts_playable_bundles_and_policies_of_a_release_open_whole(
 
 
 @pytest.mark.parametrize("stored", LATER, ids=release_of, indirect=True)
-def test_a_backup_of_a_release_is_continued_and_outlives_a_rotation(stored: Path) -> None:
+def test_released_backup_is_continued_and_survives_key_rotation(stored: Path) -> None:
     owner = stored / "owner"
     ours = ("--home", owner / "home", "--passphrase-file", owner / "passphrase")
     to, backups = ("--to", owner / "backup"), Home(owner / "home").backups
-    # The release's cache is named after the path at which the destination was then.
+    # The release's cache is named after the destination's path at that time.
     (cache,) = backups.glob("copies/*")
     cache.rename(cache.with_name(blake3(bytes(owner / "backup")).hexdigest(length=8)))
     (owner / "backup").rename(stored / "unplugged")
@@ -132,12 +132,13 @@ import time
 of, of_ns, away = time.time, time.time_ns, {away_s}
 time.time, time.time_ns = lambda: of() - away, lambda: of_ns() - away * 1_000_000_000
 """
-"""A clock for every Python that starts: a devnet's HOUR is 20 s, and those in which nobody published are followed one
-by one.
+"""A sitecustomize module that sets back the clock of every Python process.
+
+A devnet epoch lasts 20 s, and nodes process empty epochs one by one.
 """
 
 
-async def test_the_nodes_of_a_release_go_on_with_their_chain_an_hour_later(stored: Path) -> None:
+async def test_released_nodes_resume_their_chain_an_hour_later(stored: Path) -> None:
     network = stored / "network"
     away_s = int(time.time() - (network / "0" / "log").stat().st_mtime) - 3_600
     (stored / "sitecustomize.py").write_text(SOON.format(away_s=away_s))
@@ -168,7 +169,7 @@ async def test_the_nodes_of_a_release_go_on_with_their_chain_an_hour_later(store
 
 
 async def _routes(stored: Path) -> list[str]:
-    """Return the routes of the API, which has to accept the release's token."""
+    """Return the API's routes, checking that it accepts the release's token."""
     headers = {"Authorization": f"Bearer {(stored / 'owner' / 'token').read_text().strip()}"}
     transport = httpx.AsyncHTTPTransport(uds=str(stored / "web.sock"), retries=8)
     async with httpx.AsyncClient(transport=transport, base_url="http://localhost", headers=headers, timeout=120) as api:
@@ -178,7 +179,7 @@ async def _routes(stored: Path) -> list[str]:
 
 
 def _offered_by_commands(stored: Path) -> list[str]:
-    """Return the settings of a new home, and the metrics and status fields of a running node."""
+    """Return the settings of a new data directory, and the metrics and status fields of a running node."""
     node, section = ("--home", str(stored / "network" / "0")), ""
     found = [f"status {name}" for name in typed(*node, "status")]
     with contextlib.redirect_stdout(io.StringIO()) as metrics:

@@ -1,5 +1,5 @@
-"""The handover of `handover_v1.json`: the golden session's secret, for a passphrase and a recipient that everybody
-knows.
+"""Generator for `handover_v1.json`: the golden session's secret, encrypted for a public test passphrase and
+recipient.
 """
 
 from typing import Any, Final
@@ -22,11 +22,11 @@ BOX: Final = bytes.fromhex(
     "331a6a876712fbfc4eae9c05eb8c38e0462cf77b3cffb979138570f3fe44fb2e5445cc6ecdacca2d"
     "3c0269527d42cb10f36afeb9d3262a2d22d36c5802a753261898838100cbe061c8abbf902114351e"
 )
-"""What `to_identity` made of the secret once: libsodium draws a key for each box."""
+"""A recorded output of `to_identity`. It is not reproducible because libsodium uses a random key for each box."""
 
 
 def handed_on(handover: bytes) -> bytes:
-    """The golden session's bundle with a handover in it."""
+    """Return the golden session's bundle with a handover added."""
     parts = {one.name: bytes(one.data) for one in entries(memoryview((SESSION / "bundle.tar").read_bytes()))}
     records = {name: parts.pop(name) for name in RECORDS}
     del parts[VERSION_NAME]
@@ -34,7 +34,7 @@ def handed_on(handover: bytes) -> bytes:
 
 
 def handover_v1() -> dict[str, Any]:
-    """Both kinds of recipients of one secret."""
+    """Return a handover of one secret to both kinds of recipient."""
     of = golden_terms()
     recipients = (
         to_passphrase(

@@ -1,5 +1,5 @@
-"""`home_v1.json`: what lies in a home and is in no other vector; the log beside the store is spelled out here by
-hand.
+"""Generator for `home_v1.json`: data directory formats that no other vector covers. The redo log is encoded
+independently here.
 """
 
 from typing import Any, Final
@@ -46,7 +46,7 @@ ROWS: Final[dict[tuple[str, Key], bytes | None]] = {
     ("chunks", (SESSION, 1, 1 << 33)): b"a row",
     ("replicas", ("at", b"\0\xff\0")): None,
 }
-"""The last word on three rows, of which one was removed."""
+"""The final values of three rows; one has been deleted."""
 KEYS: Final = (
     b"\x07sessions\0\0\x06" + SESSION + b"\0\0",
     b"\x07chunks\0\0\x06" + SESSION + b"\0\0\x05" + (1).to_bytes(8, "big") + b"\x05" + (1 << 33).to_bytes(8, "big"),
@@ -58,7 +58,7 @@ SILENCE: Final = bytes.fromhex("210049900219002380")
 
 
 def redo() -> bytes:
-    """The log of two commits: the first one's word on a row is not the last."""
+    """Return a redo log of two commits, the second overwriting rows of the first."""
     head = b"LUCRLOG1" + text(0x90, 16)
     older: list[Value] = [[KEYS[0], b"older"], [KEYS[2], b"gone"]]
     newest: list[Value] = [[key, value] for key, value in zip(KEYS, ROWS.values(), strict=True)]
@@ -71,18 +71,18 @@ def redo() -> bytes:
 
 
 def video() -> bytes:
-    """An epoch of three pictures."""
+    """Return a video segment of three frames."""
     frames = [boxes.frame(at, ms, one, key=at == 1) for at, (ms, one) in enumerate(PICTURES.items(), 1)]
     return boxes.segment_header(PARAMETERS, 64, 48) + b"".join(frames)
 
 
 def heard() -> bytes:
-    """An epoch of silence: two fragments with a second between them."""
+    """Return an audio segment of silence: two fragments one second apart."""
     return sound.segment_header() + sound.fragment(1, 0, [SILENCE] * 2) + sound.fragment(2, 48_000, [SILENCE])
 
 
 def home_v1() -> dict[str, Any]:
-    """Bytes of each."""
+    """Return the encoding of each format."""
     older = to_value(CALL)
     assert isinstance(older, dict)
     del older["value"]
@@ -98,7 +98,7 @@ def home_v1() -> dict[str, Any]:
 
 
 def sending_v1() -> dict[str, Any]:
-    """What a home keeps of a transaction on TRON."""
+    """Return the stored record of a TRON transaction."""
     return {"origin": "A record of version 1, made by home.py.", "sending": pack(SENDING).hex()}
 
 
@@ -114,6 +114,6 @@ UPDATES: Final = UpdateState(
 
 
 def releases_v1() -> dict[str, Any]:
-    """What publishers list, and what a machine keeps of its updates."""
+    """Return a publisher's release list and a node's stored update state."""
     made = {"releases": RELEASES, "wish": WISH, "state": UPDATES}
     return {"origin": "Records of version 1, made by home.py.", **{name: pack(one).hex() for name, one in made.items()}}

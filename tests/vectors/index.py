@@ -1,6 +1,4 @@
-"""The bodies of `index_v1.json`: two devices and what they say of two sessions, one of them without knowing of the
-other.
-"""
+"""Generator for `index_v1.json`: index updates from two devices about two sessions, some of them concurrent."""
 
 from dataclasses import asdict
 from typing import Any, Final
@@ -14,7 +12,7 @@ NOW: Final = Millis(1_700_000_000_000)
 
 
 def told(index: Index) -> list[dict[str, Any]]:
-    """What an index says of its sessions; that one is not deleted is not said."""
+    """Return an index's entries as JSON, omitting `deletion` for sessions that are not deleted."""
     return [
         {name: value for name, value in asdict(entry).items() if (name, value) != ("deletion", None)}
         | {"session": entry.session.hex(), "dossier": (entry.dossier or b"").hex()}
@@ -23,7 +21,7 @@ def told(index: Index) -> list[dict[str, Any]]:
 
 
 def index_v1() -> dict[str, Any]:
-    """Bodies in no particular order, and what they add up to."""
+    """Return the updates out of order, and the result of merging them."""
     desk = Index(MASTERS[:1], 1, lambda: bytes(8))
     laptop = Index(MASTERS, 2, lambda: bytes(range(8)))
     bodies: list[Body | None] = [

@@ -1,9 +1,9 @@
-"""Makes the vectors of our own formats: `python -m tests.vectors.make [FOLDER]`.
+"""Generate the vectors of Lucid's own formats: `python -m tests.vectors.make [FOLDER]`.
 
-A stored vector is a promise: what was written under this version is read for ever, so this refuses to touch a file that
-exists. A new version of a format is a new file, made beside the old one. Trees and HKDF are computed by a second
-implementation (below), so those files do not repeat whatever the code does; sealed chunks and records are the code's
-own, and tests/pipeline/test_seal.py and test_golden.py take them apart by hand.
+A stored vector guarantees that data of its version stays readable, so existing files are never overwritten. A new
+format version gets a new file. Merkle trees and HKDF are computed by an independent implementation below, so those
+vectors do not merely mirror the code. Sealed chunks and records come from the production code;
+tests/pipeline/test_seal.py and test_golden.py decode them independently.
 """
 
 import hashlib
@@ -73,7 +73,7 @@ from tests.vectors.witnessed import witness_v1
 
 
 def run(start: int, size: int) -> bytes:
-    """Consecutive byte values, recognisable in a dump."""
+    """Return consecutive byte values, which are easy to recognise in a dump."""
     return bytes(value % 256 for value in range(start, start + size))
 
 
@@ -90,15 +90,16 @@ SEALED: Final[tuple[tuple[str, Stream, int, bytes, bool, int], ...]] = (
 
 
 def sealed(stream: Stream, index: int, plain: bytes, *, last: bool, gaps: int) -> bytes:
-    """One sealed chunk of the vectors' session."""
+    """Return one sealed chunk of the test session."""
     out = memoryview(bytearray(len(plain) + OVERHEAD))
     keys = SessionKeys(NETWORK, SESSION, SECRET)
     return bytes(out[: seal_into(out, keys, stream, index, memoryview(plain), last=last, gaps=gaps)])
 
 
 def sealed_v2() -> dict[str, Any]:
-    """Three sealed chunks; only the opening of the compressed one is the contract, Zstandard may pack better one
-    day.
+    """Return three sealed chunks.
+
+    For the compressed chunk only decryption is guaranteed, because a later Zstandard may compress differently.
     """
     chunks = []
     for what, stream, index, plain, last, gaps in SEALED:
@@ -110,7 +111,7 @@ def sealed_v2() -> dict[str, Any]:
 
 
 def replica_v1() -> dict[str, Any]:
-    """What three holders keep of a sealed file, and of a longer one, whose trees have several leaves."""
+    """Return the three replicas of a sealed chunk, and of a longer file whose trees have several leaves."""
     secret, files = replica_secret(SECRET, SESSION), []
     for what, data in (
         ("a sealed chunk", sealed(Stream.VIDEO, 7, run(0x80, 64), last=False, gaps=0)),
@@ -189,7 +190,7 @@ RECORDS: Final = (OPENING, TAIL, HEAD, CHUNK, LISTING, GAP, INCIDENT, PARTICIPAN
 
 
 def shown(value: Any) -> Any:
-    """A decoded value with its bytes in hex."""
+    """Return a decoded value with its bytes converted to hex."""
     match value:
         case bytes():
             return value.hex()
@@ -202,7 +203,7 @@ def shown(value: Any) -> Any:
 
 
 def records_v1() -> dict[str, Any]:
-    """One record of each class, its canonical bytes, and what other records call it."""
+    """Return one record of each class, with its canonical bytes and its ID."""
     entries = []
     for record in RECORDS:
         entry = {"class": type(record).__name__, "packed": pack(record).hex(), "fields": shown(to_value(record))}
@@ -221,9 +222,7 @@ def records_v1() -> dict[str, Any]:
 
 
 def top(leaves: Sequence[bytes]) -> bytes:
-    """The top of a tree as RFC 6962 §2.1 splits it: the left part holds the largest power of two that leaves a right
-    one.
-    """
+    """Return the tree top, split as in RFC 6962 §2.1 at the largest power of two below the leaf count."""
     if len(leaves) == 1:
         return leaves[0]
     at = 1 << ((len(leaves) - 1).bit_length() - 1)
@@ -231,7 +230,7 @@ def top(leaves: Sequence[bytes]) -> bytes:
 
 
 def path(leaves: Sequence[bytes], index: int) -> list[bytes]:
-    """The siblings from a leaf to the top, by RFC 6962 §2.1.1."""
+    """Return the sibling hashes from a leaf to the top (RFC 6962 §2.1.1)."""
     if len(leaves) == 1:
         return []
     at = 1 << ((len(leaves) - 1).bit_length() - 1)
@@ -241,12 +240,12 @@ def path(leaves: Sequence[bytes], index: int) -> list[bytes]:
 
 
 def root(leaves: Sequence[bytes]) -> bytes:
-    """The root as consensus/merkle defines it, by recursion instead of by levels."""
+    """Return the root as consensus/merkle defines it, computed recursively instead of level by level."""
     return blake3(b"\x02" + len(leaves).to_bytes(8, "big") + (top(leaves) if leaves else b"")).digest()
 
 
 def merkle() -> dict[str, Any]:
-    """Roots and every proof of trees whose leaf i is BLAKE3(00 ‖ i as one byte)."""
+    """Return the roots and all proofs of trees whose leaf i is BLAKE3(00 ‖ i as one byte)."""
     leaves = [blake3(b"\x00" + bytes([i])).digest() for i in range(11)]
     trees = [
         {
@@ -260,7 +259,7 @@ def merkle() -> dict[str, Any]:
 
 
 def hkdf(salt: bytes, secret: bytes, info: bytes, size: int) -> tuple[bytes, bytes]:
-    """PRK and OKM of RFC 5869 over HMAC-BLAKE2b-512, with nothing but the standard library."""
+    """Return PRK and OKM of RFC 5869 with HMAC-BLAKE2b-512, using only the standard library."""
     prk = hmac.new(salt, secret, hashlib.blake2b).digest()
     block, okm = b"", b""
     for count in range(1, -(-size // 64) + 1):
@@ -270,7 +269,7 @@ def hkdf(salt: bytes, secret: bytes, info: bytes, size: int) -> tuple[bytes, byt
 
 
 def hkdf_blake2b() -> dict[str, Any]:
-    """RFC 5869's first three test cases' inputs under HMAC-BLAKE2b-512, and one that takes three blocks."""
+    """Return HKDF-BLAKE2b-512 vectors for the first three inputs of RFC 5869, and one with three output blocks."""
     inputs = (
         (run(0, 13), b"\x0b" * 22, run(0xF0, 10), 42),
         (run(0x60, 80), run(0, 80), run(0xB0, 80), 82),
@@ -289,7 +288,7 @@ def hkdf_blake2b() -> dict[str, Any]:
 
 
 def journal_v1() -> dict[str, Any]:
-    """The journal of an open chunk: two pieces with a gap between them."""
+    """Return the journal of an open chunk: two pieces separated by a gap."""
     pieces = (b"the first fragment", b"and the second, after the gap")
     with tempfile.TemporaryDirectory() as folder:
         book = Journal.create(Path(folder), SessionKeys(NETWORK, SESSION, SECRET), Stream.VIDEO, 7)
@@ -304,11 +303,11 @@ def journal_v1() -> dict[str, Any]:
 
 
 ONION: Final = "/onion3/pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd:4001"
-"""An onion address that the Tor Project published."""
+"""An example onion address published by the Tor Project."""
 
 
 def network_v1() -> dict[str, Any]:
-    """Three network files: over Tor with a bootstrap node, a devnet on loopback, and a later sequence of the first."""
+    """Return three network files: Tor with a bootstrap node, a loopback devnet, and a later revision of the first."""
     author = NodeId(KEY.public)
     created = Millis(1_700_000_000_000)
     far = BootstrapNode(NodeId(run(0xA0, 32)), (ONION,))
@@ -331,7 +330,7 @@ def network_v1() -> dict[str, Any]:
 
 
 def policy_v1() -> dict[str, Any]:
-    """What a file says that uses every setting."""
+    """Return a policy that uses every setting."""
     hours, zones = (Hours(31, 480, 1080), Hours(1, 1320, 360)), (Zone(0, 10, 300, 40),)
     guests, shown_alone = tuple(NodeId(run(start, 32)) for start in range(8)), ("firefox",)
     policy = Policy(
@@ -399,7 +398,7 @@ MAKERS: Final[dict[str, Callable[[], dict[str, Any]]]] = {
 
 
 def main(folder: Path = FOLDER) -> int:
-    """Write the vectors that the folder lacks; 1 when it has one already, which stays as it is."""
+    """Write the missing vectors. Return 1 if any already exists; existing files are left unchanged."""
     kept = 0
     for name, maker in MAKERS.items():
         file = folder / f"{name}.json"

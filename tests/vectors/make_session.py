@@ -1,7 +1,8 @@
-"""Makes the golden session of a format's version, once: `python -m tests.vectors.make_session` in the repository.
+"""Generate the golden session of a format version: run `python -m tests.vectors.make_session` in the repository.
 
-From its release a version verifies for ever, so what is there is never written again. Origin: this program, with the
-fixed keys below on virtual time; what an independent hand can check of it (BLAKE3, tar, CBOR) the tests do check.
+A released version must keep verifying, so an existing session is never rewritten. The session is recorded by this
+program with the fixed keys below on a virtual clock. The tests independently check its BLAKE3 hashes, tar structure and
+CBOR.
 """
 
 import json
@@ -25,14 +26,14 @@ NAME = "golden session 1"
 
 
 def content() -> dict[Stream, bytes]:
-    """What was recorded: random video bytes, and audit lines that compress."""
+    """Return the recorded content: random video bytes and compressible audit lines."""
     rng = random.Random(1)
     lines = [b'{"at":%d,"kind":"key","class":"letter"}\n' % (1_700_000_000_000 + 250 * n) for n in range(300)]
     return {Stream.VIDEO: rng.randbytes(18_000), Stream.AUDIT: b"".join(lines)}
 
 
 def scripts() -> dict[Stream, list[Piece | float]]:
-    """When which piece of it came; its gap, its heads and its cuts follow."""
+    """Return the arrival schedule of the content, which determines the gap, the heads and the chunk boundaries."""
     video, audit = content()[Stream.VIDEO], content()[Stream.AUDIT]
     first, rest = steady(video[:9000], 600, 1.5), steady(video[9000:], 600, 1.5)
     return {Stream.VIDEO: [*first, gap("the encoder died"), 3, *rest], Stream.AUDIT: [*steady(audit, 400, 1), 20]}
@@ -43,7 +44,7 @@ def golden_terms() -> RecordingParams:
 
 
 async def made(folder: Path) -> Disk:
-    """The session, recorded again."""
+    """Record the session into `folder`."""
     disk = Disk(folder)
     with inline():
         await recording(golden_terms(), disk.places, {stream: script(*pieces) for stream, pieces in scripts().items()})
@@ -51,7 +52,7 @@ async def made(folder: Path) -> Disk:
 
 
 def main() -> int:
-    """Writes bundle.tar and session.json; refuses where they are."""
+    """Write bundle.tar and session.json, unless they already exist."""
     if FOLDER.exists() and any(FOLDER.iterdir()):
         print(f"{FOLDER.name} is there: a released format is never made anew")
         return 1

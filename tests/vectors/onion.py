@@ -1,4 +1,4 @@
-"""The records of `onion_v1.json`: a binding, a rotation and an emergency, and the addresses that others published."""
+"""Generator for `onion_v1.json`: a binding, a rotation, an emergency rotation, and published example addresses."""
 
 from dataclasses import dataclass, replace
 from typing import Annotated, Any, ClassVar, Final
@@ -45,7 +45,8 @@ ROTATION: Final = OnionRotation(
     emergency=False,
 )
 ADDRESSES: Final = {
-    # The examples of rend-spec-v3 [ONIONADDRESS] and that of tor's own test, whose key is the first of RFC 8032 §7.1.
+    # The examples from rend-spec-v3 [ONIONADDRESS], and the address from tor's own test, which uses the first key of
+    # RFC 8032 §7.1.
     "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd": (
         "79bcc625184b05194975c28b66b66b0469f7f6556fb1ac3189a79b40dda32f1f"
     ),
@@ -62,7 +63,7 @@ ADDRESSES: Final = {
 
 
 def onion_v1(network: Network) -> dict[str, Any]:
-    """The records of version 1, each signed by seeds of 32 equal bytes: identity 1, old onion 2, new onion 3."""
+    """Return the version 1 records. Each key's seed is 32 equal bytes: identity 1, old onion 2, new onion 3."""
     return {
         "origin": (
             "Addresses: Tor rend-spec-v3 and tor's src/test/hs_build_address.py. "

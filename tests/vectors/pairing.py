@@ -1,4 +1,4 @@
-"""The offer of `pairing_v1.json`, sealed under a code that everybody knows."""
+"""Generator for `pairing_v1.json`: a pairing offer encrypted with a public test code."""
 
 from typing import Any, Final
 
@@ -16,7 +16,7 @@ CODE: Final = "0123-4567-89AB-CDEF"
 
 
 def pairing_v1() -> dict[str, Any]:
-    """An offer of two master keys and what stands in for a network's record."""
+    """Return an offer with two master keys and a placeholder network record."""
     expires = Millis(OFFER.made + LIFE_MS)
     number, text = seal(OFFER, CODE, expires, random=lambda count: bytes(range(count)))
     return {

@@ -1,4 +1,6 @@
-"""The entries of `storage_v1.json`: session events as a payload begins with them, and what they lead to."""
+"""Generator for `storage_v1.json`: session events as encoded at the start of a payload, and the resulting storage
+state.
+"""
 
 from typing import Any, Final
 
@@ -47,11 +49,11 @@ EVENTS: Final[tuple[tuple[int, tuple[SessionEvent, ...]], ...]] = (
         ),
     ),
 )
-"""By the slots of their blocks."""
+"""Session events by block slot."""
 
 
 def stored() -> Storage:
-    """What those events lead to, with one session that was paid for before."""
+    """Return the storage state after EVENTS, including one previously paid session."""
     members = [Member(node, node, b"", b"", account, 1 << 40, 0) for node, account in zip(NODES, ACCOUNTS, strict=True)]
     storage = Storage({}, ((1, NODES[4]),))
     for slot, events in EVENTS:
@@ -64,7 +66,7 @@ def stored() -> Storage:
 
 
 def storage_v1() -> dict[str, Any]:
-    """Session events and storage."""
+    """Return the encoded session events and storage state."""
     return {
         "origin": "News and storage as first released, made by paying.py.",
         "network": NETWORK.hex(),

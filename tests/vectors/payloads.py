@@ -1,8 +1,7 @@
-"""Makes the recorded chain of payloads, once: `python -m tests.vectors.payloads` in the repository; and reads it.
+"""Generate and read the recorded payload chain: run `python -m tests.vectors.payloads` in the repository.
 
-Twenty blocks with every kind of call that the contracts of the genesis answer, and some that they refuse. The record
-holds its genesis account by account, so that it is executed for ever, whatever becomes of `contracts/`; it is never
-made anew.
+The twenty blocks contain every kind of call that the genesis contracts accept, and some that they reject. The vector
+includes all genesis accounts, so it stays executable however `contracts/` changes. It is never regenerated.
 """
 
 import hashlib
@@ -27,31 +26,31 @@ BLOCK_HASHES: Final = Address(bytes.fromhex("0000f90827f1c53a10cb7a02335b1753200
 BLOCKS: Final = 20
 LEADERS: Final = tuple(Address(bytes([0xE0 + number]) * 20) for number in range(3))
 NEWCOMER: Final = Account(100)
-"""Has coins only once a block grants them."""
+"""An account that has no coins until a block grants some."""
 ANCHORS, CHUNKS, TOKEN = PLACES["LucidAnchors"], PLACES["LucidChunkStore"], PLACES["LucidToken"]
 
 
 class Slot(NamedTuple):
-    """What one block is built of."""
+    """The inputs of one block."""
 
     attributes: Attributes
     transactions: Sequence[bytes]
 
 
 def drawn(*what: object) -> bytes:
-    """32 bytes, always the same for the same."""
+    """Return 32 bytes derived deterministically from the arguments."""
     return hashlib.sha256(repr(what).encode()).digest()
 
 
 class Author:
-    """Signs transactions of types 0, 1 and 2 in turn, with the nonce that is next."""
+    """A signer that tracks nonces and cycles through transaction types 0, 1 and 2."""
 
     def __init__(self) -> None:
         self._nonces: Counter[bytes] = Counter()
         self._count = 0
 
     def sign(self, who: Account, to: bytes, data: bytes = b"", value: int = 0, gas: int = 400_000) -> bytes:
-        """The next transaction of an account."""
+        """Sign an account's next transaction."""
         builder: Any = PragueTransactionBuilder
         said = {"nonce": self._nonces[who.address], "gas": gas, "to": to, "value": value, "data": data}
         fees = {"max_fee_per_gas": 1_000, "max_priority_fee_per_gas": self._count % 5}
@@ -73,7 +72,7 @@ class Author:
 
 
 def attributes(number: int) -> Attributes:
-    """Slots that now and then have no block; seeds, leaders and grants differ."""
+    """Return a block's attributes, with occasional skipped slots and varying seeds, leaders and grants."""
     grants = (Grant(Address(NEWCOMER.address), 10**9), Grant(LEADERS[0], number)) if number % 4 == 1 else ()
     time = BEGAN + SLOT_S * (number + number // 3)
     leader = LEADERS[number % len(LEADERS)]
@@ -81,14 +80,16 @@ def attributes(number: int) -> Attributes:
 
 
 def slots() -> list[Slot]:
-    """The blocks from the genesis on."""
+    """Return the inputs of all blocks after the genesis."""
     author = Author()
     return [Slot(attributes(number), _calls(number, author)) for number in range(1, BLOCKS + 1)]
 
 
 def _calls(number: int, author: Author) -> list[bytes]:
-    """A session is opened, followed, committed to and closed in four blocks, by one account of eight; others get in its
-    way.
+    """Return a block's transactions.
+
+    Over four blocks, one of eight accounts opens a session, anchors a head, commits chunks and closes it. Calls that
+    must fail are mixed in.
     """
     who, other, third = (ACCOUNTS[(number // 4 + step) % len(ACCOUNTS)] for step in range(3))
     uuid, key = drawn("uuid", number // 4)[:16], drawn("key", number // 4)
@@ -100,13 +101,15 @@ def _calls(number: int, author: Author) -> list[bytes]:
     closes = encoded("LucidAnchors", "close", session, drawn("manifest"), drawn("root"), 4, 2)
     match number % 4:
         case 0:
-            made = [author.sign(who, ANCHORS, opens), author.sign(other, ANCHORS, head)]  # who is not its owner
+            # the second sender is not the owner
+            made = [author.sign(who, ANCHORS, opens), author.sign(other, ANCHORS, head)]
         case 1:
-            made = [author.sign(who, ANCHORS, head), author.sign(who, ANCHORS, opens)]  # which is open
+            made = [author.sign(who, ANCHORS, head), author.sign(who, ANCHORS, opens)]  # the session is already open
         case 2:
-            made = [author.sign(who, CHUNKS, commits), author.sign(who, CHUNKS, commits)]  # which comes out of order
+            # the second commit is out of order
+            made = [author.sign(who, CHUNKS, commits), author.sign(who, CHUNKS, commits)]
         case _:
-            made = [author.sign(who, ANCHORS, closes), author.sign(who, ANCHORS, head)]  # which comes too late
+            made = [author.sign(who, ANCHORS, closes), author.sign(who, ANCHORS, head)]  # the session is already closed
     others = _other_calls(number, Address(other.address))
     made += [author.sign(third, *others[at % len(others)]) for at in (number, number + 3)]
     if number > 1:
@@ -115,10 +118,10 @@ def _calls(number: int, author: Author) -> list[bytes]:
 
 
 def _other_calls(number: int, somebody: Address) -> Sequence[tuple[Address, bytes, int]]:
-    """What nobody may do, what is done to the token, and what Prague's own contracts answer: to, data, wei."""
+    """Return (to, data, wei) for unauthorised calls, token calls and calls to Prague's system contracts."""
     before = attributes(number - 1).timestamp.to_bytes(32, "big")
     return (
-        (TOKEN, encoded("LucidToken", "transfer", somebody, number % 2), 0),  # nobody has any
+        (TOKEN, encoded("LucidToken", "transfer", somebody, number % 2), 0),  # no account holds tokens
         (TOKEN, encoded("LucidToken", "approve", somebody, 1 << number), 0),
         (TOKEN, encoded("LucidToken", "mint", somebody, 1), 0),
         (PLACES["ParamRegistry"], encoded("ParamRegistry", "set", b"dMinPpm".ljust(32, b"\0"), 1), 0),
@@ -130,7 +133,7 @@ def _other_calls(number: int, somebody: Address) -> Sequence[tuple[Address, byte
 
 
 class Allotted(Evm):
-    """A chain whose genesis has the accounts that are given, whatever `contracts/` holds now."""
+    """A chain with explicitly given genesis accounts, independent of the current `contracts/`."""
 
     def __init__(self, rows: ChainRows, law: ChainLaw, accounts: Mapping[Address, GenesisAccount]) -> None:
         self._given = accounts
@@ -142,7 +145,7 @@ class Allotted(Evm):
 
 
 def payloads_v1() -> dict[str, Any]:
-    """The chain's genesis, account by account, its payloads, and what came of them."""
+    """Return the chain's genesis accounts, its payloads and their results."""
     evm = Evm(MemoryRows(), LAW)
     parent, blocks = evm.genesis, []
     for slot in slots():
@@ -176,7 +179,7 @@ def _spelled(said: Attributes, payload: bytes, done: Executed) -> dict[str, Any]
 
 
 def main(folder: Path = FOLDER) -> int:
-    """Write the record if it is not there; 1 when it is, and stays as it is."""
+    """Write the vector. If it already exists, leave it unchanged and return 1."""
     try:
         with (folder / "payloads_v1.json").open("x") as out:
             out.write(json.dumps(payloads_v1(), indent=1) + "\n")
@@ -187,17 +190,17 @@ def main(folder: Path = FOLDER) -> int:
 
 
 class Recorded(NamedTuple):
-    """A chain as it is recorded."""
+    """A recorded chain."""
 
     law: ChainLaw
     accounts: Mapping[Address, GenesisAccount]
     genesis: Digest
     blocks: Sequence[tuple[Attributes, bytes, Digest, Sequence[tuple[bool, int, int]]]]
-    """What the consensus says, the payload, its name; of each transaction whether it came about, its gas, its logs."""
+    """Per block: attributes, payload, block hash, and each transaction's status, gas used and log count."""
 
 
 def recorded(name: str) -> Recorded:
-    """The chain of a vector."""
+    """Load the chain stored in a vector."""
     said = vector(name)
     blocks = [
         (

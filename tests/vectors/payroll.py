@@ -1,4 +1,4 @@
-"""The payrolls of `payroll_v1.json`: two MONTHs of one network, the second with what rolled on from the first."""
+"""Generator for `payroll_v1.json`: two payout periods, the second with amounts rolled over from the first."""
 
 from typing import Any, Final
 
@@ -14,7 +14,7 @@ LUCID: Final = 10**18
 
 
 def months() -> list[Payroll]:
-    """970 of 1,000 LUCID are one holder's; one of the two others sells all that it has."""
+    """Return two payrolls. One holder has 970 of 1,000 LUCID, and one of the other two sells everything."""
     first = Snapshot(90, Digest(b"\x01" * 32), {RICH: 970 * LUCID, POOR: 20 * LUCID, GONE: 10 * LUCID}, {POOR})
     later = Snapshot(180, Digest(b"\x02" * 32), {RICH: 980 * LUCID, POOR: 20 * LUCID}, {RICH})
     one = calculate_payroll(NETWORK, MonthSpan(3, Millis(3_000), Millis(4_000)), first, 1_000 * USDT + 1, None)
@@ -27,7 +27,7 @@ RECEIVED: Final = PaymentsSeen(
 
 
 def payroll_v1() -> dict[str, Any]:
-    """The bytes of both, and of what a node has seen of its payments."""
+    """Return both encoded payrolls and a node's record of received payments."""
     return {
         "origin": "Payrolls of version 1 as first released.",
         "payrolls": [pack(one).hex() for one in months()],

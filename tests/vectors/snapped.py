@@ -1,5 +1,5 @@
-"""The entries of `snapshot_v4.json`, rows from which a node of three founders begins again, and `checkpoint_v3.json`, a
-file for others.
+"""Generators for `snapshot_v4.json` (a node's restart rows in a three-founder network) and `checkpoint_v3.json` (a
+checkpoint file for other nodes).
 """
 
 from dataclasses import replace
@@ -19,11 +19,10 @@ LAW = replace(DEVNET, hour_slots=4, era_hours=7, month_hours=70)
 
 
 def snapshot_v4() -> dict[str, Any]:
-    """The state at the beginning of the last final HOUR, in an ERA for which all have registered anew, with their
-    reports.
+    """Return the state at the start of the last finalised epoch, with reports, in an era for which all nodes
+    re-registered.
 
-    With sessions that are stored, one that was paid for, and accounts that were paid and may vote, which a town's do
-    not.
+    Stored sessions, a paid session and paid, eligible accounts are added because the simulated network has none.
     """
     town = Town(FOUNDERS, LAW, work=FULL)
     town.run(18 * LAW.hour_slots + 2)
@@ -57,7 +56,7 @@ def snapshot_v4() -> dict[str, Any]:
 
 
 def checkpoint_v3() -> dict[str, Any]:
-    """What that node gives a newcomer in the second ERA: one hand-over, a snapshot and its credits."""
+    """Return the checkpoint file that the node serves in the second era: one handover, a snapshot and its credits."""
     town = Town(FOUNDERS, LAW, work=FULL)
     town.run(16 * LAW.hour_slots + 2)
     found, point = sections(town.up[0].stored), town.up[0].participant.finalised.snapshots.point

@@ -1,7 +1,6 @@
-"""The entries of `spoken_v1.json` and `kept_v1.json`: what nodes say to each other, and what a home keeps, one of each
-kind.
+"""Generators for `spoken_v1.json` (one of each wire message) and `kept_v1.json` (one of each stored record).
 
-Deposits and receipts are those of beacon.py. Of what is sealed the key is in the vector, so that libsodium opens it.
+Deposits and receipts come from beacon.py. Encrypted entries include their key, so libsodium alone can decrypt them.
 """
 
 from collections.abc import Callable
@@ -51,7 +50,7 @@ from tests.vectors.beacon import CHUNK, DEPOSIT, HOLDER, NETWORK, OWNER, RECEIPT
 
 
 class Entry(NamedTuple):
-    """A thing, its bytes, and both ways between them."""
+    """A named value with its encoder and decoder."""
 
     name: str
     thing: Any
@@ -60,12 +59,12 @@ class Entry(NamedTuple):
 
 
 def record(thing: Any) -> Entry:
-    """An entry for a record."""
+    """Return an entry for a record."""
     return Entry(type(thing).__name__, thing, pack, lambda data: unpack(type(thing), data))
 
 
 def text(start: int, size: int = 32) -> bytes:
-    """Consecutive byte values."""
+    """Return consecutive byte values."""
     return bytes(value % 256 for value in range(start, start + size))
 
 
@@ -98,7 +97,7 @@ def _replica(name: str, thing: replicas.ReplicaFrame, data: bytes) -> Entry:
 
 
 def _reconcile(thing: Message) -> Entry:
-    """An entry for a reconciliation message, under the name that it has in the released vector."""
+    """Return an entry for a reconciliation message, under the name that it has in the released vector."""
     name = type(thing).__name__
     return Entry({"RangeDifferences": "TellRanges"}.get(name, name), thing, write_frame, read_frame)
 
@@ -151,11 +150,11 @@ SPOKEN_LATER: Final = (
         replicas.encode_challenge(1 << 33, Digest(text(0x70)), list(_ASKED)),
     ),
 )
-"""What nodes of later versions say, in the order in which it came."""
+"""Messages added in later versions, in order of introduction."""
 
 
 def _custody() -> Custody:
-    """One of ours with a holder that counts, and a copy under way."""
+    """Return the custody record of an owned chunk with one live storage node and a copy in progress."""
     made = Custody(DEPOSIT, pack(DEPOSIT), SIGNED_DEPOSIT, owned=True)
     made.holders[RECEIPT.holder] = HolderState(RECEIPT, RECEIPT_SIGNED, Millis(0), live=True)
     made.copying[2] = STRANGER
@@ -182,7 +181,7 @@ PASSPHRASE: Final = "korrektes Pferd – 🐎"
 
 
 def closed_vault(secrets: Secrets = SECRETS) -> bytes:
-    """A vault file under a passphrase, spelt out: Argon2id at its cheapest, then XChaCha20-Poly1305 over the packed
+    """Build a passphrase-protected vault independently: minimum-cost Argon2id, then XChaCha20-Poly1305 of the
     secrets.
     """
     salt, nonce, ops, memory = text(0x80, 16), text(0x90, 24), 1, 8192
@@ -198,7 +197,7 @@ ROTATED: Final = Secrets(text(0x60), text(0x63), MASTERS, (text(0x61), text(0x62
 
 
 def vault_v2() -> dict[str, Any]:
-    """A vault whose account was rotated twice, open and closed."""
+    """Return a vault whose account was rotated twice, both unencrypted and encrypted."""
     return {
         "origin": "Secrets of version 2, with former accounts, as first released; made by spoken.py.",
         "passphrase": PASSPHRASE,
@@ -218,7 +217,7 @@ EXPORTED: Final = Secrets(
 
 
 def vault_v3() -> dict[str, Any]:
-    """An export, with what the node's votes are signed with."""
+    """Return a key export that includes the node's era signing secrets."""
     return {
         "origin": "Secrets of version 3, with those of ERAs, as first released; made by spoken.py.",
         "passphrase": PASSPHRASE,
@@ -228,23 +227,23 @@ def vault_v3() -> dict[str, Any]:
 
 
 def sealed_dossier() -> bytes:
-    """DOSSIER sealed for SESSION."""
+    """Return DOSSIER encrypted for SESSION."""
     kept = SessionRecords(DOSSIER.opening, DOSSIER.manifest, DOSSIER.rows, DOSSIER.heads)
     return metadata_archive.seal(kept, DOSSIER.placements, SESSION, SECRETS.session_secret(2, SESSION))
 
 
 def spoken_v1() -> dict[str, Any]:
-    """What nodes say to each other on our own protocols."""
+    """Return the wire messages of Lucid's own protocols."""
     return {"origin": "Messages of version 1 as first released, made by spoken.py.", "entries": entries(SPOKEN)}
 
 
 def spoken_v2() -> dict[str, Any]:
-    """What they say since."""
+    """Return the wire messages added after version 1."""
     return {"origin": "A challenge of kind 9, drawn by a nonce, made by spoken.py.", "entries": entries(SPOKEN_LATER)}
 
 
 def kept_v1() -> dict[str, Any]:
-    """What a home keeps, its vault, and what of it is sealed and handed to strangers."""
+    """Return the stored records, the vault, and the encrypted records that are sent to untrusted peers."""
     return {
         "origin": (
             "Records of version 1 as first released, made by spoken.py; the closed vault spelt out there by hand."
@@ -266,5 +265,5 @@ def kept_v1() -> dict[str, Any]:
 
 
 def entries(of: tuple[Entry, ...]) -> list[dict[str, str]]:
-    """The bytes of each, by name."""
+    """Return the name and encoding of each entry."""
     return [{"name": one.name, "bytes": one.write(one.thing).hex()} for one in of]

@@ -1,4 +1,4 @@
-"""Reads the vectors that lie beside it; README.md says what each is and where it comes from."""
+"""Loader for the vectors in this directory. README.md describes each vector and its origin."""
 
 import json
 from pathlib import Path
@@ -8,5 +8,5 @@ FOLDER: Final = Path(__file__).parent
 
 
 def vector(name: str) -> Any:
-    """The content of one vector file, bytes in it as lowercase hex."""
+    """Return the content of a vector file, in which bytes are lowercase hex."""
     return json.loads((FOLDER / f"{name}.json").read_text())

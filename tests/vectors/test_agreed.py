@@ -1,6 +1,4 @@
-"""The consensus' stored vectors: records are read and written for ever, and the stored blocks are replayed to what is
-stored.
-"""
+"""Consensus vectors: record encodings are stable, and replaying the stored blocks gives the stored states."""
 
 import json
 
@@ -25,25 +23,25 @@ BYTES = {entry["name"]: bytes.fromhex(entry["bytes"]) for entry in STORED["entri
 
 
 @pytest.mark.parametrize("entry", agreed.AGREED, ids=lambda entry: entry.name)
-def test_records_of_the_consensus_are_read_and_written_for_ever(entry: Entry) -> None:
+def test_consensus_record_matches_stored_encoding(entry: Entry) -> None:
     data = BYTES[entry.name]
     assert entry.read(data) == entry.thing
     assert entry.write(entry.thing) == data
     assert cbor2.dumps(cbor2.loads(data), canonical=True) == data
 
 
-def test_there_is_one_vector_of_each_and_the_readers_take_them() -> None:
+def test_every_record_has_one_vector_and_readers_accept_them() -> None:
     assert [*BYTES] == [entry.name for entry in agreed.AGREED]
     assert len(BYTES) == 18
     assert read_vote(BYTES["SignedVote"]) == unpack(SignedVote, BYTES["SignedVote"])
     assert read_block(BYTES["Block"]) == unpack(Block, BYTES["Block"])
 
 
-def test_things_are_called_what_is_stored() -> None:
+def test_ids_and_digests_match_stored_values() -> None:
     assert json.loads(json.dumps(agreed.names())) == STORED["names"]
 
 
-def test_names_are_hashes_in_their_domains() -> None:
+def test_ids_are_domain_separated_hashes() -> None:
     def by_hand(name: str, message: bytes) -> str:
         return blake3(b"lucid/" + name.encode() + b"/v1" + NETWORK + message).hexdigest()
 
@@ -57,7 +55,7 @@ def test_names_are_hashes_in_their_domains() -> None:
     assert names["report_signable"] == (b"lucid/report/v1" + NETWORK + BYTES["HourReport"]).hex()
 
 
-def test_the_stored_blocks_lead_to_what_is_stored() -> None:
+def test_replaying_stored_blocks_gives_stored_states() -> None:
     world = Village(len(STORED["genesis"]["founders"]))
     state = world.genesis
     assert [node.hex() for node in world.nodes] == STORED["genesis"]["founders"]
@@ -71,10 +69,10 @@ def test_the_stored_blocks_lead_to_what_is_stored() -> None:
         assert agreed.told(world, state) == {name: said for name, said in step.items() if name != "block"}
     assert (state.justified.hour, state.final.hour) == (9, 8)
     assert state.checkpoint.expelled == {world.nodes[3]: 5}
-    assert len({*state.checkpoint.weights.values()}) > 1  # by work, no longer alike
+    assert len({*state.checkpoint.weights.values()}) > 1  # weights now depend on work
 
 
-def test_blocks_of_before_are_still_read() -> None:
+def test_blocks_of_earlier_histories_still_decode() -> None:
     steps = [*STORED["history"], *vector("history_v2")["history"], *vector("history_v3")["history"]]
     before = [bytes.fromhex(step["block"]) for step in steps]
     assert len(before) == 95

@@ -1,4 +1,4 @@
-"""What holders keep of an owner's index stays readable."""
+"""The index pages that storage nodes keep for an owner stay readable."""
 
 import json
 from pathlib import Path
@@ -16,11 +16,11 @@ from tests.vectors.spoken import CHUNK, PLACEMENT, SECRETS, SESSION, STRANGER
 STORED = json.loads((Path(__file__).parent / "catalog_v1.json").read_text())
 
 
-def test_the_catalog_is_written_as_it_was_released():
+def test_catalog_matches_released_vector():
     assert cataloged.catalog_v1() == STORED
 
 
-def test_a_stored_page_leads_to_its_session():
+def test_stored_page_resolves_to_its_session():
     data, body = bytes.fromhex(STORED["page"]), bytes.fromhex(STORED["page_pointer"])
     page, (pointer,) = IndexPage.from_bytes(data), read_page_pointers([body], SECRETS).values()
     assert cbor2.loads(data) == [1, list(page.replaces), list(page.bodies)]

@@ -1,4 +1,4 @@
-"""The stored vectors: what was written under a version is read for ever, and nothing overwrites it."""
+"""Golden vectors: data of every released version stays readable, and the generator never overwrites a vector."""
 
 import hmac
 import json
@@ -38,7 +38,7 @@ RECORDS = vector("records_v1")
 
 
 @pytest.mark.parametrize("entry", RECORDS["records"], ids=lambda entry: entry["class"])
-def test_records_of_version_1_are_read_and_written_for_ever(entry: dict[str, Any]) -> None:
+def test_version_1_record_matches_stored_encoding(entry: dict[str, Any]) -> None:
     (record,) = (record for record in make.RECORDS if type(record).__name__ == entry["class"])
     packed = bytes.fromhex(entry["packed"])
     assert unpack(type(record), packed) == record
@@ -47,7 +47,7 @@ def test_records_of_version_1_are_read_and_written_for_ever(entry: dict[str, Any
 
 
 @pytest.mark.parametrize("entry", RECORDS["records"], ids=lambda entry: entry["class"])
-def test_a_record_is_called_by_the_hash_of_its_bytes_in_its_domain(entry: dict[str, Any]) -> None:
+def test_record_id_is_domain_separated_hash_of_its_bytes(entry: dict[str, Any]) -> None:
     (record,) = (record for record in make.RECORDS if type(record).__name__ == entry["class"])
     packed, fields = bytes.fromhex(entry["packed"]), entry["fields"]
     match record:
@@ -82,23 +82,23 @@ SPOKEN_AND_KEPT = [
 
 
 @pytest.mark.parametrize(("entry", "stored"), SPOKEN_AND_KEPT)
-def test_what_nodes_say_and_keep_is_read_and_written_for_ever(entry: spoken.Entry, stored: dict[str, str]) -> None:
+def test_message_or_stored_record_matches_stored_encoding(entry: spoken.Entry, stored: dict[str, str]) -> None:
     assert entry.name == stored["name"]
     data = bytes.fromhex(stored["bytes"])
     assert entry.read(data) == entry.thing
     assert entry.write(entry.thing) == data
-    body = data[1:] if data[:1] == b"\x01" else data  # anti-entropy's version byte stands before the CBOR
+    body = data[1:] if data[:1] == b"\x01" else data  # anti-entropy frames have a version byte before the CBOR
     assert cbor2.dumps(cbor2.loads(body), canonical=True) == body
 
 
-def test_a_vault_of_version_1_opens_for_ever() -> None:
+def test_version_1_vault_opens() -> None:
     stored = vector("kept_v1")["vault"]
     assert open_vault(bytes.fromhex(stored["closed"]), stored["passphrase"].encode()) == spoken.SECRETS
     assert open_vault(bytes.fromhex(stored["open"]), None) == spoken.SECRETS
     assert encode_secrets(spoken.SECRETS).hex() == stored["secrets"]
 
 
-def test_a_vault_with_former_accounts_opens_for_ever() -> None:
+def test_vault_with_former_accounts_opens() -> None:
     stored = vector("vault_v2")
     for name, phrase in (("closed", stored["passphrase"].encode()), ("open", None)):
         found = open_vault(bytes.fromhex(stored[name]), phrase)
@@ -107,20 +107,20 @@ def test_a_vault_with_former_accounts_opens_for_ever() -> None:
     assert encode_secrets(spoken.ROTATED).hex() == stored["secrets"]
 
 
-def test_an_export_with_the_secrets_of_eras_opens_for_ever() -> None:
+def test_export_with_era_secrets_opens() -> None:
     stored = vector("vault_v3")
     assert open_vault(bytes.fromhex(stored["closed"]), stored["passphrase"].encode()) == spoken.EXPORTED
     assert encode_secrets(spoken.EXPORTED).hex() == stored["secrets"]
 
 
 def by_hand(secret: str, salt: bytes, label: bytes, sealed: bytes, head: bytes) -> bytes:
-    """What is sealed, by libsodium, under a key of RFC 5869's HKDF over BLAKE2b."""
+    """Decrypt with libsodium directly, using a key derived by HKDF (RFC 5869) over BLAKE2b."""
     first = hmac.digest(salt, bytes.fromhex(secret), "blake2b")
     key = hmac.digest(first, label + b"\x01", "blake2b")
     return crypto_aead_xchacha20poly1305_ietf_decrypt(sealed[24:], label + head, sealed[:24], key[:32])
 
 
-def test_a_dossier_and_a_pointer_of_version_1_open_for_ever_and_by_libsodium() -> None:
+def test_version_1_metadata_archive_and_pointer_decrypt_independently() -> None:
     stored = vector("kept_v1")
     kept, pointer = stored["dossier"], bytes.fromhex(stored["pointer"]["body"])
     sealed, session = bytes.fromhex(kept["sealed"]), SessionId(bytes.fromhex(kept["session"]))
@@ -133,7 +133,7 @@ def test_a_dossier_and_a_pointer_of_version_1_open_for_ever_and_by_libsodium() -
     assert by_hand(master, LABEL, LABEL, pointer[5:], head) == pack(spoken.PLACEMENT)
 
 
-def test_a_replica_of_version_1_is_plain_chacha20_of_the_sealed_file() -> None:
+def test_version_1_replica_is_plain_chacha20_of_sealed_file() -> None:
     stored = vector("replica_v1")
     first = hmac.digest(bytes.fromhex(stored["session"]), bytes.fromhex(stored["secret"]), "blake2b")
     secret = hmac.digest(first, b"lucid/replica/v1\x01", "blake2b")[:32]
@@ -154,7 +154,7 @@ def test_a_replica_of_version_1_is_plain_chacha20_of_the_sealed_file() -> None:
             assert found == kept
 
 
-def test_every_vector_says_where_it_comes_from() -> None:
+def test_every_vector_documents_its_origin() -> None:
     files = sorted(FOLDER.glob("*.json"))
     readme = (FOLDER / "README.md").read_text()
     assert len(files) >= 9
@@ -164,18 +164,14 @@ def test_every_vector_says_where_it_comes_from() -> None:
 
 
 @pytest.mark.component
-def test_the_maker_makes_what_is_stored_and_never_overwrites(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_generator_reproduces_vectors_and_never_overwrites(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert make.main(tmp_path) == 0
     for name in make.MAKERS:
         made, stored = json.loads((tmp_path / f"{name}.json").read_text()), vector(name)
-        if name == "sealed_v2":  # another Zstandard may pack the second chunk another way, and that is no fault
+        if name == "sealed_v2":  # another Zstandard version may compress the second chunk differently
             made["chunks"].pop(1)
             stored["chunks"].pop(1)
-        if (
-            name == "consensus_v1"
-        ):  # whose blocks led elsewhere under the rules of before, and are only read (test_agreed)
+        if name == "consensus_v1":  # its blocks follow older rules and are only decoded (test_agreed)
             stored.pop("history")
             stored["genesis"] = {part: stored["genesis"][part] for part in made["genesis"]}
         assert made == stored
@@ -188,7 +184,7 @@ def test_the_maker_makes_what_is_stored_and_never_overwrites(
     assert capsys.readouterr().out.count("exists and stays as it is") == len(make.MAKERS) - 1
 
 
-def test_a_policy_has_one_spelling_and_its_owner_signed_it() -> None:
+def test_policy_is_canonical_and_signed_by_owner() -> None:
     of = vector("policy_v1")
     network, signer, body = (bytes.fromhex(of[name]) for name in ("network", "signer", "body"))
     policy = unpack(Policy, body)

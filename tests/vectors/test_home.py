@@ -1,4 +1,4 @@
-"""What released homes hold is read for ever."""
+"""The data directory formats of released versions stay readable."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -19,7 +19,7 @@ from tests.vectors.stored import vector
 STORED = {name: bytes.fromhex(data) for name, data in vector("home_v1").items() if name != "origin"}
 
 
-def test_a_deletion_and_a_call_are_read_and_written_for_ever() -> None:
+def test_deletion_and_call_match_stored_encoding() -> None:
     assert unpack(Deletion, STORED["deletion"]) == DELETION
     assert pack(DELETION) == STORED["deletion"]
     assert read_wanted(STORED["call"]) == CALL
@@ -28,21 +28,21 @@ def test_a_deletion_and_a_call_are_read_and_written_for_ever() -> None:
     assert "value" not in cbor2.loads(STORED["call_v1"])
 
 
-def test_what_was_sent_to_tron_is_known_for_ever() -> None:
+def test_tron_outbox_entry_matches_stored_encoding() -> None:
     stored = bytes.fromhex(vector("sending_v1")["sending"])
     assert unpack(TronOutboxEntry, stored) == SENDING
     assert cbor2.loads(stored)["earlier"] == [SENDING.earlier[0]]
     assert pack(SENDING) == stored
 
 
-async def test_the_log_beside_a_store_has_the_last_word_on_each_row(tmp_path: Path) -> None:
+async def test_redo_log_replays_latest_value_of_each_row(tmp_path: Path) -> None:
     assert [row_key(*place) for place in ROWS] == [*KEYS]
     (tmp_path / "redo").write_bytes(STORED["redo"])
     logged = await LoggedStore.open(MemoryStore(), tmp_path / "redo")
     assert {place: logged.peek(*place) for place in ROWS} == ROWS
 
 
-def test_pictures_and_sound_are_found_where_and_when_they_were() -> None:
+def test_video_and_audio_samples_have_stored_offsets_and_times() -> None:
     pictures, heard = read([STORED["video"]], {}), read([STORED["sound"]], {})
     starts = [sum(pictures.durations[:at]) for at in range(len(PICTURES))]
     assert [pictures.begins + start for start in starts] == [*PICTURES]
@@ -52,7 +52,7 @@ def test_pictures_and_sound_are_found_where_and_when_they_were() -> None:
     assert (heard.handler, heard.scale, heard.silence, heard.ends) == (b"soun", 48_000, SILENCE, 49_024)
 
 
-def test_releases_and_what_became_of_them_are_read_for_ever() -> None:
+def test_releases_and_update_state_match_stored_encoding() -> None:
     stored = vector("releases_v1")
     for name, expected in (("releases", RELEASES), ("wish", WISH), ("state", UPDATES)):
         data = bytes.fromhex(stored[name])

@@ -1,4 +1,4 @@
-"""The stored vector of what payloads say of sessions and of what that leads to: read for ever, and spelled the same."""
+"""The stored vector of session events and the resulting storage state stays readable and encodes identically."""
 
 from blake3 import blake3
 from cbor2 import loads
@@ -12,14 +12,14 @@ from tests.vectors.stored import vector
 STORED = vector("storage_v1")
 
 
-def test_news_of_this_version_are_read_for_ever() -> None:
+def test_session_events_match_stored_encoding() -> None:
     for one, (slot, events) in zip(STORED["payloads"], EVENTS, strict=True):
         payload = bytes.fromhex(one["payload"])
         assert (one["slot"], split(payload)) == (slot, (events, b"a block"))
         assert encode_payload(events, b"a block") == payload
 
 
-def test_news_are_a_byte_a_length_and_cbor() -> None:
+def test_event_layout_is_tag_length_and_cbor() -> None:
     payload = bytes.fromhex(STORED["payloads"][0]["payload"])
     size = int.from_bytes(payload[1:5], "big")
     (kind, _, _, first, chunks), (ended, *_) = loads(payload[5 : 5 + size])
@@ -28,7 +28,7 @@ def test_news_are_a_byte_a_length_and_cbor() -> None:
     assert payload[5 + size :] == b"a block"
 
 
-def test_they_lead_to_the_same_storage_for_ever() -> None:
+def test_events_produce_stored_storage_state() -> None:
     storage = bytes.fromhex(STORED["storage"])
     assert encode(storage_value(stored())) == storage
     assert read_storage(decode(storage)) == stored()

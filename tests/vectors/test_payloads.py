@@ -1,4 +1,4 @@
-"""The recorded chain of payloads: whatever release executes them comes to the same names and receipts."""
+"""Every release executes the recorded payload chain to the same block hashes and receipts."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from tests.vectors.payloads import Allotted, main, recorded
 
 
 @pytest.mark.component
-def test_payloads_of_version_1_are_executed_to_the_same_names_for_ever() -> None:
+def test_version_1_payloads_execute_to_stored_hashes_and_receipts() -> None:
     chain = recorded("payloads_v1")
     evm = Allotted(MemoryRows(), chain.law, chain.accounts)
     assert evm.genesis == chain.genesis
@@ -22,14 +22,14 @@ def test_payloads_of_version_1_are_executed_to_the_same_names_for_ever() -> None
 
 
 @pytest.mark.component
-def test_the_record_is_made_once(tmp_path: Path) -> None:
+def test_generator_never_overwrites_recorded_chain(tmp_path: Path) -> None:
     assert main(tmp_path) == 0
     made = (tmp_path / "payloads_v1.json").read_text()
     assert main(tmp_path) == 1
     assert (tmp_path / "payloads_v1.json").read_text() == made
 
 
-def test_the_recorded_chain_has_calls_of_all_kinds() -> None:
+def test_recorded_chain_covers_successes_failures_and_grants() -> None:
     blocks = recorded("payloads_v1").blocks
     receipts = [one for *_, found in blocks for one in found]
     assert (len(blocks), len(receipts)) == (20, 99)

@@ -1,4 +1,4 @@
-"""The stored vector of a node's own rows: where it began with one release it begins with every later one."""
+"""Stored vectors of a node's snapshot rows and checkpoint files, which later releases must be able to start from."""
 
 from dataclasses import replace
 
@@ -26,7 +26,7 @@ def law() -> ConsensusConfig:
     return ConsensusConfig(Network(bytes.fromhex(STORED["network"])), params, founders)
 
 
-def test_a_snapshot_of_this_version_is_read_for_ever() -> None:
+def test_current_snapshot_version_matches_stored_vector() -> None:
     rows = {bytes.fromhex(name): bytes.fromhex(row) for name, row in STORED["credits"].items()}
     state, final = read(law(), bytes.fromhex(STORED["snapshot"]), rows.get)
     said = STORED["state"]
@@ -42,17 +42,15 @@ def test_a_snapshot_of_this_version_is_read_for_ever() -> None:
 
 
 @pytest.mark.parametrize("version", [1, 2, 3])
-def test_a_snapshot_of_other_rules_is_refused_whole_and_the_chain_read_again(version: int) -> None:
-    """Of before a usual HOUR counted; of before states knew their payload, and of before they knew who stores and who
-    votes.
-    """
+def test_older_snapshot_version_is_rejected(version: int) -> None:
+    """These versions predate the work baseline, payloads in the state, and storage and voter tracking."""
     before = vector(f"snapshot_v{version}")
     rows = {bytes.fromhex(name): bytes.fromhex(row) for name, row in before["credits"].items()}
     with pytest.raises(MalformedError, match=f"version 0{version}; this program reads version 4"):
         read(law(), bytes.fromhex(before["snapshot"]), rows.get)
 
 
-def test_a_row_is_a_version_a_hash_and_cbor() -> None:
+def test_row_layout_is_version_hash_and_cbor() -> None:
     row = bytes.fromhex(STORED["snapshot"])
     assert (row[0], row[1:33]) == (4, blake3(row[33:]).digest())
     name, registries, checkpoints, *_ = loads(row[33:])
@@ -63,13 +61,13 @@ def test_a_row_is_a_version_a_hash_and_cbor() -> None:
 
 
 @pytest.mark.parametrize("version", [1, 2])
-def test_a_checkpoint_file_of_before_is_told_apart(version: int) -> None:
-    """Of before accounts came with it; of before it said who stores and who votes."""
+def test_older_checkpoint_file_version_is_rejected(version: int) -> None:
+    """These versions predate accounts in the file, and storage and voter tracking."""
     with pytest.raises(MalformedError, match="unsupported checkpoint file version"):
         split(bytes.fromhex(vector(f"checkpoint_v{version}")["file"]))
 
 
-def test_a_checkpoint_file_of_this_version_is_taken_for_ever() -> None:
+def test_current_checkpoint_file_version_is_accepted() -> None:
     made = vector("checkpoint_v3")
     assert (made["network"], made["founders"], made["window_hours"]) == (
         *(STORED["network"], STORED["founders"], STORED["window_hours"]),

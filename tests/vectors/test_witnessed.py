@@ -1,6 +1,4 @@
-"""The stored vectors of witnessing and of era keys: frames are read and written for ever, and what was sealed is
-opened.
-"""
+"""Stored vectors of the witness protocol and era keys: frame encodings are stable and key files still decrypt."""
 
 from pathlib import Path
 
@@ -24,7 +22,7 @@ NETWORK = Network(bytes.fromhex(STORED["network"]))
 
 
 @pytest.mark.parametrize("entry", witnessed.WITNESSED, ids=lambda entry: entry.name)
-def test_frames_of_witnesses_are_read_and_written_for_ever(entry: Entry) -> None:
+def test_witness_frame_matches_stored_encoding(entry: Entry) -> None:
     data = BYTES[entry.name]
     assert entry.read(data) == entry.thing
     assert entry.write(entry.thing) == data
@@ -32,11 +30,11 @@ def test_frames_of_witnesses_are_read_and_written_for_ever(entry: Entry) -> None
     assert cbor2.dumps(cbor2.loads(data[1:]), canonical=True) == data[1:]
 
 
-def test_there_is_a_frame_of_each_kind() -> None:
+def test_every_frame_kind_has_a_vector() -> None:
     assert [*BYTES] == [kind.__name__ for kind in KINDS]
 
 
-def test_a_claim_is_called_by_its_hash_and_a_statement_is_signed_over_it() -> None:
+def test_statement_signs_hash_of_claim() -> None:
     root = blake3(b"lucid/claim/v1" + NETWORK + BYTES["Claim"][1:]).digest()
     assert root.hex() == STORED["claim_root"] == cbor2.loads(BYTES["Next"][1:])["root"].hex()
     statement = cbor2.loads(BYTES["Stated"][1:])["statement"]
@@ -46,7 +44,7 @@ def test_a_claim_is_called_by_its_hash_and_a_statement_is_signed_over_it() -> No
     assert statement[:8] == bytes.fromhex("011170 000003 029a")
 
 
-def test_the_keys_of_an_era_are_opened_for_ever(tmp_path: Path) -> None:
+def test_stored_era_key_file_decrypts(tmp_path: Path) -> None:
     kept = STORED["era_keys"]
     sealed = bytes.fromhex(kept["file"])
     assert witnessed.sealed_era() == sealed

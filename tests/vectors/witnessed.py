@@ -1,6 +1,4 @@
-"""The entries of `witness_v1.json`: what a witness and a node say to each other, what a claim is called, and an ERA's
-sealed keys.
-"""
+"""Generator for `witness_v1.json`: witness protocol frames, a claim root, and an era's encrypted keys."""
 
 from typing import Any, Final
 
@@ -60,14 +58,14 @@ SEEDS: Final = text(0x30) + text(0x50)
 
 
 def sealed_era() -> bytes:
-    """The file of an ERA's keys under the holder's identity, spelt out, with a nonce that is known."""
+    """Build an era key file independently, encrypted under the storage node's identity with a fixed nonce."""
     label, nonce = b"lucid/era keys/v1" + NETWORK, text(0x90, 24)
     key = expand(extract(NETWORK, HOLDER.secret[:32]), label, 32)
     return nonce + crypto_aead_xchacha20poly1305_ietf_encrypt(SEEDS, label, nonce, key)
 
 
 def witness_v1() -> dict[str, Any]:
-    """The frames, the claim's name, and the sealed keys with what opens them."""
+    """Return the frames, the claim root, and the encrypted era keys with the seed that decrypts them."""
     return {
         "origin": (
             "Frames and sealed era keys of version 1 as first released, made by witnessed.py; "
