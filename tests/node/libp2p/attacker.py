@@ -1,4 +1,4 @@
-"""A connection that a stranger has proven an identity on, and then writes what it likes to."""
+"""An authenticated libp2p connection on which a test can send arbitrary bytes."""
 
 import trio
 
@@ -12,7 +12,7 @@ from tests.node.net.swarms import until
 
 
 class Attacker:
-    """Speaks yamux by hand."""
+    """A peer that writes raw yamux frames."""
 
     @classmethod
     async def reaching(cls, stream: trio.SocketStream, node: NodeId, keys: KeyPair) -> "Attacker":
@@ -23,7 +23,7 @@ class Attacker:
     def __init__(self, stream: trio.SocketStream, sealed: NoiseStream, early: bytes) -> None:
         self.raw, self.sealed = stream, sealed
         self.said = early
-        """What the node has said so far, as far as it was read."""
+        """The bytes read from the node so far."""
 
     async def send(self, *frames: bytes) -> None:
         await self.sealed.send(b"".join(frames))
@@ -33,7 +33,7 @@ class Attacker:
         await self.send(frame(DATA, SYN, number, len(body), body))
 
     async def hears(self, data: bytes, times: int = 1) -> bool:
-        """Whether the node says that so often, rather than hang up."""
+        """Return whether the node sends `data` at least `times` times before it disconnects."""
         hung_up = False
 
         async def read() -> None:
@@ -55,16 +55,16 @@ class Attacker:
         return said()
 
     async def takes(self, size: int) -> None:
-        """Read so many bytes, and forget them."""
+        """Read and discard `size` bytes."""
         taken = len(self.said)
         while taken < size:
             taken += len(await self.sealed.receive())
         self.said = b""
 
     async def receives(self, data: bytes, times: int = 1) -> None:
-        """Return once the node has said that so often."""
+        """Wait until the node has sent `data` at least `times` times."""
         assert await self.hears(data, times), self.said[:500]
 
     async def gone(self) -> None:
-        """Return once the node has hung up."""
+        """Wait until the node has disconnected."""
         assert not await self.hears(b"")

@@ -1,7 +1,7 @@
-"""What strangers can do to a node over real sockets, and that it stays at its other peers' service meanwhile.
+"""Attacks by untrusted peers over real sockets; the node must keep serving its other peers.
 
-The node stands between a friend and an attacker. Each test ends with an exchange between node and friend, and with
-nothing left of the attacker: no connection, no handshake, no file.
+The node has one honest peer (the friend) and one attacker. Each test ends with an exchange between node and friend, and
+checks that no connection, handshake or file descriptor of the attacker remains.
 """
 
 import contextlib
@@ -44,7 +44,7 @@ BULK_A_PEER: Final = 4
 
 
 class Siege:
-    """A node, its friend, and the way to the node."""
+    """A node under attack, its honest peer and its port."""
 
     def __init__(self, node: Node, friend: Node) -> None:
         self.node, self.friend = node, friend
@@ -57,7 +57,7 @@ class Siege:
         return await trio.open_tcp_stream("127.0.0.1", self.port)
 
     async def serves(self) -> None:
-        """The friend asks and is answered."""
+        """Assert that the node still answers a request from the friend."""
         self.asked += 1
         question = b"question %d" % self.asked
         self.friend.post(self.node, question, self.asked, Channel.DHT)
@@ -80,7 +80,7 @@ def open_files() -> int:
 
 
 async def give(stream: PeerStream) -> None:
-    """A protocol of bulk: who asks for so many bytes gets them."""
+    """Handle a bulk protocol that sends the requested number of bytes."""
     left = int(await stream.read(100) or b"0")
     while left > 0:
         await stream.write(bytes(min(left, PIECE_BYTES)))
@@ -107,12 +107,10 @@ async def siege(nursery: trio.Nursery) -> AsyncIterator[Siege]:
     nursery.cancel_scope.cancel()
 
 
-# Who takes nothing
+# Peers that do not read
 
 
-async def test_a_peer_that_reads_nothing_costs_a_bounded_queue_and_is_dropped(
-    siege: Siege, mock_clock: MockClock
-) -> None:
+async def test_peer_that_never_reads_costs_bounded_queue_and_is_dropped(siege: Siege, mock_clock: MockClock) -> None:
     enemy = await attacker(siege)
     await until(lambda: siege.of_attacker(PeerUp))
     peer = NodeId(keys_of(ATTACKER).public)
@@ -131,7 +129,7 @@ async def test_a_peer_that_reads_nothing_costs_a_bounded_queue_and_is_dropped(
     await enemy.raw.aclose()
 
 
-async def test_a_peer_that_asks_and_takes_no_answer_is_dropped(siege: Siege, mock_clock: MockClock) -> None:
+async def test_peer_that_never_reads_responses_is_dropped(siege: Siege, mock_clock: MockClock) -> None:
     enemy = await attacker(siege)
     answers = 0
 
@@ -157,7 +155,7 @@ async def test_a_peer_that_asks_and_takes_no_answer_is_dropped(siege: Siege, moc
 
 
 async def read_in_bulk(siege: Siege, size: int) -> None:
-    """The friend reads so much from the node."""
+    """Make the friend read `size` bytes from the node."""
     stream = await siege.friend.swarm.open_stream(siege.node.id, BULK)
     await stream.write(b"%d" % size)
     await stream.close_writing()
@@ -167,18 +165,16 @@ async def read_in_bulk(siege: Siege, size: int) -> None:
     await stream.aclose()
 
 
-async def test_bulk_that_a_peer_asks_for_and_does_not_take_is_bounded_and_given_up(
-    siege: Siege, mock_clock: MockClock
-) -> None:
+async def test_unread_bulk_streams_are_bounded_and_reset(siege: Siege, mock_clock: MockClock) -> None:
     enemy = await attacker(siege)
     for number in range(1, 2 * BULK_A_PEER + 3, 2):
         await enemy.open(number, BULK, b"%d" % (1 << 30))
-    await enemy.receives(frame(WINDOW, RST, 2 * BULK_A_PEER + 1, 0))  # one more than a peer may have
+    await enemy.receives(frame(WINDOW, RST, 2 * BULK_A_PEER + 1, 0))  # one above the per-peer limit
     link = siege.swarm._links[NodeId(keys_of(ATTACKER).public)]
     streams = [stream for stream in link.connection.mux.streams if stream.theirs]
     await enemy.takes(BULK_A_PEER * WINDOW_BYTES)
     assert all(stream.stalled for stream in streams)
-    for turn in range(10):  # it answers pings all the while, and reads what comes, but takes none of it
+    for turn in range(10):  # the attacker stays responsive and reads the socket, but never opens a window
         assert sum(stream.queued for stream in streams) <= BULK_A_PEER * (QUEUE_BYTES + PIECE_BYTES)
         await read_in_bulk(siege, 1_000_000)
         mock_clock.jump(5)
@@ -191,7 +187,7 @@ async def test_bulk_that_a_peer_asks_for_and_does_not_take_is_bounded_and_given_
     await enemy.raw.aclose()
 
 
-async def test_a_window_that_opens_byte_by_byte_delays_nobody_else(siege: Siege, mock_clock: MockClock) -> None:
+async def test_window_opened_byte_by_byte_delays_no_other_peer(siege: Siege, mock_clock: MockClock) -> None:
     enemy = await attacker(siege)
     await enemy.open(1, BULK, b"%d" % (1 << 30))
     link = siege.swarm._links[NodeId(keys_of(ATTACKER).public)]
@@ -203,7 +199,7 @@ async def test_a_window_that_opens_byte_by_byte_delays_nobody_else(siege: Siege,
     await enemy.raw.aclose()
 
 
-async def test_a_peer_that_pings_and_reads_nothing_is_dropped(siege: Siege, mock_clock: MockClock) -> None:
+async def test_peer_that_pings_without_reading_is_dropped(siege: Siege, mock_clock: MockClock) -> None:
     enemy = await attacker(siege)
     with pytest.raises(trio.BrokenResourceError):
         while True:
@@ -211,10 +207,10 @@ async def test_a_peer_that_pings_and_reads_nothing_is_dropped(siege: Siege, mock
     await enemy.raw.aclose()
 
 
-# Who says nothing
+# Peers that send nothing
 
 
-async def test_streams_that_say_nothing_are_few_and_end_in_time(siege: Siege, mock_clock: MockClock) -> None:
+async def test_idle_streams_are_limited_and_time_out(siege: Siege, mock_clock: MockClock) -> None:
     enemy = await attacker(siege)
     most = siege.swarm.limits.streams
     await enemy.send(b"".join(frame(WINDOW, SYN, 2 * n + 1, 0) for n in range(most + 1)))
@@ -227,7 +223,7 @@ async def test_streams_that_say_nothing_are_few_and_end_in_time(siege: Siege, mo
     await enemy.raw.aclose()
 
 
-async def test_streams_that_stop_after_the_protocols_name_end_in_time(siege: Siege, mock_clock: MockClock) -> None:
+async def test_streams_that_stall_after_negotiation_time_out(siege: Siege, mock_clock: MockClock) -> None:
     enemy = await attacker(siege)
     for place, name in enumerate(EXCHANGE_PROTOCOLS):
         await enemy.open(2 * place + 1, name, b"\x05hal")
@@ -243,13 +239,15 @@ async def test_streams_that_stop_after_the_protocols_name_end_in_time(siege: Sie
     await enemy.raw.aclose()
 
 
-async def test_a_thousand_that_connect_and_close_leave_nothing(siege: Siege, mock_clock: MockClock) -> None:
+async def test_1000_closed_connections_leak_nothing(siege: Siege, mock_clock: MockClock) -> None:
     for _ in range(1000):
         await (await siege.tcp()).aclose()
     await siege.serves()
 
 
-async def test_idlers_cannot_lock_a_newcomer_out(siege: Siege, mock_clock: MockClock, nursery: trio.Nursery) -> None:
+async def test_idle_connections_cannot_lock_out_new_peer(
+    siege: Siege, mock_clock: MockClock, nursery: trio.Nursery
+) -> None:
     idle = [await siege.tcp() for _ in range(200)]
     for stream in idle[::2]:
         await stream.send_all(proposal(NOISE))
@@ -263,8 +261,8 @@ async def test_idlers_cannot_lock_a_newcomer_out(siege: Siege, mock_clock: MockC
 
 
 def limit_with_room(count: int) -> int:
-    """The limit that leaves so many files to be opened: it bounds their numbers, among which others may have left
-    holes.
+    """Return the RLIMIT_NOFILE that leaves `count` descriptors free. It limits descriptor numbers, which may have
+    gaps.
     """
     taken = {int(name) for name in os.listdir("/proc/self/fd")}
     limit = 0
@@ -274,7 +272,7 @@ def limit_with_room(count: int) -> int:
     return limit
 
 
-async def test_no_files_left_means_no_newcomers_for_a_while_and_no_end(
+async def test_descriptor_exhaustion_only_pauses_new_connections(
     siege: Siege, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -297,7 +295,7 @@ async def test_no_files_left_means_no_newcomers_for_a_while_and_no_end(
     await enemy.raw.aclose()
 
 
-# Who says something else
+# Peers that send garbage
 
 
 GARBAGE: Final = {
@@ -315,9 +313,7 @@ GARBAGE: Final = {
 
 
 @pytest.mark.parametrize("name", GARBAGE)
-async def test_garbage_instead_of_a_handshake_ends_the_connection(
-    siege: Siege, mock_clock: MockClock, name: str
-) -> None:
+async def test_garbage_instead_of_handshake_closes_connection(siege: Siege, mock_clock: MockClock, name: str) -> None:
     stream = await siege.tcp()
     try:
         await stream.send_all(GARBAGE[name])
@@ -330,7 +326,7 @@ async def test_garbage_instead_of_a_handshake_ends_the_connection(
     assert not siege.of_attacker(PeerUp)
 
 
-async def test_half_a_handshake_ends_in_time(siege: Siege, mock_clock: MockClock) -> None:
+async def test_incomplete_handshake_times_out(siege: Siege, mock_clock: MockClock) -> None:
     stream = await siege.tcp()
     await stream.send_all(proposal(NOISE) + b"\x00\x20half")
     await until(lambda: siege.swarm._proving)
@@ -343,7 +339,7 @@ async def test_half_a_handshake_ends_in_time(siege: Siege, mock_clock: MockClock
 
 
 @pytest.mark.parametrize("muxer", ["/mplex/6.7.0", MUXER])
-async def test_garbage_instead_of_a_muxer_ends_the_connection(siege: Siege, mock_clock: MockClock, muxer: str) -> None:
+async def test_garbage_instead_of_muxer_is_refused(siege: Siege, mock_clock: MockClock, muxer: str) -> None:
     stream = await siege.tcp()
     secured = await Identity(keys_of(ATTACKER)).secure_outbound(stream, siege.node.id)
     sealed = NoiseStream(stream, secured)
@@ -374,9 +370,7 @@ BAD_MESSAGES: Final[dict[str, Callable[[NoiseSession], bytes]]] = {
 
 
 @pytest.mark.parametrize("name", BAD_MESSAGES)
-async def test_a_message_that_was_tampered_with_ends_the_connection(
-    siege: Siege, mock_clock: MockClock, name: str
-) -> None:
+async def test_tampered_message_closes_connection(siege: Siege, mock_clock: MockClock, name: str) -> None:
     stream = await siege.tcp()
     secured = await Identity(keys_of(ATTACKER)).secure_outbound(stream, siege.node.id)
     sealed = NoiseStream(stream, secured)
@@ -389,7 +383,7 @@ async def test_a_message_that_was_tampered_with_ends_the_connection(
 
 
 ASKING: Final = proposal("/lucid/kad/1.0.0") + prefix_length(b"?")
-"""A question; what comes behind it has to wait."""
+"""A request; any data after it has to wait."""
 BAD_FRAMES: Final = {
     "another version": frame(DATA, SYN, 1, 0, version=1),
     "no such frame": frame(9, 0, 0, 0),
@@ -402,9 +396,7 @@ BAD_FRAMES: Final = {
 
 
 @pytest.mark.parametrize("name", BAD_FRAMES)
-async def test_frames_that_yamux_does_not_have_end_the_connection(
-    siege: Siege, mock_clock: MockClock, name: str
-) -> None:
+async def test_invalid_yamux_frame_closes_connection(siege: Siege, mock_clock: MockClock, name: str) -> None:
     enemy = await attacker(siege)
     await until(lambda: siege.of_attacker(PeerUp))
     await enemy.send(BAD_FRAMES[name])
@@ -416,7 +408,7 @@ async def test_frames_that_yamux_does_not_have_end_the_connection(
 
 @pytest.mark.parametrize("channel", list(Channel))
 @pytest.mark.parametrize("length", ["one too long", "endless"])
-async def test_a_frame_over_its_channels_limit_costs_the_stream_and_holds_nothing(
+async def test_frame_over_channel_limit_resets_stream_without_buffering(
     siege: Siege, mock_clock: MockClock, channel: Channel, length: str
 ) -> None:
     enemy = await attacker(siege)
@@ -429,7 +421,7 @@ async def test_a_frame_over_its_channels_limit_costs_the_stream_and_holds_nothin
     await enemy.raw.aclose()
 
 
-async def test_garbage_within_a_stream_costs_that_stream(siege: Siege, mock_clock: MockClock) -> None:
+async def test_garbage_in_stream_affects_only_that_stream(siege: Siege, mock_clock: MockClock) -> None:
     enemy = await attacker(siege)
     garbage = GARBAGE["http"]
     await enemy.send(frame(DATA, SYN, 1, len(garbage), garbage))
@@ -439,7 +431,7 @@ async def test_garbage_within_a_stream_costs_that_stream(siege: Siege, mock_cloc
     await enemy.raw.aclose()
 
 
-async def test_a_peer_that_dies_within_a_frame_leaves_nothing_of_it(siege: Siege, mock_clock: MockClock) -> None:
+async def test_partial_frame_is_discarded_on_disconnect(siege: Siege, mock_clock: MockClock) -> None:
     for cut in ("message", "frame", "varint"):
         enemy = await attacker(siege)
         body = proposal("/meshsub/1.1.0") + prefix_length(b"whole " + cut.encode()) + prefix_length(bytes(1000))
@@ -452,7 +444,7 @@ async def test_a_peer_that_dies_within_a_frame_leaves_nothing_of_it(siege: Siege
     assert len(siege.of_attacker(Received)) == 3
 
 
-async def test_fins_and_resets_without_end_do_no_harm(siege: Siege, mock_clock: MockClock) -> None:
+async def test_flood_of_fins_and_resets_leaks_nothing(siege: Siege, mock_clock: MockClock) -> None:
     enemy = await attacker(siege)
     for number in range(1, 2001, 2):
         body = proposal("/lucid/logs/1/ask") + prefix_length(b"?")
@@ -469,28 +461,28 @@ async def test_fins_and_resets_without_end_do_no_harm(siege: Siege, mock_clock: 
     await enemy.raw.aclose()
 
 
-# Who is somebody else
+# Impersonation
 
 
-async def test_an_identity_is_not_had_without_its_key(siege: Siege, mock_clock: MockClock) -> None:
-    # signs with a key of its own and shows another's
+async def test_identity_cannot_be_claimed_without_its_key(siege: Siege, mock_clock: MockClock) -> None:
+    # Signs with its own key but presents another node's public key.
     impostor = Identity(KeyPair(keys_of(3).public, keys_of(ATTACKER).secret))
     stream = await siege.tcp()
-    secured = await impostor.secure_outbound(stream, siege.node.id)  # the node's own proof is right
+    secured = await impostor.secure_outbound(stream, siege.node.id)  # the node's own proof is valid
     enemy = Attacker(stream, NoiseStream(stream, secured), b"")
     await enemy.gone()
     assert {event.peer for event in siege.node.of(PeerUp)} == {siege.friend.id}  # type: ignore[union-attr]
     await stream.aclose()
 
 
-async def test_our_own_identity_is_nobody_elses(siege: Siege, mock_clock: MockClock) -> None:
+async def test_peer_with_nodes_own_identity_is_disconnected(siege: Siege, mock_clock: MockClock) -> None:
     stream = await siege.tcp()
     secured = await Identity(siege.node.keys).secure_outbound(stream, siege.node.id)
     await Attacker(stream, NoiseStream(stream, secured), b"").gone()
     await stream.aclose()
 
 
-# What leaves the machine
+# Network leaks
 
 
 NAMES: Final = {
@@ -508,7 +500,7 @@ NAMES: Final = {
 
 
 @pytest.mark.parametrize("name", NAMES)
-async def test_no_address_but_the_transports_own_is_looked_up_or_dialled(
+async def test_addresses_of_other_transports_are_never_resolved_or_dialled(
     siege: Siege, mock_clock: MockClock, nursery: trio.Nursery, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looked_up: list[object] = []
@@ -533,11 +525,11 @@ async def test_no_address_but_the_transports_own_is_looked_up_or_dialled(
     await node.stop()
 
 
-# What keeps
+# Connection lifetime
 
 
 @pytest.mark.parametrize("keepalive_ms", [15_000, 1_000_000])
-async def test_an_idle_peer_that_lives_is_kept_by_pings(
+async def test_pings_keep_idle_connection_alive(
     nursery: trio.Nursery, mock_clock: MockClock, keepalive_ms: int
 ) -> None:
     rig = SocketRig(nursery)
@@ -549,7 +541,7 @@ async def test_an_idle_peer_that_lives_is_kept_by_pings(
         async with await trio.open_tcp_stream("127.0.0.1", int.from_bytes(node.addresses[0][-2:], "big")) as stream:
             await stream.send_all(proposal("/x"))
             said = b""
-            while not said.endswith(prefix_length(b"na\n")):  # by then the pings have come and gone
+            while not said.endswith(prefix_length(b"na\n")):  # the pings have been exchanged by then
                 said += await stream.receive_some()
     assert bool(node.of(PeerLost)) is (keepalive_ms > limits.dead_after_ms)
     nursery.cancel_scope.cancel()
@@ -563,7 +555,7 @@ async def held(siege: Siege) -> AsyncIterator[Attacker]:
     await enemy.raw.aclose()
 
 
-async def test_the_same_peer_twice_is_one_peer(siege: Siege, mock_clock: MockClock) -> None:
+async def test_second_connection_of_peer_replaces_first(siege: Siege, mock_clock: MockClock) -> None:
     async with held(siege) as first:
         second = await attacker(siege)
         await first.gone()

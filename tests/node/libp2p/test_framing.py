@@ -1,4 +1,4 @@
-"""Frames and protocol names in byte streams, however they are cut."""
+"""Framing and protocol negotiation over byte streams split at arbitrary points."""
 
 from contextlib import suppress
 
@@ -18,7 +18,7 @@ from node.libp2p.multistream import (
 
 
 @given(st.lists(st.binary(max_size=300)), st.integers(1, 50))
-def test_frames_come_out_as_they_went_in(bodies: list[bytes], cut: int) -> None:
+def test_frames_round_trip(bodies: list[bytes], cut: int) -> None:
     data, frames, got = b"".join(map(prefix_length, bodies)), Frames(300), []
     for at in range(0, len(data), cut):
         frames.feed(data[at : at + cut])
@@ -41,7 +41,7 @@ def test_a_length_is_a_varint() -> None:
         (b"\x80" * 6, "a frame's length is over 32 bits"),
     ],
 )
-def test_a_length_over_the_limit_is_refused_before_its_body_comes(data: bytes, reason: str) -> None:
+def test_excessive_length_is_rejected_before_body_arrives(data: bytes, reason: str) -> None:
     frames = Frames(10)
     frames.feed(data)
     with pytest.raises(MalformedError, match=reason):
@@ -49,7 +49,7 @@ def test_a_length_over_the_limit_is_refused_before_its_body_comes(data: bytes, r
 
 
 @given(st.integers(1, 40), st.binary(max_size=40))
-def test_both_sides_agree_on_a_protocol_without_waiting(cut: int, more: bytes) -> None:
+def test_protocol_is_negotiated_with_pipelined_data(cut: int, more: bytes) -> None:
     said = proposal("/a/1") + more
     accepting, answer, rest = NegotiationResponder({"/a/1", "/b/1"}), b"", b""
     for at in range(0, len(said), cut):
@@ -66,7 +66,7 @@ def test_both_sides_agree_on_a_protocol_without_waiting(cut: int, more: bytes) -
     assert got == more
 
 
-def test_unknown_protocols_are_refused_and_the_next_is_heard() -> None:
+def test_unknown_protocol_is_refused_and_next_proposal_accepted() -> None:
     accepting = NegotiationResponder({"/b/1"})
     answer, rest = accepting.feed(proposal("/a/1") + prefix_length(b"/b/1\n") + b"data")
     assert (accepting.chosen, rest) == ("/b/1", b"data")
@@ -100,7 +100,7 @@ def test_unknown_protocols_are_refused_and_the_next_is_heard() -> None:
         ),
     ],
 )
-def test_what_is_no_negotiation_is_refused(data: bytes, to_who_accepts: str, to_who_proposed: str) -> None:
+def test_invalid_negotiation_is_rejected(data: bytes, to_who_accepts: str, to_who_proposed: str) -> None:
     with pytest.raises(MalformedError, match=to_who_accepts):
         NegotiationResponder({"/a/1"}).feed(data)
     with pytest.raises(MalformedError, match=to_who_proposed):
@@ -108,7 +108,7 @@ def test_what_is_no_negotiation_is_refused(data: bytes, to_who_accepts: str, to_
 
 
 @given(st.binary(max_size=200))
-def test_whatever_comes_is_a_choice_a_wait_or_malformed(data: bytes) -> None:
+def test_arbitrary_bytes_raise_only_expected_errors(data: bytes) -> None:
     for side in (NegotiationResponder({"/a/1"}), NegotiationInitiator("/a/1")):
         with suppress(MalformedError, UnsupportedProtocolError):
             side.feed(data)

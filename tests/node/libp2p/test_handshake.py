@@ -1,6 +1,4 @@
-"""The Noise handshake: the bytes that js-libp2p took and sent, who is proven by it, and what becomes of everything
-else.
-"""
+"""The Noise handshake: js-libp2p vectors, peer authentication and rejection of invalid messages."""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -28,15 +26,13 @@ def pair(one: KeyPair = ONE, other: KeyPair = OTHER) -> tuple[Handshake, Handsha
 
 
 def meet(one: Handshake, other: Handshake, change: Callable[[int, bytes], bytes] = lambda _n, message: message) -> None:
-    """Carry the three messages over, each as `change` leaves it."""
+    """Exchange the three handshake messages, passing each through `change`."""
     for number, (source, target) in enumerate(((one, other), (other, one), (one, other))):
         target.read(change(number, source.write()))
 
 
 @pytest.mark.parametrize("case", VECTORS["handshakes"], ids=lambda case: "dialled by " + case["dialled"])
-def test_js_libp2p_took_these_bytes_of_ours_and_we_take_its(
-    case: dict[str, Any], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_handshake_matches_js_libp2p_vectors(case: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
     ours, js = ({name: bytes.fromhex(value) for name, value in VECTORS[who].items()} for who in ("ours", "js"))
     ephemeral = KeyPair25519.from_private_bytes(ours["ephemeral_secret"])
     monkeypatch.setattr(ED25519, "generate_keypair", lambda _self: ephemeral)
@@ -58,7 +54,7 @@ def test_js_libp2p_took_these_bytes_of_ours_and_we_take_its(
 
 
 @given(st.lists(st.tuples(st.booleans(), st.binary(max_size=100)), max_size=8))
-def test_who_has_proven_who_it_is_can_be_talked_to_in_secret(talk: list[tuple[bool, bytes]]) -> None:
+def test_handshake_authenticates_both_sides_and_enables_encryption(talk: list[tuple[bool, bytes]]) -> None:
     one, other = pair()
     assert not one.finished
     assert not other.finished
@@ -70,7 +66,7 @@ def test_who_has_proven_who_it_is_can_be_talked_to_in_secret(talk: list[tuple[bo
         sealed = sides[way][0](plain)
         assert sides[not way][1](sealed) == plain
         with pytest.raises(MalformedError):
-            sides[not way][1](sealed)  # a replay, which costs the connection nothing of its order
+            sides[not way][1](sealed)  # a replay does not desynchronise the nonces
     assert sides[0][0](b"same") != sides[1][0](b"same")
 
 
@@ -79,7 +75,7 @@ def test_who_has_proven_who_it_is_can_be_talked_to_in_secret(talk: list[tuple[bo
 @example(0, b"\x01" + bytes(31))
 @example(0, bytes.fromhex("e0eb7a7c3b41b8ae1656e3faf19fc46ada098deb9c32b1fd866205165f49b800"))
 @example(0, bytes.fromhex("ecffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f"))
-def test_what_is_no_message_of_a_handshake_is_malformed_and_proves_nobody(number: int, instead: bytes) -> None:
+def test_invalid_handshake_message_is_rejected(number: int, instead: bytes) -> None:
     one, other = pair()
     try:
         meet(one, other, lambda n, message: instead if n == number else message)
@@ -90,7 +86,7 @@ def test_what_is_no_message_of_a_handshake_is_malformed_and_proves_nobody(number
 
 
 @given(st.integers(0, 2), st.integers(0, 10_000), st.integers(0, 7))
-def test_a_bit_changed_on_the_way_ends_the_handshake(number: int, place: int, bit: int) -> None:
+def test_bit_flip_in_transit_aborts_handshake(number: int, place: int, bit: int) -> None:
     def change(n: int, message: bytes) -> bytes:
         if n != number:
             return message
@@ -103,13 +99,13 @@ def test_a_bit_changed_on_the_way_ends_the_handshake(number: int, place: int, bi
         meet(one, other, change)
 
 
-def test_a_key_is_not_proven_by_another_or_for_another_noise_key() -> None:
+def test_proof_by_wrong_key_or_for_other_noise_key_is_rejected() -> None:
     with pytest.raises(MalformedError):
         meet(*pair(one=KeyPair(keys_of(3).public, ONE.secret)))
     with pytest.raises(MalformedError):
         meet(*pair(other=KeyPair(keys_of(3).public, OTHER.secret)))
     thief = Handshake(OTHER, SECRETS[1], dialled=False)
-    overheard = thief._proof  # a proof shown once, to somebody who shows it again under a Noise key of his own
+    overheard = thief._proof  # a captured proof, replayed under the attacker's own Noise key
     one, other = Handshake(ONE, SECRETS[0], dialled=True), Handshake(keys_of(4), b"\x33" * 32, dialled=False)
     other._proof = overheard  # type: ignore[method-assign]
     with pytest.raises(MalformedError):
@@ -127,7 +123,7 @@ def test_a_key_is_not_proven_by_another_or_for_another_noise_key() -> None:
         bytes.fromhex("0a24080112" + "20" + "11" * 32 + "1240" + "22" * 64),
     ],
 )
-def test_a_proof_of_another_kind_proves_nobody(proof: bytes) -> None:
+def test_malformed_or_unsupported_proof_is_rejected(proof: bytes) -> None:
     one, other = pair()
     one._proof = lambda: proof  # type: ignore[method-assign]
     with pytest.raises(MalformedError):

@@ -1,4 +1,4 @@
-"""Yamux as bytes in and bytes out: two sessions against each other, and one against whatever comes."""
+"""Yamux without I/O: two sessions against each other, and one against arbitrary input."""
 
 import struct
 from collections.abc import Callable
@@ -21,7 +21,7 @@ def frame(kind: int, flags: int, number: int, value: int, body: bytes = b"", ver
 
 
 class Ear:
-    """A listener that keeps what it is told; `reads` makes room at once."""
+    """A stream listener that records its callbacks; with `reads` it consumes data immediately."""
 
     def __init__(self, reads: bool = True) -> None:
         self.reads = reads
@@ -88,7 +88,7 @@ class Session:
 
 @settings(max_examples=examples(25))
 @given(st.integers(0, 1 << 32), st.lists(st.integers(0, 400_000), min_size=1, max_size=4))
-def test_whatever_is_written_arrives_once_in_order_however_it_is_cut(seed: int, sizes: list[int]) -> None:
+def test_data_arrives_once_and_in_order_for_any_fragmentation(seed: int, sizes: list[int]) -> None:
     rng = Random(seed)
     one, other = Session(client=True), Session()
     texts = [rng.randbytes(size) for size in sizes]
@@ -112,7 +112,7 @@ def test_whatever_is_written_arrives_once_in_order_however_it_is_cut(seed: int, 
     assert all(ear.fate == ("ended " if text else "") for ear, text in zip(other.ears, texts, strict=True))
 
 
-def test_nobody_sends_more_than_the_window_and_whoever_does_is_cut_off() -> None:
+def test_sender_respects_window_and_violation_ends_session() -> None:
     one, other = Session(client=True), Session(reads=False)
     ear = one.open(b"x")
     ear.stream.write(bytes(1_000_000))
@@ -128,7 +128,7 @@ def test_nobody_sends_more_than_the_window_and_whoever_does_is_cut_off() -> None
 
 
 def carried(allowance: Allowance, *, round_trip: float, rounds: int) -> tuple[Session, Session, list[int]]:
-    """What a stream with enough to send brings in each round trip, its reader being quick and the line fast."""
+    """Transfer bulk data to a fast reader over a fast link; return both sessions and the bytes per round trip."""
     one, other = Session(client=True), Session(allowance=allowance)
     ear = one.open(b"x")
     ear.stream.write(bytes(64 << 20))
@@ -144,7 +144,7 @@ def carried(allowance: Allowance, *, round_trip: float, rounds: int) -> tuple[Se
     return one, other, came
 
 
-def test_a_window_grows_until_a_long_line_is_full_and_its_room_comes_back() -> None:
+def test_window_grows_on_high_latency_link_and_allowance_is_returned() -> None:
     allowance = Allowance(64 << 20)
     _, other, came = carried(allowance, round_trip=0.6, rounds=20)
     assert came[0] == WINDOW_BYTES
@@ -155,7 +155,7 @@ def test_a_window_grows_until_a_long_line_is_full_and_its_room_comes_back() -> N
     assert allowance.left == 64 << 20
 
 
-def test_windows_grow_within_what_all_streams_may_hold_and_not_at_all_without() -> None:
+def test_window_growth_is_limited_by_shared_allowance() -> None:
     *_, came = carried(Allowance(), round_trip=0.6, rounds=20)
     assert max(came) == WINDOW_BYTES
     allowance = Allowance(1 << 20)
@@ -164,7 +164,7 @@ def test_windows_grow_within_what_all_streams_may_hold_and_not_at_all_without() 
     assert allowance.left > 0
 
 
-def test_who_finishes_after_the_peer_says_so_and_is_gone_then() -> None:
+def test_finishing_after_peer_sends_fin_and_removes_stream() -> None:
     session = Session()
     session.mux.receive(frame(DATA, SYN, 1, 1, b"x"))
     stream = session.ears[0].stream
@@ -186,7 +186,7 @@ def test_streams_take_turns() -> None:
     assert len(other.ears[0].heard) < 65_519
 
 
-def test_what_waits_can_be_given_up_but_for_what_has_begun() -> None:
+def test_queued_writes_can_be_dropped_unless_started() -> None:
     one, other = Session(client=True), Session(reads=False)
     ear = one.open(b"")
     for letter in b"abc":
@@ -202,7 +202,7 @@ def test_what_waits_can_be_given_up_but_for_what_has_begun() -> None:
     assert other.ears[0].heard == b"a" * 200_000 + b"b" * 200_000
 
 
-def test_a_session_that_is_closed_while_it_takes_data_takes_no_more() -> None:
+def test_session_closed_during_receive_processes_no_more_data() -> None:
     session = Session()
     two = frame(DATA, SYN, 1, 1, b"x") + frame(DATA, 0, 1, 1, b"y") + frame(DATA, SYN, 3, 1, b"z")
     session.mux.receive(frame(WINDOW, SYN, 5, 0))
@@ -214,7 +214,7 @@ def test_a_session_that_is_closed_while_it_takes_data_takes_no_more() -> None:
     assert not session.mux.pending
 
 
-def test_streams_beyond_the_most_are_reset_and_room_comes_back() -> None:
+def test_streams_over_limit_are_reset_until_a_slot_is_free() -> None:
     session = Session(most=2)
     session.mux.receive(b"".join(frame(WINDOW, SYN, number, 0) for number in (1, 3, 5)))
     assert session.drain() == frame(WINDOW, ACK, 1, 0) + frame(WINDOW, ACK, 3, 0) + frame(WINDOW, RST, 5, 0)
@@ -258,13 +258,13 @@ UNREAD = "the peer sends requests but does not read the replies"
         "streams that it does not let be refused",
     ],
 )
-def test_what_no_peer_may_send_ends_the_session(client: bool, data: bytes, reason: str) -> None:
+def test_protocol_violation_ends_session(client: bool, data: bytes, reason: str) -> None:
     with pytest.raises(MalformedError) as refusal:
         Session(client=client, reads=False).mux.receive(data)
     assert str(refusal.value) == reason
 
 
-def test_a_frame_of_four_gigabytes_for_no_stream_holds_nothing() -> None:
+def test_4_gb_frame_for_unknown_stream_is_not_buffered() -> None:
     session = Session()
     session.mux.receive(frame(DATA, 0, 9, 0xFFFFFFFF))
     for _ in range(100):
@@ -284,7 +284,7 @@ frames = st.builds(
 
 
 @given(st.lists(st.one_of(frames, st.binary(max_size=30)), max_size=30))
-def test_whatever_comes_is_taken_or_malformed_and_bounded(pieces: list[bytes]) -> None:
+def test_arbitrary_input_is_handled_or_rejected_within_bounds(pieces: list[bytes]) -> None:
     session = Session()
     session.open(b"ours")
     try:

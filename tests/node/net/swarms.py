@@ -1,8 +1,7 @@
-"""Swarms for tests: in memory, and libp2p's over real sockets of this machine whose connections can be cut and
-silenced.
+"""Test swarms: in memory, and libp2p over local sockets whose connections can be cut or silenced.
 
-Time stands still for a test that takes `mock_clock` itself (pytest-trio sees no other) unless a test lets it jump,
-while sockets go on: so nothing here waits for a clock, and what should come about is waited for by `until`.
+A test that requests `mock_clock` directly (pytest-trio detects no other) has a frozen clock until it calls `jump`,
+while sockets keep working. Nothing here therefore waits on the clock; use `until` to wait for a condition.
 """
 
 import time
@@ -24,11 +23,11 @@ from node.tor.loopback import LoopbackOnions
 from node.tor.transport import OnionTransport
 
 PATIENCE_S: Final = 30.0
-"""Of the real clock, after which something that should come about counts as never coming."""
+"""Real-time timeout for an expected condition."""
 
 
 async def until(holds: Callable[[], object], what: str = "") -> None:
-    """Return once it holds; everybody else runs meanwhile."""
+    """Wait until `holds()` is true, letting other tasks run."""
     begun = time.monotonic()
     while not holds():
         await trio.lowlevel.checkpoint()
@@ -37,13 +36,13 @@ async def until(holds: Callable[[], object], what: str = "") -> None:
 
 
 class Node:
-    """A swarm and what it has told its host."""
+    """A swarm and the events it has delivered to its host."""
 
     def __init__(self, keys: KeyPair, swarm: Swarm) -> None:
         self.keys, self.id, self.swarm = keys, NodeId(keys.public), swarm
         self.events: list[Event] = []
         self.then: Callable[[Event], None] = lambda _event: None
-        """What the host does in the same step."""
+        """The host's synchronous reaction to each event."""
         self.addresses: tuple[bytes, ...] = ()
         self._scope = trio.CancelScope()
         self.ended = trio.Event()
@@ -74,12 +73,12 @@ class Node:
         await until(lambda: event in self.events, f"{event!r:.200} among {self.events!r:.2000}")
 
     async def hears(self, frame: bytes, channel: Channel = Channel.LOGS) -> Received:
-        """The event of a frame."""
+        """Wait for a frame and return its event."""
         await until(lambda: frame in self.frames(channel), f"the frame {frame!r:.80} among {self.events!r:.2000}")
         return next(one for one in self.of(Received) if isinstance(one, Received) and one.frame == frame)
 
     async def connected(self, other: "Node") -> None:
-        """Connect by a frame, which the other one hears."""
+        """Connect by sending a frame, and wait until the other node receives it."""
         self.post(other, b"connect" + self.id)
         await other.hears(b"connect" + self.id)
 
@@ -91,10 +90,10 @@ class Node:
 
 
 class Rig(Protocol):
-    """Makes swarms that can meet, and breaks what is between them."""
+    """Creates swarms that can reach each other and disrupts their connections."""
 
     known: dict[NodeId, tuple[bytes, ...]]
-    """What every `locate` answers."""
+    """The addresses that `locate` returns."""
 
     async def node(self, number: int, limits: SwarmLimits | None = None, *, start: bool = True) -> Node: ...
 
@@ -135,7 +134,7 @@ class MemoryRig:
 
 
 class Wire(trio.abc.Stream):
-    """A dialled connection that can fall silent, and whose bytes can be counted and held back."""
+    """An outbound connection that can be silenced."""
 
     def __init__(self, inner: trio.abc.Stream) -> None:
         self._inner = inner
@@ -159,7 +158,7 @@ class Wire(trio.abc.Stream):
 
 
 class Wired:
-    """A transport whose dialled connections are kept hold of, by who was looked for."""
+    """A transport that records its outbound connections by target peer."""
 
     def __init__(self, inner: Transport) -> None:
         self.inner = inner
@@ -210,7 +209,7 @@ class SocketRig:
 
 
 class OnionRig(SocketRig):
-    """The daemon's transport, over a Tor that is sockets of this machine."""
+    """The daemon's transport over a fake Tor made of local sockets."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         super().__init__(nursery)

@@ -7,7 +7,7 @@ from node.net.addresses import ADDRESSES_MAX, AddressBook
 ME, SEED, OTHER = (NodeId(bytes([n]) * 32) for n in (1, 2, 3))
 
 
-def test_what_a_node_signed_comes_before_the_networks_file_and_that_before_hearsay() -> None:
+def test_address_order_is_signed_then_network_file_then_reported() -> None:
     book = AddressBook(ME, {SEED: [b"file"]})
     book.add_reported(SEED, [b"rumour", b"file"])
     assert book.locate(SEED) == (b"file", b"rumour")
@@ -18,7 +18,7 @@ def test_what_a_node_signed_comes_before_the_networks_file_and_that_before_hears
     assert book.locate(OTHER) == ()
 
 
-def test_nobody_tells_us_where_we_are() -> None:
+def test_reported_addresses_for_own_node_are_ignored() -> None:
     book = AddressBook(ME, {})
     book.add_reported(ME, [b"elsewhere"])
     book.set_own([b"here"])
@@ -26,7 +26,7 @@ def test_nobody_tells_us_where_we_are() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(0, 9), st.lists(st.binary(max_size=2), max_size=6)), max_size=60))
-def test_hearsay_is_bounded_and_the_newest_stays(said: list[tuple[int, list[bytes]]]) -> None:
+def test_reported_addresses_are_bounded_and_newest_are_kept(said: list[tuple[int, list[bytes]]]) -> None:
     book = AddressBook(ME, {}, heard_max=4)
     for number, where in said:
         node = NodeId(bytes([number + 10]) * 32)

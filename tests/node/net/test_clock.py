@@ -7,7 +7,7 @@ HOUR = 3_600_000
 
 
 class Watch:
-    """A machine whose two clocks are moved by hand."""
+    """A host whose monotonic and wall clocks are advanced manually."""
 
     def __init__(self) -> None:
         self.elapsed, self.wall = 1_000, 1_700_000_000_000
@@ -18,14 +18,14 @@ class Watch:
         self.wall += ms
 
 
-def test_the_present_is_the_wall_clock_at_the_start_plus_what_passed() -> None:
+def test_now_is_initial_wall_time_plus_elapsed_time() -> None:
     watch = Watch()
     watch.pass_ms(1234)
     assert watch.clock.now() == watch.wall
     assert watch.clock.detect_step() == 0
 
 
-def test_a_clock_that_was_set_is_told_once_and_crept_after() -> None:
+def test_clock_step_is_reported_once_and_slewed() -> None:
     for delta in (HOUR, -HOUR):
         watch = Watch()
         watch.wall += delta
@@ -37,7 +37,7 @@ def test_a_clock_that_was_set_is_told_once_and_crept_after() -> None:
         assert watch.clock.detect_step() == 0
 
 
-def test_after_its_slew_the_clock_agrees_again() -> None:
+def test_clock_matches_wall_clock_after_slew() -> None:
     watch = Watch()
     watch.wall += 2_000
     assert watch.clock.detect_step() == 2_000
@@ -46,7 +46,7 @@ def test_after_its_slew_the_clock_agrees_again() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(0, 100_000), st.integers(-HOUR, HOUR), st.booleans()), max_size=40))
-def test_time_never_goes_back_and_small_steps_are_no_news(moves: list[tuple[int, int, bool]]) -> None:
+def test_time_is_monotonic_and_small_steps_are_not_reported(moves: list[tuple[int, int, bool]]) -> None:
     watch = Watch()
     last = watch.clock.now()
     for passed, step, asked in moves:
@@ -60,7 +60,7 @@ def test_time_never_goes_back_and_small_steps_are_no_news(moves: list[tuple[int,
             assert told == 0 or abs(told) >= STEP_MS
 
 
-def test_what_peers_say_is_crept_after_and_the_last_word_counts() -> None:
+def test_peer_correction_is_slewed_and_latest_one_wins() -> None:
     watch = Watch()
     for said in (9_000, 3_000):
         watch.clock.correct(said)

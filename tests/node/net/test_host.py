@@ -1,4 +1,4 @@
-"""The host's promises, on virtual time: what leaves, when, and in which order."""
+"""The host's guarantees on which actions take effect, when and in what order, tested on virtual time."""
 
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -44,7 +44,7 @@ def send(word: str) -> Send:
 
 
 class Script:
-    """A machine that does what a command's order says, `call` standing for its number; other events it logs."""
+    """A state machine that returns a command's actions, with its call number filled in, and logs all other events."""
 
     def __init__(self, begin: Sequence[Action] = ()) -> None:
         self.begin = begin
@@ -63,7 +63,7 @@ class Script:
 
 
 class Sink:
-    """A swarm that goes nowhere and writes down what it was given."""
+    """A fake swarm that only records its calls."""
 
     def __init__(self, journal: list[str]) -> None:
         self.journal = journal
@@ -83,7 +83,7 @@ class Sink:
 
 
 class SlowStore(MemoryStore):
-    """A store whose commits wait until they are let go, and that writes down when each is durable."""
+    """A store whose commits can be held back and that records when each becomes durable."""
 
     def __init__(self, journal: list[str]) -> None:
         super().__init__()
@@ -116,7 +116,7 @@ class Rig:
         self.host.on_fact(Fact, lambda fact: self.journal.append("fact " + fact.name))
 
 
-async def test_nothing_leaves_before_what_its_step_persists_is_durable(
+async def test_actions_wait_until_their_steps_writes_are_durable(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     rig = Rig()
@@ -131,7 +131,7 @@ async def test_nothing_leaves_before_what_its_step_persists_is_durable(
     assert await load(rig.store) == {("logs", (1,)): b"x"}
 
 
-async def test_steps_leave_in_their_order_and_those_that_wait_share_a_commit(
+async def test_steps_take_effect_in_order_and_waiting_ones_share_a_commit(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     rig = Rig()
@@ -151,7 +151,7 @@ async def test_steps_leave_in_their_order_and_those_that_wait_share_a_commit(
     assert rig.journal[-1] == "send fifth", "with nothing to persist and nothing waiting it leaves at once"
 
 
-async def test_blocks_are_read_at_a_start_only_while_they_are_in_no_order() -> None:
+async def test_blocks_are_loaded_at_start_only_if_not_indexed() -> None:
     store = MemoryStore()
     block = ("blocks", (b"a",))
     await store.commit([Put(*block, b"x"), Put("journal", ("signed",), b"j")])
@@ -164,7 +164,7 @@ async def test_blocks_are_read_at_a_start_only_while_they_are_in_no_order() -> N
     assert await load(store) == {("journal", ("signed",)): b"j"}
 
 
-async def test_what_a_hearer_brings_on_comes_after_the_rest_of_the_step(
+async def test_actions_from_event_handler_follow_rest_of_step(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     rig = Rig()
@@ -175,7 +175,7 @@ async def test_what_a_hearer_brings_on_comes_after_the_rest_of_the_step(
     assert rig.journal == ["fact ask", "send rest", "send reply"]
 
 
-async def test_who_asks_is_answered_when_it_is_durable_and_may_walk_away(
+async def test_request_returns_when_durable_and_can_be_cancelled(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     rig = Rig()
@@ -190,7 +190,7 @@ async def test_who_asks_is_answered_when_it_is_durable_and_may_walk_away(
     assert rig.journal == ["durable 1"]
 
 
-async def test_timers_fire_by_name_when_they_are_due_and_only_the_last_of_a_name(
+async def test_timers_fire_when_due_and_same_key_replaces_earlier_one(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     rig = Rig([SetTimer(("a",), Millis(START + 700)), SetTimer(("b",), Millis(START + 800))])
@@ -207,7 +207,7 @@ async def test_timers_fire_by_name_when_they_are_due_and_only_the_last_of_a_name
     ]
 
 
-async def test_a_clock_that_is_set_is_told_and_moves_no_timer(
+async def test_clock_step_is_reported_and_moves_no_timer(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     rig = Rig([SetTimer(("a",), Millis(START + 60_000))])
@@ -217,7 +217,7 @@ async def test_a_clock_that_is_set_is_told_and_moves_no_timer(
     assert [event for _, event in rig.machine.log] == [ClockStepped(-3_600_000), TimerFired(("a",))]
 
 
-async def test_events_reach_the_machine_only_while_it_runs(autojump_clock: trio.testing.MockClock) -> None:
+async def test_events_reach_state_machine_only_while_host_runs(autojump_clock: trio.testing.MockClock) -> None:
     rig = Rig()
     event = Received(PEER, Channel.LOGS, b"hello")
     rig.host.deliver(event)
@@ -232,7 +232,7 @@ async def test_events_reach_the_machine_only_while_it_runs(autojump_clock: trio.
         await rig.host.request([Finished(0, None)])
 
 
-async def test_what_was_decided_before_the_end_is_durable_after_it(autojump_clock: trio.testing.MockClock) -> None:
+async def test_pending_writes_are_committed_on_shutdown(autojump_clock: trio.testing.MockClock) -> None:
     rig = Rig()
     async with trio.open_nursery() as nursery:
         await nursery.start(rig.host.run)
@@ -242,7 +242,7 @@ async def test_what_was_decided_before_the_end_is_durable_after_it(autojump_cloc
 
 
 @pytest.mark.parametrize("failure", [OSError("the disk is gone"), KeyError("a bug")])
-async def test_a_disk_or_a_machine_that_fails_ends_the_host_and_nothing_leaves(
+async def test_disk_or_state_machine_failure_stops_host_without_sending(
     failure: Exception, autojump_clock: trio.testing.MockClock
 ) -> None:
     rig = Rig()
@@ -262,7 +262,7 @@ async def test_a_disk_or_a_machine_that_fails_ends_the_host_and_nothing_leaves(
     assert rig.journal == []
 
 
-async def test_a_disk_that_never_answers_is_given_up_before_memory_is(
+async def test_stalled_disk_raises_before_backlog_exhausts_memory(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.net.host.WAITING_MAX", 100)

@@ -1,4 +1,4 @@
-"""The tripwire: what stays on this machine passes, and whatever would leave it raises before it does."""
+"""The leak guard: local traffic is allowed, and traffic that would leave the host raises before it is sent."""
 
 import socket
 import tempfile
@@ -11,14 +11,14 @@ import trio
 
 from node.net.leaks import NetworkLeakError, forbid_leaks
 
-ABROAD = "192.0.2.1"  # TEST-NET-1: no host has it
+ABROAD = "192.0.2.1"  # TEST-NET-1: not assigned to any host
 
 
 TCP, UDP = socket.SOCK_STREAM, socket.SOCK_DGRAM
 
 
 def call(kind: int, method: str, *arguments: object, family: int = socket.AF_INET) -> None:
-    """A method of a fresh socket, which is closed whatever comes of it."""
+    """Call a method on a new socket and always close it."""
     with socket.socket(family, kind) as sock:
         getattr(sock, method)(*arguments)
 
@@ -46,7 +46,7 @@ def call(kind: int, method: str, *arguments: object, family: int = socket.AF_INE
         lambda: socket.create_connection((ABROAD, 80)),
     ],
 )
-def test_what_would_leave_this_machine_raises(leak: Callable[[], object]) -> None:
+def test_non_local_traffic_raises(leak: Callable[[], object]) -> None:
     forbid_leaks()
     with pytest.raises((NetworkLeakError, ExceptionGroup)) as raised:
         leak()

@@ -9,14 +9,14 @@ from node.net.multiaddrs import encode_multiaddr, format_multiaddr
 ONION = "vww6ybal4bd7szmgncyruucpgfkqahzddi37ktceo3ah7ngmcopnpyyd"
 
 
-def test_known_spellings() -> None:
-    assert encode_multiaddr("/ip4/127.0.0.1/tcp/4001").hex() == "047f000001060fa1"  # multiaddr's own encoding of it
+def test_known_encodings() -> None:
+    assert encode_multiaddr("/ip4/127.0.0.1/tcp/4001").hex() == "047f000001060fa1"  # the multiaddr reference encoding
     assert encode_multiaddr(f"/onion3/{ONION}:80")[:2].hex() == "bd03"
     assert len(encode_multiaddr(f"/onion3/{ONION}:80")) == 39
 
 
 @given(st.integers(1, 65_535), st.binary(min_size=35, max_size=35))
-def test_an_address_survives_being_written_out(port: int, onion: bytes) -> None:
+def test_address_round_trips_through_text(port: int, onion: bytes) -> None:
     for address in (
         bytes((4, 127, 0, 0, 1, 6)) + port.to_bytes(2, "big"),
         b"\xbd\x03" + onion + port.to_bytes(2, "big"),
@@ -38,12 +38,12 @@ def test_an_address_survives_being_written_out(port: int, onion: bytes) -> None:
         "",
     ],
 )
-def test_all_others_are_refused(text: str) -> None:
+def test_unsupported_addresses_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="neither"):
         encode_multiaddr(text)
 
 
 @given(st.binary(max_size=45))
-def test_any_bytes_are_written_out_exactly_or_refused(data: bytes) -> None:
+def test_arbitrary_bytes_round_trip_or_are_rejected(data: bytes) -> None:
     with contextlib.suppress(ValueError):
         assert encode_multiaddr(format_multiaddr(data)) == data

@@ -1,4 +1,4 @@
-"""What a node tells its machine by the clock alone, on virtual time."""
+"""Clock-driven inputs to a node's state machine, tested on virtual time."""
 
 from types import SimpleNamespace
 
@@ -13,7 +13,7 @@ from node.net.presence import Presence
 CALENDAR = Timeline(Millis(0), slot_ms=1000, hour_slots=2, era_hours=3)
 
 
-def test_each_era_has_its_registry_before_its_first_hour_although_the_directory_never_changes() -> None:
+def test_registry_precedes_each_eras_first_epoch_without_directory_changes() -> None:
     told = list[str]()
 
     def now() -> Millis:

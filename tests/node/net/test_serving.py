@@ -1,4 +1,4 @@
-"""One connection's misfortune is its own, whether it comes before it was accepted, while it is served, or with it."""
+"""A failure while accepting or serving one connection affects only that connection."""
 
 import errno
 import io
@@ -13,7 +13,7 @@ from node.net.serving import ConnectionServer
 
 
 class Crowded(trio.abc.Listener[trio.SocketStream]):
-    """A listener whose process has no descriptor left when the first client comes."""
+    """A listener whose first accept fails because the process is out of file descriptors."""
 
     def __init__(self, listener: trio.SocketListener) -> None:
         self.listener, self.tries = listener, 0
@@ -28,7 +28,7 @@ class Crowded(trio.abc.Listener[trio.SocketStream]):
         await self.listener.aclose()
 
 
-async def test_what_goes_wrong_in_one_connection_ends_neither_the_others_nor_the_server(
+async def test_failure_in_one_connection_stops_neither_others_nor_server(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     inner = trio.socket.socket()
@@ -58,7 +58,7 @@ async def test_what_goes_wrong_in_one_connection_ends_neither_the_others_nor_the
     assert log.getvalue().count("LookupError") == 1
 
 
-def test_what_trio_says_of_descriptors_that_ran_out_is_told_once_a_minute(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_descriptor_exhaustion_is_logged_once_a_minute(monkeypatch: pytest.MonkeyPatch) -> None:
     said, now = io.StringIO(), [0.0]
     monkeypatch.setattr("time.monotonic", lambda: now[0])
     ListenerLog(EventLog(out=said)).install()

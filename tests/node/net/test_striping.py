@@ -1,5 +1,5 @@
-"""A file from several holders at once: whole whatever they do, each byte asked for about once, and nobody waited for in
-vain.
+"""Parallel download from several storage nodes: complete despite failures, with little duplication and no long
+stalls.
 """
 
 import random
@@ -28,12 +28,12 @@ DATA = random.Random(5).randbytes(9 * SPLIT_BYTES_MIN + 17)
 
 
 def key_of(node: NodeId) -> bytes:
-    """Each holder has a replica of its own."""
+    """Return the node's key; each storage node has a distinct replica."""
     return bytes(node)
 
 
 class Holder:
-    """One that sends its replica, PAUSE_S a piece; or fails at the byte `fails_at`, or says nothing from there on."""
+    """A storage node that sends one piece every `pause_s`, and fails or (with `mute`) stalls at byte `fails_at`."""
 
     def __init__(self, node: NodeId, pause_s: float = 1, fails_at: int | None = None, mute: bool = False) -> None:
         self.node, self.pause_s, self.fails_at, self.mute = node, pause_s, fails_at, mute
@@ -78,18 +78,18 @@ async def among(*holders: Holder) -> AsyncIterator[MemorySwarm]:
 
 
 async def gathered(holders: list[Holder], at_once: int = 3) -> tuple[bytearray | None, float]:
-    """What comes, and how long it took."""
+    """Return the downloaded data and the elapsed time."""
     async with among(*holders) as swarm:
         began = trio.current_time()
         return await gather(swarm, len(DATA), [one.source for one in holders], at_once), trio.current_time() - began
 
 
-def test_a_block_is_the_ciphers() -> None:
+def test_block_size_matches_cipher() -> None:
     assert BLOCK == CIPHER_BLOCK
     assert PIECE_BYTES % BLOCK == 0
 
 
-async def test_three_holders_send_a_third_each_in_a_third_of_the_time(autojump_clock: trio.testing.MockClock) -> None:
+async def test_three_nodes_send_a_third_each_in_a_third_of_the_time(autojump_clock: trio.testing.MockClock) -> None:
     alone, alone_s = await gathered([Holder(HOLDERS[0])])
     holders = [Holder(node) for node in HOLDERS[:3]]
     together, together_s = await gathered(holders)
@@ -98,7 +98,7 @@ async def test_three_holders_send_a_third_each_in_a_third_of_the_time(autojump_c
     assert sum(one.sent for one in holders) < 1.2 * len(DATA)
 
 
-async def test_a_slow_holder_costs_its_pace_and_not_the_others(autojump_clock: trio.testing.MockClock) -> None:
+async def test_slow_node_does_not_slow_down_others(autojump_clock: trio.testing.MockClock) -> None:
     quick, slow = Holder(HOLDERS[0]), Holder(HOLDERS[1], pause_s=8)
     _, alone_s = await gathered([Holder(HOLDERS[0])])
     whole, spent_s = await gathered([slow, quick])
@@ -108,14 +108,14 @@ async def test_a_slow_holder_costs_its_pace_and_not_the_others(autojump_clock: t
 
 
 @pytest.mark.parametrize("mute", [False, True], ids=["breaks off", "falls silent"])
-async def test_what_one_leaves_others_send(mute: bool, autojump_clock: trio.testing.MockClock) -> None:
+async def test_other_nodes_take_over_range_of_failed_node(mute: bool, autojump_clock: trio.testing.MockClock) -> None:
     bad = [Holder(node, fails_at=3 * PIECE_BYTES, mute=mute) for node in HOLDERS[:2]]
     whole, spent_s = await gathered([*bad, Holder(HOLDERS[2]), Holder(HOLDERS[3])], at_once=2)
     assert bytes(whole or b"") == DATA
     assert spent_s < len(DATA) / PIECE_BYTES + 4 * striping.IDLE_S
 
 
-async def test_when_all_fail_there_is_nothing(autojump_clock: trio.testing.MockClock) -> None:
+async def test_gather_returns_none_if_all_nodes_fail(autojump_clock: trio.testing.MockClock) -> None:
     whole, _ = await gathered([Holder(node, fails_at=0) for node in HOLDERS])
     assert whole is None
     async with among() as swarm:
@@ -129,7 +129,9 @@ async def test_when_all_fail_there_is_nothing(autojump_clock: trio.testing.MockC
         st.tuples(st.sampled_from(["take", "double", "send", "give"]), st.integers(0, 5), st.integers(1, 1 << 21))
     ),
 )
-def test_every_byte_is_free_taken_or_there_and_none_is_lost(size: int, moves: list[tuple[str, int, int]]) -> None:
+def test_stripes_cover_every_byte_under_any_sequence_of_operations(
+    size: int, moves: list[tuple[str, int, int]]
+) -> None:
     stripes, active, come = Stripes(size), list[striping.Stripe](), bytearray(size)
     act: Mapping[str, Callable[[int, int], None]]
 

@@ -1,4 +1,4 @@
-"""What a swarm promises its host (node.net.swarm), kept by the one in memory and by libp2p's over real sockets."""
+"""The swarm contract (node.net.swarm), tested on the in-memory swarm and on libp2p over real sockets."""
 
 from collections.abc import AsyncIterator, Callable
 from random import Random
@@ -37,7 +37,7 @@ async def pair(rig: Rig, limits: SwarmLimits | None = None) -> tuple[Node, Node]
 # Posting
 
 
-async def test_a_post_dials_and_what_waited_arrives_in_order(rig: Rig, mock_clock: MockClock) -> None:
+async def test_post_dials_and_queued_frames_arrive_in_order(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await rig.node(1), await rig.node(2)
     for number in range(3):
         a.post(b, b"%d" % number)
@@ -47,7 +47,7 @@ async def test_a_post_dials_and_what_waited_arrives_in_order(rig: Rig, mock_cloc
     assert len(a.events) == 1
 
 
-async def test_nothing_that_is_posted_blocks_or_raises_and_only_exchanges_fail(rig: Rig, mock_clock: MockClock) -> None:
+async def test_post_never_blocks_or_raises_and_only_exchanges_fail(rig: Rig, mock_clock: MockClock) -> None:
     a = await rig.node(1)
     a.post(STRANGER, b"nobody knows where")
     a.post(STRANGER, b"question", 7)
@@ -62,7 +62,7 @@ async def test_nothing_that_is_posted_blocks_or_raises_and_only_exchanges_fail(r
     a.swarm.drop(STRANGER, "no connection, no error")
 
 
-async def test_before_it_runs_and_after_it_a_post_has_no_effect(rig: Rig, mock_clock: MockClock) -> None:
+async def test_post_before_start_or_after_stop_has_no_effect(rig: Rig, mock_clock: MockClock) -> None:
     b = await rig.node(2)
     a = await rig.node(1, start=False)
     a.post(b, b"too early", 1)
@@ -79,9 +79,7 @@ async def test_before_it_runs_and_after_it_a_post_has_no_effect(rig: Rig, mock_c
     assert b.frames() == [b"in time"]
 
 
-async def test_what_waits_for_a_connection_is_bounded_and_the_oldest_goes_first(
-    rig: Rig, mock_clock: MockClock
-) -> None:
+async def test_dial_queue_is_bounded_and_drops_oldest(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await rig.node(1, SwarmLimits(queue_frames=4)), await rig.node(2)
     a.post(b, b"question", 5)
     for number in range(6):
@@ -91,7 +89,7 @@ async def test_what_waits_for_a_connection_is_bounded_and_the_oldest_goes_first(
     assert b.frames() == [b"2", b"3", b"4", b"5"]
 
 
-async def test_bytes_that_wait_for_a_connection_are_bounded_too(rig: Rig, mock_clock: MockClock) -> None:
+async def test_dial_queue_is_bounded_in_bytes(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await rig.node(1, SwarmLimits(queue_bytes=1000)), await rig.node(2)
     for number in range(6):
         a.post(b, bytes([number]) * 400)
@@ -99,7 +97,7 @@ async def test_bytes_that_wait_for_a_connection_are_bounded_too(rig: Rig, mock_c
     assert b.frames() == [bytes([4]) * 400, bytes([5]) * 400]
 
 
-async def test_a_peer_that_cannot_be_reached_is_left_alone_for_a_while(rig: Rig, mock_clock: MockClock) -> None:
+async def test_unreachable_peer_is_redialled_only_after_backoff(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await rig.node(1), await rig.node(2, start=False)
     a.post(b, b"nobody there", 1)
     await a.fails(b, 1)
@@ -111,9 +109,7 @@ async def test_a_peer_that_cannot_be_reached_is_left_alone_for_a_while(rig: Rig,
     await b.hears(b"hello")
 
 
-async def test_who_waits_for_a_stream_is_not_kept_from_an_address_that_was_not_tried(
-    rig: Rig, mock_clock: MockClock
-) -> None:
+async def test_open_stream_tries_new_address_despite_backoff(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await rig.node(1), await rig.node(2, start=False)
     b.swarm.serve_streams(BULK, lambda stream: stream.aclose(), 8)
     for _ in range(2):
@@ -123,18 +119,18 @@ async def test_who_waits_for_a_stream_is_not_kept_from_an_address_that_was_not_t
     assert await read_all(await a.swarm.open_stream(b.id, BULK)) == b""
 
 
-async def test_who_answers_under_another_identity_is_nobody(rig: Rig, mock_clock: MockClock) -> None:
+async def test_peer_with_wrong_identity_counts_as_unreachable(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await rig.node(1), await rig.node(2)
     rig.known[STRANGER] = b.addresses
     a.post(STRANGER, b"for a stranger", 1)
     await a.fails(STRANGER, 1)
-    with pytest.raises(PeerUnreachableError):  # left alone
+    with pytest.raises(PeerUnreachableError):  # in backoff
         await a.swarm.open_stream(STRANGER, BULK)
     assert a.events == [Failed(STRANGER, Channel.LOGS, 1)]
     assert b.of(Received, PeerUp) == []
 
 
-async def test_the_next_address_is_tried_when_one_does_not_answer(rig: Rig, mock_clock: MockClock) -> None:
+async def test_next_address_is_tried_when_one_fails(rig: Rig, mock_clock: MockClock) -> None:
     a, b, gone = await rig.node(1), await rig.node(2), await rig.node(3)
     await gone.stop()
     rig.known[b.id] = (b"\x04\x7f", *gone.addresses, *b.addresses)
@@ -145,7 +141,7 @@ async def test_the_next_address_is_tried_when_one_does_not_answer(rig: Rig, mock
 
 
 @pytest.mark.parametrize("seed", range(3))
-async def test_each_channel_keeps_its_order_both_ways(rig: Rig, mock_clock: MockClock, seed: int) -> None:
+async def test_each_channel_preserves_order_in_both_directions(rig: Rig, mock_clock: MockClock, seed: int) -> None:
     a, b = await rig.node(1), await rig.node(2)
     rng = Random(seed)
     sent: dict[tuple[NodeId, Channel], list[bytes]] = {}
@@ -166,7 +162,7 @@ async def test_each_channel_keeps_its_order_both_ways(rig: Rig, mock_clock: Mock
         assert not node.of(PeerLost, Failed)
 
 
-async def test_a_frame_of_the_dht_outside_an_exchange_arrives_too(rig: Rig, mock_clock: MockClock) -> None:
+async def test_dht_frame_outside_exchange_is_delivered(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await pair(rig)
     a.post(b, b"notice", 0, Channel.DHT)
     event = await b.hears(b"notice", Channel.DHT)
@@ -177,9 +173,7 @@ async def test_a_frame_of_the_dht_outside_an_exchange_arrives_too(rig: Rig, mock
 
 
 @pytest.mark.parametrize("channel", [Channel.DHT, Channel.LOGS, Channel.REPLICAS])
-async def test_an_exchange_is_answered_under_its_number_in_any_order(
-    rig: Rig, mock_clock: MockClock, channel: Channel
-) -> None:
+async def test_responses_match_their_exchanges_in_any_order(rig: Rig, mock_clock: MockClock, channel: Channel) -> None:
     a, b = await rig.node(1), await rig.node(2)
     for number in range(1, 6):
         a.post(b, b"q%d" % number, number, channel)
@@ -195,7 +189,7 @@ async def test_an_exchange_is_answered_under_its_number_in_any_order(
     assert not a.of(Failed)
 
 
-async def test_many_exchanges_one_after_the_other_both_ways(rig: Rig, mock_clock: MockClock) -> None:
+async def test_many_sequential_exchanges_in_both_directions(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await pair(rig)
     for node, other in ((a, b), (b, a)):
 
@@ -212,7 +206,7 @@ async def test_many_exchanges_one_after_the_other_both_ways(rig: Rig, mock_clock
     assert not a.of(Failed)
 
 
-async def test_an_exchange_that_nobody_answers_fails_in_time(rig: Rig, mock_clock: MockClock) -> None:
+async def test_unanswered_exchange_times_out(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await pair(rig, SwarmLimits(exchange_ms=10_000))
     a.post(b, b"question", 1)
     asked = (await b.hears(b"question")).exchange
@@ -227,13 +221,13 @@ async def test_an_exchange_that_nobody_answers_fails_in_time(rig: Rig, mock_cloc
     assert b"too late" not in a.frames()
 
 
-async def test_gossip_knows_no_exchanges(rig: Rig, mock_clock: MockClock) -> None:
+async def test_exchange_on_gossip_channel_fails(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await pair(rig)
     a.post(b, b"question", 1, Channel.GOSSIP)
     await a.fails(b, 1, Channel.GOSSIP)
 
 
-async def test_whoever_asks_too_much_at_once_is_answered_last_first(rig: Rig, mock_clock: MockClock) -> None:
+async def test_excess_concurrent_requests_evict_oldest(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await rig.node(1), await rig.node(2, SwarmLimits(asked=2))
     for number in range(1, 4):
         a.post(b, b"q%d" % number, number)
@@ -244,10 +238,10 @@ async def test_whoever_asks_too_much_at_once_is_answered_last_first(rig: Rig, mo
         await a.sees(Received(b.id, Channel.LOGS, b"a%d" % number, number))
 
 
-# Peers come and go
+# Connecting and disconnecting
 
 
-async def test_two_nodes_that_dial_each_other_at_once_have_one_connection(rig: Rig, mock_clock: MockClock) -> None:
+async def test_simultaneous_dials_yield_one_connection(rig: Rig, mock_clock: MockClock) -> None:
     nodes = [await rig.node(number) for number in range(1, 6)]
     for one in nodes:
         for other in nodes:
@@ -267,7 +261,7 @@ async def test_two_nodes_that_dial_each_other_at_once_have_one_connection(rig: R
     assert all(dialled[one, other] != dialled[other, one] for one, other in dialled), "one of the two has dialled"
 
 
-async def test_a_peer_is_up_before_its_first_frame_and_lost_after_its_last(rig: Rig, mock_clock: MockClock) -> None:
+async def test_peer_up_precedes_first_frame_and_peer_lost_follows_last(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await pair(rig)
     for number in range(1, 4):
         a.post(b, b"q%d" % number, number, Channel.DHT)
@@ -286,13 +280,13 @@ async def test_a_peer_is_up_before_its_first_frame_and_lost_after_its_last(rig: 
     assert a.events == [PeerUp(b.id, False), Received(b.id, Channel.LOGS, b"here again")]
 
 
-async def test_a_swarm_that_ends_is_lost_to_its_peers(rig: Rig, mock_clock: MockClock) -> None:
+async def test_stopping_swarm_disconnects_its_peers(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await pair(rig)
     await a.stop()
     await b.lost(a)
 
 
-async def test_after_a_drop_nothing_of_the_peer_is_delivered_but_its_loss(rig: Rig, mock_clock: MockClock) -> None:
+async def test_no_frame_is_delivered_after_drop(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await pair(rig)
     b.post(a, b"question", 1)
     await a.hears(b"question")
@@ -315,7 +309,7 @@ async def test_after_a_drop_nothing_of_the_peer_is_delivered_but_its_loss(rig: R
     await b.hears(b"back again")
 
 
-async def test_a_drop_before_anybody_heard_of_the_peer_leaves_no_trace(rig: Rig, mock_clock: MockClock) -> None:
+async def test_drop_during_peer_up_is_followed_by_peer_lost(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await rig.node(1), await rig.node(2)
 
     def drop(event: Event) -> None:
@@ -329,7 +323,7 @@ async def test_a_drop_before_anybody_heard_of_the_peer_leaves_no_trace(rig: Rig,
     assert a.events[:2] == [PeerUp(b.id, True), PeerLost(b.id)]
 
 
-async def test_a_peer_that_falls_silent_is_lost_on_both_sides(rig: Rig, mock_clock: MockClock) -> None:
+async def test_silent_connection_times_out_on_both_sides(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await pair(rig)
     a.post(b, b"question", 1)
     await b.hears(b"question")
@@ -346,7 +340,7 @@ async def test_a_peer_that_falls_silent_is_lost_on_both_sides(rig: Rig, mock_clo
     assert b"into the void" not in b.frames()
 
 
-async def test_more_peers_than_there_is_room_for_are_turned_away(rig: Rig, mock_clock: MockClock) -> None:
+async def test_connections_over_limit_are_refused(rig: Rig, mock_clock: MockClock) -> None:
     hub = await rig.node(1, SwarmLimits(connections=2))
     others = [await rig.node(number) for number in range(2, 5)]
     for other in others[:2]:
@@ -377,7 +371,7 @@ async def read_all(stream: PeerStream, most: int = 1 << 16) -> bytes:
     return b"".join(parts)
 
 
-async def test_a_stream_dials_and_carries_bytes_both_ways_to_its_end(rig: Rig, mock_clock: MockClock) -> None:
+async def test_stream_dials_and_carries_bytes_both_ways_until_closed(rig: Rig, mock_clock: MockClock) -> None:
     peers = []
 
     async def shout(stream: PeerStream) -> None:
@@ -422,7 +416,7 @@ async def test_traffic_counts_the_bytes_of_each_connected_peer(rig: Rig, mock_cl
     assert a.swarm.traffic() == {}
 
 
-async def test_a_writer_waits_for_a_reader_that_does_not_read(rig: Rig, mock_clock: MockClock) -> None:
+async def test_writer_blocks_while_reader_does_not_read(rig: Rig, mock_clock: MockClock) -> None:
     go = trio.Event()
     received = []
 
@@ -452,7 +446,7 @@ async def test_a_writer_waits_for_a_reader_that_does_not_read(rig: Rig, mock_clo
     assert received == [bytes(10_000_000)]
 
 
-async def test_a_writer_that_is_cancelled_harms_nobody_else(rig: Rig, mock_clock: MockClock) -> None:
+async def test_cancelled_writer_does_not_affect_connection(rig: Rig, mock_clock: MockClock) -> None:
     async def deaf(stream: PeerStream) -> None:
         await trio.sleep_forever()
 
@@ -472,7 +466,7 @@ async def test_a_writer_that_is_cancelled_harms_nobody_else(rig: Rig, mock_clock
     assert not b.of(PeerLost)
 
 
-async def test_a_protocol_that_nobody_serves_is_refused_for_good(rig: Rig, mock_clock: MockClock) -> None:
+async def test_unserved_protocol_is_rejected_permanently(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await serving(rig, read_all)
     with pytest.raises(PeerRejectedError):
         await a.swarm.open_stream(b.id, "/lucid/unheard-of/1")
@@ -482,14 +476,14 @@ async def test_a_protocol_that_nobody_serves_is_refused_for_good(rig: Rig, mock_
         b.swarm.serve_streams("/too/late/1", read_all, 1)  # type: ignore[arg-type]
 
 
-async def test_a_stranger_in_a_peers_place_is_no_reason_to_try_again(rig: Rig, mock_clock: MockClock) -> None:
+async def test_wrong_identity_is_a_permanent_rejection(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await serving(rig, read_all)
     rig.known[STRANGER] = b.addresses
     with pytest.raises(PeerRejectedError):
         await a.swarm.open_stream(STRANGER, BULK)
 
 
-async def test_a_peer_may_have_so_many_streams_and_no_more(rig: Rig, mock_clock: MockClock) -> None:
+async def test_streams_per_peer_are_limited(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await serving(rig, read_all, 2)
     streams = [await a.swarm.open_stream(b.id, BULK) for _ in range(2)]
     with pytest.raises(PeerUnreachableError):
@@ -525,7 +519,7 @@ async def test_streams_break_with_their_connection(rig: Rig, mock_clock: MockClo
     await until(lambda: ends)
 
 
-async def test_a_host_that_posts_within_a_delivery_is_not_called_within_it(rig: Rig, mock_clock: MockClock) -> None:
+async def test_post_during_delivery_does_not_reenter_host(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await pair(rig)
     depth: list[int] = []
     inside = 0

@@ -1,4 +1,4 @@
-"""Ranges of a replica between two nodes that meet in memory: whole over interruptions, and never believed too early."""
+"""Replica range transfers between two in-memory nodes: resumption after interruptions and validation of responses."""
 
 import random
 from collections.abc import AsyncIterator, Callable
@@ -34,7 +34,7 @@ def shelf(data: bytes = DATA, reads: Callable[[int], None] = lambda _at: None) -
 
 @asynccontextmanager
 async def pair(find: Find) -> AsyncIterator[tuple[MemoryNetwork, MemorySwarm]]:
-    """A meeting and the asker's swarm; the holder serves what find finds."""
+    """Yield an in-memory network and the requester's swarm; the storage node serves the result of `find`."""
     meeting, where = MemoryNetwork(), dict[NodeId, list[bytes]]()
     asker, holder = (meeting.swarm(me, lambda node: where.get(node, []), random.Random(1)) for me in (ASKER, HOLDER))
 
@@ -61,20 +61,20 @@ async def collect(swarm: MemorySwarm, have: int = 0) -> bytes:
 
 
 @pytest.mark.parametrize("have", [0, 1, PIECE_BYTES, len(DATA) - 1, len(DATA)])
-async def test_what_is_missing_comes_and_no_more(have: int, autojump_clock: trio.testing.MockClock) -> None:
+async def test_only_missing_range_is_fetched(have: int, autojump_clock: trio.testing.MockClock) -> None:
     read: list[int] = []
     async with pair(shelf(reads=read.append)) as (_, asker):
         assert await collect(asker, have) == DATA
     assert all(at >= have for at in read)
 
 
-async def test_a_range_is_given_as_far_as_the_replica_goes(autojump_clock: trio.testing.MockClock) -> None:
+async def test_range_is_clamped_to_replica_size(autojump_clock: trio.testing.MockClock) -> None:
     async with pair(shelf()) as (_, asker):
         part = b"".join([piece async for piece in pieces(asker, HOLDER, WHAT, len(DATA) - 10, 1000)])
     assert part == DATA[-10:]
 
 
-async def test_a_fetch_goes_on_where_its_connection_broke(autojump_clock: trio.testing.MockClock) -> None:
+async def test_fetch_resumes_after_connection_loss(autojump_clock: trio.testing.MockClock) -> None:
     cuts: list[Callable[[], None]] = []
 
     def reads(at: int) -> None:
@@ -87,7 +87,9 @@ async def test_a_fetch_goes_on_where_its_connection_broke(autojump_clock: trio.t
     assert not cuts
 
 
-async def test_who_may_not_have_it_is_told_so_at_once(autojump_clock: trio.testing.MockClock) -> None:
+async def test_unavailable_or_wrong_size_replica_is_rejected_immediately(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async with pair(lambda *_: None) as (_, asker):
         with pytest.raises(PeerRejectedError, match="nothing under that root"):
             await collect(asker)
@@ -96,7 +98,7 @@ async def test_who_may_not_have_it_is_told_so_at_once(autojump_clock: trio.testi
             await collect(asker)
 
 
-async def test_a_holder_that_says_nothing_costs_a_minute_and_not_the_fetch(
+async def test_stalled_transfer_is_retried_after_idle_timeout(
     autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     silent = [True]
@@ -114,7 +116,7 @@ async def test_a_holder_that_says_nothing_costs_a_minute_and_not_the_fetch(
 
 
 @pytest.mark.parametrize("junk", [b"\0", b"\0\0", b"\0\5hello", b"\xff\xff" + bytes(70_000)])
-async def test_garbage_ends_its_stream_and_nothing_else(junk: bytes, autojump_clock: trio.testing.MockClock) -> None:
+async def test_garbage_closes_only_its_own_stream(junk: bytes, autojump_clock: trio.testing.MockClock) -> None:
     async with pair(shelf()) as (_, asker):
         stream = await asker.open_stream(HOLDER, PROTOCOL)
         await stream.write(junk)

@@ -1,7 +1,7 @@
-"""Four whole peers on a network that does its worst, step by step as told: the host's rules, and none of its kindness.
+"""Four complete peers on a hostile network driven step by step, with only the guarantees that a host must give.
 
-Frames arrive in any order, twice, changed, on another channel or never; exchanges fail or are answered with anything;
-clocks are set; processes die between two steps and start again from what they persisted, or from a torn copy of it.
+Frames may be reordered, duplicated, modified, sent on the wrong channel or lost. Exchanges may fail or get arbitrary
+responses. Clocks may step. Processes may crash between steps and restart from their persisted state or a torn copy.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -51,7 +51,7 @@ VERIFY: Final = CachedVerify()
 REGISTRY: Final = [Registrant(node, node, 1 << 40) for node in sorted(IDS[:4])]
 PENDING_MAX: Final = 400
 TALK: Final = "talk"
-"""A gossip topic beside the directory."""
+"""A gossip topic in addition to the directory."""
 
 
 def seed_of(slot: int) -> Digest:
@@ -65,7 +65,7 @@ def peer(
     limits: PeerLimits | None = None,
     consensus: Callable[[Mapping[Row, bytes]], ConsensusParticipant] | None = None,
 ) -> Peer:
-    """A peer of the network whose bootstrap nodes are the first two."""
+    """Create a peer; the first two nodes are the bootstrap nodes."""
     around = PeerDependencies(
         NO_NETWORK,
         VERIFY,
@@ -79,7 +79,7 @@ def peer(
 
 
 class Host:
-    """One peer with what its host keeps for it."""
+    """A peer and the state that its host maintains for it."""
 
     def __init__(self, index: int) -> None:
         self.index, self.me = index, IDS[index]
@@ -94,14 +94,14 @@ class Host:
         self.timers: dict[Any, int] = {}
         self.up: dict[int, None] = {}
         self.open: dict[int, tuple[int, Channel]] = {}
-        """Our exchanges: the peer that was asked."""
+        """Outgoing exchanges: the queried peer and the channel."""
         self.asked: dict[int, tuple[int, int]] = {}
-        """Theirs, by the number that we see: who asked, and under which number."""
+        """Incoming exchanges by local ID: the requester and its own exchange ID."""
         self.commands: dict[int, object] = {}
 
 
 class Chaos:
-    """The four hosts, what is on its way between them, and time."""
+    """The four hosts, the frames in flight between them, and the clock."""
 
     def __init__(self, now: int) -> None:
         self.now = now
@@ -124,12 +124,12 @@ class Chaos:
             assert len(rejected) <= 1, rejected
             if (
                 rejected and event.channel is not Channel.GOSSIP
-            ):  # of a gossip frame what came first may have been taken
+            ):  # the earlier part of a gossip frame may have been accepted
                 assert list(actions) == rejected
         self.apply(host, actions)
 
     def apply(self, host: Host, actions: Sequence[Action]) -> None:
-        """As a host does; what is against the vocabulary's rules fails the test."""
+        """Apply actions as a host does; an action that violates the interface contract fails the test."""
         for action in actions:
             if isinstance(action, Persist):
                 row = (action.table, action.key)
@@ -178,7 +178,7 @@ class Chaos:
         if 0 <= target < 4 and len(self.wire) < PENDING_MAX:
             self.wire.append((host.index, target, send.channel, send.frame, exchange))
 
-    # What may happen
+    # Steps
 
     def meet(self, one: int, other: int) -> None:
         if one != other and other not in self.hosts[one].up:
@@ -199,7 +199,7 @@ class Chaos:
                 self.give(mine, PeerLost(IDS[theirs]))
 
     def deliver(self, position: int, fate: int, blob: bytes) -> None:
-        """One of the frames on their way: whole, lost, twice, changed, cut, with more, or on another channel."""
+        """Deliver a frame in flight: intact, lost, duplicated, modified, truncated, extended or on another channel."""
         if not self.wire:
             return
         source, target, channel, frame, exchange = self.wire.pop(position % len(self.wire))
@@ -233,7 +233,7 @@ class Chaos:
             self.receive(source, target, channel, blob, -next(self.numbers) if asks else 0)
 
     def answer(self, index: int, position: int, blob: bytes, *, fails: bool) -> None:
-        """An open exchange ends with anything."""
+        """End an open exchange with a failure or an arbitrary response."""
         host = self.hosts[index]
         if host.open:
             exchange = list(host.open)[position % len(host.open)]
@@ -246,7 +246,7 @@ class Chaos:
             self.give(host, event or Received(node, channel, blob, exchange))
 
     def wait(self, span: int) -> None:
-        """Let time pass; timers fire in their order, frames stay on their way."""
+        """Advance time; timers fire in order and frames stay in flight."""
         end, fired = self.now + span, 0
         while True:
             due = [(at, host.index, key) for host in self.hosts for key, at in host.timers.items() if at <= end]
@@ -300,9 +300,7 @@ class Chaos:
         self.give(self.hosts[index], ClockStepped(delta))
 
     def crash(self, index: int, torn: int) -> None:
-        """Die, and start again from the rows; the last of them lost, cut in half or changed, as a torn write leaves
-        it.
-        """
+        """Crash and restart from the stored rows. A torn write loses, halves or corrupts the last row."""
         host = self.hosts[index]
         for other in list(host.up):
             theirs = self.hosts[other]

@@ -1,4 +1,4 @@
-"""A dozen nodes that replicate to each other on virtual time, with disks that are dicts; for test_replicate.py."""
+"""A dozen nodes that replicate to each other on virtual time, with dicts as disks; used by test_replicate.py."""
 
 import heapq
 import random
@@ -32,7 +32,9 @@ def seed_of(number: int) -> Digest:
 
 
 class Pen:
-    """A key whose signatures are hashes: everybody could make them, and in the tests only their owner does."""
+    """A fake signing key whose signatures are plain hashes. They are forgeable, but only the owner signs in the
+    tests.
+    """
 
     def __init__(self, public: NodeId) -> None:
         self.public = public
@@ -46,7 +48,7 @@ def verify(public: bytes, signature: bytes, message: bytes) -> bool:
 
 
 def encoded(data: bytes, secret: bytes, chunk: Digest, j: int) -> bytes:
-    """Replica j, with BLAKE3's output stream in the place of ChaCha20's."""
+    """Encode replica j, using BLAKE3's output stream instead of ChaCha20."""
     stream = blake3(b"", key=replica_key(secret, chunk, j)).digest(length=len(data))
     return (int.from_bytes(data) ^ int.from_bytes(stream)).to_bytes(len(data))
 
@@ -58,9 +60,9 @@ class Site:
         self.world, self.node = world, node_id(number)
         self.alive = True
         self.mute = False
-        """Takes everything and answers no challenge."""
+        """Accept every replica but never answer a challenge."""
         self.spoil: Callable[[bytes], bytes] = lambda data: data
-        """What a lying host serves and reads in the place of its bytes."""
+        """Transforms the stored bytes that a cheating host serves and reads."""
         self.own: dict[Digest, tuple[bytes, bytes]] = {}
         self.disk: dict[Digest, bytes] = {}
         self.serving: dict[tuple[NodeId, Digest], None] = {}
@@ -236,13 +238,13 @@ class World:
                 self.strike()
 
     def strike(self) -> None:
-        """The HOUR: everybody gets its seed."""
+        """Start an epoch by giving every node its seed."""
         hour = self.now // HOUR_MS
         for site in self.sites.values():
             self.step(site, "on_seed", hour, seed_of(hour))
 
     def holders(self, chunk: Digest) -> dict[NodeId, int]:
-        """Who is alive, has signed for a replica and has its very bytes; and which replica that is."""
+        """Map each live node that signed for a replica and has its exact bytes to the replica's index."""
         held = {}
         for node, site in self.sites.items():
             custody = site.machine._custodies.get(chunk)

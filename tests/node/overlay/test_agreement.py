@@ -1,6 +1,4 @@
-"""The participant among the parts of a peer: each wish in the overlay's words, and blocks asked for one question at a
-time.
-"""
+"""The consensus participant inside a peer: translation of its actions, and block sync with one request at a time."""
 
 from collections.abc import Iterable
 from itertools import count
@@ -44,7 +42,7 @@ TERMS = PayloadAttributes(GENESIS_PAYLOAD, 1, named(0), NOBODY, named(1), (), No
 
 
 class Unwilling(StubExecution):
-    """An execution layer to which no payload is valid."""
+    """An execution layer that rejects every payload."""
 
     def is_valid(self, block: Block, terms: PayloadAttributes) -> bool:
         return False
@@ -58,7 +56,7 @@ def town() -> Town:
 
 
 def member(town: Town, number: int | None = None, execution: StubExecution | None = None) -> Agreement:
-    """A newcomer that knows the genesis: the founder of a number, or nobody."""
+    """Create a node that knows only the genesis: the founder with this number, or an observer."""
     own = None if number is None else town.own(number)
     participant = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, own, {})
     asked = count(1)
@@ -68,7 +66,7 @@ def member(town: Town, number: int | None = None, execution: StubExecution | Non
 
 
 def answer(town: Town, first: int, last: int) -> bytes:
-    """Some of the founder's blocks, as an answer."""
+    """Return a response with a slice of the founder's blocks."""
     fresh = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
     blocks = unpack(BlockAnswer, town.up[0].participant.serve_blocks(fresh.block_locator())).blocks
     return pack(BlockAnswer(blocks[first:last]))
@@ -78,7 +76,7 @@ def asked(out: Iterable[Out]) -> list[tuple[NodeId, int]]:
     return [(one.peer, one.exchange) for one in out if isinstance(one, Send) and one.channel is Channel.BLOCKS]
 
 
-def test_every_wish_has_one_word_in_the_overlay(town: Town) -> None:
+def test_every_consensus_action_translates_to_overlay_action(town: Town) -> None:
     me = member(town)
     wishes: dict[str, tuple[ConsensusAction, list[Out]]] = {
         "spread": (Spread(Topic.VOTES, b"x"), [Announce("votes", b"x")]),
@@ -87,7 +85,7 @@ def test_every_wish_has_one_word_in_the_overlay(town: Town) -> None:
         "forget": (Keep("blocks", (named(1),), None), [Persist("blocks", (named(1),), None)]),
         "told": (Notify(DutyDone("vote", 1)), [Noted(DutyDone("vote", 1))]),
         "prove": (Prove(1, named(1), 4), [Noted(Prove(1, named(1), 4))]),
-        "fetch": (FetchBlocks(A, b"x"), []),  # of nobody who is connected
+        "fetch": (FetchBlocks(A, b"x"), []),  # the peer is not connected
     }
     for wish, expected in wishes.values():
         assert me._translate(town.now, [wish]) == expected
@@ -96,7 +94,7 @@ def test_every_wish_has_one_word_in_the_overlay(town: Town) -> None:
     assert {*TOPICS} == {*map(str, Topic)}
 
 
-def test_a_heard_block_is_executed_at_once_and_kept_before_anything_else(town: Town) -> None:
+def test_received_block_is_executed_and_persisted_first(town: Town) -> None:
     (data,) = unpack(BlockAnswer, answer(town, 0, 1)).blocks
     me = member(town)
     acceptance, out = me.on_heard(town.now, "blocks", A, data)
@@ -117,7 +115,7 @@ def test_a_heard_block_is_executed_at_once_and_kept_before_anything_else(town: T
     assert len(other.participant.tree) == 1
 
 
-def test_a_payload_is_built_and_the_block_kept_before_it_is_announced(town: Town) -> None:
+def test_proposed_block_is_persisted_before_announcement(town: Town) -> None:
     me = member(town, 0)
     for slot in (9, 10):
         me.on_timer(Millis(BEGAN + slot * SLOT), ("agreement", "slot", slot))
@@ -130,21 +128,21 @@ def test_a_payload_is_built_and_the_block_kept_before_it_is_announced(town: Town
     assert name == blake3(payload).digest()
 
 
-def test_who_is_behind_asks_one_question_at_a_time_until_it_has_all(town: Town) -> None:
+def test_lagging_node_syncs_with_one_request_at_a_time(town: Town) -> None:
     me = member(town)
     (question,) = me.on_peer_up(town.now, A)
     assert isinstance(question, Send)
     assert (question.peer, question.channel, question.exchange) == (A, Channel.BLOCKS, 1)
     assert me._translate(town.now, [FetchBlocks(A, b"more")]) == []
     out = me.on_frame(town.now, A, answer(town, 0, 3), 1)
-    assert asked(out) == [(A, 2)]  # they are new: it goes on
+    assert asked(out) == [(A, 2)]  # new blocks, so sync continues
     out = me.on_frame(town.now, A, answer(town, 3, 99), 2)
     assert me.participant.head() == town.up[0].participant.head()
     assert asked(out) == [(A, 3)]
     assert me.on_frame(town.now, A, pack(BlockAnswer(())), 3) == []
 
 
-def test_answers_that_nobody_asked_for_are_noted_and_disturb_no_question(town: Town) -> None:
+def test_unsolicited_responses_are_rejected_and_leave_requests_open(town: Town) -> None:
     me = member(town)
     me.on_peer_up(town.now, A)
     unasked = [Noted(Rejected(B, "unsolicited blocks"))]
@@ -156,7 +154,7 @@ def test_answers_that_nobody_asked_for_are_noted_and_disturb_no_question(town: T
     assert again == [Noted(Rejected(A, "unsolicited blocks"))]
 
 
-def test_an_answer_with_an_invalid_block_is_held_against_its_sender(town: Town) -> None:
+def test_response_with_invalid_block_is_blamed_on_sender(town: Town) -> None:
     me = member(town)
     me.on_peer_up(town.now, A)
     out = me.on_frame(town.now, A, b"garbage", 1)
@@ -164,7 +162,7 @@ def test_an_answer_with_an_invalid_block_is_held_against_its_sender(town: Town) 
     assert len(me.participant.tree) == 1
 
 
-def test_a_question_is_answered_and_one_that_is_none_is_noted(town: Town) -> None:
+def test_valid_request_is_answered_and_malformed_one_rejected(town: Town) -> None:
     me = member(town)
     me.on_peer_up(town.now, A)
     me.on_frame(town.now, A, answer(town, 0, 99), 1)
@@ -176,10 +174,10 @@ def test_a_question_is_answered_and_one_that_is_none_is_noted(town: Town) -> Non
     assert isinstance(noted.fact, Rejected)
 
 
-def test_in_place_of_a_stranger_one_connected_peer_after_the_other_is_asked(town: Town) -> None:
+def test_fetch_from_unconnected_node_rotates_over_connected_peers(town: Town) -> None:
     me = member(town)
     me.on_peer_up(town.now, A)
-    assert asked(me._translate(town.now, [FetchBlocks(C, b"x")])) == []  # a question is out
+    assert asked(me._translate(town.now, [FetchBlocks(C, b"x")])) == []  # a request is pending
     me.on_failed(1)
     me.on_peer_up(town.now, B)
     me.on_failed(2)
@@ -196,7 +194,7 @@ def test_in_place_of_a_stranger_one_connected_peer_after_the_other_is_asked(town
     assert me.on_frame(town.now, B, answer(town, 0, 1), 7) == [Noted(Rejected(B, "unsolicited blocks"))]
 
 
-def test_where_a_peer_keeps_too_little_others_are_asked_and_the_owner_hears_once_that_none_keeps_more(
+def test_pruned_peers_are_skipped_and_missing_history_is_reported_once(
     town: Town,
 ) -> None:
     me = member(town)
@@ -214,20 +212,20 @@ def test_where_a_peer_keeps_too_little_others_are_asked_and_the_owner_hears_once
     assert len(me.participant.tree) > 4
 
 
-def test_questions_are_bounded(town: Town) -> None:
+def test_open_requests_are_bounded(town: Town) -> None:
     me = member(town)
     sent = [one for number in range(2 * ASKED_MAX) for one in asked(me.on_peer_up(town.now, NodeId(named(number))))]
     assert len(sent) == len(me._asked) == ASKED_MAX
 
 
-def test_reports_and_proofs_of_the_host_go_through(town: Town) -> None:
+def test_reports_and_proofs_from_host_are_passed_through(town: Town) -> None:
     me = member(town, 0)
     report = town.report(town.up[0].participant.next()[0], 1, town.village.nodes[0])
     assert me.submit(town.now, report) == [Announce("beacons", pack(report))]
     assert me.on_command(town.now, agreement.ProofFound(5, bytes(16))) == []
 
 
-def test_who_has_a_twin_signs_nothing_any_more(town: Town) -> None:
+def test_node_stops_signing_after_seeing_duplicate_instance(town: Town) -> None:
     alone = Town(1)
     alone.run(5, into=10)
     me = Agreement(alone.up[0].participant, StubExecution(), count(1).__next__)
@@ -245,14 +243,14 @@ def test_who_has_a_twin_signs_nothing_any_more(town: Town) -> None:
     assert not observer.participant.is_doubled
 
 
-def test_the_participant_learns_whether_transactions_wait(town: Town) -> None:
+def test_participant_is_notified_of_pending_transactions(town: Town) -> None:
     me = member(town, 0)
     for is_empty in (False, True):
         assert me.on_command(town.now, agreement.MempoolChanged(is_empty)) == []
         assert me.participant.pools.transactions_wait is not is_empty
 
 
-def test_the_participant_is_given_its_own_rows_alone() -> None:
+def test_participant_receives_only_its_own_rows() -> None:
     rows = {
         ("branches", (b"x",)): b"1",
         ("journal", ("signed", b"k")): b"2",

@@ -1,4 +1,4 @@
-"""The clock's offset from peers: who is asked, what counts, and when a node may propose and vote."""
+"""Clock offset measurement: which peers are queried, which samples count, and when a node may propose and vote."""
 
 from dataclasses import replace
 from itertools import count
@@ -24,7 +24,7 @@ STRANGER = NodeId(key(99).public)
 
 @pytest.fixture(scope="module")
 def town() -> Town:
-    """Twenty founders; the first is the Server."""
+    """Twenty founders; the first is the fallback proposer."""
     return Town(20)
 
 
@@ -47,7 +47,7 @@ def asked(out: list[Out]) -> dict[NodeId, int]:
 
 
 def told(made: Clocks, offsets: dict[NodeId, int], rtt: int = 200) -> ClockOffset:
-    """A round in which peers that are so many ms ahead answer."""
+    """Run a round in which each peer responds with the given offset in ms."""
     for node in offsets:
         made.on_peer_up(NOW, node)
     questions = asked(made.on_timer(NOW, ASK))
@@ -60,7 +60,7 @@ def told(made: Clocks, offsets: dict[NodeId, int], rtt: int = 200) -> ClockOffse
     return noted.fact
 
 
-def test_answers_are_weighed_before_the_next_round_on_the_shortest_hours() -> None:
+def test_samples_are_evaluated_before_next_round_with_shortest_epochs() -> None:
     town = Town(1, replace(LASTING, slot_ms=1_000, hour_slots=3, vote_ms=601, rank_ms=100))
     made = Clocks(
         STRANGER, Random(1), Agreement(town.up[0].participant, StubExecution(), count(1).__next__), count(1).__next__
@@ -69,11 +69,11 @@ def test_answers_are_weighed_before_the_next_round_on_the_shortest_hours() -> No
     assert NOW < timers[WEIGH] < timers[ASK]
 
 
-def test_a_question_is_answered_with_our_time(town: Town) -> None:
+def test_request_is_answered_with_local_time(town: Town) -> None:
     assert clocks(town).on_frame(NOW, STRANGER, b"", -5) == [Send(STRANGER, Channel.CLOCK, NOW.to_bytes(8, "big"), -5)]
 
 
-def test_the_offset_is_the_median_of_what_peers_say(town: Town) -> None:
+def test_offset_is_median_of_peer_samples(town: Town) -> None:
     made = clocks(town)
     server, *others = (town.village.nodes[number] for number in (0, 2, 3, 4, 5))
     assert told(made, {server: 9_999, others[0]: -70, others[1]: 40, others[2]: 10, others[3]: 60}) == (40, 5)
@@ -83,7 +83,7 @@ def test_the_offset_is_the_median_of_what_peers_say(town: Town) -> None:
 @pytest.mark.parametrize(
     ("offset", "is_on_time"), [(OFFSET_MS_MAX, True), (-OFFSET_MS_MAX - 1, False), (90_000, False)]
 )
-def test_who_is_more_than_five_seconds_off_signs_nothing(offset: int, is_on_time: bool) -> None:
+def test_node_more_than_five_seconds_off_signs_nothing(offset: int, is_on_time: bool) -> None:
     town = Town(1)
     town.run(5, into=10)
     me = town.up[0].participant
@@ -95,7 +95,7 @@ def test_who_is_more_than_five_seconds_off_signs_nothing(offset: int, is_on_time
     assert bool(doing) is is_on_time
 
 
-def test_of_fewer_than_three_the_servers_clock_rules_and_without_it_none(town: Town) -> None:
+def test_fewer_than_three_samples_use_fallback_proposers_clock_or_none(town: Town) -> None:
     made = clocks(town)
     assert not made._participant.is_on_time, "nothing is known at the start"
     assert told(made, {town.village.nodes[2]: 30, town.village.nodes[3]: 40}) == (None, 0)
@@ -109,7 +109,7 @@ def test_of_fewer_than_three_the_servers_clock_rules_and_without_it_none(town: T
     assert server._participant.is_on_time
 
 
-def test_slow_answers_do_not_count_and_a_round_begins_anew(town: Town) -> None:
+def test_slow_responses_are_ignored_and_each_round_starts_fresh(town: Town) -> None:
     made = clocks(town)
     peers = dict.fromkeys(town.village.nodes[2:6], 25)
     assert told(made, peers, rtt=RTT_MS_MAX + 2) == (None, 0)
@@ -118,7 +118,7 @@ def test_slow_answers_do_not_count_and_a_round_begins_anew(town: Town) -> None:
     assert not made._participant.is_on_time
 
 
-def test_what_nobody_asked_for_or_is_no_time_is_refused(town: Town) -> None:
+def test_unsolicited_or_malformed_frames_are_rejected(town: Town) -> None:
     made = clocks(town)
     peer, other = town.village.nodes[2:4]
     exchange = asked(made.on_peer_up(NOW, peer))[peer]
@@ -137,7 +137,7 @@ def test_what_nobody_asked_for_or_is_no_time_is_refused(town: Town) -> None:
     assert isinstance(noted, Noted)
 
 
-def test_admitted_peers_alone_are_asked_at_once_while_too_few_are_known(town: Town) -> None:
+def test_admitted_peers_are_queried_on_connect_until_enough_samples(town: Town) -> None:
     made = clocks(town)
     assert made.on_peer_up(NOW, STRANGER) == []
     peers = town.village.nodes[2 : 2 + ENOUGH]
@@ -149,7 +149,7 @@ def test_admitted_peers_alone_are_asked_at_once_while_too_few_are_known(town: To
     assert made.on_peer_up(NOW, town.village.nodes[9]) == []
 
 
-def test_a_round_asks_sixteen_and_the_server_among_them(town: Town) -> None:
+def test_round_queries_sixteen_peers_including_fallback_proposer(town: Town) -> None:
     made = clocks(town)
     nodes = [node for node in town.village.nodes if node != made._me]
     for node in (*nodes, STRANGER):
@@ -163,7 +163,7 @@ def test_a_round_asks_sixteen_and_the_server_among_them(town: Town) -> None:
 
 
 @given(st.lists(st.integers(-2_000, 2_000), min_size=4, max_size=9), st.lists(st.integers(0, 1 << 62), max_size=3))
-def test_liars_that_are_fewer_move_it_within_what_honest_ones_say(honest: list[int], lies: list[int]) -> None:
+def test_lying_minority_cannot_move_offset_outside_honest_range(honest: list[int], lies: list[int]) -> None:
     town = _crowd()
     said = dict(zip(town.village.nodes[2:], [*honest, *lies], strict=False))
     fact = told(clocks(town), said)

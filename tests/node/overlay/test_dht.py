@@ -84,7 +84,7 @@ def sent(actions: list[Action]) -> dict[NodeId, Send]:
 
 
 def state(thing: object) -> object:
-    """Everything that a part holds, to be compared; functions left out."""
+    """Return a comparable snapshot of an object's state, without functions."""
     if isinstance(thing, (int, str, bytes, float, type(None), FunctionType, MethodType, type)):
         return None if callable(thing) else thing
     if isinstance(thing, random.Random):
@@ -99,10 +99,10 @@ def state(thing: object) -> object:
     return [type(thing).__name__, state(vars(thing)) if hasattr(thing, "__dict__") else repr(thing)]
 
 
-# ---- what peers ask ----
+# ---- incoming requests ----
 
 
-def test_find_node_is_answered_with_the_k_nearest_contacts_and_their_addresses_but_not_the_asker() -> None:
+def test_find_node_returns_k_nearest_with_addresses_except_requester() -> None:
     part = part_of(contacts=100)
     key = peer_id(OTHERS[200])
     actions = request(part, asked(KadType.FIND_NODE, key))
@@ -120,7 +120,7 @@ def test_ping_is_answered() -> None:
     )
 
 
-def test_a_value_that_was_put_is_echoed_and_got() -> None:
+def test_put_value_is_echoed_and_retrievable() -> None:
     part = part_of(contacts=1)
     put = asked(KadType.PUT_VALUE, KEY, value_of(1, START + DAY))
     assert request(part, put) == [Send(PEER, Channel.DHT, put, -7)]
@@ -130,7 +130,7 @@ def test_a_value_that_was_put_is_echoed_and_got() -> None:
     assert answer_of(request(part, asked(KadType.GET_VALUE), START + DAY)).record is None  # it has expired
 
 
-def test_an_older_value_never_replaces_a_newer_one_and_the_putter_is_shown_it() -> None:
+def test_put_of_older_value_keeps_and_returns_newer_one() -> None:
     part = part_of(contacts=1)
     newer = value_of(2, START + DAY)
     request(part, asked(KadType.PUT_VALUE, KEY, newer))
@@ -139,7 +139,7 @@ def test_an_older_value_never_replaces_a_newer_one_and_the_putter_is_shown_it() 
     assert answer_of(request(part, asked(KadType.GET_VALUE))).record == KadRecord(KEY, newer)
 
 
-def test_of_two_values_with_one_sequence_every_holder_keeps_the_same_whatever_came_first() -> None:
+def test_equal_sequence_tie_break_is_independent_of_order() -> None:
     one, other = value_of(1, START + DAY, b"a"), value_of(1, START + DAY, b"b")
     for first, second in ((one, other), (other, one)):
         part = part_of(contacts=1)
@@ -148,7 +148,7 @@ def test_of_two_values_with_one_sequence_every_holder_keeps_the_same_whatever_ca
         assert answer_of(request(part, asked(KadType.GET_VALUE))).record == KadRecord(KEY, other)
 
 
-def test_a_provider_is_told_of_until_it_expires() -> None:
+def test_provider_is_returned_until_it_expires() -> None:
     part = part_of(contacts=1)
     own, other = KadPeer(peer_id(PEER), (b"a", b"b", b"c", b"d", b"e")), KadPeer(peer_id(OTHERS[0]))
     assert part.on_frame(START, PEER, asked(KadType.ADD_PROVIDER, b"cid", None, (other, own)), 0) == []
@@ -186,7 +186,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("frame", "reason"), REFUSED)
-def test_what_is_invalid_changes_nothing_and_is_noted_once(frame: bytes, reason: str) -> None:
+def test_invalid_request_is_rejected_once_without_state_change(frame: bytes, reason: str) -> None:
     part = part_of(contacts=50)
     before = state(part)
     assert request(part, frame, peer=OTHERS[300]) == [Noted(Rejected(OTHERS[300], reason))]
@@ -202,7 +202,7 @@ def test_a_request_outside_an_exchange_is_refused() -> None:
 @settings(max_examples=examples(40))
 @given(st.data())
 @example(None)
-def test_any_frame_is_answered_or_rejected_and_a_rejected_one_changes_nothing(data: st.DataObject | None) -> None:
+def test_any_frame_is_handled_or_rejected_without_state_change(data: st.DataObject | None) -> None:
     part = part_of(contacts=12)
     frames = [frame for frame, _ in REFUSED] + [asked(kind, KEY, value_of(1, START + DAY)) for kind in KadType]
     part.on_command(START, 1, GetValue(KEY))
@@ -225,7 +225,7 @@ def test_any_frame_is_answered_or_rejected_and_a_rejected_one_changes_nothing(da
             assert state(part) == before
 
 
-def test_a_flood_of_requests_gets_its_burst_and_then_its_rate() -> None:
+def test_request_flood_is_limited_to_burst_then_rate() -> None:
     part = part_of(contacts=1)
     frame = asked(KadType.PING, b"")
     served = [len(sent(request(part, frame, START))) for _ in range(10_000)]
@@ -237,10 +237,10 @@ def test_a_flood_of_requests_gets_its_burst_and_then_its_rate() -> None:
     assert request(part, frame, START + 49) == refused
     assert len(sent(request(part, frame, START + 50))) == 1
     assert len(sent(request(part, frame, START + 51))) == 0
-    assert len(sent(request(part, frame, START + 50, OTHERS[0]))) > 0  # others are not held to account
+    assert len(sent(request(part, frame, START + 50, OTHERS[0]))) > 0  # other peers are not affected
 
 
-def test_a_flood_from_ten_thousand_identities_is_bounded_in_all_that_it_can_fill() -> None:
+def test_state_stays_bounded_under_flood_from_10_000_identities() -> None:
     part = part_of()
     strangers = nodes_of(random.Random(5), 10_000)
     for number, node in enumerate(strangers):
@@ -250,7 +250,7 @@ def test_a_flood_from_ten_thousand_identities_is_bounded_in_all_that_it_can_fill
         provider = (KadPeer(peer_id(node)),)
         request(part, asked(KadType.ADD_PROVIDER, b"cid%d" % number, None, provider), now, node)
         part.on_peer_lost(Millis(now), node)
-    assert len(part.table) == 0  # none of them has answered anything
+    assert len(part.table) == 0  # none of them has responded to a query
     assert len(part._open) == LIMITS.routing.pinged
     assert len(part._quota) <= LIMITS.quota.peers + 1
     assert len(part._values) == LIMITS.stored.values
@@ -258,7 +258,7 @@ def test_a_flood_from_ten_thousand_identities_is_bounded_in_all_that_it_can_fill
     assert len(part._up) == 0
 
 
-def test_quotas_forget_who_has_been_quiet() -> None:
+def test_quota_evicts_idle_peers_and_enforces_global_limit() -> None:
     quota = Quota(QuotaLimits(peers=3))
     for number, node in enumerate(OTHERS[:5]):
         quota.charge(Millis(START + 100 * number), node)
@@ -272,7 +272,7 @@ def test_quotas_forget_who_has_been_quiet() -> None:
     assert quota.allows(Millis(START + 10), OTHERS[2])
 
 
-def test_one_peer_has_room_for_so_many_values_and_those_that_expire_last_go_first() -> None:
+def test_values_are_capped_per_peer_and_latest_expiry_is_evicted_first() -> None:
     part = part_of(DhtLimits(stored=StoredLimits(values=4, values_per_peer=3)), contacts=2)
 
     def put(name: bytes, expires: int, peer: NodeId = PEER) -> bool:
@@ -282,19 +282,19 @@ def test_one_peer_has_room_for_so_many_values_and_those_that_expire_last_go_firs
         return {key[3:] for key in part._values._held}
 
     assert [put(name, START + DAY) for name in (b"a", b"b", b"c")] == [True] * 3
-    assert not put(b"d", START + 1)  # its fourth
-    assert put(b"a", START + DAY)  # again: no new place
+    assert not put(b"d", START + 1)  # the peer's fourth value
+    assert put(b"a", START + DAY)  # a repeated put takes no new slot
     assert put(b"e", START + 900, OTHERS[0])
     assert not put(b"f", START + 2 * DAY, OTHERS[0])
     assert put(b"f", START + 1000, OTHERS[0])
     assert names() == {b"a", b"b", b"e", b"f"}
-    assert put(b"g", START + 10)  # one of its own went
+    assert put(b"g", START + 10)  # one of the peer's values was evicted
     part.on_timer(Millis(START + 1000), UPKEEP)
     assert names() == {b"a"}
     assert part._values._counts == {PEER: 1}
 
 
-def test_nothing_is_kept_longer_than_two_days_without_being_put_again() -> None:
+def test_value_expires_after_two_days_unless_republished() -> None:
     part = part_of(contacts=1)
     request(part, asked(KadType.PUT_VALUE, KEY, value_of(1, 2**63)))
     request(part, asked(KadType.PUT_VALUE, KEY, value_of(1, 2**63)), START + DAY)
@@ -304,7 +304,7 @@ def test_nothing_is_kept_longer_than_two_days_without_being_put_again() -> None:
     assert len(part._values) == 0
 
 
-def test_provisions_have_places_a_key_a_peer_and_in_all_and_who_renews_keeps_its_own() -> None:
+def test_provider_records_are_capped_but_can_be_renewed() -> None:
     part = part_of(
         DhtLimits(stored=StoredLimits(provisions=4, provisions_per_key=2, provisions_per_peer=3)), contacts=1
     )
@@ -319,10 +319,10 @@ def test_provisions_have_places_a_key_a_peer_and_in_all_and_who_renews_keeps_its
     assert provide(b"a", PEER)
 
 
-# ---- becoming contacts ----
+# ---- adding contacts ----
 
 
-def test_a_stranger_that_asks_is_pinged_and_becomes_a_contact_only_by_answering() -> None:
+def test_unknown_requester_becomes_contact_only_after_answering_ping() -> None:
     part = part_of()
     stranger = OTHERS[0]
     actions = request(part, asked(KadType.FIND_NODE), peer=stranger)
@@ -339,17 +339,17 @@ def test_a_stranger_that_asks_is_pinged_and_becomes_a_contact_only_by_answering(
     assert stranger in part.table
 
 
-def test_a_stranger_that_connects_and_does_not_answer_is_not_pinged_again_for_ten_minutes() -> None:
+def test_unresponsive_peer_is_not_pinged_again_for_ten_minutes() -> None:
     part = part_of()
     assert len(sent(part.on_peer_up(START, PEER, _dialled=True))) == 1
-    assert part.on_failed(START, OTHERS[0], 1) == []  # not its exchange
+    assert part.on_failed(START, OTHERS[0], 1) == []  # another peer's exchange
     assert part.on_failed(START, PEER, 1) == []
     assert part.on_failed(START, PEER, 1) == []
     assert part.on_peer_up(Millis(START + 599_999), PEER, _dialled=True) == []
     assert len(sent(part.on_peer_up(Millis(START + 600_000), PEER, _dialled=True))) == 1
 
 
-def test_unanswered_exchanges_are_given_up_by_one_timer_that_is_armed_only_while_some_are_open() -> None:
+def test_single_timeout_timer_is_armed_only_while_exchanges_are_open() -> None:
     part = part_of()
     part.on_peer_up(START, PEER, _dialled=True)
     assert [type(a) for a in part.on_peer_up(Millis(START + 5), OTHERS[0], _dialled=True)] == [Send]
@@ -359,7 +359,7 @@ def test_unanswered_exchanges_are_given_up_by_one_timer_that_is_armed_only_while
     assert part._open == {}
 
 
-def test_while_nobody_answers_no_contact_is_blamed() -> None:
+def test_no_contact_is_evicted_while_all_fail() -> None:
     part = part_of(contacts=5)
     for number in range(1, 6):
         actions = part.on_command(START, number, FindNode(OTHERS[300]))
@@ -368,7 +368,7 @@ def test_while_nobody_answers_no_contact_is_blamed() -> None:
     assert len(part.table) == 5
 
 
-def test_contacts_that_fail_while_others_answer_are_forgotten() -> None:
+def test_contacts_that_fail_while_others_respond_are_evicted() -> None:
     part = part_of(contacts=5)
     for number in range(1, 4):
         actions = part.on_command(Millis(START + number), number, FindNode(OTHERS[300]))
@@ -382,10 +382,10 @@ def test_contacts_that_fail_while_others_answer_are_forgotten() -> None:
     assert [node for node in [PEER, *OTHERS] if node in part.table] == [PEER]
 
 
-# ---- commands, exactly ----
+# ---- exact actions of commands ----
 
 
-def test_find_node_asks_the_nearest_contact_follows_its_answer_and_reports() -> None:
+def test_find_node_queries_nearest_contact_and_follows_response() -> None:
     part = part_of(contacts=1)
     target = OTHERS[9]
     question = asked(KadType.FIND_NODE, peer_id(target))
@@ -405,7 +405,7 @@ def test_find_node_asks_the_nearest_contact_follows_its_answer_and_reports() -> 
     assert target in part.table
 
 
-def test_an_invalid_answer_is_as_none_at_all() -> None:
+def test_invalid_response_counts_as_no_response() -> None:
     part = part_of(contacts=1)
     part.on_command(START, 5, FindNode(OTHERS[9]))
     before = state(part)
@@ -418,7 +418,7 @@ def test_an_invalid_answer_is_as_none_at_all() -> None:
     assert actions[-1] == Finished(5, NodesFound((), found=False, effort=Effort(0, 1, 0, 60_000)))
 
 
-def test_a_get_takes_the_newest_of_its_quorum_and_puts_those_right_that_held_an_older_one() -> None:
+def test_get_returns_newest_of_quorum_and_repairs_stale_nodes() -> None:
     part = part_of(DhtLimits(quorum=3, repairs=1), contacts=5)
     old, new = value_of(1, START + DAY), value_of(2, START + DAY)
     sends = list(sent(part.on_command(START, 1, GetValue(KEY))).values())
@@ -428,7 +428,8 @@ def test_a_get_takes_the_newest_of_its_quorum_and_puts_those_right_that_held_an_
         assert actions == []
         actions = part.on_frame(START, send.peer, asked(KadType.GET_VALUE, KEY, value), send.exchange)
     assert actions == [
-        Send(sends[0].peer, Channel.DHT, asked(KadType.PUT_VALUE, KEY, new), 6),  # one of two: bounded
+        # only one of the two stale nodes, because repairs=1
+        Send(sends[0].peer, Channel.DHT, asked(KadType.PUT_VALUE, KEY, new), 6),
         Noted(LookedUp("get_value", KEY, ok=True, hops=1, queries=5, ms=0)),
         Finished(1, ValueFound(new, 2, found=3, repaired=1, effort=Effort(1, 5, 1, 0))),
     ]
@@ -436,7 +437,7 @@ def test_a_get_takes_the_newest_of_its_quorum_and_puts_those_right_that_held_an_
     assert part.on_frame(START, late.peer, asked(KadType.GET_VALUE, KEY, new), late.exchange) == []
 
 
-def test_a_get_rejects_values_that_are_forged_or_of_another_key() -> None:
+def test_get_rejects_forged_value_or_wrong_key() -> None:
     part = part_of(contacts=1)
     part.on_command(START, 1, GetValue(KEY))
     rejected = [Noted(Rejected(PEER, "a response with a value that no validator accepts"))]
@@ -448,7 +449,7 @@ def test_a_get_rejects_values_that_are_forged_or_of_another_key() -> None:
     )
 
 
-def test_a_put_is_kept_across_restarts_told_to_the_nearest_and_counts_who_echoes_it() -> None:
+def test_put_is_persisted_sent_to_nearest_and_counts_echoes() -> None:
     part = part_of(contacts=3)
     value = value_of(1, START + DAY)
     actions = part.on_command(START, 1, PutValue(KEY, value))
@@ -475,7 +476,7 @@ def test_a_put_is_kept_across_restarts_told_to_the_nearest_and_counts_who_echoes
         (Provide(bytes(129)), "a key must have 1 to 128 bytes"),
     ],
 )
-def test_a_command_that_cannot_succeed_is_declined_with_a_reason(order: Order, reason: str) -> None:
+def test_impossible_command_is_declined_with_reason(order: Order, reason: str) -> None:
     assert part_of(contacts=1).on_command(START, 3, order) == [Finished(3, Declined(reason))]
 
 
@@ -492,7 +493,7 @@ def test_commands_and_own_entries_are_bounded() -> None:
     assert part.on_command(START, 4, GetValue(KEY)) == [Finished(4, Declined(busy))]
 
 
-def test_withdrawn_entries_are_forgotten_durably_and_put_no_more() -> None:
+def test_withdrawn_entries_are_deleted_and_not_republished() -> None:
     kept = (Persist(TABLE, (VALUE, KEY), value_of(1, START + DAY)), Persist(TABLE, (PROVIDED, b"cid"), b""))
     part = part_of(kept=kept, contacts=1)
     part.start(START)
@@ -503,12 +504,12 @@ def test_withdrawn_entries_are_forgotten_durably_and_put_no_more() -> None:
     assert list(part._ours.due(Millis(START + DAY))) == []
 
 
-def test_what_was_kept_is_put_again_soon_after_a_restart_and_an_expired_value_is_forgotten() -> None:
+def test_restart_republishes_stored_entries_and_drops_expired_ones() -> None:
     value = value_of(1, START + DAY)
     dead = Persist(TABLE, (VALUE, b"/t/dead"), value_of(1, START - 1))
     part = part_of(kept=(dead, Persist(TABLE, (VALUE, KEY), value), Persist(TABLE, (PROVIDED, b"cid"), b"")))
     part.start(START)
-    actions = part.on_timer(Millis(START + 600_000), UPKEEP)  # nobody is known: each ends where it starts
+    actions = part.on_timer(Millis(START + 600_000), UPKEEP)  # no contacts, so each lookup ends immediately
     assert Persist(TABLE, (VALUE, b"/t/dead"), None) in actions
     facts = [action.fact for action in actions if isinstance(action, Noted)]
     assert [(fact.kind, fact.target) for fact in facts if isinstance(fact, LookedUp)] == [
@@ -521,14 +522,14 @@ def test_what_was_kept_is_put_again_soon_after_a_restart_and_an_expired_value_is
     assert START + 600_000 + 525_000 <= timer.at <= START + 1_200_000
 
 
-def test_a_thousand_own_entries_without_a_network_do_not_nest() -> None:
+def test_republishing_1000_entries_without_peers_does_not_recurse() -> None:
     part = part_of(kept=tuple(Persist(TABLE, (PROVIDED, b"%d" % n), b"") for n in range(1_000)))
     part.start(START)
     actions = part.on_timer(Millis(START + 600_000), UPKEEP)
     assert sum(isinstance(action, Noted) for action in actions) == 1_000
 
 
-def test_a_start_with_seeds_looks_itself_up_through_them() -> None:
+def test_start_looks_up_own_id_through_seeds() -> None:
     part = part_of(seeds=(PEER, OTHERS[0]))
     actions = part.start(START)
     assert {send.frame for send in sent(actions).values()} == {asked(KadType.FIND_NODE, peer_id(ME))}
@@ -537,11 +538,11 @@ def test_a_start_with_seeds_looks_itself_up_through_them() -> None:
     assert part_of().start(START) == [SetTimer(UPKEEP, actions[0].at)]
 
 
-# ---- worlds ----
+# ---- simulations ----
 
 
 def joined(seed: int, size: int) -> KadWorld:
-    """A network whose nodes came one after the other through the first."""
+    """Build a network whose nodes joined one by one through the first."""
     world = KadWorld(seed, size)
     for node in world.nodes:
         world.act(node, world.parts[node].start(world.now))
@@ -551,7 +552,7 @@ def joined(seed: int, size: int) -> KadWorld:
     return world
 
 
-def test_nodes_that_join_through_one_seed_all_find_each_other() -> None:
+def test_nodes_joining_through_one_seed_find_each_other() -> None:
     world = joined(1, 30)
     assert [len(part.table) for part in world.parts.values()] == [29] * 30
     for node in world.nodes[::5]:
@@ -560,7 +561,7 @@ def test_nodes_that_join_through_one_seed_all_find_each_other() -> None:
         assert found.found or node == world.nodes[7]
 
 
-def test_a_value_put_by_one_is_got_by_all_and_updated_everywhere() -> None:
+def test_value_is_retrievable_and_updated_network_wide() -> None:
     world = joined(2, 25)
     one, two = (value_of(n, world.now + DAY) for n in (1, 2))
     put = world.command(world.nodes[3], PutValue(KEY, one))
@@ -580,7 +581,7 @@ def test_a_value_put_by_one_is_got_by_all_and_updated_everywhere() -> None:
         assert (got.value, got.sequence) == (two, 2)
 
 
-def test_providers_are_found_with_what_they_say_of_themselves() -> None:
+def test_all_providers_are_found() -> None:
     world = joined(3, 25)
     for node in world.nodes[:2]:
         assert isinstance(world.command(node, Provide(b"cid")), ProvisionTold)
@@ -590,7 +591,7 @@ def test_providers_are_found_with_what_they_say_of_themselves() -> None:
     assert {node for node, _ in found.providers} == set(world.nodes[:2])
 
 
-def test_departed_nodes_leave_the_tables_within_hours_and_values_outlive_them() -> None:
+def test_departed_nodes_are_evicted_within_hours_and_values_survive() -> None:
     world = joined(4, 22)
     value = value_of(1, world.now + 10 * DAY)
     world.command(world.nodes[0], PutValue(KEY, value))
@@ -605,14 +606,14 @@ def test_departed_nodes_leave_the_tables_within_hours_and_values_outlive_them() 
     assert got.value == value
 
 
-def test_two_runs_of_one_seed_are_the_same() -> None:
+def test_run_is_determined_by_seed() -> None:
     one, other = (joined(6, 12) for _ in range(2))
     assert one.events == other.events
     assert one.facts == other.facts
     assert state(one.parts[one.nodes[3]]) == state(other.parts[other.nodes[3]])
 
 
-def test_200_nodes_of_which_a_fifth_answer_with_each_other_still_find_95_percent() -> None:
+def test_lookups_find_95_percent_with_20_percent_colluders() -> None:
     world = KadWorld(7, 200)
     world.fill_tables()
     liars = dict.fromkeys(world.rng.sample(world.nodes, 40))
@@ -656,7 +657,7 @@ def silence(_: NodeId, __: KadMessage) -> None:
 
 
 @pytest.mark.parametrize("lie", [nonsense, forged, old, poison, silence])
-def test_a_value_is_found_among_a_fifth_of_liars(lie: object) -> None:
+def test_value_is_found_with_20_percent_malicious_nodes(lie: object) -> None:
     world = KadWorld(8, 100)
     world.fill_tables()
     liars = world.rng.sample(world.nodes[2:], 20)

@@ -1,4 +1,4 @@
-"""A holder that may hold less hands on what is too much: at no moment a chunk has fewer copies than before."""
+"""A storage node whose quota shrinks hands over the excess replicas without ever reducing a chunk's replica count."""
 
 from consensus.ids import Digest, NodeId
 from node.overlay.machine import Finished
@@ -14,7 +14,7 @@ def bound(world: World, node: NodeId, size: int, *, at_once: bool = False) -> No
 
 
 def least(world: World, chunk: Digest, hours: int) -> int:
-    """The fewest holders that a chunk had meanwhile."""
+    """Run for some hours and return the chunk's lowest replica count."""
     counts = []
     for _ in range(12 * hours):
         world.run(1 / 12)
@@ -22,7 +22,7 @@ def least(world: World, chunk: Digest, hours: int) -> int:
     return min(counts)
 
 
-def test_who_leaves_is_replaced_before_it_lets_go() -> None:
+def test_leaving_node_is_replaced_before_it_deletes_replica() -> None:
     for owner_is_there in (True, False):
         world, chunk = settled()
         leaver = min(world.holders(chunk))
@@ -39,7 +39,7 @@ def test_who_leaves_is_replaced_before_it_lets_go() -> None:
         assert facts(world, Lost) == world.rejections() == []
 
 
-def test_all_holders_of_a_chunk_may_leave_one_after_the_other_and_at_once() -> None:
+def test_all_storage_nodes_of_a_chunk_can_leave_at_once() -> None:
     world, chunk = settled()
     first = [*world.holders(chunk)]
     for leaver in first:
@@ -48,7 +48,7 @@ def test_all_holders_of_a_chunk_may_leave_one_after_the_other_and_at_once() -> N
     assert not set(first) & set(world.holders(chunk))
 
 
-def test_only_as_much_goes_as_is_too_much_and_a_bound_that_rises_again_keeps_the_rest() -> None:
+def test_only_excess_is_evicted_and_raised_quota_stops_eviction() -> None:
     world = World(12)
     world.strike()
     chunks = [world.place(OWNER, DATA + bytes([number])) for number in range(12)]
@@ -67,7 +67,7 @@ def test_only_as_much_goes_as_is_too_much_and_a_bound_that_rises_again_keeps_the
     assert all(len(world.holders(chunk)) >= 3 for chunk in chunks)
 
 
-def test_where_nobody_takes_it_a_replica_stays_unless_the_disk_is_full() -> None:
+def test_unplaceable_replica_stays_unless_disk_is_full() -> None:
     world = World(4)
     world.strike()
     chunk = world.place(OWNER, DATA)
@@ -85,7 +85,7 @@ def test_where_nobody_takes_it_a_replica_stays_unless_the_disk_is_full() -> None
     assert len(world.holders(chunk)) == 2, "the last two stay"
 
 
-def test_a_restart_forgets_nothing_but_the_bound() -> None:
+def test_eviction_resumes_after_restart_once_quota_is_set_again() -> None:
     world, chunk = settled()
     leaver = min(world.holders(chunk))
     bound(world, leaver, 0)

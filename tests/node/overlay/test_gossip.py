@@ -1,6 +1,4 @@
-"""The gossip router: exact actions for each event, attacks with their bounds, and worlds in which everything
-arrives.
-"""
+"""The gossip router: exact actions per event, bounds under attack, and delivery in simulated networks."""
 
 import random
 import sys
@@ -64,12 +62,12 @@ def verify(public: bytes, signature: bytes, message: bytes) -> bool:
 
 
 def rules(_topic: str, _author: NodeId, data: bytes) -> Acceptance:
-    """Data says itself what becomes of it."""
+    """Decide by the first byte of the data: R rejects, I ignores, anything else accepts."""
     return {b"R": Acceptance.REJECT, b"I": Acceptance.IGNORE}.get(data[:1], Acceptance.ACCEPT)
 
 
 class Rig:
-    """One router, in TOPIC, with peers 1 to count who are in it too; `at` is how far time has gone."""
+    """A router and its peers (numbered from 1), all subscribed to TOPIC; `now` is the current time."""
 
     def __init__(
         self, peers: int = 8, *, limits: GossipLimits | None = None, authors: AuthorLimits | None = None
@@ -94,7 +92,7 @@ class Rig:
         return self.order(Publish(TOPIC, data))
 
     def beat(self, count: int = 1) -> list[Action]:
-        """Heartbeats, BEAT apart; the actions of the last."""
+        """Run heartbeats BEAT apart and return the actions of the last."""
         actions: list[Action] = []
         for _ in range(count):
             self.now = Millis(self.now + BEAT)
@@ -102,7 +100,7 @@ class Rig:
         return actions
 
     def meshed(self, *peers: NodeId) -> None:
-        """Put exactly these into the mesh."""
+        """Make the mesh consist of exactly these peers."""
         for peer in self.gossip.mesh(TOPIC):
             if peer not in peers:
                 self.get(peer, Rpc(prune=(Prune(TOPIC),)))
@@ -127,7 +125,7 @@ def frames(actions: Iterable[Action]) -> list[tuple[NodeId, Rpc]]:
 
 
 def published(actions: Iterable[Action]) -> dict[NodeId, list[bytes]]:
-    """The data of the messages sent to each peer."""
+    """Return the data of the messages sent to each peer."""
     sent: dict[NodeId, list[bytes]] = {}
     for peer, rpc in frames(actions):
         if rpc.publish:
@@ -140,7 +138,7 @@ def facts(actions: Iterable[Action]) -> list[object]:
 
 
 def state(gossip: Gossip) -> Any:
-    """All that a router keeps but the scores, comparable."""
+    """Return a comparable snapshot of the router's state, without the scores."""
 
     def plain(value: Any) -> Any:
         if isinstance(value, Scores) or callable(value):
@@ -162,7 +160,7 @@ def state(gossip: Gossip) -> Any:
 # ---------------------------------------------------------------------- membership and mesh
 
 
-def test_a_new_peer_is_told_our_topics_and_grafted_at_the_next_heartbeat() -> None:
+def test_new_peer_gets_subscriptions_and_is_grafted_at_next_heartbeat() -> None:
     rig = Rig(0)
     peer = node(1)
     hello = encode_rpc(Rpc((Subscription(subscribe=True, topic=TOPIC),)))
@@ -175,7 +173,7 @@ def test_a_new_peer_is_told_our_topics_and_grafted_at_the_next_heartbeat() -> No
     assert rig.gossip.mesh(TOPIC) == (peer,)
 
 
-def test_an_idle_heartbeat_does_nothing_and_the_next_event_calls_one() -> None:
+def test_idle_heartbeat_is_noop_and_next_event_schedules_one() -> None:
     rig = Rig()
     rig.beat()
     idle = GossipLimits().idle_heartbeat_ms
@@ -185,15 +183,15 @@ def test_an_idle_heartbeat_does_nothing_and_the_next_event_calls_one() -> None:
     assert not [each for each in rig.get(rig.peers[0], Rpc(publish=(message(b"y", 2),))) if isinstance(each, SetTimer)]
 
 
-def test_a_mesh_has_degree_peers_and_is_cut_back_when_too_many_graft() -> None:
+def test_oversubscribed_mesh_is_pruned_back_to_degree() -> None:
     rig = Rig(20)
     rig.beat()
     assert len(rig.gossip.mesh(TOPIC)) == GossipLimits().degree
     actions = [action for peer in rig.peers for action in rig.get(peer, Rpc(graft=(TOPIC,)))]
     refused = [rpc.prune[0] for _, rpc in frames(actions)]
-    assert all(each.backoff_s == 60 and each.peers for each in refused)  # told whom to ask instead
+    assert all(each.backoff_s == 60 and each.peers for each in refused)  # includes peer exchange
     full = len(rig.gossip.mesh(TOPIC))
-    assert full >= GossipLimits().degree_high  # those whom we dialled come in beyond it
+    assert full >= GossipLimits().degree_high  # outbound peers may exceed the limit
     pruned = [rpc.prune for _, rpc in frames(rig.beat()) if rpc.prune]
     kept = rig.gossip.mesh(TOPIC)
     assert len(kept) == GossipLimits().degree
@@ -201,7 +199,7 @@ def test_a_mesh_has_degree_peers_and_is_cut_back_when_too_many_graft() -> None:
     assert sum(rig.peers.index(peer) % 2 == 0 for peer in kept) >= GossipLimits().degree_out
 
 
-def test_a_full_mesh_turns_a_stranger_away_and_keeps_everybody() -> None:
+def test_full_mesh_refuses_inbound_graft_and_keeps_members() -> None:
     full = GossipLimits().degree_high
     rig = Rig(full + 2)
     rig.meshed(*rig.peers[:full])
@@ -214,7 +212,7 @@ def test_a_full_mesh_turns_a_stranger_away_and_keeps_everybody() -> None:
     assert rig.gossip.mesh(TOPIC) == (*rig.peers[:full], dialled)
 
 
-def test_a_mesh_without_dialled_peers_gets_some() -> None:
+def test_mesh_without_outbound_peers_grafts_some() -> None:
     rig = Rig(12)
     rig.meshed(*rig.peers[1::2])
     grafted = [peer for peer, rpc in frames(rig.beat()) if rpc.graft]
@@ -222,7 +220,7 @@ def test_a_mesh_without_dialled_peers_gets_some() -> None:
     assert all(rig.peers.index(peer) % 2 == 0 for peer in grafted)
 
 
-def test_a_dull_mesh_is_mixed_with_better_peers() -> None:
+def test_low_scoring_mesh_grafts_better_peers() -> None:
     rig = Rig(10)
     rig.meshed(*rig.peers[:6])
     rig.beat()
@@ -230,7 +228,7 @@ def test_a_dull_mesh_is_mixed_with_better_peers() -> None:
     rig.get(rig.peers[0], Rpc(graft=(TOPIC,)))
     for index in range(20):
         rig.get(rig.peers[8], Rpc(publish=(message(b"x", index + 1),)))
-    for peer in rig.peers[:6]:  # back in the mesh just now: nothing earned yet
+    for peer in rig.peers[:6]:  # just rejoined the mesh, so no score yet
         rig.gossip.on_peer_lost(rig.now, peer)
         rig.gossip.on_peer_up(rig.now, peer, dialled=True)
         rig.get(peer, Rpc((Subscription(subscribe=True, topic=TOPIC),), graft=(TOPIC,)))
@@ -238,9 +236,7 @@ def test_a_dull_mesh_is_mixed_with_better_peers() -> None:
 
 
 @pytest.mark.parametrize(("messages", "mixed"), [(GossipLimits().lively, True), (GossipLimits().lively - 1, False)])
-def test_free_riders_are_outnumbered_where_messages_pass_however_long_they_sat_in_the_mesh(
-    messages: int, mixed: bool
-) -> None:
+def test_long_lived_free_riders_trigger_grafting_only_on_busy_topic(messages: int, mixed: bool) -> None:
     rig = Rig(10)
     rig.meshed(*rig.peers[:6])
     for _ in range(5):
@@ -253,7 +249,7 @@ def test_free_riders_are_outnumbered_where_messages_pass_however_long_they_sat_i
     assert [peer for peer, rpc in frames(rig.beat()) if rpc.graft] == [rig.peers[8]] * mixed
 
 
-def test_to_unsubscribe_says_so_and_prunes_the_mesh() -> None:
+def test_unsubscribe_is_announced_and_prunes_mesh() -> None:
     rig = Rig(3)
     rig.beat()
     left = encode_rpc(Rpc((Subscription(subscribe=False, topic=TOPIC),)))
@@ -265,10 +261,10 @@ def test_to_unsubscribe_says_so_and_prunes_the_mesh() -> None:
     ]
     assert rig.get(rig.peers[0], Rpc(publish=(message(b"x"),))) == []
     rejoined = rig.order(Subscribe(TOPIC))
-    assert not [rpc for _, rpc in frames(rejoined) if rpc.graft]  # not within the backoff that we named ourselves
+    assert not [rpc for _, rpc in frames(rejoined) if rpc.graft]  # our own backoff still applies
 
 
-def test_a_peer_that_leaves_the_topic_or_us_leaves_the_mesh() -> None:
+def test_unsubscribed_or_disconnected_peer_leaves_mesh() -> None:
     rig = Rig(2)
     rig.beat()
     rig.get(rig.peers[0], Rpc((Subscription(subscribe=False, topic=TOPIC),)))
@@ -278,7 +274,7 @@ def test_a_peer_that_leaves_the_topic_or_us_leaves_the_mesh() -> None:
     assert rig.gossip.on_peer_lost(rig.now, rig.peers[1]) == []
 
 
-def test_a_topic_without_rules_can_be_neither_joined_nor_published_to() -> None:
+def test_topic_without_validator_refuses_subscribe_and_publish() -> None:
     rig = Rig(1)
     for command in (Subscribe("unheard of"), Publish("unheard of", b"")):
         (answer,) = rig.order(command)
@@ -289,7 +285,7 @@ def test_a_topic_without_rules_can_be_neither_joined_nor_published_to() -> None:
 # ---------------------------------------------------------------------- messages
 
 
-def test_a_new_message_is_delivered_and_passed_on_as_it_came_in_one_frame_for_all() -> None:
+def test_new_message_is_delivered_and_forwarded_in_one_shared_frame() -> None:
     rig = Rig(6)
     rig.beat()
     source = rig.gossip.mesh(TOPIC)[0]
@@ -305,7 +301,7 @@ def test_a_new_message_is_delivered_and_passed_on_as_it_came_in_one_frame_for_al
     assert len({id(each.frame) for each in sent if isinstance(each, Send)}) == 1
 
 
-def test_a_message_is_not_sent_back_to_its_author_or_source_and_not_taken_twice() -> None:
+def test_message_skips_author_and_source_and_is_deduplicated() -> None:
     rig = Rig(6)
     rig.beat()
     source, author = rig.gossip.mesh(TOPIC)[:2]
@@ -316,13 +312,13 @@ def test_a_message_is_not_sent_back_to_its_author_or_source_and_not_taken_twice(
         assert rig.gossip.on_frame(rig.now, peer, frame) == []
 
 
-def test_our_own_message_coming_back_is_nothing_new() -> None:
+def test_own_message_coming_back_is_ignored() -> None:
     rig = Rig(2)
     (sent,) = {each.frame for each in rig.publish(b"mine") if isinstance(each, Send)}
     assert rig.gossip.on_frame(rig.now, rig.peers[0], sent) == []
 
 
-def test_our_messages_reach_everybody_in_the_topic_and_ourselves() -> None:
+def test_own_message_is_flooded_to_topic_and_delivered_locally() -> None:
     rig = Rig(10)
     rig.beat()
     actions = rig.publish(b"mine")
@@ -334,13 +330,13 @@ def test_our_messages_reach_everybody_in_the_topic_and_ourselves() -> None:
     assert actions[-2:] == [Finished(5, own.id), SetTimer(HEARTBEAT, Millis(rig.now + BEAT))]
 
 
-def test_a_long_message_of_ours_goes_to_the_mesh_alone() -> None:
+def test_own_large_message_goes_only_to_mesh() -> None:
     rig = Rig(10)
     rig.beat()
     assert published(rig.publish(bytes(20_000))).keys() == set(rig.gossip.mesh(TOPIC))
 
 
-def test_publishing_without_being_in_the_topic_uses_a_fanout_that_ends() -> None:
+def test_publishing_without_subscription_uses_expiring_fanout() -> None:
     rig = Rig(0)
     for index in range(1, 11):
         rig.gossip.on_peer_up(rig.now, node(index), dialled=True)
@@ -359,7 +355,7 @@ def test_publishing_without_being_in_the_topic_uses_a_fanout_that_ends() -> None
     assert not rig.gossip._fanout
 
 
-def test_validators_decide_and_only_rejection_costs_the_sender() -> None:
+def test_only_validator_rejection_penalises_sender() -> None:
     rig = Rig(2)
     rig.beat()
     assert rig.get(rig.peers[0], Rpc(publish=(message(b"Ignored"),))) == []
@@ -373,14 +369,14 @@ def test_validators_decide_and_only_rejection_costs_the_sender() -> None:
     assert isinstance(refused.result, GossipRefused)
 
 
-def test_what_came_before_an_invalid_message_in_its_frame_is_taken() -> None:
+def test_messages_before_invalid_one_in_frame_are_accepted() -> None:
     rig = Rig(3)
     rig.beat()
     actions = rig.get(rig.peers[0], Rpc(publish=(message(b"good"), forged(2), message(b"unread", 3))))
     assert [type(fact) for fact in facts(actions)] == [Delivered, Rejected]
 
 
-def test_what_a_relay_added_is_taken_out_before_passing_on() -> None:
+def test_data_added_by_relay_is_stripped_before_forwarding() -> None:
     rig = Rig(3)
     rig.beat()
     came = message(b"data")
@@ -393,7 +389,7 @@ def test_what_a_relay_added_is_taken_out_before_passing_on() -> None:
 # ---------------------------------------------------------------------- bursts
 
 
-def test_500_publishes_in_a_row_all_leave_in_few_frames() -> None:
+def test_burst_of_500_publishes_is_batched_into_few_frames() -> None:
     rig = Rig(8)
     actions = [action for index in range(500) for action in rig.publish(b"%d" % index)]
     ids = [each.result for each in actions if isinstance(each, Finished)]
@@ -410,7 +406,7 @@ def test_500_publishes_in_a_row_all_leave_in_few_frames() -> None:
     assert rig.now - START <= 1_000
 
 
-def test_a_clock_beyond_the_range_of_sequence_numbers_refuses_to_publish() -> None:
+def test_publish_is_refused_if_clock_overflows_sequence_number() -> None:
     rig = Rig(2)
     rig.now = Millis(1 << 53)
     (answer,) = rig.publish(b"x")
@@ -419,13 +415,13 @@ def test_a_clock_beyond_the_range_of_sequence_numbers_refuses_to_publish() -> No
     assert "before the year 2554" in answer.result.reason
 
 
-def test_a_full_queue_refuses_to_publish_rather_than_drop() -> None:
+def test_full_queue_refuses_publish_instead_of_dropping() -> None:
     rig = Rig(1, limits=GossipLimits(pace_frames=1, publish_queue_max=3))
     results = [each.result for index in range(6) for each in rig.publish(b"%d" % index) if isinstance(each, Finished)]
     assert [isinstance(each, GossipRefused) for each in results] == [False] * 4 + [True] * 2
 
 
-def test_we_keep_to_three_quarters_of_what_others_allow_us() -> None:
+def test_publishing_uses_three_quarters_of_author_rate_limit() -> None:
     rig = Rig(1, authors=AuthorLimits(messages_burst=40, messages_per_s=4))
     actions = [action for index in range(60) for action in rig.publish(b"%d" % index)]
     sent_at: list[int] = [START] * len(published(actions)[rig.peers[0]])
@@ -438,7 +434,7 @@ def test_we_keep_to_three_quarters_of_what_others_allow_us() -> None:
     assert sent_at[-1] - START == 10_000
 
 
-def test_others_messages_beyond_the_pace_wait_and_leave_in_batches() -> None:
+def test_forwarding_above_pace_is_queued_and_batched() -> None:
     rig = Rig(4)
     rig.beat()
     actions: list[Action] = []
@@ -459,7 +455,7 @@ def test_others_messages_beyond_the_pace_wait_and_leave_in_batches() -> None:
 # ---------------------------------------------------------------------- IHAVE and IWANT
 
 
-def test_ihave_tells_peers_outside_the_mesh_for_three_heartbeats() -> None:
+def test_ihave_goes_to_non_mesh_peers_for_three_heartbeats() -> None:
     rig = Rig(20)
     rig.beat()
     came = message(b"data")
@@ -470,14 +466,14 @@ def test_ihave_tells_peers_outside_the_mesh_for_three_heartbeats() -> None:
         assert not set(told) & set(rig.gossip.mesh(TOPIC))
 
 
-def test_ihave_tells_mesh_peers_where_nobody_is_outside() -> None:
+def test_ihave_goes_to_mesh_peers_if_there_are_no_others() -> None:
     rig = Rig(4)
     rig.beat()
     rig.get(rig.peers[0], Rpc(publish=(message(b"data"),)))
     assert {peer for peer, rpc in frames(rig.beat()) if rpc.ihave} == set(rig.peers)
 
 
-def test_what_ihave_names_and_we_miss_is_asked_for_and_what_iwant_asks_for_is_sent() -> None:
+def test_ihave_triggers_iwant_for_missing_ids_and_iwant_is_served() -> None:
     rig = Rig(8)
     came, missed = message(b"here"), message(b"missed", 2)
     rig.get(rig.peers[0], Rpc(publish=(came,)))
@@ -490,14 +486,14 @@ def test_what_ihave_names_and_we_miss_is_asked_for_and_what_iwant_asks_for_is_se
     assert rig.get(rig.peers[3], Rpc(iwant=(came.id,))) == []
 
 
-def test_a_missed_message_is_asked_of_several_peers_but_of_each_once() -> None:
+def test_missed_message_is_requested_from_several_peers_once_each() -> None:
     rig = Rig(10)
     told = Rpc(ihave=(Ihave(TOPIC, (message(b"x").id,)),))
     asked = [peer for peer in [*rig.peers, *rig.peers] if frames(rig.get(peer, told))]
     assert asked == rig.peers[: GossipLimits().asks_max]
 
 
-def test_a_peer_that_promises_and_never_delivers_is_out_within_minutes() -> None:
+def test_peer_that_breaks_ihave_promises_is_pruned_within_minutes() -> None:
     rig = Rig(8)
     liar = rig.peers[0]
     rig.meshed(*rig.peers[:6])
@@ -512,7 +508,7 @@ def test_a_peer_that_promises_and_never_delivers_is_out_within_minutes() -> None
     assert not rig.gossip._lazy._promises
 
 
-def test_a_peer_on_a_lossy_link_that_keeps_most_promises_stays() -> None:
+def test_lossy_peer_that_keeps_most_promises_is_not_penalised() -> None:
     rig = Rig(8)
     peer = rig.peers[0]
     for index in range(200):
@@ -527,7 +523,7 @@ def test_a_peer_on_a_lossy_link_that_keeps_most_promises_stays() -> None:
 # ---------------------------------------------------------------------- attacks
 
 
-def test_an_ihave_flood_makes_us_ask_for_a_bounded_number() -> None:
+def test_ihave_flood_triggers_bounded_requests() -> None:
     rig = Rig(8)
     attacker, limits = rig.peers[0], GossipLimits()
     asked, notes = 0, 0
@@ -539,10 +535,11 @@ def test_an_ihave_flood_makes_us_ask_for_a_bounded_number() -> None:
     assert asked == limits.asked_max
     assert notes == 1
     one = Rpc(ihave=(Ihave(TOPIC, (message_id(AUTHOR + 1, 1),)),))
-    assert [bool(frames(rig.get(rig.peers[1], one))) for _ in range(2)] == [True, False]  # others are still heard
+    # other peers are not throttled
+    assert [bool(frames(rig.get(rig.peers[1], one))) for _ in range(2)] == [True, False]
 
 
-def test_of_many_ihaves_in_one_heartbeat_only_the_first_are_looked_at() -> None:
+def test_ihaves_per_heartbeat_are_capped() -> None:
     rig = Rig(8)
     attacker, limits = rig.peers[0], GossipLimits()
     told = [Rpc(ihave=(Ihave(TOPIC, (message_id(AUTHOR, n),)),)) for n in range(limits.ihaves_max + 20)]
@@ -558,7 +555,7 @@ def message_id(author: int, seqno: int) -> bytes:
     return peer_id(node(author)) + seqno.to_bytes(8, "big")
 
 
-def test_an_iwant_flood_is_served_three_times_and_within_its_share() -> None:
+def test_iwant_flood_is_limited_by_retransmissions_and_byte_budget() -> None:
     rig = Rig(8, limits=GossipLimits(served_bytes_max=5_000))
     came = message(bytes(300))
     rig.get(rig.peers[1], Rpc(publish=(came,)))
@@ -574,7 +571,7 @@ def test_an_iwant_flood_is_served_three_times_and_within_its_share() -> None:
     assert Throttled(rig.peers[3], "IDs requested by IWANT") in facts(rig.get(rig.peers[3], Rpc(iwant=ids)))
 
 
-def test_grafting_during_backoff_is_answered_by_prune_until_nothing_is_read_any_more() -> None:
+def test_graft_during_backoff_gets_prune_then_graylisting() -> None:
     rig = Rig(8)
     attacker = rig.peers[0]
     rig.meshed(*rig.peers[:5])
@@ -588,7 +585,7 @@ def test_grafting_during_backoff_is_answered_by_prune_until_nothing_is_read_any_
     assert answers[-900:] == [[]] * 900
 
 
-def test_a_faulty_peer_gets_no_better_by_reconnecting_and_recovers_with_time() -> None:
+def test_penalty_survives_reconnect_and_decays_over_time() -> None:
     rig = Rig(8)
     attacker = rig.peers[0]
     for _ in range(4):
@@ -599,14 +596,15 @@ def test_a_faulty_peer_gets_no_better_by_reconnecting_and_recovers_with_time() -
     rig.gossip.on_peer_up(rig.now, attacker, dialled=False)
     assert rig.score(attacker) == bad
     rig.now = Millis(rig.now + 600_000)
-    assert ScoreLimits().graylist < rig.score(attacker) < ScoreLimits().gossip  # heard again, and trusted with nothing
+    # no longer graylisted, but still excluded from gossip
+    assert ScoreLimits().graylist < rig.score(attacker) < ScoreLimits().gossip
     rig.now = Millis(rig.now + 3_600_000)
     assert -1 < rig.score(attacker) < 0
     rig.now = Millis(rig.now + 3_600_000)
     assert rig.score(attacker) == 0
 
 
-def test_a_peer_that_falls_silent_below_the_threshold_is_told_of_at_the_next_heartbeat_once() -> None:
+def test_silent_graylisted_peer_is_reported_once_at_next_heartbeat() -> None:
     rig = Rig(8)
     attacker = rig.peers[0]
     for _ in range(3):
@@ -618,7 +616,7 @@ def test_a_peer_that_falls_silent_below_the_threshold_is_told_of_at_the_next_hea
 
 
 @pytest.mark.parametrize("backoff_s", [U64_MAX, 1 << 63, 3_601, 3_600])
-def test_a_prune_keeps_us_away_for_an_hour_at_most(backoff_s: int) -> None:
+def test_prune_backoff_is_capped_at_one_hour(backoff_s: int) -> None:
     rig = Rig(1)
     (peer,) = rig.peers
     rig.beat()
@@ -629,7 +627,7 @@ def test_a_prune_keeps_us_away_for_an_hour_at_most(backoff_s: int) -> None:
     assert [rpc for _, rpc in frames(rig.beat()) if rpc.graft]
 
 
-def test_a_flood_of_prunes_and_grafts_by_identities_without_number_fills_bounded_books() -> None:
+def test_sybil_flood_of_prunes_and_grafts_keeps_state_bounded() -> None:
     limits = GossipLimits(backoffs_max=20)
     rig = Rig(8, limits=limits)
     rig.beat()
@@ -647,7 +645,7 @@ def test_a_flood_of_prunes_and_grafts_by_identities_without_number_fills_bounded
     assert len(rig.gossip._meshes.peers) == len(rig.gossip._lazy._shares) == 8
 
 
-def test_peers_named_in_a_prune_are_passed_on_once_each_and_only_those_we_do_not_know() -> None:
+def test_peer_exchange_reports_only_unknown_peers_once_each() -> None:
     rig = Rig(2)
     rig.beat()
     named = (peer_id(node(50)), peer_id(node(50)), peer_id(ME), peer_id(rig.peers[1]), b"not an id")
@@ -657,7 +655,7 @@ def test_peers_named_in_a_prune_are_passed_on_once_each_and_only_those_we_do_not
     assert facts(rig.get(rig.peers[1], Rpc(prune=(Prune(TOPIC, (peer_id(node(51)),), 60),)))) == []
 
 
-def test_spam_of_one_author_through_many_peers_is_cut_to_its_budget_and_no_forwarder_pays() -> None:
+def test_author_spam_is_rate_limited_without_penalising_forwarders() -> None:
     rig = Rig(8, authors=AuthorLimits(messages_burst=20, messages_per_s=2))
     delivered = 0
     for index in range(200):
@@ -666,16 +664,17 @@ def test_spam_of_one_author_through_many_peers_is_cut_to_its_budget_and_no_forwa
         delivered += sum(isinstance(fact, Delivered) for fact in facts(actions))
     assert delivered == 20 + 199 * 50 * 2 // 1000
     assert all(rig.score(peer) >= 0 for peer in rig.peers)
-    assert facts(rig.get(rig.peers[0], Rpc(publish=(message(b"other", author=AUTHOR + 1),))))  # others are not cut
+    # other authors are not limited
+    assert facts(rig.get(rig.peers[0], Rpc(publish=(message(b"other", author=AUTHOR + 1),))))
 
 
-def test_large_messages_are_cut_to_the_authors_budget_of_bytes() -> None:
+def test_large_messages_are_limited_by_author_byte_budget() -> None:
     rig = Rig(2, authors=AuthorLimits(bytes_burst=50_000, bytes_per_s=1_000))
     actions = [rig.get(rig.peers[0], Rpc(publish=(message(bytes(9_000), index + 1),))) for index in range(20)]
     assert sum(bool(facts(each)) for each in actions) == 5
 
 
-def test_forged_messages_cannot_use_up_a_victims_budget_or_its_ids() -> None:
+def test_forgeries_cannot_consume_victims_budget_or_message_ids() -> None:
     rig = Rig(8, authors=AuthorLimits(messages_burst=5, messages_per_s=1))
     for index, peer in enumerate(rig.peers[:7]):
         for seqno in range(3):
@@ -685,11 +684,11 @@ def test_forged_messages_cannot_use_up_a_victims_budget_or_its_ids() -> None:
     assert len(facts(actions)) == 5
 
 
-def test_a_replay_is_refused_after_the_seen_cache_has_forgotten_it() -> None:
+def test_replay_is_refused_after_seen_cache_expires() -> None:
     rig = Rig(2)
     old, late = message(b"old", 5), message(b"late", 4)
     rig.get(rig.peers[0], Rpc(publish=(old,)))
-    assert facts(rig.get(rig.peers[0], Rpc(publish=(late,))))  # order does not matter while they are remembered
+    assert facts(rig.get(rig.peers[0], Rpc(publish=(late,))))  # order does not matter while the IDs are cached
     rig.now = Millis(rig.now + GossipLimits().seen_ms)
     rig.beat()
     assert not rig.gossip._seen.ids
@@ -699,7 +698,7 @@ def test_a_replay_is_refused_after_the_seen_cache_has_forgotten_it() -> None:
     assert facts(rig.get(rig.peers[1], Rpc(publish=(message(b"new", 6),))))
 
 
-def test_a_seen_cache_that_overflows_lets_no_replay_pass() -> None:
+def test_seen_cache_overflow_admits_no_replay() -> None:
     rig = Rig(2, limits=GossipLimits(seen_max=4))
     sent = [message(b"x", seqno) for seqno in range(1, 11)]
     for each in (*sent, *sent):
@@ -708,7 +707,7 @@ def test_a_seen_cache_that_overflows_lets_no_replay_pass() -> None:
     assert rig.get(rig.peers[1], Rpc(publish=tuple(sent))) == []
 
 
-def test_authors_with_random_numbers_are_heard_where_order_is_not_asked_for() -> None:
+def test_random_sequence_numbers_are_accepted_in_unordered_mode() -> None:
     rig = Rig(2, authors=AuthorLimits(ordered=False))
     rig.get(rig.peers[0], Rpc(publish=(message(b"high", U64_MAX),)))
     rig.now = Millis(rig.now + GossipLimits().seen_ms)
@@ -750,7 +749,7 @@ def hostile() -> list[bytes]:
 
 
 @pytest.mark.parametrize("index", range(len(hostile())))
-def test_an_invalid_frame_changes_nothing_but_the_score_and_is_noted_once(index: int) -> None:
+def test_invalid_frame_is_rejected_once_and_changes_only_score(index: int) -> None:
     rig = Rig(8)
     rig.beat()
     rig.get(rig.peers[1], Rpc(publish=(message(b"earlier", 9),)))
@@ -765,7 +764,7 @@ def test_an_invalid_frame_changes_nothing_but_the_score_and_is_noted_once(index:
 
 
 @given(st.lists(st.tuples(st.integers(0, 7), st.integers(0, 4_000), st.binary(max_size=120)), max_size=3))
-def test_any_frames_are_survived(events: list[tuple[int, int, bytes]]) -> None:
+def test_arbitrary_frames_do_not_crash_router(events: list[tuple[int, int, bytes]]) -> None:
     rig = Rig(8)
     for peer, wait, frame in events:
         rig.now = Millis(rig.now + wait)
@@ -777,12 +776,12 @@ def test_any_frames_are_survived(events: list[tuple[int, int, bytes]]) -> None:
 
 
 def footprint(value: Any) -> int:
-    """Bytes of a nested list, each part counted where it stands."""
+    """Return the size of a nested list in bytes, counting shared items at each occurrence."""
     return sys.getsizeof(value) + (sum(map(footprint, value)) if isinstance(value, (list, tuple)) else 0)
 
 
 def flood(rng: random.Random, serial: int) -> bytes:
-    """One hostile frame, different from those before."""
+    """Return a hostile frame that differs from all earlier ones."""
     ids = tuple(message_id(rng.randrange(2_000, 2_050), serial * 20 + n) for n in range(20))
     topics = tuple(f"t{rng.randrange(10_000)}" for _ in range(5))
     return encode_rpc(
@@ -802,7 +801,7 @@ def flood(rng: random.Random, serial: int) -> bytes:
 @pytest.mark.component
 def test_memory_stays_bounded_under_100_000_hostile_frames() -> None:
     limits = GossipLimits(seen_max=2_000, cache_messages_max=500, promises_max=1_000, backoffs_max=200)
-    scores = ScoreLimits(graylist=-1e9, gossip=-1e9)  # nobody is shut out: everything is handled
+    scores = ScoreLimits(graylist=-1e9, gossip=-1e9)  # no graylisting, so every frame is processed
     gossip = Gossip(ME, partial(sign, 0), random.Random(1), lambda *_: True, {TOPIC: accept}, limits, scores)
     gossip.start(START)
     gossip.on_command(START, 1, Subscribe(TOPIC))
@@ -829,11 +828,11 @@ def test_memory_stays_bounded_under_100_000_hostile_frames() -> None:
     assert all(len(each.topics) <= limits.topics_per_peer_max for each in gossip._meshes.peers.values())
 
 
-# ---------------------------------------------------------------------- worlds
+# ---------------------------------------------------------------------- simulations
 
 
 def talk(world: World, messages: int) -> list[bytes]:
-    """Nodes publish in turn, two a second; then the world comes to rest."""
+    """Publish two messages a second from the nodes in turn, then let the network settle."""
     ids = []
     for index in range(messages):
         ids.append(world.publish(node(index % len(world.nodes)), b"%200d" % index))
@@ -843,10 +842,10 @@ def talk(world: World, messages: int) -> list[bytes]:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_every_node_gets_every_message_once_though_a_fifth_of_all_frames_is_lost(seed: int) -> None:
-    """A node is missed if all its mesh links lose the message (0.2^4 at D_low) and six requests fail (0.49^6): 2e-5.
+def test_every_message_is_delivered_once_with_20_percent_frame_loss(seed: int) -> None:
+    """A node misses a message if all its mesh links lose it (0.2^4 at D_low) and six requests fail (0.49^6): 2e-5.
 
-    In this test's 3,600 deliveries that makes 0.08 at worst; a mesh usually has seven, which makes 0.0006.
+    Over this test's 3,600 deliveries that is 0.08 at worst, and 0.0006 with the usual mesh of seven.
     """
     world = World(30, 14, seed)
     world.run(20_000)
@@ -860,7 +859,7 @@ def test_every_node_gets_every_message_once_though_a_fifth_of_all_frames_is_lost
 
 @settings(max_examples=examples(5))
 @given(st.integers(0, 1 << 32), st.integers(1, 30))
-def test_no_honest_node_is_graylisted_however_much_of_a_third_of_all_frames_is_lost(seed: int, loss: int) -> None:
+def test_no_honest_node_is_graylisted_with_up_to_30_percent_loss(seed: int, loss: int) -> None:
     world = World(12, 8, seed)
     world.run(10_000)
     world.loss_percent = loss
@@ -868,10 +867,10 @@ def test_no_honest_node_is_graylisted_however_much_of_a_third_of_all_frames_is_l
     assert world.lost > 10
     assert not world.graylisted
     lowest = min(router.score(world.now, peer) for router in world.nodes.values() for peer in world.nodes)
-    assert lowest > ScoreLimits().gossip  # nor even left out of gossip
+    assert lowest > ScoreLimits().gossip  # not even excluded from gossip
 
 
-def test_it_is_ihave_and_iwant_that_repair_losses() -> None:
+def test_ihave_and_iwant_repair_losses() -> None:
     missing = []
     for told in (0, 3):
         world = World(30, 14, 0, GossipLimits(history_advertised=told))
@@ -881,7 +880,7 @@ def test_it_is_ihave_and_iwant_that_repair_losses() -> None:
     assert missing[0] > 2 * missing[1]
 
 
-def test_a_burst_of_500_reaches_everybody_through_outboxes_of_a_host_on_tor() -> None:
+def test_burst_of_500_reaches_all_nodes_through_tor_sized_outboxes() -> None:
     world = World(30, 14, 1)
     world.run(20_000)
     ids = [world.publish(node(0), b"%200d" % index) for index in range(500)]
@@ -890,16 +889,16 @@ def test_a_burst_of_500_reaches_everybody_through_outboxes_of_a_host_on_tor() ->
     assert world.overflowed == 0
 
 
-def test_a_network_at_rest_is_almost_silent() -> None:
+def test_idle_network_is_almost_silent() -> None:
     world = World(30, 14, 2)
     world.run(60_000)
     talk(world, 3)
     before = world.events
     world.run(600_000)
-    assert (world.events - before) / 30 <= 10 * 3  # heartbeats, every 30 s, and a little mixing
+    assert (world.events - before) / 30 <= 10 * 3  # a heartbeat every 30 s and a little opportunistic grafting
 
 
-def test_one_seed_is_one_history() -> None:
+def test_run_is_determined_by_seed() -> None:
     def history(world: World) -> tuple[int, Sequence[tuple[NodeId, bytes]]]:
         world.run(10_000)
         world.loss_percent = 10

@@ -1,6 +1,6 @@
-"""Each channel's frames as an attacker sends them to a whole peer: one rejection, and the peer is as it was before.
+"""Hostile frames on each channel of a complete peer cause one rejection and no state change.
 
-What is kept about the sender itself (its score, what it has used up of its share) is left out of the comparison.
+The comparison excludes per-sender accounting (score and quota use).
 """
 
 from collections.abc import Sequence
@@ -57,7 +57,7 @@ from tests.node.overlay.gossip_world import START
 from tests.node.overlay.peer_world import IDS, KEYS, REGISTRY, VERIFY, peer, seed_of
 
 THEIRS, FORGER, SENDER = KEYS[4], KEYS[5], IDS[4]
-WORK: Final = {"_opening", "_whole", "_root", "_known", "_head"}  # kept to save it
+WORK: Final = {"_opening", "_whole", "_root", "_known", "_head"}  # caches
 ACCOUNTS: Final = {"_scores", "_quota", "_frames", "requests", "bytes", "minute", "heard", "_now", "_served"}
 HOUR: Final = START // HOUR_MS
 FOUNDERS: Final = tuple(IDS[:5])
@@ -65,11 +65,11 @@ LAW: Final = ConsensusConfig(NO_NETWORK, DEVNET, FOUNDERS)
 GENESIS: Final = genesis_state(LAW, genesis_registry(FOUNDERS, {}))
 EMPTY: Final = Digest(blake3(b"").digest())
 SLOT: Final = 2
-"""The chain's present slot; HOUR 0."""
+"""The chain's current slot, in epoch 0."""
 
 
 def state(thing: Any, seen: dict[int, None] | None = None) -> Any:
-    """All that a peer keeps but its accounts with others, to be compared."""
+    """Return a comparable snapshot of a peer's state, without per-peer accounting."""
     seen = {} if seen is None else seen
     if isinstance(thing, bytes | str | int | float | None):
         return thing
@@ -89,16 +89,16 @@ def state(thing: Any, seen: dict[int, None] | None = None) -> Any:
 
 
 def founder(_rows: object) -> ConsensusParticipant:
-    """The consensus of the peer that is besieged."""
+    """Create the consensus participant of the peer under attack."""
     keys = EraKeys(KEYS[0], KEYS[0].secret[:32])
     own = LocalKeys(IDS[0], KEYS[0], {KEYS[0].public: keys}.get, lambda _era: keys)
     return ConsensusParticipant(Rules(LAW, VERIFY), GENESIS, Millis(START - SLOT * DEVNET.slot_ms), own, {})
 
 
 def besieged() -> Peer:
-    """A peer with the sender and two others connected, in a network that places replicas and has a chain.
+    """Create a peer connected to the sender and two other nodes, in a network with replication and a chain.
 
-    It has asked each for blocks, and told the sender, a witness, what it will answer for.
+    The peer has requested blocks from each, and has told the sender, a witness, which replicas it will answer for.
     """
     machine = peer(0, 1, {}, consensus=founder)
     machine.start(START)
@@ -111,7 +111,7 @@ def besieged() -> Peer:
 
 
 def asked(channel: Channel) -> int:
-    """The exchange in which the peer asks the sender for blocks, or for its time."""
+    """Return the ID of the exchange in which the peer asks the sender for blocks or for its time."""
     machine = peer(0, 1, {}, consensus=founder)
     machine.start(START)
     machine.on_registry(START, HOUR // 168, REGISTRY)
@@ -122,7 +122,7 @@ def asked(channel: Channel) -> int:
 
 
 def answered(signer: KeyPair | None = None) -> bytes:
-    """A block of slot 1 by the first leader who is not the peer itself, as an answer."""
+    """Return a response with a block for slot 1 from the first leader other than the peer."""
     state = at_slot(LAW, GENESIS, 1)
     rank, entity = next((at, one) for at, one in enumerate(leaders(LAW, state, 1)) if one != IDS[0])
     keys = KEYS[IDS.index(NodeId(entity))]
@@ -132,7 +132,7 @@ def answered(signer: KeyPair | None = None) -> bytes:
 
 
 def stated(signer: KeyPair = THEIRS, uptime: int = 1_000, beside: int = 0) -> bytes:
-    """The sender's statement of HOUR 0 about the peer, in its place or one beside it."""
+    """Return the sender's statement about the peer for epoch 0, with its witness position shifted by `beside`."""
     entities = dict(zip(FOUNDERS, FOUNDERS, strict=True))
     drawn = witnesses(NO_NETWORK, GENESIS.seed, 0, IDS[0], entities, GENESIS.checkpoint.registry.order)
     root = witness_frames.claim_root(Claim(b"", ()), NO_NETWORK)
@@ -173,17 +173,17 @@ def offered(signer: KeyPair = THEIRS) -> bytes:
 
 
 class Speech(NamedTuple):
-    """What is said on a channel, and how it is said wrongly."""
+    """A valid frame and invalid variants for one channel."""
 
     right: bytes
     exchange: int
     taken: type
-    """The fact, or the action, by which the peer shows that it took it in."""
+    """The event or action which shows that the peer accepted the frame."""
     most: int
-    """Bytes of the longest frame."""
+    """Maximum frame size in bytes."""
     unsigned: Sequence[bytes]
     early: Sequence[tuple[bytes, int]]
-    """Frames with their exchanges that answer nothing, or stand on the wrong kind of stream."""
+    """(frame, exchange) pairs that are unsolicited or on the wrong kind of stream."""
 
 
 ANSWER = kad_wire.encode_kad(kad_wire.KadMessage(kad_wire.KadType.FIND_NODE, b"key"))
@@ -271,7 +271,7 @@ def facts(actions: Sequence[Action]) -> list[type]:
 
 
 def refused(channel: Channel, frame: bytes, exchange: int) -> str:
-    """Why the peer refuses a frame, which changes nothing."""
+    """Assert that the peer rejects a frame without changing state, and return the reason."""
     machine = besieged()
     before = state(over(besieged(), channel, exchange))
     (action,) = unheard(give(machine, channel, frame, exchange))
@@ -284,19 +284,19 @@ def refused(channel: Channel, frame: bytes, exchange: int) -> str:
 
 
 def over(machine: Peer, channel: Channel, exchange: int) -> Peer:
-    """The peer after a question for blocks is over, however it was answered."""
+    """Close the peer's block request, regardless of the response, and return the peer."""
     if channel is Channel.BLOCKS and machine.agreement is not None:
         machine.agreement._asked.pop(exchange, None)
     return machine
 
 
 def unheard(actions: Sequence[Action]) -> list[Action]:
-    """The actions without what the chain's own log says of a record that it refused."""
+    """Return the actions without the chain's own RecordRefused events."""
     return [one for one in actions if not (isinstance(one, Noted) and isinstance(one.fact, RecordRefused))]
 
 
 @pytest.mark.parametrize("channel", Channel)
-def test_what_is_right_is_taken_in_and_its_replay_is_not(channel: Channel) -> None:
+def test_valid_frame_is_accepted_and_its_replay_is_not(channel: Channel) -> None:
     speech, machine = SPEECHES[channel], besieged()
     fresh = state(machine)
     first = give(machine, channel, speech.right, speech.exchange)
@@ -305,29 +305,29 @@ def test_what_is_right_is_taken_in_and_its_replay_is_not(channel: Channel) -> No
     assert before != fresh
     assert speech.taken in [Peer, *facts(first)]
     again = give(machine, channel, speech.right, speech.exchange - 1 if speech.exchange else 0)
-    assert facts(again) == ([Rejected] if channel in ANSWERED else [])  # an answer comes once
+    assert facts(again) == ([Rejected] if channel in ANSWERED else [])  # a second response is unsolicited
     assert not [action for action in again if isinstance(action, Persist) and channel is not Channel.REPLICAS]
     assert state(machine) == before
 
 
 @pytest.mark.parametrize("channel", Channel)
-def test_what_is_too_long_is_refused_unread(channel: Channel) -> None:
+def test_oversized_frame_is_rejected_without_parsing(channel: Channel) -> None:
     speech = SPEECHES[channel]
     reason = refused(channel, speech.right + bytes(speech.most + 1 - len(speech.right)), speech.exchange)
-    assert "the limit of" in reason or channel in ANSWERED  # whose frames are measured by the host
+    assert "the limit of" in reason or channel in ANSWERED  # the host checks the size on these channels
 
 
 @pytest.mark.parametrize(
     ("channel", "at"), [(channel, at) for channel, speech in SPEECHES.items() for at in range(len(speech.unsigned))]
 )
-def test_what_its_author_has_not_signed_is_refused(channel: Channel, at: int) -> None:
+def test_frame_not_signed_by_author_is_rejected(channel: Channel, at: int) -> None:
     refused(channel, SPEECHES[channel].unsigned[at], SPEECHES[channel].exchange)
 
 
 @pytest.mark.parametrize(
     ("channel", "at"), [(channel, at) for channel, speech in SPEECHES.items() for at in range(len(speech.early))]
 )
-def test_what_comes_out_of_order_is_refused(channel: Channel, at: int) -> None:
+def test_out_of_order_frame_is_rejected(channel: Channel, at: int) -> None:
     refused(channel, *SPEECHES[channel].early[at])
 
 
@@ -338,9 +338,7 @@ def test_what_comes_out_of_order_is_refused(channel: Channel, at: int) -> None:
     st.binary(max_size=3),
     st.sampled_from([0, -9, 999, SPEECHES[Channel.BLOCKS].exchange]),
 )
-def test_a_damaged_frame_that_is_refused_has_changed_nothing(
-    channel: Channel, where: float, more: bytes, exchange: int
-) -> None:
+def test_rejected_corrupt_frame_changes_no_state(channel: Channel, where: float, more: bytes, exchange: int) -> None:
     frame, machine = SPEECHES[channel].right, besieged()
     at = int(where * len(frame))
     before = state(over(besieged(), channel, exchange))

@@ -1,6 +1,4 @@
-"""Long messages: whoever has one says so by IDONTWANT, and a very long one goes to few at a time, so that it arrives
-about once.
-"""
+"""Large messages are announced by IDONTWANT; very large ones are sent to few peers at a time to avoid duplicates."""
 
 from collections import Counter
 
@@ -21,12 +19,12 @@ BLOCK = 300_000
 
 
 def refusals(actions: list[Action]) -> dict[NodeId, tuple[bytes, ...]]:
-    """Who is told by IDONTWANT of what."""
+    """Return the IDONTWANT IDs sent to each peer."""
     return {peer: rpc.idontwant for peer, rpc in frames(actions) if rpc.idontwant}
 
 
 def meshed(count: int) -> Rig:
-    """A router with all its peers in the mesh."""
+    """Create a router with all its peers in the mesh."""
     rig = Rig(count)
     rig.meshed(*rig.peers)
     return rig
@@ -39,7 +37,7 @@ def has(rig: Rig, peer: NodeId, one: Message) -> list[Action]:
 # ---------------------------------------------------------------------- IDONTWANT
 
 
-def test_the_mesh_is_told_of_a_long_message_before_anybody_is_sent_it() -> None:
+def test_idontwant_is_sent_to_mesh_before_large_message() -> None:
     rig = meshed(5)
     source, author, *others = rig.peers
     came = message(bytes(LIMITS.long_bytes), author=2)
@@ -53,7 +51,7 @@ def test_the_mesh_is_told_of_a_long_message_before_anybody_is_sent_it() -> None:
     assert not refusals(rig.get(source, Rpc(publish=(message(bytes(LIMITS.long_bytes // 2), 2),))))
 
 
-def test_a_forged_message_keeps_nobody_from_sending_the_true_one() -> None:
+def test_forged_message_triggers_no_idontwant() -> None:
     rig = meshed(3)
     true = message(bytes(LIMITS.long_bytes))
     forged = message(bytes(LIMITS.long_bytes + 1))._replace(id=true.id)
@@ -63,7 +61,7 @@ def test_a_forged_message_keeps_nobody_from_sending_the_true_one() -> None:
 
 
 @pytest.mark.parametrize("size", [LIMITS.long_bytes, LIMITS.turns_bytes])
-def test_who_has_a_message_is_not_sent_it_unless_he_asks(size: int) -> None:
+def test_peer_that_sent_idontwant_gets_message_only_on_request(size: int) -> None:
     rig = meshed(4)
     came = message(bytes(size))
     has(rig, rig.peers[1], came)
@@ -73,7 +71,7 @@ def test_who_has_a_message_is_not_sent_it_unless_he_asks(size: int) -> None:
     assert published(rig.get(rig.peers[1], Rpc(iwant=(came.id,)))).keys() == {rig.peers[1]}
 
 
-def test_what_peers_say_that_they_have_is_remembered_within_bounds() -> None:
+def test_idontwant_cache_is_bounded() -> None:
     rig = meshed(3)
     first, last = message(bytes(5_000)), message(bytes(5_000), 2)
     ids = tuple(b"%046d" % number for number in range(3 * LIMITS.unwanted_max))
@@ -87,10 +85,10 @@ def test_what_peers_say_that_they_have_is_remembered_within_bounds() -> None:
     assert len(rig.gossip._lazy._shares[rig.peers[1]].unwanted) == 1
 
 
-# ---------------------------------------------------------------------- turns
+# ---------------------------------------------------------------------- staggered sending
 
 
-def test_a_very_long_message_goes_to_fewer_at_a_time_the_more_have_it() -> None:
+def test_parallel_sends_decrease_as_more_peers_have_message() -> None:
     rig = meshed(9)
     came = message(bytes(LIMITS.turns_bytes))
     actions = rig.get(rig.peers[0], Rpc(publish=(came,)))
@@ -104,7 +102,7 @@ def test_a_very_long_message_goes_to_fewer_at_a_time_the_more_have_it() -> None:
     assert fourth in waiting
 
 
-def test_once_two_thirds_have_it_the_rest_are_told_by_ihave_alone() -> None:
+def test_remaining_peers_get_only_ihave_once_two_thirds_have_message() -> None:
     rig = meshed(9)
     came = message(bytes(LIMITS.turns_bytes))
     sending = [*published(rig.get(rig.peers[0], Rpc(publish=(came,))))]
@@ -115,7 +113,7 @@ def test_once_two_thirds_have_it_the_rest_are_told_by_ihave_alone() -> None:
     assert {peer for peer, rpc in frames(rig.beat()) if rpc.ihave} >= {*waiting[3:]}
 
 
-def test_who_says_nothing_or_is_gone_has_had_his_turn_and_then_ihave_tells_of_it() -> None:
+def test_turn_ends_on_silence_or_disconnect_and_ihave_follows() -> None:
     rig = meshed(4)
     (sent,) = {each.frame for each in rig.publish(bytes(LIMITS.turns_bytes)) if isinstance(each, Send)}
     assert not [rpc for _, rpc in frames(rig.beat()) if rpc.ihave], "it is on its way"
@@ -129,7 +127,7 @@ def test_who_says_nothing_or_is_gone_has_had_his_turn_and_then_ihave_tells_of_it
     assert sent
 
 
-def test_turns_of_few_messages_wait_at_a_time() -> None:
+def test_number_of_staggered_messages_is_bounded() -> None:
     rig = meshed(9)
     for number in range(LIMITS.turns_messages_max + 3):
         rig.get(rig.peers[0], Rpc(publish=(message(bytes(LIMITS.turns_bytes), 1, AUTHOR + number),)))
@@ -139,12 +137,12 @@ def test_turns_of_few_messages_wait_at_a_time() -> None:
     assert len(told[0].ids) == 3
 
 
-# ---------------------------------------------------------------------- worlds
+# ---------------------------------------------------------------------- simulations
 
 
 @pytest.mark.parametrize(("loss", "copies"), [(0, 3), (20, 6)])
-def test_a_block_arrives_everywhere_and_in_few_copies(loss: int, copies: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nodes with nine peers in their meshes; each sent it to all of them, and it came 8.9 times."""
+def test_block_reaches_all_nodes_with_few_duplicates(loss: int, copies: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With meshes of nine peers, forwarding to all of them would deliver 8.9 copies per node."""
     monkeypatch.setattr(gossip_world, "OUTBOX_BYTES", SwarmLimits().queue_bytes)
     world = World(30, 12, seed=1)
     world.run(30_000)

@@ -1,4 +1,4 @@
-"""Replicas over the years: the network grows, holders appear, and one of them serves corrupt data."""
+"""Long-term replication: the network grows, storage nodes appear, and one of them serves corrupt data."""
 
 from dataclasses import replace
 
@@ -18,7 +18,7 @@ GB = 10**9
 
 
 def grow(world, size):
-    """Let nodes join, without telling anybody yet."""
+    """Add nodes without announcing them to the existing ones."""
     new = [Site(world, number) for number in range(len(world.sites), size)]
     world.sites |= {site.node: site for site in new}
     world.registry = tuple(sorted(Registrant(node, node, 1 << 40) for node in world.sites))
@@ -38,7 +38,7 @@ def run(world, hours):
 
 
 def grown():
-    """A chunk of a club of four, weeks later in a network in which none of its holders would be drawn."""
+    """Place a chunk among four nodes, then grow the network until none of its storage nodes would be selected."""
     world, chunk = settled(4, limits=SHORT_ERAS)
     grow(world, 90)
     run(world, 30)
@@ -49,7 +49,7 @@ def grown():
 
 
 @pytest.mark.parametrize("owner_is_online", [True, False])
-def test_a_chunk_with_one_live_holder_is_repaired_after_the_network_has_grown(owner_is_online):
+def test_chunk_with_one_live_replica_is_repaired_after_network_growth(owner_is_online):
     world, chunk = grown()
     for node in [*sorted(world.holders(chunk))[:2], *([] if owner_is_online else [OWNER])]:
         world.kill(node)
@@ -57,7 +57,7 @@ def test_a_chunk_with_one_live_holder_is_repaired_after_the_network_has_grown(ow
     assert len(world.holders(chunk)) >= 3
 
 
-def test_an_owner_still_cannot_choose_the_holders_of_an_old_chunk():
+def test_owner_cannot_choose_storage_nodes_of_old_chunk():
     world, chunk = grown()
     holder = world.sites[min(world.holders(chunk))]
     known, register = custody(holder, chunk), holder.machine._register
@@ -73,7 +73,7 @@ def test_an_owner_still_cannot_choose_the_holders_of_an_old_chunk():
     assert reply_to(drawn[0], offer) is OfferAnswer.YES
 
 
-def test_a_holder_of_an_old_chunk_cannot_bring_in_accomplices():
+def test_storage_node_of_old_chunk_cannot_add_accomplices():
     world, chunk = grown()
     one, two, _ = (world.sites[node] for node in sorted(world.holders(chunk)))
     known = custody(two, chunk)
@@ -97,7 +97,7 @@ def lose_disk(world):
     return owner
 
 
-def test_an_owner_without_its_disk_learns_every_holder_from_their_lists():
+def test_owner_that_lost_disk_recovers_storage_nodes_from_their_lists():
     world, chunk = grown()
     deposit = custody(world.sites[OWNER], chunk).deposit
     owner, holders = lose_disk(world), world.holders(chunk)
@@ -114,7 +114,7 @@ def test_an_owner_without_its_disk_learns_every_holder_from_their_lists():
     assert (owner.machine.inventory.deposit(chunk), owner.machine.inventory.copies(chunk)) == (deposit, 3)
 
 
-def test_a_list_with_a_forged_or_borrowed_entry_is_refused():
+def test_list_with_forged_or_foreign_entry_is_rejected():
     world, chunk = settled()
     one, two, _ = sorted(world.holders(chunk))
     (listed,), _ = world.sites[one].machine.inventory.held_for(OWNER, b"", 10)
@@ -129,10 +129,10 @@ def test_a_list_with_a_forged_or_borrowed_entry_is_refused():
     assert not owner.machine._custodies
 
 
-# A holder appears
+# A storage node appears
 
 
-def test_a_replica_is_placed_within_a_minute_of_a_new_holder_even_if_that_learns_the_directory_late():
+def test_new_node_gets_replica_within_a_minute_despite_late_directory():
     world, chunk = settled(3, hours=2.1)
     assert len(world.holders(chunk)) == 2
     before = world.registry
@@ -146,7 +146,7 @@ def test_a_replica_is_placed_within_a_minute_of_a_new_holder_even_if_that_learns
     assert len(world.holders(chunk)) == 3
 
 
-def test_a_replica_is_placed_when_a_holder_that_was_offline_connects():
+def test_replica_is_placed_when_offline_node_connects():
     world = World(4)
     world.strike()
     world.kill(node_id(3))
@@ -158,10 +158,10 @@ def test_a_replica_is_placed_when_a_holder_that_was_offline_connects():
     assert len(world.holders(chunk)) == 3
 
 
-# A holder serves corrupt data
+# A storage node serves corrupt data
 
 
-def test_a_rejected_holder_is_replaced_and_stays_out_although_it_keeps_signing():
+def test_rejected_node_is_replaced_and_stays_out_despite_signing():
     world, chunk = settled(limits=replace(FAST, era_hours=6, overlap_hours=6))
     liar = world.sites[min(world.holders(chunk))]
     liar.machine._repairs.on_released = lambda *_: []
@@ -175,7 +175,7 @@ def test_a_rejected_holder_is_replaced_and_stays_out_although_it_keeps_signing()
     assert all(liar.node not in custody(world.sites[node], chunk).holders for node in (OWNER, *honest))
 
 
-def test_in_a_club_of_four_a_rejected_replica_is_sent_to_the_same_holder_again():
+def test_four_node_network_resends_rejected_replica_to_same_node():
     world, chunk = settled(4)
     site = world.sites[min(world.holders(chunk))]
     site.disk = dict.fromkeys(site.disk, b"rot")
@@ -185,7 +185,7 @@ def test_in_a_club_of_four_a_rejected_replica_is_sent_to_the_same_holder_again()
     assert all(len(custody(one, chunk).ring) == 3 for one in world.sites.values())
 
 
-def test_a_holder_that_only_refuses_is_replaced_but_not_told_to_delete():
+def test_refusing_node_is_replaced_but_keeps_its_replica():
     world, chunk = settled()
     node = min(world.holders(chunk))
     world.step(world.sites[OWNER], "on_command", 0, RejectReplica(chunk, node, is_corrupt=False))
@@ -194,7 +194,7 @@ def test_a_holder_that_only_refuses_is_replaced_but_not_told_to_delete():
     assert node not in custody(world.sites[OWNER], chunk).holders
 
 
-def test_the_last_copy_is_never_rejected_and_only_the_owner_revokes():
+def test_last_replica_is_never_rejected_and_only_owner_revokes():
     world, chunk = settled(2)
     owner, holder = world.sites.values()
     owner.own.clear()
@@ -205,11 +205,11 @@ def test_the_last_copy_is_never_rejected_and_only_the_owner_revokes():
     assert facts(world, Rejected) == []
 
 
-# Shares
+# Per-owner quotas
 
 
 def fill(capacity, nodes, owners):
-    """Let these owners, one after another, send chunks of 100 MB for as long as the holder takes them."""
+    """Let each owner in turn send 100 MB chunks until the storage node refuses; return the GB stored per owner."""
     held = {}
     for owner in map(node_id, owners):
         others = {node_id(number) for number in range(1, nodes)} - {owner}
@@ -218,12 +218,12 @@ def fill(capacity, nodes, owners):
     return [round(held.get(node_id(number), 0) / GB) for number in owners]
 
 
-def test_a_club_of_four_can_fill_its_disks_and_a_late_member_still_finds_space():
+def test_four_nodes_can_fill_disks_and_late_member_still_finds_space():
     assert fill(600 * GB, 2, [1]) == [600]
     assert fill(600 * GB, 4, [1, 2, 3]) == [560, 20, 20]
 
 
-def test_in_a_large_network_one_owner_gets_a_quarter_and_every_owner_gets_something():
+def test_large_network_caps_owner_at_a_quarter_and_starves_no_owner():
     shares = fill(500 * GB, 51, range(1, 51))
     assert (shares[0], min(shares), sum(shares)) == (125, 1, 500)
     assert fill(20 * GB, 51, [1]) == [10]

@@ -1,4 +1,4 @@
-"""Per-author logs: the merge law, what is let in, what is forgotten, and what we write ourselves."""
+"""Per-author logs: the merge rule, admission, expiry and local appends."""
 
 import functools
 import json
@@ -79,7 +79,7 @@ PEER = IDS[9]
 
 @functools.cache
 def pool() -> list[bytes]:
-    """Entries of two authors full of forks, false bases and broken chains: 60 directory and 192 index entries."""
+    """Return entries of two authors with many forks, false bases and broken chains, for the directory and the index."""
     out = []
     for author in (1, 2):
         for epoch in (0, 1):
@@ -94,7 +94,7 @@ def pool() -> list[bytes]:
 
 
 def expected(entries: list[bytes]) -> dict[tuple[LogName, NodeId], list[bytes]]:
-    """The law, spelled out over the whole set at once."""
+    """Reference implementation of the merge rule, applied to the whole set at once."""
     out: dict[tuple[LogName, NodeId], list[bytes]] = {}
     items = [item(data) for data in dict.fromkeys(entries)]
     for place in sorted({(one.log, one.author) for one in items}):
@@ -103,7 +103,7 @@ def expected(entries: list[bytes]) -> dict[tuple[LogName, NodeId], list[bytes]]:
         current = [one for one in last if one.seq >= max(other.base for other in last)]
         best: dict[int, LogItem] = {}
         for one in sorted(current, key=lambda one: (one.base, bytes(255 - byte for byte in one.digest))):
-            best[one.seq] = one  # the last one stays: the highest base, then the lowest hash
+            best[one.seq] = one  # the last one wins: highest base, then lowest hash
         out[place] = [best[seq].raw for seq in sorted(best)]
     return out
 
@@ -113,7 +113,7 @@ some_entries = st.lists(st.integers(0, 239).map(lambda at: pool()[at]), max_size
 
 @settings(max_examples=examples(150), deadline=None)
 @given(entries=some_entries, seed=st.integers(0, 99))
-def test_what_is_held_is_a_function_of_the_set_of_entries_seen(entries: list[bytes], seed: int) -> None:
+def test_stored_entries_depend_only_on_set_of_entries_seen(entries: list[bytes], seed: int) -> None:
     shuffled = entries + entries[: seed % 5]
     Random(seed).shuffle(shuffled)
     first, second = make_logs(), make_logs(3)
@@ -128,9 +128,7 @@ def test_what_is_held_is_a_function_of_the_set_of_entries_seen(entries: list[byt
 
 @settings(max_examples=examples(100), deadline=None)
 @given(left=some_entries, right=some_entries)
-def test_replicas_that_swap_what_they_hold_hold_what_one_that_saw_all_holds(
-    left: list[bytes], right: list[bytes]
-) -> None:
+def test_exchanging_stored_entries_equals_seeing_all_entries(left: list[bytes], right: list[bytes]) -> None:
     one, other, both = make_logs(), make_logs(), make_logs()
     give_all(one, left)
     give_all(other, right)
@@ -141,7 +139,7 @@ def test_replicas_that_swap_what_they_hold_hold_what_one_that_saw_all_holds(
     assert held(one) == held(other) == held(both)
 
 
-def test_three_forks_merge_alike_in_all_orders() -> None:
+def test_three_forks_merge_identically_in_any_order() -> None:
     forks = [OPEN(entry(1, INDEX, 3, base=base, body=body)) for base, body in ((1, b"a"), (2, b"b"), (2, b"c"))]
     ends = {functools.reduce(merge, order, OPEN(entry(1, INDEX, 1))) for order in permutations(forks)}
     assert ends == {(min((forks[1][0], forks[2][0]), key=lambda one: one.digest),)}
@@ -149,7 +147,7 @@ def test_three_forks_merge_alike_in_all_orders() -> None:
 
 @settings(max_examples=examples(60), deadline=None)
 @given(entries=some_entries)
-def test_a_restarted_node_holds_the_same_and_knows_the_same_forks(entries: list[bytes]) -> None:
+def test_restart_restores_entries_and_fork_proofs(entries: list[bytes]) -> None:
     logs, stored = make_logs(), dict[Any, bytes]()
     for action in give_all(logs, entries):
         if isinstance(action, Persist):
@@ -168,7 +166,7 @@ def test_a_restarted_node_holds_the_same_and_knows_the_same_forks(entries: list[
     assert len(stored) == sum(map(len, held(logs).values())) + len([1 for key in stored if key[0] == "fork"])
 
 
-def test_the_root_is_the_merkle_root_by_author_of_what_has_not_expired() -> None:
+def test_root_is_merkle_root_of_unexpired_entries_by_author() -> None:
     logs = make_logs()
     assert logs.directory.root(NOW) == merkle.root([])
     entries = {IDS[author]: entry(author, DIRECTORY, 0, expiry=NOW + author * DAY) for author in (5, 2, 7)}
@@ -180,11 +178,11 @@ def test_the_root_is_the_merkle_root_by_author_of_what_has_not_expired() -> None
     assert logs.directory.root(Millis(NOW + 2 * DAY - 1)) == logs.directory.root(NOW)
 
 
-# What is let in
+# Admission
 
 
 def resigned(data: bytes, **changes: object) -> bytes:
-    """The bytes of an entry with fields changed, signed by nobody in particular."""
+    """Return an entry with changed fields, signed with key 1."""
     fields: dict[Any, Any] = {**to_value(decode_item(item(data))), **changes}  # type: ignore[dict-item]
     body = encode(fields)
     return pack(SignedEntry(body, KEYS[1].sign("entry", NETWORK, body)))
@@ -218,7 +216,7 @@ BAD = {
 
 
 @pytest.mark.parametrize("data", BAD.values(), ids=BAD)
-def test_what_is_invalid_changes_nothing_and_is_noted_once(data: bytes) -> None:
+def test_invalid_entry_is_rejected_once_without_state_change(data: bytes) -> None:
     logs = make_logs()
     give_all(logs, [entry(1, DIRECTORY, 3)])
     before = state(logs)
@@ -231,7 +229,7 @@ def test_what_is_invalid_changes_nothing_and_is_noted_once(data: bytes) -> None:
 
 @settings(max_examples=examples(300), deadline=None)
 @given(data=st.data())
-def test_no_mutation_of_an_entry_is_taken(data: st.DataObject) -> None:
+def test_mutated_entry_is_never_accepted(data: st.DataObject) -> None:
     logs = make_logs()
     before = state(logs)
     at = data.draw(st.integers(0, len(GOOD) - 1))
@@ -245,14 +243,14 @@ def test_no_mutation_of_an_entry_is_taken(data: st.DataObject) -> None:
     if mutated == GOOD:
         return
     acceptance, out = logs.on_gossip(NOW, PEER, mutated)
-    if acceptance == "ignore":  # the author's id was hit, or the expiry: nothing is held and nothing noted
+    if acceptance == "ignore":  # the mutation hit the author ID or the expiry: nothing is stored or learned
         assert not facts(out, Learned)
     else:
         assert (acceptance, len(out), len(facts(out, Rejected))) == ("reject", 1, 1)
     assert state(logs) == before
 
 
-def test_what_is_new_is_kept_learned_and_passed_on_and_a_replay_is_ignored() -> None:
+def test_new_entry_is_stored_and_forwarded_and_replay_is_ignored() -> None:
     logs = make_logs()
     tick = SetTimer(("logs", "sweep"), Millis(-(-LATER // HOUR) * HOUR))
     learned = Noted(Learned(item(GOOD)))
@@ -265,7 +263,7 @@ def test_what_is_new_is_kept_learned_and_passed_on_and_a_replay_is_ignored() -> 
     assert state(logs) == before
 
 
-def test_signatures_are_not_checked_for_what_would_change_nothing() -> None:
+def test_signature_is_not_verified_for_entries_without_effect() -> None:
     asked: list[bytes] = []
 
     def counting(public: bytes, signature: bytes, message: bytes) -> bool:
@@ -278,7 +276,7 @@ def test_signatures_are_not_checked_for_what_would_change_nothing() -> None:
     assert asked == [IDS[1]]
 
 
-def test_a_fork_keeps_the_lower_hash_and_is_flagged_once_with_both_entries() -> None:
+def test_fork_keeps_lower_hash_and_is_reported_once_with_both_entries() -> None:
     forks = sorted((entry(1, DIRECTORY, 4, body=b"%d" % body) for body in range(3)), key=digest)
     logs = make_logs()
     out = give_all(logs, [forks[1], forks[2], forks[0]])
@@ -293,7 +291,7 @@ def test_a_fork_keeps_the_lower_hash_and_is_flagged_once_with_both_entries() -> 
 
 
 @pytest.mark.parametrize("log", list(LogName))
-def test_a_history_that_skips_back_is_flagged_in_either_order(log: LogName) -> None:
+def test_broken_hash_chain_is_reported_in_either_order(log: LogName) -> None:
     honest = chained(1, log, 2)
     broken = entry(1, log, 1, previous=digest(b"other"), body=b"other")
     for order in ([honest[0], broken], [broken, honest[0]]):
@@ -302,7 +300,7 @@ def test_a_history_that_skips_back_is_flagged_in_either_order(log: LogName) -> N
     assert not facts(give_all(make_logs(), reversed(chained(1, log, 5))), Forked)
 
 
-def test_a_flood_of_forks_stops_at_the_gossip_limit_and_costs_one_proof() -> None:
+def test_fork_flood_stops_at_gossip_limit() -> None:
     logs = make_logs(limits=LogsLimits(changes=8))
     flood = sorted((entry(1, DIRECTORY, 4, body=b"%d" % body) for body in range(300)), key=digest, reverse=True)
     acceptances = [logs.on_gossip(NOW, PEER, data)[0] for data in flood]
@@ -312,7 +310,7 @@ def test_a_flood_of_forks_stops_at_the_gossip_limit_and_costs_one_proof() -> Non
     assert logs.on_gossip(Millis(NOW + 600_000), PEER, flood[-1])[0] == "accept"
 
 
-def test_no_set_of_entries_exceeds_an_authors_quota() -> None:
+def test_author_quota_is_never_exceeded() -> None:
     logs = make_logs()
     rng = Random(5)
     for _ in range(300):
@@ -325,7 +323,7 @@ def test_no_set_of_entries_exceeds_an_authors_quota() -> None:
         assert logs.index.size == sum(len(one.raw) for one in chain)
 
 
-def test_a_full_directory_takes_news_of_those_who_are_in_it_only() -> None:
+def test_full_directory_accepts_updates_only_from_known_authors() -> None:
     logs = make_logs(limits=LogsLimits(directory_authors=2, index_bytes=1), has_room=lambda _size: False)
     give_all(logs, [entry(author, log, 1) for author in (1, 2, 3) for log in LogName])
     assert logs.directory.authors == sorted([IDS[1], IDS[2]])
@@ -336,7 +334,7 @@ def test_a_full_directory_takes_news_of_those_who_are_in_it_only() -> None:
     assert IDS[0] in logs.directory.authors
 
 
-def test_authors_that_are_not_admitted_are_noted_once_and_remembered_within_bounds() -> None:
+def test_unadmitted_authors_are_reported_once_and_tracked_within_bounds() -> None:
     allowed: dict[NodeId, None] = {}
     logs = make_logs(admitted=allowed.__contains__, limits=LogsLimits(declined=4))
     data = entry(1, DIRECTORY, 0)
@@ -355,17 +353,17 @@ def test_authors_that_are_not_admitted_are_noted_once_and_remembered_within_boun
     assert not held(logs)
 
 
-def test_an_index_is_kept_for_chosen_owners_and_always_for_ourselves() -> None:
+def test_index_is_stored_for_selected_owners_and_own_node() -> None:
     logs = make_logs(0, keeps=lambda author: author == IDS[1])
     assert [logs.on_gossip(NOW, PEER, entry(author, INDEX, 0))[0] for author in (1, 2)] == ["accept", "ignore"]
     logs.on_command(NOW, 1, Append(INDEX, b"mine", LATER))
     assert logs.index.authors == sorted([IDS[0], IDS[1]])
 
 
-# What is forgotten
+# Expiry
 
 
-def test_expired_entries_vanish_from_reading_at_once_and_from_the_shelf_at_the_hour() -> None:
+def test_expired_entries_are_hidden_at_once_and_deleted_hourly() -> None:
     logs = make_logs()
     expiry = NOW + 90 * 60_000
     data = entry(1, DIRECTORY, 4, expiry=expiry)
@@ -383,7 +381,7 @@ def test_expired_entries_vanish_from_reading_at_once_and_from_the_shelf_at_the_h
     assert logs.on_timer(Millis(hour + 5 * HOUR), ("logs", "sweep")) == [Persist("logs", ("entry", 1, IDS[2], 0), None)]
 
 
-def test_a_node_that_was_away_forgets_at_start_what_expired() -> None:
+def test_entries_that_expired_while_offline_are_deleted_at_start() -> None:
     data = [entry(1, INDEX, seq, expiry=NOW + (seq + 1) * DAY) for seq in range(3)]
     records = [(("entry", 2, IDS[1], seq), one) for seq, one in enumerate(data)]
     logs = make_logs(records=records)
@@ -392,7 +390,7 @@ def test_a_node_that_was_away_forgets_at_start_what_expired() -> None:
     assert held(logs) == {(INDEX, IDS[1]): [data[2]]}
 
 
-def test_records_that_are_not_understood_are_counted_and_skipped() -> None:
+def test_unreadable_records_are_counted_and_skipped() -> None:
     records: list[Any] = [
         (("entry", 1, IDS[1], 0), b"damaged"),
         (("own", 1), b"damaged"),
@@ -407,7 +405,7 @@ def test_records_that_are_not_understood_are_counted_and_skipped() -> None:
 
 
 @pytest.mark.parametrize("delta", [-HOUR, HOUR])
-def test_a_step_of_the_clock_changes_nothing(delta: int) -> None:
+def test_clock_step_changes_nothing(delta: int) -> None:
     logs = make_logs()
     give_all(logs, [GOOD])
     before = state(logs)
@@ -415,7 +413,7 @@ def test_a_step_of_the_clock_changes_nothing(delta: int) -> None:
     assert state(logs) == before
 
 
-# What we write
+# Local appends
 
 
 def appended(logs: Logs, log: LogName, body: bytes, *, now: int = NOW, **options: Any) -> list[Any]:
@@ -428,7 +426,7 @@ def read(logs: Logs, author: int = 0, now: int = NOW) -> Any:
     return answer.result
 
 
-def test_appending_keeps_before_it_announces_and_answers_with_the_digest() -> None:
+def test_append_persists_before_announcing_and_returns_digest() -> None:
     logs = make_logs(0)
     first, second = entry(0, DIRECTORY, 0, body=b"a"), entry(0, DIRECTORY, 1, body=b"b", previous=ZEROS)
     second = entry(0, DIRECTORY, 1, body=b"b", previous=digest(first))
@@ -453,7 +451,7 @@ def test_appending_keeps_before_it_announces_and_answers_with_the_digest() -> No
         (Append(INDEX, bytes(BODY_MAX * 150), LATER), "snapshot first"),
     ],
 )
-def test_an_append_that_nobody_would_take_is_refused_without_a_trace(order: Append, reason: str) -> None:
+def test_invalid_append_is_refused_without_state_change(order: Append, reason: str) -> None:
     logs = make_logs(0)
     appended(logs, DIRECTORY, b"a")
     appended(logs, INDEX, bytes(BODY_MAX * 200))
@@ -466,7 +464,7 @@ def test_an_append_that_nobody_would_take_is_refused_without_a_trace(order: Appe
     assert state(logs) == before
 
 
-def test_a_long_body_travels_in_parts_and_a_snapshot_replaces_all_before_it() -> None:
+def test_long_body_is_split_and_snapshot_replaces_earlier_entries() -> None:
     logs, other = make_logs(0), make_logs(1)
     bodies = [b"a", b"b" * 10_000, b""]
     sent = [one.data for body in bodies for one in appended(logs, INDEX, body) if isinstance(one, Announce)]
@@ -479,7 +477,7 @@ def test_a_long_body_travels_in_parts_and_a_snapshot_replaces_all_before_it() ->
     update = [one.data for one in appended(logs, INDEX, b"u") if isinstance(one, Announce)]
     assert read(logs) == LogBodies((b"s" * 9_000, b"u"), gapless=True)
     give_all(other, snapshot[:2])
-    assert read(other) == LogBodies(tuple(bodies), gapless=False)  # half a snapshot has replaced nothing yet
+    assert read(other) == LogBodies(tuple(bodies), gapless=False)  # an incomplete snapshot replaces nothing
     out = give_all(other, [*update, *sent, snapshot[2]])
     assert read(other) == read(logs)
     assert held(other) == held(logs)
@@ -487,7 +485,7 @@ def test_a_long_body_travels_in_parts_and_a_snapshot_replaces_all_before_it() ->
     assert not facts(out, Forked)
 
 
-def test_bodies_after_a_gap_are_read_and_those_cut_by_it_are_not() -> None:
+def test_read_skips_bodies_cut_by_gap_and_returns_later_ones() -> None:
     logs, other = make_logs(0), make_logs(1)
     sent = [
         one.data
@@ -501,7 +499,7 @@ def test_bodies_after_a_gap_are_read_and_those_cut_by_it_are_not() -> None:
     assert read(other).gapless
 
 
-def test_a_log_is_full_at_its_window_until_a_snapshot_which_is_said_to_be_due_at_1_mib() -> None:
+def test_snapshot_is_due_at_1_mib_and_required_when_window_is_full() -> None:
     logs = make_logs(0)
     due = []
     for _ in range(WINDOW // 16):
@@ -517,7 +515,7 @@ def test_a_log_is_full_at_its_window_until_a_snapshot_which_is_said_to_be_due_at
     assert len(logs.index.chain(IDS[0])) == WINDOW
 
 
-def test_a_restored_author_opens_a_new_epoch_and_makes_it_durable_at_start() -> None:
+def test_restored_author_persists_new_generation_at_start() -> None:
     stored = {one.key: one.value for one in appended(make_logs(0), INDEX, b"old") if isinstance(one, Persist)}
     plain = make_logs(0, records=list(stored.items()))
     assert item(appended(plain, INDEX, b"next")[-2].data).seq == 1
@@ -532,7 +530,7 @@ def test_a_restored_author_opens_a_new_epoch_and_makes_it_durable_at_start() -> 
     assert read(again) == LogBodies((b"new",), gapless=True)
 
 
-def test_an_entry_of_ours_that_we_do_not_know_makes_us_go_on_in_a_new_epoch() -> None:
+def test_unknown_own_entry_starts_new_generation() -> None:
     logs = make_logs(0)
     appended(logs, DIRECTORY, b"rolled back")
     unknown = entry(0, DIRECTORY, 5, epoch=2)
@@ -547,7 +545,7 @@ def test_an_entry_of_ours_that_we_do_not_know_makes_us_go_on_in_a_new_epoch() ->
     assert logs.on_gossip(NOW, PEER, unknown) == ("ignore", [])
 
 
-def test_a_position_outlives_the_entry_it_followed() -> None:
+def test_sequence_number_survives_expiry_of_last_entry() -> None:
     logs = make_logs(0)
     stored = {one.key: one.value for one in appended(logs, DIRECTORY, b"a") if isinstance(one, Persist)}
     for one in logs.on_timer(Millis(LATER + HOUR), ("logs", "sweep")):
@@ -558,12 +556,12 @@ def test_a_position_outlives_the_entry_it_followed() -> None:
     assert item(out[-2].data).seq == 1
 
 
-def test_orders_of_other_parts_are_a_mistake_of_the_parents() -> None:
+def test_foreign_command_raises_type_error() -> None:
     with pytest.raises(TypeError, match="not a log command"):
         make_logs().on_command(NOW, 1, object())
 
 
-def test_a_shared_opener_gives_every_node_the_same_objects() -> None:
+def test_shared_parser_gives_all_nodes_same_objects() -> None:
     shared = functools.lru_cache(maxsize=100)(entry_parser(NETWORK))
     nodes = [make_logs(number, open_entry=shared) for number in (0, 3)]
     for logs in nodes:
@@ -573,7 +571,7 @@ def test_a_shared_opener_gives_every_node_the_same_objects() -> None:
 
 @settings(max_examples=examples(60), deadline=None)
 @given(steps=st.lists(st.tuples(st.integers(0, 7), st.integers(0, 3)), max_size=30))
-def test_a_shelf_is_the_dict_that_it_replaces(steps: list[tuple[int, int]]) -> None:
+def test_log_set_matches_dict_model(steps: list[tuple[int, int]]) -> None:
     shelf, model = LogSet(), dict[NodeId, Any]()
     for author, seq in steps:
         chain = OPEN(pool()[author // 4 * 120 + seq]) if seq else ()
@@ -600,7 +598,7 @@ PLAIN = (
 
 
 def log_entry_v1() -> dict[str, Any]:
-    """Signed entries of version 1 as first released."""
+    """Return the vector of version 1 signed entries as first released."""
     entries = []
     for plain in PLAIN:
         data = sign_entry(plain, KEYS[1], NETWORK)
@@ -624,7 +622,7 @@ def signed_by_three() -> list[tuple[int, LogEntry]]:
     return [(number, LogEntry(IDS[number], DIRECTORY, 0, 1, 1, 0, 0, ZEROS, LATER, b"x")) for number in (1, 2, 3)]
 
 
-def test_entries_of_version_1_are_read_and_written_for_ever() -> None:
+def test_version_1_entries_match_golden_vector() -> None:
     stored = vector("log_entry_v1")
     assert log_entry_v1() == json.loads(json.dumps(stored))
     prefix = b"lucid/entry/v1" + bytes.fromhex(stored["network"])
@@ -637,7 +635,7 @@ def test_entries_of_version_1_are_read_and_written_for_ever() -> None:
         assert verify(keys.public, signed_parts(item(data))[0], prefix + signed_parts(item(data))[1])
 
 
-def test_nobody_seals_what_nobody_would_take() -> None:
+def test_malformed_entry_cannot_be_signed() -> None:
     with pytest.raises(MalformedError):
         check_form(LogEntry(IDS[1], DIRECTORY, 0, 1, 0, 0, 0, ZEROS, LATER, b""))
     with pytest.raises(MalformedError):

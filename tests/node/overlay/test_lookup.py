@@ -24,7 +24,7 @@ Net = tuple[list[NodeId], dict[NodeId, Table]]
 
 @cache
 def network(seed: int, size: int, k: int) -> Net:
-    """Nodes, and of each a table that holds up to k of every bucket."""
+    """Return nodes and their routing tables, each with up to k contacts per bucket."""
     rng = random.Random(seed)
     nodes = nodes_of(rng, size)
     everybody = sorted((place(node), node) for node in nodes)
@@ -36,7 +36,7 @@ def network(seed: int, size: int, k: int) -> Net:
 
 
 def near(target: int, count: int, seed: int = 0) -> list[NodeId]:
-    """Nodes in order of their distance from a target."""
+    """Return random nodes sorted by distance from the target."""
     return sorted(nodes_of(random.Random(seed), count), key=lambda node: place(node) ^ target)
 
 
@@ -45,12 +45,12 @@ def begun(seeds: Sequence[NodeId], limits: LookupLimits = LIMITS, target: int = 
 
 
 def is_done(lookup: Lookup) -> bool:
-    """What mypy would take for settled once it was asserted."""
+    """Return `lookup.done` through a call, so that mypy does not narrow it after an assertion."""
     return lookup.done
 
 
 @given(st.integers(0, 5), st.integers(0, 2**256 - 1), st.integers(0, 2**32), st.integers(1, 4), st.integers(1, 10))
-def test_an_honest_network_gives_the_true_k_nearest_whatever_the_order_of_answers(
+def test_honest_network_yields_true_k_nearest_in_any_response_order(
     net: int, target: int, seed: int, paths: int, alpha: int
 ) -> None:
     nodes, tables = network(net, 150, 8)
@@ -63,10 +63,8 @@ def test_an_honest_network_gives_the_true_k_nearest_whatever_the_order_of_answer
 
 
 @pytest.mark.component
-def test_on_the_same_contacts_the_crawl_of_the_kademlia_package_finds_no_more_than_ours() -> None:
-    """Measured: it finds 95.2 % of the k nearest at its alpha of 3, with the nearest among them; ours finds them
-    all.
-    """
+def test_kademlia_package_crawl_finds_no_more_than_our_lookup() -> None:
+    """Measured: with alpha 3 the package finds 95.2 % of the k nearest, including the nearest; our lookup finds all."""
     nodes, tables = network(3, 600, 20)
     theirs = {place(node): table_of(place(node), map(place, tables[node].closest(0, 10_000)), 20) for node in nodes}
     rng = random.Random(4)
@@ -90,7 +88,7 @@ LIES = st.sampled_from(["honest", "silent", "fails", "itself", "asker", "far", "
 
 @settings(max_examples=examples(60))
 @given(st.lists(LIES, min_size=60, max_size=60), st.integers(0, 2**32), st.integers(1, 4))
-def test_it_ends_within_its_bounds_whoever_lies_or_is_silent(lies: list[str], seed: int, paths: int) -> None:
+def test_lookup_ends_within_bounds_with_lying_or_silent_peers(lies: list[str], seed: int, paths: int) -> None:
     nodes, tables = network(9, 60, 6)
     kinds = dict(zip(nodes, lies, strict=True))
     rng = random.Random(seed)
@@ -136,18 +134,18 @@ def test_it_ends_within_its_bounds_whoever_lies_or_is_silent(lies: list[str], se
     assert all(len(path) <= limits.candidates for path in lookup._paths)
 
 
-def test_with_nobody_to_ask_it_is_done_at_once() -> None:
+def test_lookup_without_seeds_finishes_immediately() -> None:
     lookup = begun([])
     assert lookup.due(T0) == []
     assert (lookup.done, lookup.nearest(), lookup.hops(), lookup.rounds) == (True, [], 0, 0)
 
 
-def test_a_slow_peer_holds_nobody_up() -> None:
+def test_slow_peer_does_not_block_lookup() -> None:
     nodes = near(0, 6)
     lookup = begun(nodes, LookupLimits(k=4, alpha=2, paths=1))
     assert lookup.due(T0) == nodes[:2]
     lookup.on_response(nodes[1], [])
-    assert lookup.due(T0) == [nodes[2]]  # no round waits for the first
+    assert lookup.due(T0) == [nodes[2]]  # does not wait for the first response
     lookup.on_response(nodes[2], [])
     assert lookup.due(T0) == [nodes[3]]
     lookup.on_response(nodes[3], [])
@@ -156,20 +154,20 @@ def test_a_slow_peer_holds_nobody_up() -> None:
     lookup.expire(Millis(3_999))
     assert lookup.due(Millis(3_999)) == []
     lookup.expire(Millis(4_000))
-    assert lookup.due(Millis(4_000)) == [nodes[4]]  # in its stead
+    assert lookup.due(Millis(4_000)) == [nodes[4]]  # replaces the slow peer
     lookup.on_response(nodes[4], [])
     assert lookup.due(Millis(4_000)) == []
     assert lookup.done
     assert lookup.nearest() == nodes[1:5]
 
 
-def test_a_late_answer_still_counts() -> None:
+def test_late_response_still_counts() -> None:
     nodes = near(0, 3)
     lookup = begun(nodes[:2], LookupLimits(k=2, alpha=2, paths=1))
     lookup.due(T0)
     lookup.on_response(nodes[1], [])
     lookup.expire(Millis(4_000))
-    assert lookup.due(Millis(4_000)) == []  # fewer than k: it has twice the time
+    assert lookup.due(Millis(4_000)) == []  # fewer than k results, so the timeout doubles
     assert not is_done(lookup)
     lookup.on_response(nodes[0], [nodes[2]])
     assert lookup.due(Millis(7_000)) == []
@@ -177,7 +175,7 @@ def test_a_late_answer_still_counts() -> None:
     assert lookup.nearest() == nodes[:2]
 
 
-def test_fewer_than_k_are_put_up_with_when_the_missing_took_twice_as_long() -> None:
+def test_fewer_than_k_results_are_accepted_after_double_timeout() -> None:
     nodes = near(0, 2)
     lookup = begun(nodes)
     lookup.due(T0)
@@ -191,7 +189,7 @@ def test_fewer_than_k_are_put_up_with_when_the_missing_took_twice_as_long() -> N
     assert lookup.nearest() == [nodes[1]]
 
 
-def test_while_nobody_answers_it_waits_to_the_end_of_its_time() -> None:
+def test_lookup_without_any_response_waits_until_deadline() -> None:
     lookup = begun(near(0, 2))
     lookup.due(T0)
     for at in (4_000, 8_000):
@@ -203,7 +201,7 @@ def test_while_nobody_answers_it_waits_to_the_end_of_its_time() -> None:
     assert lookup.done
 
 
-def test_an_answer_with_more_than_k_peers_names_nobody() -> None:
+def test_peers_in_response_with_more_than_k_are_ignored() -> None:
     nodes = near(0, 30)
     lookup = begun([nodes[29]])
     lookup.due(T0)
@@ -212,32 +210,32 @@ def test_an_answer_with_more_than_k_peers_names_nobody() -> None:
     assert lookup.nearest() == [nodes[29]]
 
 
-def test_a_peer_that_names_itself_us_or_strangers_twice_gains_nothing() -> None:
+def test_self_references_and_duplicates_in_response_are_ignored() -> None:
     nodes = near(0, 3)
     lookup = begun([nodes[2]])
     lookup.due(T0)
     lookup.on_response(nodes[2], [nodes[2], ME, nodes[0], nodes[0]])
     assert lookup.due(T0) == [nodes[0]]
-    lookup.on_response(nodes[1], nodes)  # was not asked
+    lookup.on_response(nodes[1], nodes)  # was not queried
     lookup.on_failure(nodes[1])
-    lookup.on_response(nodes[2], nodes)  # has answered
+    lookup.on_response(nodes[2], nodes)  # has already responded
     assert lookup.due(T0) == []
 
 
-def test_what_a_path_is_told_stays_on_it_and_nobody_is_asked_twice() -> None:
+def test_paths_are_disjoint_and_no_peer_is_queried_twice() -> None:
     nodes = near(0, 12)
     lookup = begun([nodes[10], nodes[11]], LookupLimits(k=3, alpha=2, paths=2))
     assert lookup.due(T0) == [nodes[11], nodes[10]]
-    lookup.on_response(nodes[10], nodes[:3])  # a liar's three invented ones, nearer than all
+    lookup.on_response(nodes[10], nodes[:3])  # three fake nodes from an attacker, nearer than all others
     lookup.on_response(nodes[11], nodes[3:6])
-    assert sorted(lookup.due(T0)) == sorted([nodes[0], nodes[3]])  # each path asks its own nearest
+    assert sorted(lookup.due(T0)) == sorted([nodes[0], nodes[3]])  # each path queries its own nearest
     lookup.on_response(nodes[3], [nodes[4], nodes[0]])
     for node in [nodes[0], *nodes[1:3]]:
         lookup.on_failure(node)
     assert nodes[0] not in lookup.due(T0)
 
 
-def test_who_named_three_that_failed_is_believed_no_more() -> None:
+def test_peer_is_distrusted_after_three_of_its_referrals_fail() -> None:
     nodes = near(0, 20)
     lookup = begun([nodes[18], nodes[19]], LookupLimits(k=10, alpha=3, paths=1))
     lookup.due(T0)
@@ -248,7 +246,7 @@ def test_who_named_three_that_failed_is_believed_no_more() -> None:
         lookup.on_failure(node)
     assert lookup.due(T0) == nodes[3:5]
     lookup.on_failure(nodes[2])
-    assert lookup.due(T0) == [nodes[7]]  # another named it too; 5 and 6 are passed over
+    assert lookup.due(T0) == [nodes[7]]  # also referred by another peer; 5 and 6 are skipped
     lookup.on_failure(nodes[4])
     for node in (nodes[3], nodes[7]):
         lookup.on_response(node, [])
@@ -260,7 +258,7 @@ def test_who_named_three_that_failed_is_believed_no_more() -> None:
     assert lookup.nearest() == [nodes[3], *nodes[7:10], *nodes[18:]]
 
 
-def test_who_named_as_many_that_answered_as_failed_is_still_believed() -> None:
+def test_peer_with_as_many_good_as_bad_referrals_stays_trusted() -> None:
     nodes = near(0, 9)
     lookup = begun([nodes[8]], LookupLimits(k=8, alpha=6, paths=1))
     lookup.due(T0)
@@ -273,7 +271,7 @@ def test_who_named_as_many_that_answered_as_failed_is_still_believed() -> None:
     assert lookup.due(T0) == [nodes[6]]
 
 
-def test_it_ends_at_once_when_the_node_that_was_looked_for_answers() -> None:
+def test_lookup_ends_as_soon_as_target_responds() -> None:
     nodes = near(0, 5)
     lookup = begun(nodes[1:], target=place(nodes[0]))
     lookup.due(T0)
@@ -289,7 +287,7 @@ def test_it_ends_at_once_when_the_node_that_was_looked_for_answers() -> None:
 
 
 def tor_world(limits: LookupLimits, seed: int) -> float:
-    """The median time of look-ups where 5 % of 300 nodes are dead."""
+    """Return the median lookup time in a network of 300 nodes, 5 % of them dead."""
     nodes, tables = network(4, 300, 20)
     rng = random.Random(seed)
     dead = set(rng.sample(nodes, 15))
@@ -305,12 +303,12 @@ def tor_world(limits: LookupLimits, seed: int) -> float:
     return median(times)
 
 
-def test_ten_questions_at_a_time_take_two_thirds_of_the_time_of_three_over_tor() -> None:
+def test_alpha_10_takes_under_two_thirds_the_time_of_alpha_3_over_tor() -> None:
     assert tor_world(LIMITS, 1) < 0.67 * tor_world(LookupLimits(alpha=3), 1)
 
 
 @pytest.mark.parametrize("lie", ["ring", "invents", "close"])
-def test_with_a_fifth_of_liars_more_than_95_percent_of_the_honest_nearest_are_found(
+def test_95_percent_of_honest_nearest_are_found_with_20_percent_attackers(
     lie: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     nodes, tables = network(5, 200, 20)
@@ -334,7 +332,7 @@ def test_with_a_fifth_of_liars_more_than_95_percent_of_the_honest_nearest_are_fo
                     fakes = nodes_of(rng, 20)  # unreachable, random
                     invented.update((fake, place(fake)) for fake in fakes)
                 case _:
-                    fakes = nodes_of(rng, 20)  # as if ground: nearer than anybody
+                    fakes = nodes_of(rng, 20)  # simulates ground IDs, nearer than any real node
                     invented.update((fake, target ^ rng.getrandbits(240)) for fake in fakes)
             return tor_ms(rng), fakes
 
@@ -350,7 +348,7 @@ def test_with_a_fifth_of_liars_more_than_95_percent_of_the_honest_nearest_are_fo
     assert right / total >= 0.95
 
 
-def test_nodes_that_name_ever_nearer_ones_without_end_are_asked_no_more_often_than_the_limit(
+def test_endless_chain_of_nearer_nodes_stops_at_query_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     nodes, tables = network(5, 200, 20)
@@ -371,7 +369,7 @@ def test_nodes_that_name_ever_nearer_ones_without_end_are_asked_no_more_often_th
     assert ended < LIMITS.whole_ms
 
 
-def test_ids_ground_for_one_key_hide_it_but_the_search_still_ends_within_bounds(
+def test_ground_ids_eclipse_key_but_lookup_stays_within_bounds(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     nodes, tables = network(5, 200, 20)
@@ -385,7 +383,7 @@ def test_ids_ground_for_one_key_hide_it_but_the_search_still_ends_within_bounds(
 
     def answer(node: NodeId) -> tuple[int, Sequence[NodeId] | None]:
         if node in points or node == traitor:
-            return tor_ms(rng), rng.sample(ground, 20)  # they answer, and name each other
+            return tor_ms(rng), rng.sample(ground, 20)  # they respond and refer to each other
         return tor_ms(rng), tables[node].closest(target, 20)
 
     ended, most = follow(lookup, answer)

@@ -1,4 +1,4 @@
-"""A whole peer: who it shuts out, how it finds others when all it has are liars, and that nothing breaks it."""
+"""A complete peer: bans, recovery when all its peers are malicious, and robustness to arbitrary events."""
 
 from collections.abc import Sequence
 
@@ -29,7 +29,7 @@ from tests.node.overlay.gossip_world import START
 from tests.node.overlay.peer_world import CHANNELS, IDS, KEYS, TALK, Chaos, peer
 
 EDGES = [0, 1, 3_599_999, START, (1 << 53) - 10_000_000]
-"""Where clocks may stand: at the beginning of time, and where integers cease to be exact in other languages."""
+"""Edge-case clock values: near zero, and near the limit of exact integers in other languages."""
 STEP = st.tuples(
     st.integers(0, 15), st.integers(0, 3), st.integers(0, 3), st.integers(0, 9_999), st.binary(max_size=60)
 )
@@ -64,7 +64,7 @@ def perform(chaos: Chaos, kind: int, one: int, other: int, number: int, blob: by
 @settings(max_examples=examples(25))
 @example((1 << 53) - 10_000_000, [(12, 0, 0, 13, b"")])  # our sequence numbers are nanoseconds in 64 bits
 @given(st.sampled_from(EDGES), st.lists(STEP, max_size=60))
-def test_nothing_that_can_happen_makes_a_peer_raise_or_break_its_hosts_rules(
+def test_no_event_sequence_makes_peer_raise_or_violate_host_contract(
     now: int, steps: list[tuple[int, int, int, int, bytes]]
 ) -> None:
     chaos = Chaos(now)
@@ -72,13 +72,13 @@ def test_nothing_that_can_happen_makes_a_peer_raise_or_break_its_hosts_rules(
         perform(chaos, *each)
 
 
-# ---------------------------------------------------------------------- who is shut out
+# ---------------------------------------------------------------------- bans
 
 FORGED = b"\xff" * 40
 
 
 class Rig:
-    """One peer, number 0, and what is done to it."""
+    """Peer number 0, with helpers to drive it."""
 
     def __init__(self, limits: PeerLimits | None = None) -> None:
         self.now = START
@@ -96,7 +96,7 @@ class Rig:
         self.get(node, encode_rpc(Rpc((Subscription(subscribe=True, topic=DIRECTORY),))))
 
     def offend(self, node: NodeId) -> Sequence[Action]:
-        """Send what no honest peer sends until something else comes of it than a rejection."""
+        """Send invalid frames until the result is more than a rejection, and return those actions."""
         for _ in range(10):
             actions = self.get(node, FORGED)
             if not (len(actions) == 1 and isinstance(actions[0], Noted) and isinstance(actions[0].fact, Rejected)):
@@ -104,7 +104,7 @@ class Rig:
         raise AssertionError("nothing came of it")
 
 
-def test_a_graylisted_peer_is_dropped_and_its_reconnects_are_refused_for_longer_every_time() -> None:
+def test_graylisted_peer_is_dropped_and_banned_for_increasing_periods() -> None:
     rig, bad = Rig(), IDS[4]
     for minutes in (10, 20, 40):
         rig.join(bad)
@@ -127,7 +127,7 @@ def test_a_graylisted_peer_is_dropped_and_its_reconnects_are_refused_for_longer_
     assert bad in rig.peer.connected
 
 
-def test_who_is_shut_out_keeps_its_place_in_the_directory_and_in_the_table() -> None:
+def test_banned_peer_stays_in_directory_and_routing_table() -> None:
     rig, bad = Rig(), IDS[4]
     rig.join(bad)
     expiry = Millis(rig.now + 86_400_000)
@@ -141,7 +141,7 @@ def test_who_is_shut_out_keeps_its_place_in_the_directory_and_in_the_table() -> 
 
 
 @pytest.mark.parametrize("topic", [DIRECTORY, TALK])
-def test_a_full_node_closes_its_oldest_connection_that_no_mesh_needs(topic: str) -> None:
+def test_full_node_closes_oldest_connection_outside_any_mesh(topic: str) -> None:
     rig = Rig(PeerLimits(high=3))
     rig.peer.handle(rig.now, Command(1, Subscribe(topic)))
     meshed, idle, other, newcomer, last = IDS[1:6]
@@ -156,8 +156,8 @@ def test_a_full_node_closes_its_oldest_connection_that_no_mesh_needs(topic: str)
     assert [action for action in rig.up(last) if isinstance(action, Drop)] == [Drop(meshed, full)]
 
 
-def test_a_node_all_of_whose_peers_are_liars_finds_an_honest_one_in_every_round() -> None:
-    """All connections, the table and every name that was remembered are the adversary's; the bootstrap node is not."""
+def test_eclipsed_node_dials_honest_peer_in_every_round() -> None:
+    """The adversary controls all connections, the table and every remembered peer, but not the bootstrap node."""
     rig = Rig()
     crew = [NodeId(bytes([number]) * 32) for number in range(100, 112)]
     invented = [NodeId(number.to_bytes(2) * 16) for number in range(1, 600)]

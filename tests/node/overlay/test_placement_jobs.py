@@ -1,4 +1,6 @@
-"""The seed of a deposit is that of its time: who asks a holder too late, too early or under another seed is told so."""
+"""A deposit is bound to its slot's seed: offers that are late, early or use another seed are refused with the
+reason.
+"""
 
 from dataclasses import replace
 
@@ -45,9 +47,7 @@ FIRST, END = NOW - (PLACING_HOURS + SKEW_HOURS) * HOUR_SLOTS, NOW + (1 + SKEW_HO
 
 
 def refusal(site: Site, offer: ReplicaOffer, answer: OfferAnswer) -> None:
-    """That an offer is refused with this answer, with nothing else said, blamed on nobody, and leaves nothing
-    behind.
-    """
+    """Assert that an offer gets only this refusal, with no penalty and no state change."""
     before = state(site.machine._custodies), state(site.machine._taking), state(site.machine._placing)
     assert site.machine.on_frame(site.world.now, OWNER, frames.offer(offer), -5) == [
         Send(OWNER, Channel.REPLICAS, frames.reply(answer), -5)
@@ -65,12 +65,10 @@ def refusal(site: Site, offer: ReplicaOffer, answer: OfferAnswer) -> None:
         (END - 1, OfferAnswer.YES),
         (END, OfferAnswer.EARLY),
         ((1 << 40) - REVEALED - 1, OfferAnswer.EARLY),
-        ((1 << 40) - REVEALED, OfferAnswer.EARLY),  # whose seed nobody knows
+        ((1 << 40) - REVEALED, OfferAnswer.EARLY),  # the seed of this slot is unknown
     ],
 )
-def test_at_each_edge_of_the_window_a_first_offer_is_taken_or_refused_with_the_reason(
-    opened: int, answer: OfferAnswer
-) -> None:
+def test_first_offer_is_accepted_or_refused_at_each_window_edge(opened: int, answer: OfferAnswer) -> None:
     site, offer = candidate(), offer_of(1, opened=opened)
     if answer is not OfferAnswer.YES:
         refusal(site, offer, answer)
@@ -87,7 +85,7 @@ def test_at_each_edge_of_the_window_a_first_offer_is_taken_or_refused_with_the_r
     ]
 
 
-def test_another_seed_than_the_slots_is_refused_and_one_that_is_not_known_yet_put_off() -> None:
+def test_wrong_seed_is_refused_and_unknown_seed_is_deferred() -> None:
     refusal(candidate(), offer_of(1, seed=NOW + REVEALED + 1), OfferAnswer.OTHER_SEED)
     refusal(candidate(), offer_of(1, opened=9, seed=1), OfferAnswer.OTHER_SEED)
     site = candidate()
@@ -96,7 +94,7 @@ def test_another_seed_than_the_slots_is_refused_and_one_that_is_not_known_yet_pu
     assert reply_to(site, offer_of(1, opened=NOW - REVEALED)) is OfferAnswer.YES
 
 
-def test_who_is_not_placed_says_so_whatever_the_slot() -> None:
+def test_unselected_node_answers_not_placed_for_any_slot() -> None:
     site = candidate(ranks_max=1)
     deposits = [offer_of(number) for number in range(9)]
     for offer in deposits:
@@ -115,7 +113,7 @@ def test_who_is_not_placed_says_so_whatever_the_slot() -> None:
     st.integers(1, 60),
     st.data(),
 )
-def test_whom_its_own_clock_calls_timely_no_clock_within_the_skew_refuses(
+def test_locally_timely_slot_is_accepted_by_any_clock_within_skew(
     hour: int, skew: int, hour_slots: int, data: st.DataObject
 ) -> None:
     first, end = opening_range(hour + skew, hour_slots)
@@ -129,15 +127,13 @@ def test_whom_its_own_clock_calls_timely_no_clock_within_the_skew_refuses(
 
 
 @given(st.integers(-SKEW_HOURS, SKEW_HOURS), st.integers(0, PLACING_HOURS), st.integers(0, HOUR_SLOTS - 1))
-def test_an_honest_depositor_is_accepted_by_every_node_whose_clock_is_within_the_skew(
-    skew: int, waited: int, at: int
-) -> None:
+def test_honest_deposit_is_accepted_by_every_node_within_clock_skew(skew: int, waited: int, at: int) -> None:
     site = candidate()
     opened = NOW + (skew - waited) * HOUR_SLOTS + at
     assert reply_to(site, offer_of(1, opened=opened)) is OfferAnswer.YES
 
 
-def test_a_repair_of_an_old_chunk_is_taken_on_the_word_of_a_placed_holder_and_of_no_other() -> None:
+def test_repair_of_old_chunk_requires_receipt_of_selected_storage_node() -> None:
     world, chunk = settled(hours=40)
     one = world.sites[min(world.holders(chunk))]
     new = next(site for node, site in world.sites.items() if node not in {*world.holders(chunk), OWNER})
@@ -155,7 +151,7 @@ def test_a_repair_of_an_old_chunk_is_taken_on_the_word_of_a_placed_holder_and_of
 
 
 def late_owner() -> tuple[World, Site, Place]:
-    """An owner whose chunk nobody took in time, for it was alone."""
+    """Create an owner whose chunk was not placed in time because all other nodes were offline."""
     world = World(12)
     world.strike()
     others = [node for node in world.sites if node != OWNER]
@@ -166,7 +162,7 @@ def late_owner() -> tuple[World, Site, Place]:
     site = world.sites[OWNER]
     assert len(site.facts_of(Unplaced)) > PLACING_HOURS
     world.run(1 + SKEW_HOURS)
-    assert site.facts_of(Untimely) == []  # a new deposit would find nobody either
+    assert site.facts_of(Untimely) == []  # a new deposit would find no node either
     deposit = custody(site, chunk).deposit
     for node in others:
         world.restart(node)
@@ -177,13 +173,13 @@ def reopened(place: Place, opened: int) -> Place:
     return place._replace(opened=opened, seed=seed_of(opened + REVEALED))
 
 
-def test_a_depositor_that_is_late_is_told_so_and_its_later_deposit_is_held_by_three() -> None:
+def test_late_deposit_is_refused_and_new_deposit_gets_three_replicas() -> None:
     world, site, place = late_owner()
     world.run(4)
     answers = [fact.answer for fact in site.facts_of(DepositRefused)]
     assert answers
     assert set(answers) == {OfferAnswer.LATE}
-    assert len(site.facts_of(Untimely)) == 4  # each HOUR, until the host opens it anew
+    assert len(site.facts_of(Untimely)) == 4  # once per epoch, until the host reopens the deposit
     assert world.holders(place.chunk) == {}
     later = reopened(place, world.now // HOUR_MS * HOUR_SLOTS)
     world.step(site, "on_command", 8, later)
@@ -195,7 +191,7 @@ def test_a_depositor_that_is_late_is_told_so_and_its_later_deposit_is_held_by_th
     assert facts(world, Rejected) == []
 
 
-def test_a_later_deposit_counts_only_while_nobody_holds_the_chunk_or_is_asked_to() -> None:
+def test_new_deposit_applies_only_without_replicas_or_pending_offers() -> None:
     world, chunk = settled()
     site = world.sites[OWNER]
     deposit = custody(site, chunk).deposit
@@ -203,7 +199,7 @@ def test_a_later_deposit_counts_only_while_nobody_holds_the_chunk_or_is_asked_to
     world.step(site, "on_command", 9, reopened(place, deposit.opened + 60))
     assert custody(site, chunk).deposit == deposit
     world, site, place = late_owner()
-    world.strike()  # the owner asks around anew
+    world.strike()  # the owner sends offers again
     deposit = custody(site, place.chunk).deposit
     later = reopened(place, deposit.opened + 900)
     world.step(site, "on_command", 8, later)
@@ -220,7 +216,7 @@ def test_a_later_deposit_counts_only_while_nobody_holds_the_chunk_or_is_asked_to
 
 
 @pytest.mark.parametrize(("hours", "answer"), [(-40, OfferAnswer.LATE), (40, OfferAnswer.EARLY)])
-def test_an_owner_with_a_wrong_clock_hears_so_from_all_and_does_not_place_anew(hours: int, answer: OfferAnswer) -> None:
+def test_owner_with_wrong_clock_is_refused_by_all_and_does_not_redeposit(hours: int, answer: OfferAnswer) -> None:
     world = World(12)
     world.strike()
     site = world.sites[OWNER]
@@ -236,7 +232,7 @@ def test_an_owner_with_a_wrong_clock_hears_so_from_all_and_does_not_place_anew(h
     assert site.facts_of(Untimely) == facts(world, Rejected) == []
 
 
-def test_a_seed_that_a_reorganised_chain_took_back_makes_the_deposit_untimely_at_once() -> None:
+def test_seed_reverted_by_reorg_makes_deposit_untimely_immediately() -> None:
     world = World(12)
     world.strike()
     site = world.sites[OWNER]
@@ -249,7 +245,7 @@ def test_a_seed_that_a_reorganised_chain_took_back_makes_the_deposit_untimely_at
     assert facts(world, Rejected) == []
 
 
-def test_two_that_take_and_let_go_by_turns_are_passed_over_as_long_as_there_are_others() -> None:
+def test_nodes_that_keep_dropping_replica_are_skipped_if_others_exist() -> None:
     world, chunk = settled()
     owner, first = world.sites[OWNER], world.holders(chunk)
     thrashers = [min(first)]
@@ -265,7 +261,7 @@ def test_two_that_take_and_let_go_by_turns_are_passed_over_as_long_as_there_are_
     assert len(world.holders(chunk)) == 3
 
 
-def test_the_only_candidate_left_is_asked_again_though_it_let_go() -> None:
+def test_last_candidate_is_asked_again_after_dropping_replica() -> None:
     world, chunk = settled(4)
     site = world.sites[min(world.holders(chunk))]
     world.do(site, site.machine._release(custody(site, chunk)))
@@ -274,7 +270,7 @@ def test_the_only_candidate_left_is_asked_again_though_it_let_go() -> None:
 
 
 def squatted(world: World) -> tuple[Digest, ReplicaOffer, NodeId]:
-    """The digest of a chunk that OWNER is to place, and another's deposit of other bytes under it."""
+    """Return the digest of a chunk that OWNER will place, and another node's deposit of different bytes under it."""
     chunk, thief = Digest(blake3(DATA).digest()), node_id(5)
     roots = tuple(segment_root(bytes([j]) * 1000) for j in range(3))
     deposit = Place(chunk, 1000, roots, NOW, seed_of(NOW + REVEALED)).deposit(NETWORK, thief)
@@ -289,7 +285,7 @@ def squat(site: Site, offer: ReplicaOffer, thief: NodeId, *, done: bool) -> None
         world.do(site, site.machine.on_command(world.now, 0, Fetched(ref, root, 1000)))
 
 
-def test_a_holder_of_another_deposit_under_the_same_digest_is_busy_and_blamed_by_nobody() -> None:
+def test_node_with_conflicting_deposit_answers_busy_without_penalty() -> None:
     world = World(12)
     world.strike()
     chunk, offer, thief = squatted(world)
@@ -303,7 +299,7 @@ def test_a_holder_of_another_deposit_under_the_same_digest_is_busy_and_blamed_by
 
 
 @pytest.mark.parametrize("done", [False, True])
-def test_an_owner_keeps_its_chunk_though_another_deposited_under_its_digest_before(done: bool) -> None:
+def test_owner_keeps_chunk_despite_earlier_deposit_under_same_digest(done: bool) -> None:
     world = World(12)
     world.strike()
     chunk, offer, thief = squatted(world)
@@ -327,7 +323,7 @@ def backlog(size: int, chunks: int) -> tuple[World, list[Digest]]:
 
 
 def wipe(world: World, node: NodeId) -> None:
-    """The node begins anew as from a backup: with its own chunks and their placements, and nothing else."""
+    """Restart the node as if restored from a backup, with only its own chunks and their placements."""
     site = world.sites[node]
     deposits = [custody(site, chunk).deposit for chunk in site.own]
     site.rows, site.disk = {}, {}
@@ -337,22 +333,22 @@ def wipe(world: World, node: NodeId) -> None:
 
 
 def copies(world: World, chunks: list[Digest]) -> set[tuple[int, int]]:
-    """How many there are, and how many their owner counts."""
+    """Return the pairs (actual replica count, count known to the owner) over all chunks."""
     return {(len(world.holders(one)), len(custody(world.sites[OWNER], one).ring)) for one in chunks}
 
 
 @pytest.mark.parametrize("away", [0, 1])
-def test_few_holders_take_a_backlog_as_fast_as_they_fetch_it(away: int) -> None:
+def test_few_storage_nodes_absorb_backlog_at_transfer_speed(away: int) -> None:
     world, chunks = backlog(4 + away, 100)
     if away:
         world.kill(node_id(4))
-    world.run(0.5)  # four at a time, in 30 s each
+    world.run(0.5)  # four transfers at a time, 30 s each
     assert copies(world, chunks) == {(3, 3)}
     assert world.rejections() == []
 
 
 @pytest.mark.parametrize("size", [4, 12])
-def test_an_owner_who_was_restored_finds_the_holders_of_old_chunks_and_places_nothing_anew(size: int) -> None:
+def test_restored_owner_finds_old_replicas_without_placing_again(size: int) -> None:
     world, chunks = backlog(size, 4)
     world.run(PLACING_HOURS + SKEW_HOURS + 2.5)
     wipe(world, OWNER)
@@ -361,7 +357,7 @@ def test_an_owner_who_was_restored_finds_the_holders_of_old_chunks_and_places_no
     assert copies(world, chunks) == {(3, 3)}
 
 
-def test_who_says_that_it_holds_a_chunk_and_never_shows_it_puts_a_new_deposit_off_for_a_day() -> None:
+def test_unproven_claim_to_hold_chunk_delays_new_deposit_by_a_day() -> None:
     world, _, (chunk, *_) = late_owner()
     world.sites[node_id(1)].machine._taking._answer = lambda *_: OfferAnswer.HELD
     world.run(23)
@@ -370,7 +366,7 @@ def test_who_says_that_it_holds_a_chunk_and_never_shows_it_puts_a_new_deposit_of
     assert {*world.sites[OWNER].facts_of(Untimely)} == {Untimely(chunk)}
 
 
-def test_a_holder_that_lost_its_disk_holds_again_where_there_is_no_other() -> None:
+def test_node_that_lost_disk_is_reused_if_there_is_no_other() -> None:
     world, chunks = backlog(4, 4)
     world.run(3)
     wipe(world, node_id(1))
@@ -378,14 +374,14 @@ def test_a_holder_that_lost_its_disk_holds_again_where_there_is_no_other() -> No
     assert copies(world, chunks) == {(3, 3)}
 
 
-def test_no_new_deposit_is_made_for_nodes_that_have_no_room_anyway() -> None:
+def test_no_new_deposit_is_made_if_all_nodes_are_full() -> None:
     world = World(4, limits=replace(FAST, quota_bytes=0))
     world.place(OWNER, DATA)
     world.run(2 * PLACING_HOURS)
     assert world.sites[OWNER].facts_of(Untimely) == []
 
 
-def test_a_transfer_that_a_lost_disk_ended_begins_anew_when_that_node_is_back() -> None:
+def test_transfer_ended_by_disk_loss_restarts_when_node_returns() -> None:
     world, chunks = backlog(4, 1)
     world.run(0.003)
     world.kill(node_id(1))

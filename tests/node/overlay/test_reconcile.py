@@ -1,4 +1,4 @@
-"""Anti-entropy: what an exchange costs, that all converge after faults, and that nobody is believed."""
+"""Anti-entropy: cost of an exchange, convergence after faults, and validation of untrusted frames."""
 
 import functools
 from collections.abc import Callable, Iterator
@@ -66,7 +66,7 @@ SAMPLES: list[Message] = [
 
 
 class Pair:
-    """Two nodes that answer each other at once: 0 and 1."""
+    """Two nodes, 0 and 1, that respond to each other immediately."""
 
     def __init__(self, one: Logs, other: Logs, limits: ReconcileLimits | None = None) -> None:
         numbers = iter(range(1, 1 << 30))
@@ -77,7 +77,7 @@ class Pair:
         self.machines[1].on_peer_up(NOW, IDS[0], False)
 
     def repair(self, now: int = NOW) -> int:
-        """One repair, opened by 0; bytes of all its frames."""
+        """Run one repair started by node 0 and return the total size of its frames in bytes."""
         machine = self.machines[0]
         machine.on_peer_lost(Millis(now), IDS[1])
         self.sent.clear()
@@ -93,7 +93,7 @@ class Pair:
 
 
 def filled(authors: int, **options: Any) -> Logs:
-    """Logs whose directory holds so many authors' entries, which nobody ever fetches in these tests."""
+    """Create logs whose directory has this many placeholder entries, which these tests never fetch."""
     logs = make_logs(options.pop("me", 0), **options)
     rng = Random(11)
     for _ in range(authors):
@@ -102,10 +102,10 @@ def filled(authors: int, **options: Any) -> Logs:
     return logs
 
 
-# What it costs
+# Cost
 
 
-def test_ten_thousand_equal_entries_cost_under_100_bytes() -> None:
+def test_10_000_equal_entries_cost_under_100_bytes() -> None:
     pair = Pair(filled(10_000), filled(10_000, me=1))
     assert pair.repair() < 100
     assert [len(frame) for frame in pair.sent] == [46, 4]
@@ -113,7 +113,7 @@ def test_ten_thousand_equal_entries_cost_under_100_bytes() -> None:
 
 
 @pytest.mark.parametrize("differences", [1, 8, 56])
-def test_differences_cost_in_proportion_and_both_sides_get_what_they_lack(differences: int) -> None:
+def test_cost_is_proportional_to_differences_and_both_sides_converge(differences: int) -> None:
     one, other = filled(2_400), filled(2_400, me=1)
     entries = [entry(author, DIRECTORY, 0) for author in range(2, 2 + differences)]
     give_all(one, entries[::2])
@@ -127,7 +127,7 @@ def test_differences_cost_in_proportion_and_both_sides_get_what_they_lack(differ
     assert pair.repair() < 100
 
 
-def test_a_newcomer_gets_everything_in_one_repair_whoever_opens_it() -> None:
+def test_new_node_syncs_fully_in_one_repair_from_either_side() -> None:
     everything = [entry(author, DIRECTORY, seq) for seq, author in enumerate(range(2, 62))] + [
         data for author in (2, 3) for data in chained(author, INDEX, 150, body=bytes(900))
     ]
@@ -142,7 +142,7 @@ def test_a_newcomer_gets_everything_in_one_repair_whoever_opens_it() -> None:
         assert pair.repair() < 100
 
 
-def test_replicas_with_the_two_sides_of_a_fork_agree_after_one_repair() -> None:
+def test_both_sides_of_fork_agree_after_one_repair() -> None:
     forks = [
         [entry(author, log, 3, body=bytes([side])) for author in range(2, 30) for log in (DIRECTORY, INDEX)]
         for side in (0, 1)
@@ -155,7 +155,7 @@ def test_replicas_with_the_two_sides_of_a_fork_agree_after_one_repair() -> None:
     assert pair.repair() < 100
 
 
-def test_entries_that_are_declined_are_not_sent_again() -> None:
+def test_declined_entries_are_not_resent() -> None:
     pair = Pair(make_logs(0, admitted=lambda author: author == IDS[1]), make_logs(1))
     give_all(pair.logs[1], [entry(author, DIRECTORY, 0, body=bytes(500)) for author in range(2, 40)])
     first, second = pair.repair(), pair.repair()
@@ -164,7 +164,7 @@ def test_entries_that_are_declined_are_not_sent_again() -> None:
     assert not held(pair.logs[0])
 
 
-def test_nodes_that_keep_different_indexes_trade_only_what_both_keep() -> None:
+def test_nodes_sync_only_indexes_that_both_store() -> None:
     one = make_logs(0, keeps=lambda author: author in (IDS[2], IDS[3]))
     other = make_logs(1, keeps=lambda author: author in (IDS[3], IDS[4]))
     give_all(one, [entry(2, INDEX, 0), entry(3, INDEX, 0)])
@@ -177,7 +177,7 @@ def test_nodes_that_keep_different_indexes_trade_only_what_both_keep() -> None:
     assert len(one.index.chain(IDS[3])) == 2
 
 
-def test_a_new_keeper_finds_through_the_directory_the_index_it_has_nothing_of() -> None:
+def test_missing_index_is_discovered_through_directory() -> None:
     pair = Pair(make_logs(0), make_logs(1))
     give_all(pair.logs[1], [entry(2, DIRECTORY, 0), entry(2, INDEX, 0)])
     give_all(pair.logs[0], [entry(2, DIRECTORY, 0)])
@@ -185,7 +185,7 @@ def test_a_new_keeper_finds_through_the_directory_the_index_it_has_nothing_of() 
     assert pair.logs[0].index.authors == [IDS[2]]
 
 
-def test_a_nudge_carries_one_owners_news_at_once() -> None:
+def test_nudge_spreads_owners_update_immediately() -> None:
     world = World(5, 3)
     world.run(world.now + 640_000)
     node = world.nodes[0]
@@ -197,7 +197,7 @@ def test_a_nudge_carries_one_owners_news_at_once() -> None:
     assert sum(IDS[0] in other.logs.index.authors for other in world.nodes) >= 3
 
 
-# The machine's manners
+# Scheduling
 
 
 def machine(logs: Logs | None = None, **limits: int) -> Any:
@@ -205,13 +205,13 @@ def machine(logs: Logs | None = None, **limits: int) -> Any:
 
 
 def opened(part: Reconciler, *peers: int) -> Send:
-    """The first question to the first peer."""
+    """Connect the peers and return the first request, which goes to the first peer."""
     out = [one for peer in peers for one in part.on_peer_up(NOW, IDS[peer], True)]
     (send,) = [one for one in out if isinstance(one, Send)]
     return send
 
 
-def test_the_first_peer_starts_the_rounds_and_the_last_one_ends_them() -> None:
+def test_rounds_start_with_first_peer_and_stop_with_last() -> None:
     part = machine()
     assert part.start(NOW) == []
     out = part.on_peer_up(NOW, IDS[1], True)
@@ -228,7 +228,7 @@ def test_the_first_peer_starts_the_rounds_and_the_last_one_ends_them() -> None:
     assert part.on_timer(NOW, ROUND) == []
 
 
-def test_who_is_asked_answers_with_the_same_exchange_and_keeps_nothing() -> None:
+def test_responder_uses_same_exchange_and_keeps_no_repair_state() -> None:
     part = machine()
     part.on_peer_up(NOW, IDS[1], False)
     question = write_frame(AskRanges(WHOLE, (NOTHING, NOTHING)))
@@ -240,7 +240,7 @@ def test_who_is_asked_answers_with_the_same_exchange_and_keeps_nothing() -> None
     ] == ["_partners"]
 
 
-def test_rounds_visit_every_partner_before_any_twice() -> None:
+def test_rounds_visit_every_peer_before_repeating() -> None:
     part = machine()
     opened(part, *range(1, 9))
     part.on_frame(NOW, IDS[1], EQUAL, 1)
@@ -253,10 +253,10 @@ def test_rounds_visit_every_partner_before_any_twice() -> None:
         if turn:
             assert sorted(visited) == sorted(IDS[1:9])
         else:
-            assert len({IDS[1], *visited}) == 8  # the first one was dialled before the rounds began
+            assert len({IDS[1], *visited}) == 8  # the first peer was dialled before the rounds started
 
 
-def test_a_peer_that_never_answers_costs_one_wait_and_then_waits_its_turn() -> None:
+def test_unresponsive_peer_costs_one_timeout_then_waits_its_turn() -> None:
     part = machine()
     opened(part, 1, 2)
     out = part.on_timer(Millis(NOW + 44_999), ROUND)
@@ -265,13 +265,13 @@ def test_a_peer_that_never_answers_costs_one_wait_and_then_waits_its_turn() -> N
     out = part.on_timer(Millis(NOW + 60_000), ROUND)
     assert facts(out, Reconciled) == [Reconciled(IDS[1], complete=False, learned=0, pushed=0, exchanges=1)]
     assert [one.peer for one in out if isinstance(one, Send)] == [IDS[1]]
-    assert out[-1].at <= NOW + 60_000 + 6_250  # sooner than a whole interval, because something went wrong
+    assert out[-1].at <= NOW + 60_000 + 6_250  # retried sooner than the full interval after a failure
     assert part.on_frame(Millis(NOW + 60_000), IDS[1], EQUAL, 1) == [
         Noted(Rejected(IDS[1], "a response to no open exchange"))
     ]
 
 
-def test_a_failed_exchange_ends_its_repair_and_no_other() -> None:
+def test_failed_exchange_ends_only_its_own_repair() -> None:
     part = machine()
     send = opened(part, 1, 2)
     assert part.on_failed(NOW, IDS[2], send.exchange) == []
@@ -281,7 +281,7 @@ def test_a_failed_exchange_ends_its_repair_and_no_other() -> None:
     assert part.on_failed(NOW, IDS[1], send.exchange) == []
 
 
-def test_a_loss_in_mid_repair_keeps_what_was_learned() -> None:
+def test_interrupted_repair_keeps_its_progress() -> None:
     source = make_logs(1)
     give_all(source, [entry(2, DIRECTORY, 0), *chained(2, INDEX, 200)])
     pair = Pair(make_logs(0), source, ReconcileLimits(steps=5))
@@ -295,17 +295,17 @@ def test_a_loss_in_mid_repair_keeps_what_was_learned() -> None:
     assert held(pair.logs[0]) == held(source)
 
 
-# Nobody is believed
+# Untrusted input
 
 
 @pytest.mark.parametrize("message", SAMPLES, ids=lambda one: type(one).__name__)
-def test_every_message_is_read_as_it_was_written(message: Any) -> None:
+def test_every_message_round_trips(message: Any) -> None:
     assert read_frame(write_frame(message)) == message
 
 
 @settings(max_examples=examples(400), deadline=None)
 @given(data=st.data())
-def test_every_frame_is_refused_or_is_the_one_spelling_of_its_message(data: st.DataObject) -> None:
+def test_frame_is_rejected_unless_canonically_encoded(data: st.DataObject) -> None:
     frame = write_frame(data.draw(st.sampled_from(SAMPLES)))
     at = data.draw(st.integers(0, len(frame) - 1))
     mutated = data.draw(
@@ -359,7 +359,7 @@ HOSTILE = {
 
 
 @pytest.mark.parametrize("frame", HOSTILE.values(), ids=HOSTILE)
-def test_an_invalid_question_changes_nothing_and_is_noted_once(frame: bytes) -> None:
+def test_invalid_request_is_rejected_once_without_state_change(frame: bytes) -> None:
     logs = make_logs(0)
     part = machine(logs)
     part.on_peer_up(NOW, IDS[1], False)
@@ -397,7 +397,7 @@ ANSWERS = {
 
 
 @pytest.mark.parametrize("frame", ANSWERS.values(), ids=ANSWERS)
-def test_an_answer_that_does_not_fit_changes_nothing_and_is_noted_once(frame: bytes) -> None:
+def test_mismatched_response_is_rejected_once_without_state_change(frame: bytes) -> None:
     part, send = hold_sixty(machine)
     before = state(part)
     for exchange in (send.exchange, send.exchange + 1, 0):
@@ -424,7 +424,7 @@ GIFTS: dict[str, Callable[[int], GiveEntries]] = {
 
 
 @pytest.mark.parametrize("gift", GIFTS.values(), ids=GIFTS)
-def test_a_gift_that_was_not_asked_for_changes_nothing(gift: Callable[[int], GiveEntries]) -> None:
+def test_response_not_matching_fetch_changes_nothing(gift: Callable[[int], GiveEntries]) -> None:
     part, send = hold_sixty(machine)
     cut = sorted(IDS[2:62])[30][:2]
     told = RangeDifferences(((0, Cuts((cut, b"\xfe\xff"), (30, 30, 0), (b"?" * 16, b"?" * 16, NOTHING))),))
@@ -432,7 +432,7 @@ def test_a_gift_that_was_not_asked_for_changes_nothing(gift: Callable[[int], Giv
     assert isinstance(fetch, Send)
     question = read_frame(fetch.frame)
     assert isinstance(question, FetchEntries)
-    if len(question.spans) > 1:  # ask for one range only, so that the gifts above are about that one
+    if len(question.spans) > 1:  # request a single range, which the responses above refer to
         part, send = hold_sixty(machine)
         told = RangeDifferences(
             ((0, Cuts((cut, b"\xfe\xff"), (30, 30, 0), (_print_below(part, cut), b"?" * 16, NOTHING))),)
@@ -457,7 +457,7 @@ def _print_below(part: Reconciler, cut: bytes) -> bytes:
     return shelf.fingerprint(*shelf.span(b"", cut))
 
 
-def test_a_liar_that_always_differs_wastes_a_bounded_number_of_exchanges() -> None:
+def test_peer_that_always_differs_wastes_bounded_number_of_exchanges() -> None:
     logs = filled(2_000)
     part = machine(logs, steps=40)
     send = opened(part, 1)
@@ -492,8 +492,8 @@ def test_a_liar_that_always_differs_wastes_a_bounded_number_of_exchanges() -> No
     assert [one.complete for one in facts(out, Reconciled)] == [False]
 
 
-def test_a_liar_that_gives_what_we_have_bit_by_bit_is_asked_no_more_often_than_the_limit() -> None:
-    """Each answer gets somewhere: its range shrinks by a hair, and an entry comes with it."""
+def test_peer_that_trickles_known_entries_stops_at_step_limit() -> None:
+    """Each response makes minimal progress: the range shrinks slightly and one entry is included."""
     part, send = hold_sixty(functools.partial(machine, steps=40))
     known = max(part._logs.directory.items(0, 60), key=lambda item: item.author).raw
     exchanges = 1
@@ -510,7 +510,7 @@ def test_a_liar_that_gives_what_we_have_bit_by_bit_is_asked_no_more_often_than_t
     assert [(one.complete, one.learned) for one in facts(out, Reconciled)] == [(False, 0)]
 
 
-def test_more_questions_or_bytes_than_a_minute_allows_are_refused_until_the_next() -> None:
+def test_requests_and_bytes_are_rate_limited_per_minute() -> None:
     part = machine(requests=3)
     part.on_peer_up(NOW, IDS[1], False)
     part.on_peer_up(NOW, IDS[2], False)
@@ -529,7 +529,7 @@ def test_more_questions_or_bytes_than_a_minute_allows_are_refused_until_the_next
     assert read_frame(fetch[0].frame) == GiveEntries((IDS[3],), (b"",), ())
 
 
-def test_a_frame_keeps_its_entries_before_it_is_answered() -> None:
+def test_pushed_entries_are_persisted_before_response() -> None:
     part = machine()
     part.on_peer_up(NOW, IDS[1], False)
     data = entry(3, DIRECTORY, 0)
@@ -539,7 +539,7 @@ def test_a_frame_keeps_its_entries_before_it_is_answered() -> None:
 
 
 @pytest.mark.component
-def test_a_hundred_thousand_hostile_frames_leave_no_trace() -> None:
+def test_100_000_hostile_frames_change_no_state() -> None:
     shared = functools.lru_cache(1_000)(OPEN)
     logs = make_logs(0, limits=LogsLimits(declined=16), admitted=lambda author: author != IDS[6], open_entry=shared)
     give_all(logs, [entry(author, DIRECTORY, 0) for author in range(10, 20)])
@@ -564,9 +564,7 @@ def test_a_hundred_thousand_hostile_frames_leave_no_trace() -> None:
         rejected += sum([isinstance(one, Noted) and isinstance(one.fact, Rejected) for one in out])
         answered += sum([isinstance(one, Send) for one in out])
         assert len(out) <= 2
-    assert (
-        rejected + answered >= 100_000 - 1
-    )  # one of them answers the question that was open, and is no more than that
+    assert rejected + answered >= 100_000 - 1  # one frame is a valid response to the open request and causes no action
     assert min(rejected, answered) > 10_000
     assert held(logs) == settled
     assert len(repr(state(part))) < size + 200
@@ -608,7 +606,7 @@ def act(world: World, what: str, number: int, forked: Iterator[int]) -> None:
     skew=st.integers(-HOUR, HOUR),
     plan=fault_plans,
 )
-def test_after_faults_end_eight_nodes_hold_the_same_within_nine_rounds(
+def test_eight_nodes_converge_within_nine_rounds_after_faults(
     seed: int, lost: int, silent: int, skew: int, plan: list[tuple[str, int, int]]
 ) -> None:
     world = World(8, seed, clocks=[skew])
@@ -621,8 +619,8 @@ def test_after_faults_end_eight_nodes_hold_the_same_within_nine_rounds(
     for node in list(world.nodes):
         if not node.up:
             world.restart(node.number)
-    # 7 partners of each node in 7 rounds of at most 75 s; one round before it for what the faults left hanging, one for
-    # a round that was taken by a repair begun meanwhile.
+    # 7 rounds of at most 75 s for each node's 7 peers, plus one for repairs left pending by the faults and one for a
+    # round used by a repair that started in the meantime.
     world.run(world.now + 9 * 75_000)
     assert len(world.roots()) == 1
     assert all(held(node.logs) == held(world.nodes[0].logs) for node in world.nodes)
@@ -630,7 +628,7 @@ def test_after_faults_end_eight_nodes_hold_the_same_within_nine_rounds(
     assert [one for one in late if "outside a connection" not in one.reason] == []
 
 
-def test_news_crosses_a_line_of_nodes_in_degree_times_length_rounds() -> None:
+def test_update_crosses_line_of_nodes_in_degree_times_length_rounds() -> None:
     world = World(6, 5, links=lambda one, other: abs(one - other) == 1)
     world.run(world.now + 200_000)
     world.append(0, Append(DIRECTORY, b"news", LATER))
@@ -639,7 +637,7 @@ def test_news_crosses_a_line_of_nodes_in_degree_times_length_rounds() -> None:
     assert all(len(node.logs.directory.authors) == 2 for node in world.nodes)
 
 
-def test_expired_entries_leave_all_nodes_even_when_their_clocks_differ_by_an_hour() -> None:
+def test_expired_entries_are_deleted_everywhere_despite_clock_skew() -> None:
     world = World(4, 9, clocks=[-HOUR, 0, HOUR, 0])
     world.append(0, Append(DIRECTORY, b"short", Millis(world.now + 2 * HOUR)))
     world.append(1, Append(DIRECTORY, b"long", LATER))
@@ -652,7 +650,7 @@ def test_expired_entries_leave_all_nodes_even_when_their_clocks_differ_by_an_hou
         assert len(node.stored) == len(held(node.logs)) + (node.number < 2)
 
 
-def test_the_same_seed_gives_the_same_frames() -> None:
+def test_same_seed_gives_same_frames() -> None:
     def frames() -> list[tuple[int, int, bytes]]:
         world = World(6, 21)
         world.faults.lost = 20

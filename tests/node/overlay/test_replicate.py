@@ -1,4 +1,4 @@
-"""Replication: chunks get onto three entities and stay there, and nobody gains by lying, flooding or dropping."""
+"""Replication: chunks reach three entities and stay there despite lying, flooding or dropping peers."""
 
 import random
 from dataclasses import replace
@@ -45,13 +45,13 @@ from tests.node.overlay.replica_world import FAST, NETWORK, Pen, Site, World, en
 
 OWNER = node_id(0)
 NOW = 1000 * FAST.hour_slots
-"""The slot in which every world begins."""
+"""The slot in which every simulation starts."""
 NONCE = Digest(b"n" * 32)
 DATA = blake3(b"a sealed chunk").digest(length=3 * SEGMENT + 5)
 
 
 def state(thing: Any) -> Any:
-    """Everything a machine keeps, comparable; what it was given to call is left out."""
+    """Return a comparable snapshot of a state machine, without its callbacks."""
     match thing:
         case random.Random():
             return thing.getstate()
@@ -80,7 +80,7 @@ def custody(site: Site, chunk: Digest) -> Custody:
     return site.machine._custodies[chunk]
 
 
-def test_who_was_silent_before_a_restart_goes_on_being_silent_after_it() -> None:
+def test_silence_of_storage_node_is_remembered_across_restart() -> None:
     world, chunk = settled()
     kept = custody(world.sites[OWNER], chunk)
     silent, heard = list(kept.holders.values())[:2]
@@ -97,7 +97,7 @@ def test_who_was_silent_before_a_restart_goes_on_being_silent_after_it() -> None
     assert live_holders(row) == len(kept.ring)
 
 
-def test_a_row_tells_its_live_holders_without_being_restored() -> None:
+def test_live_replica_count_is_read_from_row_without_restoring() -> None:
     world, chunk = settled()
     for site in world.sites.values():
         for one in site.machine._custodies.values():
@@ -123,7 +123,7 @@ def facts(world: World, kind: type) -> list[Any]:
 
 
 def refused(site: Site, peer: NodeId, frame: bytes, exchange: int = 0) -> str:
-    """That the frame changes nothing and is rejected once; the reason."""
+    """Assert that the frame is rejected once without a state change, and return the reason."""
     before = state(site.machine)
     actions = site.machine.on_frame(site.world.now, peer, frame, exchange)
     assert state(site.machine) == before
@@ -136,12 +136,12 @@ def refused(site: Site, peer: NodeId, frame: bytes, exchange: int = 0) -> str:
 
 
 def passed_over(site: Site, peer: NodeId, signed: SignedReceipt) -> str:
-    """That a receipt is not counted and nobody blamed; the reason."""
+    """Assert that a receipt is ignored without a penalty, and return the reason."""
     receipt = read_receipt(signed.packed, NETWORK)
     known, spent = state(custody(site, receipt.chunk)), site.machine._frames.get(peer, 0)
     actions = site.machine.on_frame(site.world.now, peer, frames.encode_receipts_notice((signed,)))
     assert state(custody(site, receipt.chunk)) == known
-    assert site.machine._frames[peer] == spent + 2  # the frame, and as much again for what it cost to judge it
+    assert site.machine._frames[peer] == spent + 2  # one for the frame and one for the cost of validating it
     match actions:
         case [Noted(Uncounted(chunk, holder, told, reason))]:
             assert (chunk, holder, told) == (receipt.chunk, receipt.holder, peer)
@@ -150,7 +150,7 @@ def passed_over(site: Site, peer: NodeId, signed: SignedReceipt) -> str:
             raise AssertionError(actions)
 
 
-def test_a_chunk_gets_onto_three_entities_whose_receipts_anyone_can_check() -> None:
+def test_chunk_is_placed_on_three_entities_with_verifiable_receipts() -> None:
     world, chunk = settled()
     held = world.holders(chunk)
     assert sorted(held.values()) == [0, 1, 2]
@@ -166,12 +166,12 @@ def test_a_chunk_gets_onto_three_entities_whose_receipts_anyone_can_check() -> N
         assert discrepancy(receipt, deposit, 1001 * 30, 192 * 30) is None
         assert verify(node, signed.signature, signable(receipt))
     assert sorted(fact.holder for fact in facts(world, Stored)) == sorted(held)
-    for node in held:  # and everybody who watches knows everybody
+    for node in held:  # every storage node knows all the others
         assert custody(world.sites[node], chunk).ring == tuple(sorted(held))
     assert world.rejections() == []
 
 
-def test_in_a_healthy_network_every_holder_passes_a_challenge_every_third_hour_and_little_else_happens() -> None:
+def test_healthy_network_challenges_each_node_every_third_epoch() -> None:
     world, _chunk = settled()
     for site in world.sites.values():
         site.facts.clear()
@@ -179,9 +179,10 @@ def test_in_a_healthy_network_every_holder_passes_a_challenge_every_third_hour_a
     world.run(100)
     passes = facts(world, Challenged)
     assert all(fact.passed for fact in passes)
-    assert 99 <= len(passes) <= 140  # three holders, and those that one member was not drawn for in twelve hours
+    # three storage nodes, plus extra checks of any that a member was not selected for in twelve hours
+    assert 99 <= len(passes) <= 140
     assert facts(world, RepairStarted) == world.rejections() == []
-    # a seed for each node, a round for each of the four members; and for each challenge three events and a deadline
+    # One seed per node, one round for each of the four members, and three events and a deadline per challenge.
     assert world.events - sets < (12 + 4) * 100 + 4 * 140
 
 
@@ -191,7 +192,7 @@ def test_a_node_without_chunks_has_no_timers() -> None:
     assert all(site.timers == {} and site.rows == {} for site in world.sites.values())
 
 
-def test_with_two_of_three_gone_the_owner_encodes_both_anew_within_a_day() -> None:
+def test_owner_reencodes_two_lost_replicas_within_a_day() -> None:
     world, chunk = settled(hours=30)
     for node in list(world.holders(chunk))[:2]:
         world.kill(node)
@@ -202,7 +203,7 @@ def test_with_two_of_three_gone_the_owner_encodes_both_anew_within_a_day() -> No
 
 
 @pytest.mark.parametrize("killed", [1, 2])
-def test_without_the_owner_the_next_in_order_get_copies_of_a_replica_that_is_left(killed: int) -> None:
+def test_without_owner_surviving_replica_is_copied_to_next_nodes(killed: int) -> None:
     world, chunk = settled(hours=30)
     gone = list(world.holders(chunk))[:killed]
     for node in [*gone, OWNER]:
@@ -211,7 +212,7 @@ def test_without_the_owner_the_next_in_order_get_copies_of_a_replica_that_is_lef
     world.run(30)
     held = world.holders(chunk)
     assert len(held) == 3
-    assert set(held.values()) == set(left.values())  # no encoding is new
+    assert set(held.values()) == set(left.values())  # no new encoding
     repairs = facts(world, Repaired)
     assert {fact.old for fact in repairs} == set(gone)
     assert {fact.new for fact in repairs} == set(held) - set(left)
@@ -219,7 +220,7 @@ def test_without_the_owner_the_next_in_order_get_copies_of_a_replica_that_is_lef
 
 
 @pytest.mark.parametrize("killed", [1, 2])
-def test_an_owner_whose_disk_lost_the_chunk_promises_nothing_and_the_holders_copy_it(killed: int) -> None:
+def test_storage_nodes_repair_if_owner_lost_the_chunk(killed: int) -> None:
     world, chunk = settled(hours=30)
     owner, gone = world.sites[OWNER], list(world.holders(chunk))[:killed]
     kept = owner.own.pop(chunk)
@@ -228,15 +229,15 @@ def test_an_owner_whose_disk_lost_the_chunk_promises_nothing_and_the_holders_cop
     left = world.holders(chunk)
     world.run(30)
     assert len(world.holders(chunk)) == 3
-    assert set(world.holders(chunk).values()) == set(left.values())  # no encoding is new
-    # Once it is there again the owner encodes what is lacking.
+    assert set(world.holders(chunk).values()) == set(left.values())  # no new encoding
+    # Once the chunk is back, the owner encodes the missing replicas.
     owner.own[chunk] = kept
     world.run(6)
     assert set(world.holders(chunk).values()) == {0, 1, 2}
     assert world.rejections() == []
 
 
-def test_the_last_holder_alone_brings_every_chunk_of_a_dozen_back_to_three() -> None:
+def test_last_storage_node_restores_all_chunks_to_three_replicas() -> None:
     world = World(12, seed=4)
     world.strike()
     chunks = [world.place(node_id(number), DATA + bytes([number]), 1) for number in range(12)]
@@ -249,7 +250,7 @@ def test_the_last_holder_alone_brings_every_chunk_of_a_dozen_back_to_three() -> 
     assert world.rejections() == []
 
 
-def test_who_comes_back_is_believed_after_a_challenge_and_the_era_change_trims_to_three_encodings() -> None:
+def test_returning_nodes_are_rechallenged_and_era_change_trims_to_three() -> None:
     world, chunk = settled(hours=30)
     gone = [*list(world.holders(chunk))[:2], OWNER]
     for node in gone:
@@ -269,7 +270,7 @@ def test_who_comes_back_is_believed_after_a_challenge_and_the_era_change_trims_t
     assert world.rejections() == []
 
 
-def test_a_holder_that_signed_and_has_not_the_bytes_is_found_out_and_replaced() -> None:
+def test_node_that_signed_without_the_data_is_detected_and_replaced() -> None:
     world, chunk = settled()
     liar = min(world.holders(chunk))
     world.sites[liar].spoil = lambda data: bytes(len(data))
@@ -282,7 +283,7 @@ def test_a_holder_that_signed_and_has_not_the_bytes_is_found_out_and_replaced() 
     assert not any(fact.passed for fact in facts(world, Challenged)[-1:] if fact.holder == liar)
 
 
-def test_a_holder_that_stops_answering_is_replaced_after_a_day_and_not_before() -> None:
+def test_silent_node_is_replaced_after_a_day_and_not_before() -> None:
     world, chunk = settled()
     silent = min(world.holders(chunk))
     world.sites[silent].mute = True
@@ -294,7 +295,7 @@ def test_a_holder_that_stops_answering_is_replaced_after_a_day_and_not_before() 
     assert new in world.holders(chunk)
 
 
-def test_a_holder_whose_disk_failed_says_so_and_is_replaced_at_once() -> None:
+def test_node_with_failed_disk_reports_it_and_is_replaced_at_once() -> None:
     world, chunk = settled()
     unlucky = min(world.holders(chunk))
     j = world.holders(chunk)[unlucky]
@@ -306,8 +307,8 @@ def test_a_holder_whose_disk_failed_says_so_and_is_replaced_at_once() -> None:
     assert chunk not in world.sites[unlucky].machine._custodies or unlucky in world.holders(chunk)
 
 
-def test_a_lost_replica_that_is_read_in_several_parts_is_told_once() -> None:
-    """A challenge of 32 segments takes four reads, and each of them finds nothing."""
+def test_lost_replica_read_in_several_parts_is_reported_once() -> None:
+    """A challenge of 32 segments requires four reads, each of which finds nothing."""
     world = World(12)
     world.strike()
     chunk = world.place(OWNER, random.Random(8).randbytes(40 * SEGMENT))
@@ -319,7 +320,7 @@ def test_a_lost_replica_that_is_read_in_several_parts_is_told_once() -> None:
     assert sorted(world.holders(chunk).values()) == [0, 1, 2]
 
 
-def test_when_all_holders_are_gone_the_owner_says_lost_until_one_comes_back() -> None:
+def test_owner_reports_chunk_lost_until_a_storage_node_returns() -> None:
     world, chunk = settled(4, hours=30)
     held = world.holders(chunk)
     for node in held:
@@ -333,7 +334,7 @@ def test_when_all_holders_are_gone_the_owner_says_lost_until_one_comes_back() ->
     assert custody(world.sites[OWNER], chunk).ring == tuple(sorted(held))
 
 
-def test_a_node_that_was_cut_off_replaces_nobody() -> None:
+def test_isolated_node_starts_no_repair() -> None:
     world, chunk = settled(hours=30)
     alone = min(world.holders(chunk))
     site = world.sites[alone]
@@ -358,14 +359,14 @@ def test_three_identities_of_one_entity_get_one_replica() -> None:
     assert b"entity 0" not in held
 
 
-def test_with_two_entities_only_the_third_replica_stays_unplaced_and_is_tried_every_hour() -> None:
+def test_with_two_entities_third_replica_is_retried_every_epoch() -> None:
     world, chunk = settled(12, hours=5, entities=lambda number: b"entity %d" % (number % 3))
     assert len(world.holders(chunk)) == 2
     assert world.sites[OWNER].finished == []
-    assert 5 <= len(facts(world, Unplaced)) <= 9  # each HOUR, and when another replica finds its place
+    assert 5 <= len(facts(world, Unplaced)) <= 9  # once per epoch, and whenever another replica is placed
 
 
-def test_an_owner_whose_bytes_are_not_what_it_committed_to_gets_no_receipt() -> None:
+def test_owner_sending_data_that_differs_from_commitment_gets_no_receipt() -> None:
     world = World(12)
     world.strike()
     world.sites[OWNER].spoil = lambda data: data + b"more than was stated"
@@ -381,7 +382,7 @@ def test_an_owner_whose_bytes_are_not_what_it_committed_to_gets_no_receipt() -> 
         assert site.machine._taking._bytes == 0
 
 
-def test_receipts_are_renewed_each_era_and_known_to_all_before_the_old_ones_end() -> None:
+def test_receipts_are_renewed_and_distributed_each_era_before_expiry() -> None:
     world, chunk = settled()
     world.run(168 + 30)
     slot = world.now // HOUR_MS * 30
@@ -395,7 +396,7 @@ def test_receipts_are_renewed_each_era_and_known_to_all_before_the_old_ones_end(
 # Restarts.
 
 
-def test_a_restarted_holder_resumes_its_transfer() -> None:
+def test_restarted_storage_node_resumes_transfer() -> None:
     world = World(12)
     world.strike()
     chunk = world.place(OWNER, DATA)
@@ -409,7 +410,7 @@ def test_a_restarted_holder_resumes_its_transfer() -> None:
     assert world.rejections() == []
 
 
-def test_restarted_holders_answer_for_what_they_signed_and_a_restarted_owner_goes_on_placing() -> None:
+def test_placement_and_challenges_continue_after_restarts() -> None:
     world = World(12)
     world.strike()
     chunk = world.place(OWNER, DATA)
@@ -428,7 +429,7 @@ def test_restarted_holders_answer_for_what_they_signed_and_a_restarted_owner_goe
     assert facts(world, RepairStarted) == world.rejections() == []
 
 
-def test_what_is_persisted_is_what_is_known() -> None:
+def test_persisted_state_matches_memory() -> None:
     world, _chunk = settled(hours=30)
     for site in world.sites.values():
         again = site.boot()
@@ -440,7 +441,7 @@ def test_what_is_persisted_is_what_is_known() -> None:
         assert again._taking._bytes == site.machine._taking._bytes
 
 
-def test_a_torn_row_costs_its_own_chunk_alone() -> None:
+def test_torn_row_affects_only_its_own_chunk() -> None:
     world, chunk = settled(hours=2)
     site = next(site for site in world.sites.values() if any(key[0] == "at" for key in site.rows))
     (key,) = [key for key in site.rows if key[0] == "at"]
@@ -456,7 +457,7 @@ def test_a_torn_row_costs_its_own_chunk_alone() -> None:
 
 
 @given(st.data())
-def test_a_damaged_row_is_malformed_or_another_row(data: st.DataObject) -> None:
+def test_damaged_row_parses_or_raises_malformed_error(data: st.DataObject) -> None:
     rows = [row for site in SETTLED.sites.values() for row in site.rows.values()]
     row = bytearray(data.draw(st.sampled_from(rows)))
     row[data.draw(st.integers(0, len(row) - 1))] ^= 1 << data.draw(st.integers(0, 7))
@@ -469,20 +470,20 @@ def test_a_damaged_row_is_malformed_or_another_row(data: st.DataObject) -> None:
         read_row(bytes(row[:-1]), NETWORK)
 
 
-# One machine, frame by frame.
+# A single state machine, frame by frame.
 
 SETTLED, CHUNK = settled()
 
 
 def fresh() -> tuple[World, Digest, Site, Site, Site]:
-    """A settled world: the holders of replicas 0, 1 and 2."""
+    """Return a settled simulation, its chunk and the storage nodes of replicas 0, 1 and 2."""
     world, chunk = settled()
     by_number = {j: world.sites[node] for node, j in world.holders(chunk).items()}
     return world, chunk, by_number[0], by_number[1], by_number[2]
 
 
 def receipt_of(site: Site, chunk: Digest, **change: Any) -> SignedReceipt:
-    """A holder's receipt with something changed, signed again by whom it now names."""
+    """Return a storage node's receipt with changed fields, re-signed by the node that it now names."""
     own = custody(site, chunk).signed
     assert own is not None
     receipt = replace(read_receipt(own.packed, NETWORK), **change)
@@ -490,7 +491,7 @@ def receipt_of(site: Site, chunk: Digest, **change: Any) -> SignedReceipt:
 
 
 def next_round(site: Site) -> list[Action]:
-    """The actions of a site's next round, its world stopped there."""
+    """Advance to the site's next round and return its actions without executing them."""
     hour = site.world.now // HOUR_MS + 1
     site.world.now = type(site.world.now)(hour * HOUR_MS)
     for other in site.world.sites.values():
@@ -499,7 +500,7 @@ def next_round(site: Site) -> list[Action]:
 
 
 def challenged(one: Site, chunk: Digest) -> tuple[NodeId, SegmentsAsked]:
-    """A challenge that the site makes, hours later if need be."""
+    """Return the site's next challenge, advancing by as many epochs as needed."""
     for _ in range(20):
         for action in next_round(one):
             if isinstance(action, Send):
@@ -515,7 +516,7 @@ def spelled(asked: SegmentsAsked) -> bytes:
 
 
 def answer(one: Site, peer: NodeId, asked: SegmentsAsked) -> bytes:
-    """The true answer of a challenged site, by its own machine."""
+    """Return the correct response from the challenged site's own state machine."""
     site = one.world.sites[peer]
     sent = site.machine.on_frame(one.world.now, one.node, spelled(asked))
     (order,) = [a.fact for a in sent if isinstance(a, Noted) and isinstance(a.fact, ReadSegments)]
@@ -526,7 +527,7 @@ def answer(one: Site, peer: NodeId, asked: SegmentsAsked) -> bytes:
     return send.frame
 
 
-def test_an_answer_passes_once_and_its_replay_or_one_of_another_hour_not_at_all() -> None:
+def test_response_passes_once_and_not_when_replayed_or_in_other_epoch() -> None:
     world, chunk, one, *_ = fresh()
     peer, asked = challenged(one, chunk)
     frame = answer(one, peer, asked)
@@ -542,7 +543,7 @@ def test_an_answer_passes_once_and_its_replay_or_one_of_another_hour_not_at_all(
     assert refused(one, OWNER, answer(one, peer, later)) == "a response to no open challenge"
 
 
-def test_an_answer_after_the_deadline_is_none() -> None:
+def test_response_after_deadline_is_rejected() -> None:
     world, chunk, one, *_ = fresh()
     peer, asked = challenged(one, chunk)
     frame = answer(one, peer, asked)
@@ -553,7 +554,7 @@ def test_an_answer_after_the_deadline_is_none() -> None:
     assert refused(one, peer, frame) == "a response to no open challenge"
 
 
-def test_wrong_segments_wrong_proofs_and_unasked_segments_are_rejected_and_the_challenge_stays_open() -> None:
+def test_wrong_or_unrequested_segments_are_rejected_and_challenge_stays_open() -> None:
     world, chunk, one, *_ = fresh()
     peer, asked = challenged(one, chunk)
     right = frames.read(answer(one, peer, asked))
@@ -576,7 +577,7 @@ def test_wrong_segments_wrong_proofs_and_unasked_segments_are_rejected_and_the_c
         == "a response to no open challenge"
     )
     half = one.machine.on_frame(world.now, peer, frames.encode_segments(right.hour, [(chunk, parts[:2])]))
-    assert half == []  # an answer may come in several frames, each segment once
+    assert half == []  # a response may span several frames, each segment once
     assert (
         refused(one, peer, frames.encode_segments(right.hour, [(chunk, parts[1:])]))
         == "a segment that was not requested"
@@ -586,7 +587,7 @@ def test_wrong_segments_wrong_proofs_and_unasked_segments_are_rejected_and_the_c
     assert passed.fact.passed  # type: ignore[attr-defined]
 
 
-def test_what_a_member_asks_for_neither_the_hour_nor_another_challenge_tells() -> None:
+def test_challenge_is_unpredictable_from_epoch_or_other_challenges() -> None:
     big = blake3(b"big").digest(length=64 * SEGMENT)
     world = World(6, seed=5)
     world.strike()
@@ -610,7 +611,7 @@ def test_what_a_member_asks_for_neither_the_hour_nor_another_challenge_tells() -
         assert len(draws) == len(set(draws)) >= 3
 
 
-def test_a_challenge_as_it_was_asked_before_there_were_nonces_is_answered() -> None:
+def test_legacy_challenge_without_nonce_is_answered() -> None:
     _, chunk, one, *_ = fresh()
     hour, name = one.world.now // HOUR_MS, custody(one, chunk).name
     frame = encode([1, 5, hour, [[chunk, name]]])
@@ -623,11 +624,11 @@ def test_a_challenge_as_it_was_asked_before_there_were_nonces_is_answered() -> N
 
 
 @given(st.binary(min_size=32, max_size=32), st.integers(0, 10**6), st.integers(1, 360))
-def test_a_chunk_has_its_turn_once_in_so_many_hours(chunk: bytes, hour: int, every: int) -> None:
+def test_chunk_is_due_exactly_once_per_interval(chunk: bytes, hour: int, every: int) -> None:
     assert sum(is_turn(Digest(chunk), at, every) for at in range(hour, hour + every)) == 1
 
 
-def test_turns_of_many_chunks_are_spread_over_the_hours() -> None:
+def test_challenges_of_many_chunks_are_spread_over_epochs() -> None:
     chunks = [blake3(number.to_bytes(2, "big")).digest() for number in range(3_000)]
     counts = [sum(is_turn(Digest(chunk), hour, 3) for chunk in chunks) for hour in range(3)]
     assert sum(counts) == 3_000
@@ -635,11 +636,11 @@ def test_turns_of_many_chunks_are_spread_over_the_hours() -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_new_holders_pass_within_the_next_two_hours_and_a_lie_replaces_none_that_passes(seed: int) -> None:
+def test_new_nodes_pass_within_two_epochs_and_false_reports_replace_none(seed: int) -> None:
     world = World(12, seed=seed)
     world.strike()
     chunks = [world.place(OWNER, DATA + bytes([number]), number) for number in range(12)]
-    world.run(2.5)  # a session is paid for sixty slots after its closing: two HOURs
+    world.run(2.5)  # a session is paid sixty slots (two epochs) after it closes
     passed = {(fact.chunk, fact.holder) for fact in facts(world, Challenged) if fact.passed}
     assert passed == {(chunk, node) for chunk in chunks for node in world.holders(chunk)}
     world.run(40)
@@ -655,7 +656,7 @@ def test_new_holders_pass_within_the_next_two_hours_and_a_lie_replaces_none_that
 
 
 @pytest.mark.parametrize("hours", [12, 16])
-def test_who_is_off_for_a_night_and_comes_back_is_replaced_by_nobody(hours: int) -> None:
+def test_node_offline_for_a_night_is_not_replaced(hours: int) -> None:
     for seed in range(2):
         world = World(16, seed=seed)
         world.strike()
@@ -671,7 +672,7 @@ def test_who_is_off_for_a_night_and_comes_back_is_replaced_by_nobody(hours: int)
         assert [world.holders(chunk) for chunk in chunks] == held
 
 
-def test_only_members_may_challenge_once_an_hour_for_an_hour_that_is_now() -> None:
+def test_only_members_may_challenge_and_once_per_current_epoch() -> None:
     _, chunk, one, two, _ = fresh()
     hour = one.world.now // HOUR_MS
     name = custody(one, chunk).name
@@ -689,7 +690,7 @@ def test_only_members_may_challenge_once_an_hour_for_an_hour_that_is_now() -> No
     )
 
 
-def test_a_challenge_on_an_unknown_receipt_gets_the_current_one_and_on_an_unknown_chunk_a_release() -> None:
+def test_unknown_receipt_gets_current_one_and_unknown_chunk_gets_release() -> None:
     _, chunk, one, *_ = fresh()
     hour = one.world.now // HOUR_MS
     other = Digest(b"o" * 32)
@@ -718,7 +719,7 @@ def test_a_challenge_on_an_unknown_receipt_gets_the_current_one_and_on_an_unknow
         ({"holder": OWNER}, "signed by the chunk's owner"),
     ],
 )
-def test_a_receipt_for_anything_else_is_rejected(change: dict[str, Any], reason: str) -> None:
+def test_mismatched_receipt_is_rejected(change: dict[str, Any], reason: str) -> None:
     _, chunk, one, two, _ = fresh()
     signed = receipt_of(two, chunk, **change)
     teller = NodeId(change.get("holder", two.node))
@@ -727,7 +728,7 @@ def test_a_receipt_for_anything_else_is_rejected(change: dict[str, Any], reason:
         assert reason in refused(one, two.node, frames.encode_receipts_notice((signed,)))
 
 
-def test_a_receipt_is_rejected_without_its_holders_signature_or_from_one_who_has_no_part() -> None:
+def test_receipt_with_bad_signature_or_from_non_member_is_rejected() -> None:
     world, chunk, one, two, three = fresh()
     outside = [node for node in world.sites if node not in {*world.holders(chunk), OWNER}]
     until = custody(two, chunk).until + 168 * 30
@@ -749,23 +750,23 @@ def test_a_receipt_is_rejected_without_its_holders_signature_or_from_one_who_has
     assert one.machine.on_frame(world.now, two.node, frames.encode_receipts_notice((good,))) != []
     assert (
         one.machine.on_frame(world.now, two.node, frames.encode_receipts_notice((good,))) == []
-    )  # a duplicate says nothing new
+    )  # a duplicate has no effect
 
 
-def test_a_holder_that_has_another_replica_in_a_later_term_is_watched_for_that_one() -> None:
+def test_later_receipt_for_other_replica_supersedes_earlier_one() -> None:
     world, chunk = settled(16)
     held = world.holders(chunk)
     one, two = (world.sites[node] for node in list(held)[:2])
     known, other = custody(one, chunk).holders[two.node], (held[two.node] + 1) % 3
     former, until = known.signed, known.until + 1
     later = receipt_of(two, chunk, j=other, root=custody(one, chunk).deposit.roots[other], until=until)
-    for told in (later, former):  # the former one may still be passed on by others
+    for told in (later, former):  # other nodes may still forward the earlier receipt
         actions = one.machine.on_frame(world.now, two.node, frames.encode_receipts_notice((told,)))
         assert not [action for action in actions if isinstance(action, Noted)]
         assert (known.j, known.until, known.live) == (other, until, True)
 
 
-def test_a_second_replica_for_one_entity_does_not_count_and_one_for_one_holder_is_rejected() -> None:
+def test_second_replica_is_ignored_per_entity_and_rejected_per_node() -> None:
     world, chunk = settled(16, entities=lambda number: b"entity %d" % (number // 4))
     entities = {one.node: one.entity for one in world.registry}
     held = world.holders(chunk)
@@ -780,7 +781,7 @@ def test_a_second_replica_for_one_entity_does_not_count_and_one_for_one_holder_i
     assert "one holder" in refused(one, two.node, frames.encode_receipts_notice((second,)))
 
 
-def test_two_new_holders_of_one_entity_in_one_notice_are_one() -> None:
+def test_two_nodes_of_one_entity_in_one_notice_count_once() -> None:
     world, chunk = settled(16, entities=lambda number: b"entity %d" % (number // 2))
     entities = {one.node: one.entity for one in world.registry}
     held = world.holders(chunk)
@@ -796,7 +797,7 @@ def test_two_new_holders_of_one_entity_in_one_notice_are_one() -> None:
     assert pair[1] not in custody(one, chunk).holders
 
 
-def test_a_self_declared_holder_counts_only_after_a_challenge_and_the_known_holders_are_bounded() -> None:
+def test_self_declared_nodes_need_a_challenge_and_are_bounded() -> None:
     world, chunk, one, two, _ = fresh()
     outside = [node for node in world.sites if node not in {*world.holders(chunk), OWNER}]
     ring = custody(one, chunk).ring
@@ -804,35 +805,35 @@ def test_a_self_declared_holder_counts_only_after_a_challenge_and_the_known_hold
         one.machine.on_frame(world.now, node, frames.encode_receipts_notice((receipt_of(two, chunk, holder=node),)))
         assert custody(one, chunk).ring == ring
         assert len(custody(one, chunk).holders) < MEMBERS_MAX
-    for node in outside:  # nor by the word of a member without end
+    for node in outside:  # also bounded when a member forwards the receipts
         one.machine.on_frame(world.now, two.node, frames.encode_receipts_notice((receipt_of(two, chunk, holder=node),)))
         assert len(custody(one, chunk).holders) < MEMBERS_MAX
 
 
-# Registries that differ.
+# Differing registries.
 
 
 def registry_of(numbers: range) -> tuple[Registrant, ...]:
     return tuple(sorted(Registrant(node_id(number), b"entity %d" % number, 1 << 40) for number in numbers))
 
 
-def test_honest_nodes_an_era_apart_blame_nobody_and_every_chunk_stays_at_three() -> None:
+def test_nodes_an_era_apart_reject_nothing_and_keep_three_replicas() -> None:
     world = World(24, limits=replace(FAST, ranks_max=5))
     before, after = registry_of(range(16)), registry_of(range(6, 24))
     for site in world.sites.values():
         for era in (4, 5):
             site.machine.on_registry(world.now, era, before)
     world.strike()
-    world.run(7.9)  # into the last HOUR of ERA 5
+    world.run(7.9)  # into the last epoch of era 5
     chunks = [world.place(node_id(number), DATA + bytes([number]), 1) for number in range(6)]
     world.run(0.1)
     sites = list(world.sites.values())
     for site in sites[::2]:
         site.machine.on_registry(world.now, 6, after)
-    for number in range(6, 12):  # some placed by those who know of the change, some by those who do not
+    for number in range(6, 12):  # only some of these owners know the new registry
         chunks.append(world.place(node_id(number), DATA + bytes([number]), 1))
     world.run(20)
-    for number in range(6):  # who is not registered any more leaves; and its chunks have no owner left
+    for number in range(6):  # deregistered nodes leave, and their chunks lose their owner
         world.kill(node_id(number))
     world.run(20)
     for site in sites[1::2]:
@@ -846,13 +847,13 @@ def test_honest_nodes_an_era_apart_blame_nobody_and_every_chunk_stays_at_three()
     assert facts(world, Repaired)
 
 
-def test_a_receipt_of_an_era_whose_registry_is_not_known_yet_counts_once_it_is_known_and_a_challenge_passed() -> None:
+def test_receipt_of_unknown_era_counts_only_after_registry_and_challenge() -> None:
     world, chunk, one, two, _ = fresh()
     outside = [node for node in world.sites if node not in {*world.holders(chunk), OWNER}]
     placed, stray = outside[0], outside[1]
     world.now = type(world.now)(1007 * HOUR_MS)
     one.machine.on_seed(world.now, 1007, seed_of(1007))
-    one.machine._register._registries = {}  # so that nothing is known of either
+    one.machine._register._registries = {}  # neither era is known
     ahead = {"since": 1008 * 30, "until": (1008 + 192) * 30}
     for node in (placed, stray):
         one.machine.on_frame(
@@ -862,21 +863,22 @@ def test_a_receipt_of_an_era_whose_registry_is_not_known_yet_counts_once_it_is_k
         assert node not in custody(one, chunk).ring
     registry = tuple(each for each in world.registry if each.node != stray)
     one.machine.on_registry(world.now, 5, registry)
-    assert {placed, stray} <= custody(one, chunk).holders.keys()  # the receipts' own ERA may yet have placed them
+    # the registry of the receipts' own era may still select them
+    assert {placed, stray} <= custody(one, chunk).holders.keys()
     one.machine.on_registry(world.now, 6, registry)
     assert stray not in custody(one, chunk).holders
     assert custody(one, chunk).holders[placed].judged
     assert not custody(one, chunk).holders[placed].live
 
 
-def test_a_receipt_by_one_who_was_not_placed_does_not_count_whoever_tells_it() -> None:
+def test_receipt_of_unselected_node_is_ignored_from_any_sender() -> None:
     _, chunk, one, two, _ = fresh()
     stranger = node_id(77)
     for teller in (stranger, two.node, OWNER):
         assert "not placed" in passed_over(one, teller, receipt_of(two, chunk, holder=stranger))
 
 
-def test_receipts_that_do_not_count_use_up_the_frames_of_whoever_tells_them() -> None:
+def test_ignored_receipts_consume_senders_frame_quota() -> None:
     world, chunk, one, two, _ = fresh()
     signed = receipt_of(two, chunk, holder=node_id(77))
     limit = FAST.frames_peer_max
@@ -893,7 +895,7 @@ def test_receipts_that_do_not_count_use_up_the_frames_of_whoever_tells_them() ->
 
 
 @given(st.permutations(range(8)), st.lists(st.sets(st.integers(0, 40), min_size=1), min_size=8, max_size=8), st.data())
-def test_whoever_knows_a_receipts_era_and_the_one_before_judges_it_alike(
+def test_receipt_validity_depends_only_on_its_era_and_the_previous_one(
     entered: list[int], members: list[set[int]], data: st.DataObject
 ) -> None:
     limits = replace(FAST, ranks_max=3)
@@ -925,7 +927,7 @@ def test_whoever_knows_a_receipts_era_and_the_one_before_judges_it_alike(
 def offer_of(
     number: int, *, owner: NodeId = OWNER, size: int = 1000, opened: int = NOW, seed: int | None = None, j: int = 0
 ) -> ReplicaOffer:
-    """An offer by an owner that has nothing but its word."""
+    """Return an owner's offer for a chunk that has no data behind it."""
     world = World(1)
     site = Site(world, 0)
     site.node = owner
@@ -958,7 +960,7 @@ def reply_to(site: Site, offer: ReplicaOffer, peer: NodeId = OWNER, exchange: in
     return spoken.answer
 
 
-def test_an_offer_is_accepted_durably_and_fetched_from_whom_it_came() -> None:
+def test_accepted_offer_is_persisted_and_fetched_from_sender() -> None:
     site = candidate()
     offer = offer_of(1)
     chunk, now = Digest(blake3(b"offered\0\0\0\1").digest()), site.world.now
@@ -979,7 +981,7 @@ def test_an_offer_is_accepted_durably_and_fetched_from_whom_it_came() -> None:
     assert site.machine._taking._bytes == 0
 
 
-def test_a_transfer_that_takes_too_long_is_given_up_and_what_comes_late_is_discarded() -> None:
+def test_slow_transfer_times_out_and_late_data_is_discarded() -> None:
     site = candidate()
     assert reply_to(site, offer_of(1)) is OfferAnswer.YES
     late = type(site.world.now)(site.world.now + FAST.transfer_ms)
@@ -991,7 +993,7 @@ def test_a_transfer_that_takes_too_long_is_given_up_and_what_comes_late_is_disca
     assert site.machine._custodies == {}
 
 
-def test_offers_beyond_a_quota_or_more_at_once_than_agreed_are_refused_with_the_reason() -> None:
+def test_offers_over_quota_or_concurrency_limit_are_refused_with_reason() -> None:
     assert reply_to(candidate(quota_bytes=999), offer_of(1)) is OfferAnswer.FULL
     site = candidate(quota_bytes=2500)
     answers = [reply_to(site, offer_of(number)) for number in range(4)]
@@ -1008,7 +1010,7 @@ def test_offers_beyond_a_quota_or_more_at_once_than_agreed_are_refused_with_the_
     assert answers == [OfferAnswer.YES, OfferAnswer.YES, OfferAnswer.BUSY]
 
 
-def test_who_is_not_placed_or_of_the_owners_entity_or_knows_no_seed_refuses() -> None:
+def test_unselected_node_or_node_of_owners_entity_refuses_offer() -> None:
     site = candidate(ranks_max=1)
     answers = {reply_to(site, offer_of(number, size=number + 1)) for number in range(9)}
     assert OfferAnswer.NOT_PLACED in answers
@@ -1016,7 +1018,7 @@ def test_who_is_not_placed_or_of_the_owners_entity_or_knows_no_seed_refuses() ->
     assert reply_to(world.sites[node_id(3)], offer_of(1)) is OfferAnswer.SAME_ENTITY
 
 
-def test_an_offer_that_is_not_its_owners_is_rejected_and_not_answered() -> None:
+def test_offer_not_authorised_by_owner_is_rejected_without_reply() -> None:
     site = candidate()
     good = offer_of(1)
     assert "invalid signature" in refused(site, OWNER, frames.offer(good._replace(signature=bytes(64))), -1)
@@ -1028,7 +1030,7 @@ def test_an_offer_that_is_not_its_owners_is_rejected_and_not_answered() -> None:
     refused(site, OWNER, frames.offer(good._replace(holders=(forged,))), -1)
 
 
-def test_the_receipts_in_an_offer_are_checked_one_by_one() -> None:
+def test_each_receipt_in_offer_is_validated() -> None:
     world, chunk, one, two, _ = fresh()
     new = next(site for node, site in world.sites.items() if node not in {*world.holders(chunk), OWNER})
     known = custody(one, chunk)
@@ -1049,7 +1051,7 @@ def test_the_receipts_in_an_offer_are_checked_one_by_one() -> None:
     )
 
 
-def test_a_holder_that_is_offered_its_chunk_again_repeats_its_receipt() -> None:
+def test_repeated_offer_gets_existing_receipt() -> None:
     world, chunk, one, *_ = fresh()
     known = custody(one, chunk)
     assert known.signed is not None
@@ -1060,7 +1062,7 @@ def test_a_holder_that_is_offered_its_chunk_again_repeats_its_receipt() -> None:
     ]
 
 
-def test_a_placement_goes_to_the_next_in_order_on_refusal_failure_and_silence() -> None:
+def test_placement_tries_next_candidate_on_refusal_failure_or_timeout() -> None:
     world = World(12)
     world.strike()
     site, chunk = world.sites[OWNER], Digest(b"c" * 32)
@@ -1099,7 +1101,7 @@ def test_a_placement_goes_to_the_next_in_order_on_refusal_failure_and_silence() 
     assert len({send.peer for send in resent}) == len(resent) == 3
 
 
-def test_news_of_a_missing_holder_is_heard_from_its_fellows_only_and_not_against_our_own_eyes() -> None:
+def test_missing_node_report_needs_live_sender_and_yields_to_own_checks() -> None:
     world, chunk, one, two, three = fresh()
     owner = world.sites[OWNER]
     stranger = next(node for node in world.sites if node not in {*world.holders(chunk), OWNER})
@@ -1116,7 +1118,7 @@ def test_news_of_a_missing_holder_is_heard_from_its_fellows_only_and_not_against
 # Floods, pacing, caps.
 
 
-def test_a_flood_is_rejected_once_the_hour_is_used_up_and_nothing_grows() -> None:
+def test_flood_is_rejected_after_epoch_quota_without_state_growth() -> None:
     site = candidate(frames_peer_max=50)
     peer = node_id(9)
     sizes = []
@@ -1136,7 +1138,7 @@ def test_a_flood_is_rejected_once_the_hour_is_used_up_and_nothing_grows() -> Non
     assert site.machine.on_frame(site.world.now, peer, frames.encode_released(Digest(bytes(32)))) == []
 
 
-def test_peers_without_number_are_counted_up_to_a_bound() -> None:
+def test_number_of_tracked_peers_is_bounded() -> None:
     site = candidate(peers_max=10)
     frame = frames.encode_released(Digest(bytes(32)))
     answers = [site.machine.on_frame(site.world.now, node_id(number), frame) for number in range(100)]
@@ -1145,7 +1147,7 @@ def test_peers_without_number_are_counted_up_to_a_bound() -> None:
     assert len(site.machine._frames) == 10
 
 
-def test_challenges_by_one_peer_are_bounded_in_an_hour() -> None:
+def test_challenges_per_peer_and_epoch_are_bounded() -> None:
     site = candidate(items_peer_max=64)
     many = [(Digest(bytes([number]) * 32), Digest(bytes(32))) for number in range(64)]
     assert len(site.machine.on_frame(site.world.now, OWNER, frames.encode_challenge(1000, NONCE, many))) == 64
@@ -1178,7 +1180,7 @@ def test_large_replicas_are_challenged_a_few_at_a_time_and_read_in_parts() -> No
     assert world.rejections() == []
 
 
-def test_a_large_replica_that_is_gone_is_let_go_once_though_each_part_of_its_challenge_finds_it_missing() -> None:
+def test_missing_large_replica_is_released_only_once() -> None:
     world = World(12, limits=FAST, seed=3)
     world.strike()
     chunk = world.place(OWNER, blake3(b"big").digest(length=40 * SEGMENT), 0)
@@ -1191,7 +1193,7 @@ def test_a_large_replica_that_is_gone_is_let_go_once_though_each_part_of_its_cha
     assert [fact.old for fact in facts(world, Repaired)] == [unlucky]
 
 
-def test_every_kind_of_frame_is_read_as_it_was_written() -> None:
+def test_every_frame_kind_round_trips() -> None:
     digest = Digest(b"d" * 32)
     signed = SignedReceipt(b"packed", b"s" * 64)
     segment = Segment(3, b"data", (b"p" * 32,) * 11)
@@ -1217,7 +1219,9 @@ def test_every_kind_of_frame_is_read_as_it_was_written() -> None:
 @given(
     st.integers(0, (1 << 64) - 1), st.integers(1, 64), st.integers(1, 32), st.integers(0, 12), st.binary(max_size=300)
 )
-def test_what_is_spelled_by_hand_is_canonical(hour: int, count: int, segments: int, siblings: int, data: bytes) -> None:
+def test_manual_encoders_match_canonical_encoding(
+    hour: int, count: int, segments: int, siblings: int, data: bytes
+) -> None:
     chunks = [Digest(bytes([number]) * 32) for number in range(count)]
     asked = [(chunk, Digest(bytes(32))) for chunk in chunks]
     assert frames.encode_challenge(hour, NONCE, asked) == encode([1, 9, hour, NONCE, list(asked)])
@@ -1272,7 +1276,7 @@ def test_what_is_spelled_by_hand_is_canonical(hour: int, count: int, segments: i
         [1, 6, 0, [bytes(32)]],
     ],
 )
-def test_a_frame_that_breaks_a_cap_is_rejected(value: Any) -> None:
+def test_frame_exceeding_a_limit_is_rejected(value: Any) -> None:
     refused(candidate(), OWNER, encode(value))
 
 
@@ -1281,7 +1285,7 @@ def test_an_oversized_frame_is_not_decoded() -> None:
 
 
 def seen(chunk: Digest) -> list[bytes]:
-    """Frames such as go between the members of the settled world."""
+    """Return sample frames as exchanged by the members of the settled simulation."""
     held = SETTLED.holders(chunk)
     known = custody(SETTLED.sites[min(held)], chunk)
     assert known.signed is not None
@@ -1301,7 +1305,7 @@ def seen(chunk: Digest) -> list[bytes]:
 
 @settings(max_examples=examples(300))
 @given(st.data())
-def test_of_random_and_mutated_frames_none_raises_and_the_rejected_change_nothing(data: st.DataObject) -> None:
+def test_fuzzed_frames_never_raise_and_rejected_ones_change_nothing(data: st.DataObject) -> None:
     site = data.draw(st.sampled_from([SETTLED.sites[node_id(number)] for number in range(12)]))
     peer = data.draw(st.sampled_from([*list(SETTLED.sites), node_id(500)]))
     frame = bytearray(data.draw(st.sampled_from(seen(CHUNK)) | st.binary(max_size=60)))
@@ -1311,7 +1315,7 @@ def test_of_random_and_mutated_frames_none_raises_and_the_rejected_change_nothin
             frame[at] = data.draw(st.integers(0, 255))
     exchange = data.draw(st.sampled_from([0, 1, -1]))
     rows = dict(site.rows)
-    machine = site.boot()  # a machine of its own, so that no example depends on another
+    machine = site.boot()  # a fresh state machine keeps the examples independent
     machine.start(SETTLED.now)
     machine.on_registry(SETTLED.now, 5, SETTLED.registry)
     machine.on_seed(SETTLED.now, SETTLED.now // HOUR_MS, seed_of(SETTLED.now // HOUR_MS))
@@ -1323,19 +1327,19 @@ def test_of_random_and_mutated_frames_none_raises_and_the_rejected_change_nothin
     assert rows == site.rows
 
 
-def test_a_command_that_is_none_of_ours_is_a_mistake_of_the_hosts() -> None:
+def test_foreign_command_raises_type_error() -> None:
     with pytest.raises(TypeError, match="not a replication command"):
         candidate().machine.on_command(candidate().world.now, 1, "place")
 
 
-def test_placing_a_chunk_twice_answers_the_first_call_and_goes_on() -> None:
+def test_placing_chunk_again_finishes_second_call_too() -> None:
     world, _chunk = settled()
     world.place(OWNER, DATA, 8)
     assert [one.call for one in world.sites[OWNER].finished] == [7, 8]
     assert type(world.sites[OWNER].finished[1].result) is Placed
 
 
-def test_the_same_seed_gives_the_same_world() -> None:
+def test_run_is_determined_by_seed() -> None:
     def digest() -> str:
         world, chunk = settled(hours=10)
         world.kill(min(world.holders(chunk)))

@@ -20,7 +20,7 @@ LATER = Millis(START + LIMITS.fresh_ms)
 
 
 def far_nodes(count: int) -> list[NodeId]:
-    """Nodes that all lie in the farthest bucket, seen from ME."""
+    """Return nodes that all fall into ME's farthest bucket."""
     side = place(ME) >> 255
     found: list[NodeId] = []
     number = 0
@@ -46,14 +46,14 @@ def full_table(limits: RoutingLimits = LIMITS) -> Table:
     return table
 
 
-def test_a_place_is_the_sha256_of_libp2ps_peer_id() -> None:
+def test_position_is_sha256_of_libp2p_peer_id() -> None:
     peer = bytes.fromhex("002408011220") + FAR[0]
     assert place(FAR[0]).to_bytes(32, "big") == sha256(peer).digest()
     assert point(peer) == place(FAR[0])
 
 
 @given(st.integers(0, 2**32), st.integers(1, 300), st.integers(1, 40), st.binary(min_size=32, max_size=32))
-def test_closest_is_exactly_what_sorting_all_contacts_gives(seed: int, size: int, k: int, target: bytes) -> None:
+def test_closest_matches_sorting_all_contacts(seed: int, size: int, k: int, target: bytes) -> None:
     table = Table(ME, LIMITS)
     nodes = nodes_of(random.Random(seed), size)
     for node in nodes:
@@ -65,12 +65,10 @@ def test_closest_is_exactly_what_sorting_all_contacts_gives(seed: int, size: int
 
 
 @given(st.integers(0, 2**32), st.integers(1, 200), st.binary(min_size=32, max_size=32), st.integers(0, 256))
-def test_closest_agrees_with_the_heap_and_is_never_farther_than_the_walk_of_the_kademlia_package(
+def test_closest_matches_kademlia_heap_and_is_no_worse_than_its_walk(
     seed: int, size: int, random_bits: bytes, far: int
 ) -> None:
-    """Its walk is not exact, and may end before it has k (next test): what it names are contacts, none nearer than
-    ours.
-    """
+    """The package's walk is inexact and may return fewer than k contacts (see the next test), none nearer than ours."""
     table = Table(ME, LIMITS)
     for node in nodes_of(random.Random(seed), size):
         table.on_response(START, node)
@@ -85,8 +83,8 @@ def test_closest_agrees_with_the_heap_and_is_never_farther_than_the_walk_of_the_
     assert all(near <= their ^ goal for near, their in zip(ours, walked, strict=False))
 
 
-def test_the_walk_of_the_kademlia_package_ends_early_at_the_upper_end() -> None:
-    """It looks left once and then, as there is nothing on the right, no farther: 21 of the 41 contacts that it has."""
+def test_kademlia_package_walk_ends_early_at_upper_end() -> None:
+    """The walk looks left once and stops because nothing is on the right, returning 21 of its 41 contacts."""
     me, target = 2**256 - 1, 2**256 - 2
     lower = [2**255 - 1 - number for number in range(20)]
     upper = [2**255 + number for number in range(20)]
@@ -96,8 +94,8 @@ def test_the_walk_of_the_kademlia_package_ends_early_at_the_upper_end() -> None:
 
 
 @pytest.mark.component
-def test_of_the_same_contacts_the_kademlia_package_names_fewer_of_the_nearest_than_we_do() -> None:
-    """Targets near the node that is asked, where a look-up ends. Measured: 82 % in the mean, 35 % at the worst; ours is
+def test_kademlia_package_returns_fewer_of_the_nearest_contacts() -> None:
+    """Uses targets near the queried node, where a lookup ends. Measured recall: 82 % mean, 35 % worst; ours is
     exact.
     """
     rng = random.Random(1)
@@ -118,7 +116,7 @@ def test_of_the_same_contacts_the_kademlia_package_names_fewer_of_the_nearest_th
 
 
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 39)), max_size=150))
-def test_one_bucket_keeps_and_replaces_as_that_of_the_kademlia_package_does(steps: list[tuple[bool, int]]) -> None:
+def test_bucket_replacement_matches_kademlia_package(steps: list[tuple[bool, int]]) -> None:
     table = Table(ME, RoutingLimits(bucket=4, spare=20, introduced=4, strikes=1))
     theirs = KBucket(0, 2**256, 4, 5)
     for is_seen, choice in steps:
@@ -133,16 +131,16 @@ def test_one_bucket_keeps_and_replaces_as_that_of_the_kademlia_package_does(step
         assert {place(node) for node in everybody(table)} == {node.long_id for node in theirs.get_nodes()}
 
 
-def test_a_full_buckets_head_is_pinged_once_when_it_was_not_heard_of_for_long() -> None:
+def test_stale_head_of_full_bucket_is_pinged_once() -> None:
     table = full_table()
-    assert table.on_response(START, FAR[20]) is None  # everybody is fresh
-    assert table.on_response(LATER, FAR[0]) is None  # so that the second is the least recently seen
+    assert table.on_response(START, FAR[20]) is None  # all contacts are fresh
+    assert table.on_response(LATER, FAR[0]) is None  # makes the second contact the least recently seen
     assert table.on_response(LATER, FAR[21]) == FAR[1]
     assert table.on_response(LATER, FAR[22]) is None
     assert FAR[21] not in table
 
 
-def test_a_head_that_answers_its_ping_stays_and_the_newcomer_waits() -> None:
+def test_head_that_answers_ping_stays_and_new_node_waits() -> None:
     table = full_table()
     head = table.on_response(LATER, FAR[20])
     assert head == FAR[0]
@@ -151,7 +149,7 @@ def test_a_head_that_answers_its_ping_stays_and_the_newcomer_waits() -> None:
     assert table.on_response(LATER, FAR[21]) == FAR[1]  # the next least recently seen
 
 
-def test_a_head_that_fails_makes_room_for_the_latest_newcomer() -> None:
+def test_failed_head_is_replaced_by_newest_spare() -> None:
     table = full_table()
     assert table.on_response(LATER, FAR[20]) == FAR[0]
     table.on_response(LATER, FAR[21])
@@ -159,13 +157,13 @@ def test_a_head_that_fails_makes_room_for_the_latest_newcomer() -> None:
     assert FAR[0] not in table
     assert FAR[21] in table
     assert FAR[20] not in table
-    table.on_failure(FAR[20])  # a spare that fails waits no more
+    table.on_failure(FAR[20])  # a spare that fails is dropped
     for _ in range(LIMITS.strikes):
         table.on_failure(FAR[1])
     assert len(table) == 19
 
 
-def test_a_contact_that_nobody_pinged_is_forgotten_only_after_three_failures_in_a_row() -> None:
+def test_unpinged_contact_is_evicted_after_three_consecutive_failures() -> None:
     table = full_table()
     table.on_failure(FAR[5])
     table.on_failure(FAR[5])
@@ -177,7 +175,7 @@ def test_a_contact_that_nobody_pinged_is_forgotten_only_after_three_failures_in_
     assert FAR[5] not in table
 
 
-def test_a_failure_that_nobody_is_to_blame_for_costs_no_place_and_lets_the_head_be_pinged_again() -> None:
+def test_unblamed_failure_keeps_head_and_allows_another_ping() -> None:
     table = full_table()
     assert table.on_response(LATER, FAR[20]) == FAR[0]
     for _ in range(10):
@@ -186,31 +184,31 @@ def test_a_failure_that_nobody_is_to_blame_for_costs_no_place_and_lets_the_head_
     assert table.on_response(LATER, FAR[21]) == FAR[0]
 
 
-def test_an_empty_bucket_is_walked_no_more() -> None:
+def test_empty_bucket_is_skipped() -> None:
     table = Table(ME, RoutingLimits(strikes=1))
     table.on_response(START, FAR[0])
     table.on_failure(FAR[0])
     assert (everybody(table), table.stale(START)) == ([], [])
 
 
-def test_one_introducer_fills_half_of_a_bucket_and_no_more() -> None:
+def test_one_introducer_fills_at_most_half_a_bucket() -> None:
     liar, other = FAR[100], FAR[101]
     table = Table(ME, LIMITS)
     for node in FAR[:30]:
         table.on_response(START, node, liar)
     assert everybody(table) == sorted(FAR[:10], key=place)
-    table.on_response(START, FAR[10], other)  # met through another
-    table.on_response(START, FAR[11])  # comes by itself
+    table.on_response(START, FAR[10], other)  # introduced by another peer
+    table.on_response(START, FAR[11])  # no introducer
     assert {FAR[10], FAR[11]} <= set(everybody(table))
     for node in FAR[40:48]:
         table.on_response(START, node)
     assert len(table) == 20
     for _ in range(LIMITS.strikes):
         table.on_failure(FAR[40])
-    assert len(table) == 19  # the spares all came through the liar
+    assert len(table) == 19  # all spares came from the same introducer
 
 
-def test_a_flood_of_contacts_is_bounded() -> None:
+def test_contact_flood_is_bounded() -> None:
     table = Table(ME, RoutingLimits(bucket=3, spare=2))
     strangers = nodes_of(random.Random(1), 5_000)
     for node in strangers:
@@ -220,14 +218,14 @@ def test_a_flood_of_contacts_is_bounded() -> None:
     assert len(table._nodes) == len(table._heard) == len(table)
 
 
-def test_we_are_never_a_contact_of_our_own() -> None:
+def test_own_node_is_never_a_contact() -> None:
     table = Table(ME, LIMITS)
     assert table.on_response(START, ME) is None
     assert not table.has_room(ME)
     assert len(table) == 0
 
 
-def test_buckets_without_a_look_up_for_four_hours_are_stale_down_to_the_nearest_contact() -> None:
+def test_buckets_down_to_nearest_contact_are_stale_after_four_hours() -> None:
     table = Table(ME, LIMITS)
     nodes = nodes_of(random.Random(2), 40)
     for node in nodes:
@@ -239,21 +237,21 @@ def test_buckets_without_a_look_up_for_four_hours_are_stale_down_to_the_nearest_
     assert table.stale(Millis(START + 14_400_000)) == list(range(256, nearest - 1, -1))
 
 
-def test_a_contact_ground_close_to_us_does_not_make_refreshes_dear() -> None:
+def test_contact_with_ground_nearby_id_does_not_inflate_refreshes() -> None:
     table = Table(ME, LIMITS)
     table._filled = 1  # a contact in the nearest of all buckets
     assert table.stale(START) == list(range(256, 246, -1))
 
 
 @pytest.mark.parametrize("index", [256, 255, 250, 247])
-def test_a_made_up_node_lies_in_the_bucket_that_it_is_to_refresh(index: int) -> None:
+def test_random_refresh_target_falls_into_its_bucket(index: int) -> None:
     found = Table(ME, LIMITS).random_node_in(index, random.Random(3))
     assert found is not None
     assert (place(found) ^ place(ME)).bit_length() == index
     assert found == Table(ME, LIMITS).random_node_in(index, random.Random(3))
 
 
-def test_strangers_are_pinged_once_within_bounds_and_left_alone_when_silent() -> None:
+def test_unknown_peer_pings_are_bounded_and_skip_silent_peers() -> None:
     strangers = UnknownPeers(Table(ME, LIMITS), RoutingLimits(pinged=2, silent=2))
     one, two, three, four = FAR[:4]
     assert [strangers.is_worth_a_ping(START, node) for node in (one, one, two, three)] == [True, False, True, False]
@@ -268,7 +266,7 @@ def test_strangers_are_pinged_once_within_bounds_and_left_alone_when_silent() ->
     assert strangers.is_worth_a_ping(Millis(START + 600_000), two)
 
 
-def test_a_stranger_is_worth_a_ping_only_while_there_is_room_to_wait() -> None:
+def test_unknown_peer_is_pinged_only_if_a_spare_slot_is_free() -> None:
     limits = RoutingLimits(bucket=2, spare=1)
     table = full_table(limits)
     assert not table.has_room(FAR[0])

@@ -1,4 +1,4 @@
-"""The books of the gossip router as laws: who can be graylisted and who cannot, and how long a block lasts."""
+"""Properties of gossip peer scoring: which peers can be graylisted and how long a ban lasts."""
 
 from collections.abc import Sequence
 
@@ -16,7 +16,7 @@ DAY = 86_400_000
 
 
 def worst_stretch(kept: Sequence[bool]) -> int:
-    """By how much broken promises exceed kept ones in the worst stretch."""
+    """Return the largest excess of broken over kept promises in any consecutive run."""
     worst = run = 0
     for each in kept:
         run = max(0, run + (-1 if each else 1))
@@ -25,7 +25,7 @@ def worst_stretch(kept: Sequence[bool]) -> int:
 
 
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 100_000)), max_size=80))
-def test_a_peer_that_in_no_stretch_breaks_9_promises_more_than_it_keeps_is_never_graylisted(
+def test_peer_with_excess_of_under_9_broken_promises_is_never_graylisted(
     promises: list[tuple[bool, int]],
 ) -> None:
     scores, now = Scores(LIMITS), START
@@ -41,7 +41,7 @@ def test_a_peer_that_in_no_stretch_breaks_9_promises_more_than_it_keeps_is_never
 
 
 @pytest.mark.parametrize("pause", [0, 10_000, 30_000])
-def test_who_breaks_every_promise_is_graylisted_however_slowly(pause: int) -> None:
+def test_peer_breaking_every_promise_is_graylisted_at_any_pace(pause: int) -> None:
     scores, now = Scores(LIMITS), START
     scores.enter(now, PEER)
     broken = 0
@@ -53,8 +53,8 @@ def test_who_breaks_every_promise_is_graylisted_however_slowly(pause: int) -> No
 
 
 @given(st.lists(st.sampled_from(["invalid", "on_offence", "on_promise_kept", "brought", "leave", "wait"]), max_size=60))
-def test_merit_never_hides_three_invalid_messages_and_leaving_never_helps(steps: list[str]) -> None:
-    """Whatever else a peer does, within five minutes of three invalid messages it is worth no gossip."""
+def test_merit_never_offsets_three_invalid_messages_and_leaving_never_helps(steps: list[str]) -> None:
+    """For five minutes after three invalid messages, a peer stays below the gossip threshold whatever else it does."""
     scores, now = Scores(LIMITS), START
     scores.enter(now, PEER)
     last: list[Millis] = []
@@ -78,12 +78,12 @@ def test_merit_never_hides_three_invalid_messages_and_leaving_never_helps(steps:
             assert not scores.ok(now, PEER, LIMITS.gossip)
 
 
-def test_a_block_doubles_with_every_repetition_up_to_a_day_and_is_forgotten_a_day_after_its_end() -> None:
+def test_ban_doubles_up_to_a_day_and_resets_a_day_after_expiry() -> None:
     blocklist, now, lasted = Blocklist(BlockLimits()), START, []
     for _ in range(10):
         until = blocklist.block(now, PEER)
         lasted.append((until - now) // 60_000)
-        assert blocklist.block(Millis(now + 1), PEER) == until  # what was on its way is no repetition
+        assert blocklist.block(Millis(now + 1), PEER) == until  # frames already in flight are not a repeat offence
         assert blocklist.refuses(Millis(until - 1), PEER)
         assert not blocklist.refuses(until, PEER)
         now = until
@@ -93,7 +93,7 @@ def test_a_block_doubles_with_every_repetition_up_to_a_day_and_is_forgotten_a_da
 
 
 @given(st.lists(st.tuples(st.integers(0, 30), st.integers(0, 2 * DAY)), max_size=100))
-def test_a_blocklist_is_bounded_and_a_block_lasts_between_its_first_and_its_longest(
+def test_blocklist_size_and_ban_duration_are_bounded(
     steps: list[tuple[int, int]],
 ) -> None:
     limits = BlockLimits(peers_max=8)

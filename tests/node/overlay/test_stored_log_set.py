@@ -1,4 +1,4 @@
-"""Index logs on disk: the same as in memory, for any number of owners, with few of them loaded."""
+"""Index logs on disk behave like those in memory for any number of owners, with only a few loaded at a time."""
 
 import random
 
@@ -29,7 +29,7 @@ def owners_entry(number):
     return sign_entry(LogEntry(NodeId(keys.public), INDEX, 0, 0, 0, 0, 0, bytes(32), LATER, b"index"), keys, NETWORK)
 
 
-def test_stored_logs_equal_those_in_memory_also_after_a_restart_and_an_expiry(monkeypatch):
+def test_stored_logs_match_in_memory_logs_after_restart_and_expiry(monkeypatch):
     monkeypatch.setattr(stored_log_set, "CACHED", 1)
     rng, rows = random.Random(1), TransientRows("logs")
     stored, in_memory = make_logs(rows=rows), make_logs()
@@ -44,7 +44,7 @@ def test_stored_logs_equal_those_in_memory_also_after_a_restart_and_an_expiry(mo
     assert len(stored.index.authors) == 2
 
 
-def test_the_number_of_owners_is_bounded_by_the_disk():
+def test_number_of_owners_is_bounded_by_disk_space():
     entries = [owners_entry(number) for number in range(600)]
     roomy = make_logs(rows=TransientRows("logs"), limits=LogsLimits(index_bytes=0))
     give_all(roomy, entries, NOW)
@@ -55,7 +55,7 @@ def test_the_number_of_owners_is_bounded_by_the_disk():
     assert len(small.index.authors) == 300
 
 
-def test_a_machine_reads_its_own_writes_whether_or_not_they_are_committed():
+def test_staged_rows_are_readable_before_and_after_commit():
     async def check():
         rng, staged, model = random.Random(2), StagedRows(MemoryStore()), TransientRows("t")
         waiting: list[Persist] = []

@@ -1,6 +1,4 @@
-"""More chunks than a node watches at once: all are placed, renewed, repaired and handed on, with few of them in
-memory.
-"""
+"""More chunks than a node watches at once: all are placed, renewed, repaired and handed over, with few in memory."""
 
 from dataclasses import replace
 
@@ -35,7 +33,7 @@ def filled(size):
 
 
 def run(world, hours):
-    """As a daemon does, give each era its registry."""
+    """Run for some hours, supplying each era's registry as the daemon does."""
     for _ in range(hours):
         for site in world.sites.values():
             world.step(site, "on_registry", world.now // SMALL.hour_ms // SMALL.era_hours, world.registry)
@@ -51,7 +49,7 @@ def counted(world, chunks):
 
 
 def assert_consistent(world):
-    """The derived rows are what a recount gives."""
+    """Assert that the derived rows match a rebuild."""
     for site in world.sites.values():
         rows = site.machine._custodies.rows
         fresh = TransientRows("replicas", site.rows.items())
@@ -60,7 +58,7 @@ def assert_consistent(world):
             assert list(walk(rows, HOLDINGS, (kind,))) == list(walk(fresh, HOLDINGS, (kind,)))
 
 
-def test_a_backlog_larger_than_memory_is_placed_and_then_costs_a_bounded_sample():
+def test_backlog_larger_than_memory_is_placed_then_sampled_within_bounds():
     world, chunks = filled(5)
     assert copies(world, chunks) == counted(world, chunks) == {3}
     run(world, 12)
@@ -74,7 +72,7 @@ def test_a_backlog_larger_than_memory_is_placed_and_then_costs_a_bounded_sample(
     assert_consistent(world)
 
 
-def test_every_chunk_has_its_turn_and_every_receipt_is_renewed():
+def test_every_chunk_is_challenged_and_every_receipt_is_renewed():
     world, chunks = filled(4)
     run(world, CHUNKS + 20)
     assert {fact.chunk for fact in world.sites[OWNER].facts_of(Challenged) if fact.passed} == set(chunks)
@@ -85,7 +83,7 @@ def test_every_chunk_has_its_turn_and_every_receipt_is_renewed():
 
 
 @pytest.mark.parametrize("owner_is_online", [True, False])
-def test_a_holder_that_fails_its_samples_is_replaced_for_all_its_chunks(owner_is_online):
+def test_node_that_fails_samples_is_replaced_for_all_its_chunks(owner_is_online):
     world, chunks = filled(6)
     world.kill(min(world.holders(chunks[0])))
     if not owner_is_online:
@@ -95,7 +93,7 @@ def test_a_holder_that_fails_its_samples_is_replaced_for_all_its_chunks(owner_is
     assert_consistent(world)
 
 
-def test_a_holder_that_returns_counts_again_for_all_its_chunks():
+def test_returning_node_counts_again_for_all_its_chunks():
     world, chunks = filled(4)
     away = min(world.holders(chunks[0]))
     world.kill(away)
@@ -106,7 +104,7 @@ def test_a_holder_that_returns_counts_again_for_all_its_chunks():
     assert counted(world, chunks) == {3}
 
 
-def test_a_holder_that_lost_its_disk_is_filled_again():
+def test_node_that_lost_its_disk_is_refilled():
     world, chunks = filled(4)
     run(world, 12)
     site = world.sites[min(world.holders(chunks[0]))]
@@ -117,7 +115,7 @@ def test_a_holder_that_lost_its_disk_is_filled_again():
     assert copies(world, chunks) == {3}
 
 
-def test_a_holder_that_leaves_hands_on_more_than_it_can_watch():
+def test_leaving_node_hands_over_more_chunks_than_it_can_watch():
     world, chunks = filled(5)
     leaver = world.sites[min(world.holders(chunks[0]))]
     assert len(leaver.disk) > 2 * SMALL.watched_max
@@ -128,7 +126,7 @@ def test_a_holder_that_leaves_hands_on_more_than_it_can_watch():
     assert leaver.disk == {}
 
 
-def test_unwatched_chunks_are_withdrawn_without_a_trace_in_the_totals():
+def test_withdrawing_unwatched_chunks_clears_totals():
     world, chunks = filled(4)
     for chunk in chunks:
         world.step(world.sites[OWNER], "on_command", 1, WithdrawChunk(chunk))
@@ -138,7 +136,7 @@ def test_unwatched_chunks_are_withdrawn_without_a_trace_in_the_totals():
     assert_consistent(world)
 
 
-def test_a_restart_is_no_proof_that_the_other_holders_have_a_chunk():
+def test_restart_does_not_count_as_proof_of_other_replicas():
     world, chunk = settled()
     leaver = world.sites[min(world.holders(chunk))]
     world.step(leaver, "on_command", 0, KeepAtMost(0))

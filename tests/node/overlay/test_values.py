@@ -1,4 +1,4 @@
-"""What a node says of itself under a name of its own or in the directory: taken as it was signed, or not at all."""
+"""A node's signed named values and directory adverts are accepted only in their exact original form."""
 
 from dataclasses import replace
 from typing import Any
@@ -25,7 +25,7 @@ VERIFY = CachedVerify()
 JUDGE = validators(NO_NETWORK, VERIFY)["signed"]
 
 
-def test_a_value_counts_under_its_own_key_with_its_sequence_and_expiry() -> None:
+def test_valid_value_yields_its_sequence_and_expiry() -> None:
     assert JUDGE(KEY, DATA, NOW) == Freshness(7, VALUE.expiry)
 
 
@@ -49,7 +49,7 @@ WRONG = {
 
 
 @pytest.mark.parametrize(("key", "data"), WRONG.values(), ids=WRONG)
-def test_a_value_that_is_not_its_authors_own_of_that_name_does_not_count(key: bytes, data: bytes) -> None:
+def test_value_with_wrong_author_name_or_signature_is_rejected(key: bytes, data: bytes) -> None:
     values = Values(validators(NO_NETWORK, VERIFY), StoredLimits())
     assert JUDGE(key, data, NOW) is None
     assert values.validate(NOW, key, data) is None
@@ -58,13 +58,13 @@ def test_a_value_that_is_not_its_authors_own_of_that_name_does_not_count(key: by
 
 @settings(max_examples=examples(300))
 @given(at=st.integers(0, len(DATA) - 1), bit=st.integers(0, 7), more=st.binary(max_size=2))
-def test_no_mutation_of_a_value_counts(at: int, bit: int, more: bytes) -> None:
+def test_mutated_value_is_rejected(at: int, bit: int, more: bytes) -> None:
     assert JUDGE(KEY, DATA[:at] + bytes((DATA[at] ^ 1 << bit,)) + DATA[at + 1 :], NOW) is None
     assert JUDGE(KEY, DATA[:at] + more + DATA[at:], NOW) is None or not more
 
 
 @given(st.binary(max_size=200))
-def test_random_bytes_are_no_value_and_no_advert(data: bytes) -> None:
+def test_random_bytes_are_no_valid_value_or_noncanonical_advert(data: bytes) -> None:
     assert JUDGE(KEY, data, NOW) is None
     advert = read_advert(data)
     assert advert is None or write_advert(advert) == data
@@ -77,13 +77,13 @@ adverts = st.builds(
 
 
 @given(adverts)
-def test_an_advert_is_read_as_it_was_written(advert: Advert) -> None:
+def test_advert_round_trips(advert: Advert) -> None:
     assert read_advert(write_advert(advert)) == advert
 
 
 @settings(max_examples=examples(300))
 @given(adverts, st.integers(0, 1 << 16), st.binary(max_size=3))
-def test_a_damaged_advert_is_another_or_none(advert: Advert, at: int, more: bytes) -> None:
+def test_damaged_advert_is_rejected_unless_canonical(advert: Advert, at: int, more: bytes) -> None:
     body = write_advert(advert)
     at %= len(body)
     damaged = body[:at] + more + body[at + 1 :]
@@ -100,11 +100,11 @@ def test_a_damaged_advert_is_another_or_none(advert: Advert, at: int, more: byte
         {"program": "x" * 33},
     ],
 )
-def test_an_advert_beyond_its_bounds_is_not_written(change: dict[str, Any]) -> None:
+def test_advert_exceeding_limits_cannot_be_written(change: dict[str, Any]) -> None:
     with pytest.raises(MalformedError):
         write_advert(replace(ADVERT, **change))
 
 
-def test_who_offers_no_space_holds_nothing() -> None:
+def test_node_without_capacity_is_left_out_of_registry() -> None:
     listed = registry([(ME, ADVERT), (NodeId(OTHER.public), replace(ADVERT, capacity=0))])
     assert [(one.node, one.entity, one.capacity) for one in listed] == [(ME, ME, ADVERT.capacity)]

@@ -1,4 +1,4 @@
-"""libp2p's messages: js-libp2p's bytes, every cap, and no other exception than Malformed for any bytes."""
+"""libp2p wire messages: compatibility with js-libp2p, size limits, and only MalformedError for arbitrary bytes."""
 
 import contextlib
 from collections.abc import Callable
@@ -76,14 +76,14 @@ def varint(value: int) -> bytes:
 
 
 def field(number: int, content: bytes | int) -> bytes:
-    """One protobuf field, by hand."""
+    """Encode one protobuf field manually."""
     if isinstance(content, int):
         return varint(number << 3) + varint(content)
     return varint(number << 3 | 2) + varint(len(content)) + content
 
 
 @pytest.mark.parametrize("each", VECTORS["messages"], ids=lambda each: each["what"])
-def test_a_message_signed_here_is_byte_for_byte_the_one_js_libp2p_signs(each: dict[str, str]) -> None:
+def test_signed_message_is_byte_identical_to_js_libp2p(each: dict[str, str]) -> None:
     seqno, data = int(each["seqno"], 16), bytes.fromhex(each["data"])
     message = sign_message(ME, seqno, each["topic"], data, sign)
     assert message.raw.hex() == each["without_key"]
@@ -95,7 +95,7 @@ def test_a_message_signed_here_is_byte_for_byte_the_one_js_libp2p_signs(each: di
 
 
 @pytest.mark.parametrize("each", VECTORS["frames"], ids=lambda each: each["what"])
-def test_the_frames_of_js_gossipsub_are_understood(each: dict[str, Any]) -> None:
+def test_js_gossipsub_frames_are_decoded(each: dict[str, Any]) -> None:
     frame, expected = bytes.fromhex(each["frame"]), each["fields"]
     messages = [decode_message(bytes.fromhex(one["with_key"])) for one in VECTORS["messages"]]
     rpc = Rpc(
@@ -113,7 +113,7 @@ def test_the_frames_of_js_gossipsub_are_understood(each: dict[str, Any]) -> None
 
 
 @pytest.mark.parametrize("each", VECTORS["kad"], ids=lambda each: each["what"])
-def test_the_frames_of_js_kad_dht_are_understood(each: dict[str, Any]) -> None:
+def test_js_kad_dht_frames_are_decoded(each: dict[str, Any]) -> None:
     expected = each["fields"]
 
     def peers(name: str) -> tuple[KadPeer, ...]:
@@ -132,7 +132,7 @@ def test_the_frames_of_js_kad_dht_are_understood(each: dict[str, Any]) -> None:
     assert decode_kad(encode_kad(message)) == message
 
 
-def test_a_peer_id_holds_the_key_and_other_kinds_of_key_are_refused() -> None:
+def test_peer_id_embeds_key_and_other_key_types_are_rejected() -> None:
     assert peer_id(ME).hex() == VECTORS["peer_id"]
     assert public_key_pb(ME).hex() == VECTORS["public_key_pb"]
     assert node_id(peer_id(ME)) == ME
@@ -179,18 +179,18 @@ kads = st.builds(
 
 @given(rpcs)
 @example(Rpc(prune=(Prune("t", (), U64_MAX),)))
-def test_a_gossip_frame_decodes_to_what_was_encoded(rpc: Rpc) -> None:
+def test_gossip_frame_round_trips(rpc: Rpc) -> None:
     assert decode_rpc(encode_rpc(rpc)) == rpc
     assert decode_rpc(encode_publish(rpc.publish)) == Rpc(publish=rpc.publish)
 
 
 @given(kads)
-def test_a_dht_frame_decodes_to_what_was_encoded(message: KadMessage) -> None:
+def test_dht_frame_round_trips(message: KadMessage) -> None:
     assert decode_kad(encode_kad(message)) == message
 
 
 def mutated(samples: list[bytes]) -> st.SearchStrategy[bytes]:
-    """Cuts, splices and overwritten bytes of real frames."""
+    """Return a strategy that truncates, splices and overwrites real frames."""
 
     def damage(base: bytes, other: bytes, cut: int, edits: list[tuple[int, int]]) -> bytes:
         data = bytearray(base[: cut % (len(base) + 1)] + other if cut % 3 == 0 else base)
@@ -210,16 +210,16 @@ def only_malformed(decoder: Callable[[bytes], object], data: bytes) -> None:
 
 @given(st.binary(max_size=400) | mutated(FRAMES))
 @example(field(1, b"\x10\x00" * 9) * 3)
-@example(b"\x0b" * 5000)  # groups, nested beyond any stack
+@example(b"\x0b" * 5000)  # groups nested deeply enough to overflow a stack
 @example(field(2, field(4, b"\xff\xfe")))
-def test_a_gossip_decoder_raises_malformed_or_nothing(data: bytes) -> None:
+def test_gossip_decoder_raises_only_malformed_error(data: bytes) -> None:
     only_malformed(decode_rpc, data)
 
 
 @given(st.binary(max_size=400) | mutated(KADS))
 @example(field(1, U64_MAX))
 @example(field(3, field(5, b"\xff")))
-def test_a_dht_decoder_raises_malformed_or_nothing(data: bytes) -> None:
+def test_dht_decoder_raises_only_malformed_error(data: bytes) -> None:
     only_malformed(decode_kad, data)
 
 
@@ -233,16 +233,16 @@ def outcome(decoder: Callable[[bytes], object], data: bytes) -> object:
 @given(mutated(USUAL) | mutated(KADS))
 @example(b"\x08\x04\x12\x00" + b"\x42\x00" * KAD_LIMITS.peers_max)
 @example(b"\x08\x04\x12\x00" + b"\x42\x00" * (KAD_LIMITS.peers_max + 1))
-@example(b"\x08\x04\x12\x01k\x42\x02\x18\x04")  # no such kind of connection
-@example(b"\x08\x04\x12\x01k\x42\x7f\x18\x01")  # a peer that ends after the frame
-def test_a_usual_dht_frame_is_read_like_any_other(data: bytes) -> None:
-    """Limits that are equal and not the same object make protobuf read the whole frame."""
+@example(b"\x08\x04\x12\x01k\x42\x02\x18\x04")  # unknown connection type
+@example(b"\x08\x04\x12\x01k\x42\x7f\x18\x01")  # a peer field that extends past the end of the frame
+def test_dht_fast_path_matches_full_decoder(data: bytes) -> None:
+    """Passing an equal but distinct limits object forces protobuf to parse the whole frame."""
     assert outcome(decode_kad, data) == outcome(lambda each: decode_kad(each, KadLimits()), data)
 
 
 @given(st.binary(max_size=200) | mutated(MESSAGES))
-def test_what_passes_for_a_message_is_bound_to_its_signature(raw: bytes) -> None:
-    """Whatever was done to a message: it is malformed, or other bytes are signed, or it is the same message."""
+def test_decoded_message_is_bound_to_its_signature(raw: bytes) -> None:
+    """A modified message is malformed, has different signed bytes, or equals the original."""
     try:
         message = decode_message(raw)
     except MalformedError:
@@ -255,7 +255,7 @@ def test_what_passes_for_a_message_is_bound_to_its_signature(raw: bytes) -> None
 
 
 def rebuilt(**changed: bytes | None) -> bytes:
-    """A message by hand, with some fields changed or left out (None)."""
+    """Encode a message manually, with some fields changed or omitted (None)."""
     parts: dict[str, bytes | None] = {
         "sender": peer_id(ME),
         "data": b"data",
@@ -285,13 +285,13 @@ def rebuilt(**changed: bytes | None) -> bytes:
     ],
     ids=str,
 )
-def test_a_message_that_strict_sign_forbids_is_malformed(changed: dict[str, bytes | None], reason: str) -> None:
+def test_message_violating_strict_sign_is_malformed(changed: dict[str, bytes | None], reason: str) -> None:
     assert decode_message(rebuilt()).author == ME
     assert refusal(decode_message, rebuilt(**changed)) == reason
 
 
 def refusal(read: Callable[..., object], *said: object) -> str:
-    """Why it is malformed."""
+    """Return the message of the MalformedError that the call raises."""
     with pytest.raises(MalformedError) as found:
         read(*said)
     return str(found.value)
@@ -323,7 +323,7 @@ CONTROL: Final = Rpc(
     ],
     ids=str,
 )
-def test_every_cap_of_a_gossip_frame_is_kept(limits: RpcLimits, reason: str) -> None:
+def test_every_gossip_frame_limit_is_enforced(limits: RpcLimits, reason: str) -> None:
     frame = encode_rpc(CONTROL)
     assert decode_rpc(frame) == CONTROL
     assert refusal(decode_rpc, frame, limits) == reason
@@ -350,11 +350,11 @@ def test_every_cap_of_a_gossip_frame_is_kept(limits: RpcLimits, reason: str) -> 
         (KadMessage(KadType.PING, closer=(KadPeer(b"", (), 4),)), "unknown connection type 4"),
     ],
 )
-def test_every_cap_of_a_dht_frame_is_kept(message: KadMessage, reason: str) -> None:
+def test_every_dht_frame_limit_is_enforced(message: KadMessage, reason: str) -> None:
     assert refusal(decode_kad, encode_kad(message)) == reason
 
 
-def test_a_dht_frame_too_long_for_any_receiver_is_neither_sent_nor_read() -> None:
+def test_oversized_dht_frame_is_neither_encoded_nor_decoded() -> None:
     long = KadMessage(KadType.PING, b"", KadRecord(b"", bytes(KAD_LIMITS.frame_bytes_max)))
     with pytest.raises(MalformedError):
         encode_kad(long)
@@ -362,13 +362,13 @@ def test_a_dht_frame_too_long_for_any_receiver_is_neither_sent_nor_read() -> Non
         decode_kad(field(7, bytes(KAD_LIMITS.frame_bytes_max)))
 
 
-def test_a_dht_message_of_a_type_that_does_not_exist_is_malformed() -> None:
+def test_unknown_dht_message_type_is_malformed() -> None:
     for kind in (6, 255, U64_MAX):
         with pytest.raises(MalformedError):
             decode_kad(field(1, kind))
 
 
-def test_what_a_relay_adds_to_a_message_does_not_travel_on() -> None:
+def test_data_added_by_relay_is_not_forwarded() -> None:
     message = signed()
     for junk in (field(2, b"other data") + message.raw, field(6, b"") + message.raw):
         swollen = decode_message(junk)
@@ -377,12 +377,12 @@ def test_what_a_relay_adds_to_a_message_does_not_travel_on() -> None:
         assert compact(swollen, signed_bytes(swollen)).raw == message.raw
 
 
-def test_unknown_fields_are_signed_over_so_that_no_relay_can_add_them() -> None:
+def test_unknown_fields_are_covered_by_signature() -> None:
     message = signed()
     assert signed_bytes(decode_message(message.raw + field(9, b"junk"))) != signed_bytes(message)
 
 
-def test_a_message_that_breaks_the_limits_is_not_signed() -> None:
+def test_message_exceeding_limits_is_not_signed() -> None:
     for topic, data in (("", b""), ("t" * 200, b""), ("\ud800", b""), ("t", bytes(RPC_LIMITS.data_bytes_max + 1))):
         with pytest.raises(MalformedError):
             signed(data, topic)

@@ -1,4 +1,4 @@
-"""An owner deletes a chunk: every holder frees its room, those that were away too, and no copy spreads again."""
+"""When an owner deletes a chunk, every storage node frees the space, including offline ones, and no replica returns."""
 
 from typing import Any
 
@@ -25,7 +25,7 @@ def held(world: World) -> list[Any]:
     return [root for site in world.sites.values() for root in site.disk]
 
 
-def test_the_holders_of_a_withdrawn_chunk_free_its_room_and_nobody_repairs_it() -> None:
+def test_withdrawn_chunk_is_deleted_and_not_repaired() -> None:
     world, chunk = settled()
     assert len(held(world)) == 3
     withdraw(world, chunk)
@@ -39,21 +39,23 @@ def test_the_holders_of_a_withdrawn_chunk_free_its_room_and_nobody_repairs_it() 
     assert all(site.machine._taking._bytes == 0 for site in world.sites.values())
 
 
-def test_a_holder_that_was_away_hears_of_it_when_it_comes_back() -> None:
+def test_offline_node_deletes_withdrawn_chunk_when_it_returns() -> None:
     world, chunk = settled()
     away = min(world.holders(chunk))
     world.kill(away)
     withdraw(world, chunk)
     world.run(2)
     assert (len(held(world)), waiting(world)) == (1, 1)
-    world.restart(OWNER)  # what was said is known after a restart, too
+    world.restart(OWNER)  # the withdrawal survives a restart
     world.restart(away)
     world.run(26)
     assert (held(world), waiting(world), world.rejections()) == ([], 0, [])
 
 
-def test_while_the_owner_is_away_the_others_repair_and_all_let_go_when_it_is_back() -> None:
-    """Two of three heard it; the third one's copy was repaired meanwhile, and its new holders are told as well."""
+def test_replicas_repaired_while_owner_is_offline_are_withdrawn_later() -> None:
+    """Two of three nodes got the withdrawal. The third replica is repaired meanwhile, and its new nodes are notified
+    too.
+    """
     world, chunk = settled()
     late = min(world.holders(chunk))
     world.kill(late)
@@ -68,17 +70,17 @@ def test_while_the_owner_is_away_the_others_repair_and_all_let_go_when_it_is_bac
     assert (held(world), waiting(world)) == ([], 0)
 
 
-def test_a_chunk_that_is_being_placed_is_withdrawn_as_well() -> None:
+def test_chunk_can_be_withdrawn_during_placement() -> None:
     world = World(12)
     world.strike()
     chunk = world.place(OWNER, DATA)
-    world.run(20 / 3600)  # the offers are taken, and the replicas on their way
+    world.run(20 / 3600)  # the offers are accepted and the transfers are in progress
     withdraw(world, chunk)
     world.run(48)
     assert (held(world), world.rejections()) == ([], [])
 
 
-def test_only_the_owner_ends_a_chunk() -> None:
+def test_only_owner_can_withdraw_chunk() -> None:
     world, chunk = settled()
     stranger = next(node for node in world.sites if node != OWNER and node not in world.holders(chunk))
     world.step(world.sites[stranger], "on_command", 5, WithdrawChunk(chunk))
@@ -88,7 +90,7 @@ def test_only_the_owner_ends_a_chunk() -> None:
     assert len(world.holders(chunk)) == 3
 
 
-def test_damaged_rows_count_as_withdrawn_and_hide_no_other() -> None:
+def test_damaged_rows_count_as_withdrawn_and_do_not_hide_others() -> None:
     site = World(1).sites[OWNER]
     torn = {("out", bytes([at]) * 32): data for at, data in enumerate((b"", b"\x81", b"\x81\x02", b"\xff"))}
     site.rows = {**torn, ("out", b"c" * 32): b"\x82\x01\x58\x20" + b"n" * 32}
@@ -98,7 +100,7 @@ def test_damaged_rows_count_as_withdrawn_and_hide_no_other() -> None:
     assert machine.withdrawals.waiting() == 1
 
 
-def test_a_node_whose_disk_has_no_room_takes_no_replica_and_is_passed_over() -> None:
+def test_node_without_disk_space_refuses_replica_and_is_skipped() -> None:
     world = World(12)
     small = [node for node in world.sites if node != OWNER][:8]
     for node in small:

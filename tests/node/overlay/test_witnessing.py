@@ -1,6 +1,4 @@
-"""Witnesses see what is there: replicas that are held, lies that are shown, nodes that are silent; in worlds of five
-nodes.
-"""
+"""Witnesses detect stored replicas, false proofs and silent nodes, in simulations of five nodes."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -58,7 +56,7 @@ def replica_of(number: int, turn: int) -> bytes:
 
 
 class Shelf:
-    """What a node says that it holds, in the place of an inventory."""
+    """A fake inventory of the replicas that a node claims to store."""
 
     def __init__(self, society: SharedConsensusSetup, number: int, owner: int) -> None:
         self.rows = [self._row(society, number, turn, owner) for turn in range(HELD)]
@@ -87,13 +85,13 @@ class Shelf:
 
 
 class Observer(ConsensusOnlyNode):
-    """A citizen that is witnessed and witnesses, with replicas on its disk."""
+    """A consensus node that stores replicas, acts as a witness and is witnessed by the others."""
 
     def __init__(self, society: SharedConsensusSetup, number: int, records: Mapping[Any, bytes], lie: str) -> None:
         super().__init__(society, number, records, None)
         self.number, self.lie = number, lie
         self.asked = 0
-        """Questions for the next claim, by all."""
+        """Number of requests for the next claim, from all witnesses."""
         owner = number if lie == "owns them itself" else (number + 1) % NODES
         shelf: Any = Shelf(society, number, owner)
         self.shelf = shelf
@@ -124,7 +122,9 @@ class Observer(ConsensusOnlyNode):
                 return super().handle(now, event)
 
     def _lies(self, asked: Any) -> Any:
-        """What it takes a question for; bytes to say in its place, None for nothing."""
+        """Apply the configured lie: return the request to process, bytes to send as the response, or None to stay
+        silent.
+        """
         root = Next(Digest(b"n" * 32))
         match self.lie, asked:
             case "is silent at first", ClaimAsked():
@@ -172,17 +172,17 @@ class Observer(ConsensusOnlyNode):
 
 
 class Seen(NamedTuple):
-    """What a world came to."""
+    """The outcome of a simulation."""
 
     world: World
     society: SharedConsensusSetup
     works: dict[int, list[Work]]
-    """What was stated of each node, in its HOURs' order."""
+    """The work attested for each node, in epoch order."""
     reports: list[ReportMade]
 
 
 def watched(lie: str = "", hours: float = 4) -> Seen:
-    """A world in which node 4 lies and the others do not."""
+    """Run a simulation in which only node 4 lies."""
     society = SharedConsensusSetup(5, NODES, NODES, replace(MAINNET, voter_hours=0))
     number = {node: place for place, node in enumerate(society.ids)}
 
@@ -202,7 +202,7 @@ def watched(lie: str = "", hours: float = 4) -> Seen:
 
 
 def settled_work(seen: Seen, node: int, hour: int) -> Work | None:
-    """The work that a report of the chain proves."""
+    """Return the work proven by a report on the chain."""
     machine = seen.world.nodes[0].machine
     assert isinstance(machine, Observer)
     state = machine.participant.head()
@@ -212,7 +212,7 @@ def settled_work(seen: Seen, node: int, hour: int) -> Work | None:
     return None if found is None else found.work
 
 
-def test_a_row_that_is_damaged_is_as_none() -> None:
+def test_damaged_row_is_treated_as_absent() -> None:
     society = SharedConsensusSetup(5, NODES, NODES, MAINNET)
     shelf: Any = Shelf(society, 0, 1)
     first = Claims(society.law.network, shelf, {})
@@ -223,7 +223,7 @@ def test_a_row_that_is_damaged_is_as_none() -> None:
     emptied.rows = []
     again = Claims(society.law.network, emptied, kept)
     assert (again.of(7), again.root(7), again.get_statements(6)) == (first.of(7), first.root(7), {2: bytes(72)})
-    assert again.find_replicas(7, tuple(row.root for row in shelf.rows)) == []  # they are gone
+    assert again.find_replicas(7, tuple(row.root for row in shelf.rows)) == []  # the replicas are gone
     for row in rows:
         for damaged in (b"", (row.value or b"")[:-1], bytes(40)):
             other = Claims(society.law.network, shelf, kept | {(row.table, row.key): damaged})
@@ -237,21 +237,21 @@ def test_a_row_that_is_damaged_is_as_none() -> None:
     assert again.of(7) is None
 
 
-def test_everybody_is_seen_by_all_and_credited_with_what_it_holds() -> None:
+def test_every_node_is_witnessed_by_all_and_credited_for_its_storage() -> None:
     seen = watched()
     assert seen.reports
     assert all(report.statements == report.witnesses == NODES - 1 for report in seen.reports if report.hour > 0)
     megabytes = HELD * SIZE // 1_000_000
     for node in range(NODES):
-        # What nobody attested in the HOUR before counts for nothing yet.
+        # Storage counts only if it was attested in the previous epoch.
         assert settled_work(seen, node, 2) == Work(megabytes, 0, 1_000), node
         assert {work.uptime for work in seen.works[node]} == {1_000}
     assert not seen.world.facts[Rejected]
 
 
-def test_a_node_that_starts_again_reports_and_shows_what_was_attested_before() -> None:
-    """It dies when its witnesses have stated all, and holds a replica more when it is back: the claim is the old
-    one.
+def test_restarted_node_reports_and_proves_previously_attested_claim() -> None:
+    """The node stops after receiving all statements and has one more replica after the restart; the old claim
+    applies.
     """
     seen = watched(hours=2.9)
     world, node = seen.world, seen.world.nodes[NODES - 1]
@@ -290,7 +290,7 @@ def test_a_node_that_starts_again_reports_and_shows_what_was_attested_before() -
         "tells two roots",
     ],
 )
-def test_what_cannot_be_shown_earns_nothing_and_is_held_against_nobody(lie: str) -> None:
+def test_unprovable_claim_earns_nothing_and_penalises_no_node(lie: str) -> None:
     seen = watched(lie)
     assert {work.storage for work in seen.works[NODES - 1]} <= {0}
     assert {work.uptime for work in seen.works[NODES - 1]} <= {333, 666, 1_000}
@@ -299,18 +299,18 @@ def test_what_cannot_be_shown_earns_nothing_and_is_held_against_nobody(lie: str)
     assert settled_work(seen, 0, 2) == Work(HELD * SIZE // 1_000_000, 0, 1_000)
 
 
-def test_who_is_there_at_one_look_of_three_was_there_for_a_third_of_the_hour() -> None:
+def test_answering_one_of_three_checks_gives_one_third_uptime() -> None:
     seen = watched("is there at the last look only", hours=2)
     assert seen.works[NODES - 1] == [Work(0, 0, 333)] * (NODES - 1)
 
 
-def test_who_is_silent_at_one_look_of_three_was_away_for_a_third_of_the_hour() -> None:
+def test_missing_one_of_three_checks_gives_two_thirds_uptime() -> None:
     seen = watched("is silent at first", hours=3)
     assert {work.uptime for work in seen.works[NODES - 1]} == {666}
     assert {work.storage for work in seen.works[NODES - 1]} == {0}
 
 
-def test_statements_by_strangers_and_answers_to_nobody_are_rejected() -> None:
+def test_non_witness_frames_and_unsolicited_responses_are_rejected() -> None:
     seen = watched(hours=2)
     one, now = seen.world.nodes[0].machine, Millis(seen.world.now)
     assert isinstance(one, Observer)
@@ -329,7 +329,7 @@ def test_statements_by_strangers_and_answers_to_nobody_are_rejected() -> None:
         assert isinstance(out[0].fact, Rejected)
 
 
-def test_questions_for_samples_are_answered_for_what_is_claimed_and_bounded() -> None:
+def test_sample_requests_are_limited_to_claim_and_rate_limited() -> None:
     one, now, hour = just_begun()
     asker = one.society.ids[1]
     unknown = write_witness(SampleAsked(hour, (Digest(b"x" * 32),)))
@@ -346,7 +346,7 @@ def test_questions_for_samples_are_answered_for_what_is_claimed_and_bounded() ->
 
 
 def just_begun() -> tuple[Observer, Millis, int]:
-    """Node 0 when the third HOUR has begun and nobody has looked yet."""
+    """Return node 0 at the start of the third epoch, before any witness has checked it."""
     seen = watched(hours=2.03)
     one = seen.world.nodes[0].machine
     assert isinstance(one, Observer)
@@ -354,13 +354,13 @@ def just_begun() -> tuple[Observer, Millis, int]:
 
 
 def rejection(out: Sequence[Out]) -> str | None:
-    """Why a frame was rejected, which then is all that follows; None for one that was not."""
+    """Return the rejection reason, or None. A rejection must be the only action."""
     reasons = [one.fact.reason for one in out if isinstance(one, Noted) and isinstance(one.fact, Rejected)]
     assert not reasons or len(out) == 1
     return reasons[0] if reasons else None
 
 
-def test_a_statement_counts_if_a_report_with_it_is_one_that_everybody_takes() -> None:
+def test_statement_is_accepted_only_if_valid_in_a_report() -> None:
     one, now, hour = just_begun()
     society, me = one.society, one.me
     registry = one.participant.next()[0].checkpoint.registry
@@ -390,7 +390,7 @@ def test_a_statement_counts_if_a_report_with_it_is_one_that_everybody_takes() ->
     assert judged(asker, place, said) == "a statement with an impossible uptime or about an unrequested claim"
 
 
-def test_an_answer_is_of_the_kind_and_by_the_node_that_was_asked_and_of_its_hour() -> None:
+def test_response_must_match_request_kind_peer_and_epoch() -> None:
     one, now, hour = just_begun()
     me, (peer, other) = one.witnessing, one.society.ids[1:3]
     (send,) = me._check(0, peer)
@@ -413,7 +413,7 @@ def test_an_answer_is_of_the_kind_and_by_the_node_that_was_asked_and_of_its_hour
     assert me._targets == before
 
 
-def test_a_node_without_time_is_asked_once_more_and_then_told_what_was_seen() -> None:
+def test_failed_last_check_still_sends_statement_of_observed_uptime() -> None:
     one, now, _ = just_begun()
     me, peer = one.witnessing, one.society.ids[1]
     sends = [send for turn in (1, 2) for send in me._check(turn, peer)]
@@ -428,7 +428,7 @@ def test_a_node_without_time_is_asked_once_more_and_then_told_what_was_seen() ->
 
 @settings(max_examples=examples(60), deadline=None)
 @given(st.data())
-def test_segments_of_every_size_are_looked_at_in_time(data: st.DataObject) -> None:
+def test_sampling_eventually_covers_every_segment_for_any_size(data: st.DataObject) -> None:
     one, _, hour = begun()
     segments = data.draw(st.integers(1, 40))
     size = (segments - 1) * SEGMENT + 1
@@ -458,12 +458,12 @@ RECORDS = (
 
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda record: type(record).__name__)
-def test_every_frame_is_read_as_it_was_written(record: Any) -> None:
+def test_every_frame_round_trips(record: Any) -> None:
     assert read_witness(write_witness(record)) == record
 
 
 @given(st.sampled_from(RECORDS), st.binary(max_size=4), st.floats(0, 1))
-def test_a_damaged_frame_is_refused_or_is_the_one_spelling_of_another(record: Any, more: bytes, where: float) -> None:
+def test_damaged_frame_is_rejected_unless_canonical(record: Any, more: bytes, where: float) -> None:
     frame = write_witness(record)
     at = int(where * len(frame))
     damaged = frame[:at] + more + frame[at + len(more) :]
@@ -477,12 +477,12 @@ def test_a_damaged_frame_is_refused_or_is_the_one_spelling_of_another(record: An
 @pytest.mark.parametrize(
     "claim", [Claim(b"b" * 32 + b"a" * 32, (1, 1)), Claim(b"a" * 64, (1, 1)), Claim(b"a" * 32, (1, 1)), Claim(b"a", ())]
 )
-def test_a_claim_names_each_replica_once_with_its_size(claim: Claim) -> None:
+def test_claim_must_list_each_replica_once_with_its_size(claim: Claim) -> None:
     with pytest.raises(MalformedError, match="ascending"):
         read_witness(write_witness(claim))
 
 
-def test_a_send_of_a_witness_is_an_exchange() -> None:
+def test_witness_request_opens_an_exchange() -> None:
     one, _, _ = begun()
     (sent,) = one.witnessing._ask(one.society.ids[1], 1, NextAsked(0))
     assert isinstance(sent, Send)
