@@ -57,8 +57,8 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     late = [one for number in range(rounds) for one in trio.run(_lateness, folder / f"late{number}")]
     waited, memory = trio.run(_devnet)
     rows: list[tuple[str, ...]] = [("", "p50", "p99", "most", "wanted")]
-    rows.append(("anchor sent, ms", *_told(waited), "p50 < 300, p99 < 1000"))
-    rows.append(("loop lateness, ms", *_told(late), "p99 < 20"))
+    rows.append(("anchor sent, ms", *_format_percentiles(waited), "p50 < 300, p99 < 1000"))
+    rows.append(("loop lateness, ms", *_format_percentiles(late), "p99 < 20"))
     table(rows)
     table([("one node, MB", "PSS"), *((name, f"{size:.0f}") for name, size in memory.items())])
     years = {count: _year(folder / f"year{count}", count) for count in (0, 5, 50)}
@@ -71,7 +71,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     return {"anchor_ms": waited, "late_ms": late, "memory_mb": memory, "year": years}
 
 
-def _told(values: list[float]) -> tuple[str, str, str]:
+def _format_percentiles(values: list[float]) -> tuple[str, str, str]:
     ordered = sorted(values)
     return tuple(
         f"{one:.1f}" for one in (statistics.median(ordered), ordered[math.ceil(0.99 * len(ordered)) - 1], ordered[-1])
@@ -86,7 +86,7 @@ async def _devnet() -> tuple[list[float], dict[str, float]]:
         async with devnet(Path(name), 5, Carrier.TOR) as net:
             await connected(net)
             home = net.nodes[1].home
-            while not int((await _asked(home.path))["wei"] or 0):
+            while not int((await _query_anchors(home.path))["wei"] or 0):
                 await trio.sleep(0.5)
             secrets, terms = open_vault(home.vault.read_bytes(), None), joined_network(home)
             assert terms is not None
@@ -105,7 +105,7 @@ async def _devnet() -> tuple[list[float], dict[str, float]]:
                     ask, home.path, "keep_opening", {"session": session.hex(), "record": record.hex()}
                 )
                 while True:
-                    known = (await _asked(home.path))["sessions"].get(session.hex())
+                    known = (await _query_anchors(home.path))["sessions"].get(session.hex())
                     if known is not None and known["opened"]["state"] != "waiting":
                         break
                     await trio.sleep(0.002)
@@ -114,7 +114,7 @@ async def _devnet() -> tuple[list[float], dict[str, float]]:
             return waited, _memory(net.nodes[1].running.pid)
 
 
-async def _asked(home: Path) -> dict[str, Any]:
+async def _query_anchors(home: Path) -> dict[str, Any]:
     while True:
         try:
             return await trio.to_thread.run_sync(ask, home, "anchors")
@@ -201,11 +201,11 @@ def _year(folder: Path, count: int) -> tuple[float, float, float, float]:
         before, took, blocks = rows.size(), 0.0, 0
         for number in range(YEAR_BLOCKS):
             made = _openings(1_000_000 + count * number, count, nonces)
-            says = attributes(2)._replace(timestamp=first.timestamp + 120 * (number + 1))
-            name, payload = evm.build(parent, says, made)
+            block_attributes = attributes(2)._replace(timestamp=first.timestamp + 120 * (number + 1))
+            name, payload = evm.build(parent, block_attributes, made)
             evm._built.clear()  # execute it like a node that did not build it
             began = time.process_time()
-            evm.execute(parent, says, payload)
+            evm.execute(parent, block_attributes, payload)
             evm.follow(name)
             took += time.process_time() - began
             parent, blocks = name, blocks + len(payload)

@@ -40,7 +40,7 @@ def squares(letter: int, picture: int) -> list[bool]:
     return [True, False, *(bool(value >> shift & 1) for shift in reversed(range(16)))]
 
 
-def told(lit: Sequence[bool]) -> tuple[int, int] | None:
+def decode_band(lit: Sequence[bool]) -> tuple[int, int] | None:
     """Decode the numbers that `squares` encoded. Return None for an invalid band."""
     if lit[:2] != [True, False]:
         return None
@@ -54,7 +54,7 @@ def told(lit: Sequence[bool]) -> tuple[int, int] | None:
     return numbers[0], numbers[1]
 
 
-class Desk(Card):
+class Workload(Card):
     """A desktop showing the licence text, which is SCREENS screens long."""
 
     def __init__(self, display: str) -> None:
@@ -122,7 +122,7 @@ class Desk(Card):
         self._band.set_input_focus(X.RevertToNone, X.CurrentTime)
         self._letter = 0
 
-    def tell(self, picture: int) -> None:
+    def draw_band(self, picture: int) -> None:
         """Draw the band in a single operation."""
         for colour, which in ((0, False), (0xFFFFFF, True)):
             self._gc.change(foreground=colour)
@@ -130,7 +130,7 @@ class Desk(Card):
             self._drawn.poly_fill_rectangle(self._gc, [(x, 0, SIDE, SIDE) for x in places])
         self._band.copy_area(self._gc, self._drawn, 0, 0, SQUARES * SIDE, SIDE, 0, 0)
 
-    def hear(self, until: float, picture: int) -> None:
+    def echo_keys(self, until: float, picture: int) -> None:
         """Show each typed letter in the band immediately, until the deadline."""
         connection = self._connection
         while (left := until - time.monotonic()) > 0:
@@ -139,7 +139,7 @@ class Desk(Card):
                 event = connection.next_event()
                 if event.type == X.KeyPress:
                     self._letter = connection.keycode_to_keysym(event.detail, 0) - ord("a") + 1 & 0xFF
-                    self.tell(picture)
+                    self.draw_band(picture)
                     connection.flush()
 
 
@@ -150,30 +150,30 @@ def main() -> None:
     parser.add_argument("--answer", action="store_true")
     parser.add_argument("load", choices=LOADS)
     options = parser.parse_args()
-    desk = Desk(options.display)
-    film = desk.film() if options.load == "video" else []
+    workload = Workload(options.display)
+    film = workload.film() if options.load == "video" else []
 
     def video(frame: int) -> None:
-        desk._window.copy_area(
-            desk._gc, film[frame % FRAMES], 0, 0, desk._width * 3 // 5, desk._height * 3 // 5, 100, 80
+        workload._window.copy_area(
+            workload._gc, film[frame % FRAMES], 0, 0, workload._width * 3 // 5, workload._height * 3 // 5, 100, 80
         )
 
-    act: Callable[[int], None] = video if film else getattr(desk, options.load)
+    act: Callable[[int], None] = video if film else getattr(workload, options.load)
     if options.answer:
-        desk.answer()
-        desk.tell(0)
-        desk._connection.sync()
+        workload.answer()
+        workload.draw_band(0)
+        workload._connection.sync()
     print("ready", flush=True)
     begun, frame = time.monotonic(), 0
     while True:
         act(frame)
         if options.answer and options.load != "rest":
-            desk.tell(frame)
-        desk._connection.sync()
+            workload.draw_band(frame)
+        workload._connection.sync()
         frame += 1
         due = begun + frame * LOADS[options.load]
         if options.answer:
-            desk.hear(due, (frame - 1) * (options.load != "rest"))
+            workload.echo_keys(due, (frame - 1) * (options.load != "rest"))
         else:
             time.sleep(max(0.0, due - time.monotonic()))
 

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from tests.bench.measure import answer_of, spread, table
+from tests.bench.measure import run_json, spread, table
 
 SEED: Final = 1
 MONTH: Final = 30 * 24 * 60
@@ -21,7 +21,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     figures: dict[str, object] = {}
     for nodes in NODES:
         words = ["run", "poot-baseline", "--nodes", str(nodes), "--seed", str(SEED), "--minutes", str(MONTH), "--json"]
-        runs = [answer_of([sys.executable, "-P", "-m", "netsim", *words], cwd=folder) for _ in range(rounds)]
+        runs = [run_json([sys.executable, "-P", "-m", "netsim", *words], cwd=folder) for _ in range(rounds)]
         if len({run["digest"] for run in runs}) > 1:
             raise RuntimeError(f"{nodes} nodes: one seed gave different traces")
         slots = runs[0]["slots"]

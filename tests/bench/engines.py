@@ -24,7 +24,7 @@ from consensus.ids import Millis
 from netsim.engine.checks import judge
 from netsim.engine.replay import Recipe
 from node.overlay.machine import Command, Event, Persist, Received, Send, SetTimer, TimerFired
-from tests.bench.measure import answer_of, spread, table
+from tests.bench.measure import run_json, spread, table
 from tests.netsim.toys import STEADY, Gossiper, Publish, gossip_world, gossipers, node_id
 
 SEED: Final = 7
@@ -173,7 +173,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
         for _ in range(rounds):
             for name, done in runs.items():
                 command = [sys.executable, "-P", "-m", "tests.bench.engines", name, str(nodes)]
-                done.append(answer_of(command, cwd=folder))
+                done.append(run_json(command, cwd=folder))
         if {run["known"] for done in runs.values() for run in done} != {RUMOURS * nodes}:
             raise RuntimeError(f"{nodes} nodes: not every node received every message on every engine")
         if len({run["events"] for name in ENGINES for run in runs[name]}) > 1:

@@ -30,7 +30,7 @@ from node.store.files import ChunkFiles
 from node.wallet.vault import Secrets, seal_vault
 from pipeline.proofs.manifest import Chunk
 from pipeline.stream import Stream
-from tests.bench.measure import answer_of, spread, table
+from tests.bench.measure import run_json, spread, table
 
 SIZES: Final = (1_000, 10_000, 100_000)
 CHUNKS_EACH: Final = 10
@@ -83,7 +83,7 @@ def main(folder: Path, rounds: int) -> None:
 
     def measured(sessions: int, step: str, times: int, *words: str | Path) -> dict[str, Any]:
         command = [sys.executable, "-m", __name__, "--home", str(home.path), "--json", "backup", *map(str, words)]
-        runs = [answer_of(command, cwd=Path.cwd()) for _ in range(times)]
+        runs = [run_json(command, cwd=Path.cwd()) for _ in range(times)]
         costs = map(spread, zip(*(run["costs"] for run in runs), strict=True), ("{:.1f}", "{:.1f}", "{:.0f}"))
         lines.append([f"{sessions:,}", f"{sessions * CHUNKS_EACH:,}", step, *costs])
         print(" ", *lines[-1], file=sys.stderr, flush=True)

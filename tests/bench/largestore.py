@@ -23,7 +23,7 @@ from node.store.lmdb import LmdbStore
 from node.store.reading import read_only
 from node.store.redo import LoggedStore
 from node.store.rows import row_key
-from tests.bench.measure import answer_of, own_peak_mb, spread, table
+from tests.bench.measure import own_peak_mb, run_json, spread, table
 
 SESSIONS: Final = 100_000
 CHUNKS_EACH: Final = 10
@@ -122,7 +122,7 @@ def main(folder: Path, rounds: int) -> None:
     place.mkdir()
 
     def measured(step: Callable[[Path], Awaitable[float]]) -> list[float]:
-        found: list[float] = answer_of([sys.executable, "-m", __name__, step.__name__, str(place)], cwd=Path.cwd())
+        found: list[float] = run_json([sys.executable, "-m", __name__, step.__name__, str(place)], cwd=Path.cwd())
         return found
 
     try:

@@ -24,7 +24,7 @@ from typing import Any, Final, NamedTuple
 from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.lookup import Lookup, LookupLimits
 from node.overlay.kademlia.routing import RoutingLimits, Table, place
-from tests.bench.measure import answer_of, spread, table
+from tests.bench.measure import run_json, spread, table
 from tests.node.overlay.kad_world import START, follow, nodes_of, tor_ms, true_nearest
 from tests.node.overlay.kademlia_package import WideTable, crawl, table_of
 
@@ -186,7 +186,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     whole: dict[str, object] = {}
     for size in SIZES:
         runs = [
-            answer_of([sys.executable, "-P", "-m", "tests.bench.lookup", str(size), str(number)], cwd=folder)
+            run_json([sys.executable, "-P", "-m", "tests.bench.lookup", str(size), str(number)], cwd=folder)
             for number in range(1, rounds + 1)
         ]
         print(

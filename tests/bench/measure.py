@@ -49,7 +49,7 @@ def own_peak_mb() -> float:
     return int(status.partition("VmHWM:")[2].split()[0]) / 1000
 
 
-def answer_of(command: Sequence[str], *, cwd: Path) -> Any:
+def run_json(command: Sequence[str], *, cwd: Path) -> Any:
     """Run a command and return the JSON on its last line. stderr is inherited. Raises CalledProcessError."""
     done = subprocess.run(command, check=True, cwd=cwd, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL, text=True)
     return json.loads(done.stdout.splitlines()[-1])

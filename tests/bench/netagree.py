@@ -31,8 +31,8 @@ from node.overlay.machine import Machine
 from node.overlay.peer import Peer, PeerLimits
 from node.overlay.pubsub.topics import Delivered, GossipLimits, Publish, Subscribe
 from tests.bench.measure import table
-from tests.bench.netcrowd import PYTHON, Crowd, wait_until
-from tests.bench.netload import DEGREE_LOW, HEAD, TOPIC, filled
+from tests.bench.netcrowd import PYTHON, NodeGroup, wait_until
+from tests.bench.netload import DEGREE_LOW, HEAD, TOPIC, make_message
 from tests.bench.netours import SEED_KEYS, OurNode, keys_of, peer_of
 
 NODES: Final = 20
@@ -107,7 +107,7 @@ def simulated(seed: int) -> Outcome:
     authors = []
     for message in range(MESSAGES):
         authors.append(rng.randrange(NODES))
-        world.command(authors[-1], Publish(TOPIC, filled(message)))
+        world.command(authors[-1], Publish(TOPIC, make_message(message)))
         world.run(world.now + int(1000 * EVERY_S))
     world.run(world.now + 10_000)
     return Outcome(sum(map(len, brought.values())), _hops(brought, authors), mesh, links)
@@ -116,7 +116,7 @@ def simulated(seed: int) -> Outcome:
 def real(seed: int) -> Outcome:
     """Run the scenario in real processes."""
     rng = random.Random(seed)
-    with Crowd((*PYTHON, "tests.bench.netagree"), NODES) as crowd:
+    with NodeGroup((*PYTHON, "tests.bench.netagree"), NODES) as crowd:
         crowd.ask({number: {"do": "meet", "all": crowd.addresses} for number in range(NODES)})
         time.sleep(SETTLE_S)
         if not wait_until(lambda: min(one["mesh"] for one in crowd.ask_all("state")) >= DEGREE_LOW, SETTLE_S):

@@ -21,8 +21,8 @@ from node.overlay.peer import Peer, PeerLimits
 from node.overlay.pubsub.topics import Delivered, GossipLimits, Publish, Subscribe
 from tests.bench.measure import spread, table
 from tests.bench.netagree import LINKS, SETTLE_S
-from tests.bench.netcrowd import PYTHON, Crowd, wait_until
-from tests.bench.netload import DEGREE_LOW, TOPIC, filled
+from tests.bench.netcrowd import PYTHON, NodeGroup, wait_until
+from tests.bench.netload import DEGREE_LOW, TOPIC, make_message
 from tests.bench.netours import SEED_KEYS, keys_of, peer_of
 
 NODES: Final = 20
@@ -73,7 +73,7 @@ def simulated(seed: int, nodes: int, links: LinkModel, limits: GossipLimits | No
     idle, came = received(), 0
     for block in range(BLOCKS):
         began = world.now
-        world.command(7 * block % nodes, Publish(TOPIC, filled(block, BLOCK_BYTES)))
+        world.command(7 * block % nodes, Publish(TOPIC, make_message(block, BLOCK_BYTES)))
         came += received() - idle
     return _outcome(came, [wait for wait in waits if wait], nodes, mesh)
 
@@ -81,7 +81,7 @@ def simulated(seed: int, nodes: int, links: LinkModel, limits: GossipLimits | No
 def real(seed: int) -> Outcome:
     """Publish the blocks between real processes."""
     del seed  # the processes seed themselves
-    with Crowd((*PYTHON, "tests.bench.netagree"), NODES) as crowd:
+    with NodeGroup((*PYTHON, "tests.bench.netagree"), NODES) as crowd:
         crowd.ask({number: {"do": "meet", "all": crowd.addresses} for number in range(NODES)})
         time.sleep(SETTLE_S)
         if not wait_until(lambda: min(one["mesh"] for one in crowd.ask_all("state")) >= DEGREE_LOW, SETTLE_S):

@@ -38,7 +38,7 @@ def js(program: str) -> tuple[str, ...]:
     return (*JS, str(PACKAGES / program))
 
 
-class Crowd:
+class NodeGroup:
     """A group of node processes, which are killed when the context exits."""
 
     def __init__(self, command: Sequence[str], count: int) -> None:

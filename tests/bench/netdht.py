@@ -17,7 +17,7 @@ import trio
 
 from node.overlay.peer import PeerLimits
 from tests.bench.measure import spread, table
-from tests.bench.netcrowd import PYTHON, Crowd, js
+from tests.bench.netcrowd import PYTHON, NodeGroup, js
 from tests.bench.netours import SEED_KEYS, OurNode
 
 NODES: Final = 50
@@ -45,7 +45,7 @@ class Round(NamedTuple):
 def measure(command: Sequence[str], seed: int) -> Round:
     """Run one round of one implementation."""
     rng = random.Random(seed)
-    with Crowd(command, NODES) as crowd:
+    with NodeGroup(command, NODES) as crowd:
         for number in range(NODES):
             crowd.ask({number: {"do": "meet", "all": crowd.addresses}})
         contacts = [0]

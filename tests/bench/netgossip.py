@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from tests.bench.measure import spread, table
-from tests.bench.netcrowd import PYTHON, Crowd, js, wait_until
+from tests.bench.netcrowd import PYTHON, NodeGroup, js, wait_until
 from tests.bench.netload import DEGREE_LOW
 
 NODES: Final = 20
@@ -61,7 +61,7 @@ class Round(NamedTuple):
 def measure(command: Sequence[str], seed: int, warm_up: int) -> Round:
     """Run one round of one implementation."""
     rng = random.Random(seed)
-    with Crowd(command, NODES) as crowd:
+    with NodeGroup(command, NODES) as crowd:
         crowd.link(seed, CYCLES)
         if not wait_until(lambda: min(one["mesh"] for one in crowd.ask_all("state")) >= DEGREE_LOW, 60):
             raise RuntimeError(f"a mesh still has fewer than {DEGREE_LOW} peers after a minute")
@@ -91,11 +91,11 @@ def _plan(rng: random.Random, rate: int, numbers: range) -> dict[int, list[tuple
     return plan
 
 
-def _cpu(crowd: Crowd) -> float:
+def _cpu(crowd: NodeGroup) -> float:
     return float(sum(one["cpu"] for one in crowd.ask_all("state")))
 
 
-def _phase(crowd: Crowd, plan: Mapping[int, Sequence[tuple[int, float]]]) -> Phase:
+def _phase(crowd: NodeGroup, plan: Mapping[int, Sequence[tuple[int, float]]]) -> Phase:
     count = sum(map(len, plan.values()))
     expected = count * (NODES - 1)
     before, began = _cpu(crowd), time.monotonic()
@@ -132,8 +132,8 @@ def main(_: Path, rounds: int) -> dict[str, list[Round]]:
     for number in range(1, rounds + 1):
         for name in random.sample(sorted(commands), len(commands)):
             seen[name].append(one := measure(commands[name], number, WARM_UP[name]))
-            said = [f"{phase} {of.delivered:.0f} % {of.cpu_ms:.2f} ms" for phase, of in one.phases.items()]
-            print(f"  round {number}, {name}: {', '.join(said)}", flush=True)
+            summaries = [f"{phase} {of.delivered:.0f} % {of.cpu_ms:.2f} ms" for phase, of in one.phases.items()]
+            print(f"  round {number}, {name}: {', '.join(summaries)}", flush=True)
     print(f"  {NODES} processes, {rounds} rounds; median [lowest … highest]")
     for phase in (*PHASES, "burst"):
         heads = ("delivered %", "CPU ms per message and node", "p50 ms", "p99 ms", "last delivery, s")

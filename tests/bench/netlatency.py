@@ -9,7 +9,7 @@ import trio
 from node.net.swarm import Transport
 
 
-class Late(trio.abc.Stream):
+class DelayedStream(trio.abc.Stream):
     """A stream that delays all received data. `pump` must be running."""
 
     def __init__(self, inner: trio.abc.Stream, seconds: float, rate: float = math.inf) -> None:
@@ -58,8 +58,8 @@ class Latency:
         self._inner, self._seconds, self._pumps, self._rate = inner, seconds, pumps, rate
         self.handles = inner.handles
 
-    def _late(self, stream: trio.abc.Stream) -> Late:
-        late = Late(stream, self._seconds, self._rate)
+    def _late(self, stream: trio.abc.Stream) -> DelayedStream:
+        late = DelayedStream(stream, self._seconds, self._rate)
         self._pumps().start_soon(late.pump)
         return late
 

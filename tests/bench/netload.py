@@ -18,31 +18,31 @@ HEAD: Final = struct.Struct("!dI")
 DEGREE, DEGREE_LOW, DEGREE_HIGH, HEARTBEAT_S = 6, 4, 12, 1
 
 
-def filled(number: int, size: int = MESSAGE_BYTES) -> bytes:
+def make_message(number: int, size: int = MESSAGE_BYTES) -> bytes:
     """Return a message stamped with the current time."""
     return HEAD.pack(time.monotonic(), number) + os.urandom(size - HEAD.size)
 
 
-async def on_time(
+async def publish_on_schedule(
     plan: Sequence[tuple[int, float]], publish: Callable[[bytes], Awaitable[None]], size: int = MESSAGE_BYTES
 ) -> None:
     """Publish each numbered message at its planned time."""
     for number, at in plan:
         await trio.sleep(max(0.0, at - time.monotonic()))
-        await publish(filled(number, size))
+        await publish(make_message(number, size))
 
 
-async def obey(node: object) -> None:
+async def serve_requests(node: object) -> None:
     """Dispatch each request on stdin to the node's method of the same name, until EOF."""
     rest, requests = b"", trio.lowlevel.FdStream(os.dup(0))
     async for data in requests:
         *lines, rest = (rest + data).split(b"\n")
         for line in lines:
             request = json.loads(line)
-            say(await getattr(node, request["do"])(request))
+            write_response(await getattr(node, request["do"])(request))
 
 
-def say(answer: object) -> None:
+def write_response(answer: object) -> None:
     """Write a JSON line to stdout."""
     sys.stdout.write(json.dumps(answer) + "\n")
     sys.stdout.flush()

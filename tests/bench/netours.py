@@ -27,7 +27,15 @@ from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 from node.overlay.pubsub.topics import Delivered, GossipRefused, Publish, Subscribe
 from node.store.memory import MemoryStore
 from tests.bench.netlatency import Latency
-from tests.bench.netload import HEAD, MESSAGE_BYTES, TOPIC, obey, on_time, resident_mb, say
+from tests.bench.netload import (
+    HEAD,
+    MESSAGE_BYTES,
+    TOPIC,
+    publish_on_schedule,
+    resident_mb,
+    serve_requests,
+    write_response,
+)
 
 HOUR_MS: Final = 3_600_000
 NETWORK: Final = Network(bytes(range(32)))
@@ -81,8 +89,8 @@ class OurNode:
         async with trio.open_nursery() as self.nursery:
             (address,) = await self.nursery.start(self.host.run)
             await self.host.request(Subscribe(TOPIC))
-            say({"address": f"{self.me.hex()}@{address.hex()}"})
-            await obey(self)
+            write_response({"address": f"{self.me.hex()}@{address.hex()}"})
+            await serve_requests(self)
             self.nursery.cancel_scope.cancel()
 
     async def meet(self, request: Mapping[str, Any]) -> object:
@@ -123,13 +131,15 @@ class OurNode:
 
     async def publish(self, request: Mapping[str, Any]) -> object:
         """Publish messages at their planned times, in the background."""
-        self.nursery.start_soon(on_time, request["plan"], self._publish, request.get("bytes", MESSAGE_BYTES))
+        self.nursery.start_soon(
+            publish_on_schedule, request["plan"], self._publish, request.get("bytes", MESSAGE_BYTES)
+        )
         await trio.lowlevel.checkpoint()
         return None
 
     async def _publish(self, message: bytes) -> None:
-        said = await self.host.request(Publish(TOPIC, message))
-        assert not isinstance(said, GossipRefused), said
+        result = await self.host.request(Publish(TOPIC, message))
+        assert not isinstance(result, GossipRefused), result
 
     async def fill(self, _request: Mapping[str, Any]) -> object:
         """Fill the routing table with a self-lookup, and return its size."""

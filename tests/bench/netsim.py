@@ -25,7 +25,7 @@ from netsim.results.chart import Series as Drawn
 from netsim.results.run import table as write_csv
 from netsim.results.run import write_charts
 from netsim.scenarios import named, recipe
-from tests.bench.measure import answer_of, own_peak_mb, spread, table
+from tests.bench.measure import own_peak_mb, run_json, spread, table
 from tests.netsim.toys import gossip_world
 
 SEED: Final = 7
@@ -111,11 +111,11 @@ def _runs(series: Series, nodes: int, rounds: int, folder: Path) -> list[dict[st
     """Run the rounds of one size, which may differ only in time and memory."""
     command = [sys.executable, "-P", "-m", "tests.bench.netsim"]
     what = [str(nodes), str(series.minutes), json.dumps(series.options)]
-    share = answer_of([*command, "counted", *what], cwd=folder)["machine_percent"]
+    share = run_json([*command, "counted", *what], cwd=folder)["machine_percent"]
     done = []
     for number in range(rounds):
-        run = answer_of([*command, "peers", *what], cwd=folder) | {"machine_percent": share}
-        run |= answer_of([*command, "toys", str(nodes)], cwd=folder)
+        run = run_json([*command, "peers", *what], cwd=folder) | {"machine_percent": share}
+        run |= run_json([*command, "toys", str(nodes)], cwd=folder)
         done.append(_derived(run))
         print(
             f"    round {number + 1}  {nodes:>6,} nodes  {run['wall_s']:8.1f} s  {run['cpu_s']:8.1f} CPU-s", flush=True
@@ -188,8 +188,8 @@ def figure(rows: Sequence[Mapping[str, Any]]) -> Figure:
         _panel(rows, "cpu_ms_per_node_hour", "CPU ms per node and virtual hour"),
         _panel(rows, "kb_per_node", "KB per node"),
     )
-    says = f"{rows[-1]['nodes']:,} nodes take {rows[-1]['mb']:,.0f} MB"
-    return Figure("netsim", "Cost of simulating the whole peer, by the number of nodes", says, panels)
+    caption = f"{rows[-1]['nodes']:,} nodes take {rows[-1]['mb']:,.0f} MB"
+    return Figure("netsim", "Cost of simulating the whole peer, by the number of nodes", caption, panels)
 
 
 def _child(what: str, nodes: str, *more: str) -> dict[str, Any]:

@@ -33,7 +33,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     """Measure once, print the table and return the bytes per slot."""
     del folder, rounds
     with tempfile.TemporaryDirectory(prefix="bd-") as name:
-        kept = trio.run(_watched, Path(name))
+        kept = trio.run(_measure_growth, Path(name))
     reckoned = BLOCK_BYTES + _consensus()
     rows = [("bytes per slot", "", "GB in a year of mainnet")]
     for what, size in (*kept.items(), ("together", sum(kept.values())), ("reckoned", reckoned)):
@@ -42,7 +42,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     return {"kept": kept, "reckoned": reckoned}
 
 
-async def _watched(folder: Path) -> dict[str, float]:
+async def _measure_growth(folder: Path) -> dict[str, float]:
     """Return the growth of one daemon's databases per slot."""
     async with devnet(folder, NODES, Carrier.LOOPBACK, TIMING) as net:
         home = net.nodes[1].home.path

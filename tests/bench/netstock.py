@@ -32,10 +32,10 @@ from tests.bench.netload import (
     HEAD,
     HEARTBEAT_S,
     TOPIC,
-    obey,
-    on_time,
+    publish_on_schedule,
     resident_mb,
-    say,
+    serve_requests,
+    write_response,
 )
 
 
@@ -84,8 +84,8 @@ class StockNode:
         ):
             await self.pubsub.wait_until_ready()
             self.nursery.start_soon(self._listen, await self.pubsub.subscribe(TOPIC))
-            say({"address": str(self.host.get_addrs()[0])})
-            await obey(self)
+            write_response({"address": str(self.host.get_addrs()[0])})
+            await serve_requests(self)
             self.nursery.cancel_scope.cancel()
 
     async def _listen(self, subscription: ISubscriptionAPI) -> None:
@@ -116,7 +116,7 @@ class StockNode:
 
     async def publish(self, request: Mapping[str, Any]) -> object:
         """Publish messages at their planned times, in the background."""
-        self.nursery.start_soon(on_time, request["plan"], partial(self.pubsub.publish, TOPIC))
+        self.nursery.start_soon(publish_on_schedule, request["plan"], partial(self.pubsub.publish, TOPIC))
         await trio.lowlevel.checkpoint()
         return None
 

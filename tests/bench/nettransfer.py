@@ -41,7 +41,7 @@ FAR_S, FAR_RATE, FAR_REPLICAS = 0.6, 2.4 * (1 << 20), 4
 NAME: Final = Digest(bytes([2]) * 32)
 
 
-async def _hold(folder: Path) -> None:
+async def _serve_replica(folder: Path) -> None:
     """Print the ports of both services, and serve the replica until killed."""
     replica = os.urandom(BYTES)
     files = ReplicaFiles(folder)
@@ -151,7 +151,7 @@ async def _measure(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...
     return found
 
 
-async def _far(folder: Path) -> float:
+async def _fetch_over_slow_link(folder: Path) -> float:
     """Return the seconds needed to fetch 64 MiB over the slow link, one replica at a time."""
     with _holder(folder) as (address, _port, _pid):
         async with trio.open_nursery() as nursery:
@@ -179,7 +179,7 @@ def main(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...]]]:
     """Run the benchmark, print its table and return the measurements of each round."""
     with tempfile.TemporaryDirectory(dir=folder) as place:
         found = trio.run(_measure, Path(place), rounds)
-        far = [trio.run(_far, Path(place) / f"far-{number}") for number in range(rounds)]
+        far = [trio.run(_fetch_over_slow_link, Path(place) / f"far-{number}") for number in range(rounds)]
     print(f"  {REPLICAS} × {BYTES >> 20} MiB per round, {rounds} rounds; median [lowest … highest]")
     rows = [(name, *(spread(one, "{:.1f}") for one in zip(*seen, strict=True))) for name, seen in found.items()]
     table([("", "MB/s", "CPU-s/GB, sender", "CPU-s/GB, receiver", "MB per CPU-s, busier side"), *rows])
@@ -192,4 +192,4 @@ def main(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...]]]:
 
 
 if __name__ == "__main__":
-    trio.run(_hold, Path(sys.argv[1]))
+    trio.run(_serve_replica, Path(sys.argv[1]))

@@ -63,23 +63,23 @@ LOADED: Final = """const [page] = performance.getEntriesByType("navigation")
 return [page.loadEventEnd, 1 + performance.getEntriesByType("resource").length]"""
 
 
-async def _played(tab: Browser, relay: Relay, url: str, script: str = "") -> dict[str, float]:
+async def _measure_player(tab: Browser, relay: Relay, url: str, script: str = "") -> dict[str, float]:
     """Measure one player's load and seek times, the megabytes transferred, and its tab's memory."""
     relay.bytes, began = 0, time.perf_counter()
     await tab.show(url)
     await tab.run(f"{script}return opened.then(() => true)")
     first, sent = time.perf_counter() - began, relay.bytes
-    seeks = [await _sought(tab, second) for second in SEEKS]
-    told = {
+    seeks = [await _seek(tab, second) for second in SEEKS]
+    metrics = {
         "first frame, s": first,
         "MB by then": sent / 1e6,
         "first seek, s": seeks[0],
         "later seeks, s": max(seeks[1:]),
     }
-    return told | {"MB in total": relay.bytes / 1e6, "memory of the tab, MB": _memory("--type=renderer")}
+    return metrics | {"MB in total": relay.bytes / 1e6, "memory of the tab, MB": _memory("--type=renderer")}
 
 
-async def _sought(tab: Browser, second: int) -> float:
+async def _seek(tab: Browser, second: int) -> float:
     """Seek, and return the seconds until the frame is shown."""
     await tab.run(SEEK % second)
     with trio.fail_after(PATIENCE_S):
@@ -109,14 +109,14 @@ def _is_ours(folder: Path) -> bool:
     return False
 
 
-def _made(homes: Homes) -> None:
+def _create_home(homes: Homes) -> None:
     """Create the first data directory, with output suppressed."""
     with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
         homes.make([0])
 
 
 @asynccontextmanager
-async def _paged(homes: Homes, more: str = "") -> AsyncIterator[int]:
+async def _daemon_with_web_ui(homes: Homes, more: str = "") -> AsyncIterator[int]:
     """Run the first node's daemon with the web UI enabled, and yield its port."""
     port, settings = free_port(), homes.path(0) / "config.toml"
     settings.write_text(f'{settings.read_text()}\n[web]\nlisten = "127.0.0.1:{port}"\n{more}')
@@ -141,7 +141,7 @@ def _files(folder: Path) -> Iterator[int]:
         server.shutdown()
 
 
-async def _signed_in(tab: Browser, where: str, home: Home) -> None:
+async def _sign_in(tab: Browser, where: str, home: Home) -> None:
     await tab.show(f"{where}/link/{Accounts(home.web).create_link('operator')}")
     await tab.run("document.querySelector('main button').click()")
     with trio.fail_after(60):
@@ -167,16 +167,16 @@ async def _players(folder: Path, homes: Homes, rounds: int) -> Mapping[str, list
     seen: dict[str, list[dict[str, float]]] = {"Lucid": [], "guacamole": [], "asciinema": []}
     with _files(folder) as files:
         for _ in range(rounds):
-            async with _paged(homes) as port:  # restart, so that the recording is not already open
+            async with _daemon_with_web_ui(homes) as port:  # restart, so that the recording is not already open
                 for name, found in seen.items():
                     opens = partial(trio.open_tcp_stream, "127.0.0.1", port if name == "Lucid" else files)
                     async with relayed(opens) as (relay, where), browser("chromium") as tab:
                         if name == "Lucid":
-                            await _signed_in(tab, where, Home(homes.path(0)))
-                            told = await _played(tab, relay, f"{where}/play/{session}", OURS)
-                            found.append(told | {"memory of the server, MB": _memory("node.web")})
+                            await _sign_in(tab, where, Home(homes.path(0)))
+                            metrics = await _measure_player(tab, relay, f"{where}/play/{session}", OURS)
+                            found.append(metrics | {"memory of the server, MB": _memory("node.web")})
                         else:
-                            found.append(await _played(tab, relay, f"{where}/{name}.html"))
+                            found.append(await _measure_player(tab, relay, f"{where}/{name}.html"))
     return seen
 
 
@@ -205,7 +205,7 @@ async def _calls(homes: Homes, rounds: int) -> Mapping[str, list[float]]:
         "/ (the overview)": "/",
     }
     seen: dict[str, list[float]] = {name: [] for name in asked}
-    async with child([sys.executable, "-P", "-m", "tests.bench.bare", str(bare)]), _paged(homes) as port:
+    async with child([sys.executable, "-P", "-m", "tests.bench.bare", str(bare)]), _daemon_with_web_ui(homes) as port:
         with trio.fail_after(60):
             while not await _listens(bare):
                 await trio.sleep(0.1)
@@ -232,15 +232,15 @@ async def _over_tor(place: Path, rounds: int) -> list[dict[str, float]]:
         open_tor(ManagedTor(place / "reader", net.torrc), TorLimits()) as reader,
     ):
         homes = Homes(place, net.torrc)
-        _made(homes)
-        async with _paged(homes, f'reader = "{reader_key(secret)}"\n'):
-            said = await homes.until(0, lambda facts: facts["web"]["onion"] is not None)
-            onion = parse_onion(said[-1]["web"]["onion"])
+        _create_home(homes)
+        async with _daemon_with_web_ui(homes, f'reader = "{reader_key(secret)}"\n'):
+            statuses = await homes.until(0, lambda facts: facts["web"]["onion"] is not None)
+            onion = parse_onion(statuses[-1]["web"]["onion"])
             await reader.add_reader(onion, secret)
             for _ in range(rounds):
                 async with relayed(lambda: reader.dial(onion, ONION_PORT, "page")) as (relay, where):
                     async with browser("chromium") as tab:
-                        await _signed_in(tab, where, Home(homes.path(0)))
+                        await _sign_in(tab, where, Home(homes.path(0)))
                         relay.bytes = 0
                         await tab.show(f"{where}/")
                         ms, requests = await tab.run(LOADED)
@@ -263,7 +263,7 @@ def main(folder: Path, rounds: int) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(dir=folder) as name:
         homes, many = Homes(Path(name) / "one"), Homes(Path(name) / "many")
         for one in (homes, many):
-            _made(one)
+            _create_home(one)
         played = trio.run(_players, Path(name), homes, rounds)
         table(_columns("an hour, played", played))
         trio.run(fill, Home(many.path(0)), MANY)

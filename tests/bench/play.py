@@ -113,20 +113,20 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
             print(f"  skipping {browser}, which is not installed: apt-get install {BROWSERS[browser]}")
             continue
         for name, film in films.items():
-            told = [watched(browser, film, SEEKS) for _ in range(rounds)]
-            rows.append([browser, name, *_figures(told)])
-            figures[f"{browser}, {name}"] = [{"first_ms": one["first"]["ms"]} for one in told if "first" in one]
+            results = [watched(browser, film, SEEKS) for _ in range(rounds)]
+            rows.append([browser, name, *_figures(results)])
+            figures[f"{browser}, {name}"] = [{"first_ms": one["first"]["ms"]} for one in results if "first" in one]
     table(rows)
     for film in films.values():
         film.unlink()
     return figures
 
 
-def _figures(told: list[dict[str, Any]]) -> list[str]:
+def _figures(results: list[dict[str, Any]]) -> list[str]:
     """Format the medians. Each round contributes its slowest seek."""
-    good = [one for one in told if "error" not in one]
+    good = [one for one in results if "error" not in one]
     if not good:
-        return [told[0]["error"], "", "", "", ""]
+        return [results[0]["error"], "", "", "", ""]
 
     def median(values: Iterable[float]) -> float:
         return statistics.median(values)

@@ -36,7 +36,7 @@ def _children(pid: int) -> list[int]:
     return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
-def _sees(pid: int) -> bool:
+def _is_capture_process(pid: int) -> bool:
     """Return whether this is the recorder's screen capture process."""
     return b"--wishes" in Path(f"/proc/{pid}/cmdline").read_bytes()
 
@@ -67,7 +67,7 @@ async def _record(way: str, home: str, display: str, size: tuple[int, int]) -> d
         return {"X server": (_cpu(server) - before) / SECONDS * 200}
     with tempfile.TemporaryFile() as out:
         async with child(_command(way, home, display, size), stdout=out.fileno(), ending=signal.SIGTERM) as recorder:
-            while way == "Lucid" and not any(map(_sees, _children(recorder.pid))):
+            while way == "Lucid" and not any(map(_is_capture_process, _children(recorder.pid))):
                 await trio.sleep(0.1)
             await trio.sleep(SETTLE_S)
             pids = [recorder.pid, *_children(recorder.pid)]
@@ -95,8 +95,8 @@ async def _measure(rounds: int) -> dict[tuple[str, str, str], dict[str, list[flo
                     for load in LOADS:
                         reading, writing = os.pipe()
                         working = [sys.executable, "-m", "tests.bench.desk", "--display", display, load]
-                        async with trio.lowlevel.FdStream(reading) as said, child(working, stdout=writing):
-                            await said.receive_some(1)
+                        async with trio.lowlevel.FdStream(reading) as output, child(working, stdout=writing):
+                            await output.receive_some(1)
                             for way in WAYS:
                                 for name, value in (await _record(way, home, display, size)).items():
                                     found[f"{size[1]}p", load, way][name].append(value)

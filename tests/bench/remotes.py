@@ -25,7 +25,7 @@ from Xlib.ext import xtest
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, open_display, screen_size
-from tests.bench.desk import SIDE, SQUARES, told
+from tests.bench.desk import SIDE, SQUARES, decode_band
 from tests.reservations import free_port
 
 SIZE: Final = (1280, 720)
@@ -74,19 +74,19 @@ class Remote:
     host: Callable[[Path], AbstractAsyncContextManager[Host]] = field(repr=False)
 
     @property
-    def lacks(self) -> list[str]:
+    def missing_programs(self) -> list[str]:
         """The required programs that are not installed."""
         return [one for one in self.programs if shutil.which(one) is None]
 
 
-def noted(seen: list[Seen], lit: list[bool]) -> None:
+def add_reading(seen: list[Seen], lit: list[bool]) -> None:
     """Append a frame's reading if it differs from the previous one."""
-    numbers = told(lit) or NOTHING
+    numbers = decode_band(lit) or NOTHING
     if (seen[-1].letter, seen[-1].picture) != numbers if seen else numbers != NOTHING:
         seen.append(Seen(time.monotonic(), *numbers))
 
 
-class AtScreen:
+class ScreenGuest:
     """A guest at a display on which a viewer shows the desktop."""
 
     def __init__(self, display: str) -> None:
@@ -100,7 +100,7 @@ class AtScreen:
         root = self._eyes.screen().root
         while not self._over.wait(LOOK_S):
             row = root.get_image(0, SIDE // 2, SQUARES * SIDE, 1, X.ZPixmap, 0xFFFFFFFF).data
-            noted(self.seen, [row[4 * (n * SIDE + SIDE // 2) + 1] > 127 for n in range(SQUARES)])
+            add_reading(self.seen, [row[4 * (n * SIDE + SIDE // 2) + 1] > 127 for n in range(SQUARES)])
 
     async def press(self, letter: str) -> None:
         """Type a letter on this display's keyboard."""
@@ -124,7 +124,7 @@ async def _viewer(command: Sequence[str], log: Path, port: int) -> AsyncIterator
         words = ["env", f"DISPLAY={display}", *(word.replace("PORT", str(port)) for word in command)]
         with log.open("ab") as out:
             async with child(words, stdout=out.fileno(), stderr=out.fileno(), ending=signal.SIGTERM):
-                guest = AtScreen(display)
+                guest = ScreenGuest(display)
                 try:
                     yield guest
                 finally:
@@ -257,13 +257,13 @@ async def _xorg(place: Path) -> AsyncIterator[str]:
     ]
     # fmt: on
     async with (
-        trio.lowlevel.FdStream(reading) as said,
+        trio.lowlevel.FdStream(reading) as output,
         child(command, pass_fds=(writing,), ending=signal.SIGTERM),
     ):
         os.close(writing)
         number = b""
         with trio.move_on_after(START_S):
-            number = bytes(await said.receive_some(32)).strip()
+            number = bytes(await output.receive_some(32)).strip()
         if not number:
             raise NoDisplayError(f"Xorg did not start: {(place / 'xorg.log').read_text()[-500:]}")
         yield f":{number.decode()}"
@@ -286,7 +286,7 @@ async def _xrdp(place: Path) -> AsyncIterator[Host]:
             yield host
 
 
-def let_in(place: Path) -> None:
+def share_x_cookie(place: Path) -> None:
     """Make the X servers and clients of this process share one cookie for all display numbers."""
     known = AuthEntry(FAMILY_LOCAL, socket.gethostname().encode(), b"", COOKIE, secrets.token_bytes(16))
     (place / "keys").write_bytes(known.pack())

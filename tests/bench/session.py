@@ -28,7 +28,7 @@ from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import NoDisplayError
 from tests.bench.line import Line, line, onions
 from tests.bench.measure import cpu_of, table
-from tests.bench.remotes import NOTHING, PEERS, SIZE, Guest, Host, Remote, let_in
+from tests.bench.remotes import NOTHING, PEERS, SIZE, Guest, Host, Remote, share_x_cookie
 from tests.bench.sharing import LUCID
 
 MBIT: Final = 4
@@ -91,9 +91,9 @@ async def _working(display: str, load: str) -> AsyncIterator[None]:
     """Run a workload on the display during the block."""
     reading, writing = os.pipe()
     command = [sys.executable, "-P", "-m", "tests.bench.desk", "--display", display, "--answer", load]
-    async with trio.lowlevel.FdStream(reading) as said, child(command, stdout=writing, stderr=2):
+    async with trio.lowlevel.FdStream(reading) as output, child(command, stdout=writing, stderr=2):
         os.close(writing)
-        if not await said.receive_some(64):
+        if not await output.receive_some(64):
             raise NoDisplayError(f"{display} is not usable")
         yield
 
@@ -178,8 +178,8 @@ async def _measure(remotes: Sequence[Remote], rtts: Sequence[int], place: Path, 
         if over_tor:
             lines = {"Tor": (await until.enter_async_context(onions(place / "tor"))).line}
         for remote in remotes:
-            if lacks := remote.lacks:
-                print(f"  skipping {remote.name}: {' and '.join(lacks)} not installed", file=sys.stderr)
+            if missing_programs := remote.missing_programs:
+                print(f"  skipping {remote.name}: {' and '.join(missing_programs)} not installed", file=sys.stderr)
                 continue
             with tempfile.TemporaryDirectory(prefix="ses-") as folder:
                 async with remote.host(Path(folder)) as host:
@@ -222,7 +222,7 @@ def main(
     """Measure and print all products, or those whose name starts with an entry of `only`."""
     remotes = [one for one in REMOTES if not only or one.name.lower().startswith(tuple(map(str.lower, only)))]
     with tempfile.TemporaryDirectory(prefix="sb-") as place:
-        let_in(Path(place))
+        share_x_cookie(Path(place))
         rows = trio.run(partial(_measure, remotes, rtts or RTTS, Path(place), over_tor=over_tor))
     if as_json:
         print(json.dumps([asdict(row) for row in rows]))

@@ -139,7 +139,7 @@ def _lists(home: Path, programs: Programs, rounds: int) -> Iterator[tuple[str, .
         yield f"lucid-node {' '.join(words)}", *(spread(one) if one else "–" for one in costs.values())
 
 
-async def _beside(home: Path, program: str) -> tuple[float, float, int]:
+async def _measure_daemon(home: Path, program: str) -> tuple[float, float, int]:
     """Return a daemon's % of a core when idle and during a recording, and the number of chunks that it stored."""
     with (home / "log").open("ab") as log:
         async with child([program, "run", "--home", str(home)], stderr=log.fileno(), ending=signal.SIGTERM) as daemon:
@@ -158,11 +158,11 @@ async def _beside(home: Path, program: str) -> tuple[float, float, int]:
             recorder.kill()
             await recorder.wait()
     with read_only(home / "store") as reader:
-        kept = sum([1 for key, _ in reader.scan("chunks", (next(iter(_youngest(reader))),))])
+        kept = sum([1 for key, _ in reader.scan("chunks", (next(iter(_newest(reader))),))])
     return quiet, busy, kept
 
 
-def _youngest(reader: Reader) -> Iterator[SessionId]:
+def _newest(reader: Reader) -> Iterator[SessionId]:
     openings = [(open_opening(unpack(Signed, value)).started, key[0]) for key, value in reader.scan("sessions")]
     yield SessionId(bytes(max(openings)[1]))  # type: ignore[arg-type]
 
@@ -204,5 +204,5 @@ def _daemons(home: Path, program: str, rounds: int) -> Iterator[tuple[float, flo
     for _ in range(rounds):
         copy = home.with_name("copy")
         shutil.copytree(home, copy)
-        yield trio.run(_beside, copy, program)
+        yield trio.run(_measure_daemon, copy, program)
         shutil.rmtree(copy)

@@ -30,32 +30,32 @@ from pipeline.proofs.manifest import consent
 from pipeline.sources.desktop import virtual_display
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
 from tests.bench.desk import SIDE, SQUARES
-from tests.bench.remotes import SIZE, Guest, Host, Remote, Seen, noted
+from tests.bench.remotes import SIZE, Guest, Host, Remote, Seen, add_reading
 from tests.system.homes import connected
 
 BEFORE_PICTURE = 108
 
 
-class Decoding:
+class DecodingGuest:
     """A guest client that decodes each frame to pixels and acknowledges it."""
 
     def __init__(self, stream: trio.SocketStream, invitation: Invitation, keys: KeyPair) -> None:
         self.seen: list[Seen] = []
         self._stream, self._invitation, self._keys = stream, invitation, keys
         self._decoder: Any = None
-        self._telling = trio.Lock()
+        self._send_lock = trio.Lock()
 
     async def press(self, letter: str) -> None:
         """Send a letter as the viewer does."""
-        await self._say(SharingMessageKind.INPUT, json.dumps([["t", letter]]).encode())
+        await self._send(SharingMessageKind.INPUT, json.dumps([["t", letter]]).encode())
 
-    async def _say(self, kind: SharingMessageKind, content: bytes) -> None:
-        async with self._telling:
+    async def _send(self, kind: SharingMessageKind, content: bytes) -> None:
+        async with self._send_lock:
             await self._stream.send_all(SharingMessage(kind, content).pack())
 
     async def watch(self) -> None:
         """Run the session protocol from the greeting to the end."""
-        await self._say(SharingMessageKind.HELLO, self._invitation.secret)
+        await self._send(SharingMessageKind.HELLO, self._invitation.secret)
         async for message in SharingMessageReader(self._stream.receive_some, PIECE_BYTES_MAX):
             match message.kind:
                 case SharingMessageKind.TERMS:
@@ -63,7 +63,7 @@ class Decoding:
                     session, policy = SessionId(bytes.fromhex(of["session"])), bytes.fromhex(of["policy"])
                     signed = consent(session, policy, Millis(of["started"]))
                     network = Network(bytes.fromhex(of["network"]))
-                    await self._say(SharingMessageKind.CONSENT, self._keys.sign("consent", network, signed))
+                    await self._send(SharingMessageKind.CONSENT, self._keys.sign("consent", network, signed))
                 case SharingMessageKind.EPOCH:
                     at = message.content.index(b"avcC")
                     size = int.from_bytes(message.content[at - 4 : at], "big")
@@ -73,7 +73,7 @@ class Decoding:
                     self._decoder.thread_count = 1
                 case SharingMessageKind.FRAME:
                     await trio.to_thread.run_sync(self._show, message.content[4 + BEFORE_PICTURE :])
-                    await self._say(SharingMessageKind.SHOWN, message.content[:4])
+                    await self._send(SharingMessageKind.SHOWN, message.content[:4])
                 case SharingMessageKind.NO:
                     raise RuntimeError(f"the desktop reported: {json.loads(message.content)}")
                 case _:
@@ -85,19 +85,19 @@ class Decoding:
         for frame in self._decoder.decode(packet):
             plane = frame.reformat(format="bgr0").planes[0]
             row = memoryview(plane)[SIDE // 2 * plane.line_size :]
-            noted(self.seen, [row[4 * (n * SIDE + SIDE // 2) + 1] > 127 for n in range(SQUARES)])
+            add_reading(self.seen, [row[4 * (n * SIDE + SIDE // 2) + 1] > 127 for n in range(SQUARES)])
 
 
 @asynccontextmanager
 async def _guest(invitation: Invitation, keys: KeyPair, port: int) -> AsyncIterator[Guest]:
     async with await trio.open_tcp_stream("127.0.0.1", port) as stream, trio.open_nursery() as nursery:
-        guest = Decoding(stream, invitation, keys)
+        guest = DecodingGuest(stream, invitation, keys)
         nursery.start_soon(guest.watch)
         yield guest
         nursery.cancel_scope.cancel()
 
 
-async def _brought(place: Path, node: NodeId) -> trio.SocketStream:
+async def _connect_guest(place: Path, node: NodeId) -> trio.SocketStream:
     """Connect to the session's socket and send the guest's node ID first, as the daemon does."""
     with short_socket_path(place) as path:
         stream: Any = await trio.open_unix_socket(path)
@@ -116,16 +116,16 @@ async def _shared(place: Path) -> AsyncIterator[Host]:
         sharing = child(command(home.path, words), stdout=writing, stderr=2, ending=signal.SIGTERM)
         async with trio.lowlevel.FdStream(reading) as out, sharing as owner:
             os.close(writing)
-            said = b""
-            while b'"invitation"' not in said or not said.endswith(b"\n"):
+            output = b""
+            while b'"invitation"' not in output or not output.endswith(b"\n"):
                 more = await out.receive_some(4096)
                 if not more:
-                    raise RuntimeError(f"`lucid-node share` exited: {said.decode()}")
-                said += bytes(more)
+                    raise RuntimeError(f"`lucid-node share` exited: {output.decode()}")
+                output += bytes(more)
             invitation = read(
-                next(json.loads(line)["invitation"] for line in said.splitlines() if b'"invitation"' in line)
+                next(json.loads(line)["invitation"] for line in output.splitlines() if b'"invitation"' in line)
             )
-            dial = partial(_brought, home.journals(invitation.session) / GUESTS, NodeId(keys.public))
+            dial = partial(_connect_guest, home.journals(invitation.session) / GUESTS, NodeId(keys.public))
             yield Host(display, dial, [owner.pid], partial(_guest, invitation, keys))
 
 

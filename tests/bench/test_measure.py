@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench.desk import SQUARES, squares, told
+from tests.bench.desk import SQUARES, decode_band, squares
 from tests.bench.measure import own_peak_mb, run
 
 pytestmark = pytest.mark.component
@@ -30,8 +30,8 @@ def test_band_round_trips_and_partial_update_shows_old_or_new_value() -> None:
     for letter in range(21):
         for picture in (0, 127, 255):
             band = squares(letter, picture)
-            assert told(band) == (letter, picture)
+            assert decode_band(band) == (letter, picture)
             after = squares(letter + 1, picture)
-            halves = {told(after[:at] + band[at:]) for at in range(SQUARES + 1)}
+            halves = {decode_band(after[:at] + band[at:]) for at in range(SQUARES + 1)}
             assert halves == {(letter, picture), (letter + 1, picture)}
-    assert told([False] * SQUARES) is told([True] * SQUARES) is None
+    assert decode_band([False] * SQUARES) is decode_band([True] * SQUARES) is None

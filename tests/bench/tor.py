@@ -51,7 +51,7 @@ async def _until(tor: Tor, holds: Callable[[TorStatus], bool]) -> None:
         status = await tor.changed(status)
 
 
-async def _answered(tor: Tor, onion: Onion, isolation: str) -> None:
+async def _dial_until_echo(tor: Tor, onion: Onion, isolation: str) -> None:
     while True:
         try:
             async with await tor.dial(onion, 80, isolation) as stream:
@@ -82,26 +82,26 @@ async def _round(place: Path) -> dict[str, float]:
             service = OnionService(secrets.token_bytes(32), {80: target})
             onion = await server.serve(service)
             laps.mark("published")
-            await _answered(client, onion, "a")
+            await _dial_until_echo(client, onion, "a")
             laps.mark("dialled")
             laps.seconds["total"] = laps.last - laps.began
-            await _answered(client, onion, "a")
+            await _dial_until_echo(client, onion, "a")
             laps.mark("dialled again")
             await _signal(place / "a", signal.SIGKILL)
             laps.mark("")
             await _until(server, lambda status: status.state is not TorState.UP)
             await _until(server, lambda status: status.state is TorState.UP)
             laps.mark("killed: published")
-            await _answered(client, onion, "a")
+            await _dial_until_echo(client, onion, "a")
             laps.mark("killed: dialled")
             way.leave()
-            await _answered(client, onion, "a")
+            await _dial_until_echo(client, onion, "a")
             laps.mark("moved: dialled")
             await _signal(place / "a", signal.SIGSTOP)
             async with open_tor(ManagedTor(place / "c", net.torrc), LIMITS) as elsewhere:
                 await elsewhere.serve(service)
                 laps.mark("")
-                await _answered(client, onion, "a")
+                await _dial_until_echo(client, onion, "a")
                 laps.mark("elsewhere: dialled")
     return {name: seconds for name, seconds in laps.seconds.items() if name}
 

@@ -58,11 +58,11 @@ def figures(path: Path) -> Iterator[Figure]:
     yield Figure("its bytes", paid(b"", MY_KEY)["receipt"]["net_fee"] // 1_000, 345)
     keys = tuple((one, 1) for one in PEOPLE[1:4])
     pays = TronPermission("payout", 2, keys, operations_of(ContractCall))
-    told = stage.done(UpdatePermissions(ME, TronPermission("owner", 2, keys), (pays,)), MY_KEY)
-    yield Figure("new permissions, sun", told["fee"] - told["receipt"]["net_fee"], 100 * TRX)
-    told = paid(b"", *KEYS[1:3], permission=2)
-    yield Figure("a 2-of-3 multisig USDT transfer, bytes", told["receipt"]["net_fee"] // 1_000, 414)
-    fee = told["fee"] - told["receipt"]["net_fee"] - told["receipt"]["energy_fee"]
+    info = stage.done(UpdatePermissions(ME, TronPermission("owner", 2, keys), (pays,)), MY_KEY)
+    yield Figure("new permissions, sun", info["fee"] - info["receipt"]["net_fee"], 100 * TRX)
+    info = paid(b"", *KEYS[1:3], permission=2)
+    yield Figure("a 2-of-3 multisig USDT transfer, bytes", info["receipt"]["net_fee"] // 1_000, 414)
+    fee = info["fee"] - info["receipt"]["net_fee"] - info["receipt"]["energy_fee"]
     yield Figure("… its second signature, sun", fee, TRX)
     stage.box.close()
 

@@ -28,7 +28,7 @@ ROOT: Final = Path(__file__).parents[2]
 PAYEE: Final = Address(b"\x07" * 20)
 
 
-async def _paid(asked: Tron, outbox: TronOutbox, token: Address, key: bytes, number: int) -> float:
+async def _time_payment(asked: Tron, outbox: TronOutbox, token: Address, key: bytes, number: int) -> float:
     """Return the milliseconds for one payment, including writing its journal to disk before sending."""
     began, me = perf_counter(), address_of(key)
     data = routers.call("transfer(address,uint256)", PAYEE, 1)
@@ -57,7 +57,7 @@ async def _measured(folder: Path, rounds: int) -> dict[str, list[float]]:
             )
             await asked.send(SignedTransaction(making, (sign_digest(box.faucet, txid(making)),)))
             token = deployed_at(making, me)
-            ours = [await _paid(asked, outbox, token, box.faucet, number) for number in range(rounds)]
+            ours = [await _time_payment(asked, outbox, token, box.faucet, number) for number in range(rounds)]
             words = [box.url, box.faucet.hex(), format_address(token), format_address(PAYEE), str(rounds)]
             node = [str(Path(ROOT_DIR) / "bin/node"), "--preserve-symlinks-main", str(ROOT / ".venv/rpc/pay.mjs")]
             theirs = json.loads((await trio.run_process([*node, *words], capture_stdout=True)).stdout)

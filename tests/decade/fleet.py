@@ -85,8 +85,8 @@ def answers(actions: Sequence[Action]) -> list[Action]:
     return [action for action in actions if is_kept(action)]
 
 
-async def _daemon(desk: OpenHome, terms: NetworkTerms, log: EventLog, ago_ms: int, peer: type[Peer]) -> Daemon:
-    identity, (bootstrap,) = desk.secrets.identity, terms.bootstrap
+async def _daemon(open_home: OpenHome, terms: NetworkTerms, log: EventLog, ago_ms: int, peer: type[Peer]) -> Daemon:
+    identity, (bootstrap,) = open_home.secrets.identity, terms.bootstrap
     book = AddressBook(NodeId(identity.public), {bootstrap.node: [encode_multiaddr(bootstrap.addresses[0])]})
     port = int(bootstrap.addresses[0].rpartition("/")[2]) if bootstrap.node == identity.public else 0
     swarm = Libp2pSwarm(identity, Loopback(port), book.locate, random.Random(identity.public))
@@ -96,9 +96,9 @@ async def _daemon(desk: OpenHome, terms: NetworkTerms, log: EventLog, ago_ms: in
         patch(
             "node.daemon.context.SteadyClock", lambda: SteadyClock(wall=lambda: time.time_ns() // 1_000_000 - ago_ms)
         ),
-        patch("node.daemon.context.ReplicaFiles", lambda folder: SeededReplicas(folder, desk.store)),
+        patch("node.daemon.context.ReplicaFiles", lambda folder: SeededReplicas(folder, open_home.store)),
     ):
-        return await build(desk, terms, swarm, book, None, log)
+        return await build(open_home, terms, swarm, book, None, log)
 
 
 @asynccontextmanager
@@ -108,8 +108,8 @@ async def holders_running(
     """Run the daemons with their clocks `ago_ms` behind, and yield once each has the full peer directory."""
     daemons = list[Daemon]()
     async with trio.open_nursery() as nursery:
-        for desk in homes:
-            daemons.append(daemon := await _daemon(desk, terms, log, ago_ms, AnsweringPeer))
+        for open_home in homes:
+            daemons.append(daemon := await _daemon(open_home, terms, log, ago_ms, AnsweringPeer))
             daemon.storage.tasks = dict  # it has no recordings of its own
             await nursery.start(daemon.run)
         for daemon in daemons:
@@ -128,8 +128,8 @@ async def holders_running(
 
 
 @asynccontextmanager
-async def owner_running(desk: OpenHome, terms: NetworkTerms, log: EventLog, ago_ms: int) -> AsyncIterator[Daemon]:
-    daemon = await _daemon(desk, terms, log, ago_ms, Peer)
+async def owner_running(open_home: OpenHome, terms: NetworkTerms, log: EventLog, ago_ms: int) -> AsyncIterator[Daemon]:
+    daemon = await _daemon(open_home, terms, log, ago_ms, Peer)
     async with trio.open_nursery() as nursery:
         await nursery.start(daemon.run)
         yield daemon

@@ -49,14 +49,14 @@ from pipeline.child import child
 from tests.decade.fleet import holder_home, holders_running, owner_running
 from tests.decade.history import LABELLED, RECORDING_MS, YEAR_MS, History, Size, fingerprint, label_of
 from tests.reservations import free_port
-from tests.system.homes import told
+from tests.system.homes import poll_until
 from tests.system.waiting import within
 
 FULL = Size(sessions=100_000, chunks_each=10, nodes=500)
 SILENCE_MS = 2 * YEAR_MS
 WEEK_MS = 7 * 86_400_000
 PROGRAM = (sys.executable, "-P", "-m", "node")
-Say = Callable[[str], None]
+Report = Callable[[str], None]
 
 
 @dataclass(frozen=True)
@@ -91,7 +91,7 @@ def network_of(founder: Secrets, now: Millis) -> NetworkTerms:
 
 
 @asynccontextmanager
-async def decade(folder: Path, size: Size, say: Say) -> AsyncIterator[Restored]:
+async def decade(folder: Path, size: Size, report: Report) -> AsyncIterator[Restored]:
     """Run the scenario. Raise AssertionError unless everything is restored."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     patience_s = 240 + size.sessions * size.chunks_each / 50
@@ -114,15 +114,17 @@ async def decade(folder: Path, size: Size, say: Say) -> AsyncIterator[Restored]:
             store = await stack.enter_async_context(LmdbStore.open(place / "store", map_bytes=1 << 35))
             homes.append(holder_home(place, secrets, store))
             stores[NodeId(secrets.identity.public)] = store
-        async with open_for_writing(Home(old), replace(Home(old).config(), web_listen=""), owner) as desk:
-            await history.write(stores | {history.me: desk.store}, lambda done: say(f"recorded {done:,} sessions"))
+        async with open_for_writing(Home(old), replace(Home(old).config(), web_listen=""), owner) as open_home:
+            await history.write(
+                stores | {history.me: open_home.store}, lambda done: report(f"recorded {done:,} sessions")
+            )
             async with (
                 holders_running(homes, terms, log, SILENCE_MS),
-                owner_running(desk, terms, log, SILENCE_MS) as daemon,
+                owner_running(open_home, terms, log, SILENCE_MS) as daemon,
             ):
-                await _index_is_placed(daemon, size, patience_s, say)
+                await _index_is_placed(daemon, size, patience_s, report)
         shutil.rmtree(old)
-        say("two years later the disk is lost")
+        report("two years later the disk is lost")
         daemons = await stack.enter_async_context(holders_running(homes, terms, log))
         assert not any(one.peer.logs.index.chain(history.me) for one in daemons), "the index log has expired"
         secret = ("--passphrase-file", folder / "passphrase")
@@ -133,20 +135,20 @@ async def decade(folder: Path, size: Size, say: Say) -> AsyncIterator[Restored]:
         command = [sys.executable, "-m", "tests.decade.chainless", "--home", str(new), "run", *map(str, secret)]
         owner_stack = await stack.enter_async_context(AsyncExitStack())
         daemon = await owner_stack.enter_async_context(child(command, stderr=errors.fileno(), ending=signal.SIGTERM))
-        await told(new, lambda _facts: True)
-        say("restoring")
+        await poll_until(new, lambda _facts: True)
+        report("restoring")
         with within(lambda: "`restore --all` has not finished", 4 * patience_s):
             result = await typed(new, "restore", "--all")
-        say(f"restored: {result}")
+        report(f"restored: {result}")
         assert (result["known"], result["chunks"]) == (size.sessions, size.sessions * size.chunks_each)
         await _compare(new, history)
         await _replicas_are_known(new, size, patience_s)
         assert not any(one.parts.failures for one in daemons)
-        say("every session is restored and has three replicas")
+        report("every session is restored and has three replicas")
         yield Restored(new, daemon.pid, daemons, owner_stack.aclose)
 
 
-async def _index_is_placed(owner: Daemon, size: Size, patience_s: float, say: Say) -> None:
+async def _index_is_placed(owner: Daemon, size: Size, patience_s: float, report: Report) -> None:
     review, catalog = owner.storage.review, owner.storage.catalog
     with within(lambda: f"the index is not placed: {catalog.status()}, {owner.parts.failures}", patience_s):
         while not (
@@ -156,7 +158,7 @@ async def _index_is_placed(owner: Daemon, size: Size, patience_s: float, say: Sa
         ):
             await trio.sleep(0.5)
     assert not owner.parts.failures
-    say(f"the index is replicated: {catalog.status()}")
+    report(f"the index is replicated: {catalog.status()}")
 
 
 async def _compare(home: Path, history: History) -> None:

@@ -32,7 +32,7 @@ async def until(holds: Callable[[], object], what: str = "") -> None:
     await awaited(what or "expected state", holds)
 
 
-class Refused(Exception):
+class JsNodeError(Exception):
     """An error reported by the js node, with its message."""
 
 
@@ -51,40 +51,42 @@ class JsNode:
             )
         self._answers: dict[int, dict[str, Any]] = {}
         self._number = 0
-        self._said = trio.Event()
+        self._received = trio.Event()
 
     async def listen(self) -> None:
         """Read the node's output until it exits."""
         rest = b""
         async for data in self._output:
             *lines, rest = (rest + data).split(b"\n")
-            for said in map(json.loads, lines):
-                if "id" in said:
-                    self._answers[said["id"]] = said
+            for message in map(json.loads, lines):
+                if "id" in message:
+                    self._answers[message["id"]] = message
                 else:
-                    self.events.append(said)
-            self._said.set()
-            self._said = trio.Event()
+                    self.events.append(message)
+            self._received.set()
+            self._received = trio.Event()
 
     async def _until(self, holds: Callable[[], object], what: str) -> None:
         with trio.move_on_after(PATIENCE_S):
             while not holds():
-                await self._said.wait()
+                await self._received.wait()
             return
         raise AssertionError(f"never came about: {what}, after {self.events!r:.2000}")
 
-    async def asks(self, action: str, **arguments: object) -> Any:
-        """Send a request and return its result. Raises `Refused`."""
+    async def request(self, action: str, **arguments: object) -> Any:
+        """Send a request and return its result. Raises `JsNodeError`."""
         self._number += 1
         number = self._number
         await self._input.send_all(json.dumps({"id": number, "do": action, **arguments}).encode() + b"\n")
         await self._until(lambda: number in self._answers, f"the js node's answer to {action}")
         answer = self._answers.pop(number)
         if "error" in answer:
-            raise Refused(answer["error"])
+            raise JsNodeError(answer["error"])
         return answer["value"]
 
-    async def hears(self, kind: str, holds: Callable[[dict[str, Any]], object] = lambda _event: True) -> dict[str, Any]:
+    async def wait_for_event(
+        self, kind: str, holds: Callable[[dict[str, Any]], object] = lambda _event: True
+    ) -> dict[str, Any]:
         """Wait for the first event of a kind that meets the condition."""
 
         def found() -> list[dict[str, Any]]:
@@ -110,7 +112,7 @@ async def js_node(keys: KeyPair, network: Network, *topics: str) -> AsyncIterato
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(node.listen)
-            up = await node.hears("up")
+            up = await node.wait_for_event("up")
             assert up["peer"] == node.id.hex()
             node.addresses = up["addresses"]
             yield node

@@ -46,13 +46,13 @@ async def net() -> AsyncIterator[Devnet]:
             yield net
 
 
-async def joined(js: JsNode, first: DevNode, all_of: list[DevNode]) -> None:
+async def join_network(js: JsNode, first: DevNode, all_of: list[DevNode]) -> None:
     """Dial one daemon from the js node, and wait until its own lookups have connected it to all of them."""
-    await js.asks("dial", address=(await status(first))["addresses"][0])
+    await js.request("dial", address=(await status(first))["addresses"][0])
     for one in all_of:
-        await js.hears("identify", lambda event, one=one: event["peer"] == one.node.hex())  # type: ignore[misc]
+        await js.wait_for_event("identify", lambda event, one=one: event["peer"] == one.node.hex())  # type: ignore[misc]
         await until(one, lambda facts: js.id.hex() in facts["peers"])
-    while await js.asks("contacts") < len(all_of):
+    while await js.request("contacts") < len(all_of):
         await trio.sleep(0.1)
 
 
@@ -63,25 +63,25 @@ async def test_js_nodes_gossip_and_store_values_through_daemons(net: Devnet) -> 
     keys = keys_of(77)
     name = key_of(NodeId(keys.public), b"name")
     async with js_node(keys, network, DIRECTORY) as one, js_node(keys_of(78), network, DIRECTORY) as other:
-        await joined(one, first, net.nodes)
-        await joined(other, second, net.nodes)
+        await join_network(one, first, net.nodes)
+        await join_network(other, second, net.nodes)
 
         advert = write_advert(Advert((), 0, "js-libp2p"))
         entry = LogEntry(one.id, LogName.DIRECTORY, 1, 0, 0, 0, 0, Digest(bytes(32)), expiry, advert)
         signed = sign_entry(entry, keys, network).hex()
-        while not await one.asks("subscribers", topic=DIRECTORY):
+        while not await one.request("subscribers", topic=DIRECTORY):
             await trio.sleep(0.1)
-        await one.asks("publish", topic=DIRECTORY, data=signed)
+        await one.request("publish", topic=DIRECTORY, data=signed)
         for daemon in net.nodes:
             await until(daemon, lambda facts: facts["directory"] == 3)
-        heard = await other.hears("message", lambda event: event["data"] == signed)
+        heard = await other.wait_for_event("message", lambda event: event["data"] == signed)
         assert (heard["type"], heard["from"]) == ("signed", one.id.hex())
 
         value = write(keys, network, NamedValue(one.id, b"name", 1, expiry, b"left here")).hex()
-        put = await one.asks("put", name=name.hex(), value=value)
+        put = await one.request("put", name=name.hex(), value=value)
         assert {node.node.hex() for node in net.nodes} <= set(put["kept"])
     async with js_node(keys_of(79), network) as late:  # both js nodes have exited, so only the daemons have the value
-        await joined(late, second, net.nodes)
-        found = await late.asks("get", name=name.hex())
+        await join_network(late, second, net.nodes)
+        found = await late.request("get", name=name.hex())
         assert {each["value"] for each in found} == {value}
         assert {each["from"] for each in found} <= {node.node.hex() for node in net.nodes}

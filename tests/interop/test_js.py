@@ -31,7 +31,7 @@ from node.overlay.machine import Rejected
 from node.overlay.peer import Peer, PeerDependencies, PeerLimits
 from node.overlay.pubsub.topics import Delivered, Publish, Subscribe
 from node.store.memory import MemoryStore
-from tests.interop.js import JsNode, Refused, js_node, until
+from tests.interop.js import JsNode, JsNodeError, js_node, until
 from tests.node.net.swarms import keys_of
 
 pytestmark = pytest.mark.component
@@ -77,7 +77,7 @@ class OurPeer:
         )
 
 
-class Company:
+class MixedNetwork:
     """Three Lucid peers that know each other, and the js node, which has dialled the first."""
 
     def __init__(self, ours: list[OurPeer], js: JsNode) -> None:
@@ -90,7 +90,10 @@ class Company:
     async def settled(self) -> None:
         """Wait until every node is in every routing table and knows the topic's subscribers."""
         names = {one.id.hex() for one in self.ours}
-        while await self.js.asks("contacts") < len(names) or set(await self.js.asks("subscribers", topic=ROOM)) < names:
+        while (
+            await self.js.request("contacts") < len(names)
+            or set(await self.js.request("subscribers", topic=ROOM)) < names
+        ):
             await trio.sleep(0.02)
         everybody = {*(one.id for one in self.ours), self.js.id}
         for one in self.ours:
@@ -100,7 +103,7 @@ class Company:
 
 
 @pytest.fixture
-async def company(nursery: trio.Nursery) -> AsyncIterator[Company]:
+async def cluster(nursery: trio.Nursery) -> AsyncIterator[MixedNetwork]:
     book: dict[NodeId, tuple[bytes, ...]] = {}
     ours: list[OurPeer] = []
     for number in (1, 2, 3):
@@ -109,72 +112,72 @@ async def company(nursery: trio.Nursery) -> AsyncIterator[Company]:
         book[one.id] = one.addresses
         ours.append(one)
     async with js_node(JS, NETWORK, ROOM) as js:
-        assert await js.asks("dial", address=format_multiaddr(ours[0].addresses[0])) == {
+        assert await js.request("dial", address=format_multiaddr(ours[0].addresses[0])) == {
             "encryption": "/noise",
             "multiplexer": "/yamux/1.0.0",
         }
-        yield Company(ours, js)
+        yield MixedNetwork(ours, js)
     nursery.cancel_scope.cancel()
 
 
-async def test_identify_and_ping_work_from_js_node(company: Company) -> None:
-    first, js = company.ours[0], company.js
-    said = await js.hears("identify", lambda event: event["peer"] == first.id.hex())
+async def test_identify_and_ping_work_from_js_node(cluster: MixedNetwork) -> None:
+    first, js = cluster.ours[0], cluster.js
+    received = await js.wait_for_event("identify", lambda event: event["peer"] == first.id.hex())
     where = [format_multiaddr(address) for address in first.addresses]
-    assert (said["agent"], said["version"]) == (AGENT, PROTOCOL_VERSION)
-    assert (said["addresses"], said["signed"]) == (where, where)
-    assert set(said["protocols"]) == {*FRAME_PROTOCOLS, *EXCHANGE_PROTOCOLS, PING, IDENTIFY}
+    assert (received["agent"], received["version"]) == (AGENT, PROTOCOL_VERSION)
+    assert (received["addresses"], received["signed"]) == (where, where)
+    assert set(received["protocols"]) == {*FRAME_PROTOCOLS, *EXCHANGE_PROTOCOLS, PING, IDENTIFY}
     answered = 0
     while answered < 3:  # js-libp2p allows one ping stream at a time, and the previous one must be closed at both ends
-        with suppress(Refused):
-            assert await js.asks("ping", peer=first.id.hex()) >= 0
+        with suppress(JsNodeError):
+            assert await js.request("ping", peer=first.id.hex()) >= 0
             answered += 1
 
 
-async def test_signed_gossip_is_delivered_in_both_directions(company: Company) -> None:
-    await company.settled()
-    js = company.js
-    for number, one in enumerate(company.ours):
+async def test_signed_gossip_is_delivered_in_both_directions(cluster: MixedNetwork) -> None:
+    await cluster.settled()
+    js = cluster.js
+    for number, one in enumerate(cluster.ours):
         for turn in range(3):
             body = b"from ours %d %d" % (number, turn)
             name: bytes = await one.host.request(Publish(ROOM, body))
-            heard = await js.hears("message", lambda event, body=body: event["data"] == body.hex())  # type: ignore[misc]
+            heard = await js.wait_for_event("message", lambda event, body=body: event["data"] == body.hex())  # type: ignore[misc]
             assert (heard["type"], heard["topic"], heard["from"]) == ("signed", ROOM, one.id.hex())
             assert heard["name"] == name.hex(), "else it would ask us for what it has, and take us for liars"
     for turn in range(5):  # its sequence numbers must increase, or later messages would count as replays
         body = b"from js %d" % turn
-        await js.asks("publish", topic=ROOM, data=body.hex())
-        for one in company.ours:
+        await js.request("publish", topic=ROOM, data=body.hex())
+        for one in cluster.ours:
             await until(lambda one=one, body=body: body in [each.data for each in one.delivered])  # type: ignore[misc]
-    for one in company.ours:
-        said = [each for each in one.delivered if each.author == js.id]
-        assert [each.data for each in said] == [b"from js %d" % turn for turn in range(5)]
-    assert not company.rejected()
+    for one in cluster.ours:
+        received = [each for each in one.delivered if each.author == js.id]
+        assert [each.data for each in received] == [b"from js %d" % turn for turn in range(5)]
+    assert not cluster.rejected()
 
 
-async def test_idontwant_from_js_node_suppresses_large_duplicates(company: Company) -> None:
+async def test_idontwant_from_js_node_suppresses_large_duplicates(cluster: MixedNetwork) -> None:
     """IDONTWANT is part of gossipsub 1.2, and js-libp2p sends it only to peers that accept `/meshsub/1.2.0`."""
-    await company.settled()
-    first, *others = company.ours
+    await cluster.settled()
+    first, *others = cluster.ours
     name = await first.host.request(Publish(ROOM, bytes(300_000)))
-    await company.js.hears("message", lambda event: event["data"] == 300_000)
+    await cluster.js.wait_for_event("message", lambda event: event["data"] == 300_000)
     await until(
-        lambda: sum(one.peer.gossip._lazy.wants(company.js.id, name) for one in company.ours) <= 1,
+        lambda: sum(one.peer.gossip._lazy.wants(cluster.js.id, name) for one in cluster.ours) <= 1,
         "it has told all but the one from whom it had the message first, who may be any of them",
     )
     for one in others:
         await until(lambda one=one: name in [each.message_id for each in one.delivered])  # type: ignore[misc]
-    assert not company.rejected()
+    assert not cluster.rejected()
 
 
-async def test_dht_values_are_exchanged_in_both_directions(company: Company) -> None:
-    await company.settled()
-    js, (first, second, third) = company.js, company.ours
+async def test_dht_values_are_exchanged_in_both_directions(cluster: MixedNetwork) -> None:
+    await cluster.settled()
+    js, (first, second, third) = cluster.js, cluster.ours
 
     value = first.value(JS, b"written by js")
     key = key_of(js.id, b"name")
-    put = await js.asks("put", name=key.hex(), value=value.hex())
-    assert (set(put["kept"]), put["errors"]) == ({one.id.hex() for one in company.ours}, [])
+    put = await js.request("put", name=key.hex(), value=value.hex())
+    assert (set(put["kept"]), put["errors"]) == ({one.id.hex() for one in cluster.ours}, [])
     found: ValueFound = await third.host.request(GetValue(key))
     assert found.value == value
 
@@ -182,23 +185,23 @@ async def test_dht_values_are_exchanged_in_both_directions(company: Company) -> 
     key = key_of(second.id, b"name")
     kept: ValuePut = await second.host.request(PutValue(key, value))
     assert (kept.stored, kept.contacted, kept.newer) == (4, 4, None), "all four keep it, the js node among them"
-    got = await js.asks("get", name=key.hex())
+    got = await js.request("get", name=key.hex())
     assert {each["value"] for each in got} == {value.hex()}
 
     newer = second.value(second.keys, b"said again", sequence=2)
     await second.host.request(PutValue(key, newer))
-    assert {each["value"] for each in await js.asks("get", name=key.hex())} == {newer.hex()}
-    assert not company.rejected()
+    assert {each["value"] for each in await js.request("get", name=key.hex())} == {newer.hex()}
+    assert not cluster.rejected()
 
 
-async def test_forged_dht_value_is_rejected_by_all_peers(company: Company, nursery: trio.Nursery) -> None:
-    await company.settled()
-    js, first = company.js, company.ours[0]
+async def test_forged_dht_value_is_rejected_by_all_peers(cluster: MixedNetwork, nursery: trio.Nursery) -> None:
+    await cluster.settled()
+    js, first = cluster.js, cluster.ours[0]
     key = key_of(first.id, b"name")
     forged = first.value(first.keys, b"truth").replace(b"truth", b"false")
-    put = partial(js.asks, "put", name=key.hex(), value=forged.hex())
+    put = partial(js.request, "put", name=key.hex(), value=forged.hex())
     nursery.start_soon(put)  # it gets no response, and its timeout is long
-    for one in company.ours:
+    for one in cluster.ours:
         await until(lambda one=one: one.rejected)  # type: ignore[misc]
         assert not len(one.peer.dht._values)
-    assert company.rejected() == {"a value that no validator accepts"}
+    assert cluster.rejected() == {"a value that no validator accepts"}

@@ -44,11 +44,11 @@ READ: Final = (
 )
 
 
-def built() -> str:
+def build_page() -> str:
     """Return the page's HTML. The build is reproducible."""
     records = dict[str, Any]()
     for kind in READ:
-        records |= dict(described(kind))
+        records |= dict(describe_record(kind))
     command = [
         *(NODE, LIBRARIES / "esbuild" / "bin" / "esbuild", SOURCES / "page.mjs"),
         *("--bundle", "--minify", "--format=iife", "--target=es2022", "--charset=utf8", "--legal-comments=eof"),
@@ -66,16 +66,16 @@ def built() -> str:
     return page
 
 
-def described(kind: Any) -> Iterator[tuple[str, Any]]:
+def describe_record(kind: Any) -> Iterator[tuple[str, Any]]:
     """Yield the version and fields of a record type and its nested records, in the format of `records.mjs`."""
     hints = get_type_hints(kind, include_extras=True)
-    told = []
+    description = []
     for field in fields(kind):
         of, inner = _type(hints[field.name])
-        told.append([field.name, of])
+        description.append([field.name, of])
         for one in inner:
-            yield from described(one)
-    yield kind.__name__, {"version": kind.VERSION, "fields": told}
+            yield from describe_record(one)
+    yield kind.__name__, {"version": kind.VERSION, "fields": description}
 
 
 def _type(hint: Any, limits: tuple[Any, ...] = ()) -> tuple[dict[str, Any], list[Any]]:
@@ -88,14 +88,14 @@ def _type(hint: Any, limits: tuple[Any, ...] = ()) -> tuple[dict[str, Any], list
     if type(None) in get_args(hint):
         of, records = _type(next(one for one in get_args(hint) if one is not type(None)), limits)
         return {**of, "optional": True}, records
-    told = [[type(one).__name__, *_numbers(one)] for one in limits]
+    description = [[type(one).__name__, *_numbers(one)] for one in limits]
     if get_origin(hint) is tuple:
         of, records = _type(get_args(hint)[0])
-        return {"is": "array", "limits": told, "of": of}, records
+        return {"is": "array", "limits": description, "of": of}, records
     if issubclass(hint, IntEnum):
         return {"is": "enum", "of": {"name": hint.__name__, "values": [int(one) for one in hint]}}, []
     if hint in (int, bytes, str, bool):
-        return {"is": hint.__name__, "limits": told}, []
+        return {"is": hint.__name__, "limits": description}, []
     return {"is": "record", "of": hint.__name__}, [hint]
 
 

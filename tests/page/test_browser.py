@@ -21,18 +21,18 @@ ANCHORED = FOLDER / "anchored_v1"
 SHOWN = "const result = document.getElementById('result'); return result.hidden ? '' : result.innerText"
 
 
-async def found(page: Browser, name: str) -> str:
+async def wait_for_result(page: Browser, name: str) -> str:
     """Wait until the page's result mentions `name`, and return its text."""
     with trio.fail_after(90):
-        while name not in (said := str(await page.run(SHOWN))):
+        while name not in (text := str(await page.run(SHOWN))):
             await trio.sleep(0.1)
-    return said
+    return text
 
 
 async def test_page_shows_verdict_loads_no_resources_and_escapes_html(tmp_path: Path) -> None:
-    sound, told = small(), "<img src=x onerror=alert(1)>"
+    sound, markup = small(), "<img src=x onerror=alert(1)>"
     noted, damaged = tmp_path / "noted.tar", tmp_path / "damaged.tar"
-    noted.write_bytes(archived(retold(sound, incidents=(Incident(Millis(1), False, told),)).parts()))
+    noted.write_bytes(archived(retold(sound, incidents=(Incident(Millis(1), False, markup),)).parts()))
     changed = {chunk: bytes(data) for chunk, data in sound.files.items()}
     first = sound.chunks[0].file
     changed[first] = changed[first][:-1] + b"\0"
@@ -42,25 +42,25 @@ async def test_page_shows_verdict_loads_no_resources_and_escapes_html(tmp_path: 
         for bundle, verdict in ((damaged, "Not valid"), (ANCHORED / "bundle.tar", "Intact")):
             carrying.write_bytes(page_with([bundle.read_bytes()]))
             await page.show(carrying)
-            assert (await found(page, "The proof bundle included in this page")).startswith(verdict)
+            assert (await wait_for_result(page, "The proof bundle included in this page")).startswith(verdict)
         await page.choose("#file", ANCHORED / "network")
-        await found(page, "closed with this manifest in slot 21")
+        await wait_for_result(page, "closed with this manifest in slot 21")
         await page.run("document.querySelector('#kept a').click()")
         saved = tmp_path / "proof.tar"
         await awaited("bundle that was saved", lambda: saved.exists() and saved.read_bytes() == bundle.read_bytes())
         await page.show(PAGE)
         await page.choose("#file", ANCHORED / "bundle.tar", ANCHORED / "network")
-        said = await found(page, "bundle.tar")
-        assert said.startswith("Intact")
-        assert "that the session was closed with this manifest in slot 21 and has not changed since" in said
+        text = await wait_for_result(page, "bundle.tar")
+        assert text.startswith("Intact")
+        assert "that the session was closed with this manifest in slot 21 and has not changed since" in text
         await page.choose("#file", noted)
-        said = await found(page, "noted.tar")
-        assert said.startswith("Intact")
-        assert told in said
+        text = await wait_for_result(page, "noted.tar")
+        assert text.startswith("Intact")
+        assert markup in text
         await page.choose("#file", damaged)
-        said = await found(page, "damaged.tar")
-        assert said.startswith("Not valid")
-        assert "video/0: its bytes were changed" in said
+        text = await wait_for_result(page, "damaged.tar")
+        assert text.startswith("Not valid")
+        assert "video/0: its bytes were changed" in text
         assert await page.run("return [document.images.length, performance.getEntriesByType('resource').length]") == [
             0,
             0,

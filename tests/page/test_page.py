@@ -27,7 +27,7 @@ from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, RECORDS, VERSIO
 from pipeline.proofs.deletion import Cause, Deletion, sign_deletion
 from pipeline.proofs.manifest import Participant, Role, consent, identity
 from pipeline.proofs.policy import Policy, policy_digest, policy_incidents, sign_policy
-from tests.page.build import NODE, PAGE, ROOT, built
+from tests.page.build import NODE, PAGE, ROOT, build_page
 from tests.pipeline.sessions import STARTED, Made, archived, retold, small
 from tests.vectors.handover import handed_on
 from tests.vectors.stored import FOLDER, vector
@@ -62,7 +62,7 @@ def deleted() -> bytes:
     return archived(HOSTED.records() | {VERSION_NAME: layout([DELETION])} | more)
 
 
-def page_says(name: str, questions: Iterable[Sequence[bytes]]) -> list[Any]:
+def call_page(name: str, questions: Iterable[Sequence[bytes]]) -> list[Any]:
     """Call a function of the committed page's script with each argument list, and return the results."""
     lines = "\n".join([json.dumps([name, *(b64encode(one).decode() for one in given)]) for given in questions])
     command = [NODE, ROOT / "tests" / "page" / "check.mjs", PAGE]
@@ -70,15 +70,15 @@ def page_says(name: str, questions: Iterable[Sequence[bytes]]) -> list[Any]:
     return [json.loads(line) for line in done.stdout.split("\n")[:-1]]
 
 
-def agreed(bundles: Sequence[bytes], home: Home, network: Path | None = None) -> Iterator[dict[str, Any]]:
+def verify_with_both(bundles: Sequence[bytes], home: Home, network: Path | None = None) -> Iterator[dict[str, Any]]:
     """Verify each bundle with the page and with the CLI, assert that they agree, and yield the result."""
     terms = None if network is None else load(network)[1]
     more = [] if network is None else [network.read_bytes()]
-    answers = page_says("verify", [(bundle, *more) for bundle in bundles])
+    answers = call_page("verify", [(bundle, *more) for bundle in bundles])
     for number, (bundle, found) in enumerate(zip(bundles, answers, strict=True)):
-        said = verify_session_or_bundle(memoryview(bundle), home, network=terms)
-        policy = None if said.verdict.policy is None else [*describe_policy(said.verdict.policy)]
-        expected = json.loads(json.dumps({**said.to_json(), "policy": policy}, default=bytes.hex))
+        result = verify_session_or_bundle(memoryview(bundle), home, network=terms)
+        policy = None if result.verdict.policy is None else [*describe_policy(result.verdict.policy)]
+        expected = json.loads(json.dumps({**result.to_json(), "policy": policy}, default=bytes.hex))
         for fault in expected["faults"]:  # the exception text depends on the library
             fault["reason"] = re.sub("(are not valid RLP|lead to a receipt): .+", r"\1", fault["reason"])
         assert found == {name: expected[name] for name in found}, f"bundle {number}"
@@ -93,7 +93,9 @@ def home(tmp_path: Path) -> Home:
 def test_golden_bundles_get_same_verdict_as_cli(home: Home) -> None:
     golden = [(FOLDER / name / "bundle.tar").read_bytes() for name in ("session_v1", "session_v2", "anchored_v1")]
     given = handed_on(bytes.fromhex(vector("handover_v1")["handover"]))
-    for found in agreed([*golden, given, BUNDLE, archived(SOUND.records()), archived(HOSTED.parts()), deleted()], home):
+    for found in verify_with_both(
+        [*golden, given, BUNDLE, archived(SOUND.records()), archived(HOSTED.parts()), deleted()], home
+    ):
         assert found["valid"]
         assert found["proven"]
 
@@ -112,7 +114,7 @@ def test_golden_bundles_get_same_verdict_as_cli(home: Home) -> None:
 def test_network_file_is_read_in_any_encoding_or_wrapping(saved: Callable[[str], bytes]) -> None:
     folder = FOLDER / "anchored_v1"
     file = saved((folder / "network").read_text())
-    (found,) = page_says("verify", [((folder / "bundle.tar").read_bytes(), file)])
+    (found,) = call_page("verify", [((folder / "bundle.tar").read_bytes(), file)])
     assert found["anchored"] == "final"
 
 
@@ -120,10 +122,10 @@ def test_signature_verification_matches_ed25519_vectors() -> None:
     of = vector("ed25519")
     signed = [*of["signatures"], *of["edges"]]
     questions = [[bytes.fromhex(one[name]) for name in ("public", "signature", "message")] for one in signed]
-    assert page_says("isSigned", questions) == [one.get("accepted", True) for one in signed]
+    assert call_page("isSigned", questions) == [one.get("accepted", True) for one in signed]
 
 
-def spliced(rng: random.Random) -> bytes:
+def corrupt_bytes(rng: random.Random) -> bytes:
     """Return a bundle with bytes changed, removed or inserted."""
     damaged = bytearray(BUNDLE)
     for _ in range(rng.randint(1, 3)):
@@ -133,7 +135,7 @@ def spliced(rng: random.Random) -> bytes:
     return bytes(damaged)
 
 
-def misspoken(rng: random.Random) -> bytes:
+def corrupt_record(rng: random.Random) -> bytes:
     """Return a bundle in which one field of a record is changed, re-signed with the correct key."""
     parts = rng.choice([SOUND, HOSTED]).parts()
     name = rng.choice([name for name in RECORDS if name.endswith(".cbor")])
@@ -156,11 +158,11 @@ def changed_field(record: Any, rng: random.Random) -> bytes:
         if not isinstance(at[key], (dict, list)) or not at[key] or rng.random() < 0.1:
             break
         at = at[key]
-    at[key] = another(at[key], rng)
+    at[key] = mutate_value(at[key], rng)
     return encode(record)
 
 
-def another(value: Value, rng: random.Random) -> Value:
+def mutate_value(value: Value, rng: random.Random) -> Value:
     strange: list[Value] = [None, True, -1, 2**64 - 1, "ä\x7f\u2028", b"", b"x" * 32, [], {}, {1: 2}, 0, 1, 2]
     match value:
         case int() if rng.random() < 0.7:
@@ -172,7 +174,7 @@ def another(value: Value, rng: random.Random) -> Value:
             return rng.choice(strange)
 
 
-def rearranged(rng: random.Random) -> bytes:
+def corrupt_layout(rng: random.Random) -> bytes:
     """Return a bundle with files from another session, or with files missing, duplicated or reordered."""
     parts, strange = (
         list(SOUND.parts().items()),
@@ -198,12 +200,12 @@ def rearranged(rng: random.Random) -> bytes:
 @cache
 def damaged() -> list[bytes]:
     rng = random.Random(23)
-    kinds = (spliced, misspoken, rearranged)
+    kinds = (corrupt_bytes, corrupt_record, corrupt_layout)
     return [kinds[number % 3](rng) for number in range(DAMAGED)]
 
 
 def test_1000_corrupted_bundles_get_same_faults_as_cli(home: Home) -> None:
-    valid = [found["valid"] for found in agreed(damaged(), home)]
+    valid = [found["valid"] for found in verify_with_both(damaged(), home)]
     assert valid.count(False) > 0.9 * DAMAGED
 
 
@@ -212,12 +214,12 @@ def test_corrupted_anchors_get_same_verdict_as_cli(home: Home) -> None:
     whole = (folder / "bundle.tar").read_bytes()
     parts = {one.name: bytes(one.data) for one in entries(memoryview(whole))}
     changed = [archived(parts | {ANCHORS: changed_field(decode(parts[ANCHORS]), rng)}) for _ in range(150)]
-    first, *rest = agreed([whole, *changed], home, folder / "network")
+    first, *rest = verify_with_both([whole, *changed], home, folder / "network")
     assert (first["anchored"], first["trust"]) == ("final", "server")
     assert sum(found["anchored"] == "none" for found in rest) > 100
 
 
-def shown(proof: bytes, trust: TrustPoint) -> list[str] | str:
+def python_verdict(proof: bytes, trust: TrustPoint) -> list[str] | str:
     """Return the claims that the Python verifier accepts for a proof, or its error message."""
     try:
         return [*check(read_proof(proof), trust, verify_as_is).proven]
@@ -230,13 +232,13 @@ def test_finality_proofs_get_same_verdict_as_cli() -> None:
     for stored in vector("chain_proof_v1")["proofs"]:
         proof, spelled, verdict = bytes.fromhex(stored["proof"]), bytes.fromhex(stored["trust"]), stored["verdict"]
         changed = [changed_field(decode(proof), rng) for _ in range(20)]
-        whole, *rest = page_says("prove", [(one, spelled) for one in (proof, *changed)])
+        whole, *rest = call_page("prove", [(one, spelled) for one in (proof, *changed)])
         assert (whole["trust"], whole["proven"]) == (verdict["trust"], verdict["proven"])
         assert [HEADER_ALONE, *whole["notProven"]] == verdict["not_proven"]
         for one, found in zip(changed, rest, strict=True):
-            assert found.get("wrong", found.get("proven")) == shown(one, unpack(TrustPoint, spelled))
+            assert found.get("wrong", found.get("proven")) == python_verdict(one, unpack(TrustPoint, spelled))
 
 
 def test_committed_page_matches_its_sources() -> None:
-    assert PAGE.read_text() == built()
+    assert PAGE.read_text() == build_page()
     assert PAGE.stat().st_size < 200_000

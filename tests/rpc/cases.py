@@ -84,12 +84,12 @@ class ForeignEvm(Evm):
     """Lucid's EVM on an imported chain."""
 
     def __init__(self, folder: Path) -> None:
-        told = json.loads((folder / "genesis.json").read_text())
-        self.chain_id = int(told["config"]["chainId"])
+        source = json.loads((folder / "genesis.json").read_text())
+        self.chain_id = int(source["config"]["chainId"])
         self._context, self._built = ChainContext(self.chain_id), {}
         db = MemoryDB()
         made = Chain.configure("Recorded", vm_configuration=tuple(FORKS.items()), chain_id=self.chain_id)
-        chain: Any = made.from_genesis(AtomicDB(db), _genesis(told), _accounts(told["alloc"]))
+        chain: Any = made.from_genesis(AtomicDB(db), _genesis(source), _accounts(source["alloc"]))
         self.genesis = Digest(chain.get_canonical_block_by_number(0).hash)
         rows = self._rows = MemoryRows()
         for raw in _items((folder / "chain.rlp").read_bytes()):
@@ -112,7 +112,9 @@ class ForeignEvm(Evm):
             raise KeyError(name)
         kind = self._fork(rlp.encode([rlp.decode(raw)])).get_block_class()
         header = kind._meta.fields[0][1]
-        return rlp.decode(raw, header if "base_fee_per_gas" in header._meta.field_names else _free(header))
+        return rlp.decode(
+            raw, header if "base_fee_per_gas" in header._meta.field_names else _with_zero_base_fee(header)
+        )
 
     def block(self, name: Digest) -> Any:
         """Decode a block using the fork of its number."""
@@ -135,24 +137,24 @@ class ForeignEvm(Evm):
 
 
 @cache
-def _free(kind: Any) -> Any:
+def _with_zero_base_fee(kind: Any) -> Any:
     """Return a subclass of a pre-London header class with a base fee of zero."""
     return type("Free", (kind,), {"base_fee_per_gas": 0})
 
 
-def _genesis(told: Any) -> Any:
+def _genesis(source: Any) -> Any:
     return {
-        "difficulty": int(told["difficulty"], 16),
-        "extra_data": _bytes(told["extraData"]),
-        "gas_limit": int(told["gasLimit"], 16),
-        "timestamp": int(told["timestamp"], 16),
+        "difficulty": int(source["difficulty"], 16),
+        "extra_data": _bytes(source["extraData"]),
+        "gas_limit": int(source["gasLimit"], 16),
+        "timestamp": int(source["timestamp"], 16),
         "nonce": bytes(8),
         "mix_hash": bytes(32),
         "coinbase": bytes(20),
     }
 
 
-def _accounts(told: Any) -> Any:
+def _accounts(source: Any) -> Any:
     return {
         _bytes(address): {
             "balance": int(one.get("balance", "0x0"), 16),
@@ -160,7 +162,7 @@ def _accounts(told: Any) -> Any:
             "code": _bytes(one.get("code", "0x")),
             "storage": {int(slot, 16): int(word, 16) for slot, word in one.get("storage", {}).items()},
         }
-        for address, one in told.items()
+        for address, one in source.items()
     }
 
 
@@ -172,7 +174,7 @@ def _items(data: bytes) -> Iterator[bytes]:
         at = start + size
 
 
-class Recorded:
+class RecordedChain:
     """The server's chain backend, at the head of the imported chain."""
 
     def __init__(self, folder: Path) -> None:
@@ -180,8 +182,11 @@ class Recorded:
         law = ChainLaw(self.evm.chain_id, 0, (), 10)
         self._engine = Engine(self.evm, law)
         self.mempool, self.head, self.catching_up = Mempool(), self.evm.head, None
-        said = json.loads((folder / "headfcu.json").read_text())["params"][0]
-        self._tags = {"safe": _bytes(said["safeBlockHash"]), "finalized": _bytes(said["finalizedBlockHash"])}
+        forkchoice = json.loads((folder / "headfcu.json").read_text())["params"][0]
+        self._tags = {
+            "safe": _bytes(forkchoice["safeBlockHash"]),
+            "finalized": _bytes(forkchoice["finalizedBlockHash"]),
+        }
 
     async def rpc(self, method: str, params: str) -> list[Any]:
         found: list[Any] = self._engine.verbs["rpc"](method, params, self._tags)
@@ -215,39 +220,39 @@ def cases(folder: Path) -> Iterator[Case]:
     for file in sorted(folder.glob("*/*.io")):
         text = file.read_text()
         asked, answer = (re.findall(rf"^{mark} (.*)$", text, flags=re.MULTILINE) for mark in (">>", "<<"))
-        for question, told in zip(asked, answer, strict=True):
+        for question, source in zip(asked, answer, strict=True):
             name = f"{file.parent.name}/{file.stem}"
-            yield Case(name, question.encode(), json.loads(told), "speconly" in text)
+            yield Case(name, question.encode(), json.loads(source), "speconly" in text)
 
 
 def agrees(found: Any, wanted: Any, *, is_shape: bool) -> bool:
     """Return whether a response matches the recorded one, or with `is_shape`, has its shape."""
     if "error" in wanted:
         return "error" in found and found["error"]["code"] == wanted["error"]["code"]
-    return "result" in found and _holds(found["result"], wanted["result"], is_shape=is_shape)
+    return "result" in found and _contains(found["result"], wanted["result"], is_shape=is_shape)
 
 
 OPTIONAL: Final = {"deleteStrategy"}
 """The fields that the specification lets a node omit, in shape comparisons."""
 
 
-def _holds(found: Any, wanted: Any, *, is_shape: bool) -> bool:
+def _contains(found: Any, wanted: Any, *, is_shape: bool) -> bool:
     """Return whether everything recorded is present. Extra fields are allowed."""
     if isinstance(wanted, dict) and isinstance(found, dict):
         names = wanted.keys() - (OPTIONAL if is_shape else set())
-        return names <= found.keys() and all(_holds(found[name], wanted[name], is_shape=is_shape) for name in names)
+        return names <= found.keys() and all(_contains(found[name], wanted[name], is_shape=is_shape) for name in names)
     if isinstance(wanted, list) and isinstance(found, list) and wanted:
         if is_shape:
-            return all(_holds(one, wanted[0], is_shape=True) for one in found)
+            return all(_contains(one, wanted[0], is_shape=True) for one in found)
         return len(found) == len(wanted) and all(
-            _holds(one, other, is_shape=False) for one, other in zip(found, wanted, strict=True)
+            _contains(one, other, is_shape=False) for one, other in zip(found, wanted, strict=True)
         )
     return {type(found), type(wanted)} in ({type(found)}, {int, float}) if is_shape else bool(found == wanted)
 
 
-async def answered(folder: Path) -> list[tuple[Case, Any]]:
+async def run_cases(folder: Path) -> list[tuple[Case, Any]]:
     """Return each case with Lucid's response."""
-    server = RpcServer(Recorded(folder), 0)
+    server = RpcServer(RecordedChain(folder), 0)
     return [(case, json.loads(await server.answer(case.asked))) for case in cases(folder)]
 
 
@@ -258,7 +263,7 @@ def reason_of(case: Case) -> str | None:
 
 def main(checkout: str) -> int:
     """Print the mismatches and the totals, and return 1 if any case fails."""
-    found = trio.run(answered, Path(checkout) / "tests")
+    found = trio.run(run_cases, Path(checkout) / "tests")
     fitting = [(case, answer) for case, answer in found if reason_of(case) is None]
     wrong = [one for one in fitting if not agrees(one[1], one[0].answer, is_shape=one[0].is_shape)]
     for case, answer in wrong:

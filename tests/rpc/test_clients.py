@@ -25,7 +25,7 @@ NODE = Path(ROOT_DIR) / "bin" / "node"
 CASTS = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
-def beside(work: Any) -> Any:
+def run_with_server(work: Any) -> Any:
     """Run a blocking function in a thread against an in-process server, and return its result."""
 
     async def main() -> Any:
@@ -70,7 +70,7 @@ def test_web3_reads_sends_and_decodes() -> None:
         history = web3.eth.fee_history(5, "latest")
         assert len(history["baseFeePerGas"]) == len(history["gasUsedRatio"]) + 1
 
-    beside(work)
+    run_with_server(work)
 
 
 def test_cast_reads_sends_and_gets_receipt() -> None:
@@ -102,7 +102,7 @@ def test_cast_reads_sends_and_gets_receipt() -> None:
         (log,) = json.loads(cast(url, "logs", "--from-block", "0", "--address", ANCHORS, "--json"))
         assert log["topics"][1] == session
 
-    beside(work)
+    run_with_server(work)
 
 
 def in_node(program: str, url: str, *words: str) -> Any:
@@ -134,25 +134,25 @@ def test_viem_sends_subscribes_simulates_and_classifies_errors() -> None:
             nursery.cancel_scope.cancel()
             return found
 
-    told = trio.run(main)
-    assert (told["chainId"], told["status"], told["sessions"]) == (LAW.chain_id, "success", 1)
-    assert told["waiting"] == [True, "0x" + ACCOUNTS[2].hex()]
-    assert told["subscribed"] == [True, True, True]
-    assert (told["beyond"][0], told["low"][1], told["funds"][1]) == (
+    result = trio.run(main)
+    assert (result["chainId"], result["status"], result["sessions"]) == (LAW.chain_id, "success", 1)
+    assert result["waiting"] == [True, "0x" + ACCOUNTS[2].hex()]
+    assert result["subscribed"] == [True, True, True]
+    assert (result["beyond"][0], result["low"][1], result["funds"][1]) == (
         "InvalidParamsRpcError",
         "NonceTooLowError",
         "InsufficientFundsError",
     )
-    assert (int(told["overridden"], 16), told["rich"], told["list"]) == (1, "21000", [ANCHORS])
-    assert told["atBlock"]
-    assert told["signed"]
+    assert (int(result["overridden"], 16), result["rich"], result["list"]) == (1, "21000", [ANCHORS])
+    assert result["atBlock"]
+    assert result["signed"]
 
 
 def test_ethers_sends_and_waits_for_receipt() -> None:
     def work(url: str) -> None:
         data = "0x" + open_session(b"e" * 16, b"k" * 32, bytes(32)).data.hex()
-        told = in_node("client.mjs", url, "0x" + SECRETS[2].hex(), ANCHORS, data)
-        assert (told["chainId"], told["status"], told["inBlock"]) == (LAW.chain_id, 1, True)
-        assert told["logs"] == [told["hash"]]
+        result = in_node("client.mjs", url, "0x" + SECRETS[2].hex(), ANCHORS, data)
+        assert (result["chainId"], result["status"], result["inBlock"]) == (LAW.chain_id, 1, True)
+        assert result["logs"] == [result["hash"]]
 
-    beside(work)
+    run_with_server(work)

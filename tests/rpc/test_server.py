@@ -23,7 +23,7 @@ def call(method: str, *params: Any, number: Any = 1) -> dict[str, Any]:
     return {"jsonrpc": "2.0", "id": number, "method": method, "params": list(params)}
 
 
-async def said(url: str, raw: bytes) -> bytes:
+async def exchange(url: str, raw: bytes) -> bytes:
     """Send bytes on a new connection, and return everything received until it closes."""
     host, _, port = url.removeprefix("http://").rpartition(":")
     stream = await trio.open_tcp_stream(host, int(port))
@@ -50,28 +50,28 @@ def http(url: str, body: bytes, *headers: str, method: str = "POST") -> bytes:
     return "\r\n".join(lines).encode() + body
 
 
-async def posted(url: str, body: Any) -> Any:
+async def post(url: str, body: Any) -> Any:
     raw = body if isinstance(body, bytes) else json.dumps(body).encode()
-    answer = await said(url, http(url, raw))
+    answer = await exchange(url, http(url, raw))
     head, _, rest = answer.partition(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 200"), answer[:200]
     return json.loads(rest) if rest else None
 
 
-def asked(*bodies: Any) -> list[Any]:
-    return asked_of(Served(), *bodies)
+def post_all(*bodies: Any) -> list[Any]:
+    return post_all_to(Served(), *bodies)
 
 
-def asked_of(chain: Served, *bodies: Any) -> list[Any]:
+def post_all_to(chain: Served, *bodies: Any) -> list[Any]:
     async def main() -> list[Any]:
         async with served(chain) as url:
-            return [await posted(url, body) for body in bodies]
+            return [await post(url, body) for body in bodies]
 
     return trio.run(main)
 
 
 def test_responses_carry_request_ids_and_notifications_get_none() -> None:
-    single, batch, note, notes = asked(
+    single, batch, note, notes = post_all(
         call("eth_chainId", number="a"),
         [call("eth_blockNumber", number=7), call("no_such", number=8), call("eth_getBalance", "0x12", number=9), 5],
         {"jsonrpc": "2.0", "method": "eth_chainId", "params": []},
@@ -86,7 +86,7 @@ def test_responses_carry_request_ids_and_notifications_get_none() -> None:
 
 
 def test_oversized_or_malformed_requests_get_single_error() -> None:
-    many, none, deep, junk, wrong = asked(
+    many, none, deep, junk, wrong = post_all(
         [call("eth_chainId")] * 10_000,
         [],
         b"[" * 100_000,
@@ -110,7 +110,7 @@ def test_log_range_error_states_the_limit(monkeypatch: pytest.MonkeyPatch) -> No
 
     async def main() -> Any:
         async with served(chain) as url:
-            return await posted(url, call("eth_getLogs", {"fromBlock": "0x0", "toBlock": "latest"}))
+            return await post(url, call("eth_getLogs", {"fromBlock": "0x0", "toBlock": "latest"}))
 
     assert "request at most 3 at a time" in trio.run(main)["error"]["message"]
 
@@ -123,12 +123,12 @@ def test_too_many_logs_is_an_error_not_truncated(monkeypatch: pytest.MonkeyPatch
             for nonce in range(3):  # one block each
                 order = open_session(bytes([nonce]) * 16, bytes(32), bytes(32))
                 raw = sign(SECRETS[0], LAW.chain_id, nonce, order.to, order.data, order.gas)
-                await posted(url, call("eth_sendRawTransaction", "0x" + raw.hex()))
+                await post(url, call("eth_sendRawTransaction", "0x" + raw.hex()))
             every = call("eth_getLogs", {"fromBlock": "0x0", "toBlock": "latest"})
             monkeypatch.setattr("node.chain.jsonrpc.logs.LOGS_MAX", 3)
-            assert len((await posted(url, every))["result"]) == 3
+            assert len((await post(url, every))["result"]) == 3
             monkeypatch.setattr("node.chain.jsonrpc.logs.LOGS_MAX", 2)
-            assert (await posted(url, every))["error"]["code"] == -32005
+            assert (await post(url, every))["error"]["code"] == -32005
 
     trio.run(main)
 
@@ -146,8 +146,8 @@ def test_foreign_origin_host_get_and_large_body_are_rejected() -> None:
                 (http(url, body), b"200"),
             ]
             for raw, status in wanted:
-                assert (await said(url, raw)).split(b" ")[1] == status
-            assert (await posted(url, call("eth_chainId")))["result"] == hex(LAW.chain_id)
+                assert (await exchange(url, raw)).split(b" ")[1] == status
+            assert (await post(url, call("eth_chainId")))["result"] == hex(LAW.chain_id)
 
     trio.run(main)
 
@@ -157,9 +157,9 @@ def test_garbage_input_affects_only_its_connection(given_: list[bytes]) -> None:
     async def main() -> None:
         async with served(CHAIN) as url:
             for raw in given_:
-                await said(url, raw)
-                await said(url, http(url, raw))
-            assert (await posted(url, call("net_listening")))["result"] is True
+                await exchange(url, raw)
+                await exchange(url, http(url, raw))
+            assert (await post(url, call("net_listening")))["result"] is True
 
     trio.run(main)
 
@@ -205,25 +205,22 @@ def test_transaction_lifecycle_duplicates_and_sync_status() -> None:
 
     async def main() -> None:
         async with served(chain) as url:
-            first = await posted(url, call("eth_sendRawTransaction", raw))
-            again = await posted(url, call("eth_sendRawTransaction", raw))
+            first = await post(url, call("eth_sendRawTransaction", raw))
+            again = await post(url, call("eth_sendRawTransaction", raw))
             assert again["error"] == {"code": -32000, "message": "already known"}
-            assert (
-                "for another chain" in (await posted(url, call("eth_sendRawTransaction", foreign)))["error"]["message"]
-            )
+            assert "for another chain" in (await post(url, call("eth_sendRawTransaction", foreign)))["error"]["message"]
             counts = [
-                (await posted(url, call("eth_getTransactionCount", who, tag)))["result"]
-                for tag in ("pending", "latest")
+                (await post(url, call("eth_getTransactionCount", who, tag)))["result"] for tag in ("pending", "latest")
             ]
             assert counts == ["0x1", "0x0"]
-            assert (await posted(url, call("eth_getTransactionReceipt", first["result"])))["result"] is None
+            assert (await post(url, call("eth_getTransactionReceipt", first["result"])))["result"] is None
             chain.block()
-            receipt = (await posted(url, call("eth_getTransactionReceipt", first["result"])))["result"]
+            receipt = (await post(url, call("eth_getTransactionReceipt", first["result"])))["result"]
             assert (receipt["status"], len(receipt["logs"])) == ("0x1", 1)
-            assert (await posted(url, call("eth_syncing")))["result"] is False
+            assert (await post(url, call("eth_syncing")))["result"] is False
             chain.catching_up = 3, 17, 4_000
             heights = {"startingBlock": "0x3", "currentBlock": "0x11", "highestBlock": "0xfa0"}
-            assert (await posted(url, call("eth_syncing")))["result"] == heights
+            assert (await post(url, call("eth_syncing")))["result"] == heights
 
     trio.run(main)
 
@@ -236,33 +233,33 @@ def test_pending_transaction_is_visible_to_queries_and_filters() -> None:
 
     async def main() -> None:
         async with served(chain) as url:
-            number = (await posted(url, call("eth_newPendingTransactionFilter")))["result"]
-            name = (await posted(url, call("eth_sendRawTransaction", raw)))["result"]
-            waiting = (await posted(url, call("eth_getTransactionByHash", name)))["result"]
+            number = (await post(url, call("eth_newPendingTransactionFilter")))["result"]
+            name = (await post(url, call("eth_sendRawTransaction", raw)))["result"]
+            waiting = (await post(url, call("eth_getTransactionByHash", name)))["result"]
             assert (waiting["hash"], waiting["blockHash"], waiting["from"]) == (name, None, "0x" + ACCOUNTS[0].hex())
-            assert (await posted(url, call("txpool_status")))["result"]["pending"] == "0x1"
+            assert (await post(url, call("txpool_status")))["result"]["pending"] == "0x1"
             chain.block()
-            mined = (await posted(url, call("eth_getTransactionByHash", name)))["result"]
+            mined = (await post(url, call("eth_getTransactionByHash", name)))["result"]
             assert (mined["blockNumber"], mined["blockTimestamp"]) == ("0x2", hex(LAW.time_of(2)))
-            changes = [(await posted(url, call("eth_getFilterChanges", number)))["result"] for _ in range(2)]
+            changes = [(await post(url, call("eth_getFilterChanges", number)))["result"] for _ in range(2)]
             assert changes == [[name], []]
-            assert (await posted(url, call("eth_uninstallFilter", number)))["result"] is True
-            assert (await posted(url, call("eth_getFilterChanges", number)))["error"]["message"] == "filter not found"
+            assert (await post(url, call("eth_uninstallFilter", number)))["result"] is True
+            assert (await post(url, call("eth_getFilterChanges", number)))["error"]["message"] == "filter not found"
 
     trio.run(main)
 
 
 def test_rejections_use_messages_that_clients_match() -> None:
-    def signed(secret: bytes, nonce: int, **says: int) -> str:
+    def signed(secret: bytes, nonce: int, **options: int) -> str:
         order = open_session(bytes([nonce]) * 16, bytes(32), bytes(32))
-        return "0x" + sign(secret, LAW.chain_id, nonce, order.to, order.data, order.gas, **says).hex()
+        return "0x" + sign(secret, LAW.chain_id, nonce, order.to, order.data, order.gas, **options).hex()
 
     chain = Served()
     first = signed(SECRETS[0], 0)
-    chain_before = asked_of(chain, call("eth_sendRawTransaction", first))
+    chain_before = post_all_to(chain, call("eth_sendRawTransaction", first))
     assert "result" in chain_before[0]
     chain.makes_blocks = False
-    answers = asked_of(
+    answers = post_all_to(
         chain,
         *(
             call("eth_sendRawTransaction", raw)
@@ -284,9 +281,9 @@ def test_rejections_use_messages_that_clients_match() -> None:
         "max priority fee per gas higher than max fee per gas",
         "nonce too high",
     ]
-    for answer, said_ in zip(answers, words, strict=True):
-        assert (answer.get("error") or {"code": None}).get("code") == (said_ and -32000)
-        assert said_ is None or answer["error"]["message"].startswith(said_)
+    for answer, expected in zip(answers, words, strict=True):
+        assert (answer.get("error") or {"code": None}).get("code") == (expected and -32000)
+        assert expected is None or answer["error"]["message"].startswith(expected)
 
 
 def test_cors_allows_only_configured_origins() -> None:
@@ -297,10 +294,10 @@ def test_cors_allows_only_configured_origins() -> None:
             host, body = url.removeprefix("http://"), json.dumps(call("eth_chainId")).encode()
             listed = (f"Host: {host}", f"Origin: {wallet}", "Content-Type: application/json")
             for method, raw in (("OPTIONS", b""), ("POST", body)):
-                answer = await said(url, http(url, raw, *listed, method=method))
+                answer = await exchange(url, http(url, raw, *listed, method=method))
                 assert answer.startswith(b"HTTP/1.1 200")
                 assert f"access-control-allow-origin: {wallet}\r\n".encode() in answer.lower()
-            other = await said(url, http(url, body, f"Host: {host}", "Origin: https://other.example"))
+            other = await exchange(url, http(url, body, f"Host: {host}", "Origin: https://other.example"))
             assert other.startswith(b"HTTP/1.1 403")
             assert b"network.rpc_origins" in other
             upgrade = (
@@ -309,7 +306,7 @@ def test_cors_allows_only_configured_origins() -> None:
                 "Sec-WebSocket-Version: 13",
                 "Sec-WebSocket-Key: eA==",
             )
-            refused = await said(
+            refused = await exchange(
                 url, http(url, b"", f"Host: {host}", "Origin: https://other.example", *upgrade, method="GET")
             )
             assert refused.startswith(b"HTTP/1.1 403")
@@ -319,11 +316,11 @@ def test_cors_allows_only_configured_origins() -> None:
 
 def test_batch_of_1000_is_served_up_to_response_size_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     batch = [call("eth_getBlockByNumber", "latest", number=number) for number in range(1_000)]
-    (answers,) = asked(batch)
+    (answers,) = post_all(batch)
     assert [one["id"] for one in answers] == [*range(1_000)]
     assert all(one["result"]["number"] == "0x1" for one in answers)
     monkeypatch.setattr("node.chain.jsonrpc.server.ANSWER_BYTES_MAX", 5_000)
-    (answers,) = asked(batch)
+    (answers,) = post_all(batch)
     assert {one["error"]["code"] for one in answers if "error" in one} == {-32003}
     assert 2 <= sum("result" in one for one in answers) <= 5
 

@@ -13,8 +13,8 @@ from trio_websocket import ConnectionClosed, WebSocketConnection, open_websocket
 
 from node.chain.execution.genesis import PLACES
 from tests.rpc.stage import Served, served
-from tests.rpc.test_calls import opened
-from tests.rpc.test_server import call, posted, said
+from tests.rpc.test_calls import send_opening
+from tests.rpc.test_server import call, exchange, post
 from tests.system.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.component
@@ -29,12 +29,12 @@ async def socket_to(chain: Served) -> AsyncIterator[tuple[WebSocketConnection, A
 
         async def ask(method: str, *params: Any) -> Any:
             await socket.send_message(json.dumps(call(method, *params)))
-            return json.loads(await told(socket, raw=True))
+            return json.loads(await receive(socket, raw=True))
 
         yield socket, ask
 
 
-async def told(socket: WebSocketConnection, *, raw: bool = False) -> Any:
+async def receive(socket: WebSocketConnection, *, raw: bool = False) -> Any:
     with trio.fail_after(PATIENCE_S):
         message = await socket.get_message()
     return message if raw else json.loads(message)["params"]
@@ -46,8 +46,8 @@ def test_heads_and_logs_are_pushed_including_reorg_removals() -> None:
         async with socket_to(chain) as (socket, ask):
             heads = (await ask("eth_subscribe", "newHeads"))["result"]
             fork = chain.head
-            first = opened(chain, 1, 0)
-            head = await told(socket)
+            first = send_opening(chain, 1, 0)
+            head = await receive(socket)
             assert (head["subscription"], head["result"]["number"]) == (heads, "0x2")
             assert "transactions" not in head["result"]
             assert (await ask("eth_unsubscribe", heads))["result"] is True
@@ -55,14 +55,14 @@ def test_heads_and_logs_are_pushed_including_reorg_removals() -> None:
             logs = (await ask("eth_subscribe", "logs", {"address": ANCHORS}))["result"]
             chain.head = fork
             chain.block()
-            gone = await told(socket)
+            gone = await receive(socket)
             assert (gone["subscription"], gone["result"]["transactionHash"], gone["result"]["removed"]) == (
                 logs,
                 first,
                 True,
             )
-            second = opened(chain, 2, 0)
-            come = (await told(socket))["result"]
+            second = send_opening(chain, 2, 0)
+            come = (await receive(socket))["result"]
             assert (come["transactionHash"], come["removed"]) == (second, False)
 
     trio.run(main)
@@ -76,9 +76,9 @@ def test_websocket_serves_calls_and_rejects_bad_subscriptions() -> None:
             assert (await ask("eth_subscribe", "nonsense"))["error"]["code"] == -32601
             assert (await ask("eth_subscribe", "logs", {"topics": ["0x1"]}))["error"]["code"] == -32602
             await socket.send_message(json.dumps([call("eth_chainId", number=one) for one in (1, 2)]).encode())
-            assert len(json.loads(await told(socket, raw=True))) == 2
+            assert len(json.loads(await receive(socket, raw=True))) == 2
         async with served(chain) as url:
-            refused = (await posted(url, call("eth_subscribe", "newHeads")))["error"]
+            refused = (await post(url, call("eth_subscribe", "newHeads")))["error"]
             assert "WebSocket" in refused["message"]
 
     trio.run(main)
@@ -96,7 +96,7 @@ def test_websocket_garbage_affects_only_its_connection(garbage: bytes, handshake
     async def main() -> None:
         async with served(CHAIN) as url:
             host = url.removeprefix("http://")
-            await said(url, UPGRADE.format(host, *handshake).encode() + garbage)
+            await exchange(url, UPGRADE.format(host, *handshake).encode() + garbage)
             async with open_websocket_url(url.replace("http", "ws")) as socket:
                 await socket.send_message("[" * 100)
                 assert json.loads(await socket.get_message())["error"]["code"] == -32700

@@ -30,9 +30,9 @@ def chain() -> tuple[Engine, list[bytes]]:
     """Build a block that opens a session, opens it again (which reverts), and mints a reward."""
     engine = Engine(Evm(MemoryRows(), LAW), LAW)
     payout = BlockReward(1, ME, 7)
-    told = Facts(named(1), payout, EMPTY_LIST, EMPTY_LIST)
-    siblings = facts_proof(told, REWARD)
-    terms = PayloadAttributes(GENESIS_PAYLOAD, 2, named(2), ME, facts_root(told), (), None, ())
+    facts = Facts(named(1), payout, EMPTY_LIST, EMPTY_LIST)
+    siblings = facts_proof(facts, REWARD)
+    terms = PayloadAttributes(GENESIS_PAYLOAD, 2, named(2), ME, facts_root(facts), (), None, ())
     orders: list[Order] = [
         open_session(b"u" * 16, bytes(32), bytes(32)),
         open_session(b"u" * 16, bytes(32), bytes(32)),
@@ -45,8 +45,10 @@ def chain() -> tuple[Engine, list[bytes]]:
     return engine, [hash_of(one) for one in sent]
 
 
-def traced(engine: Engine, name: bytes, says: Any = None) -> Any:
-    return engine._ethereum.answer("debug_traceTransaction", ["0x" + name.hex(), *([] if says is None else [says])])
+def trace(engine: Engine, name: bytes, options: Any = None) -> Any:
+    return engine._ethereum.answer(
+        "debug_traceTransaction", ["0x" + name.hex(), *([] if options is None else [options])]
+    )
 
 
 def receipt(engine: Engine, name: bytes) -> Any:
@@ -58,7 +60,7 @@ CALLS = {"tracer": "callTracer"}
 
 def test_call_frame_gas_matches_receipt() -> None:
     engine, (opening, _, _) = chain()
-    found = traced(engine, opening, CALLS)
+    found = trace(engine, opening, CALLS)
     assert (found["type"], found["from"], found["value"]) == ("CALL", "0x" + ME.hex(), "0x0")
     assert found["to"] == "0x" + PLACES["LucidAnchors"].hex()
     assert found["input"].startswith("0x" + calldata("LucidAnchors", "open", bytes(16), bytes(32), bytes(32))[:4].hex())
@@ -70,7 +72,7 @@ def test_call_frame_gas_matches_receipt() -> None:
 
 def test_reverted_call_has_error_and_reason_in_output() -> None:
     engine, (_, again, _) = chain()
-    found = traced(engine, again, CALLS)
+    found = trace(engine, again, CALLS)
     assert found["error"] == "execution reverted"
     assert found["output"][2:10] == engine_selector("SessionExists(bytes32)")
     assert receipt(engine, again)["status"] == "0x0"
@@ -85,7 +87,7 @@ def engine_selector(spelled: str) -> str:
 def test_default_tracer_logs_each_step_with_gas_cost() -> None:
     engine, (opening, again, minting) = chain()
     for name, ok in ((opening, True), (again, False), (minting, True)):
-        found, frame = traced(engine, name), traced(engine, name, CALLS)
+        found, frame = trace(engine, name), trace(engine, name, CALLS)
         assert (found["failed"], hex(found["gas"])) == (not ok, receipt(engine, name)["gasUsed"])
         assert found["returnValue"] == frame["output"]
         steps = found["structLogs"]
@@ -96,16 +98,16 @@ def test_default_tracer_logs_each_step_with_gas_cost() -> None:
         assert inner - sum(back) == found["gas"]
         assert all(gas == 0 or step["op"].endswith("CALL") for gas, step in zip(back, own, strict=False))
         assert max(step["depth"] for step in steps) == (2 if "calls" in frame else 1)
-    written = [step for step in traced(engine, opening)["structLogs"] if step["op"] == "SSTORE"]
+    written = [step for step in trace(engine, opening)["structLogs"] if step["op"] == "SSTORE"]
     slot, value = written[0]["stack"][-1], written[0]["stack"][-2]
     assert int(written[0]["storage"]["0x" + int(slot, 16).to_bytes(32, "big").hex()], 16) == int(value, 16)
-    assert "stack" not in traced(engine, opening, {"disableStack": True})["structLogs"][0]
-    assert len(traced(engine, opening, {"limit": 7})["structLogs"]) == 7
+    assert "stack" not in trace(engine, opening, {"disableStack": True})["structLogs"][0]
+    assert len(trace(engine, opening, {"limit": 7})["structLogs"]) == 7
 
 
 def test_inner_calls_are_nested_in_frame() -> None:
     engine, (_, _, minting) = chain()
-    found = traced(engine, minting, CALLS)
+    found = trace(engine, minting, CALLS)
     kinds = [(one["type"], one["from"], one["to"]) for one in found["calls"]]
     minter, token = ("0x" + PLACES[name].hex() for name in ("RewardMinter", "LucidToken"))
     beacon = "0x000f3df6d732807ef1319fb7b8bb8522d0beac02"
@@ -117,13 +119,13 @@ def test_inner_calls_are_nested_in_frame() -> None:
 
 def test_unsupported_tracer_and_unknown_transaction_errors_differ() -> None:
     engine, (opening, *_) = chain()
-    for says, sentence in (
+    for options, sentence in (
         ({"tracer": "prestateTracer"}, "prestateTracer"),
         (CALLS | {"tracerConfig": {"withLog": True}}, "withLog"),
     ):
         with pytest.raises(Exception, match=sentence):
-            engine._ethereum.answer("debug_traceTransaction", ["0x" + opening.hex(), says])
+            engine._ethereum.answer("debug_traceTransaction", ["0x" + opening.hex(), options])
     with pytest.raises(Exception, match="transaction not found"):
-        traced(engine, bytes(32))
+        trace(engine, bytes(32))
     with pytest.raises(KeyError):
         engine._evm.rerun_transaction(Digest(named(9)), 0)

@@ -83,7 +83,7 @@ StandardError=journal+console
 """  # noqa: E501
 
 
-def kernel() -> None:
+def prepare_kernel() -> None:
     """Download Debian's kernel and build the initrd. Both are kept for the next run."""
     ours = {"init": _INIT, "asked": ASKED, "owner": OWNER, "asked.service": _UNIT}
     if (KEPT / "initrd").exists() and all((KEPT / "root" / name).read_text() == text for name, text in ours.items()):
@@ -116,7 +116,7 @@ def kernel() -> None:
     (KEPT / "new").rename(KEPT / "initrd")
 
 
-def seeded(folder: Path, package: Path) -> Path:
+def create_seed_disk(folder: Path, package: Path) -> Path:
     """Create a disk image with the seed, like the boot partition of an SD card."""
     home, network, seed = ["--home", str(folder / "home")], str(folder / "trial.network"), str(folder / "seed")
     onion = f"/onion3/{onion_of(bytes(32))}:4001"
@@ -131,7 +131,7 @@ def seeded(folder: Path, package: Path) -> Path:
     return Path(seed)
 
 
-def unpacked(package: Path) -> None:
+def unpack_package(package: Path) -> None:
     """Unpack Lucid as its package would install it."""
     shutil.rmtree(PROGRAM, ignore_errors=True)
     subprocess.run(["dpkg", "-x", package, PROGRAM], check=True)
@@ -141,10 +141,10 @@ def unpacked(package: Path) -> None:
 
 def run(package: Path, *, kvm: bool) -> int:
     """Boot the machine and print its console. Return 1 if no node came up."""
-    kernel()
-    unpacked(package)
+    prepare_kernel()
+    unpack_package(package)
     with tempfile.TemporaryDirectory(prefix="boot-") as name:
-        console, seed, state = Path(name) / "console", seeded(Path(name), package), Path(name) / "state"
+        console, seed, state = Path(name) / "console", create_seed_disk(Path(name), package), Path(name) / "state"
         subprocess.run(["mke2fs", "-q", "-t", "ext4", state, "64M"], check=True)
         words = f"-accel {'kvm' if kvm else 'tcg'} -cpu max -m 4G -smp 2 -nodefaults -nographic -no-reboot -nic none"
         command = ["qemu-system-x86_64", *words.split(), "-device", "virtio-rng-pci", "-serial", f"file:{console}"]
@@ -165,12 +165,12 @@ def run(package: Path, *, kvm: bool) -> int:
                 machine.wait(PATIENCE_S)
             except subprocess.TimeoutExpired:
                 machine.kill()
-        said = console.read_text(errors="replace")
-    (KEPT / "console").write_text(said)
-    print(said[-20_000:])
+        output = console.read_text(errors="replace")
+    (KEPT / "console").write_text(output)
+    print(output[-20_000:])
     print(f"the full console log is in {KEPT / 'console'}")
     print(f"{time.monotonic() - began:.0f} s from power-on to power-off")
-    return 0 if "This Lucid node runs." in said else 1
+    return 0 if "This Lucid node runs." in output else 1
 
 
 if __name__ == "__main__":

@@ -31,7 +31,7 @@ def within_namespaces(command: Sequence[str]) -> list[str]:
     return [*UNSHARE[:-1], "--mount", "--", "sh", "-euc", up, "sh", *command]
 
 
-def refusal() -> str:
+def namespace_error() -> str:
     """Return why the namespaces are unavailable, or an empty string if they work."""
     tried = within_namespaces(["nft", "list", "ruleset"])
     return subprocess.run(tried, capture_output=True, text=True, check=False).stderr.strip()

@@ -38,10 +38,10 @@ from node.tor.network import TorNetwork, TorNode, tor_network
 from node.wallet.vault import open_vault
 from pipeline.child import Child
 from tests.reservations import free_port
-from tests.system.breaking import NodeDisk, lossy, refusal, within_namespaces
-from tests.system.exchanges import ROOT, Exchanges, Judged
+from tests.system.breaking import NodeDisk, lossy, namespace_error, within_namespaces
+from tests.system.exchanges import ROOT, CheckedDaemon, Releases
 from tests.system.homes import Homes, typed
-from tests.system.promises import PATIENCE_S, Promises
+from tests.system.promises import PATIENCE_S, Guarantees
 from tests.system.waiting import awaited, within
 
 NODES: Final = 4
@@ -76,8 +76,8 @@ class Chaos:
         self._draw = random.Random(seed)
         self._disks = dict[int, NodeDisk]()
         self.running: dict[int, Child] = {}
-        self.promises = Promises(homes, range(NODES), tell)
-        self.befell = Counter[str]()
+        self.promises = Guarantees(homes, range(NODES), report)
+        self.fault_counts = Counter[str]()
         self.faults: Final[dict[str, Callable[[int], Awaitable[None]]]] = {
             "killed": self._killed,
             "child process killed": self._child_killed,
@@ -101,7 +101,7 @@ class Chaos:
             self.homes.make(range(NODES), *timing)
         with (self.homes.path(0) / "config.toml").open("a") as settings:
             settings.write(f'rpc = "127.0.0.1:{free_port()}"\n')
-        self.releases = await trio.to_thread.run_sync(Exchanges, self.homes.folder / "releases")
+        self.releases = await trio.to_thread.run_sync(Releases, self.homes.folder / "releases")
         self.homes.programs = {number: self.releases.begin(number) for number in range(NODES)}
         for number in range(NODES):
             (self.homes.path(number) / "log").symlink_to(
@@ -127,7 +127,7 @@ class Chaos:
         number, owner = self._draw.randrange(NODES), self._draw.randrange(NODES)
         if what == "disk lost" and owner == number:  # data without a backup or replica would really be lost
             owner = (owner + 1) % NODES
-        self.befell[what] += 1
+        self.fault_counts[what] += 1
         self.promises.send(self._draw.choice([number, owner]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._record, owner, what != "disk full" or owner != number)
@@ -143,8 +143,8 @@ class Chaos:
             words = [*self._clock(number), *command(self.homes.path(number), ("record", "--input", source.name))]
             with within(lambda: f"node {number} has not recorded", PATIENCE_S):
                 done = await trio.run_process(words, capture_stdout=True, capture_stderr=True, check=False)
-        said = done.stderr.decode()
-        assert done.returncode == DONE or (done.returncode == UNAVAILABLE and not has_room), f"node {number}: {said}"
+        text = done.stderr.decode()
+        assert done.returncode == DONE or (done.returncode == UNAVAILABLE and not has_room), f"node {number}: {text}"
         if done.returncode == DONE:
             self.promises.sealed.append((number, json.loads(done.stdout.splitlines()[-1])["session"]))
 
@@ -152,7 +152,7 @@ class Chaos:
 
     async def _killed(self, number: int) -> None:
         self.running[number].signal(signal.SIGKILL)
-        await self._begun_anew(number)
+        await self._restart_after_exit(number)
 
     async def _disk_lost(self, number: int) -> None:
         """Wipe a node's disk just after a backup, and restore from that backup."""
@@ -176,19 +176,19 @@ class Chaos:
         home.log.symlink_to(log)
         await self._start(number)
 
-    async def _begun_anew(self, number: int) -> None:
+    async def _restart_after_exit(self, number: int) -> None:
         await self.running[number].wait()
         await self._start(number)
 
-    async def _stopped_and_begun(self, number: int) -> None:
+    async def _restart(self, number: int) -> None:
         self.running[number].signal(signal.SIGTERM)
-        await self._begun_anew(number)
+        await self._restart_after_exit(number)
 
     async def _updated(self, number: int, *, bad: bool = False) -> None:
-        judged = Judged(
+        judged = CheckedDaemon(
             self.homes.path(number),
             self.releases.of(number),
-            partial(self._stopped_and_begun, number),
+            partial(self._restart, number),
             lambda: self.running[number].process.poll() is None,
         )
         wrong = await trio.to_thread.run_sync(partial(self.releases.exchange, number, judged, bad=bad))
@@ -256,19 +256,21 @@ def children(pid: int) -> list[int]:
     return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
-def keep(homes: Homes) -> None:
+def keep_data_directories(homes: Homes) -> None:
     """Copy the data directories and logs, without the releases, to KEPT."""
     shutil.rmtree(KEPT, ignore_errors=True)
     KEPT.mkdir(parents=True)
     for place in (*map(homes.path, range(NODES)), *homes.folder.glob("log*")):
         subprocess.run(["cp", "-a", "--sparse=always", place, KEPT], check=False)
-    tell(f"the nodes' data directories and logs are kept in {KEPT}")
+    report(f"the nodes' data directories and logs are kept in {KEPT}")
 
 
 async def chaos(
-    seed: int, goes_on: Callable[[int], bool], *, enclosed: bool, tor: TorNetwork | None = None
+    seed: int, should_continue: Callable[[int], bool], *, enclosed: bool, tor: TorNetwork | None = None
 ) -> list[str]:
-    """Inject faults while `goes_on(count)` is true, and return the violated guarantees. Without `tor`, use loopback."""
+    """Inject faults while `should_continue(count)` is true, and return the violated guarantees. Without `tor`, use
+    loopback.
+    """
     with tempfile.TemporaryDirectory(prefix="ch") as name:
         homes = Homes(Path(name), "" if tor is None else tor.torrc)
         async with AsyncExitStack() as until:
@@ -276,17 +278,19 @@ async def chaos(
             count, broken = 0, ["the run did not finish"]
             try:
                 await net.begin(*(QUICK if tor is None else ()))
-                while goes_on(count):
-                    tell(await net.fault(count))
+                while should_continue(count):
+                    report(await net.fault(count))
                     count += 1
                 broken = await net.promises.broken()
             finally:
                 if broken:
-                    keep(homes)
-            tell(f"{count} faults: {', '.join(f'{what} {times}' for what, times in sorted(net.befell.items()))}")
+                    keep_data_directories(homes)
+            report(
+                f"{count} faults: {', '.join(f'{what} {times}' for what, times in sorted(net.fault_counts.items()))}"
+            )
             kept = net.promises
-            tell(f"sessions sealed: {len(kept.sealed)}, epochs finalised: {kept.final}")
-            tell(f"transfers requested: {len(kept.transfers)}, made exactly once: {kept.arrived}")
+            report(f"sessions sealed: {len(kept.sealed)}, epochs finalised: {kept.final}")
+            report(f"transfers requested: {len(kept.transfers)}, made exactly once: {kept.arrived}")
             return broken
 
 
@@ -298,9 +302,9 @@ async def over_tor(seed: int, minutes: float, *, enclosed: bool) -> list[str]:
             return await chaos(seed, lambda _count: time.monotonic() < ends, enclosed=enclosed, tor=tor)
 
 
-def tell(said: str) -> None:
+def report(text: str) -> None:
     """Print a line with the time, so that it can be matched with the nodes' logs."""
-    print(time.strftime("%H:%M:%S"), said, flush=True)
+    print(time.strftime("%H:%M:%S"), text, flush=True)
 
 
 def main() -> int:
@@ -317,20 +321,20 @@ def main() -> int:
     options.add_argument(ENCLOSED, action="store_true", help=argparse.SUPPRESS)
     args = options.parse_args()
     if not args.enclosed:
-        if not (why := refusal()):
+        if not (why := namespace_error()):
             words = [sys.executable, "-P", "-m", "tests.system.chaos", ENCLOSED, f"{args.minutes}", f"{args.seed}"]
             words += [] if args.loopback is None else ["--loopback", f"{args.loopback}"]
             os.execvp("unshare", within_namespaces(words))
-        tell(f"skipping packet loss and full disks, because namespaces are unavailable: {why}")
+        report(f"skipping packet loss and full disks, because namespaces are unavailable: {why}")
     if args.loopback is None:
-        tell(f"{args.minutes:g} minutes of faults, seed {args.seed}")
+        report(f"{args.minutes:g} minutes of faults, seed {args.seed}")
         broken = trio.run(partial(over_tor, args.seed, args.minutes, enclosed=args.enclosed))
     else:
-        tell(f"{args.loopback} faults, seed {args.seed}")
+        report(f"{args.loopback} faults, seed {args.seed}")
         broken = trio.run(partial(chaos, args.seed, lambda count: count < args.loopback, enclosed=args.enclosed))
     for sentence in broken:
-        tell(f"violated: {sentence}")
-    tell(f"violated guarantees: {len(broken)}")
+        report(f"violated: {sentence}")
+    report(f"violated guarantees: {len(broken)}")
     return 1 if broken else 0
 
 

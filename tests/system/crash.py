@@ -73,7 +73,7 @@ def last_clock(video: Path, width: int = WIDTH, height: int = HEIGHT) -> int | N
     return None
 
 
-def _one(home: Path, display: str, delay: float, number: int, place: Path, outcome: Outcome) -> None:
+def _run_round(home: Path, display: str, delay: float, number: int, place: Path, outcome: Outcome) -> None:
     command = [sys.executable, "-m", "node", "--home", str(home), "record", "--display", display]
     recorder = subprocess.Popen(
         command + (["--chunk-bytes", SMALL] if number % 2 else []), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
@@ -124,7 +124,7 @@ def _one(home: Path, display: str, delay: float, number: int, place: Path, outco
         outcome.broken.append(f"killed after {delay:.2f} s: {lost} ms were lost")
 
 
-async def crash_rounds(rounds: int, seed: int, *, say: bool = False) -> Outcome:
+async def crash_rounds(rounds: int, seed: int, *, verbose: bool = False) -> Outcome:
     """Kill and recover the recorder `rounds` times, at moments determined by the seed."""
     draw, outcome = random.Random(seed), Outcome()
     with tempfile.TemporaryDirectory(prefix="lucid-crash-") as folder:
@@ -135,8 +135,8 @@ async def crash_rounds(rounds: int, seed: int, *, say: bool = False) -> Outcome:
             async with card(display, "--busy", "10"):
                 for number in range(rounds):
                     delay = draw.uniform(0.3, 6.0)
-                    await trio.to_thread.run_sync(_one, home, display, delay, number, Path(folder), outcome)
-                    if say:
+                    await trio.to_thread.run_sync(_run_round, home, display, delay, number, Path(folder), outcome)
+                    if verbose:
                         print(f"{number + 1}/{rounds}  {outcome.summary()}", flush=True)
     return outcome
 
@@ -146,7 +146,7 @@ def main() -> int:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 200
     seed = int(sys.argv[2]) if len(sys.argv) > 2 else time.time_ns()
     print(f"{rounds} kills, seed {seed}")
-    outcome = trio.run(lambda: crash_rounds(rounds, seed, say=True))
+    outcome = trio.run(lambda: crash_rounds(rounds, seed, verbose=True))
     for sentence in outcome.broken:
         print(sentence)
     return 1 if outcome.broken else 0

@@ -106,10 +106,10 @@ async def login(day: Day, width: int, height: int) -> AsyncIterator[int]:
         yield server.pid
 
 
-def family(pid: int) -> list[int]:
+def process_tree(pid: int) -> list[int]:
     """Return the PIDs of a process and all its descendants."""
     children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return [pid, *(one for below in children for one in family(int(below)))]
+    return [pid, *(one for below in children for one in process_tree(int(below)))]
 
 
 async def suspend(day: Day, pids: list[int], seconds: float) -> None:
@@ -154,7 +154,7 @@ async def work(day: Day, recorder: int, server: int, until: float, rest: tuple[f
                 day.left = day.draw.sample(EVENTS, len(EVENTS))
             event, first = day.left.pop(), now()
             if event == "suspend":
-                await suspend(day, [*family(recorder), clock.pid, server], day.draw.uniform(*rest))
+                await suspend(day, [*process_tree(recorder), clock.pid, server], day.draw.uniform(*rest))
         match event:
             case "logout":
                 day.done.append((event, first, 0))
@@ -168,12 +168,12 @@ async def work(day: Day, recorder: int, server: int, until: float, rest: tuple[f
         day.done.append((event, first, now()))
 
 
-def has_begun(recorder: "subprocess.Popen[str]", home: Path) -> bool:
+def has_started(recorder: "subprocess.Popen[str]", home: Path) -> bool:
     """Return whether the recorder has captured a frame or has exited."""
     return recorder.poll() is not None or bool(list(home.rglob("0-*.journal")))
 
 
-async def live(day: Day, home: Path, seconds: float, rest: tuple[float, float]) -> dict[str, Any]:
+async def record_desktop(day: Day, home: Path, seconds: float, rest: tuple[float, float]) -> dict[str, Any]:
     """Record the desktop for some seconds, and return the recorder's JSON result."""
     recorder: subprocess.Popen[str] | None = None
     until = trio.current_time() + seconds
@@ -187,7 +187,7 @@ async def live(day: Day, home: Path, seconds: float, rest: tuple[float, float]) 
                     stderr=subprocess.PIPE,
                     text=True,
                 )
-                await awaited("picture", partial(has_begun, recorder, home))
+                await awaited("picture", partial(has_started, recorder, home))
                 assert recorder.poll() is None, recorder.communicate()
             else:
                 day.done[-1] = (*day.done[-1][:2], now())
@@ -241,7 +241,7 @@ def frames(day: Day, video: Path) -> Iterator[tuple[int, int | None]]:
             yield round(1000 * place), read_clock(frame, width, height)
 
 
-def compare(day: Day, home: Path, session: str, told: list[dict[str, Any]]) -> None:
+def compare(day: Day, home: Path, session: str, result: list[dict[str, Any]]) -> None:
     """Check the recording's frames, gaps and keys against the events of the run."""
     video, trail = day.folder / "video.mp4", day.folder / "trail"
     for stream, out in (("video", video), ("audit", trail)):
@@ -265,12 +265,12 @@ def compare(day: Day, home: Path, session: str, told: list[dict[str, Any]]) -> N
     if heard != day.keys:
         day.wrong.append(f"the audit trail has {heard} key presses, but {day.keys} were made")
     for stream in ("video", "audit"):
-        gaps = [(one["first"], one["last"], one["reason"]) for one in told if one["stream"] == stream]
+        gaps = [(one["first"], one["last"], one["reason"]) for one in result if one["stream"] == stream]
         day.gaps += [f"gap of {(last - first) / 1000:.1f} s in the {stream}: {reason}" for first, last, reason in gaps]
-        day.wrong += _unlike(stream, gaps, day.done)
+        day.wrong += _gap_mismatches(stream, gaps, day.done)
 
 
-def _unlike(stream: str, gaps: list[tuple[int, int, str]], done: list[tuple[str, int, int]]) -> Iterator[str]:
+def _gap_mismatches(stream: str, gaps: list[tuple[int, int, str]], done: list[tuple[str, int, int]]) -> Iterator[str]:
     """Yield the mismatches between recorded gaps and the intervals without a desktop."""
     for event, first, last in done:
         if event in {"suspend", "logout"}:
@@ -294,12 +294,12 @@ async def run(seconds: float, seed: int, rest: tuple[float, float] = (2, 4)) -> 
         os.environ["XAUTHORITY"] = str(day.folder / "xauthority")
         try:
             assert lucid(home, "init", "--insecure-plaintext-keys").returncode == 0
-            told = await live(day, home, seconds, rest)
-            session = str(told["session"])
+            result = await record_desktop(day, home, seconds, rest)
+            session = str(result["session"])
             verdict = answer(lucid(home, "verify", session))
             if not (verdict["valid"] and verdict["complete"]):
                 day.wrong.append(f"verification failed: {verdict['faults']}, {verdict['reason']}")
-            await trio.to_thread.run_sync(compare, day, home, session, told["gap_notes"])
+            await trio.to_thread.run_sync(compare, day, home, session, result["gap_notes"])
         finally:
             os.environ.pop("XAUTHORITY")
             if before is not None:

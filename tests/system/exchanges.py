@@ -28,7 +28,7 @@ WELL_S: Final = 3
 """How long a release must stay healthy here; a real node waits a minute."""
 
 
-class Judged(ServedNode):
+class CheckedDaemon(ServedNode):
     """A daemon started by the test, with the same health check as one run by systemd."""
 
     def __init__(
@@ -52,7 +52,7 @@ class Judged(ServedNode):
         return why
 
 
-class Exchanges:
+class Releases:
     """The releases in a directory."""
 
     def __init__(self, folder: Path) -> None:
@@ -82,7 +82,7 @@ class Exchanges:
         versions.store_state(UpdateState(proven=(self.first,)))
         return [str(versions.current / "bin" / "lucid-node")]
 
-    def exchange(self, number: int, judged: Judged, *, bad: bool) -> str:
+    def exchange(self, number: int, judged: CheckedDaemon, *, bad: bool) -> str:
         """Switch a node to a newer release. Return an error message if it ends up on the wrong version, else an empty
         string.
         """

@@ -84,7 +84,7 @@ class Homes:
 
     async def until(self, number: int, holds: Callable[[Facts], bool]) -> list[Facts]:
         """Poll a daemon's status until it meets the condition, and return all distinct responses."""
-        return await told(self.path(number), holds)
+        return await poll_until(self.path(number), holds)
 
     async def met(self, numbers: Sequence[int]) -> None:
         """Wait until these nodes are all connected to each other."""
@@ -98,21 +98,21 @@ class Homes:
             return int(await control.info("process/pid"))
 
 
-async def told(home: Path, holds: Callable[[Facts], bool], call: str = "status") -> list[Facts]:
+async def poll_until(home: Path, holds: Callable[[Facts], bool], call: str = "status") -> list[Facts]:
     """Repeat a daemon call until its response meets the condition, and return all distinct responses."""
-    said = list[Facts]()
+    responses = list[Facts]()
 
     def describe() -> str:
         log = (home / "log").read_text().splitlines()[-20:] if (home / "log").exists() else []
-        return f"the last response of {home} was {said[-1:]}, and its log ends with {log}"
+        return f"the last response of {home} was {responses[-1:]}, and its log ends with {log}"
 
     with within(describe, TOGETHER_S):
-        while not said or not holds(said[-1]):
+        while not responses or not holds(responses[-1]):
             with suppress(NoDaemonError, CommandError):
                 facts = await trio.to_thread.run_sync(ask, home, call)
-                said += [facts] if not said or facts != said[-1] else []
+                responses += [facts] if not responses or facts != responses[-1] else []
             await trio.sleep(0.1)
-    return said
+    return responses
 
 
 def typed_here(home: Path, *words: str) -> None:

@@ -15,7 +15,7 @@ from node.store.replicas import ReplicaFiles
 _segments, _read = ReplicaFiles.segments, ReplicaFiles.read
 
 
-def turned(data: bytes) -> bytes:
+def invert(data: bytes) -> bytes:
     """Invert every bit."""
     return bytes(byte ^ 0xFF for byte in data)
 
@@ -24,13 +24,13 @@ def segments(self: ReplicaFiles, name: Digest, indexes: Sequence[int]) -> tuple[
     """Return the right proofs with inverted data."""
     print(f"showed {len(indexes)} false segments", file=sys.stderr, flush=True)
     shown = _segments(self, name, indexes)
-    return None if shown is None else tuple(one._replace(data=turned(one.data)) for one in shown)
+    return None if shown is None else tuple(one._replace(data=invert(one.data)) for one in shown)
 
 
 def read(self: ReplicaFiles, name: Digest, offset: int, most: int) -> bytes:
     """Return the replica's bytes, inverted."""
     print("served false bytes", file=sys.stderr, flush=True)
-    return turned(_read(self, name, offset, most))
+    return invert(_read(self, name, offset, most))
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ from tests.system.homes import Facts, Homes, typed
 from tests.system.waiting import within
 
 PATIENCE_S: Final = 600
-TOLD_EVERY: Final = 100
+REPORT_EVERY: Final = 100
 """Report progress after this many verified sessions, or this many attempts at one."""
 
 
@@ -33,11 +33,11 @@ class Transfer:
     """Whether the sender still has the disk on which the transfer was recorded."""
 
 
-class Promises:
+class Guarantees:
     """The guarantees of a set of nodes. Node 0 serves JSON-RPC."""
 
-    def __init__(self, homes: Homes, nodes: range, tell: Callable[[str], None]) -> None:
-        self.homes, self._nodes, self._tell = homes, nodes, tell
+    def __init__(self, homes: Homes, nodes: range, report: Callable[[str], None]) -> None:
+        self.homes, self._nodes, self._report = homes, nodes, report
         self.sealed: list[tuple[int, str]] = []
         """The node and ID of each session whose `record` succeeded."""
         self.transfers = list[Transfer]()
@@ -89,15 +89,15 @@ class Promises:
     async def _verify(self, left: list[tuple[int, str]], broken: list[str]) -> None:
         ends = trio.current_time() + PATIENCE_S
         while left:
-            if len(left) % TOLD_EVERY == 0:
-                self._tell(f"{len(left)} sessions are left to verify")
+            if len(left) % REPORT_EVERY == 0:
+                self._report(f"{len(left)} sessions are left to verify")
             number, session = left.pop()
             for tries in count():
                 verdict = await typed(self.homes.path(number), "verify", session)
                 if verdict["anchored"] == "final" or not verdict["valid"] or trio.current_time() > ends:
                     break
-                if tries % TOLD_EVERY == 0:
-                    self._tell(f"a session of node {number} is not final yet: {verdict['anchored_why']}")
+                if tries % REPORT_EVERY == 0:
+                    self._report(f"a session of node {number} is not final yet: {verdict['anchored_why']}")
                 await trio.sleep(0.5)
             if not (verdict["valid"] and verdict["complete"] and verdict["anchored"] == "final"):
                 broken.append(f"{session} of node {number}: {verdict['faults'] or verdict['anchored_why']}")
@@ -108,11 +108,11 @@ class Promises:
         while True:
             rows = [row for number in self._nodes for row in (await self._asked(number, "sessions", {}))["sessions"]]
             known = {row["session"]: row for row in rows}
-            lacking = [(number, one) for number, one in self.sealed if known[one]["state"] != "replicated"]
-            if not lacking or trio.current_time() > ends:
-                return [f"a session of node {number} is not replicated: {known[one]}" for number, one in lacking]
-            self._tell(f"{len(lacking)} sessions are not replicated yet")
-            await trio.sleep(min(20, len(lacking)))
+            unreplicated = [(number, one) for number, one in self.sealed if known[one]["state"] != "replicated"]
+            if not unreplicated or trio.current_time() > ends:
+                return [f"a session of node {number} is not replicated: {known[one]}" for number, one in unreplicated]
+            self._report(f"{len(unreplicated)} sessions are not replicated yet")
+            await trio.sleep(min(20, len(unreplicated)))
 
     async def _transferred(self) -> list[str]:
         """Return an error for each transfer made twice, or never although its sender remembers it."""

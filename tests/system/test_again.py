@@ -37,7 +37,7 @@ async def page(visiting: Program) -> AsyncIterator[WebSocketConnection]:
         nursery.cancel_scope.cancel()
 
 
-async def shared(sharing: Program, visiting: Program, guest: DevNode) -> str:
+async def issue_grant(sharing: Program, visiting: Program, guest: DevNode) -> str:
     """Connect the guest, have the owner issue a grant, and return the passphrase shown to the guest."""
     async with page(visiting):
         await sharing.until(f"{guest.node.hex()[:12]} has connected.")
@@ -55,7 +55,7 @@ async def test_guest_reconnects_with_passphrase_until_grant_is_revoked(tmp_path:
             async with program(owner.home.path, "share", "--display", display) as sharing:
                 invitation = (await sharing.until("lucid-node connect ")).split()[-1]
                 async with program(guest.home.path, "connect", invitation, "--no-browser") as visiting:
-                    phrase = await shared(sharing, visiting, guest)
+                    phrase = await issue_grant(sharing, visiting, guest)
                 assert await sharing.interrupt() == 0
             (held,) = (await typed(guest.home.path, "again"))["agreements"]
             assert (held["may_come"], held["host"], held["guest"]) == (True, owner.node.hex(), guest.node.hex())
@@ -83,7 +83,7 @@ async def test_revoking_grant_ends_running_connect(ending: str, tmp_path: Path) 
             async with program(owner.home.path, "share", "--display", display) as sharing:
                 invitation = (await sharing.until("lucid-node connect ")).split()[-1]
                 async with program(guest.home.path, "connect", invitation, "--no-browser") as visiting:
-                    (tmp_path / "phrase").write_text(await shared(sharing, visiting, guest))
+                    (tmp_path / "phrase").write_text(await issue_grant(sharing, visiting, guest))
                 come = ("connect", "--again", "--no-browser", "--passphrase-file", str(tmp_path / "phrase"))
                 end = partial(typed, (guest if ending == "guest" else owner).home.path, "again", "--end", "1")
                 async with program(guest.home.path, *come) as visiting:

@@ -13,7 +13,7 @@ from web3 import HTTPProvider, Web3
 
 from pipeline.proofs.archive import entries
 from tests.reservations import free_port
-from tests.system.homes import Facts, Homes, told, typed
+from tests.system.homes import Facts, Homes, poll_until, typed
 from tests.system.waiting import awaited, within
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
 async def anchors(home: Path, holds: Callable[[Facts], bool]) -> Facts:
     """Wait until the daemon's `anchors` response meets the condition, and return it."""
-    return (await told(home, holds, "anchors"))[-1]
+    return (await poll_until(home, holds, "anchors"))[-1]
 
 
 def workers(daemon: int) -> list[int]:

@@ -23,31 +23,31 @@ pytestmark = pytest.mark.system
 STEPS = 10
 
 
-class Beside:
+class Scenario:
     """The processes that use one data directory, and the random actions on them."""
 
     def __init__(self, homes: Homes, stack: ExitStack, dice: random.Random) -> None:
         self.homes, self.stack, self.dice = homes, stack, dice
         self.home = homes.path(0)
-        self.going, self.ended, self.killed = list[Recorder](), list[Recorder](), list[Recorder]()
+        self.running, self.ended, self.killed = list[Recorder](), list[Recorder](), list[Recorder]()
         self.daemon: subprocess.Popen[bytes] | None = None
 
     def record(self) -> None:
-        self.going.append(self.stack.enter_context(Recorder(self.home)))
+        self.running.append(self.stack.enter_context(Recorder(self.home)))
 
     def give(self) -> None:
-        for recorder in self.going:
+        for recorder in self.running:
             recorder.give(self.dice.randrange(300_000))
 
     def end(self) -> None:
-        if self.going:
-            recorder = self.going.pop(0)
+        if self.running:
+            recorder = self.running.pop(0)
             assert recorder.end() == 0
             self.ended.append(recorder)
 
     def kill(self) -> None:
-        if self.going:
-            recorder = self.going.pop()
+        if self.running:
+            recorder = self.running.pop()
             with read_only(self.home / "store") as reader:
                 was_opened = reader.get("sessions", (bytes.fromhex(recorder.session),)) is not None
             recorder.process.kill()
@@ -55,8 +55,8 @@ class Beside:
             if was_opened:  # otherwise the daemon was starting and had not stored the opening yet
                 self.killed.append(recorder)
 
-    def say(self) -> None:
-        for recorder in self.going[:1]:
+    def label(self) -> None:
+        for recorder in self.running[:1]:
             done = lucid(self.home, "label", recorder.session, "a label")
             assert done.returncode == 0, done.stderr
 
@@ -65,7 +65,7 @@ class Beside:
             done = lucid(self.home, "recover")
             assert done.returncode == 0, done.stderr
 
-    def turn(self) -> None:
+    def toggle_daemon(self) -> None:
         """Start the daemon, or stop it with SIGKILL or SIGTERM."""
         if self.daemon is not None:
             self.daemon.send_signal(self.dice.choice([signal.SIGKILL, signal.SIGTERM]))
@@ -78,33 +78,33 @@ class Beside:
 
 
 @contextmanager
-def beside(folder: Path, seed: int) -> Iterator[Beside]:
+def scenario(folder: Path, seed: int) -> Iterator[Scenario]:
     homes = Homes(folder)
     homes.make([0])
     with ExitStack() as stack:
-        yield Beside(homes, stack, random.Random(seed))
+        yield Scenario(homes, stack, random.Random(seed))
 
 
 @pytest.mark.parametrize("seed", [int(os.environ.get("LUCID_SEED", "1"))])
 def test_random_kills_and_restarts_lose_no_recording(seed: int, tmp_path: Path) -> None:
-    with beside(tmp_path, seed) as scene:
+    with scenario(tmp_path, seed) as scene:
         acts: list[Callable[[], None]] = [
             scene.record,
             scene.end,
             scene.kill,
-            scene.say,
+            scene.label,
             scene.recover,
-            scene.turn,
-            scene.turn,
+            scene.toggle_daemon,
+            scene.toggle_daemon,
         ]
         scene.record()
         for _ in range(STEPS):
             scene.dice.choice(acts)()
             scene.give()
-        while scene.going:
+        while scene.running:
             scene.end()
         if scene.daemon is not None:
-            scene.turn()
+            scene.toggle_daemon()
         assert not answers(scene.home)
         assert lucid(scene.home, "recover").returncode == 0
         rows = {row["session"]: row for row in answer(lucid(scene.home, "sessions"))["sessions"]}  # type: ignore[attr-defined]

@@ -44,7 +44,7 @@ def _tools() -> None:
     assert not missing, f"install {', '.join(missing)} to run the system tests"
 
 
-class Heard:
+class AuditLines:
     """The audit trail's lines received so far, with a wait helper."""
 
     def __init__(self, receive: "trio.MemoryReceiveChannel[Piece]") -> None:
@@ -63,10 +63,10 @@ class Heard:
                 self.raw += piece.data
 
 
-async def audited(display: str, act: Callable[[Heard], Awaitable[None]], *, titles: bool = True) -> Heard:
+async def run_audited(display: str, act: Callable[[AuditLines], Awaitable[None]], *, titles: bool = True) -> AuditLines:
     """Run `act` while auditing a display, and return the trail."""
     send, receive = trio.open_memory_channel[Piece](100)
-    heard, stop = Heard(receive), trio.Event()
+    heard, stop = AuditLines(receive), trio.Event()
     async with trio.open_nursery() as nursery:
         await nursery.start(partial(audit, send, display=display, now=now, stop=stop, titles=titles))
         await act(heard)
@@ -78,7 +78,7 @@ async def audited(display: str, act: Callable[[Heard], Awaitable[None]], *, titl
     return heard
 
 
-def counted(lines: list[dict[str, object]], kind: str, what: str = "n") -> Counter[str]:
+def sum_counts(lines: list[dict[str, object]], kind: str, what: str = "n") -> Counter[str]:
     return sum((Counter(entry[what]) for entry in lines if entry["k"] == kind), Counter())  # type: ignore[call-overload]
 
 
@@ -89,18 +89,18 @@ async def xdotool(display: str, *words: str) -> None:
 async def test_keys_are_counted_by_class_and_text_is_not_stored() -> None:
     async with virtual_display(*SCREEN) as display:
 
-        async def act(heard: Heard) -> None:
+        async def act(heard: AuditLines) -> None:
             await xdotool(display, "type", "--delay", "20", "hunter2 secret")
             await xdotool(display, "key", "Return", "BackSpace", "Left", "F5")
             await xdotool(display, "key", "ctrl+c")
             await xdotool(display, "click", "1")
             await xdotool(display, "click", "--repeat", "3", "4")
-            await heard.until(lambda lines: counted(lines, "button")["4"] == 3)
+            await heard.until(lambda lines: sum_counts(lines, "button")["4"] == 3)
 
-        heard = await audited(display, act)
-    assert counted(heard.lines, "key") == {"char": 15, "enter": 1, "edit": 1, "nav": 1, "fn": 1, "mod": 1}
-    assert counted(heard.lines, "key", "m") == {"char": 1}
-    assert counted(heard.lines, "button") == {"1": 1, "4": 3}
+        heard = await run_audited(display, act)
+    assert sum_counts(heard.lines, "key") == {"char": 15, "enter": 1, "edit": 1, "nav": 1, "fn": 1, "mod": 1}
+    assert sum_counts(heard.lines, "key", "m") == {"char": 1}
+    assert sum_counts(heard.lines, "button") == {"1": 1, "4": 3}
     keys = [entry for entry in heard.lines if entry["k"] == "key"]
     assert all(set(entry) == {"t", "k", "w", "n", "m"} for entry in keys)
     assert all(isinstance(entry["t"], int) and entry["t"] % 500 == 0 for entry in keys)
@@ -124,7 +124,7 @@ def _own_clipboard(display: str) -> Display:
 async def test_focused_window_and_clipboard_owner_are_logged(titles: bool) -> None:
     async with virtual_display(*SCREEN) as display, window_manager(display):
 
-        async def act(heard: Heard) -> None:
+        async def act(heard: AuditLines) -> None:
             for name in ("Ledger", "Other"):
                 start = partial(
                     child, ["xterm", "-display", display, "-class", name, "-T", f"{name} 2024 ü", "-e", "cat"]
@@ -133,13 +133,13 @@ async def test_focused_window_and_clipboard_owner_are_logged(titles: bool) -> No
                 await heard.until(lambda lines, name=name: any(entry.get("class") == name for entry in lines))  # type: ignore[misc]
                 pids.append(opened.pid)
             owner = await trio.to_thread.run_sync(_own_clipboard, display)
-            await heard.until(lambda lines: counted_kinds(lines)["clipboard"] == 1)
+            await heard.until(lambda lines: count_kinds(lines)["clipboard"] == 1)
             owner.close()
-            await heard.until(lambda lines: counted_kinds(lines)["clipboard"] == 2)
+            await heard.until(lambda lines: count_kinds(lines)["clipboard"] == 2)
 
         pids: list[int] = []
         async with AsyncExitStack() as stack:
-            heard = await audited(display, act, titles=titles)
+            heard = await run_audited(display, act, titles=titles)
     focus = [entry for entry in heard.lines if entry["k"] == "focus" and entry["class"] in {"Ledger", "Other"}]
     assert [(entry["class"], entry["pid"]) for entry in focus[:2]] == [("Ledger", pids[0]), ("Other", pids[1])]
     if titles:
@@ -154,20 +154,20 @@ async def test_focused_window_and_clipboard_owner_are_logged(titles: bool) -> No
     ]
 
 
-def counted_kinds(lines: list[dict[str, object]]) -> Counter[object]:
+def count_kinds(lines: list[dict[str, object]]) -> Counter[object]:
     return Counter(entry["k"] for entry in lines)
 
 
 async def test_missing_record_extension_logs_gap_and_auditing_continues() -> None:
     async with virtual_display(*SCREEN, options=["-extension", "RECORD"]) as display:
 
-        async def act(heard: Heard) -> None:
-            await heard.until(lambda lines: counted_kinds(lines)["gap"] == 1)
+        async def act(heard: AuditLines) -> None:
+            await heard.until(lambda lines: count_kinds(lines)["gap"] == 1)
             owner = await trio.to_thread.run_sync(_own_clipboard, display)
-            await heard.until(lambda lines: counted_kinds(lines)["clipboard"] == 1)
+            await heard.until(lambda lines: count_kinds(lines)["clipboard"] == 1)
             owner.close()
 
-        heard = await audited(display, act)
+        heard = await run_audited(display, act)
     (gap,) = [entry for entry in heard.lines if entry["k"] == "gap"]
     assert (gap["source"], gap["reason"]) == (
         "keys",

@@ -9,7 +9,7 @@ import pytest
 
 from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.testbed.devnet import devnet, run_daemon
-from tests.system.homes import Facts, connected, told, typed
+from tests.system.homes import Facts, connected, poll_until, typed
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
@@ -22,8 +22,8 @@ async def test_daemons_agree_on_blocks_and_credited_work() -> None:
         async with devnet(Path(name) / "net", 3, Carrier.LOOPBACK, TIMING) as net:
             await connected(net)
             homes = [one.home.path for one in net.nodes]
-            said = [(await told(home, lambda facts: facts["chain"]["final_hour"] >= 2))[-1] for home in homes]
-            assert len({facts["chain"]["era"] for facts in said}) == 1
+            statuses = [(await poll_until(home, lambda facts: facts["chain"]["final_hour"] >= 2))[-1] for home in homes]
+            assert len({facts["chain"]["era"] for facts in statuses}) == 1
 
             votes = await typed(homes[0], "governance", "list")
             assert (votes["eligible"], votes["may_vote"], votes["proposals"]) == (0, False, [])
@@ -34,15 +34,15 @@ async def test_daemons_agree_on_blocks_and_credited_work() -> None:
             killed = net.nodes[2]
             killed.running.signal(signal.SIGKILL)
             await killed.running.wait()
-            final = said[0]["chain"]["final_hour"] + 2
-            await told(homes[0], lambda facts: facts["chain"]["final_hour"] >= final)
+            final = statuses[0]["chain"]["final_hour"] + 2
+            await poll_until(homes[0], lambda facts: facts["chain"]["final_hour"] >= final)
             async with run_daemon(killed.home):
-                caught = await told(homes[2], lambda facts: facts["chain"]["final_hour"] >= final)
+                caught = await poll_until(homes[2], lambda facts: facts["chain"]["final_hour"] >= final)
                 assert not caught[-1]["chain"]["doubled"]
                 for home in homes:
-                    explained = (await told(home, is_credited, "explain"))[-1]
+                    explained = (await poll_until(home, is_credited, "explain"))[-1]
                     assert explained["expelled_hour"] is None
-            await told(homes[0], lambda facts: facts["account"]["lucid"] != "0")
+            await poll_until(homes[0], lambda facts: facts["account"]["lucid"] != "0")
             months = (await typed(homes[0], "earnings"))["months"]
             earned = sum(month["earned_lucid"] for month in months)
             assert 0 < earned * 10**18 <= int(months[-1]["lucid"])

@@ -12,7 +12,7 @@ from node.config import Home
 from node.sessions.store_location import engine
 from node.store import Delete
 from tests.system.crash import answer, lucid
-from tests.system.homes import Facts, Homes, told, typed
+from tests.system.homes import Facts, Homes, poll_until, typed
 from tests.system.waiting import awaited
 
 pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
@@ -31,7 +31,7 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
         async with homes.daemon(0):
             recorded = await typed(first, "record", "--input", str(first / "config.toml"))
             session = recorded["session"]
-            closed = await told(
+            closed = await poll_until(
                 first, lambda facts: facts["sessions"].get(session, {}).get("state") == "final", "anchors"
             )
             last = closed[-1]["sessions"][session]["closed"]["block"]
@@ -77,11 +77,11 @@ async def test_new_node_syncs_from_checkpoint_file() -> None:
             await typed(newcomer, "checkpoint", "load", str(file), "--json")  # restores the lost account state
             async with homes.daemon(1):
                 wanted = saved["hour"] + 6
-                said = [
+                statuses = [
                     (await homes.until(number, lambda facts: facts["chain"]["final_hour"] >= wanted))[-1]
                     for number in (1, 0)
                 ]
-            assert said[0]["chain"]["height"] > saved["height"]
+            assert statuses[0]["chain"]["height"] > saved["height"]
             log = (newcomer / "log").read_text()
             assert f"chain.final hour={saved['hour']} " not in log  # it was final before the node started
 

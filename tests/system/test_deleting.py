@@ -11,7 +11,7 @@ import pytest
 
 from node.network_spec.network_file import Carrier
 from node.testbed.devnet import devnet
-from tests.system.homes import connected, told, typed
+from tests.system.homes import connected, poll_until, typed
 from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
@@ -24,7 +24,7 @@ def folder() -> Iterator[Path]:
         yield Path(name)
 
 
-def held(folder: Path) -> int:
+def count_replicas(folder: Path) -> int:
     return sum(1 for _ in folder.glob("net/*/replicas/??/*.replica"))
 
 
@@ -36,13 +36,13 @@ async def test_deleted_session_is_removed_from_replicas_and_not_restored(folder:
         home = net.nodes[1].home.path
         record = ("record", "--input", str(source))
         going, staying = (await typed(home, *record))["session"], (await typed(home, *record))["session"]
-        await told(home, lambda facts: facts["sessions_replicated"] == 2)
-        before = held(folder)
+        await poll_until(home, lambda facts: facts["sessions_replicated"] == 2)
+        before = count_replicas(folder)
         assert before >= 12  # one chunk and one metadata archive per session, with three replicas each
         done = await typed(home, "delete", going, "--yes", "--reason", "asked for")
         assert [one["session"] for one in done["deleted"]] == [going]
-        await awaited("six replicas less", lambda: held(folder) <= before - 6)
-        facts = (await told(home, lambda facts: facts["replicas_leaving"] == 0))[-1]
+        await awaited("six replicas less", lambda: count_replicas(folder) <= before - 6)
+        facts = (await poll_until(home, lambda facts: facts["replicas_leaving"] == 0))[-1]
         assert {row["session"]: row["state"] for row in facts["newest"]} == {going: "deleted", staying: "replicated"}
         verdict = await typed(home, "verify", going)
         assert (verdict["valid"], verdict["deletion"]["reason"]) == (True, "asked for")

@@ -36,18 +36,18 @@ class Program:
     """An interactive program whose stdin and stdout the test controls."""
 
     def __init__(self, process: trio.Process) -> None:
-        self._process, self.said = process, ""
+        self._process, self.output = process, ""
 
     async def until(self, part: str) -> str:
         """Wait for output containing `part`, and return it from there to the end of the line."""
         assert self._process.stdout is not None
         with trio.fail_after(PATIENCE_S):
-            while part not in self.said or "\n" not in self.said.partition(part)[2]:
+            while part not in self.output or "\n" not in self.output.partition(part)[2]:
                 more = await self._process.stdout.receive_some()
-                assert more, f"it ended, having said {self.said!r}"
-                self.said += more.decode()
-        line = part + self.said.partition(part)[2].partition("\n")[0]
-        self.said = self.said.partition(part)[2].partition("\n")[2]
+                assert more, f"it ended, having said {self.output!r}"
+                self.output += more.decode()
+        line = part + self.output.partition(part)[2].partition("\n")[0]
+        self.output = self.output.partition(part)[2].partition("\n")[2]
         return line
 
     async def type(self, line: str) -> None:
@@ -81,17 +81,17 @@ async def program(home: Path, *words: str, **settings: str) -> AsyncIterator[Pro
             await process.wait()
 
 
-async def holds(page: Browser, script: str) -> Any:
+async def wait_for_script(page: Browser, script: str) -> Any:
     """Poll a script, and return its first true result."""
     return await awaited(f"true result of {script}", lambda: page.run(script))
 
 
-async def passes_text(page: Browser, sharing: Program, display: str, received: Path) -> None:
+async def check_text_clipboard(page: Browser, sharing: Program, display: str, received: Path) -> None:
     """Check that the text clipboard works in both directions."""
     for right in ("paste", "copy"):
         await sharing.type(f"allow {right}")
         await sharing.until("Guests may use: ")
-    await holds(page, "return allowed.length === 4")
+    await wait_for_script(page, "return allowed.length === 4")
     await page.run(
         # the browser's own clipboard is empty
         'const event = new Event("paste"); event.clipboardData = {getData: () => "von hier"};'
@@ -103,12 +103,12 @@ async def passes_text(page: Browser, sharing: Program, display: str, received: P
     async with trio.open_nursery() as nursery:
         nursery.start_soon(program.watch, lambda: False, print)
         await program.put("von dort, mit €")
-        assert await holds(page, "return window.copied") == "von dort, mit €"
+        assert await wait_for_script(page, "return window.copied") == "von dort, mit €"
         nursery.cancel_scope.cancel()
     program.close()
 
 
-async def passes_files(page: Browser, sharing: Program, kept: Path) -> None:
+async def check_file_transfer(page: Browser, sharing: Program, kept: Path) -> None:
     """Check that the guest can upload to and download from the owner's transfer directory."""
     await page.run("offer([new File([new Uint8Array(3e6).fill(7)], '../Größe.bin')])")
     await sharing.until("asks for the upload")
@@ -116,16 +116,18 @@ async def passes_files(page: Browser, sharing: Program, kept: Path) -> None:
     assert str(kept) in await sharing.until("Files exchanged with guests are stored in ")
     assert "Größe.bin, 3.0 MB" in await sharing.until("has uploaded ")
     assert (kept / "Größe.bin").read_bytes() == b"\7" * 3_000_000
-    assert await holds(page, "return $('sent').textContent.includes('uploaded as Größe.bin')")
+    assert await wait_for_script(page, "return $('sent').textContent.includes('uploaded as Größe.bin')")
     (kept / "für dich").write_text("mit €")
-    await holds(page, "return [...$('kept').querySelectorAll('a')].some(link => link.download === 'für dich')")
+    await wait_for_script(
+        page, "return [...$('kept').querySelectorAll('a')].some(link => link.download === 'für dich')"
+    )
     await page.run("fetch('files/f%C3%BCr%20dich').then(got => got.text()).then(text => { window.fetched = text })")
-    assert await holds(page, "return window.fetched") == "mit €"
+    assert await wait_for_script(page, "return window.fetched") == "mit €"
     await sharing.type("deny upload download")
     await sharing.until("Guests may use: ")
 
 
-async def passes_pictures(page: Browser, display: str, folder: Path) -> None:
+async def check_image_clipboard(page: Browser, display: str, folder: Path) -> None:
     """Check that images pass through the clipboard in both directions."""
     clipboard = ["xclip", "-display", display, "-selection", "clipboard", "-t", "image/png"]
     await page.run(
@@ -140,10 +142,10 @@ async def passes_pictures(page: Browser, display: str, folder: Path) -> None:
             await trio.sleep(0.05)
     (folder / "picture").write_bytes(picture)
     async with child([*clipboard, "-quiet", "-i", str(folder / "picture")]):
-        assert await holds(page, "return window.kept")
+        assert await wait_for_script(page, "return window.kept")
 
 
-async def hears_sound(page: Browser, sharing: Program, place: str) -> None:
+async def check_audio(page: Browser, sharing: Program, place: str) -> None:
     """Check that the guest receives a 1,000 Hz tone played on the desktop."""
     await page.run(
         "window.pitch = []; play = heard => {"
@@ -155,12 +157,12 @@ async def hears_sound(page: Browser, sharing: Program, place: str) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(beep, place, list[int](), lambda: 0)
         # A busy machine drops parts of the audio, and the pitch measured across such a splice is wrong.
-        assert await holds(page, "return pitch.filter(one => one > 990 && one < 1010).length > 3")
+        assert await wait_for_script(page, "return pitch.filter(one => one > 990 && one < 1010).length > 3")
         nursery.cancel_scope.cancel()
     await sharing.type("deny sound")
 
 
-async def breaks_a_policy(owner: Path, guest: Path, page: Browser, display: str) -> None:
+async def check_policy_violation(owner: Path, guest: Path, page: Browser, display: str) -> None:
     """Check that the guest accepts a readable policy, and that opening a forbidden application ends the session."""
     policy = owner / "office.policy"
     policy.write_text(
@@ -170,16 +172,16 @@ async def breaks_a_policy(owner: Path, guest: Path, page: Browser, display: str)
         invitation = (await sharing.until("lucid-node connect ")).split()[-1]
         async with program(guest, "connect", invitation, "--no-browser") as visiting:
             await page.show((await visiting.until("The desktop is at ")).split()[-1])
-            words = await holds(page, "return $('policy').open && $('policy').innerText")
+            words = await wait_for_script(page, "return $('policy').open && $('policy').innerText")
             assert "Guests can be allowed: mouse, paste." in words
             assert await page.run("return allowed.length + numbers.size") == 0
             await page.run("$('policy').querySelector('button').click()")
             await sharing.until("has connected.")
-            await holds(page, "return allowed.join() === 'mouse' && canvas.width === 640")
+            await wait_for_script(page, "return allowed.join() === 'mouse' && canvas.width === 640")
             await sharing.type("allow keyboard")
             assert "never allows keyboard" in await sharing.until("Failed: ")
             async with child(["xterm", "-display", display, "-class", "Chat"]):
-                assert "Chat came to the front" in await holds(page, "return over && $('state').textContent")
+                assert "Chat came to the front" in await wait_for_script(page, "return over && $('state').textContent")
                 assert await sharing.wait() == 3
     verdict = await typed(owner, "verify", "last")
     assert (verdict["valid"], verdict["complete"], verdict["incidents"]) == (True, False, [verdict["reason"]])
@@ -228,41 +230,43 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(folder
             async with program(guest.home.path, "connect", invitation, "--no-browser") as visiting:
                 await page.show((await visiting.until("The desktop is at ")).split()[-1])
                 await sharing.until(f"{guest.node.hex()[:12]} has connected.")
-                await holds(page, "return canvas.width === 640 && paint.getImageData(600, 300, 1, 1).data[2] > 100")
+                await wait_for_script(
+                    page, "return canvas.width === 640 && paint.getImageData(600, 300, 1, 1).data[2] > 100"
+                )
                 await page.click(300, 200)
                 await page.type("never")
                 for answer in ("deny", "allow"):
                     await page.run("$('keyboard').click()")
                     await sharing.until("asks for the keyboard")
                     await sharing.type(answer)
-                    await holds(
+                    await wait_for_script(
                         page, "return /declined your request: keyboard|you may use/.test($('state').textContent)"
                     )
                 await sharing.until("Guests may use: keyboard, mouse.")
-                await holds(page, "return allowed.length === 2")
+                await wait_for_script(page, "return allowed.length === 2")
                 await page.click(300, 200)
                 await page.type("grüß €\ue007")
                 with trio.move_on_after(PATIENCE_S):
                     while not received.read_text().endswith("\n"):
                         await trio.sleep(0.05)
                 assert received.read_text() == "grüß €\n"
-                await passes_text(page, sharing, display, received)
+                await check_text_clipboard(page, sharing, display, received)
                 assert received.read_text() == "grüß €\n\x16von hier"
-                await hears_sound(page, sharing, place)
-                await passes_files(page, sharing, folder / "kept")
+                await check_audio(page, sharing, place)
+                await check_file_transfer(page, sharing, folder / "kept")
                 await sharing.type("deny keyboard")
-                await holds(page, "return allowed.length === 3")
-                await passes_pictures(page, display, folder)
+                await wait_for_script(page, "return allowed.length === 3")
+                await check_image_clipboard(page, display, folder)
                 await page.type("no more\ue007")
                 await sharing.type(f"end {guest.node.hex()[:8]}")
-                assert "ended your visit" in await holds(page, "return over && $('state').textContent")
+                assert "ended your visit" in await wait_for_script(page, "return over && $('state').textContent")
             async with program(guest.home.path, "connect", invitation, "--no-browser") as again:
                 await page.show((await again.until("The desktop is at ")).split()[-1])
-                assert "already used" in await holds(page, "return over && $('state').textContent")
+                assert "already used" in await wait_for_script(page, "return over && $('state').textContent")
             assert received.read_text() == "grüß €\n\x16von hier"
             assert await sharing.interrupt() == 0
         verdict = await typed(owner.home.path, "verify", "last")
         assert (verdict["valid"], verdict["guests"]) == (True, [guest.node.hex()])
         (seen,) = (await typed(owner.home.path, "verify", "last", "--seen"))["seen"].values()
         assert seen["same"] == seen["signed"] > 0
-        await breaks_a_policy(owner.home.path, guest.home.path, page, display)
+        await check_policy_violation(owner.home.path, guest.home.path, page, display)

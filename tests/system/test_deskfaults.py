@@ -17,7 +17,7 @@ from node.sharing.protocol import SharingMessageKind
 from pipeline.sources.display import open_display
 from tests.system.homes import Homes, typed
 from tests.system.test_desk import Program, program
-from tests.system.test_screen import MODE, painted, resizable, xrandr
+from tests.system.test_screen import MODE, paint_async, resizable, xrandr
 from tests.system.waiting import within
 
 pytestmark = pytest.mark.system
@@ -41,22 +41,22 @@ class Page:
                 async with stream, trio.open_nursery() as nursery:
                     self._socket = await wrap_client_stream(nursery, stream, f"127.0.0.1:{self._port}", self._path)
                     while True:
-                        said = await self._socket.get_message()
-                        if said[0] == SharingMessageKind.FRAME:
+                        message = await self._socket.get_message()
+                        if message[0] == SharingMessageKind.FRAME:
                             self.frames += 1
-                            await self._socket.send_message(bytes((SharingMessageKind.SHOWN,)) + said[1:5])
-                        self.epochs += said[0] == SharingMessageKind.EPOCH
-                        self.heard += chr(said[0])
-                        if said[0] == SharingMessageKind.RIGHTS:
-                            self.allowed = json.loads(said[1:])["allowed"]
+                            await self._socket.send_message(bytes((SharingMessageKind.SHOWN,)) + message[1:5])
+                        self.epochs += message[0] == SharingMessageKind.EPOCH
+                        self.heard += chr(message[0])
+                        if message[0] == SharingMessageKind.RIGHTS:
+                            self.allowed = json.loads(message[1:])["allowed"]
             except* (ConnectionClosed, HandshakeError, OSError, trio.BrokenResourceError) as errors:
                 self.why = repr(errors.exceptions)
                 await trio.sleep(0.2)
 
-    async def does(self, *done: Any) -> None:
+    async def send_input(self, *done: Any) -> None:
         await self._socket.send_message(bytes((SharingMessageKind.INPUT,)) + json.dumps(done).encode())
 
-    async def sees(self, more: int = 2) -> None:
+    async def wait_for_frames(self, more: int = 2) -> None:
         """Wait for new frames."""
         wanted = self.frames + more
         with within(
@@ -71,7 +71,7 @@ async def guest(home: Path, invitation: str) -> AsyncIterator[tuple[Program, Pag
     async with program(home, "connect", invitation, "--no-browser") as visiting, trio.open_nursery() as nursery:
         page = Page((await visiting.until("The desktop is at ")).split()[-1])
         nursery.start_soon(page.run)
-        await page.sees()
+        await page.wait_for_frames()
         yield visiting, page
         nursery.cancel_scope.cancel()
 
@@ -83,7 +83,7 @@ async def test_session_survives_connection_process_and_node_failures(tmp_path: P
         nodes = [await stack.enter_async_context(homes.daemon(number)) for number in (0, 1)]
         await homes.met([0, 1])
         display = await stack.enter_async_context(resizable("640x480"))
-        await painted(display, (30, 60, 120))  # a black screen counts as switched off
+        await paint_async(display, (30, 60, 120))  # a black screen counts as switched off
         looking = await trio.to_thread.run_sync(open_display, display)
         stack.callback(looking.close)
         sharing = await stack.enter_async_context(
@@ -96,7 +96,7 @@ async def test_session_survives_connection_process_and_node_failures(tmp_path: P
                     await trio.sleep(0.05)
 
         async def drags(page: Page) -> None:
-            await page.does(["m", 200, 200], DOWN, ["m", 250, 220])
+            await page.send_input(["m", 200, 200], DOWN, ["m", 250, 220])
             await pressed(True, "he pressed it")
 
         invitation = (await sharing.until("lucid-node connect ")).split()[-1]
@@ -111,13 +111,13 @@ async def test_session_survives_connection_process_and_node_failures(tmp_path: P
             nodes[1].signal(signal.SIGSTOP)
             await pressed(False, "his line stood still")
             nodes[1].signal(signal.SIGCONT)
-            await page.sees()
+            await page.wait_for_frames()
 
             before = page.epochs
             await xrandr(display, "--newmode", "1001x701", "60", *MODE)
             await xrandr(display, "--addmode", "VNC-0", "1001x701")
             await xrandr(display, "--output", "VNC-0", "--mode", "1001x701")
-            await painted(display, (30, 60, 120))
+            await paint_async(display, (30, 60, 120))
             with within(lambda: "the guest has heard of no other size"):
                 while page.epochs == before:
                     await trio.sleep(0.05)
@@ -127,12 +127,12 @@ async def test_session_survives_connection_process_and_node_failures(tmp_path: P
             await pressed(False, "his node was killed")
             await nodes[1].wait()
             nodes[1] = await stack.enter_async_context(homes.daemon(1))
-            await page.sees()
+            await page.wait_for_frames()
 
             nodes[0].signal(signal.SIGKILL)
             await nodes[0].wait()
             nodes[0] = await stack.enter_async_context(homes.daemon(0))
-            await page.sees()
+            await page.wait_for_frames()
 
             await drags(page)
             visiting.kill()

@@ -14,7 +14,7 @@ import trio
 from node.network_spec.network_file import Carrier
 from node.testbed.devnet import devnet
 from pipeline.child import child
-from tests.system.homes import connected, told, typed
+from tests.system.homes import connected, poll_until, typed
 from tests.system.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.system
@@ -35,7 +35,7 @@ async def test_recording_plays_from_replicas_after_machine_is_lost(folder: Path)
         lost = net.nodes[1]
         home = lost.home.path
         made = await typed(home, "record", "--input", str(source), "--chunk-bytes", "2000000:4000000")
-        await told(home, lambda facts: facts["sessions_replicated"] == 1)
+        await poll_until(home, lambda facts: facts["sessions_replicated"] == 1)
 
         # Only the key export and the network configuration survive.
         lost.running.signal(signal.SIGKILL)
@@ -53,7 +53,7 @@ async def test_recording_plays_from_replicas_after_machine_is_lost(folder: Path)
 
         command = [sys.executable, "-P", "-m", "node", "run", "--home", str(home), *phrase]
         async with child(command, ending=signal.SIGTERM):
-            await told(home, lambda facts: facts["sessions"] == 1)
+            await poll_until(home, lambda facts: facts["sessions"] == 1)
             assert (await typed(home, "verify", made["session"], expected=1))["faults"], "its chunks are not here yet"
             trusted = ("--signer", made["signer"], "--require", "signer")
             verdict = await typed(home, "verify", made["session"], *trusted, "--from-network")
@@ -73,10 +73,10 @@ async def test_recording_plays_from_replicas_after_machine_is_lost(folder: Path)
 
 @pytest.mark.long
 async def test_loss_drill_passes_over_private_tor_network(folder: Path) -> None:
-    said = await typed(folder, "devnet", "--nodes", "5", "--dir", str(folder / "net"), "--drill", seconds=420)
-    assert said["same"]
-    assert all(node["addresses"][0].startswith("/onion3/") for node in said["nodes"])
-    assert said["recorded_s"] < said["replicated_s"] < said["lost_s"] < said["found_s"] < said["played_s"]
+    result = await typed(folder, "devnet", "--nodes", "5", "--dir", str(folder / "net"), "--drill", seconds=420)
+    assert result["same"]
+    assert all(node["addresses"][0].startswith("/onion3/") for node in result["nodes"])
+    assert result["recorded_s"] < result["replicated_s"] < result["lost_s"] < result["found_s"] < result["played_s"]
 
 
 async def test_loss_drill_requires_four_nodes(folder: Path) -> None:
@@ -93,20 +93,20 @@ async def test_sigterm_stops_daemon_and_removes_control_socket(folder: Path) -> 
             one.running.signal(signal.SIGTERM)
             assert await one.running.wait() == 0
         assert not (one.home.path / "control").exists()
-        said = await typed(one.home.path, "status", expected=3)
-        assert not said["running"]
-        assert "lucid-node run" in said["reason"]
+        result = await typed(one.home.path, "status", expected=3)
+        assert not result["running"]
+        assert "lucid-node run" in result["reason"]
 
 
 async def test_second_daemon_in_data_directory_is_refused(folder: Path) -> None:
     async with devnet(folder, 2, Carrier.LOOPBACK) as net:
         await connected(net)
-        said = await typed(net.nodes[0].home.path, "run", expected=3)
-        assert "only one daemon can run per data directory" in said["error"]
-        await told(net.nodes[0].home.path, lambda facts: len(facts["peers"]) == 1)
+        result = await typed(net.nodes[0].home.path, "run", expected=3)
+        assert "only one daemon can run per data directory" in result["error"]
+        await poll_until(net.nodes[0].home.path, lambda facts: len(facts["peers"]) == 1)
 
 
 async def test_run_without_network_suggests_network_join(folder: Path) -> None:
     await typed(folder / "home", "init", "--insecure-plaintext-keys")
-    said = await typed(folder / "home", "run", expected=2)
-    assert "network join" in said["error"]
+    result = await typed(folder / "home", "run", expected=2)
+    assert "network join" in result["error"]

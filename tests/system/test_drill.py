@@ -25,6 +25,6 @@ def test_node_survives_bad_release_and_disk_loss_and_sends_alerts() -> None:
     heard = [(one["labels"]["alertname"], one["annotations"]["summary"]) for one in found["alerts"]]
     first, good, bad = found["first"], found["good"], found["bad"]
     assert ("ReleaseRuns", f"the node was updated to {good} (previous version: {first})") in heard
-    failed = next(says for name, says in heard if name == "ReleaseFailed")
+    failed = next(summary for name, summary in heard if name == "ReleaseFailed")
     assert failed.startswith(f"{bad} failed its health check, and the node runs {good}: the node exited unexpectedly")
-    assert "was restored from its backup" in next(says for name, says in heard if name == "HomeRestored")
+    assert "was restored from its backup" in next(summary for name, summary in heard if name == "HomeRestored")

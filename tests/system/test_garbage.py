@@ -61,7 +61,7 @@ def folder() -> Iterator[Path]:
         yield Path(name)
 
 
-class Strangers:
+class UntrustedPeers:
     """Opens connections to one daemon, each with a new identity."""
 
     def __init__(self, node: NodeId, port: int) -> None:
@@ -84,7 +84,7 @@ def memory_kb(node: DevNode) -> int:
     return next(int(line.split()[1]) for line in lines if line.startswith("VmRSS"))
 
 
-async def served(strangers: Strangers) -> list[str]:
+async def advertised_protocols(strangers: UntrustedPeers) -> list[str]:
     """Return the protocols that the daemon advertises through identify."""
     one = await strangers.one()
     await one.open(1, IDENTIFY)
@@ -92,9 +92,9 @@ async def served(strangers: Strangers) -> list[str]:
     await one.raw.aclose()
     answer = Frames(1 << 16)
     answer.feed(one.said.partition(prefix_length(IDENTIFY.encode() + b"\n"))[2])
-    said = answer.pop()
-    assert said is not None
-    return [name.decode() for name in _IDENTIFY.FromString(said).protocols]
+    response = answer.pop()
+    assert response is not None
+    return [name.decode() for name in _IDENTIFY.FromString(response).protocols]
 
 
 async def test_daemon_survives_garbage_on_every_advertised_protocol(folder: Path) -> None:
@@ -102,8 +102,8 @@ async def test_daemon_survives_garbage_on_every_advertised_protocol(folder: Path
         await connected(net)
         victim, friend = net.nodes
         address = (await status(victim))["addresses"][0]
-        strangers = Strangers(victim.node, int.from_bytes(encode_multiaddr(address)[-2:], "big"))
-        protocols = await served(strangers)
+        strangers = UntrustedPeers(victim.node, int.from_bytes(encode_multiaddr(address)[-2:], "big"))
+        protocols = await advertised_protocols(strangers)
         assert {*FRAME_PROTOCOLS, *EXCHANGE_PROTOCOLS, PING, IDENTIFY, PROTOCOL} <= set(protocols), (
             "what is served is what is named"
         )
@@ -121,9 +121,9 @@ async def test_daemon_survives_garbage_on_every_advertised_protocol(folder: Path
                 await one.send(frame(WINDOW, FIN, 1, 0), frame(YAMUX_PING, SYN, 0, 7))
                 await one.hears(frame(YAMUX_PING, ACK, 0, 7))  # or is disconnected
                 await one.raw.aclose()
-            said = await status(victim)
-            assert friend.node.hex() in said["peers"], protocol
+            response = await status(victim)
+            assert friend.node.hex() in response["peers"], protocol
 
-        assert await served(strangers) == protocols
+        assert await advertised_protocols(strangers) == protocols
         assert memory_kb(victim) - before < GROWTH_KB_MAX
         assert "Traceback" not in (victim.home.path / "log").read_text()

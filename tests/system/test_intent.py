@@ -16,7 +16,7 @@ from tests.node.sharing.test_virtual_desktop import walls
 from tests.system.homes import Homes, typed
 from tests.system.indicator import click_button, enabled_button, find_indicator
 from tests.system.test_desk import folder, program
-from tests.system.test_rdp import Eyes
+from tests.system.test_rdp import GuestScreen
 from tests.system.waiting import awaited, within
 from tests.system.windows import FREERDP, window_manager
 from tests.windowed import windowed, xdotool
@@ -44,7 +44,7 @@ async def visiting(guest, invitation, window, *options):
         yield visit
 
 
-async def declines(window, guest, invitation):
+async def decline_policy(window, guest, invitation):
     async with visiting(guest, invitation, window) as visit:
         await window.until("$('policy').open")
         await window.click("#terms")
@@ -52,10 +52,10 @@ async def declines(window, guest, invitation):
         await window.until("$('policy').open")
         await window.click("#decline")
         assert await visit.wait() == 1
-        assert "has signed" not in visit.said
+        assert "has signed" not in visit.output
 
 
-async def survives_a_stall(window, daemon, received):
+async def check_stall(window, daemon, received):
     daemon.signal(signal.SIGSTOP)
     try:
         await window.until("$('banner').textContent.includes('stale')")
@@ -67,7 +67,7 @@ async def survives_a_stall(window, daemon, received):
     await awaited("the keys that were held back", lambda: received.read_text() == "before held ")
 
 
-async def survives_a_broken_connection(window, received):
+async def check_reconnect(window, received):
     """Drop keys that the viewer considers sent, break its connection, and check that it resends them."""
     await window.page.run("socket.send = () => { window.swallowed = (window.swallowed ?? 0) + 1 }")
     await window.xdotool("type", "lost ")
@@ -77,7 +77,7 @@ async def survives_a_broken_connection(window, received):
     await window.until(LIVE)
 
 
-async def is_blocked_in_a_pause(window, owner, received):
+async def check_pause_blocks_input(window, owner, received):
     await typed(owner, "pause")
     await window.until("$('banner').textContent.includes('paused') && $('recorded').textContent === 'not recorded'")
     await window.xdotool("type", "unrecorded ")
@@ -88,7 +88,7 @@ async def is_blocked_in_a_pause(window, owner, received):
     assert received.read_text() == "before held lost after"
 
 
-async def signs_nothing_while_minimised(window):
+async def check_minimised_signs_nothing(window):
     await window.page.run(
         "window.acks = []; const real = transmit;"
         "transmit = (kind, content) => { if (kind === 'S') acks.push([document.hidden, content.length]); real(kind, "
@@ -102,7 +102,7 @@ async def signs_nothing_while_minimised(window):
     await window.xdotool("windowactivate", "--sync", frame)
 
 
-async def moves_to_a_second_tab_and_back(window, url):
+async def check_second_tab(window, url):
     await window.xdotool("key", "ctrl+t", "sleep", 1, "key", "ctrl+l")
     await window.xdotool("type", url)
     await window.xdotool("key", "Return")
@@ -128,10 +128,10 @@ async def test_guest_signs_only_seen_frames_and_input_needs_live_video(folder, k
     ):
         invitation = (await sharing.until("lucid-node connect ")).split()[-1]
         assert "may use: keyboard, mouse" in await sharing.until("Guests see this desktop")
-        await declines(window, guest, invitation)
+        await decline_policy(window, guest, invitation)
         async with visiting(guest, invitation, window) as visit:
             await window.until("$('policy').open")
-            assert "has connected" not in sharing.said
+            assert "has connected" not in sharing.output
             await window.click("#agree")
             await window.until(LIVE)
             await window.click("#rename")
@@ -142,11 +142,11 @@ async def test_guest_signs_only_seen_frames_and_input_needs_live_video(folder, k
             await window.click("canvas", (300, 200))
             await window.xdotool("type", "before ")
             await awaited("the first keys", lambda: received.read_text() == "before ")
-            await survives_a_stall(window, daemon, received)
-            await survives_a_broken_connection(window, received)
-            await is_blocked_in_a_pause(window, owner, received)
-            await signs_nothing_while_minimised(window)
-            await moves_to_a_second_tab_and_back(window, visit.url)
+            await check_stall(window, daemon, received)
+            await check_reconnect(window, received)
+            await check_pause_blocks_input(window, owner, received)
+            await check_minimised_signs_nothing(window)
+            await check_second_tab(window, visit.url)
             assert await sharing.interrupt() == 0
         (seen,) = (await typed(owner, "verify", "last", "--seen"))["seen"].values()
         assert seen["same"] == seen["signed"] > 0
@@ -277,7 +277,7 @@ async def test_pause_disconnects_rdp_client_and_reports_reason(folder, walls):
     ):
         invitation = (await sharing.until("lucid-node connect ")).split()[-1]
         async with program(guest, "connect", invitation, "--rdp") as visit:
-            freerdp, eyes = (await visit.until(f"{FREERDP} /v:")).split(), Eyes(display, folder)
+            freerdp, eyes = (await visit.until(f"{FREERDP} /v:")).split(), GuestScreen(display, folder)
             async with eyes.client(*freerdp):
                 await typed(owner, "pause")
                 await visit.until("paused the recording")

@@ -36,7 +36,7 @@ async def typed(folder: Path, *words: str | Path) -> Facts:
     return await homes.typed(folder / "home", *map(str, words), "--passphrase-file", str(folder / "phrase"))
 
 
-def spellings(secret: bytes) -> set[str]:
+def encodings(secret: bytes) -> set[str]:
     return {
         secret.hex(),
         base64.b64encode(secret).decode(),
@@ -74,16 +74,16 @@ async def test_log_contains_no_secrets(folder: Path, form: str, torrc: str, no_n
     command += ["--log-level", "debug", *(["--log-json"] if form == "json" else [])]
     with log.open("wb") as out:
         async with child(command, stdout=out.fileno(), stderr=out.fileno(), ending=signal.SIGTERM):
-            await homes.told(home, lambda facts: True)
+            await homes.poll_until(home, lambda facts: True)
             made = await typed(folder, "record", "--input", folder / "input")
             await typed(folder, "label", made["session"], TITLE)
-            await homes.told(home, lambda facts: True)
+            await homes.poll_until(home, lambda facts: True)
     secrets = open_vault((home / "vault").read_bytes(), PHRASE.encode())
     keys = (secrets.identity_seed, secrets.account_key, *secrets.masters, (home / "onion").read_bytes())
-    canaries = {PHRASE, TITLE, BRIDGE, BRIDGE.split(maxsplit=1)[0], BRIDGE.split()[1]}.union(*map(spellings, keys))
-    said = log.read_text()
-    lines = said.splitlines()
+    canaries = {PHRASE, TITLE, BRIDGE, BRIDGE.split(maxsplit=1)[0], BRIDGE.split()[1]}.union(*map(encodings, keys))
+    logged = log.read_text()
+    lines = logged.splitlines()
     assert [line for line in lines if "node.up" in line], "it logged what it does"
     if form == "json":
         assert {"time", "level", "event"} <= json.loads(next(line for line in lines if "node.up" in line)).keys()
-    assert [canary for canary in canaries if canary in said] == []
+    assert [canary for canary in canaries if canary in logged] == []

@@ -21,7 +21,7 @@ import trio
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.pipeline.speaker import sound_server
-from tests.system.homes import Homes, told
+from tests.system.homes import Homes, poll_until
 from tests.system.manual import OMITTED, PAGES, ROOT, VARIES, commands, matches, replace_output
 from tests.system.waiting import within
 
@@ -113,7 +113,7 @@ class Terminal:
         if words[:2] == RUN.split():
             # If another test has the default port, the node picks a free one.
             self._web_address = re.findall(r"http://(127\.0\.0\.1:\d+)", output)[0]
-            await told(home / ".lucid", lambda status: bool(status["peers"]))
+            await poll_until(home / ".lucid", lambda status: bool(status["peers"]))
         for name, pattern in VARIABLES.items():
             if found := re.search(pattern, output):
                 self.environment[name] = found[1]

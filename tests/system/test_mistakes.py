@@ -55,11 +55,11 @@ async def test_offline_node_records_and_reports_bootstrap_state(tmp_path: Path, 
     async with homes.daemon(0):
         await awaited("daemon", lambda: answers(home))
         asleep = lucid(home, "status")
-        told: Any = answer(asleep)
+        status: Any = answer(asleep)
         if asleep.returncode:  # during its first second or two
-            assert (asleep.returncode, told["running"], told["daemon"]) == (3, False, "starting")
+            assert (asleep.returncode, status["running"], status["daemon"]) == (3, False, "starting")
         else:
-            assert (told["running"], told["tor"]["state"]) == (True, "bootstrapping")
+            assert (status["running"], status["tor"]["state"]) == (True, "bootstrapping")
         made = answer(lucid(home, "record", "--input", str(source)))
         assert made["complete"]
         assert answer(lucid(home, "label", str(made["session"]), "without a network"))["label"] == "without a network"
@@ -151,8 +151,8 @@ async def test_duplicate_identity_is_reported_by_both_nodes(tmp_path: Path) -> N
         for number in (1, 2):
             await homes.until(number, lambda facts: facts["identity_twice"])
             words = [sys.executable, "-m", "node", "status", "--home", str(homes.path(number))]
-            said = subprocess.run(words, capture_output=True, text=True, check=False)
-            assert "another process is running with this node's keys" in said.stdout
+            result = subprocess.run(words, capture_output=True, text=True, check=False)
+            assert "another process is running with this node's keys" in result.stdout
             assert (await homes.until(number, lambda facts: True))[-1]["chain"]["doubled"]
             found = answer(lucid(homes.path(number), "doctor"))["findings"]
             assert "identity.twice" in [one["code"] for one in found]  # type: ignore[attr-defined]

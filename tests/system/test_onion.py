@@ -8,7 +8,7 @@ import pytest
 
 from tests.node.tor.conftest import PrivateTor
 from tests.system.homes import Homes, typed
-from tests.system.test_torfaults import answers
+from tests.system.test_torfaults import check_onion_responds
 
 pytestmark = pytest.mark.system
 
@@ -25,11 +25,11 @@ async def test_old_and_new_onion_addresses_are_reachable_after_rotation(private_
                 moved = (await homes.until(1, lambda facts: len(facts["addresses"]) == 2))[-1]["addresses"]
                 assert moved[1] == first != moved[0]
                 for address in moved:
-                    await answers(private_tor, address)
+                    await check_onion_responds(private_tor, address)
                 running.signal(signal.SIGKILL)
                 await running.wait()
             async with homes.daemon(1):
                 await homes.met(range(2))
                 assert (await homes.until(1, lambda facts: facts["tor"]["onions"] == 2))[-1]["addresses"] == moved
                 for address in moved:
-                    await answers(private_tor, address)
+                    await check_onion_responds(private_tor, address)

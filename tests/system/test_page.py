@@ -27,13 +27,13 @@ async def test_web_api_lists_labels_and_exports_recording(tmp_path: Path) -> Non
         settings.write(f'[web]\nlisten = "127.0.0.1:{port}"\n')
     home = homes.path(0)
     async with homes.daemon(0):
-        said = await homes.until(0, lambda facts: True)
-        assert said[-1]["web"] == {"address": f"http://127.0.0.1:{port}/", "onion": None}
+        statuses = await homes.until(0, lambda facts: True)
+        assert statuses[-1]["web"] == {"address": f"http://127.0.0.1:{port}/", "onion": None}
         session = (await typed(home, "record", "--input", str(source)))["session"]
         token = (await typed(home, "web", "token", "add", "t", "--scope", "read:sessions", "--scope", "read:proofs"))[
             "token"
         ]
-        async with httpx.AsyncClient(base_url=said[-1]["web"]["address"], timeout=60) as browser:
+        async with httpx.AsyncClient(base_url=statuses[-1]["web"]["address"], timeout=60) as browser:
             (link,) = (await typed(home, "web", "link"))["urls"]
             assert (await browser.post(link)).status_code == 303
             overview = await browser.get("/")
@@ -43,12 +43,12 @@ async def test_web_api_lists_labels_and_exports_recording(tmp_path: Path) -> Non
             label = {"session": session, "text": "<img src=x onerror=alert(1)>"}
             done = await browser.post("/api/v1/label", json=label, headers={"x-csrf": csrf[1]})
             assert done.json()["label"] == label["text"]
-        async with httpx.AsyncClient(base_url=said[-1]["web"]["address"], timeout=60) as program:
+        async with httpx.AsyncClient(base_url=statuses[-1]["web"]["address"], timeout=60) as program:
             program.headers["authorization"] = f"Bearer {token}"
             (row,) = (await program.get("/api/v1/sessions")).json()["sessions"]
             assert row["session"] == session
-            told = await trio.to_thread.run_sync(first_events, f"{program.base_url}api/v1/events", token, 2)
-            assert row in told
+            received = await trio.to_thread.run_sync(first_events, f"{program.base_url}api/v1/events", token, 2)
+            assert row in received
             for query, has_chunks in (("", False), ("?chunks=true", True)):
                 proof = await program.get(f"/api/v1/sessions/{session}/proof{query}")
                 assert proof.status_code == 200
@@ -66,5 +66,5 @@ async def test_web_api_lists_labels_and_exports_recording(tmp_path: Path) -> Non
 def first_events(url: str, token: str, count: int) -> list[Any]:
     """Return the data of the first `count` server-sent events."""
     with httpx.stream("GET", url, headers={"authorization": f"Bearer {token}"}, timeout=60) as events:
-        told = (json.loads(line[6:]) for line in events.iter_lines() if line.startswith("data: "))
-        return list(islice(told, count))
+        received = (json.loads(line[6:]) for line in events.iter_lines() if line.startswith("data: "))
+        return list(islice(received, count))

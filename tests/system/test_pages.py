@@ -25,7 +25,7 @@ pytestmark = pytest.mark.system
 
 AXE = PROGRAM.parent / "node_modules" / "axe-core" / "axe.min.js"
 LABEL = "<img src=x onerror=alert(1)>"
-LOOK = "return axe.run().then(found => found.violations.map(one => one.id + ': ' + one.nodes[0].html))"
+AXE_VIOLATIONS = "return axe.run().then(found => found.violations.map(one => one.id + ': ' + one.nodes[0].html))"
 LOADED_MAX = 12, 150_000
 """The limits on requests and bytes for an uncached page, because both are slow over Tor."""
 SIZE = """const loaded = [...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")]
@@ -85,7 +85,7 @@ async def test_every_page_loads_is_accessible_and_its_forms_work(folder: Path) -
             (folder / "proof.tar").write_bytes((await person.get(f"/api/v1{place}/proof?chunks=true")).content)
             assert (await typed(homes.path(0), "verify", str(folder / "proof.tar")))["valid"]
             assert (await person.post(place, data={"do": "label", "text": "of another page"})).status_code == 403
-            await _looked_at(where, [*PAGES, place], Home(homes.path(0)), folder)
+            await _check_in_browser(where, [*PAGES, place], Home(homes.path(0)), folder)
         await homes.until(0, lambda facts: facts["account"]["address"] != made_by)
 
 
@@ -100,11 +100,11 @@ async def test_recording_plays_and_seeks_in_browser(folder: Path) -> None:
             made = await typed(homes.path(0), "record", "--display", display, "--duration", "6s")
         where = f"http://127.0.0.1:{port}"
         async with browser("firefox") as tab:
-            await _signed_in(tab, where, Home(homes.path(0)))
+            await _sign_in(tab, where, Home(homes.path(0)))
             for page in PAGES:
                 await tab.show(where + page)
                 assert await tab.run("return [location.pathname, !!document.querySelector('h1')]") == [page, True]
-            await _sought(tab, f"{where}/play/{made['session']}")
+            await _check_player(tab, f"{where}/play/{made['session']}")
         async with httpx.AsyncClient(base_url=where, follow_redirects=True, timeout=60) as person:
             await person.post(f"/link/{Accounts(Home(homes.path(0)).web).create_link('operator')}")
             video = f"/play/{made['session']}/video.mp4"
@@ -117,8 +117,8 @@ async def test_recording_plays_and_seeks_in_browser(folder: Path) -> None:
     async with browser("chromium") as tab:
         async with homes.daemon(0):
             await homes.until(0, lambda facts: facts["web"] is not None)
-            await _signed_in(tab, where, Home(homes.path(0)))
-            await _sought(tab, f"{where}/play/{made['session']}")
+            await _sign_in(tab, where, Home(homes.path(0)))
+            await _check_player(tab, f"{where}/play/{made['session']}")
         await tab.run("video.dispatchEvent(new Event('error'))")  # as when loading a long video fails midway
         await _until(tab, "return lost.textContent === lost.dataset.says")
         async with homes.daemon(0):
@@ -129,13 +129,13 @@ async def test_recording_plays_and_seeks_in_browser(folder: Path) -> None:
             await _until(tab, "return lost.textContent === lost.dataset.out")
 
 
-async def _signed_in(tab: Browser, where: str, home: Home) -> None:
+async def _sign_in(tab: Browser, where: str, home: Home) -> None:
     await tab.show(f"{where}/link/{Accounts(home.web).create_link('operator')}")
     await tab.run("document.querySelector('main button').click()")
     await _until(tab, "return location.pathname === '/'")
 
 
-async def _sought(tab: Browser, page: str) -> None:
+async def _check_player(tab: Browser, page: str) -> None:
     """Play a recording, seek to its last event, and search its audit trail."""
     await tab.show(page)
     await _until(tab, "return video.readyState > 1 && video.videoWidth === 640")
@@ -143,14 +143,14 @@ async def _sought(tab: Browser, page: str) -> None:
     await _until(tab, "return !video.seeking && video.readyState > 1 && video.currentTime > 4")
     await tab.run("const s = document.getElementById('search'); s.value = 'start'; s.dispatchEvent(new Event('input'))")
     assert await tab.run("return events.filter(row => !row.hidden).length") == 1
-    assert await tab.run(f"{await trio.Path(AXE).read_text()}; {LOOK}") == []
+    assert await tab.run(f"{await trio.Path(AXE).read_text()}; {AXE_VIOLATIONS}") == []
 
 
 async def _until(tab: Browser, holds: str) -> None:
     await awaited(f"true value of {holds}", lambda: tab.run(holds))
 
 
-async def _handed_to_an_auditor(tab: Browser, where: str, place: str) -> None:
+async def _check_auditor_link(tab: Browser, where: str, place: str) -> None:
     """Check that an auditor link opens a self-verifying proof without sign-in, until the link is revoked."""
     await tab.show(where + place)
     await tab.send(f"{place}/link")
@@ -169,7 +169,7 @@ async def _handed_to_an_auditor(tab: Browser, where: str, place: str) -> None:
         assert (await auditor.get(link)).status_code == 403
 
 
-async def _looked_at(where: str, pages: list[str], home: Home, folder: Path) -> None:
+async def _check_in_browser(where: str, pages: list[str], home: Home, folder: Path) -> None:
     """Check each page's size and accessibility in a browser, then export, test and rotate the keys."""
     axe, secret = await trio.Path(AXE).read_text(), Accounts(home.web).add("ann", "operator", b"correct horse")
     async with browser("chromium", folder) as tab:
@@ -181,8 +181,8 @@ async def _looked_at(where: str, pages: list[str], home: Home, folder: Path) -> 
             assert await tab.run("return location.pathname") == page
             loaded = await tab.run(SIZE)
             assert [*map(min, loaded, LOADED_MAX)] == loaded, page
-            assert await tab.run(f"{axe}; {LOOK}") == [], page
-        await _handed_to_an_auditor(tab, where, pages[-1])
+            assert await tab.run(f"{axe}; {AXE_VIOLATIONS}") == [], page
+        await _check_auditor_link(tab, where, pages[-1])
         await tab.show(f"{where}/policies")
         await tab.send("/policies#new", name="office", cover=LABEL)
         await tab.says(f'Windows that are covered with stripes: "{LABEL}".')

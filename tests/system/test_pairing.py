@@ -9,7 +9,7 @@ import pytest
 from node.config import Home
 from node.testbed.devnet import run_daemon
 from tests.reservations import free_port
-from tests.system.homes import Facts, told, typed
+from tests.system.homes import Facts, poll_until, typed
 from tests.system.test_devnet import folder
 
 __all__ = ["folder"]
@@ -24,42 +24,42 @@ async def running(*homes: Path) -> AsyncIterator[None]:
         yield
 
 
-async def said(home: Path, holds: Callable[[Facts], bool]) -> Facts:
+async def wait_for_annotations(home: Path, holds: Callable[[Facts], bool]) -> Facts:
     """Wait until the only session's annotations meet the condition, and return them."""
-    facts = await told(home, lambda facts: any(map(holds, facts["sessions"])), "annotations")
+    facts = await poll_until(home, lambda facts: any(map(holds, facts["sessions"])), "annotations")
     (row,) = facts[-1]["sessions"]
     return dict(row)
 
 
 async def test_offline_edits_of_paired_devices_merge_on_reconnect(folder: Path) -> None:
-    desk, laptop, port = folder / "desk", folder / "laptop", free_port()
-    await typed(desk, "init", "--insecure-plaintext-keys")
-    settings = desk / "config.toml"
+    desktop, laptop, port = folder / "desk", folder / "laptop", free_port()
+    await typed(desktop, "init", "--insecure-plaintext-keys")
+    settings = desktop / "config.toml"
     settings.write_text(settings.read_text().replace('# listen = "127.0.0.1:0"', f'listen = "127.0.0.1:{port}"'))
     local = ("--mode", "devnet", "--transport", "loopback", "--out", str(folder / "net"))
-    await typed(desk, "network", "create", "pair", *local)
-    await typed(desk, "network", "join", str(folder / "net"))
+    await typed(desktop, "network", "create", "pair", *local)
+    await typed(desktop, "network", "join", str(folder / "net"))
     (folder / "input").write_bytes(b"frame" * 1000)
-    session = (await typed(desk, "record", "--input", str(folder / "input")))["session"]
-    await typed(desk, "label", session[:8], "by the desk")
-    offer = await typed(desk, "pair", "offer", "--out", str(folder / "offer"))
+    session = (await typed(desktop, "record", "--input", str(folder / "input")))["session"]
+    await typed(desktop, "label", session[:8], "by the desk")
+    offer = await typed(desktop, "pair", "offer", "--out", str(folder / "offer"))
     (folder / "code").write_text(offer["code"])
     opens = ("--pair", str(folder / "offer"), "--code-file", str(folder / "code"))
     await typed(laptop, "init", "--insecure-plaintext-keys", "--quota-gb", "1", *opens)
 
-    async with running(desk, laptop):
-        await said(laptop, lambda row: row["label"] == "by the desk")
+    async with running(desktop, laptop):
+        await wait_for_annotations(laptop, lambda row: row["label"] == "by the desk")
         (row,) = (await typed(laptop, "sessions"))["sessions"]
         assert (row["session"], row["state"], row["chunks"]) == (session, "elsewhere", None)
 
-    await typed(desk, "hold", session[:8], "--reason", "case 7")
+    await typed(desktop, "hold", session[:8], "--reason", "case 7")
     await typed(laptop, "label", session[:8], "by the laptop")
     await typed(laptop, "note", session[:8], "seen on the way")
 
-    async with running(desk, laptop):
+    async with running(desktop, laptop):
         together = lambda row: row["label"] == "by the laptop" and row["legal_hold"] and row["notes"]  # noqa: E731
-        assert await said(desk, together) == await said(laptop, together)
-        names = [len((await typed(home, "pair", "devices"))["devices"]) for home in (desk, laptop)]
+        assert await wait_for_annotations(desktop, together) == await wait_for_annotations(laptop, together)
+        names = [len((await typed(home, "pair", "devices"))["devices"]) for home in (desktop, laptop)]
         assert names == [2, 2]
-        (row,) = (await typed(desk, "sessions"))["sessions"]
+        (row,) = (await typed(desktop, "sessions"))["sessions"]
         assert (row["state"], row["label"], row["legal_hold"]) == ("sealed", "by the laptop", True)

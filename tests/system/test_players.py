@@ -48,16 +48,16 @@ async def test_browser_plays_video_with_resolution_change(tmp_path: Path) -> Non
     file = tmp_path / "film.mp4"
     file.write_bytes(b"".join(film.parts))
     async with virtual_display(800, 600) as display:
-        told = await trio.to_thread.run_sync(
+        result = await trio.to_thread.run_sync(
             lambda: watched("MiniBrowser", file, [8.05, 2.05, 7.55], play_s=1, display=display)
         )
-    assert "error" not in told, told
-    assert told["duration"] == pytest.approx(10, abs=0.01)
-    shown = [Image.open(io.BytesIO(seen["picture"])) for seen in (told["first"], *told["seeks"])]
+    assert "error" not in result, result
+    assert result["duration"] == pytest.approx(10, abs=0.01)
+    shown = [Image.open(io.BytesIO(seen["picture"])) for seen in (result["first"], *result["seeks"])]
     expected = [(small, 0), (large, 2.05), (small, 2.05), (large, 1.55)]
     assert [difference(image, frame(*of)) < 5 for image, of in zip(shown, expected, strict=True)] == [True] * 4
     assert difference(shown[1], frame(large, 0)) > 20, "another moment looks otherwise"
-    assert 0 < told["played"]["moved_s"] <= told["played"]["passed_s"] + 0.2
+    assert 0 < result["played"]["moved_s"] <= result["played"]["passed_s"] + 0.2
 
 
 @pytest.mark.parametrize("browser", BROWSERS)
@@ -66,10 +66,10 @@ async def test_browser_plays_clip_with_reencoded_start(browser: str, tmp_path: P
     file = tmp_path / "clip.mp4"
     file.write_bytes(b"".join(movie([RecordedStream(lambda: [since_opening(recording, 500)])], (), (1500, 5000)).parts))
     async with virtual_display(800, 600) as display:
-        told = await trio.to_thread.run_sync(lambda: watched(browser, file, [2.55, 0.75], display=display))
-    assert "error" not in told, told
-    assert told["duration"] == pytest.approx(3.5, abs=0.01)
-    shown = [Image.open(io.BytesIO(seen["picture"])) for seen in (told["first"], *told["seeks"])]
+        result = await trio.to_thread.run_sync(lambda: watched(browser, file, [2.55, 0.75], display=display))
+    assert "error" not in result, result
+    assert result["duration"] == pytest.approx(3.5, abs=0.01)
+    shown = [Image.open(io.BytesIO(seen["picture"])) for seen in (result["first"], *result["seeks"])]
     # Browsers assume different colour matrices for this untagged video, so look for the closest frame.
     frames = {at: frame(recording, at) for at in (0, 1.5, 2.2, 3, 4)}
     assert [min(frames, key=lambda at: difference(image, frames[at])) for image in shown] == [1.5, 4, 2.2]

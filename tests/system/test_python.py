@@ -74,5 +74,5 @@ async def test_example_output_matches_its_comments(tmp_path: Path) -> None:
             assert done.returncode == 0, f"{example}\n{done.stderr.decode()[-1000:]}"
             remarks = re.findall(r"^print\(.*\)  # (.+)$", example, re.M)
             assert remarks
-            said = [re.escape(remark).replace("…", ".*") for remark in remarks]
-            assert re.fullmatch("\n".join(said) + "\n", done.stdout.decode()), done.stdout.decode()
+            patterns = [re.escape(remark).replace("…", ".*") for remark in remarks]
+            assert re.fullmatch("\n".join(patterns) + "\n", done.stdout.decode()), done.stdout.decode()

@@ -45,18 +45,18 @@ trio.run(main)
 """
 
 
-class Eyes:
+class GuestScreen:
     """The guest's display, on which the RDP client runs."""
 
     def __init__(self, display: str, folder: Path) -> None:
         self._display, self._folder = display, folder
 
-    async def does(self, *what: str) -> None:
+    async def xdotool(self, *what: str) -> None:
         await trio.run_process(["env", f"DISPLAY={self._display}", "xdotool", *what])
 
     async def types(self, line: str) -> None:
-        await self.does("type", line)
-        await self.does("key", "Return")
+        await self.xdotool("type", line)
+        await self.xdotool("key", "Return")
 
     @asynccontextmanager
     async def client(self, *command: str) -> AsyncIterator[None]:
@@ -65,13 +65,13 @@ class Eyes:
         async with child(["env", f"DISPLAY={self._display}", f"HOME={self._folder}", *command]):
             with within(lambda: f"{command[0]} types nothing"):
                 while not there.exists():
-                    await self.does("mousemove", "550", "400", "click", "1")
+                    await self.xdotool("mousemove", "550", "400", "click", "1")
                     await self.types(f"touch {there}")
                     await trio.sleep(0.5)
             yield
 
 
-async def text_passes(eyes: str, sharing: Program) -> None:
+async def check_clipboard(eyes: str, sharing: Program) -> None:
     """Check that text copied by the guest reaches a program on the desktop, and that its reply comes back."""
     came = list[str]()
     own = await trio.to_thread.run_sync(Clipboard, eyes)
@@ -88,7 +88,7 @@ async def text_passes(eyes: str, sharing: Program) -> None:
     own.close()
 
 
-async def one_at_a_time(sharing: Program, other: Path) -> None:
+async def check_second_guest_refused(sharing: Program, other: Path) -> None:
     """Check that a second guest's RDP client is refused. A browser would be accepted."""
     await sharing.type("invite")
     invitation = (await sharing.until("lucid-node connect ")).split()[-1]
@@ -113,7 +113,7 @@ async def test_rdp_session_enforces_rights_and_records_guest_signature(
         ):
             await connected(net)
             owner, guest = net.nodes[1], net.nodes[2]
-            eyes = Eyes(display, folder)
+            eyes = GuestScreen(display, folder)
             async with program(owner.home.path, "share", "--rdp", "--allow", "keyboard") as sharing:
                 invitation = (await sharing.until("lucid-node connect ")).split()[-1]
                 async with program(guest.home.path, "connect", invitation, "--rdp") as visiting:
@@ -128,20 +128,20 @@ async def test_rdp_session_enforces_rights_and_records_guest_signature(
                     async with eyes.client(*freerdp):
                         await eyes.types(f"{sys.executable} -P {answering} {folder}/ready &")
                         await awaited("program that answers", (folder / "ready").exists)
-                        await text_passes(display, sharing)
+                        await check_clipboard(display, sharing)
                         await sharing.type("allow")
                         await sharing.until("Guests may use: copy, keyboard, mouse, paste.")
                         await eyes.types(f"sh {taking}")
                         await awaited("program that takes keys", received.exists)
-                        await eyes.does("type", "from afar")
+                        await eyes.xdotool("type", "from afar")
                         await awaited("key there", lambda: received.read_bytes().endswith(b"afar"))
                         await sharing.type("deny keyboard")
                         await sharing.until("Guests may use: copy, mouse, paste.")
-                        await eyes.does("type", "no more")
-                        await eyes.does("click", "1")
+                        await eyes.xdotool("type", "no more")
+                        await eyes.xdotool("click", "1")
                         await awaited("click there", lambda: CLICK in received.read_bytes())
                         assert received.read_bytes().partition(CLICK)[0] == b"from afar"
-                        await one_at_a_time(sharing, net.nodes[0].home.path)
+                        await check_second_guest_refused(sharing, net.nodes[0].home.path)
                         await sharing.type(f"end {guest.node.hex()[:8]}")
                         assert await visiting.wait() == 1
                 assert await sharing.interrupt() == 0

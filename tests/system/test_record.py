@@ -57,12 +57,12 @@ def _screen(recorder: "subprocess.Popen[str]") -> int | None:
     return None
 
 
-def _caused(notes: list[dict[str, object]]) -> list[dict[str, object]]:
+def _real_gaps(notes: list[dict[str, object]]) -> list[dict[str, object]]:
     """Return the gaps, except those that report frames missed because the machine was busy."""
     return [note for note in notes if not BUSY.search(str(note["reason"]))]
 
 
-async def _ended(recorder: "subprocess.Popen[str]") -> tuple[int, dict[str, Any], str]:
+async def _wait_for_exit(recorder: "subprocess.Popen[str]") -> tuple[int, dict[str, Any], str]:
     out, err = await trio.to_thread.run_sync(partial(recorder.communicate, timeout=PATIENCE_S))
     return recorder.returncode, json.loads(out.splitlines()[-1]), err
 
@@ -75,9 +75,9 @@ async def test_desktop_is_recorded_until_sigterm_and_plays_back(home: Path, disp
         await awaited("four chunks", lambda: _chunks(home) >= 4)
         asked = time.time_ns() // 1_000_000
         recorder.send_signal(signal.SIGTERM)
-        code, facts, _ = await _ended(recorder)
+        code, facts, _ = await _wait_for_exit(recorder)
     ended = time.time_ns() // 1_000_000
-    assert (code, facts["complete"], _caused(facts["gap_notes"])) == (0, True, [])
+    assert (code, facts["complete"], _real_gaps(facts["gap_notes"])) == (0, True, [])
     session = str(facts["session"])
     assert answer(lucid(home, "verify", session))["valid"]
     video, trail = home / "video.mp4", home / "audit.jsonl"
@@ -110,8 +110,8 @@ async def test_killed_encoder_leaves_gap_and_recording_continues(home: Path, dis
         before = _chunks(home)
         await awaited("two more chunks", lambda: _chunks(home) >= before + 2)
         recorder.send_signal(signal.SIGTERM)
-        code, facts, _ = await _ended(recorder)
-    assert (code, facts["complete"], len(_caused(facts["gap_notes"]))) == (0, True, 1)
+        code, facts, _ = await _wait_for_exit(recorder)
+    assert (code, facts["complete"], len(_real_gaps(facts["gap_notes"]))) == (0, True, 1)
     session = str(facts["session"])
     verdict = answer(lucid(home, "verify", session))
     assert (verdict["valid"], verdict["gaps"]) == (True, facts["gaps"])
@@ -119,7 +119,7 @@ async def test_killed_encoder_leaves_gap_and_recording_continues(home: Path, dis
     assert lucid(home, "play", session, "--out", str(video)).returncode == 0
     assert lucid(home, "play", session, "--stream", "audit", "--out", str(trail)).returncode == 0
     gaps = [json.loads(line) for line in trail.read_text().splitlines() if json.loads(line)["k"] == "gap"]
-    assert [gap["stream"] for gap in _caused(gaps)] == ["video"]
+    assert [gap["stream"] for gap in _real_gaps(gaps)] == ["video"]
     times = subprocess.run(
         ["ffprobe", "-v", "error", "-show_entries", "packet=dts_time", "-of", "csv=p=0", str(video)],
         capture_output=True,
@@ -177,9 +177,9 @@ def test_full_disk_ends_session_and_keeps_sealed_data(others: int, tmp_path: Pat
         pytest.skip(f"this machine refuses a mount namespace: {done.stderr.strip()}")
     assert done.returncode == 0, done.stderr
     assert (tmp_path / "code").read_text().split() == ["3", "3"]
-    said = (tmp_path / "said").read_text()
-    assert re.search("The disk has .+ free, enough for about ", said)
-    assert "full" in said + (tmp_path / "record").read_text() or "free" in (tmp_path / "record").read_text()
+    stderr = (tmp_path / "said").read_text()
+    assert re.search("The disk has .+ free, enough for about ", stderr)
+    assert "full" in stderr + (tmp_path / "record").read_text() or "free" in (tmp_path / "record").read_text()
     refused = (tmp_path / "refused").read_text()
     assert ("`lucid-node recover`" if others else "nothing can be recorded, the disk is full") in refused
     verdict = json.loads((tmp_path / "verify").read_text().splitlines()[-1])
@@ -195,7 +195,7 @@ def _children(recorder: "subprocess.Popen[str]") -> str:
     return Path(f"/proc/{recorder.pid}/task/{recorder.pid}/children").read_text().strip()
 
 
-def _is_away(recorder: "subprocess.Popen[str]") -> bool:
+def _is_stopped(recorder: "subprocess.Popen[str]") -> bool:
     return Path(f"/proc/{recorder.pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
 
 
@@ -215,14 +215,14 @@ async def test_pause_stops_capture_and_marks_gap_in_each_stream(home: Path, disp
         await awaited("picture after the pause", lambda: _children(recorder))
         # Ctrl-Z in a terminal also pauses, and `fg` resumes.
         recorder.send_signal(signal.SIGTSTP)
-        await awaited("pause by ctrl-Z", lambda: _is_away(recorder))
+        await awaited("pause by ctrl-Z", lambda: _is_stopped(recorder))
         assert _children(recorder) == ""
         recorder.send_signal(signal.SIGCONT)
         await awaited("picture after the pause", lambda: _children(recorder))
         assert lucid(home, "pause").returncode == 0
         recorder.send_signal(signal.SIGTERM)
-        code, facts, _ = await _ended(recorder)
-    assert (code, facts["complete"], len(_caused(facts["gap_notes"]))) == (0, True, 6)
+        code, facts, _ = await _wait_for_exit(recorder)
+    assert (code, facts["complete"], len(_real_gaps(facts["gap_notes"]))) == (0, True, 6)
     assert not (home / "journals" / session).exists()
     assert answer(lucid(home, "verify", session))["valid"]
     trail = home / "audit.jsonl"

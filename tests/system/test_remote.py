@@ -16,8 +16,8 @@ from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser
 from tests.reservations import free_port
 from tests.system.homes import Homes, typed
-from tests.system.test_desk import Program, holds, program
-from tests.system.test_pages import AXE, LOOK
+from tests.system.test_desk import Program, program, wait_for_script
+from tests.system.test_pages import AXE, AXE_VIOLATIONS
 from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
@@ -31,10 +31,10 @@ def folder() -> Iterator[Path]:
         yield Path(name)
 
 
-SAYS = "return document.querySelector('main').innerText"
+MAIN_TEXT = "return document.querySelector('main').innerText"
 
 
-async def look_on(guest: WebSocketConnection) -> None:
+async def acknowledge_frames(guest: WebSocketConnection) -> None:
     """Act as a passive viewer: acknowledge each frame until the connection closes."""
     with suppress(ConnectionClosed):
         while data := await guest.get_message():
@@ -42,42 +42,44 @@ async def look_on(guest: WebSocketConnection) -> None:
                 await guest.send_message(b"S" + data[1:5])
 
 
-async def presses(tab: Browser, button: str) -> None:
+async def press_button(tab: Browser, button: str) -> None:
     """Wait for a button with this label, and click it."""
     named = f"[...document.querySelectorAll('main button')].find(one => one.textContent.trim() === '{button}')"
-    await holds(tab, f"const one = {named}; one?.click(); return !!one")
+    await wait_for_script(tab, f"const one = {named}; one?.click(); return !!one")
 
 
-async def answers_a_guest(tab: Browser, sharing: Program, guest: WebSocketConnection, received: Path) -> None:
+async def check_guest_requests(tab: Browser, sharing: Program, guest: WebSocketConnection, received: Path) -> None:
     """Check that requests appear live without disturbing a form being edited, and that granted rights take effect."""
     await tab.run("document.querySelector('.desk details').open = true; film = document.querySelector('.film')")
-    await holds(tab, "return film.videoWidth === 640 && film.currentTime > 0")
+    await wait_for_script(tab, "return film.videoWidth === 640 && film.currentTime > 0")
     await guest.send_message(b"Akeyboard")
-    await holds(tab, "return document.title.startsWith('(1) ')")
+    await wait_for_script(tab, "return document.title.startsWith('(1) ')")
     await tab.run(
         "document.querySelector('.guests details').open = true; days = document.querySelector('[name=days]'); "
         "days.focus()"
     )
     await tab.type("7")
     await guest.send_message(b"Aupload")
-    await holds(tab, "return document.querySelectorAll('.asks li').length === 2")
+    await wait_for_script(tab, "return document.querySelectorAll('.asks li').length === 2")
     assert await tab.run("return [days.isConnected, document.activeElement === days, days.value]") == [
         True,
         True,
         "730",
     ]
     axe = await trio.Path(AXE).read_text()
-    assert await tab.run(f"{axe}; {LOOK}") == []
-    await presses(tab, "Allow")
-    await holds(tab, "return document.getElementById('confirmation')")
+    assert await tab.run(f"{axe}; {AXE_VIOLATIONS}") == []
+    await press_button(tab, "Allow")
+    await wait_for_script(tab, "return document.getElementById('confirmation')")
     await guest.send_message(b'I[["t", "too early"]]')
-    assert await tab.run(LOOK) == []
-    await presses(tab, "Confirm")
+    assert await tab.run(AXE_VIOLATIONS) == []
+    await press_button(tab, "Confirm")
     await sharing.until("Guests may use: keyboard.")
     await guest.send_message(b'I[["t", "grue\\u00df\\n"]]')
     await awaited("what the guest typed", lambda: received.read_text() == "grueß\n")
-    await presses(tab, "Deny")
-    await holds(tab, "return document.title === 'Remote sessions · Lucid' && !document.querySelector('.asks li')")
+    await press_button(tab, "Deny")
+    await wait_for_script(
+        tab, "return document.title === 'Remote sessions · Lucid' && !document.querySelector('.asks li')"
+    )
     assert await tab.run("return film.isConnected && film.readyState > 1"), "he goes on looking at it"
     await tab.run("film.closest('details').open = false")
 
@@ -99,31 +101,31 @@ async def test_owner_grants_and_revokes_guest_rights_in_web_ui(folder: Path) -> 
             nursery.start_soon(daemon, stopped := trio.Event())
             await homes.met([GUEST, OWNER])
             await tab.show(f"{where}/link/{Accounts(Home(owner).web).create_link('operator')}")
-            await presses(tab, "Sign in")
-            await holds(tab, "return location.pathname === '/'")
+            await press_button(tab, "Sign in")
+            await wait_for_script(tab, "return location.pathname === '/'")
             await tab.show(f"{where}/remote")
-            assert "No desktop is being shared" in await tab.run(SAYS)
+            assert "No desktop is being shared" in await tab.run(MAIN_TEXT)
             async with program(owner, "share", "--display", display) as sharing:
                 invitation = (await sharing.until("lucid-node connect ")).split()[-1]
-                await holds(tab, f"{SAYS}.includes('An invitation is valid until')")
+                await wait_for_script(tab, f"{MAIN_TEXT}.includes('An invitation is valid until')")
                 async with program(homes.path(GUEST), "connect", invitation, "--no-browser") as visiting:
                     url = (await visiting.until("The desktop is at ")).split()[-1]
                     async with open_websocket_url(url.replace("http", "ws") + "desk") as guest:
-                        nursery.start_soon(look_on, guest)
+                        nursery.start_soon(acknowledge_frames, guest)
                         await sharing.until("has connected.")
-                        await answers_a_guest(tab, sharing, guest, received)
-                        await presses(tab, "Revoke all permissions")
+                        await check_guest_requests(tab, sharing, guest, received)
+                        await press_button(tab, "Revoke all permissions")
                         await sharing.until("Guests may use: nothing.")
                         await guest.send_message(b'I[["t", "no more"]]')
-                        await presses(tab, "Disconnect")
+                        await press_button(tab, "Disconnect")
                         await sharing.until("has disconnected.")
                 stopped.set()
-                await holds(tab, "return document.getElementById('away').textContent.includes('Retrying')")
+                await wait_for_script(tab, "return document.getElementById('away').textContent.includes('Retrying')")
                 nursery.start_soon(daemon, trio.Event())
-                await holds(tab, "return document.getElementById('away').textContent === ''")
-                await presses(tab, "End it now")
+                await wait_for_script(tab, "return document.getElementById('away').textContent === ''")
+                await press_button(tab, "End it now")
                 assert await sharing.wait() == 0
-            await holds(tab, f"{SAYS}.includes('No desktop is being shared')")
+            await wait_for_script(tab, f"{MAIN_TEXT}.includes('No desktop is being shared')")
             assert received.read_text() == "grueß\n"
             verdict = await typed(owner, "verify", "last")
             assert (verdict["valid"], len(verdict["guests"])) == (True, 1)

@@ -8,7 +8,7 @@ import pytest
 
 from node.network_spec.network_file import Carrier
 from node.testbed.devnet import devnet
-from tests.system.homes import connected, told, typed
+from tests.system.homes import connected, poll_until, typed
 
 pytestmark = pytest.mark.system
 
@@ -21,7 +21,7 @@ async def test_export_and_play_repair_bit_rot_from_a_replica() -> None:
             await connected(net)
             home = net.nodes[1].home.path
             session = (await typed(home, "record", "--input", str(folder / "input")))["session"]
-            await told(home, lambda facts: facts["sessions_replicated"] == 1)
+            await poll_until(home, lambda facts: facts["sessions_replicated"] == 1)
             chunk = max(home.glob("chunks/??/*"), key=lambda file: file.stat().st_size)
             intact = chunk.read_bytes()
             for words in (["export", "--with-chunks"], ["play"]):

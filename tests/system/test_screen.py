@@ -41,7 +41,7 @@ MODE = ["1001", "1010", "1020", "1030", "701", "710", "720", "730"]
 Colour = tuple[int, int, int]
 
 
-class Film:
+class CapturedStream:
     """A capture in progress, which collects pieces as they arrive."""
 
     def __init__(self) -> None:
@@ -93,11 +93,11 @@ class Film:
         return found
 
 
-async def filmed(
-    display: str, act: Callable[[Film], Awaitable[None]], *, encoder: Encoder = ENCODERS[0], **part: str
-) -> Film:
+async def capture_during(
+    display: str, act: Callable[[CapturedStream], Awaitable[None]], *, encoder: Encoder = ENCODERS[0], **part: str
+) -> CapturedStream:
     """Capture a display while `act` runs, and return the result."""
-    film, stop = Film(), trio.Event()
+    film, stop = CapturedStream(), trio.Event()
     send, receive = trio.open_memory_channel[Piece](0)
     view = CaptureView(missing=film.lose, **part)  # type: ignore[arg-type]
     start = partial(capture, display=display, encoder=encoder, now=film.now, since=film.since, stop=stop, view=view)
@@ -119,7 +119,7 @@ async def filmed(
     return film
 
 
-def times(fragments: list[Fragment], film: Film) -> list[Millis]:
+def times(fragments: list[Fragment], film: CapturedStream) -> list[Millis]:
     """Return each frame's timestamp, read from its `tfdt` box."""
     found = [struct.unpack_from(">Q", one.data, one.data.index(b"tfdt") + 8)[0] for one in fragments]
     return [Millis(film.since + ms) for ms in found]
@@ -181,7 +181,7 @@ def paint(display: str, colour: Colour, corner: Colour = (255, 255, 255)) -> Non
         connection.sync()
 
 
-async def painted(display: str, colour: Colour) -> None:
+async def paint_async(display: str, colour: Colour) -> None:
     await trio.to_thread.run_sync(paint, display, colour)
 
 
@@ -194,7 +194,7 @@ def near(found: Colour, wanted: Colour, apart: int = 12) -> bool:
     return all(abs(one - other) <= apart for one, other in zip(found, wanted, strict=True))
 
 
-def check_timestamps(drawn: list[int], stamped: list[int], film: Film) -> None:
+def check_timestamps(drawn: list[int], stamped: list[int], film: CapturedStream) -> None:
     """Assert that each frame is stamped after its clock was drawn and before now, and that there is no constant offset.
 
     A busy machine can delay any one frame, so only the smallest lag has an upper bound.
@@ -206,7 +206,7 @@ def check_timestamps(drawn: list[int], stamped: list[int], film: Film) -> None:
 
 async def test_frame_timestamps_match_on_screen_clock() -> None:
     async with virtual_display(*SCREEN) as display, card(display):
-        film = await filmed(display, lambda film: film.pictures(25))
+        film = await capture_during(display, lambda film: film.pictures(25))
     (reel,) = film.epochs()
     width, height, pictures = decoded(reel, "gray")
     assert (width, height) == SCREEN
@@ -221,18 +221,18 @@ async def test_frame_timestamps_match_on_screen_clock() -> None:
 
 async def test_idle_screen_produces_only_tiny_frames() -> None:
     async with virtual_display(*SCREEN) as display:
-        film = await filmed(display, lambda film: film.pictures(5))
+        film = await capture_during(display, lambda film: film.pictures(5))
     assert [len(fragment.data) < 400 for fragment in film.fragments[1:]] == [True] * (len(film.fragments) - 1)
 
 
 async def test_keyframe_is_sent_on_request() -> None:
-    async def act(film: Film) -> None:
+    async def act(film: CapturedStream) -> None:
         await film.pictures(2)
         film.steering.keyframe()
         await film.pictures(3)
 
     async with virtual_display(*SCREEN) as display:
-        film = await filmed(display, act)
+        film = await capture_during(display, act)
     keys = [fragment.data[fragment.data.index(b"trun") + 24] == 2 for fragment in film.fragments]
     assert keys[0]
     assert keys[1:].count(True) == 1
@@ -240,14 +240,14 @@ async def test_keyframe_is_sent_on_request() -> None:
 
 
 async def test_killed_capture_leaves_gap_and_starts_new_segment() -> None:
-    async def act(film: Film) -> None:
+    async def act(film: CapturedStream) -> None:
         await film.pictures(5)
         os.kill(film.pids[0], signal.SIGKILL)
         await film.until(lambda: bool(film.gaps))
         await film.pictures(5)
 
     async with virtual_display(*SCREEN) as display, card(display):
-        film = await filmed(display, act)
+        film = await capture_during(display, act)
     (gap,) = film.gaps
     before, after = film.epochs()
     assert gap.reason == "the process that sees the screen was killed by SIGKILL"
@@ -262,17 +262,17 @@ async def test_killed_capture_leaves_gap_and_starts_new_segment() -> None:
 async def test_resized_screen_is_recorded_in_full_at_each_size() -> None:
     sizes = {"800x600": (200, 30, 30), "1280x720": (30, 160, 30), "1001x701": (30, 30, 200)}
 
-    async def act(film: Film) -> None:
+    async def act(film: CapturedStream) -> None:
         await xrandr(display, "--newmode", "1001x701", "60", *MODE)
         await xrandr(display, "--addmode", "VNC-0", "1001x701")
         for number, (mode, colour) in enumerate(sizes.items(), 2):
             await xrandr(display, "--output", "VNC-0", "--mode", mode)
             await film.until(lambda number=number: len(film.epochs()) == number)  # type: ignore[misc]
-            await painted(display, colour)
+            await paint_async(display, colour)
             await film.pictures(3)
 
     async with resizable("640x480") as display:
-        film = await filmed(display, act)
+        film = await capture_during(display, act)
     assert film.gaps == []
     assert list(segment_offsets(fragment.data for fragment in film.fragments)) != []
     first, *reels = film.epochs()
@@ -286,7 +286,7 @@ async def test_resized_screen_is_recorded_in_full_at_each_size() -> None:
 
 
 async def test_x_server_restart_with_new_size_leaves_one_gap() -> None:
-    async def act(film: Film) -> None:
+    async def act(film: CapturedStream) -> None:
         await film.pictures(2)
         await first.__aexit__(None, None, None)
         await film.until(lambda: bool(film.missing))
@@ -300,7 +300,7 @@ async def test_x_server_restart_with_new_size_leaves_one_gap() -> None:
     last: list[Millis] = []
     first = resizable("640x480", f":{free_display()}")
     display = await first.__aenter__()
-    film = await filmed(display, act)
+    film = await capture_during(display, act)
     gap, *_ = film.gaps
     before, after, *_ = film.epochs()
     assert film.gaps_then == 1  # type: ignore[attr-defined]
@@ -327,15 +327,15 @@ async def test_colours_follow_bt709() -> None:
     """The expected values come from the ITU-R BT.709 formula, in limited range."""
     colours = [(255, 0, 0), (0, 255, 0), (0, 0, 255), (255, 255, 255), (12, 120, 200), (128, 128, 128)]
 
-    async def act(film: Film) -> None:
+    async def act(film: CapturedStream) -> None:
         for colour in colours:
-            await painted(display, colour)
+            await paint_async(display, colour)
             await film.pictures(2)
         film.steering.keyframe()
         await film.pictures(1)
 
     async with virtual_display(*SCREEN) as display:
-        film = await filmed(display, act)
+        film = await capture_during(display, act)
     width, height, pictures = decoded(film.fragments, "yuv420p")
     places = width * height // 4, width * height + width * height // 8, width * height * 5 // 4 + 99
     found = [tuple(picture[place] for place in places) for picture in pictures]
@@ -353,15 +353,15 @@ async def test_colours_follow_bt709() -> None:
 
 async def test_window_is_recorded_without_overlapping_windows_until_closed() -> None:
     async def listed(count: int) -> str:
-        said = ""
-        with within(lambda: f"not {count} windows: {said}"):
-            while said.count("“") != count + 1:
+        message = ""
+        with within(lambda: f"not {count} windows: {message}"):
+            while message.count("“") != count + 1:
                 with pytest.raises(NoDisplayError) as refused:
                     await screen_size(display, CaptureView(window="nothing"))
-                said = str(refused.value)
-        return said
+                message = str(refused.value)
+        return message
 
-    async def act(film: Film) -> None:
+    async def act(film: CapturedStream) -> None:
         await film.pictures(3)
         wanted.signal(signal.SIGTERM)
         await film.until(lambda: bool(film.missing))
@@ -375,7 +375,7 @@ async def test_window_is_recorded_without_overlapping_windows_until_closed() -> 
                     r"no window is called “nothing” on :\d+; available: 0x.* “Accounts 2026”, 0x.* “Secret”",
                     await listed(2),
                 )
-                film = await filmed(display, act, window="accounts")
+                film = await capture_during(display, act, window="accounts")
     assert film.missing[0] == "the window “accounts” was closed"
     width, height, pictures = decoded(film.epochs()[0])
     assert width < SCREEN[0]
@@ -406,7 +406,7 @@ async def test_monitor_is_chosen_by_name_or_number_and_error_lists_choices() -> 
             NoDisplayError, match=r"has no monitor “TV”; available: 1 left \(500×720\), 2 right \(780×720\)"
         ):
             await screen_size(display, CaptureView(monitor="TV"))
-        film = await filmed(display, lambda film: film.pictures(2), monitor="right")
+        film = await capture_during(display, lambda film: film.pictures(2), monitor="right")
     assert decoded(film.fragments)[:2] == (780, 720)
 
 
@@ -422,7 +422,7 @@ async def test_ffmpeg_only_encoder_runs_through_ffmpeg_process(tmp_path: Path, m
     monkeypatch.setenv("PATH", f"{tmp_path}{os.pathsep}{os.environ['PATH']}")
     encoder = await probe(["h264_vaapi"])
     async with virtual_display(*SCREEN) as display, card(display):
-        film = await filmed(display, lambda film: film.pictures(20), encoder=encoder)
+        film = await capture_during(display, lambda film: film.pictures(20), encoder=encoder)
     (reel,) = film.epochs()
     width, height, pictures = decoded(reel, "gray")
     shown = [read_clock(picture, width, height) for picture in pictures]

@@ -108,20 +108,22 @@ def machine(tmp_path: Path) -> Machine:
 
 
 def test_help_lists_every_command_and_unknown_command_is_rejected(machine: Machine) -> None:
-    told = machine.lucid("help")
-    assert told.returncode == 0
+    usage = machine.lucid("help")
+    assert usage.returncode == 0
     dispatch = (ROOT / "lucid").read_text().rpartition("\ncase ${1:-help} in")[2].replace("\\\n", "")
     labels = re.findall(r"^    ([a-z][\w |-]*)\)$", dispatch, flags=re.MULTILINE)
     commands = {word for label in labels for word in label.split() if word.isalnum()}
     assert commands == {"run", "visit", "install", "uninstall", "setup", "test", "help", *TASKS}
-    assert sorted(re.findall(r"^  (\w+) ", told.stdout, flags=re.MULTILINE)) == sorted(commands)
+    assert sorted(re.findall(r"^  (\w+) ", usage.stdout, flags=re.MULTILINE)) == sorted(commands)
     assert (
-        told.stdout.index("  install ") < told.stdout.index("Commands for maintainers") < told.stdout.index("  lint ")
+        usage.stdout.index("  install ")
+        < usage.stdout.index("Commands for maintainers")
+        < usage.stdout.index("  lint ")
     )
-    assert machine.lucid().stdout == machine.lucid("--help").stdout == told.stdout
+    assert machine.lucid().stdout == machine.lucid("--help").stdout == usage.stdout
     unknown = machine.lucid("frobnicate")
     assert (unknown.returncode, unknown.stdout) == (2, "")
-    assert told.stdout in unknown.stderr
+    assert usage.stdout in unknown.stderr
     assert "frobnicate" in unknown.stderr.splitlines()[-1]
     assert machine.called() == []
 

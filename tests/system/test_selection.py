@@ -18,8 +18,18 @@ from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.stream import Fragment, Gap, Piece, Stream
 from tests.pipeline.speaker import sound_server
-from tests.system.test_screen import SCREEN, Film, _ready, decoded, filmed, near, pixel, resizable, xrandr
-from tests.system.test_shield import OPEN, SECRET, a_window, secrets
+from tests.system.test_screen import (
+    SCREEN,
+    CapturedStream,
+    _ready,
+    capture_during,
+    decoded,
+    near,
+    pixel,
+    resizable,
+    xrandr,
+)
+from tests.system.test_shield import OPEN, SECRET, count_secret_pixels, create_window
 from tests.system.waiting import within
 from tests.system.windows import window_manager
 from tests.windowed import xdotool
@@ -33,17 +43,19 @@ CLOSED = "the window “report” was closed"
 
 
 @asynccontextmanager
-async def recording(display: str, options: DesktopOptions) -> AsyncIterator[tuple[Recorder, dict[Stream, Film]]]:
+async def recording(
+    display: str, options: DesktopOptions
+) -> AsyncIterator[tuple[Recorder, dict[Stream, CapturedStream]]]:
     """Run the sources of a real recorder, and collect their streams."""
     recorder = Recorder()
     sources = (await recorder.screen(display, options)).sources
-    films = {stream: Film() for stream in sources}
+    films = {stream: CapturedStream() for stream in sources}
 
     async def run(source: Any, send: trio.MemorySendChannel[Piece]) -> None:
         async with send:
             await source(send)
 
-    async def collect(film: Film, receive: trio.MemoryReceiveChannel[Piece]) -> None:
+    async def collect(film: CapturedStream, receive: trio.MemoryReceiveChannel[Piece]) -> None:
         async for piece in receive:
             film.add(piece)
 
@@ -57,7 +69,7 @@ async def recording(display: str, options: DesktopOptions) -> AsyncIterator[tupl
         recorder.stop.set()
 
 
-async def missing(recorder: Recorder, reason: str) -> None:
+async def wait_for_reason(recorder: Recorder, reason: str) -> None:
     """Wait until the recorder reports a reason again."""
     recorder.figures.missing = ""
     with within(lambda: f"not “{reason}” but “{recorder.figures.missing}”"):
@@ -71,7 +83,7 @@ async def pause_and_resume(recorder: Recorder) -> None:
     recorder.resume()
 
 
-async def shown(display: str, window: Any) -> None:
+async def wait_until_viewable(display: str, window: Any) -> None:
     with within(lambda: f"{window} is not on {display}"):
         while window.get_attributes().map_state != X.IsViewable:
             await trio.sleep(0.02)
@@ -80,22 +92,22 @@ async def shown(display: str, window: Any) -> None:
 async def test_window_is_tracked_across_rename_minimise_and_pause() -> None:
     async with virtual_display(*SCREEN) as display, window_manager(display):
         with closing(open_display(display)) as connection:
-            chosen = a_window(connection, "report", OPEN, PLACE)
-            await shown(display, chosen)
+            chosen = create_window(connection, "report", OPEN, PLACE)
+            await wait_until_viewable(display, chosen)
             async with recording(display, DesktopOptions(window="report", titles=True)) as (recorder, films):
                 video, trail = films[Stream.VIDEO], films[Stream.AUDIT]
                 chosen.set_wm_name("another tab")
                 chosen.set_wm_class("tab", "Tab")
-                other = a_window(connection, "report", SECRET, PLACE)
+                other = create_window(connection, "report", SECRET, PLACE)
                 other.set_wm_name("report of salaries")
-                await shown(display, other)
+                await wait_until_viewable(display, other)
                 await xdotool(display, "windowminimize", chosen.id)
-                await missing(recorder, "minimised")
+                await wait_for_reason(recorder, "minimised")
                 await xdotool(display, "windowactivate", "--sync", chosen.id, "windowactivate", "--sync", other.id)
                 await video.pictures(2)
                 await pause_and_resume(recorder)
                 await video.pictures(2)
-    assert secrets(video) == 0
+    assert count_secret_pixels(video) == 0
     width, _, pictures = decoded(video.epochs()[-1])
     assert near(pixel(pictures[-1], width, 100, 100), OPEN)
     titles = b"".join(fragment.data for fragment in trail.fragments)
@@ -103,11 +115,11 @@ async def test_window_is_tracked_across_rename_minimise_and_pause() -> None:
 
 
 async def test_new_window_reusing_id_and_title_is_not_recorded() -> None:
-    async def act(film: Film) -> None:
+    async def act(film: CapturedStream) -> None:
         chosen.destroy()
         connection.display.free_resource_id(chosen.id)
         connection.display.last_resource_id = chosen.id & connection.display.info.resource_id_mask
-        assert a_window(connection, "report", SECRET, PLACE).id == chosen.id
+        assert create_window(connection, "report", SECRET, PLACE).id == chosen.id
         await film.until(lambda: film.missing.count(CLOSED) > 1)
         os.kill(film.pids[0], signal.SIGKILL)
         await film.until(lambda: len(film.pids) > 1)
@@ -116,16 +128,16 @@ async def test_new_window_reusing_id_and_title_is_not_recorded() -> None:
 
     async with virtual_display(*SCREEN) as display:
         with closing(open_display(display)) as connection:
-            chosen = a_window(connection, "report", OPEN, PLACE)
-            film = await filmed(display, act, window="report")
-    assert secrets(film) == 0
+            chosen = create_window(connection, "report", OPEN, PLACE)
+            film = await capture_during(display, act, window="report")
+    assert count_secret_pixels(film) == 0
     assert [gap.reason for gap in film.gaps] == [CLOSED]
 
 
 async def test_slow_repaint_does_not_leak_overlapping_window() -> None:
     """Like GTK and Qt windows, this one has no background, so the server leaves the previous screen contents in it."""
 
-    async def act(film: Film) -> None:
+    async def act(film: CapturedStream) -> None:
         for change in (partial(chosen.configure, width=300), lambda: (chosen.unmap(), chosen.map())):
             chosen.fill_rectangle(pen, 0, 0, 300, 160)
             connection.sync()
@@ -139,12 +151,12 @@ async def test_slow_repaint_does_not_leak_overlapping_window() -> None:
 
     async with virtual_display(*SCREEN) as display:
         with closing(open_display(display)) as connection:
-            chosen = a_window(connection, "report", OPEN, PLACE)
+            chosen = create_window(connection, "report", OPEN, PLACE)
             chosen.change_attributes(background_pixmap=X.NONE)
             pen = chosen.create_gc(foreground=int.from_bytes(bytes(OPEN), "big"))
-            a_window(connection, "secret", SECRET, (100, 60, 300, 200))
-            film = await filmed(display, act, window="report")
-    assert secrets(film) == 0
+            create_window(connection, "secret", SECRET, (100, 60, 300, 200))
+            film = await capture_during(display, act, window="report")
+    assert count_secret_pixels(film) == 0
     width, _, pictures = decoded(film.epochs()[-1])
     assert near(pixel(pictures[-1], width, 250, 100), OPEN)
 
@@ -152,7 +164,9 @@ async def test_slow_repaint_does_not_leak_overlapping_window() -> None:
 async def test_ambiguous_window_name_is_rejected_with_candidates() -> None:
     async with virtual_display(*SCREEN) as display:
         with closing(open_display(display)) as connection:
-            first, _, second = (a_window(connection, name, OPEN, PLACE) for name in ("report", "mail", "old report"))
+            first, _, second = (
+                create_window(connection, name, OPEN, PLACE) for name in ("report", "mail", "old report")
+            )
             with pytest.raises(NoDisplayError) as refused:
                 await resolve(display, CaptureView(window="port"))
             assert f"{display}: {first.id:#x} “report window”, {second.id:#x} “old report window”;" in str(
@@ -168,9 +182,9 @@ async def test_monitor_chosen_by_number_is_not_replaced_when_unplugged() -> None
         await xrandr(display, "--setmonitor", "right", "440/100x360/100+200+0", "none")
         async with recording(display, DesktopOptions(monitor="1", audit=False)) as (recorder, films):
             await xrandr(display, "--delmonitor", "left")
-            await missing(recorder, "the monitor left is disconnected")
+            await wait_for_reason(recorder, "the monitor left is disconnected")
             await pause_and_resume(recorder)
-            await missing(recorder, "the monitor left is disconnected")
+            await wait_for_reason(recorder, "the monitor left is disconnected")
             await left()
             await films[Stream.VIDEO].pictures(2)
     assert {decoded(epoch)[:2] for epoch in films[Stream.VIDEO].epochs()} == {(200, 360)}

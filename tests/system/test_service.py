@@ -38,15 +38,15 @@ def torrc(machine: SystemdContainer) -> Iterator[str]:
     command = machine.enters(sys.executable, "-P", "-m", "node.tor.network", "/run/net", "--clients", "1")
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as net:
         assert net.stdout is not None
-        said = json.loads(net.stdout.readline())
+        output = json.loads(net.stdout.readline())
         machine.run("mkdir", "-p", "/run/tor")
-        for name, path in said["clients"][0].items():
+        for name, path in output["clients"][0].items():
             machine.run("ln", "-s", path, f"/run/tor/{name}")
             machine.run("chown", f"{USER}:{USER}", path)
         machine.run("chmod", "711", "/run/net", "/run/net/client0")
         machine.run("chown", USER, "/run/net/client0/control_auth_cookie")
         # A later consensus also lists the authority, whose descriptor no relay has yet.
-        yield said["torrc"].replace("PathsNeededToBuildCircuits 0.67", "PathsNeededToBuildCircuits 0.25")
+        yield output["torrc"].replace("PathsNeededToBuildCircuits 0.67", "PathsNeededToBuildCircuits 0.25")
         net.send_signal(signal.SIGTERM)
 
 
@@ -78,7 +78,7 @@ def _install(machine: SystemdContainer, home: Path, *settings: str) -> None:
 _LOGGED = ("StandardOutput=append:/run/said", "StandardError=append:/run/said")
 
 
-def _said(machine: SystemdContainer) -> str:
+def _service_output(machine: SystemdContainer) -> str:
     return machine.run("sh", "-c", "cat /run/said 2>/dev/null || true")
 
 
@@ -95,7 +95,7 @@ def _active(machine: SystemdContainer) -> bool:
     return machine.show(NAME)["ActiveState"] == "active"
 
 
-def _main(machine: SystemdContainer) -> str:
+def _main_pid(machine: SystemdContainer) -> str:
     """Return the daemon's PID in the container. It must not be 0, because signalling 0 would hit the sender."""
     pid = machine.show(NAME)["MainPID"]
     assert pid != "0", machine.log()
@@ -128,7 +128,7 @@ def _is_up(machine: SystemdContainer, home: Path) -> bool:
 
 
 def test_node_with_own_tor_runs_in_sandboxed_unit(machine: SystemdContainer, confined: Path) -> None:
-    pid = _main(machine)
+    pid = _main_pid(machine)
     status = machine.run("cat", f"/proc/{pid}/status")
     assert re.search(r"^NoNewPrivs:\s1$", status, re.MULTILINE)
     assert re.search(r"^Seccomp:\s2$", status, re.MULTILINE)
@@ -136,7 +136,7 @@ def test_node_with_own_tor_runs_in_sandboxed_unit(machine: SystemdContainer, con
     assert re.search(r"^Uid:\s64001\s", status, re.MULTILINE)
     for where in ("cmdline", "environ"):
         assert PHRASE not in machine.run("cat", f"/proc/{pid}/{where}")
-    assert PHRASE not in _said(machine)
+    assert PHRASE not in _service_output(machine)
     tried = ("/", "/etc", "/usr", "/var", "/var/lib", "/home", "/root", "/run", "/opt", "/srv", confined)
     asked = 'for path; do if [ -w "$path" ]; then echo "$path"; fi; done'
     inside = ("nsenter", f"--target={pid}", "--mount", "setpriv", "--reuid", USER, "--regid", USER, "--clear-groups")
@@ -156,8 +156,8 @@ def test_doctor_detects_listening_sockets_of_service(machine: SystemdContainer, 
     """The container has its own network namespace, so the listener is not exposed to any other host."""
 
     def leaks() -> list[str]:
-        said = machine.run("sh", "-c", '"$0" -P -m node doctor --json --home "$1" || true', sys.executable, confined)
-        return re.findall(r'"code": ?"(leak\.\w+)"', said)
+        output = machine.run("sh", "-c", '"$0" -P -m node doctor --json --home "$1" || true', sys.executable, confined)
+        return re.findall(r'"code": ?"(leak\.\w+)"', output)
 
     assert leaks() == []
     kept = machine.run("cat", confined / "torrc")
@@ -168,10 +168,10 @@ def test_doctor_detects_listening_sockets_of_service(machine: SystemdContainer, 
 
 
 def test_killed_or_hung_node_is_restarted(machine: SystemdContainer, confined: Path) -> None:
-    first = _main(machine)
+    first = _main_pid(machine)
     machine.run("kill", "-KILL", first)
     machine.until(lambda: _replaced(machine, first))
-    second = _main(machine)
+    second = _main_pid(machine)
     machine.run("kill", "-STOP", second)  # it hangs without exiting, so only the watchdog can replace it
     machine.until(lambda: _replaced(machine, second))
     assert int(machine.show(NAME)["NRestarts"]) >= 2
@@ -198,9 +198,9 @@ SYSTEMS_TOR = '[tor]\nmode = "system"\ncontrol = "/run/tor/control"\n'
 
 @pytest.mark.parametrize("confined", [SYSTEMS_TOR], indirect=True)
 def test_node_using_system_tor_has_only_loopback(machine: SystemdContainer, confined: Path) -> None:
-    interfaces = machine.run("cat", f"/proc/{_main(machine)}/net/dev").splitlines()[2:]
+    interfaces = machine.run("cat", f"/proc/{_main_pid(machine)}/net/dev").splitlines()[2:]
     assert [line.split(":")[0].strip() for line in interfaces] == ["lo"]
-    own, outer = (machine.run("readlink", f"/proc/{pid}/ns/net") for pid in (_main(machine), "1"))
+    own, outer = (machine.run("readlink", f"/proc/{pid}/ns/net") for pid in (_main_pid(machine), "1"))
     assert own != outer
     facts = _status(machine, confined)["tor"]
     assert (facts["state"], facts["onions"]) == ("up", 1)
@@ -256,7 +256,7 @@ def _load(machine: SystemdContainer, text: str) -> None:
     subprocess.run(machine.enters("nft", "-f", "-"), input=text, text=True, check=True)
 
 
-def _finding(machine: SystemdContainer, home: Path) -> str:
+def _firewall_finding(machine: SystemdContainer, home: Path) -> str:
     """Return the result of doctor's firewall check, run as the node's user."""
     asked = "import sys; from node.appliance.firewall import *; print(*check_loaded(Home(Path(sys.argv[1]))))"
     user = ("setpriv", "--reuid", USER, "--regid", USER, "--clear-groups")
@@ -275,12 +275,12 @@ def test_firewall_blocks_node_traffic_except_through_tor(machine: SystemdContain
         machine.run("nft", "add table inet theirs; add chain inet theirs kept")
         answered = tried(f"{tor} tcp {far}", f"{tor} udp {far}", f"64001 tcp {near}", f"64001 udp {near}")
         assert answered == ["ECONNREFUSED"] * 4
-        assert _finding(machine, confined) == ""
+        assert _firewall_finding(machine, confined) == ""
         assert tried(f"64001 udp {far}", f"64001 begun {far}") == ["EPERM", "EINPROGRESS"]
         counted = machine.run("nft", "list", "chain", "inet", "lucid_node", "node").splitlines()[-3]
         assert int(counted.split()[2]) >= 2  # TCP retransmits after a second
         machine.run("nft", "delete", "table", "inet", "lucid_node")
-        assert "systemctl restart lucid-firewall" in _finding(machine, confined)
+        assert "systemctl restart lucid-firewall" in _firewall_finding(machine, confined)
         machine.run("systemctl", "restart", "lucid-firewall")
         assert tried(f"64001 udp {far}") == ["EPERM"]
         _load(machine, rules(64001, Reach.INTERNET))

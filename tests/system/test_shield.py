@@ -13,7 +13,7 @@ from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import open_display
 from pipeline.sources.redaction import LINGER_MS, RedactionRules
 from pipeline.video.boxes import STILL_MS
-from tests.system.test_screen import SCREEN, Film, _ready, decoded, filmed, near, pixel
+from tests.system.test_screen import SCREEN, CapturedStream, _ready, capture_during, decoded, near, pixel
 from tests.system.windows import window_manager
 
 __all__ = ["_ready"]  # this module needs the same tools
@@ -25,7 +25,7 @@ COMPOSITORS = (128, 128, 128)
 """The compositor's default background, used when there is no wallpaper."""
 
 
-def a_window(
+def create_window(
     connection: Any, name: str, colour: tuple[int, int, int], place: tuple[int, int, int, int], **more: Any
 ) -> Any:
     """Create and map a window with the given class and a background colour that the server paints."""
@@ -39,7 +39,7 @@ def a_window(
     return window
 
 
-def secrets(film: Film) -> int:
+def count_secret_pixels(film: CapturedStream) -> int:
     """Count the pixels in all frames that are close to the secret colour."""
     much, little = (bytes(is_one(value) for value in range(256)) for is_one in (lambda v: v > 150, lambda v: v < 90))
     found = 0
@@ -51,11 +51,11 @@ def secrets(film: Film) -> int:
     return found
 
 
-def moves(display: str, step: Callable[[], None]) -> None:
+def move_secret_window(display: str, step: Callable[[], None]) -> None:
     """Create, move, resize, restack and destroy a secret window, faster than frames are captured."""
     with closing(open_display(display)) as connection:
         for round_ in range(2):
-            window = a_window(connection, "secret", SECRET, (40, 30, 120, 90))
+            window = create_window(connection, "secret", SECRET, (40, 30, 120, 90))
             step()
             for at in range(0, 400, 5):
                 window.configure(x=40 + at, y=30 + at // 3)
@@ -69,7 +69,7 @@ def moves(display: str, step: Callable[[], None]) -> None:
             connection.sync()
             step()
             window.configure(stack_mode=X.Above)
-            menu = a_window(connection, "secret", SECRET, (300 + round_, 10, 50, 200), override_redirect=True)
+            menu = create_window(connection, "secret", SECRET, (300 + round_, 10, 50, 200), override_redirect=True)
             step()
             window.unmap()
             connection.sync()
@@ -82,42 +82,42 @@ def moves(display: str, step: Callable[[], None]) -> None:
             step()
 
 
-async def film_of(hidden: RedactionRules, *, managed: bool) -> Film:
+async def capture_redacted(hidden: RedactionRules, *, managed: bool) -> CapturedStream:
     async with virtual_display(*SCREEN) as display:
         with closing(await trio.to_thread.run_sync(open_display, display)) as connection:
             root = connection.screen().root
             root.change_attributes(background_pixel=int.from_bytes(bytes(BACKGROUND), "big"))
             root.clear_area()
-            a_window(connection, "open", OPEN, (200, 100, 200, 160))
+            create_window(connection, "open", OPEN, (200, 100, 200, 160))
 
-            async def act(film: Film) -> None:
+            async def act(film: CapturedStream) -> None:
                 def step() -> None:
                     for _ in range(2):
                         film.steering.keyframe()  # force a frame now, even if nothing has changed
                         trio.from_thread.run(film.pictures, 1)
 
-                await trio.to_thread.run_sync(moves, display, step)
+                await trio.to_thread.run_sync(move_secret_window, display, step)
                 over = film.now() + LINGER_MS + STILL_MS
                 await film.until(lambda: film.fragments[-1].last > over)
 
             if not managed:
-                return await filmed(display, act, hidden=hidden.text())
+                return await capture_during(display, act, hidden=hidden.text())
             async with window_manager(display), child(["xcompmgr", "-d", display]):
-                return await filmed(display, act, hidden=hidden.text())
+                return await capture_during(display, act, hidden=hidden.text())
 
 
 @pytest.mark.parametrize("managed", [True, False])
 async def test_redacted_window_never_appears_while_moved_or_resized(managed: bool) -> None:
-    film = await film_of(RedactionRules(windows=("secret",)), managed=managed)
-    assert secrets(film) == 0
+    film = await capture_redacted(RedactionRules(windows=("secret",)), managed=managed)
+    assert count_secret_pixels(film) == 0
     width, _, pictures = decoded(film.epochs()[-1])
     assert near(pixel(pictures[-1], width, 300, 180), OPEN)
     assert near(pixel(pictures[-1], width, 100, 330), COMPOSITORS if managed else BACKGROUND)
 
 
 async def test_application_allowlist_redacts_everything_else() -> None:
-    film = await film_of(RedactionRules(applications=("open",), zones=((200, 100, 50, 50),)), managed=True)
-    assert secrets(film) == 0
+    film = await capture_redacted(RedactionRules(applications=("open",), zones=((200, 100, 50, 50),)), managed=True)
+    assert count_secret_pixels(film) == 0
     width, _, pictures = decoded(film.epochs()[-1])
     assert near(pixel(pictures[-1], width, 350, 200), OPEN)
     for x, y in ((100, 330), (230, 130)):
@@ -126,4 +126,4 @@ async def test_application_allowlist_redacts_everything_else() -> None:
 
 
 async def test_secret_colour_is_detected_without_redaction() -> None:
-    assert secrets(await film_of(RedactionRules(), managed=False)) > 10_000
+    assert count_secret_pixels(await capture_redacted(RedactionRules(), managed=False)) > 10_000

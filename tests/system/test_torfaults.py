@@ -31,7 +31,7 @@ pytestmark = pytest.mark.system
 STRACE: Final = ("strace", "-D", "-f", "-qq", "-e", "signal=none", "--seccomp-bpf")
 CALLS: Final = "connect,sendto,sendmsg,sendmmsg,bind"
 FAMILY: Final = re.compile(r"^(\d+) +(\w+)\(.*?\{sa_family=(AF_\w+)(?:, sin6?_port=htons\(\d+\))?(?:.*?\"([^\"]*)\")?")
-LOOKS: Final = {("bind", "AF_INET6", "::1")}
+IPV6_PROBE: Final = {("bind", "AF_INET6", "::1")}
 """urllib3, a dependency of py-libp2p, probes for IPv6 support on import."""
 
 
@@ -56,10 +56,10 @@ def tracing(tmp_path: Path) -> None:
     refused = subprocess.run(command, capture_output=True, check=False, text=True)
     if refused.returncode:
         pytest.skip(f"this machine lets us trace no process: {refused.stderr.strip()}")
-    assert [where for _, _, *where in addressed(tmp_path / "t")] == [["AF_INET", "192.0.2.1"]]
+    assert [where for _, _, *where in addressed_calls(tmp_path / "t")] == [["AF_INET", "192.0.2.1"]]
 
 
-def addressed(trace: Path) -> list[tuple[str, ...]]:
+def addressed_calls(trace: Path) -> list[tuple[str, ...]]:
     """Return the PID, call, family and address of each traced call that has an address."""
     return [found.groups("") for line in trace.read_text().splitlines() if (found := FAMILY.match(line))]
 
@@ -88,15 +88,15 @@ async def test_replication_uses_only_tor_even_without_network_interface(homes: H
         sealed = (await homes.until(3, lambda facts: facts["tor"]["state"] == "up"))[-1]
         assert sealed["replicas_held"] > 0
         assert sealed["tor"]["onions"] == 1
-        await answers(private_tor, sealed["addresses"][0])
-    calls = addressed(trace)
+        await check_onion_responds(private_tor, sealed["addresses"][0])
+    calls = addressed_calls(trace)
     assert {(call, family) for _, call, family, _ in calls} >= {("connect", "AF_UNIX"), ("bind", "AF_UNIX")}
     assert str(private_tor.socks[0]) in [place for *_, place in calls], "it dialled nobody through tor"
-    past = [call for call in calls if call[2] != "AF_UNIX" and call[1:] not in LOOKS]
+    past = [call for call in calls if call[2] != "AF_UNIX" and call[1:] not in IPV6_PROBE]
     assert past == []
 
 
-async def answers(net: PrivateTor, address: str) -> None:
+async def check_onion_responds(net: PrivateTor, address: str) -> None:
     """Dial a node's onion address through an unrelated tor, and assert that it starts the libp2p handshake."""
     onion, port = address.removeprefix("/onion3/").split(":")
     async with open_tor(SystemTor(net.controls[2], net.socks[2], private=True)) as tor:
@@ -125,17 +125,17 @@ async def test_killed_or_frozen_tor_is_restarted_and_reported(homes: Homes) -> N
             os.kill(before[number], fault)
         async with trio.open_nursery() as nursery:
             for number, (_, reason) in FAULTS.items():
-                nursery.start_soon(mended, homes, number, reason)
+                nursery.start_soon(wait_for_recovery, homes, number, reason)
         assert not set(before.values()) & {await homes.tor_pid(number) for number in FAULTS}
         await homes.met(list(FAULTS))  # they must reconnect, because all connections ended with the old tor processes
 
 
-async def mended(homes: Homes, number: int, reason: str) -> None:
+async def wait_for_recovery(homes: Homes, number: int, reason: str) -> None:
     """Wait until the onion service is served again, and assert that the outage was reported with its reason."""
     lost = await homes.until(number, lambda facts: facts["tor"]["state"] != "up")
-    said = [lost[-1]["tor"], *(facts["tor"] for facts in await homes.until(number, is_served))]
-    assert any(reason in tor["reason"] for tor in said), said
-    assert all(tor["reason"] for tor in said if tor["state"] not in {"up", "publishing"}), said
+    states = [lost[-1]["tor"], *(facts["tor"] for facts in await homes.until(number, is_served))]
+    assert any(reason in tor["reason"] for tor in states), states
+    assert all(tor["reason"] for tor in states if tor["state"] not in {"up", "publishing"}), states
 
 
 async def test_node_detects_network_change_and_reconnects(homes: Homes) -> None:

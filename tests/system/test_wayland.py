@@ -13,7 +13,7 @@ import trio
 from pipeline.child import child
 from pipeline.sources.capture import CaptureView, resolve, screen_size
 from pipeline.sources.display import NoDisplayError
-from tests.system.test_screen import Film, decoded, filmed, near, pixel
+from tests.system.test_screen import CapturedStream, capture_during, decoded, near, pixel
 from tests.system.waiting import awaited
 
 pytestmark = pytest.mark.system
@@ -78,7 +78,7 @@ async def test_wayland_session_is_recorded_via_its_x_display_name(
             with pytest.raises(NoDisplayError, match="the monitor HDMI-A-1 is disconnected"):
                 await screen_size(name, CaptureView(monitor="1", identity="HDMI-A-1"))
 
-            async def act(film: Film) -> None:
+            async def act(film: CapturedStream) -> None:
                 await film.pictures(2)
                 (folder / "go").touch()
                 await awaited("red screen", (folder / "red").exists)
@@ -95,7 +95,7 @@ async def test_wayland_session_is_recorded_via_its_x_display_name(
                     await film.until(lambda number=number: len(film.epochs()) == number)  # type: ignore[misc]
                     await film.pictures(3)
 
-            film = await filmed(display, act)
+            film = await capture_during(display, act)
     finally:
         shutil.rmtree(folder)
     assert film.gaps == []

@@ -43,26 +43,30 @@ async def test_keyboard_mouse_and_clipboard_work_on_wayland(folder: Path, monkey
     async with test_wayland.session(folder) as display, trio.open_nursery() as nursery:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
-        hands = await trio.to_thread.run_sync(open_input_injector, display)
+        injector = await trio.to_thread.run_sync(open_input_injector, display)
         clipboard = await trio.to_thread.run_sync(open_clipboard, display)
 
-        async def does(*what: object, says: bytes) -> None:
+        async def check_input(*what: object, expected: bytes) -> None:
             before = received.read_bytes()
-            await trio.to_thread.run_sync(hands.inject, what, {"keyboard", "mouse"}.__contains__)
-            await awaited(f"{says!r}", lambda: len(received.read_bytes()) >= len(before + says))
-            assert received.read_bytes() == before + says
+            await trio.to_thread.run_sync(injector.inject, what, {"keyboard", "mouse"}.__contains__)
+            await awaited(f"{expected!r}", lambda: len(received.read_bytes()) >= len(before + expected))
+            assert received.read_bytes() == before + expected
 
-        await does(["t", "Grüße für 5 €\n"], says="Grüße für 5 €\n".encode())
+        await check_input(["t", "Grüße für 5 €\n"], expected="Grüße für 5 €\n".encode())
         for text in (*TEXTS.values(), RARE):
-            await does(["t", text], says=text.encode())
-        await does(["k", "B", "c"], ["k", "и", "c"], ["k", "Tab", "s"], says=b"\x02\x02\x1b[Z")
-        await does(["k", "_", "a"], says=b"\x1b_")
-        await does(["k", "b", "c"], ["k", "ArrowLeft", ""], says=b"\x02\x1b[D")
-        await does(["m", 300, 300], ["m", 5, 5], ["b", 1, True, ""], ["b", 1, False, ""], says=b"\x1b[M !!\x1b[M#!!")
-        await does(["b", 4, True, "a"], ["b", 4, False, "a"], says=b"\x1b[Mh!!" * 3)  # foot scrolls three lines
+            await check_input(["t", text], expected=text.encode())
+        await check_input(["k", "B", "c"], ["k", "и", "c"], ["k", "Tab", "s"], expected=b"\x02\x02\x1b[Z")
+        await check_input(["k", "_", "a"], expected=b"\x1b_")
+        await check_input(["k", "b", "c"], ["k", "ArrowLeft", ""], expected=b"\x02\x1b[D")
+        await check_input(
+            ["m", 300, 300], ["m", 5, 5], ["b", 1, True, ""], ["b", 1, False, ""], expected=b"\x1b[M !!\x1b[M#!!"
+        )
+        await check_input(
+            ["b", 4, True, "a"], ["b", 4, False, "a"], expected=b"\x1b[Mh!!" * 3
+        )  # foot scrolls three lines
         nursery.start_soon(clipboard.watch, lambda: True, copied.append, copied.append)
         await clipboard.put("mitgebracht: ✓")
-        await does(["k", "v", "cs"], says="mitgebracht: ✓".encode())
+        await check_input(["k", "v", "cs"], expected="mitgebracht: ✓".encode())
         await trio.run_process(["wl-copy", "von hier: ✓"])
         await awaited("text that was copied", lambda: copied)
         await trio.run_process(["wl-copy", "-t", PICTURE], stdin=picture)
@@ -72,7 +76,7 @@ async def test_keyboard_mouse_and_clipboard_work_on_wayland(folder: Path, monkey
         await clipboard.offer({PICTURE: picture[::-1]})
         assert (await trio.run_process(["wl-paste", "-t", PICTURE], capture_stdout=True)).stdout == picture[::-1]
         nursery.cancel_scope.cancel()
-    hands.close()
+    injector.close()
     clipboard.close()
 
 
@@ -86,14 +90,14 @@ async def test_suspended_wayland_or_x_program_receives_every_character(
     async with test_wayland.session(folder) as display:
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
-        hands = await trio.to_thread.run_sync(open_input_injector, display)
-        await awaited("first key", lambda: hands.inject([["t", "."]], lambda _right: True) or received.read_bytes())
+        injector = await trio.to_thread.run_sync(open_input_injector, display)
+        await awaited("first key", lambda: injector.inject([["t", "."]], lambda _right: True) or received.read_bytes())
         with stopped(int((folder / "process").read_text())):
-            await trio.to_thread.run_sync(hands.inject, [["t", RARE + "\n"]], lambda _right: True)
+            await trio.to_thread.run_sync(injector.inject, [["t", RARE + "\n"]], lambda _right: True)
             await trio.sleep(1.5)  # long enough for a spare keycode to be reused too early
         await awaited("text", lambda: received.read_bytes().endswith(b"\n"))
         assert received.read_text().lstrip(".") == RARE + "\n"
-        hands.close()
+        injector.close()
 
 
 async def test_xwayland_is_detected_by_extension_not_monitor_name(

@@ -23,11 +23,11 @@ async def window_manager(display: str) -> AsyncIterator[None]:
     """
     reading, writing = os.pipe()
     command = ["env", f"DISPLAY={display}", "openbox", "--startup", "echo up"]
-    async with trio.lowlevel.FdStream(reading) as told, child(command, stdout=writing):
+    async with trio.lowlevel.FdStream(reading) as pipe, child(command, stdout=writing):
         os.close(writing)
-        said = b""
+        output = b""
         with within(lambda: f"openbox is not up on {display}"):
-            while not said.endswith(b"up\n") and (more := await told.receive_some(4096)):
-                said += more
-        assert said.endswith(b"up\n"), f"openbox exited during start-up: {said!r}"
+            while not output.endswith(b"up\n") and (more := await pipe.receive_some(4096)):
+                output += more
+        assert output.endswith(b"up\n"), f"openbox exited during start-up: {output!r}"
         yield
