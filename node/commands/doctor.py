@@ -5,10 +5,11 @@ from dataclasses import asdict
 from functools import partial
 
 from node.alerts.findings import Check
+from node.backup.last_run import load_backup_status
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_time
-from node.exits import DONE, NO
+from node.exits import DONE, NO, CommandError
 from node.health import check_system
 from node.health.doctor import machine_checks, run_checks
 from node.sessions.key_restore_test import load_key_test
@@ -20,7 +21,11 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
     for name, findings in found:
         for finding in findings:
             console.say(f"  {'FAIL' if finding.stops else 'warn'}  {name}: {finding.mend}")
-        if not findings:
+        if findings:
+            continue
+        if name == "backup" and _has_no_backup(home):
+            console.say("  none  backup: none is configured; see `lucid-node backup --help`")
+        else:
             console.say(f"  ok    {name}")
     tried = load_key_test(home.drill)
     if tried is not None:
@@ -39,6 +44,14 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
     }
     console.result(facts)
     return NO if stopped else DONE
+
+
+def _has_no_backup(home: Home) -> bool:
+    """Return whether no backup is scheduled and none was ever made."""
+    try:
+        return not home.config().backup_to and not load_backup_status(home.backups).tried
+    except CommandError:
+        return False  # reported by the check of the settings
 
 
 def _checks(screen: str | None) -> dict[str, Check]:

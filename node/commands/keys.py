@@ -1,4 +1,4 @@
-"""The `keys` commands: export, import, check and rotate keys, use the TPM, and generate onion client keys."""
+"""The `keys` commands: export, import, check and rotate keys, protect the vault, and generate onion client keys."""
 
 import argparse
 import base64
@@ -26,7 +26,7 @@ from node.store.reading import has_store
 from node.tor.onion import reader_key
 from node.wallet.eras import write
 from node.wallet.passphrases import new_passphrase, open_data, passphrase_of, unlock, vault_bytes
-from node.wallet.rotation import rotate, update
+from node.wallet.rotation import change_passphrase, rotate, update
 from node.wallet.tpm import seal, unseal
 from node.wallet.vault import EraSecrets, Secrets, is_vault, open_vault, seal_vault
 
@@ -188,6 +188,33 @@ def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
+def change_vault_passphrase(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """Encrypt the vault with a new passphrase. Exit with 1 if the TPM still holds the old one."""
+    home.check()
+    if args.new_passphrase_file is None and not sys.stdin.isatty():
+        raise UsageError("there is no terminal to ask for the new passphrase: name a file with --new-passphrase-file")
+    phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault))
+    new_phrase = new_passphrase(args.new_passphrase_file, "the key vault from now on", for_others=True)
+    change_passphrase(home.vault, phrase, new_phrase)
+    console.say(f"The keys in {home.path} are now encrypted with the new passphrase.")
+    console.say("Update any passphrase file. If the node runs as a service, repeat its `service install` command.")
+    if phrase is not None:
+        console.say("Existing backups and key exports still open with the old passphrase.")
+    is_complete = not home.tpm.exists() or _reseal(home, new_phrase, console)
+    console.result({"complete": is_complete})
+    return DONE if is_complete else NO
+
+
+def _reseal(home: Home, phrase: bytes, console: Console) -> bool:
+    """Replace the passphrase that the TPM holds, and return whether that worked."""
+    try:
+        seal(home.tpm, phrase)
+    except UnavailableError as error:
+        console.warn(f"the TPM still holds the old passphrase ({error}): run `lucid-node keys seal-tpm`")
+        return False
+    return True
+
+
 def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Let this machine's TPM unlock the vault, or with --remove stop using the TPM."""
     home.check()
@@ -199,8 +226,7 @@ def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault))
     if phrase is None:
         raise UsageError(
-            "this vault has no passphrase, so anyone can open it: run `lucid-node keys export --out FILE`, "
-            "then `lucid-node keys import FILE --home NEW_HOME` with a passphrase"
+            "this vault has no passphrase, so anyone can open it: set one with `lucid-node keys change-passphrase`"
         )
     seal(home.tpm, phrase)
     if unseal(home.tpm) != phrase:
@@ -282,6 +308,7 @@ def define_keys(parser: CommandParser) -> None:
         "check", "test whether an export alone can decrypt your recordings", _define_check, aliases=["drill"]
     )
     parser.add_command("rotate", "use a new master key for future recordings", _define_rotate)
+    parser.add_command("change-passphrase", "set or change the vault's passphrase", _define_change_passphrase)
     parser.add_command("seal-tpm", "let this machine's TPM unlock the vault", _define_seal_tpm)
     parser.add_command(
         "client-auth", "generate an onion client authorisation key", _define_client_auth, aliases=["reader"]
@@ -345,6 +372,19 @@ def _define_rotate(parser: CommandParser) -> None:
         "--account", action="store_true", help="replace the key of the chain account instead of the master key"
     )
     parser.add_argument("--force", action="store_true", help="rotate although the session index needs a missing key")
+
+
+def _define_change_passphrase(parser: CommandParser) -> None:
+    parser.describe(
+        change_vault_passphrase,
+        "The keys stay the same, and existing backups and key exports still open with the old passphrase. "
+        "If the old one has leaked, also run `lucid-node keys rotate`. "
+        "Exits with 1 if the vault was changed but the TPM still holds the old passphrase.",
+        examples=["lucid-node keys change-passphrase"],
+    )
+    parser.add_argument(
+        "--new-passphrase-file", metavar="FILE", help="read the new passphrase from this file (default: prompt)"
+    )
 
 
 def _define_seal_tpm(parser: CommandParser) -> None:

@@ -139,9 +139,16 @@ class CommandParser(argparse.ArgumentParser):
             yield from command.walk()
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        """Define this command's arguments, then parse. argparse calls this only for the command that was typed."""
+        """Define this command's arguments, then parse them and reject unknown ones.
+
+        argparse calls this only for the command that was typed.
+        """
         self._load()
-        return super().parse_known_args(args, namespace)
+        parsed, unknown = super().parse_known_args(args, namespace)
+        if unknown:  # argparse would leave this to the top-level parser, which does not know this command's options
+            suggestion = _suggest(unknown[0].partition("=")[0], [*self._option_string_actions])
+            self.error(f"unrecognized arguments: {' '.join(unknown)}{suggestion if unknown[0].startswith('-') else ''}")
+        return parsed, unknown
 
     def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
         """Normalise an argument according to its metavar (FILE, SESSION, …) before its `type` converts it."""
@@ -153,6 +160,16 @@ class CommandParser(argparse.ArgumentParser):
         except argparse.ArgumentTypeError as error:
             raise argparse.ArgumentError(action, str(error)) from error
         return super()._get_value(action, text)
+
+    def _check_value(self, action: argparse.Action, value: Any) -> None:
+        """Reject a value that is not among the choices, and suggest the closest one."""
+        if action.choices is None or value in action.choices:
+            return
+        choices = [str(choice) for choice in action.choices]
+        suggestion = _suggest(str(value), choices)
+        if action is self._command_action:
+            raise argparse.ArgumentError(None, f"unknown command {value!r}{suggestion}")
+        raise argparse.ArgumentError(action, f"{value!r} is not one of {', '.join(choices)}{suggestion}")
 
     def error(self, message: str) -> NoReturn:
         """Raise UsageError with a pointer to this command's help."""
@@ -213,6 +230,14 @@ class CommandParser(argparse.ArgumentParser):
         blocks.append("\n  ".join(["examples:", *self.examples()]))
         blocks.append("\n  ".join(["exit codes:", *(f"{code}  {text}" for code, text in MEANINGS.items())]))
         return "\n\n".join(blocks) + "\n"
+
+
+def _suggest(typed: str, known: Sequence[str]) -> str:
+    """Return a question that names the known word closest to a mistyped one, or "" if none is close."""
+    from difflib import get_close_matches  # only needed after a mistake
+
+    closest = get_close_matches(typed.lower(), known, n=1)
+    return f": did you mean `{closest[0]}`?" if closest else ""
 
 
 def _term(action: argparse.Action) -> str:

@@ -19,6 +19,7 @@ from node.sessions.read_home import open_for_reading, resolve_session
 from node.sessions.verification import VerificationResult, verify_session_or_bundle
 from node.sharing.policy import describe_policy
 from node.sharing.view_receipts import count_guest_views
+from pipeline.proofs.archive import VERSION_NAME
 from pipeline.proofs.policy import is_policy_part
 
 if TYPE_CHECKING:
@@ -55,7 +56,12 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
             require=args.require,
             progress=show,
         )
-    _print_verdict(found, console, names_signer=args.signer is not None)
+        is_unrecognised = isinstance(of, memoryview) and bytes(of[: len(VERSION_NAME)]) != VERSION_NAME.encode()
+    if is_unrecognised and not found.verdict.valid:
+        console.say(f"NOT VALID: {args.what} is not a proof bundle, or it was compressed, repacked or damaged.")
+        console.say("  A bundle is the tar file that `lucid-node export SESSION --out FILE` writes.")
+    else:
+        _print_verdict(found, console, names_signer=args.signer is not None)
     if found.verdict.valid and not found.is_met:
         console.say(_unmet(found))
     policy = found.verdict.policy
@@ -122,8 +128,12 @@ def _print_verdict(found: VerificationResult, console: Console, *, names_signer:
         for fault in verdict.faults[:50]:
             console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
         return
-    who = "and signed by the key that you trust" if found.is_trusted else "but the signer is unknown to you"
-    console.say(f"Intact, {who}.")
+    if found.is_trusted:
+        console.say("Intact, and signed by the key that you trust.")
+    elif names_signer:
+        console.say("Intact, but NOT signed by the key that you gave with --signer.")
+    else:
+        console.say("Intact. The signer was not checked: name the key that you expect with --signer KEY.")
     if opening and manifest:
         console.say(f"  session  {opening.session.hex()}")
         console.say(f"  signer   {opening.identity.hex()}")
@@ -159,8 +169,6 @@ def _print_verdict(found: VerificationResult, console: Console, *, names_signer:
         console.say(f"  proven: {shown}")
     for missing in found.not_proven:
         console.say(f"  not proven: {missing}")
-    if not names_signer:
-        console.say("  compare the signer's key with --signer KEY")
 
 
 def _print_anchors(found: AnchorLevel, console: Console) -> None:

@@ -68,10 +68,7 @@ def vault(home: Home) -> Iterator[Finding]:
         if is_missing_keys(home):
             yield Finding("vault.outdated", KEYS_MISSING)
         if not closed:
-            remedy = (
-                "run `lucid-node keys export --out FILE` with a passphrase, "
-                "then `lucid-node keys import FILE --home NEW_HOME`"
-            )
+            remedy = "set a passphrase with `lucid-node keys change-passphrase`"
             yield Finding(
                 "vault.plaintext", f"the keys are stored unencrypted, which is meant for tests only: {remedy}"
             )

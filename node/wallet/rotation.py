@@ -1,4 +1,4 @@
-"""Rotation of the master key or the account key. A valid vault file exists at every moment.
+"""Rotation of the master key, the account key or the passphrase. A valid vault file exists at every moment.
 
     lock the directory → decrypt → add a generation → encrypt → verify → replace the file (pipeline/durable)
 
@@ -28,12 +28,17 @@ def rotate(file: Path, phrase: bytes | None, *, account: bool = False) -> Secret
     With `account`, the account key is rotated instead. This takes three times as long as unlocking the vault. Raises
     UnavailableError for a wrong passphrase or a failed write, and UsageError for a damaged or full vault.
     """
-    return _rewrite(file, phrase, _with_new_account if account else _with_new_master)
+    return _rewrite(file, phrase, phrase, _with_new_account if account else _with_new_master)
 
 
 def update(file: Path, phrase: bytes | None, exported: Secrets) -> Secrets:
     """Add the keys of an export of the same node to its vault. No key is removed. Raises the errors of `rotate`."""
-    return _rewrite(file, phrase, lambda held: _merge(held, exported))
+    return _rewrite(file, phrase, phrase, lambda held: _merge(held, exported))
+
+
+def change_passphrase(file: Path, phrase: bytes | None, new_phrase: bytes) -> Secrets:
+    """Encrypt the vault with a new passphrase. The keys stay the same. Raises the errors of `rotate`."""
+    return _rewrite(file, phrase, new_phrase, lambda held: held)
 
 
 def _with_new_account(old: Secrets) -> Secrets:
@@ -62,13 +67,15 @@ def _merge(held: Secrets, exported: Secrets) -> Secrets:
     return replace(held, account_key=account, former=former, masters=max(held.masters, exported.masters, key=len))
 
 
-def _rewrite(file: Path, phrase: bytes | None, change: Callable[[Secrets], Secrets]) -> Secrets:
+def _rewrite(
+    file: Path, phrase: bytes | None, new_phrase: bytes | None, change: Callable[[Secrets], Secrets]
+) -> Secrets:
     folder = os.open(file.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(folder, fcntl.LOCK_EX)  # a concurrent rotation could lose a key, and everything sealed with it
         new = change(open_vault(file.read_bytes(), phrase))
-        data = seal_vault(new, phrase)
-        assert open_vault(data, phrase) == new
+        data = seal_vault(new, new_phrase)
+        assert open_vault(data, new_phrase) == new
         durable.replace(file, data)
     except OSError as error:
         raise UnavailableError(f"{file} cannot be rewritten ({error.strerror}): it is unchanged") from error

@@ -195,3 +195,36 @@ def test_missing_index_key_is_reported_and_blocks_rotation(machine: Machine) -> 
     code, _, stderr = machine.run("keys", "rotate")
     assert (code, "import --update" in stderr, len(machine.secrets.masters)) == (3, True, 1)
     assert machine.run("keys", "rotate", "--force").facts["generations"] == 2
+
+
+def test_changing_the_passphrase_keeps_the_keys(recorded, typed, home, passphrase, tmp_path):
+    new = tmp_path / "new"
+    new.write_text("a different horse entirely\n")
+    keys = open_vault((home / "vault").read_bytes(), None)
+
+    assert typed("keys", "change-passphrase", "--new-passphrase-file", passphrase)[:2] == (0, {"complete": True})
+    assert typed("keys", "show")[0] == 2
+    assert typed("keys", "change-passphrase", "--passphrase-file", passphrase, "--new-passphrase-file", new)[0] == 0
+
+    assert open_vault((home / "vault").read_bytes(), b"a different horse entirely") == keys
+    assert typed("keys", "show", "--passphrase-file", passphrase)[0] == 3
+    assert typed("extract", recorded, "--out", tmp_path / "played", "--passphrase-file", new)[0] == 0
+    assert (tmp_path / "played").read_bytes() == (tmp_path / "input").read_bytes()
+
+
+def test_refused_passphrase_change_leaves_the_vault_unchanged(typed, home, passphrase, tmp_path):
+    assert typed("keys", "change-passphrase", "--new-passphrase-file", passphrase)[0] == 0
+    before = (home / "vault").read_bytes()
+    wrong = tmp_path / "wrong"
+    wrong.write_text("not the passphrase of this vault\n")
+    short = tmp_path / "short"
+    short.write_text("abc\n")
+    for options, code, message in [
+        (("--passphrase-file", wrong, "--new-passphrase-file", wrong), 3, "passphrase"),
+        (("--passphrase-file", passphrase, "--new-passphrase-file", short), 2, "too short"),
+        (("--passphrase-file", passphrase), 2, "--new-passphrase-file"),
+    ]:
+        result, facts, _ = typed("keys", "change-passphrase", *options)
+        assert result == code
+        assert message in facts["error"]
+        assert (home / "vault").read_bytes() == before
