@@ -1,11 +1,12 @@
-// A stock js-libp2p node, driven by lines of JSON: a request a line on stdin, an answer or an event a line on stdout.
+// A stock js-libp2p node controlled through JSON lines: requests on stdin, responses and events on stdout.
 //
 //   argv: the seed of its key in hex, the network's id in hex, the gossip topics to join
 //   in:   {"id": 1, "do": "ping", "peer": "3b6a…"}
 //   out:  {"id": 1, "value": 3}   {"id": 1, "error": "…"}   {"event": "message", …}
 //
-// Bytes travel as hex, peers as their Ed25519 keys. It ends when stdin does. Everything is js-libp2p's own but `signed`: a DHT stores nothing of a
-// namespace that it has no rules for, so the rules of ours are written here a second time, from the text of values.py.
+// Bytes are encoded as hex, and peers as their Ed25519 keys. The node exits when stdin is closed. Everything is stock
+// js-libp2p except the `signed` namespace: a DHT stores no values for a namespace without rules, so Lucid's rules are
+// reimplemented here from the description in values.py.
 import { verify as verifySignature, createPublicKey } from 'node:crypto'
 import { createInterface } from 'node:readline'
 
@@ -44,8 +45,9 @@ const validate = async (name, data) => {
 }
 const select = (_name, all) => all.reduce((best, one, at) => open(one).sequence > open(all[best]).sequence ? at : best, 0)
 
-// A message is called by its author's peer id and its number, as the specification of pubsub has it. This gossipsub takes the author's key
-// instead, asks us for what it has under that name, never sees what it asked for arrive, and in the end hears our peers no more.
+// The pubsub specification builds a message ID from the author's peer ID and the sequence number. By default this
+// gossipsub uses the author's key instead. It would then request messages that it already has, never see them arrive
+// under that ID, and eventually ignore Lucid's peers.
 const numbered = ({ from, sequenceNumber }) => {
   const number = Buffer.alloc(8)
   number.writeBigUInt64BE(sequenceNumber)
@@ -65,7 +67,7 @@ const node = await createLibp2p({
     dht: kadDHT({
       protocol: '/lucid/kad/1.0.0',
       clientMode: false,
-      peerInfoMapper: passthroughMapper, // else it drops addresses of loopback
+      peerInfoMapper: passthroughMapper, // otherwise loopback addresses are dropped
       validators: { signed: validate },
       selectors: { signed: select }
     })
@@ -88,7 +90,7 @@ const actions = {
   publish: async ({ topic, data }) => (await node.services.pubsub.publish(topic, bytes(data))).recipients.map(key),
   subscribers: async ({ topic }) => node.services.pubsub.getSubscribers(topic).map(key),
   contacts: async () => node.services.dht.routingTable.size,
-  // Who was told to keep the value and showed the same one, which is how a server says that it does.
+  // The peers that echoed the value, which is how a server confirms that it stored it.
   put: async ({ name, value }) => {
     const kept = []
     const errors = []

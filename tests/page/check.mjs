@@ -1,4 +1,5 @@
-// The page's own script without a page. On each line comes a question as JSON, a function's name and its arguments in base64; an answer goes out on each.
+// Runs the page's script without a browser. Each input line is a JSON array of a function name and its base64
+// arguments, and produces one line of output.
 import { readFileSync } from "node:fs"
 import { createInterface } from "node:readline"
 

@@ -1,4 +1,4 @@
-// What tronweb says of balances: node balances.mjs URL TOKEN ACCOUNT… prints {ACCOUNT: base units} as JSON.
+// Query balances with tronweb: node balances.mjs URL TOKEN ACCOUNT… prints {ACCOUNT: base units} as JSON.
 import { TronWeb } from "tronweb"
 
 const [url, token, ...accounts] = process.argv.slice(2)

@@ -1,4 +1,5 @@
-// ethers against a node: node client.mjs URL SECRET TO DATA. Sends a call, waits for its receipt, and prints what it saw as JSON.
+// ethers against a node: node client.mjs URL SECRET TO DATA. Sends a transaction, waits for its receipt, and prints the
+// results as JSON.
 import { JsonRpcProvider, Wallet } from "ethers"
 
 const [url, secret, to, data] = process.argv.slice(2)

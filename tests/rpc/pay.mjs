@@ -1,4 +1,5 @@
-// tronweb pays USDT: node pay.mjs URL SECRET TOKEN TO ROUNDS. Each time it asks what that costs, signs and broadcasts; prints each round's ms.
+// Pay USDT with tronweb: node pay.mjs URL SECRET TOKEN TO ROUNDS. Each round estimates the fee, signs and broadcasts.
+// Prints the ms of each round.
 import { TronWeb } from "tronweb"
 
 const [url, secret, token, to, rounds] = process.argv.slice(2)

@@ -1,4 +1,5 @@
-// tronweb against a sandbox: node tron.mjs URL SECRET ARTEFACT. Does what payouts do with it, and prints what it saw as JSON.
+// tronweb against a sandbox: node tron.mjs URL SECRET ARTEFACT. Performs the operations of a payout, and prints the
+// results as JSON.
 import { readFileSync } from "node:fs"
 import { TronWeb } from "tronweb"
 

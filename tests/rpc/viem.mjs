@@ -1,4 +1,5 @@
-// viem against a node: node viem.mjs URL SECRET POOR TO DATA. Does what programs do with it, and prints what it saw as JSON.
+// viem against a node: node viem.mjs URL SECRET POOR TO DATA. Performs typical client operations, and prints the
+// results as JSON.
 import { createPublicClient, createWalletClient, defineChain, http, parseEther, webSocket } from "viem"
 import { privateKeyToAccount } from "viem/accounts"
 
@@ -25,7 +26,7 @@ const seen = new Promise((done) => {
   socket.watchEvent({ address: to, onLogs: (found) => (logs.push(...found.map((log) => log.transactionHash)), look()) })
   socket.watchPendingTransactions({ onTransactions: (found) => (pending.push(...found), look()) })
 })
-await new Promise((done) => setTimeout(done, 300)) // until all three are there
+await new Promise((done) => setTimeout(done, 300)) // wait for all three
 const before = await client.getBlock()
 const hash = await wallet.sendTransaction({ to, data })
 const waiting = await client.getTransaction({ hash })

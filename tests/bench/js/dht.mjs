@@ -1,4 +1,5 @@
-// A node of stock js-libp2p's kad-dht for benches, driven as tests/bench/netcrowd.py says. Its values need no signature: it checks less than ours.
+// A stock js-libp2p kad-dht node for benchmarks, controlled by tests/bench/netcrowd.py. Unlike Lucid, it verifies no
+// signatures on values.
 import { kadDHT, passthroughMapper } from '@libp2p/kad-dht'
 import { ping } from '@libp2p/ping'
 import { multiaddr } from '@multiformats/multiaddr'
@@ -12,7 +13,7 @@ const node = await started({
   dht: kadDHT({
     protocol: '/lucid/kad/1.0.0',
     clientMode: false,
-    peerInfoMapper: passthroughMapper, // else it drops addresses of loopback
+    peerInfoMapper: passthroughMapper, // otherwise loopback addresses are dropped
     validators: { t: async () => {} },
     selectors: { t: () => 0 }
   })
@@ -37,7 +38,7 @@ const actions = {
     }
     return { address: `/t/${name}`, kept }
   },
-  // It tells the best value when the look-up has ended, as ours does.
+  // Return the best value once the lookup has ended.
   get: async ({ address }) => {
     const began = performance.now()
     let found = null
@@ -52,7 +53,7 @@ const actions = {
   state: () => ({ contacts: dht.routingTable.size, ...figures(node) })
 }
 
-// A look-up that finds nothing is an answer too.
+// A lookup that finds nothing still gets a response.
 const tolerant = action => async request => {
   try {
     return await action(request)

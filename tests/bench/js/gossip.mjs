@@ -1,4 +1,5 @@
-// A node of stock js-libp2p's gossipsub for benches, driven as tests/bench/netcrowd.py says; the same degrees as the others'.
+// A stock js-libp2p gossipsub node for benchmarks, controlled by tests/bench/netcrowd.py. It uses the same mesh degrees
+// as the other implementations.
 import { randomFillSync } from 'node:crypto'
 
 import { gossipsub } from '@libp2p/gossipsub'

@@ -1,4 +1,4 @@
-// What every js-libp2p node of a bench is, whatever its services, and how it is driven: tests/bench/netcrowd.py says.
+// The setup and request loop shared by all js-libp2p benchmark nodes. tests/bench/netcrowd.py describes the protocol.
 import { createInterface } from 'node:readline'
 
 import { noise } from '@chainsafe/libp2p-noise'
@@ -14,7 +14,8 @@ export const started = services => createLibp2p({
   transports: [tcp()],
   connectionEncrypters: [noise()],
   streamMuxers: [yamux()],
-  // Else it accepts five connections a second from one address, and closes one whose ping a busy machine delays.
+  // By default js-libp2p accepts only five connections per second from one address, and closes a connection whose ping
+  // is delayed by a busy machine.
   connectionManager: { dialTimeout: 60_000, inboundConnectionThreshold: 1000, maxIncomingPendingConnections: 500 },
   connectionMonitor: { enabled: false },
   services: { identify: identify(), ...services }

@@ -1,4 +1,4 @@
-// asciinema's player of terminal recordings, in the one file that its manual has people put beside their page.
+// asciinema's player for terminal recordings, as the standalone bundle that its manual recommends.
 export async function open(screen, url) {
   const script = document.createElement("script")
   script.src = "/node_modules/asciinema-player/dist/bundle/asciinema-player.min.js"

@@ -1,4 +1,4 @@
-// Apache Guacamole's own player of session recordings. It can show what it was sent in blocks of 256 kB.
+// Apache Guacamole's player for session recordings. Data becomes playable in blocks of 256 kB.
 import Guacamole from "/node_modules/guacamole-common-js/dist/esm/guacamole-common.js"
 
 const BLOCK = 262_144
