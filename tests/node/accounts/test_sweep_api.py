@@ -31,20 +31,20 @@ async def test_sweep_moves_everything_except_the_reserve_for_closing_sessions() 
     boxes = {one.address: one for one in (*former, present)}
     collecting = SweepApi(hall, boxes, present, lambda: Millis(0))  # type: ignore[arg-type]
 
-    async def asked(**args: Any) -> Mapping[str, Any]:
+    async def sweep(**args: Any) -> Mapping[str, Any]:
         return await served(hall, [*boxes.values()], lambda: checked_call(control_of(collecting), "collect", args))
 
-    looked = await asked(look=True)
+    looked = await sweep(look=True)
     assert [one["lucid"] for one in looked["accounts"]] == [str(5 * LUCID), str(7 * LUCID)]
     assert looked["block"] is None
-    moved = await asked()
+    moved = await sweep()
     assert moved["accounts"] == looked["accounts"]
     assert [one["lucid"] for one in moved["left"]] == ["0", "0"]
     assert await hall.executor.lucid(hall.head, ME) == 12 * LUCID
     rich, poor = (int(one["wei"]) for one in moved["left"])
     assert RESERVE_WEI <= rich <= RESERVE_WEI + 21_000 * FEE_WEI
     assert poor < 200_000 * FEE_WEI, "what it was lent for the fee"
-    again = await asked()
+    again = await sweep()
     assert (again["block"], again["accounts"]) == (None, moved["left"])
 
 

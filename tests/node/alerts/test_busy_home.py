@@ -20,7 +20,7 @@ from node.sessions.records import HOLDS
 from node.sessions.summaries import Summary
 from node.store import Put
 from tests.consensus.worlds import named
-from tests.node.web.test_playback import kept, part, recorded
+from tests.node.web.test_playback import part, recorded, store_records
 from tests.pipeline.sessions import STARTED
 from tests.system.homes import typed_here
 
@@ -50,7 +50,7 @@ def add_closed(home: Home, starts: Iterable[int], length_ms: int) -> None:
 
 def test_session_left_running_behind_many_newer_ones_is_reported(home: Home) -> None:
     made = recorded(home, "forgotten", [part(0)], count=1)
-    trio.run(lambda: kept(home, made, close=False))
+    trio.run(lambda: store_records(home, made, close=False))
     _, figures = session_alerts(home, {}, STARTED)
     add_closed(home, range(STARTED + DAY_MS, STARTED + 41 * DAY_MS, DAY_MS), 20 * MINUTE_MS)
     now = Millis(STARTED + 42 * DAY_MS)
@@ -72,7 +72,7 @@ def test_habitual_short_sessions_raise_no_alert(home: Home) -> None:
 
 def test_sessions_on_legal_hold_are_looked_up_one_by_one(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     made = recorded(home, "held", [part(0)], count=1)
-    trio.run(kept, home, made)
+    trio.run(store_records, home, made)
     add_closed(home, range(STARTED + 1, STARTED + 50), 5)
     commit(home, [Put(HOLDS, (made.opening.session,), b""), Put(HOLDS, (named(0),), b"")])
     scanned = list[str]()

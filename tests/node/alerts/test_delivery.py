@@ -52,7 +52,7 @@ class Clock:
         return self.now
 
 
-def nowhere() -> Path:
+def unexpected_tor() -> Path:
     raise AssertionError("a webhook of this machine needs no tor")
 
 
@@ -65,7 +65,7 @@ def test_each_channel_receives_alerts_in_its_format(tmp_path: Path) -> None:
     over = Alert("BackupLate", "made", Severity.WARNING, AlertState.RESOLVED, LATE.since, Millis(1_790_000_060_000))
     with receiver() as there:
         config = Config(alerts_file=str(file), alerts_webhook=f"http://localhost:{there.port}/hook?to=me")
-        sending = AlertSender(home, ME, channels_of(config, nowhere), QUIET)
+        sending = AlertSender(home, ME, channels_of(config, unexpected_tor), QUIET)
         queue_alert(home, LATE)
         sending.flush()
         queue_alert(home, over)
@@ -103,7 +103,7 @@ def test_recovered_webhook_gets_backlog_at_once_and_file_has_no_repeats(
     with receiver() as there:
         there.answers = 503
         config = Config(alerts_file=str(file), alerts_webhook=f"http://127.0.0.1:{there.port}/")
-        sending = AlertSender(home, ME, channels_of(config, nowhere), QUIET, clock)
+        sending = AlertSender(home, ME, channels_of(config, unexpected_tor), QUIET, clock)
         pauses = []
         for number in range(15):
             queue_alert(home, Alert(f"Number{number}", "it is so"))
@@ -114,7 +114,7 @@ def test_recovered_webhook_gets_backlog_at_once_and_file_has_no_repeats(
         assert pauses[:4] == [15, 30, 60, 120]
         assert pauses[-1] == PAUSE_MOST_S
         there.answers = 200
-        again = AlertSender(home, ME, channels_of(config, nowhere), QUIET, clock)  # the node restarted
+        again = AlertSender(home, ME, channels_of(config, unexpected_tor), QUIET, clock)  # the node restarted
         again.flush()
         again.flush()
         assert there.names() == [f"Number{number}" for number in range(15)]
@@ -144,7 +144,7 @@ def test_without_channels_newest_alerts_are_kept_and_never_sent_late(
     assert [one.alert.alert for one in load_alerts(home)] == [f"Number{number}" for number in range(3, 8)]
     with receiver() as there:
         config = Config(alerts_webhook=f"http://127.0.0.1:{there.port}/")
-        AlertSender(home, ME, channels_of(config, nowhere), QUIET).flush()
+        AlertSender(home, ME, channels_of(config, unexpected_tor), QUIET).flush()
         assert there.posts == []
 
 

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.component
 BEGAN = 1_790_000_000_000
 
 
-def told(home: Home, *names: str) -> list[tuple[str, AlertState]]:
+def stored_alerts(home: Home, *names: str) -> list[tuple[str, AlertState]]:
     """Return the stored alerts with these names. Others are ignored, since the test machine may have real problems."""
     return [(one.alert.alert, one.alert.state) for one in load_alerts(home) if one.alert.alert in names]
 
@@ -33,25 +33,25 @@ def test_backup_overdue_for_an_hour_fires_once_and_resolves_once(home: Path, tmp
     ours, now = Home(home), BEGAN
     ours.write_settings({"backup_to": str(tmp_path / "place")})
 
-    def looks(minutes: int) -> list[tuple[str, AlertState]]:
+    def run_checks(minutes: int) -> list[tuple[str, AlertState]]:
         nonlocal now
         for _ in range(0, minutes, 30):
             now += 30 * MINUTE_MS
             check_once(ours, Millis(now))
-        return told(ours, "BackupLate", "NodeDown")
+        return stored_alerts(ours, "BackupLate", "NodeDown")
 
-    assert looks(60) == []
+    assert run_checks(60) == []
     assert "backup.late" in load_health_state(ours).found
-    assert looks(180) == [("BackupLate", AlertState.FIRING)]
+    assert run_checks(180) == [("BackupLate", AlertState.FIRING)]
     code, facts, _ = typed("alerts")
     firing, waits = (next(one for one in facts[name] if one["alert"] == "BackupLate") for name in ("firing", "told"))
     assert (code, waits["told"], "BackupLate" in typed("status")[1]["alerts"]) == (0, None, True)
     assert firing["says"].startswith("this node was never backed up")
     (tmp_path / "place").mkdir()
     assert typed("backup")[0] == 0
-    assert looks(60) == [("BackupLate", AlertState.FIRING), ("BackupLate", AlertState.RESOLVED)]
+    assert run_checks(60) == [("BackupLate", AlertState.FIRING), ("BackupLate", AlertState.RESOLVED)]
     now += 9 * HOUR_MS
-    (*_, (name, state)) = looks(30)
+    (*_, (name, state)) = run_checks(30)
     assert (name, state) == ("NodeDown", AlertState.RESOLVED)
 
 
@@ -71,12 +71,12 @@ def test_damaged_store_alerts_even_when_other_checks_cannot_run(recorded: str, h
     ours, now = Home(home), Millis(BEGAN)
     check_once(ours, now)
     check_once(ours, Millis(now + MINUTE_MS))
-    assert told(ours, "StoreDamaged") == []
+    assert stored_alerts(ours, "StoreDamaged") == []
     for file in (home / "store").glob("*.mdb"):
         file.write_bytes(b"nonsense" * 4096)
     found = check_once(ours, Millis(now + 2 * MINUTE_MS)).found
     assert "store.damaged" in found
-    assert told(ours, "StoreDamaged") == [("StoreDamaged", AlertState.FIRING)]
+    assert stored_alerts(ours, "StoreDamaged") == [("StoreDamaged", AlertState.FIRING)]
 
 
 def test_unstorable_alert_is_sent_at_once_and_not_on_every_check(recorded: str, home: Path) -> None:

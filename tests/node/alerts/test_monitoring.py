@@ -22,7 +22,7 @@ PROMTOOL = Path(sys.prefix) / "promtool"
 """Installed by `./lucid test`."""
 CHAIN = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -12}
 LAST = HealthState(Millis(1_790_000_000_000), figures={"backup_made": 1_790_000_000_000})
-TOLD = format_metrics({**FACTS, "chain": CHAIN, "failures": {}}, LAST)
+EXPOSITION = format_metrics({**FACTS, "chain": CHAIN, "failures": {}}, LAST)
 STEP = 5
 """Minutes between health checks."""
 
@@ -36,7 +36,7 @@ def promtool(*words: str | Path, typed: str = "") -> str:
 
 
 def test_metrics_pass_promtool() -> None:
-    families = re.split(r"(?=^# HELP )", TOLD, flags=re.MULTILINE)
+    families = re.split(r"(?=^# HELP )", EXPOSITION, flags=re.MULTILINE)
     promtool("check", "metrics", typed="".join(one for one in families if not any(name in one for name in FORMER)))
 
 
@@ -45,7 +45,7 @@ def test_rules_file_matches_the_nodes_own_rules() -> None:
     assert f"{len(RULES) + 1} rules found" in promtool("check", "rules", ROOT / "monitoring/alerts.yml")
 
 
-def own(rule: AlertRule, ends: int) -> tuple[int, int]:
+def own_alert_checks(rule: AlertRule, ends: int) -> tuple[int, int]:
     """Return the checks at which the node's own alert fires and resolves, for a finding in checks 1 to `ends` - 1."""
     held, told = dict[str, HeldAlert](), dict[AlertState, int]()
     for look in range(ends + 6):
@@ -65,7 +65,7 @@ def test_each_rule_fires_and_resolves_at_the_same_check_as_the_node(tmp_path: Pa
 
     for rule in [one for one in RULES if not one.is_event]:
         ends = rule.holds_ms // MINUTE_MS // STEP + 4
-        fires, is_over = own(rule, ends)
+        fires, is_over = own_alert_checks(rule, ends)
         alert = {
             "exp_labels": {"node": "ab", "severity": rule.severity},
             "exp_annotations": {
@@ -92,7 +92,7 @@ def test_dashboard_expressions_are_valid_and_use_existing_metrics(tmp_path: Path
     board = json.loads((ROOT / "monitoring/dashboard.json").read_text())
     expressions = [target["expr"] for panel in board["panels"] for target in panel.get("targets", ())]
     assert len(expressions) > 10
-    known = {*re.findall(r"^# TYPE (\S+)", TOLD, re.MULTILINE)}
+    known = {*re.findall(r"^# TYPE (\S+)", EXPOSITION, re.MULTILINE)}
     assert {name for one in expressions for name in re.findall(r"\blucid_\w+", one)} <= known - {*FORMER}
     plain = [one.replace("$node", "ab").replace("$__rate_interval", "5m") for one in expressions]
     rules = [{"record": f"panel:{at}", "expr": one} for at, one in enumerate(plain)]

@@ -20,7 +20,7 @@ class Node:
         self.held: dict[str, HeldAlert] = {}
         self.now, self.looked = BEGAN, 0
 
-    def look(self, *codes: str, after: int = LOOK) -> list[Alert]:
+    def check(self, *codes: str, after: int = LOOK) -> list[Alert]:
         self.now += after
         found = {code: f"{code} it is" for code in codes}
         self.held, alerts = evaluate_rules(
@@ -32,12 +32,12 @@ class Node:
 
 def test_persistent_finding_fires_once_and_resolves_once() -> None:
     node = Node()
-    assert [node.look("disk.low") for _ in range(6)] == [[]] * 6
+    assert [node.check("disk.low") for _ in range(6)] == [[]] * 6
     since, seen = BEGAN + LOOK, BEGAN + 11 * LOOK
-    assert node.look("disk.low") == [Alert("DiskLow", "disk.low it is", Severity.WARNING, since=Millis(since))]
-    assert [node.look("disk.low") for _ in range(4)] == [[]] * 4
-    assert [node.look() for _ in range(3)] == [[]] * 3
-    (over,) = node.look()
+    assert node.check("disk.low") == [Alert("DiskLow", "disk.low it is", Severity.WARNING, since=Millis(since))]
+    assert [node.check("disk.low") for _ in range(4)] == [[]] * 4
+    assert [node.check() for _ in range(3)] == [[]] * 3
+    (over,) = node.check()
     assert over == Alert(
         "DiskLow",
         "resolved: the disk is nearly full",
@@ -46,29 +46,29 @@ def test_persistent_finding_fires_once_and_resolves_once() -> None:
         Millis(since),
         Millis(seen),
     )
-    assert node.look() == []
+    assert node.check() == []
 
 
 def test_flapping_finding_fires_once_and_brief_finding_never() -> None:
     node = Node()
-    told = [alert for turn in range(100) for alert in node.look(*["disk.full"] * (turn % 3 == 0))]
+    told = [alert for turn in range(100) for alert in node.check(*["disk.full"] * (turn % 3 == 0))]
     assert [(one.alert, one.state) for one in told] == [("DiskFull", AlertState.FIRING)]
-    assert [alert for turn in range(100) for alert in node.look(*["peers.none"] * (turn % 6 > 0))][1:] == []
+    assert [alert for turn in range(100) for alert in node.check(*["peers.none"] * (turn % 6 > 0))][1:] == []
 
 
 def test_downtime_restarts_the_hold_period_and_repeats_no_alert() -> None:
     node = Node()
-    node.look("disk.full", "disk.low")
-    assert node.look("disk.full", "disk.low", after=9 * HOUR_MS) == []
-    assert [node.look("disk.full", "disk.low") for _ in range(5)] == [[]] * 5
-    assert [one.alert for one in node.look("disk.full", "disk.low")] == ["DiskLow"]
+    node.check("disk.full", "disk.low")
+    assert node.check("disk.full", "disk.low", after=9 * HOUR_MS) == []
+    assert [node.check("disk.full", "disk.low") for _ in range(5)] == [[]] * 5
+    assert [one.alert for one in node.check("disk.full", "disk.low")] == ["DiskLow"]
 
 
 def test_daemon_alerts_do_not_resolve_while_the_daemon_is_down() -> None:
     node = Node()
-    assert [one.alert for one in node.look("identity.twice")] == ["IdentityTwice"]
-    assert [one.alert for _ in range(50) for one in node.look("node.absent")] == ["NodeNotUp"]
-    assert [(one.alert, one.state) for _ in range(4) for one in node.look()] == [
+    assert [one.alert for one in node.check("identity.twice")] == ["IdentityTwice"]
+    assert [one.alert for _ in range(50) for one in node.check("node.absent")] == ["NodeNotUp"]
+    assert [(one.alert, one.state) for _ in range(4) for one in node.check()] == [
         ("NodeNotUp", AlertState.RESOLVED),
         ("IdentityTwice", AlertState.RESOLVED),
     ]
@@ -76,9 +76,9 @@ def test_daemon_alerts_do_not_resolve_while_the_daemon_is_down() -> None:
 
 def test_event_alert_is_shown_but_not_sent_again() -> None:
     node = Node()
-    assert node.look("update.failed") == []
+    assert node.check("update.failed") == []
     assert node.held["ReleaseFailed"].told
-    assert [node.look() for _ in range(5)] == [[]] * 5
+    assert [node.check() for _ in range(5)] == [[]] * 5
     assert node.held == {}
 
 
@@ -91,7 +91,7 @@ def test_firing_and_resolved_alternate_for_any_findings_and_clock(
 ) -> None:
     node, told = Node(), dict[str, list[Alert]]()
     for codes, after in looks:
-        for alert in node.look(*codes, after=after):
+        for alert in node.check(*codes, after=after):
             told.setdefault(alert.alert, []).append(alert)
             assert alert.since <= node.now
     for alerts in told.values():
@@ -100,7 +100,7 @@ def test_firing_and_resolved_alternate_for_any_findings_and_clock(
     firing = {name for name, alerts in told.items() if alerts[-1].state is AlertState.FIRING}
     assert firing == {name for name, one in node.held.items() if one.told}
     for _ in range(3 + GONE_MS // LOOK):
-        node.look()
+        node.check()
     assert node.held == {}
 
 

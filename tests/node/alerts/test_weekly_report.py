@@ -20,7 +20,7 @@ def test_report_of_a_busy_week() -> None:
     late = Alert("BackupLate", "it is late", since=BEGAN)
     week = replace(
         QUIET,
-        sessions=(HOUR_LONG,) * 4 + (replace_end(False),),
+        sessions=(HOUR_LONG,) * 4 + (two_hour_session(False),),
         session_bytes=1_234_000_000,
         safe=4,
         held_bytes=24 * 10**9,
@@ -52,7 +52,7 @@ What to do next:
     )
 
 
-def replace_end(complete: bool) -> PastSession:
+def two_hour_session(complete: bool) -> PastSession:
     return PastSession(BEGAN, Millis(BEGAN + 2 * HOUR_MS), complete)
 
 

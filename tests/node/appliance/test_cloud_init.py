@@ -29,7 +29,7 @@ def read(text: str) -> dict[str, Any]:
 
 
 @pytest.fixture(scope="module")
-def words(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+def required_options(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     """The required options besides the destination: a network file and a package."""
     folder = tmp_path_factory.mktemp("given")
     at, onion = ["--home", str(folder / "home")], f"/onion3/{onion_of(bytes(32))}:4001"
@@ -58,11 +58,11 @@ def test_wifi_key_matches_the_standards_vectors() -> None:
             derive_wifi_key("x", wrong)
 
 
-def test_user_input_reaches_the_seed_normalised(words: dict[str, str], typed: Typed, tmp_path: Path) -> None:
+def test_user_input_reaches_the_seed_normalised(required_options: dict[str, str], typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "wifi").write_bytes("\ufeffMein WLAN geheim\r\n".encode("utf-16-le"))
     (tmp_path / "key.pub").write_bytes(f"\ufeff{SSH}\r\n".encode())
     options = {
-        **words,
+        **required_options,
         "--wifi": '\u00a0Mu\u0308llers "Cafe\u0301": 5 GHz\u200b',
         "--wifi-passphrase-file": str(tmp_path / "wifi"),
         "--country": "de",
@@ -86,7 +86,7 @@ def test_user_input_reaches_the_seed_normalised(words: dict[str, str], typed: Ty
     assert (user["timezone"], user["hostname"]) == ("America/Argentina/Buenos_Aires", "kueche")
     assert user["ssh_authorized_keys"] == [SSH]
     files = {one["path"]: b64decode(one["content"]) for one in user["write_files"]}
-    assert files["/etc/lucid-node.network"] == Path(words["--network"]).read_bytes()
+    assert files["/etc/lucid-node.network"] == Path(required_options["--network"]).read_bytes()
     script = files["/usr/local/sbin/lucid-setup"]
     assert b"--network /etc/lucid-node.network --quota-gb 200\n" in script
     subprocess.run(["shellcheck", "--exclude=SC1091", "-"], input=script, check=True)
@@ -118,19 +118,21 @@ def _valid(file: Path, user: dict[str, Any]) -> None:
     ],
 )
 def test_unusable_option_is_rejected_with_a_message(
-    option: str, value: str, said: str, words: dict[str, str], typed: Typed, tmp_path: Path
+    option: str, value: str, said: str, required_options: dict[str, str], typed: Typed, tmp_path: Path
 ) -> None:
     (tmp_path / "private").write_text("-----BEGIN OPENSSH PRIVATE KEY-----\n")
     (tmp_path / "words").write_text("hello\n")
     made = tmp_path / value if (tmp_path / value).exists() else value
-    options = {**words, option: str(made)}
+    options = {**required_options, option: str(made)}
     code, _, told = typed("image", "seed", tmp_path / "card", *(word for pair in options.items() for word in pair))
     assert code == 2
     assert said in told
     assert not (tmp_path / "card").exists()
 
 
-def test_seed_is_written_into_an_existing_disk_image(words: dict[str, str], typed: Typed, tmp_path: Path) -> None:
+def test_seed_is_written_into_an_existing_disk_image(
+    required_options: dict[str, str], typed: Typed, tmp_path: Path
+) -> None:
     """The image is like an SD card's: a partition table and a FAT partition that starts at 1 MB."""
     image, start = tmp_path / "card.img", 2048
     row = bytes([0, 0, 0, 0, 0x0C, 0, 0, 0]) + start.to_bytes(4, "little") + (8192).to_bytes(4, "little")
@@ -143,7 +145,7 @@ def test_seed_is_written_into_an_existing_disk_image(words: dict[str, str], type
     subprocess.run(["mcopy", "-i", fat, tmp_path / "cmdline.txt", "::/user-data"], check=True)
     assert boot_offset(image) == start * 512
     for _ in range(2):  # the second seed replaces the first
-        assert typed("image", "seed", image, *(word for pair in words.items() for word in pair))[0] == 0
+        assert typed("image", "seed", image, *(word for pair in required_options.items() for word in pair))[0] == 0
     listed = subprocess.run(["mdir", "-b", "-i", fat], capture_output=True, text=True, check=True).stdout.split()
     assert sorted(listed) == ["::/lucid-node_arm64.deb", "::/meta-data", "::/network-config", "::/user-data"]
     said = subprocess.run(["mtype", "-i", fat, "::/user-data"], capture_output=True, text=True, check=True).stdout
@@ -161,13 +163,13 @@ def test_compressed_or_invalid_image_is_reported(tmp_path: Path) -> None:
 
 
 def test_package_already_in_the_destination_is_not_truncated(
-    words: dict[str, str], typed: Typed, tmp_path: Path
+    required_options: dict[str, str], typed: Typed, tmp_path: Path
 ) -> None:
-    card, given = tmp_path / "card", ("--network", words["--network"], "--package")
-    assert typed("image", "seed", card, *given, words["--package"])[0] == 0
+    card, given = tmp_path / "card", ("--network", required_options["--network"], "--package")
+    assert typed("image", "seed", card, *given, required_options["--package"])[0] == 0
     (package,) = card.glob("*.deb")
     assert typed("image", "seed", card, *given, package)[0] == 0
-    assert package.read_bytes() == Path(words["--package"]).read_bytes()
+    assert package.read_bytes() == Path(required_options["--package"]).read_bytes()
 
 
 def test_different_seed_triggers_a_new_first_boot() -> None:

@@ -15,10 +15,10 @@ import pytest
 from node.appliance import recovery
 from node.config import Home
 from node.health.check_home import vault
-from tests.node.appliance.test_cloud_init import read, words
+from tests.node.appliance.test_cloud_init import read, required_options
 from tests.node.test_cli import Typed, passphrase, typed
 
-__all__ = ["passphrase", "typed", "words"]
+__all__ = ["passphrase", "required_options", "typed"]
 pytestmark = pytest.mark.component
 
 REAL = ("base32", "cat", "cp", "cut", "head", "install", "mkdir", "mktemp", "mv", "rm", "sed", "sha256sum", "touch")
@@ -75,8 +75,10 @@ class Machine:
 
 
 @pytest.fixture
-def machine(words: dict[str, str], typed: Typed, tmp_path: Path) -> Machine:
-    assert typed("image", "seed", tmp_path / "seed", *(word for pair in words.items() for word in pair))[0] == 0
+def machine(required_options: dict[str, str], typed: Typed, tmp_path: Path) -> Machine:
+    assert (
+        typed("image", "seed", tmp_path / "seed", *(word for pair in required_options.items() for word in pair))[0] == 0
+    )
     return Machine(tmp_path / "pi", tmp_path / "seed")
 
 

@@ -14,7 +14,7 @@ from node.appliance import oci
 pytestmark = pytest.mark.component
 
 
-def made(monkeypatch: pytest.MonkeyPatch, names: list[str]) -> tuple[str, bytes]:
+def build_image(monkeypatch: pytest.MonkeyPatch, names: list[str]) -> tuple[str, bytes]:
     """Build an image from a few files, written in this order. Return its digest and bytes."""
 
     def fill(root: Path, architecture: str, _package: Path, _python: str) -> None:
@@ -32,8 +32,8 @@ def made(monkeypatch: pytest.MonkeyPatch, names: list[str]) -> tuple[str, bytes]
 
 
 def test_image_is_reproducible_and_blobs_match_their_digests(monkeypatch: pytest.MonkeyPatch) -> None:
-    digest, data = made(monkeypatch, ["b", "a", "c"])
-    assert (digest, data) == made(monkeypatch, ["c", "a", "b"])
+    digest, data = build_image(monkeypatch, ["b", "a", "c"])
+    assert (digest, data) == build_image(monkeypatch, ["c", "a", "b"])
     with tarfile.open(fileobj=io.BytesIO(data)) as archive:
         parts = {entry.name: archive.extractfile(entry).read() for entry in archive}
     (both,) = json.loads(parts.pop("index.json"))["manifests"]

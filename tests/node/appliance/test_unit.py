@@ -45,13 +45,13 @@ def folder() -> Iterator[Path]:
         yield Path(name)
 
 
-def made(reach: Reach, home: Path = Path("/srv/lucid"), program: str = "/usr/bin/env") -> Service:
+def make_service(reach: Reach, home: Path = Path("/srv/lucid"), program: str = "/usr/bin/env") -> Service:
     sealed = Path("/etc/credstore.encrypted/lucid-node.passphrase")
     words, writes = (program, "-m", "node"), (Path("/media/100% mine"), Path("/home") / "y")
     return Service(home, "daemon", "daemon", words, (Path("/home") / "x",), reach, sealed, ("adm",), writes)
 
 
-def analyzed(*words: str | Path, code: int = 0) -> str:
+def systemd_analyze(*words: str | Path, code: int = 0) -> str:
     done = subprocess.run(["systemd-analyze", *words], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (code, "")
     return done.stdout
@@ -59,10 +59,10 @@ def analyzed(*words: str | Path, code: int = 0) -> str:
 
 @pytest.mark.parametrize("reach", list(Reach))
 def test_units_pass_systemd_verify(reach: Reach, folder: Path) -> None:
-    (folder / NAME).write_text(unit(made(reach)))
+    (folder / NAME).write_text(unit(make_service(reach)))
     (folder / CLOCK).write_text(CLOCK_UNIT)
     (folder / "lucid-setup.service").write_text(firstboot.UNIT.replace(firstboot.SETUP, "/bin/true"))
-    analyzed("verify", "--man=no", folder / NAME, folder / CLOCK, folder / "lucid-setup.service")
+    systemd_analyze("verify", "--man=no", folder / NAME, folder / CLOCK, folder / "lucid-setup.service")
 
 
 @pytest.mark.parametrize("socks", [None, Path("/run/tor/socks"), ("127.0.0.1", 9050)])
@@ -74,14 +74,14 @@ def test_update_units_pass_systemd_verify(socks: Endpoint | None, folder: Path) 
     texts = units(versions, Home(folder / "100%"), socks, 60.0)
     for name, text in texts.items():
         (folder / name).write_text(text)
-    analyzed("verify", "--man=no", *(folder / name for name in texts))
+    systemd_analyze("verify", "--man=no", *(folder / name for name in texts))
 
 
 @pytest.mark.parametrize("reach", list(Reach))
 def test_exposure_is_within_the_documented_score(reach: Reach, folder: Path) -> None:
-    (folder / NAME).write_text(unit(made(reach)))
+    (folder / NAME).write_text(unit(make_service(reach)))
     threshold = f"--threshold={EXPOSURE[reach]}"
-    found = analyzed("security", "--offline=true", "--json=short", threshold, folder / NAME)
+    found = systemd_analyze("security", "--offline=true", "--json=short", threshold, folder / NAME)
     exposed = {row["name"] for row in json.loads(found) if row["set"] is False and float(row["exposure"] or 0) >= 0.3}
     assert (
         exposed
@@ -108,7 +108,7 @@ NAMES = (
 )
 
 
-def dumped(folder: Path) -> dict[str, list[str]]:
+def dump_unit(folder: Path) -> dict[str, list[str]]:
     """Return the unit's properties as dumped by `systemd --test`, which refuses to run as root."""
     command = [str(SYSTEMD), "--test", "--system", f"--unit={NAME}"]
     if os.geteuid() == 0:
@@ -126,7 +126,7 @@ def dumped(folder: Path) -> dict[str, list[str]]:
     return found
 
 
-def words_of(line: str) -> list[str]:
+def split_command_line(line: str) -> list[str]:
     """Split a command line as systemd prints it, with double quotes and backslashes where needed."""
     found = re.findall(r'"((?:\\.|[^"\\])*)"|(\S+)', line)
     return [re.sub(r"\\(.)", r"\1", quoted_one) if quoted_one else plain for quoted_one, plain in found]
@@ -137,17 +137,17 @@ def words_of(line: str) -> list[str]:
 @example(names=[" ", "a b", "100%", "%h", "$HOME", "${x}", 'q"q', "it's", "back\\slash\\", "a:b", ";", "end "])
 def test_systemd_reads_the_paths_that_were_written(names: list[str]) -> None:
     paths = [f"/srv/{name}" for name in names]
-    service = made(Reach.NONE, Path(paths[0]))
+    service = make_service(Reach.NONE, Path(paths[0]))
     needs = tuple(Path(f"/home/{name}") for name in names)
     service = replace(service, command=("/bin/true", *paths), needs=needs, writes=())
     with tempfile.TemporaryDirectory() as place:
         Path(place).chmod(0o755)
         (Path(place) / NAME).write_text(unit(service))
-        found = dumped(Path(place))
+        found = dump_unit(Path(place))
     assert found["ReadWritePaths"] == [paths[0]]
     assert paths[0] in [line.rpartition(" (origin")[0] for line in found["RequiresMountsFor"]]
     assert found["BindReadOnlyPaths"] == [f"/home/{name}:/home/{name}:rbind" for name in names]
-    assert words_of(found["Command Line"][0])[:-1] == [
+    assert split_command_line(found["Command Line"][0])[:-1] == [
         *("/bin/true", *paths, "run", "--home", paths[0], "--passphrase-file")
     ]
 
@@ -159,9 +159,11 @@ def test_unit_requires_data_disks_and_waits_for_other_disks_and_clock(folder: Pa
         escape = ["systemd-escape", "--path", "--suffix=mount", where]
         names[purpose] = subprocess.run(escape, capture_output=True, text=True, check=True).stdout.strip()
         (folder / names[purpose]).write_text(f"[Mount]\nWhat=tmpfs\nType=tmpfs\nWhere={where.replace('%', '%%')}\n")
-    service = replace(made(Reach.NONE), parts=(Path("/mnt/large/chunks"),), writes=(Path(disks["backups"], "lucid"),))
+    service = replace(
+        make_service(Reach.NONE), parts=(Path("/mnt/large/chunks"),), writes=(Path(disks["backups"], "lucid"),)
+    )
     (folder / NAME).write_text(unit(service))
-    found = {kind: {line.split()[0] for line in dumped(folder)[kind]} for kind in ("Requires", "Wants", "After")}
+    found = {kind: {line.split()[0] for line in dump_unit(folder)[kind]} for kind in ("Requires", "Wants", "After")}
     assert {names["home"], names["recordings"]} <= found["Requires"]
     assert {names["backups"], CLOCK} <= found["Wants"] - found["Requires"]
     assert {*names.values(), CLOCK} <= found["After"]
@@ -177,19 +179,19 @@ def test_symlinked_chunks_disk_counts_as_part_of_the_data_directory(tmp_path: Pa
 def test_path_that_a_unit_cannot_express_is_rejected() -> None:
     for name in ("a\nExecStart=/bin/false", "a\tb", "a\x7f", "\udcff"):
         with pytest.raises(UsageError, match="a systemd unit cannot hold"):
-            unit(made(Reach.NONE, Path("/srv") / name))
+            unit(make_service(Reach.NONE, Path("/srv") / name))
 
 
 def test_data_directory_hidden_from_the_service_is_rejected() -> None:
     with pytest.raises(UsageError, match="move the data directory"):
-        unit(made(Reach.NONE, Path("/tmp/home")))
+        unit(make_service(Reach.NONE, Path("/tmp/home")))
 
 
 def test_passphrase_is_passed_only_as_a_credential(folder: Path) -> None:
-    text = unit(made(Reach.INTERNET))
+    text = unit(make_service(Reach.INTERNET))
     assert "Environment" not in text
     assert "LoadCredentialEncrypted=passphrase:/etc/credstore.encrypted/lucid-node.passphrase\n" in text
     assert "--passphrase-file %d/passphrase\n" in text
     (folder / NAME).write_text(text)
-    (line,) = dumped(folder)["Command Line"]
+    (line,) = dump_unit(folder)["Command Line"]
     assert line.endswith("/lucid-node.service/passphrase")

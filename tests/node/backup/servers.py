@@ -53,7 +53,7 @@ def program(name: str, *words: str | int | Path) -> Iterator["subprocess.Popen[b
             running.kill()
 
 
-def until_it_answers(port: int, path: str = "/") -> bytes:
+def wait_for_http(port: int, path: str = "/") -> bytes:
     """Return the body of the first response with a status below 500."""
 
     def fetch() -> list[bytes]:
@@ -72,7 +72,7 @@ def rclone(folder: Path) -> Iterator[int]:
     (folder / "bucket").mkdir(parents=True)
     keys = f"{KEYS.access},{KEYS.secret}"
     with program("rclone", "serve", "s3", "--auth-key", keys, "--addr", f"127.0.0.1:{port}", folder):
-        until_it_answers(port)
+        wait_for_http(port)
         yield port
 
 
@@ -104,18 +104,18 @@ def seaweedfs(folder: Path, volumes: int = 3) -> Iterator[tuple[int, list["subpr
 
         options = ("-defaultReplication=001", "-volumeSizeLimitMB=256", "-volumePreallocate=false", "-peers=none")
         weed("master", *here, f"-port={master}", f"-mdir={folder / 'master'}", "-telemetry=false", *options)
-        until_it_answers(master, "/cluster/status")
+        wait_for_http(master, "/cluster/status")
         servers = [
             weed(
                 "volume", *here, f"-port={port}", f"-dir={folder / str(at)}", f"-mserver=127.0.0.1:{master}", "-max=20"
             )
             for at, port in enumerate(ports[2:])
         ]
-        wait_blocking("volume servers", lambda: until_it_answers(master, "/dir/status").count(b'"Url"') >= volumes)
+        wait_blocking("volume servers", lambda: wait_for_http(master, "/dir/status").count(b'"Url"') >= volumes)
         store = (f"-defaultStoreDir={folder / 'filer'}", "-s3", f"-s3.port={s3}", f"-s3.config={folder / 's3.json'}")
         unused = ("-s3.port.iceberg=0", "-s3.port.lance=0")  # fixed ports, which two clusters cannot share
         weed("filer", *here, f"-port={filer}", f"-master=127.0.0.1:{master}", *store, *unused)
-        until_it_answers(s3)
+        wait_for_http(s3)
         configure(s3, "bucket")
         yield s3, servers
 

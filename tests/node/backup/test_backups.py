@@ -37,7 +37,7 @@ def place(tmp_path: Path) -> Path:
     return tmp_path / "place"
 
 
-def restored(tmp_path: Path, place: Path, passphrase: Path, *more: str) -> int:
+def restore_with_keys(tmp_path: Path, place: Path, passphrase: Path, *more: str) -> int:
     """Restore on a machine that has only the exported keys."""
     words = ["--home", str(tmp_path / "none"), "--passphrase-file", str(passphrase), "backup", "restore"]
     return main([*words, str(tmp_path / "new"), "--to", str(place), "--keys", str(tmp_path / "keys"), *more])
@@ -62,7 +62,7 @@ def test_lost_data_directory_is_fully_restored(
 
     secrets = open_vault((home / "vault").read_bytes(), None)
     shutil.rmtree(home)
-    assert restored(tmp_path, place, passphrase) == 0
+    assert restore_with_keys(tmp_path, place, passphrase) == 0
     shutil.move(tmp_path / "new", home)
     assert open_vault((home / "vault").read_bytes(), passphrase.read_bytes().strip()) == secrets
     (home / "vault").write_bytes(seal_vault(secrets, None))  # opens faster without a passphrase
@@ -120,7 +120,7 @@ def test_deleted_sessions_are_pruned_and_key_rotation_starts_a_new_series(
     assert main(["--home", str(new.path), "play", second, "--out", str(tmp_path / "out")]) == 0
 
 
-class Deadly(DirectoryObjectStore):
+class KillingStore(DirectoryObjectStore):
     """An object store that kills its process after `left` changes."""
 
     left = 0
@@ -139,7 +139,7 @@ class Deadly(DirectoryObjectStore):
         super().remove(name)
 
 
-class DeadlyToRestore(Deadly):
+class KillingOnReadStore(KillingStore):
     """An object store that also counts reads before it kills its process."""
 
     def get(self, name: str) -> bytes:
@@ -159,7 +159,7 @@ def test_killed_backup_leaves_complete_snapshots_and_next_run_resumes(
     series, there = SnapshotSeries.of(secrets), DirectoryObjectStore(place)
     found, kills = OpenedSeries(series, secrets, seal_vault(secrets, None)), 0
     while True:
-        deadly = Deadly(place)
+        deadly = KillingStore(place)
         deadly.left = kills % 4 + kills // 8  # must grow past the number of parallel uploads, or none may ever complete
         if (child := os.fork()) == 0:
             back_up(Home(home), secrets, deadly, BackupOptions(chunks=True, days=1, weeks=0, months=0), lambda *_: None)
@@ -175,7 +175,7 @@ def test_killed_backup_leaves_complete_snapshots_and_next_run_resumes(
     assert kills >= 3
     new, copy, kills = Home(tmp_path / "new"), series.list_snapshots(there)[-1], 0
     while not new.vault.exists():
-        deadly = DeadlyToRestore(place)
+        deadly = KillingOnReadStore(place)
         deadly.left = kills
         if (child := os.fork()) == 0:
             restore(new, found, deadly, copy, lambda *_: None)
@@ -196,12 +196,12 @@ def chunk_files(home: Path) -> list[Path]:
 
 
 @pytest.fixture
-def restores(typed: Typed, place: Path, passphrase: Path, tmp_path: Path) -> Callable[..., Home]:
+def restore_home(typed: Typed, place: Path, passphrase: Path, tmp_path: Path) -> Callable[..., Home]:
     """A function that exports the current keys and restores the backup into a new data directory."""
 
     def made(*more: str) -> Home:
         assert typed("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", passphrase)[0] == 0
-        assert restored(tmp_path, place, passphrase, *more) == 0
+        assert restore_with_keys(tmp_path, place, passphrase, *more) == 0
         return Home(tmp_path / "new")
 
     return made
@@ -209,7 +209,7 @@ def restores(typed: Typed, place: Path, passphrase: Path, tmp_path: Path) -> Cal
 
 @pytest.mark.component
 def test_locally_damaged_chunk_never_replaces_a_good_copy(
-    recorded: str, typed: Typed, home: Path, place: Path, restores: Callable[..., Home]
+    recorded: str, typed: Typed, home: Path, place: Path, restore_home: Callable[..., Home]
 ) -> None:
     good = [file.read_bytes() for file in chunk_files(home)]
     assert typed("backup", "--to", place, "--chunks")[0] == 0
@@ -219,7 +219,7 @@ def test_locally_damaged_chunk_never_replaces_a_good_copy(
     assert typed("backup", "--to", place, "--chunks")[1]["sent"] == 0
     typed("keys", "rotate")  # everything is uploaded again and the old snapshots are removed
     assert typed("backup", "--to", place, "--chunks")[0] == 0
-    assert [file.read_bytes() for file in chunk_files(restores().path)] == good
+    assert [file.read_bytes() for file in chunk_files(restore_home().path)] == good
 
 
 @pytest.mark.component
@@ -249,7 +249,7 @@ def test_uncopyable_files_are_reported_skipped_and_retried(
 
 @pytest.mark.component
 def test_metadata_archives_are_restored_with_the_records(
-    recorded: str, typed: Typed, home: Path, place: Path, restores: Callable[..., Home]
+    recorded: str, typed: Typed, home: Path, place: Path, restore_home: Callable[..., Home]
 ) -> None:
     name = metadata_archive.name(b"sealed records")
 
@@ -260,7 +260,7 @@ def test_metadata_archives_are_restored_with_the_records(
 
     trio.run(filed)
     typed("backup", "--to", place, "--chunks")
-    new = restores()
+    new = restore_home()
     assert (main(["--home", str(new.path), "scrub"]), new.chunks.stat().st_mode & 0o777) == (0, 0o700)
 
 
@@ -273,24 +273,24 @@ def test_destination_inside_data_directory_is_not_copied_into_itself(recorded: s
 
 @pytest.mark.component
 def test_latest_snapshot_is_newest_even_after_clock_was_ahead(
-    recorded: str, typed: Typed, home: Path, place: Path, restores: Callable[..., Home]
+    recorded: str, typed: Typed, home: Path, place: Path, restore_home: Callable[..., Home]
 ) -> None:
     with patch("time.time_ns", return_value=time.time_ns() + 4_000 * DAY * 1_000_000):
         typed("backup", "--to", place)
     (home / "torrc").write_text("# later\n")
     typed("backup", "--to", place)
-    assert restores().torrc.read_text() == "# later\n"
+    assert restore_home().torrc.read_text() == "# later\n"
 
 
 @pytest.mark.component
 def test_damaged_snapshot_blocks_neither_older_restore_nor_next_backup(
-    recorded: str, typed: Typed, place: Path, restores: Callable[..., Home], capsys: pytest.CaptureFixture[str]
+    recorded: str, typed: Typed, place: Path, restore_home: Callable[..., Home], capsys: pytest.CaptureFixture[str]
 ) -> None:
     typed("backup", "--to", place, "--chunks")
     (good,) = place.glob("*/copies/*")
     damaged = good.with_name(f"{int(good.name, 16) + DAY:016x}")
     damaged.write_bytes(bytes(100))
-    assert main(["--home", str(restores().path), "verify", recorded]) == 0
+    assert main(["--home", str(restore_home().path), "verify", recorded]) == 0
     assert f"{damaged.name} at {place} was changed or damaged" in capsys.readouterr().err
     assert (typed("backup", "--to", place)[0], damaged.exists()) == (0, False)
 

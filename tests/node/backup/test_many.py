@@ -22,7 +22,7 @@ def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(listing, "_SHARD_OBJECTS", -1)
 
 
-class Recorded(DirectoryObjectStore):
+class RecordingStore(DirectoryObjectStore):
     def __init__(self, root: Path) -> None:
         super().__init__(root)
         self.fetched, self.listed = list[str](), list[int]()
@@ -42,7 +42,7 @@ def test_backup_reads_only_changed_inventory_pieces_and_restores_fully(machine: 
     assert machine.backup("--chunks").facts["chunks"] == SESSIONS * CHUNKS_EACH
     for new in (0, 1):
         trio.run(grow, machine.home, range(SESSIONS, SESSIONS + new))
-        place = Recorded(disk)
+        place = RecordingStore(disk)
         made = back_up(machine.home, machine.secrets, place, BackupOptions(chunks=True), lambda *_: None)
         assert (made.faults, made.warnings, bool(made.sent), len(made.copy.pieces) > 100) == ((), (), bool(new), True)
         assert sum("/pieces/" in name for name in place.fetched) <= new

@@ -24,7 +24,7 @@ __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 
-def keeps_the_contract(place: ObjectStore) -> None:
+def check_contract(place: ObjectStore) -> None:
     """Check the contract that every object store must meet."""
     assert place.names("a/") == {}
     contents = {f"a/b/{number:04x}": os.urandom(number) for number in (0, 1, 100_000)}
@@ -43,7 +43,7 @@ def keeps_the_contract(place: ObjectStore) -> None:
         place.get("ab/other")
 
 
-def goes_there_and_back(home: Path, place: ObjectStore, new: Path) -> None:
+def check_backup_and_restore(home: Path, place: ObjectStore, new: Path) -> None:
     """Back up a data directory with its recordings, then restore it."""
     secrets = open_vault((home / "vault").read_bytes(), None)
     series = SnapshotSeries.of(secrets)
@@ -56,7 +56,7 @@ def goes_there_and_back(home: Path, place: ObjectStore, new: Path) -> None:
 
 
 def test_directory_meets_the_contract(tmp_path: Path) -> None:
-    keeps_the_contract(DirectoryObjectStore(tmp_path))
+    check_contract(DirectoryObjectStore(tmp_path))
     with pytest.raises(UnavailableError, match="there is no directory"):
         DirectoryObjectStore(tmp_path / "none").names("")
 
@@ -67,10 +67,10 @@ def test_rclone_meets_the_contract_and_is_reached_through_tor_by_name(
     onion = f"{onion_of(bytes(32))}.onion"
     with rclone(tmp_path / "rclone") as port, tempfile.TemporaryDirectory(prefix="sk") as short:
         with closing(bucket(port)) as place:
-            keeps_the_contract(place)
+            check_contract(place)
         with socks_to(port, Path(short)) as (socks, asked):
             with closing(Bucket(f"http://{onion}/bucket/of/mine", KEYS, socks)) as place:
-                goes_there_and_back(home, place, tmp_path / "new")
+                check_backup_and_restore(home, place, tmp_path / "new")
             assert set(asked) == {onion}
         with (
             closing(bucket(port, BucketKeys(KEYS.access, "another one"))) as place,
@@ -84,13 +84,13 @@ def test_rclone_meets_the_contract_and_is_reached_through_tor_by_name(
 
 def test_backup_and_restore_survive_the_loss_of_a_cluster_server(recorded: str, home: Path, tmp_path: Path) -> None:
     with seaweedfs(tmp_path / "weed") as (port, servers), closing(bucket(port)) as place:
-        keeps_the_contract(place)
-        goes_there_and_back(home, place, tmp_path / "new")
+        check_contract(place)
+        check_backup_and_restore(home, place, tmp_path / "new")
         servers[0].kill()
-        goes_there_and_back(home, place, tmp_path / "newer")
+        check_backup_and_restore(home, place, tmp_path / "newer")
 
 
-def handles_odd_prefixes(port: int) -> None:
+def check_odd_prefixes(port: int) -> None:
     """Check listing and reading under prefixes with empty segments or characters that need encoding."""
     for prefix in ("/one", "two//levels/", "./three", "a b+c/ü&<>=~"):
         with closing(Bucket(f"http://127.0.0.1:{port}/bucket/{prefix}", KEYS, None)) as place:
@@ -105,7 +105,7 @@ def test_rclone_lists_odd_prefixes_and_more_than_one_page(tmp_path: Path) -> Non
         for number in range(2_100):
             (tmp_path / f"bucket/many/{number}").touch()
         assert place.names("many/") == {f"many/{number}": 0 for number in range(2_100)}
-        handles_odd_prefixes(port)
+        check_odd_prefixes(port)
         assert place.warnings() == []
 
 
@@ -113,7 +113,7 @@ def test_seaweedfs_with_odd_prefixes_object_lock_and_no_delete_permission(tmp_pa
     rule = b"<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
     lock = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>%s</ObjectLockConfiguration>" % rule
     with seaweedfs(tmp_path / "weed", volumes=2) as (port, _):
-        handles_odd_prefixes(port)
+        check_odd_prefixes(port)
         with closing(bucket(port, WRITER_KEYS)) as place:
             place.put("kept", b"data")
             with pytest.raises(DeleteRefusedError):

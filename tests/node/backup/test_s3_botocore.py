@@ -38,7 +38,7 @@ def listing_shape() -> Any:
     return ServiceModel(LOADER.load_service_model("s3", "service-2")).operation_model("ListObjectsV2").output_shape
 
 
-def both(reply: Reply) -> tuple[HttpResponse, dict[str, Any]]:
+def parse_with_both(reply: Reply) -> tuple[HttpResponse, dict[str, Any]]:
     """Return a reply as our client receives it, and as botocore parses it."""
     raw = {"status_code": reply.status, "headers": dict(reply.headers), "body": reply.body}
     return HttpResponse(reply.status, reply.headers, reply.body), RestXMLParser().parse(raw, listing_shape())
@@ -71,7 +71,7 @@ def test_signatures_equal_botocores(
 
 @given(objects=st.dictionaries(TEXT, st.binary(max_size=3), max_size=6))
 def test_listings_parse_as_in_botocore(objects: dict[str, bytes]) -> None:
-    ours, theirs = both(FakeS3(objects=objects, page_size=4).listing({"encoding-type": "url"}))
+    ours, theirs = parse_with_both(FakeS3(objects=objects, page_size=4).listing({"encoding-type": "url"}))
     decode_list_object_v2(theirs, {"encoding_type_auto_set": True})
     expected = {entry["Key"]: entry["Size"] for entry in theirs.get("Contents", [])}
     assert expected.keys() == set(sorted(objects)[:4])
@@ -90,7 +90,7 @@ def test_errors_parse_and_are_retried_as_in_botocore() -> None:
     replies = [error(400, code, Message="a & b") for code in TransientRetryableChecker._TRANSIENT_ERROR_CODES]
     replies += [error(status, "Unknown", Message="<x>") for status in TransientRetryableChecker._TRANSIENT_STATUS_CODES]
     replies += [error(400, code, Message="m") for code in ("SlowDown", "Throttling", "RequestLimitExceeded")]
-    for ours, theirs in map(both, replies):
+    for ours, theirs in map(parse_with_both, replies):
         failure = failure_of(ours, is_object=False)
         assert failure is not None
         assert (failure.code, failure.message, failure.is_transient) == (*theirs["Error"].values(), True)

@@ -28,13 +28,13 @@ async def test_next_backup_runs_a_day_after_the_last(home: Path, tmp_path: Path)
     secrets, log = open_vault((home / "vault").read_bytes(), None), EventLog("error")
     now = load_backup_status(ours.backups).made
 
-    async def looks() -> None:
+    async def run_scheduler() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(BackupScheduler(BackupPaths.of(ours), secrets, log, lambda: Millis(DAY_MS + now)).run)
             await awaited("account", lambda: load_backup_status(ours.backups).tried > now)
             nursery.cancel_scope.cancel()
 
-    await looks()
+    await run_scheduler()
     assert "there is no directory" in load_backup_status(ours.backups).trouble
     (told,) = check_backup(ours)
     assert "never backed up" in told.mend
@@ -42,7 +42,7 @@ async def test_next_backup_runs_a_day_after_the_last(home: Path, tmp_path: Path)
     place.mkdir()
     ahead = Millis(100_000 * DAY_MS)  # recorded by a wrong clock
     save_backup_status(ours.backups, replace(load_backup_status(ours.backups), trouble="", tried=Millis(0), made=ahead))
-    await looks()
+    await run_scheduler()
     await awaited("backup", lambda: load_backup_status(ours.backups).made < ahead)
     assert list(check_backup(ours)) == []
     assert status_of(ours)["backup"]["place"] == str(place)

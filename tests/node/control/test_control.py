@@ -33,7 +33,7 @@ async def served(home: Path, **calls: Any) -> AsyncIterator[ControlServer]:
         nursery.cancel_scope.cancel()
 
 
-async def asked(home: Path, call: str, args: Mapping[str, Any] | None = None, **more: Any) -> dict[str, Any]:
+async def ask_in_thread(home: Path, call: str, args: Mapping[str, Any] | None = None, **more: Any) -> dict[str, Any]:
     return await trio.to_thread.run_sync(partial(ask, home, call, args, **more))
 
 
@@ -43,7 +43,7 @@ async def echo(request: Request) -> dict[str, Any]:
 
 async def test_request_gets_a_response_with_bytes_as_hex(tmp_path: Path) -> None:
     async with served(tmp_path, echo=echo):
-        assert await asked(tmp_path, "echo", {"a": [1, "ü"]}) == {"said": {"a": [1, "ü"]}, "raw": "01ff"}
+        assert await ask_in_thread(tmp_path, "echo", {"a": [1, "ü"]}) == {"said": {"a": [1, "ü"]}, "raw": "01ff"}
         assert (tmp_path / "control").stat().st_mode & 0o777 == 0o600
     assert not (tmp_path / "control").exists()
 
@@ -52,7 +52,7 @@ async def test_path_longer_than_a_socket_address_is_reachable(tmp_path: Path) ->
     deep = tmp_path / ("d" * 100) / ("e" * 100)
     deep.mkdir(parents=True)
     async with served(deep, echo=echo):
-        assert (await asked(deep, "echo"))["said"] == {}
+        assert (await ask_in_thread(deep, "echo"))["said"] == {}
 
 
 @pytest.mark.parametrize("kind", [CheckFailedError, UsageError, UnavailableError])
@@ -62,9 +62,9 @@ async def test_errors_reach_the_client_with_their_type(tmp_path: Path, kind: typ
 
     async with served(tmp_path, ends=ends):
         with pytest.raises(kind, match="because"):
-            await asked(tmp_path, "ends")
+            await ask_in_thread(tmp_path, "ends")
         with pytest.raises(UsageError, match="no call 'other'"):
-            await asked(tmp_path, "other")
+            await ask_in_thread(tmp_path, "other")
 
 
 async def test_progress_comes_before_the_result(tmp_path: Path) -> None:
@@ -75,7 +75,7 @@ async def test_progress_comes_before_the_result(tmp_path: Path) -> None:
 
     seen: list[dict[str, Any]] = []
     async with served(tmp_path, works=works):
-        await asked(tmp_path, "works", progress=seen.append)
+        await ask_in_thread(tmp_path, "works", progress=seen.append)
     assert seen == [{"done": 1}, {"done": 2}]
 
 
@@ -87,9 +87,9 @@ async def test_file_descriptor_can_be_passed(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("content")
     async with served(tmp_path, reads=reads):
         with (tmp_path / "file").open() as file:
-            assert await asked(tmp_path, "reads", fd=file.fileno()) == {"text": "content"}
+            assert await ask_in_thread(tmp_path, "reads", fd=file.fileno()) == {"text": "content"}
         with pytest.raises(UsageError, match="none was sent"):
-            await asked(tmp_path, "reads")
+            await ask_in_thread(tmp_path, "reads")
 
 
 async def test_client_disconnect_cancels_its_call(tmp_path: Path) -> None:
@@ -108,7 +108,7 @@ async def test_client_disconnect_cancels_its_call(tmp_path: Path) -> None:
             sock.sendall(b'{"call": "waits"}\n')
             await begun.wait()
         await ended.wait()
-        assert "said" in await asked(tmp_path, "echo")
+        assert "said" in await ask_in_thread(tmp_path, "echo")
 
 
 @pytest.mark.parametrize("line", [b"\n", b"[]\n", b"{}\n", b'{"call": "echo", "args": 3}\n', b"\xff\n", b"x" * 70_000])
@@ -121,18 +121,18 @@ async def test_malformed_request_is_rejected_and_others_are_served(tmp_path: Pat
 
     async with served(tmp_path, echo=echo):
         assert b'"code": 2' in await trio.to_thread.run_sync(sent)
-        assert "said" in await asked(tmp_path, "echo")
+        assert "said" in await ask_in_thread(tmp_path, "echo")
 
 
 async def test_missing_daemon_error_names_the_fix(tmp_path: Path) -> None:
     with pytest.raises(NoDaemonError, match="lucid-node run"):
-        await asked(tmp_path, "echo")
+        await ask_in_thread(tmp_path, "echo")
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(tmp_path / "control"))  # a stale socket left by a killed daemon
     with pytest.raises(NoDaemonError):
-        await asked(tmp_path, "echo")
+        await ask_in_thread(tmp_path, "echo")
     async with served(tmp_path, echo=echo):
-        assert "said" in await asked(tmp_path, "echo")
+        assert "said" in await ask_in_thread(tmp_path, "echo")
 
 
 async def test_frozen_daemon_is_distinguished_from_a_busy_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -150,20 +150,20 @@ async def test_frozen_daemon_is_distinguished_from_a_busy_one(tmp_path: Path, mo
     async with served(tmp_path, works=works), trio.open_nursery() as nursery:
         nursery.start_soon(end_it)
         with pytest.raises(TimeoutError):
-            await asked(tmp_path, "works", patience_s=0.1)
-        assert await asked(tmp_path, "works") == {"done": True}, "as long as it answers others it is waited for"
+            await ask_in_thread(tmp_path, "works", patience_s=0.1)
+        assert await ask_in_thread(tmp_path, "works") == {"done": True}, "as long as it answers others it is waited for"
     with socket.socket(socket.AF_UNIX) as frozen:
         frozen.bind(str(tmp_path / "control"))
         frozen.listen(0)
         for _ in range(3):  # the kernel queues the first connection and no more
             with pytest.raises(DaemonUnresponsiveError, match=r"is frozen and does not respond: run `kill -KILL"):
-                await asked(tmp_path, "works")
+                await ask_in_thread(tmp_path, "works")
         with pytest.raises(TimeoutError):
-            await asked(tmp_path, "works", patience_s=0.1)
+            await ask_in_thread(tmp_path, "works", patience_s=0.1)
         assert answers(tmp_path)
 
 
-async def fetched(home: Path, request: bytes) -> bytes:
+async def fetch_raw(home: Path, request: bytes) -> bytes:
     def fetch() -> bytes:
         with socket.socket(socket.AF_UNIX) as connection:
             connection.connect(str(home / "control"))
@@ -182,13 +182,13 @@ async def test_pages_are_served_to_http_clients(tmp_path: Path) -> None:
 
     async with served(tmp_path, echo=echo) as control:
         control.add_page("/metrics", figures)
-        head, _, body = (await fetched(tmp_path, b"GET /metrics HTTP/1.1\r\nHost: lucid\r\n\r\n")).partition(
+        head, _, body = (await fetch_raw(tmp_path, b"GET /metrics HTTP/1.1\r\nHost: lucid\r\n\r\n")).partition(
             b"\r\n\r\n"
         )
         assert head.startswith(b"HTTP/1.1 200 OK\r\n")
         assert (body, int(head.split(b"Content-Length: ")[1].split(b"\r\n")[0])) == ("größe 1\n".encode(), len(body))
-        assert (await fetched(tmp_path, b"GET /other HTTP/1.1\r\n\r\n")).startswith(b"HTTP/1.1 404 ")
-        assert b"200" not in await fetched(tmp_path, b"GET \n")
+        assert (await fetch_raw(tmp_path, b"GET /other HTTP/1.1\r\n\r\n")).startswith(b"HTTP/1.1 404 ")
+        assert b"200" not in await fetch_raw(tmp_path, b"GET \n")
 
 
 async def test_unexpected_error_fails_only_its_request_and_is_logged_and_counted(tmp_path: Path) -> None:
@@ -211,9 +211,9 @@ async def test_unexpected_error_fails_only_its_request_and_is_logged_and_counted
         await nursery.start(control.serve)
         for call, kind in (("fails", "ZeroDivisionError"), ("unspellable", "TypeError")):
             with pytest.raises(UnavailableError, match=kind):
-                await asked(tmp_path, call)
-        assert (await fetched(tmp_path, b"GET /bad HTTP/1.1\r\n\r\n")).startswith(b"HTTP/1.1 500 ")
-        assert "said" in await asked(tmp_path, "echo"), "the others are served all the same"
+                await ask_in_thread(tmp_path, call)
+        assert (await fetch_raw(tmp_path, b"GET /bad HTTP/1.1\r\n\r\n")).startswith(b"HTTP/1.1 500 ")
+        assert "said" in await ask_in_thread(tmp_path, "echo"), "the others are served all the same"
         nursery.cancel_scope.cancel()
     assert control.serving.failures == 3
     told = log.getvalue().splitlines()
@@ -246,7 +246,7 @@ async def test_response_with_ten_years_of_sessions_arrives_complete(tmp_path: Pa
         return {"sessions": rows}
 
     async with served(tmp_path, lists=lists):
-        assert (await asked(tmp_path, "lists"))["sessions"] == rows
+        assert (await ask_in_thread(tmp_path, "lists"))["sessions"] == rows
 
 
 async def test_large_request_is_served_and_oversized_one_is_rejected(
@@ -254,7 +254,7 @@ async def test_large_request_is_served_and_oversized_one_is_rejected(
 ) -> None:
     named = {"sessions": [f"{number:064}" for number in range(20_000)]}
     async with served(tmp_path, echo=echo):
-        assert (await asked(tmp_path, "echo", named))["said"] == named
+        assert (await ask_in_thread(tmp_path, "echo", named))["said"] == named
         monkeypatch.setattr("node.control.server.REQUEST_BYTES_MAX", 1 << 20)
         with pytest.raises(UsageError, match="limited to 1 MiB"):
-            await asked(tmp_path, "echo", named)
+            await ask_in_thread(tmp_path, "echo", named)

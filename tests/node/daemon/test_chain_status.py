@@ -32,7 +32,7 @@ from tests.consensus.worlds import named
 
 HOURS = 8
 CALENDAR = Timeline(Millis(0), 120_000, 30, 168)
-STRANGER = NodeId(b"s" * 32)
+UNKNOWN_NODE = NodeId(b"s" * 32)
 
 
 @pytest.fixture(scope="module")
@@ -113,14 +113,14 @@ def test_node_offline_for_days_shows_its_last_24_credited_epochs(
 
 
 def test_unknown_node_has_an_empty_breakdown(participant: ConsensusParticipant) -> None:
-    facts = credit_breakdown(participant, STRANGER)
+    facts = credit_breakdown(participant, UNKNOWN_NODE)
     assert not facts["registered"]
     assert not facts["voter"]
     assert facts["hours"] == facts["not_settled"] == facts["misses"] == []
     assert facts["work_mb"] == facts["weight"] == 0
 
 
-def explained(facts: Mapping[str, Any], monkeypatch: pytest.MonkeyPatch) -> tuple[int, str]:
+def run_explain(facts: Mapping[str, Any], monkeypatch: pytest.MonkeyPatch) -> tuple[int, str]:
     """Run `explain` and return its exit code and output."""
     monkeypatch.setattr(explain, "ask", lambda *_: facts)
     monkeypatch.setattr(Home, "check", lambda _: None)
@@ -132,7 +132,7 @@ def test_explain_shows_the_sources_of_weight(
     town: Town, participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     facts = credit_breakdown(participant, town.village.nodes[2])
-    code, said = explained(facts, monkeypatch)
+    code, said = run_explain(facts, monkeypatch)
     assert code == DONE
     assert facts["node"] in said
     assert "registered  since epoch 0" in said
@@ -142,7 +142,7 @@ def test_explain_shows_the_sources_of_weight(
     assert "usual       125 MB per epoch: at most 1.5 times this amount counts" in said
     assert "pool" not in said
     assert "expelled" not in said
-    code, said = explained({**facts, "expelled_hour": 4, "entity": "ab" * 32, "misses": [1, 2]}, monkeypatch)
+    code, said = run_explain({**facts, "expelled_hour": 4, "entity": "ab" * 32, "misses": [1, 2]}, monkeypatch)
     assert f"pool        {'ab' * 32}" in said
     assert "expelled    at epoch 4" in said
     assert "missed (epoch 1, epoch 2)" in said
@@ -151,7 +151,7 @@ def test_explain_shows_the_sources_of_weight(
 def test_explain_of_unknown_node_exits_with_1(
     participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    code, said = explained(credit_breakdown(participant, STRANGER), monkeypatch)
+    code, said = run_explain(credit_breakdown(participant, UNKNOWN_NODE), monkeypatch)
     assert code == NO
     assert "not in this era" in said
     assert "so it has no credit" in said
@@ -168,7 +168,7 @@ async def test_explain_call_takes_64_hex_digits_or_defaults_to_own_node(
     daemon: Any = SimpleNamespace(me=me, peer=SimpleNamespace(agreement=SimpleNamespace(participant=participant)))
     calls = StatusApi(daemon)
     assert (await calls._explain(Request({}, None, told)))["node"] == me.hex()
-    assert (await calls._explain(Request({"node": STRANGER.hex()}, None, told)))["node"] == STRANGER.hex()
+    assert (await calls._explain(Request({"node": UNKNOWN_NODE.hex()}, None, told)))["node"] == UNKNOWN_NODE.hex()
     for wrong in ("ab", "", "zz" * 32, "ab" * 33):
         with pytest.raises(UsageError, match="64 hex digits"):
             await calls._explain(Request({"node": wrong}, None, told))

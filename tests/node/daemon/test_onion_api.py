@@ -38,7 +38,7 @@ pytestmark = pytest.mark.component
 DAY_MS = 86_400_000
 
 
-class Met(Network):
+class OnionNetwork(Network):
     """A network whose nodes connect through onion services, with a separate clock for rotation."""
 
     def __init__(self, folder: Path) -> None:
@@ -56,7 +56,7 @@ class Met(Network):
         return home
 
     @asynccontextmanager
-    async def met(self, secrets: Secrets, *, days: int = 0) -> AsyncIterator[tuple[Daemon, RotatingOnion]]:
+    async def onion_node(self, secrets: Secrets, *, days: int = 0) -> AsyncIterator[tuple[Daemon, RotatingOnion]]:
         home, tor = self.home(secrets), self.onions.tor()
         onion = RotatingOnion(tor, onion_keys(home), partial(save_onion_keys, home), now=self.now)
         config = Config(replicas_gb=1, tor_rotate_days=days)
@@ -74,35 +74,37 @@ class Met(Network):
 
 
 @pytest.fixture
-def network() -> Iterator[Met]:
+def network() -> Iterator[OnionNetwork]:
     with tempfile.TemporaryDirectory(prefix="mv") as folder:  # short, because socket paths are limited to 107 bytes
-        yield Met(Path(folder))
+        yield OnionNetwork(Path(folder))
 
 
-async def typed(home: Home, *words: str, capfd: pytest.CaptureFixture[str]) -> tuple[int, dict[str, object]]:
+async def run_onion_command(
+    home: Home, *words: str, capfd: pytest.CaptureFixture[str]
+) -> tuple[int, dict[str, object]]:
     code = await trio.to_thread.run_sync(main, ["--home", str(home.path), "--json", "onion", *words])
     return code, json.loads(capfd.readouterr().out.splitlines()[-1])
 
 
 async def test_peers_learn_both_addresses_then_only_the_new_one(
-    network: Met, capfd: pytest.CaptureFixture[str]
+    network: OnionNetwork, capfd: pytest.CaptureFixture[str]
 ) -> None:
     secrets = Secrets.generate()
     home, me = network.home(secrets), NodeId(secrets.identity.public)
     first = onion_of(onion_keys(home).current)
-    async with network.met(network.server) as (peer, _), network.met(secrets) as (_, onion):
+    async with network.onion_node(network.server) as (peer, _), network.onion_node(secrets) as (_, onion):
 
         def seen() -> tuple[bytes, ...]:
             return peer.book.locate(me)
 
         await until(lambda: seen() == (multiaddr(first),))
-        code, facts = await typed(home, "rotate", capfd=capfd)
+        code, facts = await run_onion_command(home, "rotate", capfd=capfd)
         assert (code, facts["named"]) == (0, False)
         assert facts["onion"] == f"{onion.onion}.onion" != f"{first}.onion"
         assert facts["old"] == {"onion": f"{first}.onion", "until": onion.keys.old_until}
         await until(lambda: seen() == (multiaddr(onion.onion), multiaddr(first)))
         assert {first, onion.onion} <= {*network.onions.known}
-        code, refused = await typed(home, "rotate", capfd=capfd)
+        code, refused = await run_onion_command(home, "rotate", capfd=capfd)
         assert (code, "is still active" in str(refused["error"])) == (3, True)
         network.later_ms = OVERLAP_MS
         onion.recheck()
@@ -112,9 +114,12 @@ async def test_peers_learn_both_addresses_then_only_the_new_one(
     assert onion_keys(home).old is None
 
 
-async def test_scheduled_rotation_skips_nodes_listed_in_the_network_file(network: Met) -> None:
+async def test_scheduled_rotation_skips_nodes_listed_in_the_network_file(network: OnionNetwork) -> None:
     secrets = Secrets.generate()
-    async with network.met(network.server, days=30) as (_, named), network.met(secrets, days=30) as (daemon, onion):
+    async with (
+        network.onion_node(network.server, days=30) as (_, named),
+        network.onion_node(secrets, days=30) as (daemon, onion),
+    ):
         first, stays = onion.onion, named.onion
         # rotation waits for the old address to expire
         for days, moves in ((29, 0), (31, 1), (44, 1), (46, 1), (62, 2)):

@@ -42,7 +42,7 @@ PEOPLE = [Address(bytes([0x80, at]) * 10) for at in range(20)]
 INCOME = 5_000 * USDT
 
 
-class Lists:
+class FixedPayroll:
     """The payroll of payout period 0, in which all accounts have the same balance."""
 
     def __init__(self, income: int = INCOME, people: Collection[Address] = PEOPLE) -> None:
@@ -60,21 +60,21 @@ class PayingNetwork:
     def __init__(self, box: RunningSandbox, asked: Tron, store: Store, payouts: Payouts, faucet: Faucet) -> None:
         self.box, self.tron, self.store, self.payouts, self.faucet = box, asked, store, payouts, faucet
 
-    def preparing(self, lists: Lists | None = None) -> BatchBuilder:
-        return BatchBuilder(NETWORK, self.payouts, lists or Lists(), self.tron, lambda: Millis(1))
+    def preparing(self, lists: FixedPayroll | None = None) -> BatchBuilder:
+        return BatchBuilder(NETWORK, self.payouts, lists or FixedPayroll(), self.tron, lambda: Millis(1))
 
-    async def prepare(self, lists: Lists | None = None) -> PayrollBatch:
+    async def prepare(self, lists: FixedPayroll | None = None) -> PayrollBatch:
         return (await self.preparing(lists).prepare(0, 300_000, {})).batch
 
     async def pause(self, secret: bytes, *, pause: bool) -> list[Address]:
         """Pause or resume payouts with this key, and return the routers that changed."""
 
-        async def tell(_facts: Mapping[str, Any]) -> None:
+        async def ignore_progress(_facts: Mapping[str, Any]) -> None:
             """Ignore progress events."""
 
         control = ControlServer(Path())
         PayoutPauseApi(self.payouts, self.tron, self.faucet.outbox, {address_of(secret): secret}).register(control)
-        return list((await control.calls["pause_payouts"](Request({"pause": pause}, None, tell)))["changed"])
+        return list((await control.calls["pause_payouts"](Request({"pause": pause}, None, ignore_progress)))["changed"])
 
     def signed(self, batch: PayrollBatch, *keys: bytes) -> BatchFile:
         orders = transactions(NETWORK, self.payouts, batch)
@@ -114,13 +114,13 @@ async def paying(folder: Path) -> AsyncIterator[PayingNetwork]:
         usdt = await faucet.usdt()
         await faucet.execute(TrxTransfer(faucet.address, address_of(AUTHOR), 2_000 * TRX))
 
-        async def tell(_said: str) -> None:
+        async def ignore_progress(_said: str) -> None:
             """Ignore progress messages."""
 
         first, second, third = map(address_of, SIGNERS)
         caps = routers.Caps(10_000 * USDT, 10_000 * USDT)
         wanted = PayoutsWanted(usdt, (first, second, third), address_of(COMPLIANCE), caps, 0)
-        payouts = await PayoutSetup(asked, outbox, NETWORK, AUTHOR, tell).run(box.genesis, wanted)
+        payouts = await PayoutSetup(asked, outbox, NETWORK, AUTHOR, ignore_progress).run(box.genesis, wanted)
         await faucet.execute(TrxTransfer(faucet.address, payouts.treasury, 2_000 * TRX))
         await faucet.pay(usdt, payouts.treasury, INCOME)
         yield PayingNetwork(box, asked, MemoryStore(), payouts, faucet)

@@ -71,7 +71,7 @@ def approved(batch: PayrollBatch, key: bytes) -> Approval:
     return Approval(address_of(key), tuple(sign_digest(key, txid(one.raw)) for one in orders))
 
 
-def word(batch: PayrollBatch, payment: PayrollPayment) -> KycAttestation:
+def kyc_attestation(batch: PayrollBatch, payment: PayrollPayment) -> KycAttestation:
     kyc = Digest(b"\x05" * 32)
     return KycAttestation(kyc, 99, sign_digest(KEYS[6], to_attest(NETWORK, PAYOUTS, batch, payment, kyc, 99)))
 
@@ -90,7 +90,7 @@ def test_batch_funds_the_routers_and_pays_amounts_net_of_fees() -> None:
 
 
 def test_node_operator_payment_waits_for_kyc_attestation() -> None:
-    ready = with_attestations(BATCH, {BOB: word(BATCH, PAYMENTS[1])})
+    ready = with_attestations(BATCH, {BOB: kyc_attestation(BATCH, PAYMENTS[1])})
     orders = transactions(NETWORK, PAYOUTS, ready)
     assert [one.to for one in orders] == [PAYOUTS.router, PAYOUTS.kyc_router, ALICE, BOB, CAROL]
     assert orders[1].amount == 38 * USDT

@@ -24,7 +24,7 @@ from node.payouts.treasury_api import TreasuryApi
 from node.secp256k1 import address_of
 from tests.node.control.declared import checked_call
 from tests.node.net.swarms import SocketRig
-from tests.node.payouts.payer import AUTHOR, NETWORK, PEOPLE, SIGNERS, Lists, paying, sending
+from tests.node.payouts.payer import AUTHOR, NETWORK, PEOPLE, SIGNERS, FixedPayroll, paying, sending
 
 pytestmark = pytest.mark.component
 
@@ -47,7 +47,7 @@ async def test_a_batch_is_prepared_signed_and_sent_with_the_declared_results(tmp
 
         async with sending(stage.tron, stage.store, payouts, tmp_path / "payrolls") as sender:
             nursery.start_soon(sender.run)
-            builder = stage.preparing(Lists(people=PEOPLE[:2]))
+            builder = stage.preparing(FixedPayroll(people=PEOPLE[:2]))
             inbox = BatchInbox(tmp_path / "inbox", NETWORK, payouts, signers, lambda: Millis(time.time_ns() // 10**6))
             peer = await SocketRig(nursery).node(1, start=False)
             exchange = SignatureExchange(

@@ -60,7 +60,7 @@ class Paid:
         """The time ranges for which outgoing payments were queried."""
 
     async def newest(self) -> BlockAt:
-        return await self.block(ends(3))
+        return await self.block(period_end(3))
 
     async def block(self, number: int) -> BlockAt:
         return BlockAt(BlockRef(number, PAYOUTS.tron), Millis(number))  # a block's number is its time
@@ -86,18 +86,18 @@ class Paid:
         ]
 
 
-def ends(month: int) -> int:
+def period_end(month: int) -> int:
     """Return the first millisecond after a payout period."""
     return GENESIS.created + (month + 1) * SLOTS * 1_000 * LAW.slot_s
 
 
 TRON = Paid(
-    (ends(0) - 1, OTHER, 7 * USDT),
-    (ends(0), OTHER, 1_000 * USDT),
-    (ends(1) - 1, BOUGHT, 500 * USDT),
-    (ends(1) - 1, PAYOUTS.treasury, 9 * USDT),
-    (ends(1) - 1, PAYOUTS.kyc_router, 9 * USDT),
-    (ends(1), OTHER, 100 * USDT),
+    (period_end(0) - 1, OTHER, 7 * USDT),
+    (period_end(0), OTHER, 1_000 * USDT),
+    (period_end(1) - 1, BOUGHT, 500 * USDT),
+    (period_end(1) - 1, PAYOUTS.treasury, 9 * USDT),
+    (period_end(1) - 1, PAYOUTS.kyc_router, 9 * USDT),
+    (period_end(1), OTHER, 100 * USDT),
 )
 
 
@@ -122,14 +122,14 @@ def history() -> Hall:
     return hall
 
 
-def node_of(hall: Any, folder: Path, hour: int = 12) -> PayrollCalculator:
+def calculator_of(hall: Any, folder: Path, hour: int = 12) -> PayrollCalculator:
     hall.participant = SimpleNamespace(
         final=SimpleNamespace(hour=hour), head=lambda: SimpleNamespace(payload=hall.head)
     )
     return PayrollCalculator(hall, TERMS, CALENDAR, folder, TRON)
 
 
-def later(hall: Hall, number: int) -> Any:
+def node_from_checkpoint(hall: Hall, number: int) -> Any:
     """Return a node that started from the state after payload `number` and has executed all later payloads."""
     rows = MemoryRows()
     evm, name = Evm(rows, LAW), hall.evm.canonical_hash(number)
@@ -147,13 +147,13 @@ async def test_all_nodes_with_the_chain_compute_the_same_payroll(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hall = history()
-    one = node_of(hall, tmp_path / "one")
+    one = calculator_of(hall, tmp_path / "one")
     told: list[str] = []
 
-    async def tell(said: str) -> None:
+    async def on_progress(said: str) -> None:
         told.append(said)
 
-    second = await one.closed(2, tell)
+    second = await one.closed(2, on_progress)
     first = await one.closed(1)
     assert told[0].startswith("payout period 1")
     assert first.income == 1_500 * USDT
@@ -167,27 +167,27 @@ async def test_all_nodes_with_the_chain_compute_the_same_payroll(
     assert [row.account for row in second.rows() if row.is_worker] == [ME]
     monkeypatch.setattr(month_close, "PAGE_BLOCKS", 2)
     monkeypatch.setattr(month_close, "PAGE_ACCOUNTS", 1)
-    assert await node_of(hall, tmp_path / "two").closed(2) == second
+    assert await calculator_of(hall, tmp_path / "two").closed(2) == second
     assert (
         (tmp_path / "two" / "2.payroll").read_bytes() == pack(second) == (tmp_path / "one" / "2.payroll").read_bytes()
     )
     (tmp_path / "two" / "1.payroll").write_bytes(b"damaged")
-    assert await node_of(hall, tmp_path / "two").closed(1) == first
+    assert await calculator_of(hall, tmp_path / "two").closed(1) == first
 
 
 async def test_period_is_not_closed_if_unfinished_or_without_payouts(tmp_path: Path) -> None:
     hall = history()
     with pytest.raises(UsageError, match="they start with period 1"):
-        await node_of(hall, tmp_path).closed(0)
+        await calculator_of(hall, tmp_path).closed(0)
     with pytest.raises(
         UnavailableError, match="not closed yet: that requires a final block after 2027-01-15 08:02:00 UTC"
     ):
-        await node_of(hall, tmp_path, 7).closed(1)
+        await calculator_of(hall, tmp_path, 7).closed(1)
     poor = PayrollCalculator(hall, replace(TERMS), CALENDAR, tmp_path, TRON)  # type: ignore[arg-type]
     poor._terms = SimpleNamespace()  # type: ignore[assignment]
     with pytest.raises(UnavailableError, match="names no treasury"):
         await poor.closed(1)
-    node_of(hall, tmp_path)  # the period is now over
+    calculator_of(hall, tmp_path)  # the period is now over
     with pytest.raises(UnavailableError, match="no TRON node is configured"):
         await PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, None).closed(1)  # type: ignore[arg-type]
     assert not [*tmp_path.iterdir()]
@@ -195,11 +195,11 @@ async def test_period_is_not_closed_if_unfinished_or_without_payouts(tmp_path: P
 
 async def test_checkpoint_synced_node_verifies_anothers_payroll_and_continues(tmp_path: Path) -> None:
     hall = history()
-    whole = node_of(hall, tmp_path / "whole")
+    whole = calculator_of(hall, tmp_path / "whole")
     first, second = await whole.closed(1), await whole.closed(2)
     for number, unseen in ((5, ("who worked",)), (9, ("who worked", "which block was its last"))):
         folder = tmp_path / str(number)
-        young = node_of(later(hall, number), folder)
+        young = calculator_of(node_from_checkpoint(hall, number), folder)
         with pytest.raises(UnavailableError, match="chain starts after"):
             await young.closed(1)
         assert await young.check(first) == ListVerdict(None, unseen)
@@ -212,43 +212,48 @@ async def test_checkpoint_synced_node_verifies_anothers_payroll_and_continues(tm
 
 async def test_wrong_payroll_is_reported_with_the_difference(tmp_path: Path) -> None:
     hall = history()
-    first = await node_of(hall, tmp_path / "whole").closed(1)
+    first = await calculator_of(hall, tmp_path / "whole").closed(1)
 
     def without(account: Address) -> Payroll:
         rows = [first.holdings[at : at + 45] for at in range(0, len(first.holdings), 45)]
         return replace(first, holdings=b"".join([row for row in rows if row[:20] != account]))
 
-    for node in (node_of(hall, tmp_path / "own"), node_of(later(hall, 5), tmp_path / "young")):
+    for node in (
+        calculator_of(hall, tmp_path / "own"),
+        calculator_of(node_from_checkpoint(hall, 5), tmp_path / "young"),
+    ):
         found = await node.check(replace(first, income=first.income + 1))
         assert found.difference == "the income is 1500.000000 USDT on this node, but 1500.000001 USDT in the file"
-    assert (await node_of(hall, tmp_path / "own").check(without(LATE))).difference == (
+    assert (await calculator_of(hall, tmp_path / "own").check(without(LATE))).difference == (
         f"0x{LATE.hex()} has LUCID: 20.000000 on this node, but 0.000000 in the file"
     )
     with pytest.raises(CheckFailedError, match="payout period 1 ended before block 999"):
-        await node_of(later(hall, 9), tmp_path / "youngest").check(replace(first, block=999))
+        await calculator_of(node_from_checkpoint(hall, 9), tmp_path / "youngest").check(replace(first, block=999))
     with pytest.raises(UnavailableError, match=r"holders of 15.000000 LUCID are unknown"):
-        await node_of(later(hall, 5), tmp_path / "younger").check(without(OTHER))
+        await calculator_of(node_from_checkpoint(hall, 5), tmp_path / "younger").check(without(OTHER))
 
 
 async def test_payments_are_queried_once_and_only_those_on_tron_are_reported(tmp_path: Path) -> None:
     hall, tron = history(), Paid()
-    node_of(hall, tmp_path)
+    calculator_of(hall, tmp_path)
     one = PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, tron)  # type: ignore[arg-type]
     first, second, strange = (payment_id(TERMS.network, *of) for of in ((1, ME), (2, ME), (1, OTHER)))
     tron.payments = [
-        (ends(1) + 5, PAYOUTS.kyc_router, first, 59 * USDT),
-        (ends(1) + 6, PAYOUTS.router, strange, 7),
-        (ends(3) + 1, PAYOUTS.router, second, 7),
+        (period_end(1) + 5, PAYOUTS.kyc_router, first, 59 * USDT),
+        (period_end(1) + 6, PAYOUTS.router, strange, 7),
+        (period_end(3) + 1, PAYOUTS.router, second, 7),
     ]
     found = await one.received([ME])
-    assert found == PaymentsSeen(Millis(ends(3)), (SeenPayment(first, 59 * USDT, first, Millis(ends(1) + 5)),))
-    assert {*tron.asked} == {(ends(1), ends(3))}
+    assert found == PaymentsSeen(
+        Millis(period_end(3)), (SeenPayment(first, 59 * USDT, first, Millis(period_end(1) + 5)),)
+    )
+    assert {*tron.asked} == {(period_end(1), period_end(3))}
     assert await one.received([ME]) == found
     assert len(tron.asked) == 2, "nothing was asked again"
 
 
 async def test_interrupted_tron_scan_resumes(tmp_path: Path) -> None:
-    class Tiring(Paid):
+    class RateLimited(Paid):
         async def logs(self, *asked: Any) -> list[TronLog]:
             if len(self.asked) == 4:
                 raise UnavailableError("too many questions")
@@ -256,8 +261,8 @@ async def test_interrupted_tron_scan_resumes(tmp_path: Path) -> None:
 
     look = (PAYOUTS, tmp_path / "received", (), Millis(0), Millis(3 * STEP_MS))
     with pytest.raises(UnavailableError):
-        await find_payments(Tiring(), *look)
-    assert (await find_payments(again := Tiring(), *look)).until == 3 * STEP_MS
+        await find_payments(RateLimited(), *look)
+    assert (await find_payments(again := RateLimited(), *look)).until == 3 * STEP_MS
     assert {*again.asked} == {(2 * STEP_MS, 3 * STEP_MS)}
 
 
@@ -265,12 +270,12 @@ async def test_period_closes_after_any_number_of_unclosed_periods(tmp_path: Path
     hall = history()
     hall.slot = 301 * SLOTS
     hall.grant()
-    assert (await node_of(hall, tmp_path, hour=4 * 301).closed(300)).month == 300
+    assert (await calculator_of(hall, tmp_path, hour=4 * 301).closed(300)).month == 300
 
 
 async def test_blocks_are_retained_until_their_periods_are_closed(tmp_path: Path) -> None:
     hall, store, tron = history(), MemoryStore(), Paid()
-    node_of(hall, tmp_path)
+    calculator_of(hall, tmp_path)
     hall.participant.finalised = SimpleNamespace(past=SimpleNamespace(height=30), snapshots=SimpleNamespace(point=None))
     chain = SimpleNamespace(participant=hall.participant, executor=AsyncMock())
     await store.commit([Put("chain", (key_of(height),), bytes([height])) for height in range(31)])

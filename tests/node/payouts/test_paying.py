@@ -22,7 +22,17 @@ from node.tron.fees import TRX
 from node.tron.responses import OutcomeState
 from node.tron.routers import Caps
 from node.tron.transactions import Delegate, FreezeTrx, Staked
-from tests.node.payouts.payer import AUTHOR, COMPLIANCE, INCOME, PEOPLE, SIGNERS, Lists, PayingNetwork, paying, sending
+from tests.node.payouts.payer import (
+    AUTHOR,
+    COMPLIANCE,
+    INCOME,
+    PEOPLE,
+    SIGNERS,
+    FixedPayroll,
+    PayingNetwork,
+    paying,
+    sending,
+)
 from tests.system.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.component
@@ -42,8 +52,8 @@ async def test_payments_are_made_exactly_once_despite_sender_failures(tmp_path: 
         each = SHARE - batch.fee
         assert 0 < batch.fee < 10 * USDT
 
-        await refuses_what_is_not_signed_by_two_signers(stage, tmp_path)
-        await a_killed_sender_goes_on(stage, stage.signed(batch, *SIGNERS[:2]), tmp_path)
+        await check_two_signatures_required(stage, tmp_path)
+        await check_killed_sender_resumes(stage, stage.signed(batch, *SIGNERS[:2]), tmp_path)
         assert await paid(stage) == {each: 20}
         await stage.box.mine()
         with pytest.raises(CheckFailedError, match="all 20 payments have been made"):
@@ -60,7 +70,7 @@ async def test_payments_are_made_exactly_once_despite_sender_failures(tmp_path: 
         assert await paid(stage) == {each: 20}
 
 
-async def refuses_what_is_not_signed_by_two_signers(stage: PayingNetwork, folder: Path) -> None:
+async def check_two_signatures_required(stage: PayingNetwork, folder: Path) -> None:
     batch = await stage.prepare()
     other = replace(batch, month=1)
     mixed = BatchFile(stage.signed(batch).network, batch, stage.signed(other, *SIGNERS[:2]).approvals)
@@ -75,7 +85,7 @@ async def refuses_what_is_not_signed_by_two_signers(stage: PayingNetwork, folder
     assert await paid(stage) == {0: 20}
 
 
-async def a_killed_sender_goes_on(stage: PayingNetwork, file: BatchFile, folder: Path) -> None:
+async def check_killed_sender_resumes(stage: PayingNetwork, file: BatchFile, folder: Path) -> None:
     """Kill the sender before the first payment, after one and after ten. A final run finishes the batch."""
     (folder / "payouts").write_bytes(pack(stage.payouts))
     (folder / "batch").write_bytes(pack(file))
@@ -100,8 +110,8 @@ async def a_killed_sender_goes_on(stage: PayingNetwork, file: BatchFile, folder:
 async def test_blocked_payments_succeed_later(tmp_path: Path) -> None:
     async with paying(tmp_path / "tron") as stage:
         with pytest.raises(UnavailableError, match="but these payments need 79"):
-            await stage.prepare(Lists(4 * INCOME))
-        await the_routers_limits_are_kept_to(stage)
+            await stage.prepare(FixedPayroll(4 * INCOME))
+        await check_router_caps(stage)
         batch = await stage.prepare()
         with pytest.raises(UnavailableError, match="only the router's pauser"):
             await stage.pause(SIGNERS[0], pause=True)
@@ -122,23 +132,23 @@ async def test_blocked_payments_succeed_later(tmp_path: Path) -> None:
             assert await paid(stage) == {net(batch, batch.payments[0]): 20}
 
 
-async def the_routers_limits_are_kept_to(stage: PayingNetwork) -> None:
+async def check_router_caps(stage: PayingNetwork) -> None:
     """Check the caps of 10,000 USDT per payment and per day: only five payments of 2,000, less fees, fit."""
     await stage.faucet.pay(stage.payouts.usdt, stage.payouts.treasury, 2 * INCOME)
-    batch, later, too_large = await stage.preparing(Lists(20 * INCOME)).prepare(0, 300_000, {})
+    batch, later, too_large = await stage.preparing(FixedPayroll(20 * INCOME)).prepare(0, 300_000, {})
     assert ([one.account for one in batch.payments], later, too_large) == (PEOPLE[:5], 15, ())
     with pytest.raises(UnavailableError, match=r"fixed cap of 10,000\.00 USDT per payment"):
-        await stage.prepare(Lists(20 * INCOME, PEOPLE[:1]))
+        await stage.prepare(FixedPayroll(20 * INCOME, PEOPLE[:1]))
 
 
-async def who_waits_goes_away(post: PayoutSender, file: BatchFile) -> None:
+async def cancel_waiting_caller(post: PayoutSender, file: BatchFile) -> None:
     """Cancel the caller, as Ctrl-C does, before the router is funded. The node continues sending."""
     with trio.CancelScope() as waits:
 
-        async def tell(_done: int, _of: int) -> None:
+        async def on_progress(_done: int, _of: int) -> None:
             waits.cancel()
 
-        await post.send(file, tell)
+        await post.send(file, on_progress)
     assert waits.cancelled_caught
 
 
@@ -151,7 +161,7 @@ async def test_expired_payments_are_made_by_the_next_batch(tmp_path: Path) -> No
             with pytest.raises(UnavailableError, match="nobody was paid: prepare another batch"):
                 await post.send(stage.signed(late, *SIGNERS[:2]))
             nursery.start_soon(post.run)
-            await who_waits_goes_away(post, stage.signed(await stage.prepare(), *SIGNERS[:2]))
+            await cancel_waiting_caller(post, stage.signed(await stage.prepare(), *SIGNERS[:2]))
             with trio.fail_after(PATIENCE_S):
                 while (await paid(stage))[0]:
                     await trio.sleep(0.1)
@@ -159,7 +169,7 @@ async def test_expired_payments_are_made_by_the_next_batch(tmp_path: Path) -> No
 
 
 async def test_delegated_energy_substitutes_for_missing_trx(tmp_path: Path) -> None:
-    many = Lists(2 * INCOME, [Address(number.to_bytes(20, "big")) for number in range(1_000, 1_300)])
+    many = FixedPayroll(2 * INCOME, [Address(number.to_bytes(20, "big")) for number in range(1_000, 1_300)])
     async with paying(tmp_path / "tron") as stage:
         with pytest.raises(UnavailableError, match="or lend it energy"):
             await stage.prepare(many)

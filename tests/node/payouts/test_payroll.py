@@ -65,7 +65,7 @@ def test_golden_vectors_round_trip_and_decode_independently() -> None:
     assert later["root"] == blake3(b"\2" + (2).to_bytes(8, "big") + blake3(b"\1" + one + other).digest()).digest()
 
 
-def drawn(seed: int, before: Payroll | None) -> tuple[Snapshot, int, Payroll | None]:
+def random_inputs(seed: int, before: Payroll | None) -> tuple[Snapshot, int, Payroll | None]:
     lots = Random(seed)
     accounts = [Address(lots.randbytes(20)) for _ in range(lots.randrange(60))]
     balances = {one: lots.choice((0, lots.randrange(10**6), lots.randrange(10**24))) for one in accounts}
@@ -76,7 +76,7 @@ def drawn(seed: int, before: Payroll | None) -> tuple[Snapshot, int, Payroll | N
 def test_amounts_add_up_and_input_order_does_not_change_the_encoding() -> None:
     before = None
     for seed in range(40):
-        found, income, before = drawn(seed, before)
+        found, income, before = random_inputs(seed, before)
         made = calculate_payroll(NETWORK, SPAN, found, income, before)
         again = found._replace(balances=dict(reversed(found.balances.items())), workers=sorted(found.workers))
         assert pack(calculate_payroll(NETWORK, SPAN, again, income, before)) == pack(made)

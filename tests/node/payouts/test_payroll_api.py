@@ -36,9 +36,9 @@ from tests.node.payouts.test_month_close import (
     PAYOUTS,
     TRON,
     Paid,
-    ends,
+    calculator_of,
     history,
-    node_of,
+    period_end,
 )
 from tests.node.payouts.test_month_close import TERMS as PAYING
 from tests.vectors.payroll import months
@@ -52,19 +52,19 @@ class Shell:
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         control = ControlServer(folder)
         hall, self.tron = history(), Paid(*TRON.paid)
-        node_of(hall, folder)
+        calculator_of(hall, folder)
         closing = PayrollCalculator(hall, PAYING, CALENDAR, folder / "payrolls", self.tron)  # type: ignore[arg-type]
         PayrollApi(closing, [ME, BOUGHT]).register(control)
-        RewardsApi(hall, [ME, BOUGHT], lambda: Millis(ends(3)), MemoryStore()).register(control)  # type: ignore[arg-type]
+        RewardsApi(hall, [ME, BOUGHT], lambda: Millis(period_end(3)), MemoryStore()).register(control)  # type: ignore[arg-type]
         monkeypatch.setattr(Home, "check", lambda _: None)
         self.home, self.told = Home(folder), list[str]()
 
-        async def hear(facts: Any) -> None:
+        async def on_progress(facts: Any) -> None:
             self.told.append(facts["doing"])
 
         def ask(_home: Path, call: Any, args: Any = None, *, progress: Any = None, fd: int | None = None) -> Any:
             del progress
-            return trio.run(checked_call, control, call, args, None if fd is None else os.dup(fd), hear)
+            return trio.run(checked_call, control, call, args, None if fd is None else os.dup(fd), on_progress)
 
         monkeypatch.setattr(payroll, "ask", ask)
         monkeypatch.setattr(earnings, "ask", ask)
@@ -130,7 +130,7 @@ def test_invalid_payroll_files_and_periods_are_rejected_with_the_cause(
 def test_earnings_show_due_paid_and_carried_over_amounts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     shell, sheet = Shell(tmp_path, monkeypatch), tmp_path / "earnings.csv"
     name = payment_id(PAYING.network, 1, ME)
-    shell.tron.payments = [(ends(1) + 5, PAYOUTS.router, name, 58 * USDT)]
+    shell.tron.payments = [(period_end(1) + 5, PAYOUTS.router, name, 58 * USDT)]
     code, said = shell.run("earnings", "--csv", str(sheet))
     assert code == 0
     table = said[said.index("period ended") :].splitlines()[1:5]

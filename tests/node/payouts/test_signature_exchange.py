@@ -14,7 +14,7 @@ from node.payouts.inbox import BATCHES_MAX, BatchInbox, list_batches
 from node.payouts.signature_exchange import NO, NOT_ADMITTED, PROTOCOL, YES, SignatureExchange, _proof
 from node.secp256k1 import address_of, sign_digest
 from tests.node.net.swarms import Node, SocketRig, until
-from tests.node.payouts.test_batch import BATCH, NETWORK, PAYOUTS, SIGNERS, approved, word
+from tests.node.payouts.test_batch import BATCH, NETWORK, PAYOUTS, SIGNERS, approved, kyc_attestation
 
 pytestmark = pytest.mark.component
 
@@ -162,7 +162,9 @@ async def test_newest_batch_with_most_attestations_is_signed_next(tmp_path: Path
         return PAYOUTS.signers
 
     inbox = BatchInbox(tmp_path, NETWORK, PAYOUTS, signers, lambda: Millis(0))
-    whole = with_attestations(BATCH, {one.account: word(BATCH, one) for one in BATCH.payments if one.is_worker})
+    whole = with_attestations(
+        BATCH, {one.account: kyc_attestation(BATCH, one) for one in BATCH.payments if one.is_worker}
+    )
     for batch in (replace(BATCH, made=Millis(5)), whole, BATCH):
         await inbox.take(BatchFile(NETWORK, batch, ()))
     (tmp_path / "9-x.batch").write_bytes(b"damaged")

@@ -39,7 +39,7 @@ OTHER = Address(bytes(20))
 PAYOUTS = Payouts(Digest(bytes(32)), OTHER, TREASURY, OTHER, OTHER, OTHER, (), 0)
 
 
-class Desk(NamedTuple):
+class TreasuryRig(NamedTuple):
     """A data directory with a served treasury API, and the TRON sandbox behind it."""
 
     home: Home
@@ -63,7 +63,7 @@ def owner(folder: Path) -> tuple[Home, Secrets]:
 
 
 @pytest.fixture
-async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
+async def rig(tmp_path: Path) -> AsyncIterator[TreasuryRig]:
     home, _ = owner(tmp_path / "daemon")
     voted: list[Address] = []
 
@@ -75,7 +75,7 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
         tron([box.url], None, may_be_plain=True) as asked,
     ):
         log = EventLog(level="error", out=StringIO())
-        made = Desk(home, asked, TronOutbox(MemoryStore(), asked, log, look_s=0.05), voted)
+        made = TreasuryRig(home, asked, TronOutbox(MemoryStore(), asked, log, look_s=0.05), voted)
         control = ControlServer(home.path, log)
         TreasuryApi(PAYOUTS, asked, made.outbox, signers).register(control)
         async with trio.open_nursery() as nursery:
@@ -88,7 +88,7 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
 
 @pytest.mark.component
 async def test_voted_out_signer_is_replaced_with_two_signatures(
-    desk: Desk, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+    rig: TreasuryRig, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     async def run(home: Home, *words: str) -> tuple[int, dict]:
         code = await trio.to_thread.run_sync(main, ["wallet", *words, "--home", str(home.path), "--json"])
@@ -96,24 +96,24 @@ async def test_voted_out_signer_is_replaced_with_two_signatures(
 
     people = [owner(tmp_path / str(number)) for number in range(4)]
     accounts = [secrets.address for _, secrets in people]
-    await desk.done(multisig_permissions(TREASURY, accounts[:3]), FIRST)
-    desk.voted[:] = accounts[:3]
-    code, said = await run(desk.home, "signers")
+    await rig.done(multisig_permissions(TREASURY, accounts[:3]), FIRST)
+    rig.voted[:] = accounts[:3]
+    code, said = await run(rig.home, "signers")
     assert (code, said["raw"]) == (0, None)
 
-    desk.voted[:] = accounts[1:]
+    rig.voted[:] = accounts[1:]
     file = tmp_path / "change.json"
-    code, said = await run(desk.home, "signers", "--out", str(file))
+    code, said = await run(rig.home, "signers", "--out", str(file))
     assert (code, "send it the rest" in said["error"]) == (3, True)  # setting the first signers cost 100 TRX
-    await desk.done(TrxTransfer(FAUCET_ADDRESS, TREASURY, 100 * TRX), FAUCET)
-    code, said = await run(desk.home, "signers", "--out", str(file))
+    await rig.done(TrxTransfer(FAUCET_ADDRESS, TREASURY, 100 * TRX), FAUCET)
+    code, said = await run(rig.home, "signers", "--out", str(file))
     assert (code, said["voted"]) == (1, [one.hex() for one in accounts[1:]])
 
     assert (await run(people[1][0], "sign", str(file)))[0] == 2  # no terminal to confirm on
     code, said = await run(people[1][0], "sign", str(file), "--yes")
     assert (code, said["signer"], said["signatures"]) == (0, accounts[1].hex(), 1)
     assert (await run(people[1][0], "sign", str(file), "--yes"))[0] == 1
-    code, said = await run(desk.home, "send", str(file))
+    code, said = await run(rig.home, "send", str(file))
     assert (
         code,
         f"more signatures, from {format_address(accounts[0])} or {format_address(accounts[2])}" in said["error"],
@@ -122,11 +122,11 @@ async def test_voted_out_signer_is_replaced_with_two_signatures(
         True,
     )
     assert (await run(people[0][0], "sign", str(file), "--yes"))[0] == 0
-    code, said = await run(desk.home, "send", str(file))
+    code, said = await run(rig.home, "send", str(file))
     assert (code, said["fee"] > 100 * TRX) == (0, True)
-    assert (await run(desk.home, "signers"))[0] == 0
-    assert (await desk.tron.account(TREASURY)).owner_permission.keys == tuple((one, 1) for one in accounts[1:])
-    assert (await run(desk.home, "send", str(file)))[1] == said  # resending is idempotent
+    assert (await run(rig.home, "signers"))[0] == 0
+    assert (await rig.tron.account(TREASURY)).owner_permission.keys == tuple((one, 1) for one in accounts[1:])
+    assert (await run(rig.home, "send", str(file)))[1] == said  # resending is idempotent
 
 
 JSON = st.recursive(st.none() | st.text() | st.binary().map(bytes.hex), st.lists)

@@ -153,10 +153,10 @@ async def test_received_usdt_is_withdrawn_at_the_quoted_fee(tmp_path: Path) -> N
         await on.box.warp(14 * DAY + 1)
         await on.box.mine(4)
         assert (await on.paid("claim"))["amount"] == 400 * TRX
-        await an_account_that_was_replaced_gives_all(on, faucet)
+        await check_former_account_is_emptied(on, faucet)
 
 
-async def an_account_that_was_replaced_gives_all(on: Bank, faucet: Address) -> None:
+async def check_former_account_is_emptied(on: Bank, faucet: Address) -> None:
     """With PAYEE as the current account, send out the funds of the former account ME by naming it as the source."""
     await on.done(ContractCall(faucet, on.payouts.usdt, routers.call("transfer(address,uint256)", ME, 7 * USDT)))
     now = on._replace(purse=TronAccountApi(on.tron, on.outbox, on.payouts, {PAYEE: b"\x22" * 32, ME: SECRET}))
@@ -177,7 +177,7 @@ async def test_commands_quote_the_fee_and_act_only_after_confirmation(tmp_path: 
     home = Home(tmp_path / "home")
     home.create()
 
-    async def typed(*words: str) -> tuple[int | str, str]:
+    async def run_command(*words: str) -> tuple[int | str, str]:
         """Run a command. Return its exit code or error message, and its output."""
         args, said = parser().parse_args(words), StringIO()
         command = args.handler
@@ -193,9 +193,9 @@ async def test_commands_quote_the_fee_and_act_only_after_confirmation(tmp_path: 
         await nursery.start(control.serve)
         transfer = routers.call("transfer(address,uint256)", ME, 50 * USDT)
         await on.done(ContractCall(on.payouts.treasury, on.payouts.usdt, transfer))
-        assert "activated when it first receives TRX" in (await typed("wallet"))[1]
+        assert "activated when it first receives TRX" in (await run_command("wallet"))[1]
         await on.done(TrxTransfer(on.payouts.treasury, ME, 500 * TRX))
-        code, said = await typed("wallet")
+        code, said = await run_command("wallet")
         assert code == 0
         assert format_address(ME) in said
         assert re.search(r"USDT +50\n  TRX +500, and 0 staked", said)
@@ -203,25 +203,25 @@ async def test_commands_quote_the_fee_and_act_only_after_confirmation(tmp_path: 
         assert "Only one TRON node was queried" in said
 
         to = ("--to", f" {format_address(PAYEE)} ")
-        assert (await typed("withdraw", "12.5", *to))[
+        assert (await run_command("withdraw", "12.5", *to))[
             0
         ] == "nothing was sent: cannot ask for confirmation without a terminal or with --json; confirm with `--yes`"
         assert await on.usdt(PAYEE) == 0
-        code, said = await typed("withdraw", "12.5", *to, "--yes")
+        code, said = await run_command("withdraw", "12.5", *to, "--yes")
         assert said.startswith(
             f"12.5 USDT will be sent to {format_address(PAYEE)}.\nThis costs 2.8788 TRX, "
             "for 28788 energy and 345 bytes; another 0.345 TRX"
         )
         assert re.search(r"Confirmed in block \d+, for a fee of 2\.8788 TRX\. Transaction [0-9a-f]{64}\n$", said)
         assert await on.usdt(PAYEE) == 12_500_000
-        assert (await typed("withdraw", "all", "--to", format_address(PAYEE)[:-1] + "x", "--yes"))[0].endswith(
+        assert (await run_command("withdraw", "all", "--to", format_address(PAYEE)[:-1] + "x", "--yes"))[0].endswith(
             "copy the address again"
         )
-        assert json.loads((await typed("withdraw", "all", *to, "--yes", "--json"))[1])["block"] > 0
+        assert json.loads((await run_command("withdraw", "all", *to, "--yes", "--json"))[1])["block"] > 0
         assert await on.usdt(PAYEE) == 50 * USDT
         assert (
             "400 TRX gives 3789 energy per day, which saves up to 0.378947 TRX per day"
-            in (await typed("wallet", "stake", "400", "--yes"))[1]
+            in (await run_command("wallet", "stake", "400", "--yes"))[1]
         )
         nursery.cancel_scope.cancel()
 

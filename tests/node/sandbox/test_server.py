@@ -44,7 +44,7 @@ def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
     one.box.close()
 
 
-def _told(stage: Stage, path: str, body: bytes) -> Any:
+def _response(stage: Stage, path: str, body: bytes) -> Any:
     status, told = SandboxServer(stage.box, 1_000)._answer(path, {}, body)
     assert status in {200, 404}
     json.dumps(told)
@@ -53,7 +53,7 @@ def _told(stage: Stage, path: str, body: bytes) -> Any:
 
 def test_deeply_nested_json_is_rejected(stage: Stage) -> None:
     for deep in (b"[" * 1_900_000, b'{"a":' * 380_000):
-        assert "at most 20000 lists and objects" in _told(stage, "wallet/getnowblock", deep)["Error"]
+        assert "at most 20000 lists and objects" in _response(stage, "wallet/getnowblock", deep)["Error"]
 
 
 async def test_response_is_delayed_as_requested(stage: Stage, autojump_clock: object) -> None:
@@ -77,7 +77,7 @@ def test_events_are_served_over_ethereum_json_rpc(tmp_path: Path) -> None:
 
     def rpc(method: str, *params: Any) -> Any:
         call = {"jsonrpc": "2.0", "id": 7, "method": method, "params": params}
-        told = _told(stage, "jsonrpc", json.dumps([call]).encode())[0]
+        told = _response(stage, "jsonrpc", json.dumps([call]).encode())[0]
         assert told.pop("id") == 7
         return told.get("result", told.get("error"))
 
@@ -114,14 +114,14 @@ def test_events_are_served_over_ethereum_json_rpc(tmp_path: Path) -> None:
 
 @given(name=st.sampled_from(ENDPOINTS), asked=JSON)
 def test_arbitrary_json_gets_a_json_response(stage: Stage, name: str, asked: Any) -> None:
-    assert isinstance(_told(stage, f"wallet/{name}", json.dumps(asked).encode()), dict)
-    assert isinstance(_told(stage, "jsonrpc", json.dumps(asked).encode()), dict | list)
+    assert isinstance(_response(stage, f"wallet/{name}", json.dumps(asked).encode()), dict)
+    assert isinstance(_response(stage, "jsonrpc", json.dumps(asked).encode()), dict | list)
 
 
 @given(body=st.binary(max_size=200))
 def test_non_json_body_gets_a_json_response(stage: Stage, body: bytes) -> None:
     for path in ("wallet/getblock", "jsonrpc", "sandbox/mine/"):
-        assert isinstance(_told(stage, path, body), dict | list)
+        assert isinstance(_response(stage, path, body), dict | list)
 
 
 @given(at=st.integers(0, 400), flips=st.binary(min_size=1, max_size=4), cut=st.integers(0, 40))
@@ -132,7 +132,7 @@ def test_damaged_transaction_changes_no_state(stage: Stage, at: int, flips: byte
         place = at % len(wire)
         damaged = (wire[:place] + flips + wire[place + len(flips) :])[: len(wire) - cut]
         if damaged != wire:
-            told = _told(stage, "wallet/broadcasthex", json.dumps({"transaction": damaged.hex()}).encode())
+            told = _response(stage, "wallet/broadcasthex", json.dumps({"transaction": damaged.hex()}).encode())
             assert "result" not in told, told
     assert stage.box.mine().transactions == ()
     assert stage.box.world.root == before

@@ -25,7 +25,7 @@ NETWORK, OWNER = MADE.opening.network, MADE.opening.owner
 ROOTS = tuple(Digest(bytes([number]) * 32) for number in (1, 2, 3))
 
 
-class Wanting:
+class FakeOutbox:
     """A fake outbox that records the queued calls and holds their statuses."""
 
     def __init__(self, address: Address) -> None:
@@ -50,7 +50,7 @@ class Wanting:
         return tuple(dict.fromkeys(key[0] for key in self.at))
 
 
-class Placed:
+class FakeReplication:
     """A fake replication service that has placements for the given files."""
 
     def __init__(self) -> None:
@@ -62,7 +62,7 @@ class Placed:
         return Placement(MADE.opening.session, 0, file, 100, 5, Digest(bytes(32)), ROOTS)
 
 
-class Watch:
+class ManualClock:
     """A manually set clock."""
 
     def __init__(self) -> None:
@@ -74,104 +74,109 @@ class Watch:
 
 class Scene:
     def __init__(self, address: Address = OWNER, network: Any = NETWORK) -> None:
-        self.store, self.outbox, self.placed, self.clock = MemoryStore(), Wanting(address), Placed(), Watch()
+        self.store, self.outbox, self.placed, self.clock = (
+            MemoryStore(),
+            FakeOutbox(address),
+            FakeReplication(),
+            ManualClock(),
+        )
         self.network = network
-        self.anchoring = self.begun()
+        self.anchoring = self.new_anchorer()
         self.ledger = StoreLedger(self.store, MADE.opening.session)
 
-    def begun(self) -> SessionAnchorer:
+    def new_anchorer(self) -> SessionAnchorer:
         calendar = Timeline(Millis(0), SLOT_MS, 4, 3)
         return SessionAnchorer(self.store, None, [self.outbox], self.placed, calendar, self.network, self.clock)  # type: ignore[arg-type]
 
-    async def wanted_in_another_life(self) -> set[SessionId]:
+    async def unfinished_after_restart(self) -> set[SessionId]:
         """Return the sessions that a restarted anchorer checks individually."""
-        begun = self.begun()
+        begun = self.new_anchorer()
         await begun._find_unfinished()
         return begun._new
 
-    async def look(self, slots: int = 0) -> list[tuple[Any, ...]]:
+    async def check(self, slots: int = 0) -> list[tuple[Any, ...]]:
         """Advance by `slots`, run a check, and return the keys of the queued calls without the session ID."""
         self.clock.ms += slots * SLOT_MS
         await self.anchoring._check(MADE.opening.session)
         return [key[1:] for key in self.outbox.orders]
 
 
-def played(made: Made = MADE) -> tuple[Signed, list[Signed]]:
+def signed_records(made: Made = MADE) -> tuple[Signed, list[Signed]]:
     key = made.terms.ephemeral
     return sign(made.opening, made.terms.identity, NETWORK), [sign(head, key, NETWORK) for head in made.heads]
 
 
 def test_session_is_opened_at_once_anchored_every_five_slots_and_closed() -> None:
     async def main() -> None:
-        scene, (opening, heads) = Scene(), played()
-        assert await scene.look() == []
+        scene, (opening, heads) = Scene(), signed_records()
+        assert await scene.check() == []
         await scene.ledger.opened(opening)
-        assert await scene.look() == [("open", 0)]
+        assert await scene.check() == [("open", 0)]
         session, says = MADE.opening.session, MADE.opening
         assert scene.outbox.orders[session, "open", 0] == open_session(says.uuid, says.ephemeral, says.policy)
         await scene.ledger.headed(heads[0])
-        assert await scene.look(HEAD_SLOTS - 1) == [("open", 0)]
+        assert await scene.check(HEAD_SLOTS - 1) == [("open", 0)]
         await scene.ledger.headed(heads[1])
-        assert await scene.look(1) == [("open", 0), ("head", 1)]  # the newest head covers the earlier one
+        assert await scene.check(1) == [("open", 0), ("head", 1)]  # the newest head covers the earlier one
         assert scene.outbox.orders[session, "head", 1] == anchor_head(session, 1, identity(MADE.heads[1], NETWORK))
-        assert await scene.look(1) == [("open", 0), ("head", 1)]
+        assert await scene.check(1) == [("open", 0), ("head", 1)]
         for chunk in MADE.chunks:
             await scene.ledger.sealed(chunk, [])
         manifest = unpack(Signed, MADE.signed_manifest())
         await scene.ledger.closed(manifest)
-        assert await scene.look() == [("open", 0), ("head", 1), ("close", 0)]
+        assert await scene.check() == [("open", 0), ("head", 1), ("close", 0)]
         of = MADE.manifest
         assert scene.outbox.orders[session, "close", 0] == close_session(
             session, identity(of, NETWORK), of.root, of.chunk_count, of.heads
         )
-        assert await scene.look(HEAD_SLOTS) == [("open", 0), ("head", 1), ("close", 0)]
+        assert await scene.check(HEAD_SLOTS) == [("open", 0), ("head", 1), ("close", 0)]
         files = [chunk.file for chunk in MADE.chunks]
         scene.placed.files = {*files}
-        assert await scene.wanted_in_another_life() == {session}
-        assert (await scene.look())[3:] == [("commit", 0)]
+        assert await scene.unfinished_after_restart() == {session}
+        assert (await scene.check())[3:] == [("commit", 0)]
         chunks = [Commitment(file, 100, (ROOTS[0], ROOTS[1], ROOTS[2])) for file in files]
         assert scene.outbox.orders[session, "commit", 0] == commit_chunks(session, 0, chunks)
-        assert await scene.wanted_in_another_life() == set()
+        assert await scene.unfinished_after_restart() == set()
 
     trio.run(main)
 
 
 def test_chunks_of_open_session_are_committed_once_per_slot_in_order() -> None:
     async def main() -> None:
-        scene, (opening, _) = Scene(), played()
+        scene, (opening, _) = Scene(), signed_records()
         session, files = MADE.opening.session, [chunk.file for chunk in MADE.chunks]
         await scene.ledger.opened(opening)
         await scene.ledger.sealed(MADE.chunks[-1], [])  # last stream: later chunks sort before it in the records
-        assert await scene.look() == [("open", 0)]  # its replica roots are not known yet
+        assert await scene.check() == [("open", 0)]  # its replica roots are not known yet
         scene.placed.files = {*files}
-        assert (await scene.look())[1:] == [("commit", 0)]
+        assert (await scene.check())[1:] == [("commit", 0)]
         await scene.ledger.sealed(MADE.chunks[0], [])
-        assert (await scene.look())[1:] == [("commit", 0)]  # only one commit call per slot
-        assert (await scene.look(1))[1:] == [("commit", 0), ("commit", 1)]
-        scene.anchoring = scene.begun()  # restart
+        assert (await scene.check())[1:] == [("commit", 0)]  # only one commit call per slot
+        assert (await scene.check(1))[1:] == [("commit", 0), ("commit", 1)]
+        scene.anchoring = scene.new_anchorer()  # restart
         for chunk in MADE.chunks[1:-1]:
             await scene.ledger.sealed(chunk, [])
         await scene.ledger.closed(unpack(Signed, MADE.signed_manifest()))
-        assert (await scene.look())[3:] == [("commit", 2), ("close", 0)]
+        assert (await scene.check())[3:] == [("commit", 2), ("close", 0)]
         order = [files[-1], *files[:-1]]
         for first, last in ((0, 1), (1, 2), (2, len(files))):
             chunks = [Commitment(file, 100, (ROOTS[0], ROOTS[1], ROOTS[2])) for file in order[first:last]]
             assert scene.outbox.orders[session, "commit", first] == commit_chunks(session, first, chunks)
-        assert await scene.wanted_in_another_life() == set()
+        assert await scene.unfinished_after_restart() == set()
 
     trio.run(main)
 
 
 def test_numbered_but_unqueued_call_is_queued_after_restart() -> None:
     async def main() -> None:
-        scene, (opening, _) = Scene(), played()
+        scene, (opening, _) = Scene(), signed_records()
         await scene.ledger.opened(opening)
         await scene.ledger.sealed(MADE.chunks[0], [])
         scene.placed.files = {MADE.chunks[0].file}
-        await scene.look()
+        await scene.check()
         wanted = scene.outbox.orders.pop((MADE.opening.session, "commit", 0))
-        scene.anchoring = scene.begun()
-        await scene.look()
+        scene.anchoring = scene.new_anchorer()
+        await scene.check()
         assert scene.outbox.orders[MADE.opening.session, "commit", 0] == wanted
 
     trio.run(main)
@@ -180,8 +185,8 @@ def test_numbered_but_unqueued_call_is_queued_after_restart() -> None:
 def test_sessions_of_other_accounts_or_networks_are_ignored() -> None:
     async def main() -> None:
         for scene in (Scene(address=Address(bytes(20))), Scene(network=b"\1" * 32)):
-            await scene.ledger.opened(played()[0])
-            assert await scene.look() == []
+            await scene.ledger.opened(signed_records()[0])
+            assert await scene.check() == []
             assert scene.anchoring.statuses() == {}
 
     trio.run(main)
@@ -227,14 +232,14 @@ def test_open_session_without_activity_for_a_day_is_abandoned() -> None:
 
 def test_former_account_closes_the_sessions_it_opened() -> None:
     async def main() -> None:
-        scene, (opening, _) = Scene(address=Address(b"\7" * 20)), played()
-        former = Wanting(OWNER)
+        scene, (opening, _) = Scene(address=Address(b"\7" * 20)), signed_records()
+        former = FakeOutbox(OWNER)
         scene.anchoring.outboxes[OWNER] = former  # type: ignore[assignment]
         await scene.ledger.opened(opening)
         for chunk in MADE.chunks:
             await scene.ledger.sealed(chunk, [])
         await scene.ledger.closed(unpack(Signed, MADE.signed_manifest()))
-        assert await scene.look() == []
+        assert await scene.check() == []
         assert [key[1] for key in former.orders] == ["open", "close"]
         session = MADE.opening.session
         former.at = {(session, "open", 0): CallStatus(CallState.FINAL, 5)}
@@ -244,7 +249,7 @@ def test_former_account_closes_the_sessions_it_opened() -> None:
 
 
 async def test_end_of_slot_does_not_cancel_a_running_check(autojump_clock: trio.testing.MockClock) -> None:
-    scene, (opening, _) = Scene(), played()
+    scene, (opening, _) = Scene(), signed_records()
     await scene.ledger.opened(opening)
     for chunk in MADE.chunks:
         await scene.ledger.sealed(chunk, [])

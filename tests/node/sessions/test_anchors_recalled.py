@@ -16,8 +16,8 @@ from pipeline.proofs.manifest import Signed
 from pipeline.stream import Stream
 from tests.node.chain.test_governance_api import Hall
 from tests.node.chain.test_outbox import ME, outbox
-from tests.node.payouts.test_month_close import later
-from tests.node.sessions.test_anchoring import SLOT_MS, Placed, Watch, played
+from tests.node.payouts.test_month_close import node_from_checkpoint
+from tests.node.sessions.test_anchoring import SLOT_MS, FakeReplication, ManualClock, signed_records
 from tests.pipeline.sessions import Made, retold, seal, terms
 
 pytestmark = pytest.mark.component
@@ -31,11 +31,11 @@ MADE = seal(
 DAY_MS = 86_400_000
 
 
-class Life:
+class NodeRun:
     """One run of a node, started `after_ms` after the session began."""
 
     def __init__(self, hall: Hall, after_ms: int, store: MemoryStore | None = None) -> None:
-        self.hall, self.store, self.clock, placed = hall, store or MemoryStore(), Watch(), Placed()
+        self.hall, self.store, self.clock, placed = hall, store or MemoryStore(), ManualClock(), FakeReplication()
         self.clock.ms, placed.files = MADE.opening.started + after_ms, {one.file for one in MADE.chunks}
         self.outbox, self.ledger = outbox(self.store, hall), StoreLedger(self.store, SESSION)
         hall.head_slot, calendar = self.clock.ms // SLOT_MS, Timeline(Millis(0), SLOT_MS, 4, 3)
@@ -50,9 +50,9 @@ class Life:
             self.hall.finalise()
             await self.outbox.settle()
 
-    async def has(self, made: Made = MADE, *, slowly: bool = False) -> "Life":
+    async def store_records(self, made: Made = MADE, *, slowly: bool = False) -> "NodeRun":
         """Store the session's records, last stream first: at once, or `slowly` at a recorder's pace."""
-        opening, heads = played(made)
+        opening, heads = signed_records(made)
         await self.ledger.opened(opening)
         for head in heads:
             await self.ledger.headed(head)
@@ -63,7 +63,7 @@ class Life:
         await self.ledger.closed(unpack(Signed, made.signed_manifest()))
         return self
 
-    async def knows(self) -> object:
+    async def known_state(self) -> object:
         return self.anchoring.status(SESSION), [row async for row in self.store.scan(COMMITMENTS)]
 
     @property
@@ -72,52 +72,52 @@ class Life:
 
 
 @pytest.fixture
-async def lost() -> Life:
-    life = await Life(Hall(), 0).has(slowly=True)
+async def lost() -> NodeRun:
+    life = await NodeRun(Hall(), 0).store_records(slowly=True)
     await life.blocks()
     assert (life.anchoring.status(SESSION)["state"], life.sent) == ("final", 6), "open, a head, three commits, close"
     return life
 
 
-async def test_restored_node_waits_for_chain_sync_then_recovers_call_state(lost: Life) -> None:
-    new = await Life(lost.hall, DAY_MS).has()
+async def test_restored_node_waits_for_chain_sync_then_recovers_call_state(lost: NodeRun) -> None:
+    new = await NodeRun(lost.hall, DAY_MS).store_records()
     slot, new.hall.head_slot = new.hall.head_slot, 0
     await new.blocks()
     assert new.anchoring.status(SESSION) is None
     new.hall.head_slot = slot
     await new.blocks()
-    assert (await new.knows(), new.sent) == (await lost.knows(), 6)
+    assert (await new.known_state(), new.sent) == (await lost.known_state(), 6)
 
 
-async def test_resent_calls_are_found_on_chain_after_rejection(lost: Life) -> None:
-    new = await Life(lost.hall, 0).has()  # by this node's clock the session is new
+async def test_resent_calls_are_found_on_chain_after_rejection(lost: NodeRun) -> None:
+    new = await NodeRun(lost.hall, 0).store_records()  # by this node's clock the session is new
     await new.blocks(4)
-    assert (await new.knows(), new.sent) == (await lost.knows(), 6 + 2 * 3)
+    assert (await new.known_state(), new.sent) == (await lost.known_state(), 6 + 2 * 3)
 
 
-async def test_permanently_rejected_calls_are_found_on_next_start(lost: Life) -> None:
-    new = await Life(lost.hall, 0).has()
+async def test_permanently_rejected_calls_are_found_on_next_start(lost: NodeRun) -> None:
+    new = await NodeRun(lost.hall, 0).store_records()
     new.outbox.on_refused = lambda _key: None
     await new.blocks(TRIES + 1)
     assert new.anchoring.status(SESSION)["state"] == "failed"
-    again = Life(lost.hall, DAY_MS, new.store)
+    again = NodeRun(lost.hall, DAY_MS, new.store)
     await again.outbox.load()
     await again.anchoring._find_unfinished()
     assert again.anchoring._new == {SESSION}
     await again.blocks()
-    assert await again.knows() == await lost.knows()
+    assert await again.known_state() == await lost.known_state()
 
 
-async def test_close_call_of_a_different_manifest_is_not_adopted(lost: Life) -> None:
-    new = await Life(lost.hall, DAY_MS).has(retold(MADE, complete=False, reason="its recorder died"))
+async def test_close_call_of_a_different_manifest_is_not_adopted(lost: NodeRun) -> None:
+    new = await NodeRun(lost.hall, DAY_MS).store_records(retold(MADE, complete=False, reason="its recorder died"))
     await new.blocks(TRIES + 1)
     status = new.anchoring.status(SESSION)
     assert (status["opened"]["state"], status["closed"]["state"]) == ("final", "failed")
 
 
-async def test_nothing_is_sent_for_session_closed_before_local_chain_start(lost: Life) -> None:
+async def test_nothing_is_sent_for_session_closed_before_local_chain_start(lost: NodeRun) -> None:
     await lost.blocks(2)
-    lost.hall.executor = later(lost.hall, lost.hall.final_number - 1).executor
-    new = await Life(lost.hall, DAY_MS).has()
+    lost.hall.executor = node_from_checkpoint(lost.hall, lost.hall.final_number - 1).executor
+    new = await NodeRun(lost.hall, DAY_MS).store_records()
     await new.blocks(2)
     assert new.sent == 6

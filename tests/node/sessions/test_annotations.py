@@ -16,7 +16,7 @@ from node.store.memory import MemoryStore
 from node.wallet.vault import Secrets
 from pipeline.stores import NoSpaceError
 from tests.examples import examples
-from tests.node.sessions.test_records import keep
+from tests.node.sessions.test_records import store_session
 from tests.node.store.memory_chunks import MemoryChunks
 from tests.node.store.test_index import EDITS, Edit
 from tests.pipeline.sessions import small
@@ -26,7 +26,7 @@ STRANGER = Secrets(b"i" * 32, b"a" * 32, (b"x" * 32,))
 ONE, NOW = SessionId(b"1" * 32), Millis(1_700_000_000_000)
 
 
-def on(store: Store, secrets: Secrets = SECRETS) -> Annotations:
+def annotations_on(store: Store, secrets: Secrets = SECRETS) -> Annotations:
     return Annotations(store, MemoryChunks(), secrets)
 
 
@@ -34,7 +34,7 @@ async def rows(store: Store, table: str = TABLE) -> list[tuple[Key, bytes]]:
     return [row async for row in store.scan(table)]
 
 
-class Full(MemoryStore):
+class FullStore(MemoryStore):
     """A store that can simulate a full disk."""
 
     full = False
@@ -54,7 +54,7 @@ def test_edits_on_two_stores_converge_and_survive_restart(edits: list[tuple[bool
 
     async def check() -> None:
         stores = MemoryStore(), MemoryStore()
-        both = on(stores[0]), on(stores[1])
+        both = annotations_on(stores[0]), annotations_on(stores[1])
         for first, edit in edits:
             await both[first].edit(edit)  # type: ignore[arg-type]
         said = [[body for _, body in await rows(store, OWED)] for store in stores]
@@ -65,7 +65,7 @@ def test_edits_on_two_stores_converge_and_survive_restart(edits: list[tuple[bool
             assert await both[mine].merge(heard) == 0
         entries = await both[0].entries()
         assert entries == await both[1].entries()
-        assert entries == await on(stores[0]).entries() == await on(stores[1]).entries()
+        assert entries == await annotations_on(stores[0]).entries() == await annotations_on(stores[1]).entries()
         held = {session for session, entry in entries.items() if entry.legal_hold}
         assert await held_sessions(stores[0]) == await held_sessions(stores[1]) == held
 
@@ -76,7 +76,7 @@ def test_edits_on_two_stores_converge_and_survive_restart(edits: list[tuple[bool
 def test_garbage_and_foreign_entries_change_no_row(junk: bytes, kind: bool) -> None:
     async def check() -> None:
         store = MemoryStore()
-        annotations = on(store)
+        annotations = annotations_on(store)
         await annotations.edit(lambda index: index.label(ONE, "mine"))
         before, known = await rows(store), await annotations.entries()
         theirs = Index(STRANGER.masters).hold(ONE, NOW, "theirs")
@@ -91,8 +91,8 @@ def test_garbage_and_foreign_entries_change_no_row(junk: bytes, kind: bool) -> N
 
 
 async def test_edit_that_fails_to_commit_has_no_effect() -> None:
-    store = Full()
-    annotations = on(store)
+    store = FullStore()
+    annotations = annotations_on(store)
     await annotations.edit(lambda index: index.label(ONE, "kept"))
     store.full = True
     with pytest.raises(NoSpaceError):
@@ -103,27 +103,27 @@ async def test_edit_that_fails_to_commit_has_no_effect() -> None:
     assert (await annotations.entries())[ONE].label == "kept"
     assert not (await annotations.entries())[ONE].legal_hold
     await annotations.edit(lambda index: index.note(ONE, NOW, "later"))
-    assert await on(store).entries() == await annotations.entries(), "nothing waits for what was never said"
+    assert await annotations_on(store).entries() == await annotations.entries(), "nothing waits for what was never said"
 
 
 async def test_local_edits_stay_pending_until_logged() -> None:
     store, other = MemoryStore(), MemoryStore()
-    annotations = on(store)
+    annotations = annotations_on(store)
     stirred = annotations.stirred
     assert await annotations.edit(lambda index: index.label(ONE, "a"))
     assert stirred.is_set()
     assert not await annotations.edit(lambda index: index.label(ONE, "a"))
     (body,) = await annotations.pending_bodies()
-    assert await on(store).pending_bodies() == [body], "after a restart as well"
-    assert await on(other).merge([body]) == 1
+    assert await annotations_on(store).pending_bodies() == [body], "after a restart as well"
+    assert await annotations_on(other).merge([body]) == 1
     assert await rows(other, OWED) == [], "what others said is theirs to send"
     await annotations.mark_logged(body)
     assert await annotations.pending_bodies() == []
-    assert (await on(store).entries())[ONE].label == "a"
+    assert (await annotations_on(store).entries())[ONE].label == "a"
 
 
 async def test_fold_merges_own_entries_and_keeps_unrelated_ones() -> None:
-    annotations, other = on(MemoryStore()), on(MemoryStore())
+    annotations, other = annotations_on(MemoryStore()), annotations_on(MemoryStore())
     for number in range(20):
         await annotations.edit(lambda index, text=str(number): index.label(ONE, text))  # type: ignore[misc]
     bodies: list[bytes] = [b"\x01pointer", *await annotations.pending_bodies(), KIND + b"of a key that is not ours"]
@@ -132,27 +132,27 @@ async def test_fold_merges_own_entries_and_keeps_unrelated_ones() -> None:
     assert len(folded) == 3
     assert await other.merge(folded) == 1
     assert await other.entries() == await annotations.entries()
-    assert on(MemoryStore()).fold(bodies) == bodies, "who has merged nothing drops nothing"
+    assert annotations_on(MemoryStore()).fold(bodies) == bodies, "who has merged nothing drops nothing"
 
 
 async def test_many_entries_are_compacted_into_one_row() -> None:
     store = MemoryStore()
-    writer = on(store)
+    writer = annotations_on(store)
     for number in range(ROWS_MAX + 1):
         await writer.edit(lambda index, text=str(number): index.note(ONE, NOW, text))  # type: ignore[misc]
     bodies = [body for _, body in await rows(store)]
-    again = on(store)
+    again = annotations_on(store)
     assert await again.entries() == await writer.entries()
     assert len(await rows(store)) == 1
     assert await again.merge(bodies) == 0, "they are known still"
     assert await again.edit(lambda index: index.hold(ONE, NOW, ""))
-    assert (await on(store).entries())[ONE].legal_hold
+    assert (await annotations_on(store).entries())[ONE].legal_hold
 
 
 async def test_legal_hold_survives_keys_that_cannot_read_it() -> None:
     store = MemoryStore()
-    await on(store).edit(lambda index: index.hold(ONE, NOW, ""))
-    await on(store, STRANGER).edit(lambda index: index.label(ONE, "x"), lambda index: index.release(ONE))
+    await annotations_on(store).edit(lambda index: index.hold(ONE, NOW, ""))
+    await annotations_on(store, STRANGER).edit(lambda index: index.label(ONE, "x"), lambda index: index.release(ONE))
     assert await held_sessions(store) == {ONE}
 
 
@@ -163,7 +163,7 @@ async def test_legal_hold_protects_existing_and_later_chunks() -> None:
     annotations = Annotations(store, chunks, SECRETS)
     await annotations.edit(lambda index: index.hold(made.opening.session, NOW, "case 7"))
     assert await held_files(store) == set()
-    await keep(store, made)
+    await store_session(store, made)
     await annotations.hold()
     for chunk in made.chunks:
         with pytest.raises(LegalHoldError):

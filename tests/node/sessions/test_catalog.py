@@ -34,7 +34,7 @@ pytestmark = pytest.mark.component
 
 
 @asynccontextmanager
-async def club(folder, holders=3):
+async def network_with_storage_nodes(folder, holders=3):
     network = Network(folder)
     async with AsyncExitStack() as stack:
         keys = [network.server, *(Secrets.generate() for _ in range(holders - 1))]
@@ -54,7 +54,7 @@ async def exit_code_of_restore(daemon):
     return await trio.to_thread.run_sync(main, ["--home", str(daemon.desk.home.path), "restore", "--all"])
 
 
-async def settled(owner, sessions):
+async def wait_until_replicated(owner, sessions):
     """Wait until the given number of sessions and the index are replicated."""
     with trio.fail_after(240):
         while True:
@@ -73,10 +73,10 @@ def held(holders):
 
 
 async def test_pages_are_merged_and_storage_nodes_keep_only_the_latest(tmp_path):
-    async with club(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
+    async with network_with_storage_nodes(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
         for number in range(2):
             await record(owner, small(str(number)))
-            status = await settled(owner, number + 1)
+            status = await wait_until_replicated(owner, number + 1)
         await until(
             lambda: [one.held_pages for one in held(holders)] == [1, 1, 1] and len(owner.storage.catalog._pages) == 1
         )
@@ -87,10 +87,10 @@ async def test_pages_are_merged_and_storage_nodes_keep_only_the_latest(tmp_path)
 async def test_keys_from_before_rotation_restore_sessions_and_report_unreadable(tmp_path):
     before, made = Secrets.generate(), small()
     rotated = replace(before, masters=(*before.masters, b"r" * 32))
-    async with club(tmp_path) as (network, _):
+    async with network_with_storage_nodes(tmp_path) as (network, _):
         async with network.node(rotated) as owner:
             await record(owner, made)
-            await settled(owner, 1)
+            await wait_until_replicated(owner, 1)
         async with network.node(before) as again:
             result = await call(again, "restore", all=True)
             assert (result["known"], result["chunks"], result["missing"]) == (1, len(made.chunks), 0)
@@ -115,12 +115,12 @@ def test_pointer_under_key_rotated_elsewhere_counts_as_unreadable():
 
 async def test_stale_pointer_to_merged_page_does_not_fail_restore(tmp_path):
     secrets = Secrets.generate()
-    async with club(tmp_path) as (network, _):
+    async with network_with_storage_nodes(tmp_path) as (network, _):
         async with network.node(secrets) as owner:
             pages, stale = owner.storage.catalog, None
             for number in range(3):
                 await record(owner, small(str(number)))
-                await settled(owner, number + 1)
+                await wait_until_replicated(owner, number + 1)
                 await until(lambda: len(pages._pages) == 1)
                 stale = stale or pages._pointer(next(iter(pages._pages)))
         async with network.node(secrets) as again:
@@ -135,9 +135,9 @@ async def test_stale_pointer_to_merged_page_does_not_fail_restore(tmp_path):
 async def test_restore_replaces_damaged_chunk_and_fails_for_unavailable_one(tmp_path):
     made = small()
     session, first, second = made.opening.session.hex(), made.chunks[0].file, made.chunks[1].file
-    async with club(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
+    async with network_with_storage_nodes(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
         await record(owner, made)
-        await settled(owner, 1)
+        await wait_until_replicated(owner, 1)
         path = owner.desk.chunks.path(first)
         path.write_bytes(path.read_bytes()[::-1])
         assert (await call(owner, "restore", session=session[:8]))["chunks"] == 1
@@ -156,7 +156,7 @@ async def test_restore_replaces_damaged_chunk_and_fails_for_unavailable_one(tmp_
 
 async def test_unindexed_chunks_are_reported(tmp_path):
     secrets, made = Secrets.generate(), small()
-    async with club(tmp_path) as (network, _):
+    async with network_with_storage_nodes(tmp_path) as (network, _):
         async with network.node(secrets) as owner:
             # the disk fails before the archive is made
             owner.sessions._file = lambda _session: trio.lowlevel.checkpoint()
@@ -173,9 +173,9 @@ async def test_unindexed_chunks_are_reported(tmp_path):
 async def test_superseded_archive_is_released_once_new_one_is_replicated(tmp_path):
     made = small()
     session, files = made.opening.session, len(made.chunks) + 1
-    async with club(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
+    async with network_with_storage_nodes(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
         await record(owner, made)
-        await settled(owner, 1)
+        await wait_until_replicated(owner, 1)
         store, moved = owner.desk.store, owner.replication.placement(made.chunks[0].file)
         old = unpack(Placement, store.peek(DOSSIERS, (session,))).chunk
         await store.commit(
@@ -203,10 +203,10 @@ async def test_archive_larger_than_a_replica_is_restored_from_parts(tmp_path, mo
     monkeypatch.setattr(metadata_archive, "BYTES_MAX", 2000)
     secrets, made = Secrets.generate(), small()
     session = made.opening.session
-    async with club(tmp_path) as (network, _):
+    async with network_with_storage_nodes(tmp_path) as (network, _):
         async with network.node(secrets) as owner:
             await record(owner, made)
-            await settled(owner, 1)
+            await wait_until_replicated(owner, 1)
             before, parts = await load_one(owner.desk.store, session), owner.replication.archive_placements(session)
             assert len(parts) > 3
             assert max(part.size for part in parts[1:]) <= 2000
@@ -219,9 +219,12 @@ async def test_archive_larger_than_a_replica_is_restored_from_parts(tmp_path, mo
 
 async def test_storage_node_passing_challenges_but_serving_bad_data_is_replaced(tmp_path):
     made = small()
-    async with club(tmp_path, holders=4) as (network, holders), network.node(Secrets.generate()) as owner:
+    async with (
+        network_with_storage_nodes(tmp_path, holders=4) as (network, holders),
+        network.node(Secrets.generate()) as owner,
+    ):
         await record(owner, made)
-        await settled(owner, 1)
+        await wait_until_replicated(owner, 1)
         inventory, files = owner.peer.replicate.inventory, [chunk.file for chunk in made.chunks]
         liar = next(one for one in holders if one.me in inventory.holders(files[0]))
         custodian, honest = liar.storage.custodian, liar.storage.custodian._open_stored
@@ -240,7 +243,10 @@ async def test_storage_node_passing_challenges_but_serving_bad_data_is_replaced(
 
 async def test_failed_read_or_foreign_transfer_deletes_no_replica(tmp_path):
     made = small()
-    async with club(tmp_path, holders=1) as (network, (holder,)), network.node(Secrets.generate()) as owner:
+    async with (
+        network_with_storage_nodes(tmp_path, holders=1) as (network, (holder,)),
+        network.node(Secrets.generate()) as owner,
+    ):
         await record(owner, made)
         inventory, custodian, file = holder.peer.replicate.inventory, holder.storage.custodian, made.chunks[0].file
         await until(lambda: inventory.replica(file) is not None)
@@ -267,9 +273,9 @@ async def test_second_device_reads_labels_compacted_out_of_the_log(tmp_path, mon
     offline = Annotations(store, MemoryChunks(), secrets)
     for session in sessions:
         await offline.edit(lambda index, session=session: index.label(session, session.hex()))
-    async with club(tmp_path) as (network, _):
+    async with network_with_storage_nodes(tmp_path) as (network, _):
         async with network.node(secrets, store=store) as first:
-            await settled(first, 0)
+            await wait_until_replicated(first, 0)
             assert first.storage.catalog.status()["pages"] > 1
             assert sum(map(first.annotations.can_read, await first.index.bodies())) < len(sessions) / 4
             async with network.node(replace(fresh, masters=secrets.masters)) as second:
@@ -281,17 +287,17 @@ async def test_second_device_reads_labels_compacted_out_of_the_log(tmp_path, mon
 
 
 async def test_idle_log_is_renewed(tmp_path):
-    async with club(tmp_path) as (network, _), network.node(Secrets.generate()) as owner:
+    async with network_with_storage_nodes(tmp_path) as (network, _), network.node(Secrets.generate()) as owner:
         await record(owner, small())
-        await settled(owner, 1)
+        await wait_until_replicated(owner, 1)
         before, expiry = await owner.index.bodies(), owner.peer.logs.index.chain(NodeId(owner.me))[0].expiry
-        owner.index._host = later = Later(owner.host, index_log.LIFE_MS * 2 // 3)
+        owner.index._host = later = ClockAheadHost(owner.host, index_log.LIFE_MS * 2 // 3)
         await owner.index.renew()
         assert later.expiries == [pytest.approx(expiry + later.by, abs=300_000)]
         assert next(body for body in before if body[:1] == b"\x01") in index_log.expand_snapshot(later.body)
 
 
-class Later:
+class ClockAheadHost:
     """A host whose clock is ahead, and which records what is appended."""
 
     def __init__(self, host, by):

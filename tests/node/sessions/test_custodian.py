@@ -20,7 +20,7 @@ from node.store.replicas import ReplicaFiles
 ROOT = Digest(bytes(32))
 
 
-class Told:
+class RecordingHost:
     """A fake host that records submitted orders and uses trio's clock."""
 
     def __init__(self) -> None:
@@ -33,7 +33,7 @@ class Told:
         self.heard.append((trio.current_time(), order))
 
 
-async def fetched(
+async def timed_fetch(
     monkeypatch: pytest.MonkeyPatch, folder: Path, pauses: list[tuple[float, int]]
 ) -> tuple[float, Fetched]:
     """Fetch from a peer that follows `pauses`, as (seconds to wait, bytes to send). Return the duration and result."""
@@ -51,7 +51,7 @@ async def fetched(
 
     monkeypatch.setattr("node.sessions.replicas.custodian.fetch", fetch)
     monkeypatch.setattr(trio.to_thread, "run_sync", at_once)  # the mock clock would jump while a thread runs
-    host, began = Told(), trio.current_time()
+    host, began = RecordingHost(), trio.current_time()
     swarm = cast("Swarm", SimpleNamespace(serve_streams=lambda *_: None))
     files = ReplicaFiles(folder)
     custodian = Custodian(cast("Host", host), cast("Inventory", None), swarm, files, lambda *_: None)
@@ -86,7 +86,7 @@ async def test_stalled_fetch_times_out_early_and_slow_fetch_runs_to_deadline(
     least: float,
     most: float,
 ) -> None:
-    took, answer = await fetched(monkeypatch, tmp_path, pauses)
+    took, answer = await timed_fetch(monkeypatch, tmp_path, pauses)
     assert least <= took <= most
     assert answer.ref == 1
 

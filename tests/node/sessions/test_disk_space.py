@@ -12,7 +12,7 @@ from node.sessions.disk_space import TYPICAL_RATE, check_space, watch_space
 from node.store.files import ChunkFiles
 
 
-class Filling:
+class FillingDisk:
     """A disk that fills at `rate` bytes per second."""
 
     def __init__(self, room: int, rate: int, which: str = "disk") -> None:
@@ -23,7 +23,7 @@ class Filling:
 
 
 def disk(room: int, which: str = "disk") -> ChunkFiles:
-    class Still(Filling):
+    class Still(FillingDisk):
         def available_space(self) -> tuple[int, str]:
             return self.at_start, self.which
 
@@ -50,7 +50,7 @@ def test_low_space_warning_includes_remaining_time() -> None:
 async def test_three_warnings_precede_a_full_disk(autojump_clock: MockClock) -> None:
     """At 1 MB per second, 7,200 MB last two hours."""
     said: list[tuple[float, str]] = []
-    filling = cast("ChunkFiles", Filling(7_200_000_000, 1_000_000))
+    filling = cast("ChunkFiles", FillingDisk(7_200_000_000, 1_000_000))
     with trio.move_on_after(7_200):
         await watch_space(filling, lambda text: said.append((trio.current_time(), text)))
     assert [round(at) for at, _ in said] == [3600, 6600, 7080]
@@ -60,7 +60,7 @@ async def test_three_warnings_precede_a_full_disk(autojump_clock: MockClock) -> 
 async def test_idle_disk_causes_no_warning(autojump_clock: MockClock) -> None:
     said: list[str] = []
     with trio.move_on_after(7_200):
-        await watch_space(cast("ChunkFiles", Filling(50_000_000, 0)), said.append)
+        await watch_space(cast("ChunkFiles", FillingDisk(50_000_000, 0)), said.append)
     assert said == []
 
 

@@ -17,7 +17,7 @@ from tests.pipeline.sessions import small
 pytestmark = pytest.mark.component
 
 
-class Watched(MemoryStore):
+class ReadTrackingStore(MemoryStore):
     """A store that records reads of the sessions listed in `old`."""
 
     def __init__(self) -> None:
@@ -42,7 +42,7 @@ class Watched(MemoryStore):
 
 
 async def test_new_record_reads_no_old_session(tmp_path: Path) -> None:
-    network, owner, store = Network(tmp_path), Secrets.generate(), Watched()
+    network, owner, store = Network(tmp_path), Secrets.generate(), ReadTrackingStore()
     for number in range(20):
         await store.commit(list(rows_of(owner, owner.address, number)))
     old = {SessionId(bytes(key[0])) async for key, _ in store.scan("sessions")}  # type: ignore[arg-type]

@@ -13,7 +13,7 @@ from node.sessions.records import SessionRecords, load_one
 from node.sessions.replicas.placement import Placement
 from node.store.memory import MemoryStore
 from node.wallet.vault import Secrets
-from tests.node.sessions.test_records import keep
+from tests.node.sessions.test_records import store_session
 from tests.pipeline.sessions import small
 
 SECRETS = Secrets(bytes(32), bytes(range(32)), (b"a" * 32, b"b" * 32))
@@ -23,16 +23,16 @@ PLACED = Placement(
 )
 
 
-async def kept() -> tuple[SessionRecords, SessionId]:
+async def stored_records() -> tuple[SessionRecords, SessionId]:
     store, made = MemoryStore(), small()
-    await keep(store, made)
+    await store_session(store, made)
     found = await load_one(store, made.opening.session)
     assert found is not None
     return found, made.opening.session
 
 
 async def test_archive_restores_all_session_records_into_another_store() -> None:
-    records, session = await kept()
+    records, session = await stored_records()
     data = metadata_archive.seal(records, (PLACED,), session, b"k" * 32)
     assert metadata_archive.seal(records, (PLACED,), session, b"k" * 32) == data, "the same records seal the same way"
     store = MemoryStore()
@@ -43,7 +43,7 @@ async def test_archive_restores_all_session_records_into_another_store() -> None
 
 
 async def test_archive_opens_only_with_its_session_and_key() -> None:
-    records, session = await kept()
+    records, session = await stored_records()
     data = metadata_archive.seal(records, (), session, b"k" * 32)
     key = b"k" * 32
     others = [(data, SESSION, key), (data, session, b"K" * 32), (b"\2" + data[1:], session, key)]

@@ -36,7 +36,7 @@ from node.store.files import ChunkFiles
 from node.store.memory import MemoryStore
 from node.wallet.vault import Secrets
 from pipeline.proofs.bundle import verify
-from tests.node.sessions.test_records import keep
+from tests.node.sessions.test_records import store_session
 from tests.node.store.memory_chunks import MemoryChunks
 from tests.pipeline.sessions import Made, small
 from tests.system.waiting import awaited
@@ -99,18 +99,18 @@ async def record(daemon: Daemon, made: Made) -> None:
     store = daemon.desk.store
     assert isinstance(store, MemoryStore)
     with recording_lock(ensure_journal_directory(daemon.desk.home, made.opening.session)):
-        await keep(store, made)
+        await store_session(store, made)
     daemon.sessions.notify_sealed(made.opening.session)
 
 
-class Frozen:
+class RowSnapshot:
     """A snapshot of a store's rows that can be read without trio."""
 
     def __init__(self, rows: dict[tuple[str, Key], bytes]) -> None:
         self._rows = rows
 
     @classmethod
-    async def of(cls, store: Store) -> "Frozen":
+    async def of(cls, store: Store) -> "RowSnapshot":
         return cls({(table, key): row for table in ("replicas", DOSSIERS) async for key, row in store.scan(table)})
 
     def get(self, table: str, key: Key) -> bytes | None:
@@ -121,7 +121,7 @@ def copies(daemon: Daemon, files: list[Digest]) -> int:
     return min((daemon.replication.copies(file) for file in files), default=0)
 
 
-async def fetched(daemon: Daemon, session: SessionId) -> int:
+async def restore_chunks(daemon: Daemon, session: SessionId) -> int:
     progress = RestoreProgress()
     await daemon.storage.restoration.restore_chunks(session, progress)
     assert progress.chunks_missing == 0, progress.reason
@@ -153,16 +153,17 @@ async def test_session_survives_loss_of_the_recording_machine(tmp_path: Path) ->
             before = await load_one(first.desk.store, session)
             (live,) = await first.sessions.progress()
 
-            async def told() -> bool:
+            async def has_index() -> bool:
                 bodies = await second.index.bodies(NodeId(owner.identity.public))
                 return KIND in [body[:1] for body in bodies]
 
             with trio.fail_after(240):
-                while not await told():  # other nodes store the owner's index
+                while not await has_index():  # other nodes store the owner's index
                     await trio.sleep(0.05)
         assert before is not None
         assert (
-            stored_replication((await Frozen.of(first.desk.store)).get, before.summary(), first.desk.chunks.has) == live
+            stored_replication((await RowSnapshot.of(first.desk.store)).get, before.summary(), first.desk.chunks.has)
+            == live
         ), "the rows say the same"
 
         # The disk is lost: only the keys remain.
@@ -172,10 +173,10 @@ async def test_session_survives_loss_of_the_recording_machine(tmp_path: Path) ->
                     await trio.sleep(0.05)
             assert after == before
             assert not any(again.desk.chunks.has(file) for file in files)
-            assert await fetched(again, session) == len(files)
+            assert await restore_chunks(again, session) == len(files)
             read = lambda chunk: memoryview(again.desk.chunks.read(chunk.file))  # noqa: E731
             assert verify(after.evidence(read)).valid
-            assert await fetched(again, session) == 0
+            assert await restore_chunks(again, session) == 0
             # The node owns its chunks again: it monitors them and has not replicated them a second time.
             await until(lambda: copies(again, files) == REPLICAS)
 
@@ -191,7 +192,7 @@ async def test_node_without_peers_defers_its_index(tmp_path: Path) -> None:
         assert (row["state"], row["replicated"], row["filed"]) == ("sealed", 0, False)
 
 
-async def agree(first: Daemon, second: Daemon) -> None:
+async def wait_until_synced(first: Daemon, second: Daemon) -> None:
     """Wait until two devices of one owner have the same annotations and no pending edits."""
     with trio.fail_after(240):
         while (
@@ -223,14 +224,14 @@ async def test_offline_edits_of_two_devices_converge_after_connecting(tmp_path: 
     )
     async with network.node(network.server), network.node(Secrets.generate()) as stranger:
         async with network.node(owner, store=disks[0]) as first, network.node(other, store=disks[1]) as second:
-            await agree(first, second)
+            await wait_until_synced(first, second)
             entry = (await first.annotations.entries())[ONE]
             assert entry.label in {"by the desk", "by the laptop"}
             assert [note.text for note in entry.notes] == ["seen on the way"]
             assert [hold.text for hold in entry.holds] == ["case 7"], "the release did not know of it"
             # Edit through the daemon while both are online.
             await second.annotations.edit(lambda index: index.label(ONE, "agreed"))
-            await agree(first, second)
+            await wait_until_synced(first, second)
             assert (await first.annotations.entries())[ONE].label == "agreed"
             kept = dict[NodeId, list[bytes]]()
             with trio.fail_after(240):  # other nodes store both logs
@@ -242,10 +243,10 @@ async def test_offline_edits_of_two_devices_converge_after_connecting(tmp_path: 
         for bodies in kept.values():
             assert not any(b"agreed" in body or b"case" in body for body in bodies)
         async with network.node(other) as again, network.node(owner, store=disks[0]) as first:
-            await agree(first, again)
+            await wait_until_synced(first, again)
             assert (await again.annotations.entries())[ONE].label == "agreed"
             await again.annotations.edit(lambda index: index.note(ONE, AT, "back"))
-            await agree(first, again)
+            await wait_until_synced(first, again)
             words = [body for body in await again.index.bodies() if again.annotations.can_read(body)]
             assert len(words) <= 2, "a new log starts with the earlier words joined; the note may follow"
 
@@ -260,11 +261,11 @@ async def test_expired_placement_is_redone_and_its_archive_rebuilt(tmp_path: Pat
         assert first is not None
         await alone.desk.store.commit([Put(DOSSIERS, (session,), b"")])
 
-        def anew() -> bool:
+        def is_replaced() -> bool:
             alone.replication._on_untimely(Untimely(file))
             return alone.replication.placement(file) != first
 
-        await until(anew)
+        await until(is_replaced)
         await until(lambda: alone.replication.seeded_placement(file) is not None)
         later = alone.replication.seeded_placement(file)
         assert later is not None

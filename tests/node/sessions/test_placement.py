@@ -15,7 +15,7 @@ SESSION = SessionId(bytes(32))
 POINTER = Placement(SESSION, 0, C, 100, 5, Digest(bytes(32)), (A, B, C))
 
 
-def told(
+def replication_row(
     held: dict[Digest, int], *, complete: bool | None = True, files: tuple[Digest, ...] = (A, B)
 ) -> dict[str, Any]:
     summary = Summary(SESSION, Millis(7), complete, files)
@@ -38,11 +38,11 @@ def told(
 def test_replicated_requires_close_and_replicas_of_chunks_and_archive(
     held: dict[Digest, int], complete: bool | None, state: str
 ) -> None:
-    assert told(held, complete=complete)["state"] == state
+    assert replication_row(held, complete=complete)["state"] == state
 
 
 def test_surplus_replicas_are_ignored_and_worst_chunk_sets_the_count() -> None:
-    row = told({A: 7, B: 1})
+    row = replication_row({A: 7, B: 1})
     assert (row["chunks"], row["replicated"], row["copies"], row["copies_wanted"], row["owed"]) == (
         2,
         1,
@@ -56,5 +56,5 @@ def test_surplus_replicas_are_ignored_and_worst_chunk_sets_the_count() -> None:
 
 
 def test_session_without_chunks_takes_the_state_of_its_archive() -> None:
-    row = told({C: 3}, files=())
+    row = replication_row({C: 3}, files=())
     assert (row["state"], row["copies"], row["owed"]) == ("replicated", 0, 0)

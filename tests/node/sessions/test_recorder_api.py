@@ -45,7 +45,7 @@ async def daemon(home: Path, store: Store, told: list[SessionId]) -> AsyncIterat
         nursery.cancel_scope.cancel()
 
 
-async def keep(ledger: HomeLedger, made: Made, *, times: int = 1) -> None:
+async def send_session(ledger: HomeLedger, made: Made, *, times: int = 1) -> None:
     """Send a session's records as its recorder does, each one `times` times."""
     network = made.opening.network
     for _ in range(times):
@@ -63,7 +63,7 @@ async def keep(ledger: HomeLedger, made: Made, *, times: int = 1) -> None:
 async def test_session_sent_over_the_socket_verifies_from_the_daemons_store(tmp_path: Path) -> None:
     store, made, told = MemoryStore(), small(), list[SessionId]()
     async with daemon(tmp_path, store, told):
-        await keep(HomeLedger(Home(tmp_path), made.opening.session), made)
+        await send_session(HomeLedger(Home(tmp_path), made.opening.session), made)
     kept = await load_one(store, made.opening.session)
     assert kept is not None
     assert kept.evidence(made.read) == made.evidence(read=made.read)
@@ -74,7 +74,7 @@ async def test_session_sent_over_the_socket_verifies_from_the_daemons_store(tmp_
 async def test_resent_records_are_stored_once(tmp_path: Path) -> None:
     store, made = MemoryStore(), small()
     async with daemon(tmp_path, store, []):
-        await keep(HomeLedger(Home(tmp_path), made.opening.session), made, times=2)
+        await send_session(HomeLedger(Home(tmp_path), made.opening.session), made, times=2)
     kept = await load_one(store, made.opening.session)
     assert kept is not None
     assert len(kept.heads) == len(made.heads)
@@ -86,13 +86,13 @@ async def test_conflicting_record_is_rejected(tmp_path: Path) -> None:
     await store.commit([Put("sessions", (made.opening.session,), b"another")])
     async with daemon(tmp_path, store, []):
         with pytest.raises(OSError, match="rejected"):
-            await keep(HomeLedger(Home(tmp_path), made.opening.session), made)
+            await send_session(HomeLedger(Home(tmp_path), made.opening.session), made)
     assert await store.get("sessions", (made.opening.session,)) == b"another"
 
 
 async def test_without_daemon_the_store_is_opened_per_record(tmp_path: Path) -> None:
     made, home = small(), Home(tmp_path)
-    await keep(HomeLedger(home, made.opening.session), made, times=2)
+    await send_session(HomeLedger(home, made.opening.session), made, times=2)
     other = sign(replace(made.manifest, complete=False), made.terms.ephemeral, made.opening.network)
     with pytest.raises(OSError, match="rejected"):
         await HomeLedger(home, made.opening.session).closed(other)
@@ -111,17 +111,17 @@ async def test_daemon_may_start_and_stop_between_any_two_records(
     monkeypatch.setattr(remote, "RETRY_S", 0.01)
     token, tried, real = trio.lowlevel.current_trio_token(), trio.Event(), remote._send
 
-    def told_nobody() -> None:
+    def note_failed_attempt() -> None:
         tried.set()
 
-    def asked(*args: object) -> None:
+    def fake_send(*args: object) -> None:
         try:
             real(*args)  # type: ignore[arg-type]
         except NoDaemonError:
-            token.run_sync_soon(told_nobody)
+            token.run_sync_soon(note_failed_attempt)
             raise
 
-    monkeypatch.setattr(remote, "_send", asked)
+    monkeypatch.setattr(remote, "_send", fake_send)
     records: list[Callable[[], Awaitable[None]]] = [
         partial(ledger.opened, sign(made.opening, made.terms.identity, network)),
         *(partial(ledger.sealed, chunk, gaps(made, chunk.stream, chunk.index)) for chunk in made.chunks),
@@ -158,7 +158,7 @@ async def test_records_are_spooled_while_the_store_is_unavailable(
     )
     manifest = unpack(Signed, made.signed_manifest())
     async with LmdbStore.open(home.store, stays=True):
-        await keep(ledger, made)
+        await send_session(ledger, made)
         assert len(said) == 1, "it is said once"
         assert str(folder) in said[0]
         with (folder / "waiting").open("ab") as file:
@@ -179,42 +179,42 @@ async def test_records_are_spooled_while_the_store_is_unavailable(
 async def test_spooled_records_are_sent_once_and_in_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     made = small()
 
-    async def taken(name: str, answers: Iterator[bool], recorders: int = 1) -> list[str]:
+    async def received_records(name: str, answers: Iterator[bool], recorders: int = 1) -> list[str]:
         """Return the records received by a daemon that responds or hangs according to `answers`.
 
         Each additional recorder closes the session again.
         """
         found = list[str]()
 
-        def asked(_home: Path, _call: str, args: dict[str, str], _patience_s: float | None) -> None:
+        def fake_send(_home: Path, _call: str, args: dict[str, str], _patience_s: float | None) -> None:
             if not next(answers):
                 raise DaemonUnresponsiveError("it answers nobody")
             found.append(args["record"])
 
-        monkeypatch.setattr(remote, "_send", asked)
+        monkeypatch.setattr(remote, "_send", fake_send)
         (tmp_path / name).mkdir()
-        await keep(HomeLedger(Home(tmp_path / name), made.opening.session), made)
+        await send_session(HomeLedger(Home(tmp_path / name), made.opening.session), made)
         for _ in range(recorders - 1):
             await HomeLedger(Home(tmp_path / name), made.opening.session).closed(manifest)
         assert not has_spool(ensure_journal_directory(Home(tmp_path / name), made.opening.session))
         return found
 
     manifest = unpack(Signed, made.signed_manifest())
-    records = await taken("awake", repeat(True))
+    records = await received_records("awake", repeat(True))
     assert len(records) == len(made.chunks) + len(made.heads) + 2 == 10
-    assert await taken("by turns", chain([False] * 3, cycle([True, True, False]))) == records
-    assert await taken("frozen", chain([False] * 10, repeat(True)), recorders=2) == [*records, records[-1]]
+    assert await received_records("by turns", chain([False] * 3, cycle([True, True, False]))) == records
+    assert await received_records("frozen", chain([False] * 10, repeat(True)), recorders=2) == [*records, records[-1]]
 
 
 async def test_record_is_stored_byte_for_byte(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     made, store = small(), MemoryStore()
     session, sent = made.opening.session, list[tuple[str, bytes]]()
 
-    def asked(_home: Path, call: str, args: dict[str, str], _patience_s: float | None) -> None:
+    def fake_send(_home: Path, call: str, args: dict[str, str], _patience_s: float | None) -> None:
         sent.append((call, bytes.fromhex(args["record"])))
 
-    monkeypatch.setattr(remote, "_send", asked)
-    await keep(HomeLedger(Home(tmp_path), session), made)
+    monkeypatch.setattr(remote, "_send", fake_send)
+    await send_session(HomeLedger(Home(tmp_path), session), made)
     monkeypatch.delattr(records, "pack")
     for call, record in sent:
         assert await keep_one(store, session, call, record)
@@ -230,7 +230,7 @@ async def test_spool_import_tolerates_partial_and_repeated_runs(tmp_path: Path) 
     async with LmdbStore.open(home.store, stays=True):
         with pytest.MonkeyPatch.context() as patched:
             patched.setattr(remote, "PATIENCE_S", 0)
-            await keep(HomeLedger(home, made.opening.session), made)
+            await send_session(HomeLedger(home, made.opening.session), made)
     records = read_spool(folder)
     assert len(records) == len(made.chunks) + len(made.heads) + 2
     for count in (3, len(records) - 1, len(records)):

@@ -39,12 +39,12 @@ class Rows:
         return len(self.rows[table])
 
 
-async def reading(store: MemoryStore) -> Rows:
+async def snapshot_of(store: MemoryStore) -> Rows:
     tables = ("sessions", "chunks", "files", "heads", "manifests", "summaries")
     return Rows({table: [row async for row in store.scan(table)] for table in tables})
 
 
-async def keep(store: MemoryStore, made: Made, *, close: bool = True) -> None:
+async def store_session(store: MemoryStore, made: Made, *, close: bool = True) -> None:
     """Store a session as its recorder does."""
     ledger, network = StoreLedger(store, made.opening.session), made.opening.network
     await ledger.opened(sign(made.opening, made.terms.identity, network))
@@ -61,23 +61,23 @@ def gaps(made: Made, stream: Stream, index: int) -> list[GapNote]:
     return [gap for gap in made.manifest.gaps if gap.stream is stream][counts[index] : counts[index + 1]]
 
 
-async def kept(store: MemoryStore, made: Made) -> SessionRecords:
-    found = load(await reading(store), made.opening.session)
+async def load_session(store: MemoryStore, made: Made) -> SessionRecords:
+    found = load(await snapshot_of(store), made.opening.session)
     assert found is not None
     return found
 
 
 async def test_stored_session_loads_as_the_same_evidence() -> None:
     store, one, two = MemoryStore(), small(), small("two")
-    await keep(store, one)
-    await keep(store, two)
+    await store_session(store, one)
+    await store_session(store, two)
     for made in (one, two):
-        found = await kept(store, made)
+        found = await load_session(store, made)
         assert found.evidence(made.read) == made.evidence(read=made.read)
         assert verify(found.evidence(made.read)).valid
         assert (found.opening, found.manifest, found.chunks) == (made.opening, made.manifest, made.chunks)
         assert proofs(found.chunks) == made.parts()["proofs.cbor"]
-    assert load(await reading(store), SessionId(bytes(32))) is None
+    assert load(await snapshot_of(store), SessionId(bytes(32))) is None
     files = [key async for key, _ in store.scan("files")]
     assert sorted(files) == sorted((chunk.file,) for made in (one, two) for chunk in made.chunks)
 
@@ -85,16 +85,16 @@ async def test_stored_session_loads_as_the_same_evidence() -> None:
 async def test_many_chunks_and_heads_keep_their_order() -> None:
     store = MemoryStore()
     many = seal(terms(streams=(Stream.VIDEO,)), {Stream.VIDEO: [bytes([n % 256]) for n in range(300)]})
-    await keep(store, many)
-    assert (await kept(store, many)).chunks == many.chunks
-    assert [head.body for head in (await kept(store, many)).heads] == list(map(pack, many.heads))
+    await store_session(store, many)
+    assert (await load_session(store, many)).chunks == many.chunks
+    assert [head.body for head in (await load_session(store, many)).heads] == list(map(pack, many.heads))
 
 
 async def test_duplicate_records_are_rejected() -> None:
     store, made = MemoryStore(), small()
-    await keep(store, made)
+    await store_session(store, made)
     ledger, network = StoreLedger(store, made.opening.session), made.opening.network
-    before = await kept(store, made)
+    before = await load_session(store, made)
     other = replace(made.manifest, complete=False)
     for again in (
         ledger.opened(sign(made.opening, made.terms.identity, network)),
@@ -103,13 +103,13 @@ async def test_duplicate_records_are_rejected() -> None:
     ):
         with pytest.raises(CommitConflictError):
             await again
-    assert await kept(store, made) == before
+    assert await load_session(store, made) == before
 
 
 async def test_load_open_returns_sessions_without_manifest_for_recovery() -> None:
     store, done, left = MemoryStore(), small(), small("two")
-    await keep(store, done)
-    await keep(store, left, close=False)
+    await store_session(store, done)
+    await store_session(store, left, close=False)
     (found,) = await load_open(store)
     interrupted = found.interrupted()
     assert interrupted.opening == left.opening
@@ -127,22 +127,22 @@ async def test_sessions_are_listed_by_start_time() -> None:
     for number, name in enumerate(("c", "a", "b")):
         made = small(name)
         opening = replace(made.opening, started=Millis(STARTED - number))
-        await keep(store, replace(made, terms=replace(made.terms, opening=opening)), close=False)
+        await store_session(store, replace(made, terms=replace(made.terms, opening=opening)), close=False)
         times[opening.session] = opening.started
-    listed = sessions(await reading(store))
+    listed = sessions(await snapshot_of(store))
     assert [times[session] for session in listed] == [STARTED - 2, STARTED - 1, STARTED]
 
 
 async def test_damaged_opening_is_a_fault_and_hides_no_session() -> None:
     store, hurt, sound = MemoryStore(), small(), small("two")
-    await keep(store, hurt)
-    await keep(store, sound)
+    await store_session(store, hurt)
+    await store_session(store, sound)
     opening = bytearray(hurt.parts()["opening.cbor"])
     opening[2] ^= 1
     await store.commit([Put("sessions", (hurt.opening.session,), bytes(opening))])
-    assert {*sessions(await reading(store))} == {hurt.opening.session, sound.opening.session}
-    assert verify((await kept(store, sound)).evidence(None)).valid
-    assert [fault.part for fault in verify((await kept(store, hurt)).evidence(None)).faults] == ["opening"]
+    assert {*sessions(await snapshot_of(store))} == {hurt.opening.session, sound.opening.session}
+    assert verify((await load_session(store, sound)).evidence(None)).valid
+    assert [fault.part for fault in verify((await load_session(store, hurt)).evidence(None)).faults] == ["opening"]
 
 
 @pytest.mark.parametrize("table", ["sessions", "chunks", "heads", "manifests"])
@@ -150,10 +150,10 @@ async def test_every_flipped_byte_of_a_stored_record_is_malformed_or_a_fault(tab
     """The exception is a chunk's copy of its gaps: the manifest has them too, and only recovery reads the copy."""
     store, both = MemoryStore(), {Stream.VIDEO: [b"frame"], Stream.AUDIT: [b"line"]}
     made = seal(terms(), both, {(Stream.AUDIT, 0): 1})
-    await keep(store, made)
-    rows = await reading(store)
+    await store_session(store, made)
+    rows = await snapshot_of(store)
     key, value = rows.rows[table][-1]
-    unread = pack_of_gaps(value) if table == "chunks" else range(0)
+    unread = gaps_range(value) if table == "chunks" else range(0)
     for at in range(len(value)):
         changed = value[:at] + bytes([value[at] ^ 4]) + value[at + 1 :]
         with_it = Rows(rows.rows | {table: [*rows.rows[table][:-1], (key, changed)]})
@@ -166,7 +166,7 @@ async def test_every_flipped_byte_of_a_stored_record_is_malformed_or_a_fault(tab
         assert valid == (at in unread), at
 
 
-def pack_of_gaps(row: bytes) -> range:
+def gaps_range(row: bytes) -> range:
     """Return the byte range of the gaps in a chunk row."""
     return range(row.index(b"\x64gaps\x81") + 6, row.index(b"\x65chunk"))
 
@@ -174,9 +174,9 @@ def pack_of_gaps(row: bytes) -> range:
 @pytest.mark.parametrize("table", ["chunks", "heads"])
 async def test_missing_moved_or_foreign_row_is_a_fault(table: str) -> None:
     store, made, other = MemoryStore(), small(), small("two")
-    await keep(store, made)
-    await keep(store, other)
-    rows = await reading(store)
+    await store_session(store, made)
+    await store_session(store, other)
+    rows = await snapshot_of(store)
     mine = [row for row in rows.rows[table] if row[0][0] == made.opening.session]
     theirs = [row for row in rows.rows[table] if row[0][0] == other.opening.session]
     for at in range(len(mine)):
@@ -193,8 +193,8 @@ async def test_missing_moved_or_foreign_row_is_a_fault(table: str) -> None:
 
 async def test_a_manifest_of_another_session_is_a_fault() -> None:
     store, made, other = MemoryStore(), small(), small("two")
-    await keep(store, made, close=False)
+    await store_session(store, made, close=False)
     await store.commit([Put("manifests", (made.opening.session,), other.signed_manifest())])
-    found = await kept(store, made)
+    found = await load_session(store, made)
     assert isinstance(found.manifest, Manifest)
     assert not verify(found.evidence(made.read)).valid

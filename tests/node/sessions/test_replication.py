@@ -39,13 +39,13 @@ class Scene:
         self.slot, self.follows_us = NOW, True
         self.forgotten: set[int] = set()
         self.chain: dict[Digest, StoredChunk] = {}
-        self.told: list[Place] = []
+        self.submitted: list[Place] = []
         self.rooted: list[SessionId] = []
         self.clock, self.store, self.chunks = self, MemoryStore(), ChunkFiles(folder)
         self.chunks.put(CHUNK, memoryview(DATA))
-        self.replication = self.begun()
+        self.replication = self.new_replication()
 
-    def begun(self) -> Replication:
+    def new_replication(self) -> Replication:
         made = Replication(self, self, self.store, self.chunks, SECRETS, Timeline(Millis(0), SLOT_MS, 4, 3), self)  # type: ignore[arg-type]
         made.on_rooted = self.rooted.append
         return made
@@ -55,7 +55,7 @@ class Scene:
         return Millis(self.slot * SLOT_MS)
 
     def submit(self, order: Place) -> None:
-        self.told.append(order)
+        self.submitted.append(order)
 
     def on_fact(self, kind: type, hear: Callable[[Any], None]) -> None:
         assert kind is Untimely
@@ -79,12 +79,12 @@ class Scene:
     def commit(self, slot: int, seed: bytes = b"") -> None:
         self.chain[CHUNK] = StoredChunk(CHUNK, len(DATA), named(0), slot, seed, ())
 
-    async def draw(self, slot: int) -> list[tuple[int, Digest]]:
+    async def advance(self, slot: int) -> list[tuple[int, Digest]]:
         """Advance to `slot` and return the placements made so far."""
         self.slot = slot
         for chunk in [*self.replication._undrawn]:
             await self.replication._assign_seed(chunk)
-        return [(one.opened, one.seed) for one in self.told]
+        return [(one.opened, one.seed) for one in self.submitted]
 
     @property
     def placement(self) -> Placement:
@@ -98,12 +98,12 @@ def scene(tmp_path: Path) -> Scene:
     return Scene(tmp_path)
 
 
-async def placed(scene: Scene, patience: int = COMMIT_WAIT_SLOTS) -> None:
+async def place_chunk(scene: Scene, patience: int = COMMIT_WAIT_SLOTS) -> None:
     await scene.replication.place(SESSION, 0, CHUNK, patience)
 
 
 async def test_chunk_is_placed_by_commitment_slot_once_its_seed_is_settled(scene: Scene) -> None:
-    await placed(scene)
+    await place_chunk(scene)
     assert scene.rooted == [SESSION]  # so that it can be committed
     assert (scene.placement.has_seed, scene.replication.seeded_placement(CHUNK), len(scene.placement.roots)) == (
         False,
@@ -111,60 +111,60 @@ async def test_chunk_is_placed_by_commitment_slot_once_its_seed_is_settled(scene
         3,
     )
     scene.commit(NOW + 2)
-    assert await scene.draw(NOW + 4) == []
+    assert await scene.advance(NOW + 4) == []
     scene.commit(NOW + 2, named(55))
-    assert await scene.draw(NOW + 2 + REVEALED) == []  # the block may still be replaced
-    assert await scene.draw(NOW + 3 + REVEALED) == [(NOW + 2, named(55))]
+    assert await scene.advance(NOW + 2 + REVEALED) == []  # the block may still be replaced
+    assert await scene.advance(NOW + 3 + REVEALED) == [(NOW + 2, named(55))]
     assert scene.replication.seeded_placement(CHUNK) == scene.placement
-    assert await scene.draw(NOW + 30) == [(NOW + 2, named(55))]
+    assert await scene.advance(NOW + 30) == [(NOW + 2, named(55))]
 
 
 async def test_uncommitted_chunk_is_placed_after_a_timeout(scene: Scene) -> None:
-    await placed(scene)
-    assert await scene.draw(NOW + COMMIT_WAIT_SLOTS - 1) == []
-    assert await scene.draw(NOW + COMMIT_WAIT_SLOTS) == [(NOW, named(NOW + REVEALED))]
+    await place_chunk(scene)
+    assert await scene.advance(NOW + COMMIT_WAIT_SLOTS - 1) == []
+    assert await scene.advance(NOW + COMMIT_WAIT_SLOTS) == [(NOW, named(NOW + REVEALED))]
 
 
 @pytest.mark.parametrize("patience", [0, COMMIT_WAIT_SLOTS])
 async def test_chunk_expecting_no_commitment_waits_only_for_its_seed(scene: Scene, patience: int) -> None:
     scene.follows_us = patience == 0
-    await placed(scene, patience)
-    assert await scene.draw(NOW + REVEALED) == []
-    assert await scene.draw(NOW + REVEALED + 1) == [(NOW, named(NOW + REVEALED))]
+    await place_chunk(scene, patience)
+    assert await scene.advance(NOW + REVEALED) == []
+    assert await scene.advance(NOW + REVEALED + 1) == [(NOW, named(NOW + REVEALED))]
 
 
 async def test_chunk_waits_for_a_new_seed_if_its_seed_was_pruned(scene: Scene) -> None:
-    await placed(scene, 0)
+    await place_chunk(scene, 0)
     scene.forgotten = {NOW + REVEALED}
-    assert await scene.draw(NOW + 50) == []
+    assert await scene.advance(NOW + 50) == []
     assert (scene.placement.opened, scene.placement.seed) == (NOW + 50, NO_SEED)
-    assert await scene.draw(NOW + 51 + REVEALED) == [(NOW + 50, named(NOW + 50 + REVEALED))]
+    assert await scene.advance(NOW + 51 + REVEALED) == [(NOW + 50, named(NOW + 50 + REVEALED))]
 
 
 async def test_restart_resumes_waiting_and_resubmits_seeded_placements(scene: Scene) -> None:
-    await placed(scene)
-    scene.replication = scene.begun()
+    await place_chunk(scene)
+    scene.replication = scene.new_replication()
     scene.replication.resume(SESSION, [CHUNK])
-    assert scene.told == []
+    assert scene.submitted == []
     scene.commit(NOW + 1, named(7))
-    assert await scene.draw(NOW + 9) == [(NOW + 1, named(7))]
-    scene.replication = scene.begun()
+    assert await scene.advance(NOW + 9) == [(NOW + 1, named(7))]
+    scene.replication = scene.new_replication()
     scene.replication.resume(SESSION, [CHUNK])
     assert [*scene.replication._resumed] == [SESSION]
     await scene.store.commit([Put(DOSSIERS, (SESSION,), pack(scene.placement))])
     await scene.replication._place_again(SESSION)
-    assert [one.seed for one in scene.told] == [named(7)] * 2
+    assert [one.seed for one in scene.submitted] == [named(7)] * 2
     assert scene.replication._undrawn == {}
 
 
 async def test_reopened_placement_gets_new_seed_and_ignores_old_commitment(scene: Scene) -> None:
-    await placed(scene)
+    await place_chunk(scene)
     scene.commit(NOW + 1, named(7))
-    await scene.draw(NOW + 9)
+    await scene.advance(NOW + 9)
     scene.slot = NOW + 99
     await scene.replication._reopen(CHUNK)
     assert not scene.placement.has_seed
-    assert (await scene.draw(NOW + 100 + REVEALED))[1:] == [(NOW + 99, named(NOW + 99 + REVEALED))]
+    assert (await scene.advance(NOW + 100 + REVEALED))[1:] == [(NOW + 99, named(NOW + 99 + REVEALED))]
     await scene.replication._reopen(Digest(named(1)))
     scene.chunks.path(CHUNK).unlink()
     scene.slot += 50
@@ -179,12 +179,12 @@ async def test_missing_file_is_not_placed(scene: Scene) -> None:
 
 
 async def test_pending_placements_are_rechecked_every_slot(scene: Scene) -> None:
-    await placed(scene, 0)
+    await place_chunk(scene, 0)
     scene.slot = NOW + 9
     with trio.fail_after(30):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(scene.replication.run)
-            while not scene.told:
+            while not scene.submitted:
                 await trio.sleep(0.01)
             nursery.cancel_scope.cancel()
-    assert scene.told[0].seed == named(NOW + REVEALED)
+    assert scene.submitted[0].seed == named(NOW + REVEALED)

@@ -47,7 +47,7 @@ class Scene:
         self.gone: list[Key] = []
         self.participant, self.clock = self, self
         outboxes = {ACCOUNTS[ME]: self}
-        self.vouching = StorageClaimer(ME, self, self, self, outboxes.get)  # type: ignore[arg-type]
+        self.claimer = StorageClaimer(ME, self, self, self, outboxes.get)  # type: ignore[arg-type]
 
     def hold(self, number: int, j: int, **changes: Any) -> None:
         deposit = Deposit(NETWORK, named(100 + number), 500, OTHER, 9, SEED, ROOTS)
@@ -96,7 +96,7 @@ class Scene:
 def scene() -> Scene:
     made = Scene()
     inventory = SimpleNamespace(deposit=made.deposit, replica=made.replica_, replica_of=made.replica_of)
-    made.vouching._inventory = inventory  # type: ignore[assignment]
+    made.claimer._inventory = inventory  # type: ignore[assignment]
     return made
 
 
@@ -105,15 +105,15 @@ async def test_stored_chunks_are_claimed_once_with_one_call_per_replica(scene: S
     scene.hold(1, 0)
     scene.hold(2, 2)
     scene.hold(3, 0)
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     wanted = {
         (SESSION, HOLD, 1 * REPLICAS): hold_chunks(SESSION, 1, 0b101, 0),
         (SESSION, HOLD, 2 * REPLICAS + 2): hold_chunks(SESSION, 2, 1, 2),
     }
     assert scene.orders == wanted
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     scene.hold(0, 0)
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert scene.orders == {**wanted, (SESSION, HOLD, 0): hold_chunks(SESSION, 0, 1, 0)}
 
 
@@ -121,7 +121,7 @@ async def test_distant_chunks_need_two_calls(scene: Scene) -> None:
     scene.chunks = tuple(chunk(number) for number in range(SPAN + 2))
     for number in (1, SPAN, SPAN + 1):
         scene.hold(number, 1)
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert [*scene.orders] == [(SESSION, HOLD, 1 * REPLICAS + 1), (SESSION, HOLD, (SPAN + 1) * REPLICAS + 1)]
     assert scene.orders[SESSION, HOLD, 4] == hold_chunks(SESSION, 1, 1 | 1 << (SPAN - 1), 1)
 
@@ -141,7 +141,7 @@ async def test_distant_chunks_need_two_calls(scene: Scene) -> None:
 async def test_ineligible_or_mismatching_chunks_are_not_claimed(scene: Scene, of: StoredChunk) -> None:
     scene.chunks = (of,)
     scene.hold(0, 0)
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert scene.orders == {}
 
 
@@ -152,14 +152,14 @@ async def test_passed_challenge_is_attested_once_and_only_if_none_was_yet(scene:
     name = scene.chunks[0].chunk
     scene.theirs[name, OTHER] = 2
     scene.hear(Challenged(name, 2, OTHER, passed=False))
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert scene.orders == {}
     scene.hear(Challenged(name, 2, OTHER, passed=True))
     scene.passed = 1
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert scene.orders == {}
     scene.passed = 0
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert scene.orders == {(SESSION, PROBE, 0): show_replica(SESSION, 0, 2, ACCOUNTS[OTHER])}
 
 
@@ -173,7 +173,7 @@ async def test_attestation_requires_both_nodes_to_be_credited_storage_nodes(
     if knows_replica:
         scene.theirs[name, OTHER] = 0
     scene.hear(Challenged(name, 0, OTHER, passed=True))
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert not any(key[1] == PROBE for key in scene.orders)
 
 
@@ -182,7 +182,7 @@ async def test_nodes_of_one_entity_do_not_attest_each_other(scene: Scene) -> Non
     scene.hold(0, 1)
     scene.theirs[scene.chunks[0].chunk, OTHER] = 0
     scene.hear(Challenged(scene.chunks[0].chunk, 0, OTHER, passed=True))
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert scene.orders == {}
 
 
@@ -190,9 +190,9 @@ async def test_unregistered_node_or_different_account_claims_nothing(scene: Scen
     scene.chunks = (chunk(0),)
     scene.hold(0, 0)
     scene.members[0] = scene.members[0]._replace(address=Address(b"\x77" * 20))
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     scene.members = scene.members[1:]
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert scene.orders == {}
 
 
@@ -202,20 +202,20 @@ async def test_node_that_left_the_registry_is_not_attested(scene: Scene) -> None
     scene.theirs[scene.chunks[0].chunk, OTHER] = 0
     scene.hear(Challenged(scene.chunks[0].chunk, 0, OTHER, passed=True))
     scene.members = [one for one in scene.members if one.node != OTHER]
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert scene.orders == {}
 
 
 async def test_state_of_untracked_sessions_is_dropped(scene: Scene) -> None:
     scene.chunks = (chunk(0),)
     scene.hold(0, 0)
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert scene.gone == []
     scene.is_followed = False
-    await scene.vouching.queue_claims()
+    await scene.claimer.queue_claims()
     assert scene.gone == [(SESSION, HOLD), (SESSION, PROBE)]
     scene.mine = {}
     scene.hear(Challenged(named(100), 0, OTHER, passed=True))
-    await scene.vouching.queue_claims()
-    assert scene.vouching._shown == {}
-    assert scene.vouching._said == {}
+    await scene.claimer.queue_claims()
+    assert scene.claimer._shown == {}
+    assert scene.claimer._said == {}

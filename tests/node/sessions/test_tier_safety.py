@@ -24,7 +24,7 @@ from node.store.memory import MemoryStore
 from node.store.tiers import ChunksUnavailableError, TieredChunks
 from tests.node.backup.fake_s3 import PAGE, PROXY_404, FakeS3, Reply, Request, error, etag, fake_s3
 from tests.node.backup.servers import KEYS
-from tests.node.sessions.test_tiers import moved
+from tests.node.sessions.test_tiers import offload_all
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
@@ -372,7 +372,7 @@ def test_deleted_restored_and_reoffloaded_chunk_keeps_its_object(disk: Path, tmp
 def test_a_lost_destination_is_replaced_only_on_request(recorded: str, typed: Typed, home: Path, disk: Path) -> None:
     assert typed("store", "claim-chunks")[0] == 2
     Home(home).write_settings({"store_chunks_to": str(disk), "store_chunks_here_gb": 0})
-    count = trio.run(moved, Home(home))
+    count = trio.run(offload_all, Home(home))
     unmount(disk)
     code, _, said = typed("store", "claim-chunks")
     assert (code, "--empty" in said, typed("verify", recorded)[0]) == (3, True, 3)

@@ -17,14 +17,14 @@ from node.sessions.open_home import open_store
 from node.sessions.tiers import chunks_of
 from node.store.tiers import ChunksUnavailableError, TieredChunks
 from tests.node.backup.servers import KEYS, bucket, seaweedfs
-from tests.node.backup.test_backups import restored
+from tests.node.backup.test_backups import restore_with_keys
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 
-async def moved(home: Home) -> int:
+async def offload_all(home: Home) -> int:
     """Offload every eligible chunk and return the count."""
     async with open_store(home) as store:
         return await ChunkOffloader(home, bytes(32), store, chunks_of(home)).run_once()
@@ -39,7 +39,7 @@ def test_recording_offloaded_to_a_bucket_works_with_all_commands(
     with seaweedfs(tmp_path / "weed", volumes=2) as (port, _):
         url = f"http://127.0.0.1:{port}/bucket"
         made.write_settings({"store_chunks_to": url, "store_chunks_keys_file": str(keys), "store_chunks_here_gb": 0})
-        assert trio.run(moved, made) >= 3
+        assert trio.run(offload_all, made) >= 3
         chunks = chunks_of(made)
         gone = set(chunks.offloaded_digests())
         assert not any(chunks.path(one).exists() for one in gone)
@@ -55,7 +55,7 @@ def test_recording_offloaded_to_a_bucket_works_with_all_commands(
             assert len(place.names("chunks/")) == len(gone)
             assert not any(one.hex() in name for one in files for name in place.names("chunks/"))
             assert typed("delete", recorded, "--yes")[0] == 0
-            assert trio.run(moved, made) == 0
+            assert trio.run(offload_all, made) == 0
             assert place.names("chunks/") == {}
 
 
@@ -65,9 +65,9 @@ def test_unreachable_destination_is_not_reported_as_damage(
     made, place = Home(home), tmp_path / "disk"
     made.write_settings({"store_chunks_to": str(place), "store_chunks_here_gb": 0})
     with pytest.raises(ChunksUnavailableError, match="there is no directory"):
-        trio.run(moved, made)
+        trio.run(offload_all, made)
     place.mkdir()
-    assert trio.run(moved, made) >= 3
+    assert trio.run(offload_all, made) >= 3
     (damaged,) = list(place.glob("chunks/*/*"))[:1]
     place.rename(tmp_path / "unplugged")
     assert typed("sessions")[1]["sessions"][0]["state"] == "sealed"
@@ -92,12 +92,12 @@ def test_lost_objects_are_restored_from_backup_and_offloaded_again(
     place.mkdir()
     copies.mkdir()
     Home(home).write_settings({"store_chunks_to": str(place), "store_chunks_here_gb": 0})
-    count = trio.run(moved, Home(home))
+    count = trio.run(offload_all, Home(home))
     typed("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", passphrase)
     assert typed("backup", "--to", copies, "--chunks")[0] == 0
     shutil.rmtree(place / "chunks")
-    assert restored(tmp_path, copies, passphrase, "--all-here") == 0
-    assert trio.run(moved, new) == count >= 3
+    assert restore_with_keys(tmp_path, copies, passphrase, "--all-here") == 0
+    assert trio.run(offload_all, new) == count >= 3
     assert main(["--home", str(new.path), "verify", recorded]) == 0
 
 

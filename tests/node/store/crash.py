@@ -67,7 +67,7 @@ async def write(home: Path, first: int) -> None:
             nursery.start_soon(writer, first + offset)
 
 
-def killed(home: Path, first: int, acks: int) -> set[int]:
+def run_and_kill(home: Path, first: int, acks: int) -> set[int]:
     """Kill a writer after `acks` acknowledgements and return all rows that it acknowledged.
 
     Raises RuntimeError if the writer exited on its own, because then nothing was tested.
@@ -111,7 +111,7 @@ def crash_rounds(rounds: int, seed: int, where: Path | None = None) -> Tally:
         with tempfile.TemporaryDirectory(dir=where) as folder:
             home, acked, first = Path(folder), set[int](), 0
             for _ in range(min(FRESH_EVERY, rounds - tally.rounds)):
-                acked.update(killed(home, first, rng.randint(1, ACKS_MAX)))
+                acked.update(run_and_kill(home, first, rng.randint(1, ACKS_MAX)))
                 first = check(home, acked, tally)
                 tally.rounds += 1
             tally.acked += len(acked)

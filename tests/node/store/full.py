@@ -71,13 +71,13 @@ def fill_chunks(folder: Path) -> None:
     _use_up(folder)
     # With no reserve or quota to stop it first, the write itself fails.
     with pytest.raises(NoSpaceError, match="is full"):
-        Unaware(folder / "chunks").put(digest, data)
+        UncheckedChunkFiles(folder / "chunks").put(digest, data)
     assert not list((folder / "chunks").glob(".*"))
     assert list(chunks.scrub()) == []
     print("a chunk that does not fit leaves nothing")
 
 
-class Unaware(ChunkFiles):
+class UncheckedChunkFiles(ChunkFiles):
     """A chunk store whose space check always passes, as when another process fills the disk during a write."""
 
     def __init__(self, root: Path) -> None:

@@ -30,7 +30,7 @@ async def freed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return folder
 
 
-async def look(folder: Path, *, stays: bool = True) -> int:
+async def open_and_check(folder: Path, *, stays: bool = True) -> int:
     """Open the store as a daemon does, check its rows and write one more. Return the file size before the write."""
     async with LmdbStore.open(folder, stays=stays) as store:
         size = (folder / "data.mdb").stat().st_size
@@ -42,8 +42,8 @@ async def look(folder: Path, *, stays: bool = True) -> int:
 
 
 async def test_only_a_long_lived_open_compacts_the_store(freed: Path) -> None:
-    assert await look(freed, stays=False) > 5_000_000
-    assert await look(freed) < 500_000
+    assert await open_and_check(freed, stays=False) > 5_000_000
+    assert await open_and_check(freed) < 500_000
     assert sorted(path.name for path in freed.iterdir()) == ["data.mdb", "lock.mdb", "owner"]
 
 
@@ -51,12 +51,12 @@ async def test_compaction_is_skipped_with_a_reader_or_a_full_disk(freed: Path, m
     with subprocess.Popen([sys.executable, "-c", READER, str(freed)], stdin=-1, stdout=-1) as reader:
         assert reader.stdout is not None
         assert reader.stdout.readline()
-        assert await look(freed) > 5_000_000
+        assert await open_and_check(freed) > 5_000_000
         reader.communicate(b"")
     with monkeypatch.context() as full:
         full.setattr(module, "SPARE_BYTES", 1 << 60)
-        assert await look(freed) > 5_000_000
-    assert await look(freed) < 500_000
+        assert await open_and_check(freed) > 5_000_000
+    assert await open_and_check(freed) < 500_000
 
 
 @pytest.mark.parametrize("steps", range(5))
@@ -82,4 +82,4 @@ async def test_crash_at_any_step_loses_nothing(freed: Path, monkeypatch: pytest.
                 pass
         except SystemExit:
             pass
-    assert await look(freed) < 500_000
+    assert await open_and_check(freed) < 500_000

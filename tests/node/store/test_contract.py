@@ -85,7 +85,7 @@ COMMITS = st.lists(st.lists(OPS, max_size=6, unique_by=lambda op: (op.table, enc
 SCANS = st.tuples(TABLES, st.just(()) | KEYS, st.none() | KEYS, st.booleans(), st.none() | st.integers(0, 3))
 
 
-def stated(
+def expected_scan(
     model: dict[tuple[str, Key], bytes], table: str, prefix: Key, start: Key | None, reverse: bool, limit: int | None
 ) -> list[tuple[Key, bytes]]:
     """Return the rows that Store.scan must yield for this model."""
@@ -137,7 +137,7 @@ async def test_store_is_a_sorted_table_with_atomic_commits(
                 sum(row[0] == table for row in model) for table in ("t", "t\0")
             ]
             for scan in scans:
-                assert await rows(store.scan(*scan)) == stated(model, *scan)
+                assert await rows(store.scan(*scan)) == expected_scan(model, *scan)
 
 
 @every_reader
@@ -195,7 +195,7 @@ async def test_the_contract_holds_for_100_000_rows_with_keys_of_mixed_lengths(en
             await copy.write_raw({STORE_ID: b"contract"})
     async with engine(path) as store:
         for table in ("t", "t\0") if engine is logged else ("t", "t\0", "a-much-longer-name", "zz"):
-            expected = stated(model, table, (), None, False, None)
+            expected = expected_scan(model, table, (), None, False, None)
             assert await rows(store.scan(table)) == expected
             assert store.count(table) == len(expected)
             middle = len(expected) // 2

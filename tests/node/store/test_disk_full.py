@@ -14,7 +14,7 @@ from node.store.memory import MemoryStore
 from pipeline.stores import NoSpaceError, free_bytes
 
 
-class Small(MemoryStore):
+class SmallDiskStore(MemoryStore):
     """A store that is full until the ballast is deleted, and then for `refuses` more commits."""
 
     def __init__(self, ballast: Path) -> None:
@@ -28,8 +28,8 @@ class Small(MemoryStore):
         return await super().commit(ops)
 
 
-async def made(folder: Path, said: list[str] | None) -> tuple[Small, BallastStore]:
-    store = Small(folder / "ballast")
+async def open_stores(folder: Path, said: list[str] | None) -> tuple[SmallDiskStore, BallastStore]:
+    store = SmallDiskStore(folder / "ballast")
     on_full = None if said is None else said.append
     patient = await BallastStore.open_with_ballast(store, folder / "redo", folder / "ballast", on_full)
     store.is_small = True
@@ -37,7 +37,7 @@ async def made(folder: Path, said: list[str] | None) -> tuple[Small, BallastStor
 
 
 async def test_ballast_is_released_before_a_commit_fails(tmp_path: Path) -> None:
-    store, patient = await made(tmp_path, None)
+    store, patient = await open_stores(tmp_path, None)
     assert (tmp_path / "ballast").stat().st_blocks * 512 >= BALLAST_BYTES
     await patient.commit([Put("sessions", (1,), b"")])
     assert not (tmp_path / "ballast").exists()
@@ -49,7 +49,7 @@ async def test_ballast_is_released_before_a_commit_fails(tmp_path: Path) -> None
 
 async def test_daemon_waits_for_space_and_reports_it_once(tmp_path: Path, autojump_clock: MockClock) -> None:
     said: list[str] = []
-    store, patient = await made(tmp_path, said)
+    store, patient = await open_stores(tmp_path, said)
     (tmp_path / "ballast").unlink()
     for count in (3, 2):
         store.refuses, began = count, trio.current_time()
@@ -60,7 +60,7 @@ async def test_daemon_waits_for_space_and_reports_it_once(tmp_path: Path, autoju
 
 async def test_store_opens_on_a_full_disk(tmp_path: Path) -> None:
     (tmp_path / "ballast").write_bytes(b"")
-    store = Small(tmp_path / "ballast")
+    store = SmallDiskStore(tmp_path / "ballast")
     store.is_small = True
     await BallastStore.open_with_ballast(store, tmp_path / "redo", tmp_path / "ballast")
     assert store.peek("redo", ()) is not None

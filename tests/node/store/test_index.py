@@ -166,15 +166,15 @@ def test_update_waits_for_its_dependencies() -> None:
     assert reader.entries() == writer.entries() == {ONE: IndexEntry(ONE, "b"), TWO: IndexEntry(TWO, "c")}
 
 
-def body_of_length() -> bytes:
+def sample_body() -> bytes:
     body = device(0).label(ONE, "secret label")
     assert body is not None
     return body
 
 
-@given(st.integers(0, len(body_of_length()) - 1), st.integers(1, 255), st.booleans())
+@given(st.integers(0, len(sample_body()) - 1), st.integers(1, 255), st.booleans())
 def test_modified_or_truncated_update_never_reaches_pycrdt(at: int, change: int, cut: bool) -> None:
-    body = bytearray(body_of_length())
+    body = bytearray(sample_body())
     if cut:
         del body[at:]
     else:
@@ -190,7 +190,7 @@ def test_modified_or_truncated_update_never_reaches_pycrdt(at: int, change: int,
 
 @given(st.binary(max_size=80))
 def test_foreign_update_is_rejected(junk: bytes) -> None:
-    index, body = device(1), body_of_length()
+    index, body = device(1), sample_body()
     theirs = device(0, (b"x" * 32,)).label(ONE, "theirs")
     assert theirs is not None
     assert not index.merge(theirs), "sealed under a key that is not ours"

@@ -24,7 +24,7 @@ from node.store.mongorows import VALUE_BYTES_MAX, MongoRows
 from node.store.rows import row_key
 from tests import mongod
 from tests.node.store.test_contract import many_rows
-from tests.node.store.test_mongo import ROWS, home, kept, url
+from tests.node.store.test_mongo import ROWS, home, stored_rows, url
 from tests.node.test_cli import Typed, passphrase, typed
 
 __all__ = ["home", "passphrase", "typed", "url"]
@@ -63,7 +63,7 @@ def as_7bd35fb(database: Db) -> None:
     database["head"].update_one({}, {"$unset": dict.fromkeys(("rows", "rows_at", "released"), "")})
 
 
-def respelled(url: str) -> str:
+def without_options(url: str) -> str:
     return url.partition("?")[0]
 
 
@@ -85,7 +85,7 @@ async def test_rows_beyond_a_page_survive_move_adopt_and_move_back(url: str, hom
     assert await store_location.adopt(other, url, "") is None
     assert await read(other) == model
     await store_location.move_back(other)
-    assert (await read(other), await kept(other)) == (model, ROWS)
+    assert (await read(other), await stored_rows(other)) == (model, ROWS)
 
 
 async def test_incomplete_copy_left_by_7bd35fb_is_completed_on_open(url: str, home: Home, database: Db) -> None:
@@ -94,16 +94,16 @@ async def test_incomplete_copy_left_by_7bd35fb_is_completed_on_open(url: str, ho
     async with LmdbStore.open(home.store) as copy:
         await copy.write_raw({COMPARED: None, LOST: None})
     assert "different numbers of records" in await store_location.problem(home)
-    assert await kept(home) == ROWS
+    assert await stored_rows(home) == ROWS
     assert await store_location.problem(home) == ""
     await store_location.move_back(home)
     shutil.rmtree(home.store)
-    assert await kept(home) == ROWS, "the redo log has the row as well"
+    assert await stored_rows(home) == ROWS, "the redo log has the row as well"
 
 
 async def test_live_records_are_not_dropped_via_any_url_variant_or_node(url: str, home: Home, other: Home) -> None:
     await move(home, url)
-    for spelling in (respelled(url), f"{url}&appname=x", url.replace("/t", "/%74")):
+    for spelling in (without_options(url), f"{url}&appname=x", url.replace("/t", "/%74")):
         for force in (False, True):
             with pytest.raises(UsageError, match="bring them back first"):
                 await store_location.drop(home, spelling, "", force=force)
@@ -113,12 +113,12 @@ async def test_live_records_are_not_dropped_via_any_url_variant_or_node(url: str
     with pytest.raises(UsageError, match="bring them back first"):
         await store_location.drop(home, url, "", force=True)
     home.write_settings({"store_at": url})
-    assert await kept(home) == ROWS
+    assert await stored_rows(home) == ROWS
     shutil.rmtree(home.store)
     with pytest.raises(UsageError, match="bring them back first"):
-        await store_location.drop(home, respelled(url), "", force=True)
+        await store_location.drop(home, without_options(url), "", force=True)
     await store_location.adopt(home, url, "")
-    assert await kept(home) == ROWS
+    assert await stored_rows(home) == ROWS
 
 
 async def test_records_moved_back_and_then_adopted_are_live_again(
@@ -170,7 +170,11 @@ async def test_an_unfinished_move_cannot_be_adopted_but_can_be_abandoned(
     with pytest.raises(UnavailableError, match="incomplete"):
         await store_location.adopt(other, url, "")
     await store_location.drop(home, url, "")
-    assert (store_location.pending_move(home), database.list_collection_names(), await kept(home)) == (None, [], ROWS)
+    assert (store_location.pending_move(home), database.list_collection_names(), await stored_rows(home)) == (
+        None,
+        [],
+        ROWS,
+    )
 
 
 async def test_rows_that_mongodb_lost_are_reported_and_restored_from_the_copy(
@@ -186,7 +190,7 @@ async def test_rows_that_mongodb_lost_are_reported_and_restored_from_the_copy(
     assert await store_location.problem(home) == ""
     database["rows"].delete_one({"_id": LOST})
     await store_location.move_back(home)
-    assert await kept(home) == {**ROWS, (1000,): b"late"}
+    assert await stored_rows(home) == {**ROWS, (1000,): b"late"}
 
 
 async def test_outdated_copy_does_not_sync_from_a_database_that_lost_rows(url: str, home: Home, database: Db) -> None:
@@ -196,9 +200,9 @@ async def test_outdated_copy_does_not_sync_from_a_database_that_lost_rows(url: s
     (home.store / "data.mdb").write_bytes(old)
     database["rows"].delete_one({"_id": LOST})
     with pytest.raises(ClusterMismatchError, match="--from-copy"):
-        await kept(home)
+        await stored_rows(home)
     await store_location.move_back(home, from_copy=True)
-    assert await kept(home) == {**ROWS, (1000,): b"late", (1001,): b"late"}
+    assert await stored_rows(home) == {**ROWS, (1000,): b"late", (1001,): b"late"}
 
 
 async def test_a_database_restored_from_an_older_dump_does_not_roll_the_copy_back(
@@ -215,7 +219,7 @@ async def test_a_database_restored_from_an_older_dump_does_not_roll_the_copy_bac
     assert "older than" in await store_location.problem(home)
     await move(home, url)
     assert database["rows"].count_documents({"value": b"late"}) == 1
-    assert await kept(home) == {**ROWS, (1000,): b"late"}
+    assert await stored_rows(home) == {**ROWS, (1000,): b"late"}
 
 
 async def test_a_database_that_was_dropped_is_filled_again(url: str, home: Home, other: Home, database: Db) -> None:
@@ -224,7 +228,7 @@ async def test_a_database_that_was_dropped_is_filled_again(url: str, home: Home,
     assert "has no records" in await store_location.problem(home)
     assert await move(home, url) > len(ROWS)
     await store_location.adopt(other, url, "")
-    assert await kept(other) == ROWS
+    assert await stored_rows(other) == ROWS
     assert "another node or machine" in await store_location.problem(home)
 
 
@@ -278,7 +282,7 @@ def test_a_login_with_a_named_mechanism_and_a_relative_password_file(
     assert typed("--home", home.path, "store", "move", "--to", login, "--password-file", "password")[0] == 0
     monkeypatch.chdir("/")
     assert typed("--home", home.path, "store", "status")[0] == 0
-    assert trio.run(kept, home) == ROWS
+    assert trio.run(stored_rows, home) == ROWS
     (tmp_path / "password").write_text("wrong\n")
     code, facts, _ = typed("--home", home.path, "store", "status")
     assert (code, "store.password_file" in facts["trouble"]) == (1, True)

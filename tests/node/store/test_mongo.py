@@ -53,12 +53,12 @@ def home(tmp_path: Path) -> Home:
     return made
 
 
-async def kept(home: Home) -> dict[Any, bytes]:
+async def stored_rows(home: Home) -> dict[Any, bytes]:
     async with open_store(home) as store:
         return {key: value async for key, value in store.scan("sessions")}
 
 
-def marked(home: Home) -> bool:
+def is_marked_as_copy(home: Home) -> bool:
     """Return whether the local store is marked as a copy of a MongoDB database."""
     with lmdb.open(str(home.store), readonly=True) as env, env.begin() as txn:
         return txn.get(STORE_ID) is not None
@@ -109,13 +109,13 @@ async def test_outdated_lost_or_foreign_copy_is_repaired_or_refused(url: str, ho
     async with open_store(home) as store:
         await store.commit([Put("sessions", (99,), b"late")])
     (home.store / "data.mdb").write_bytes(old)
-    assert (await kept(home))[99,] == b"late", "one transaction behind"
+    assert (await stored_rows(home))[99,] == b"late", "one transaction behind"
     async with open_store(home) as store:
         for number in range(100, 103):
             await store.commit([Put("sessions", (number,), b"later")])
     (home.store / "data.mdb").write_bytes(old)
     home.redo.unlink()
-    assert len(await kept(home)) == len(ROWS) + 4, "many behind, and nothing beside it that would help"
+    assert len(await stored_rows(home)) == len(ROWS) + 4, "many behind, and nothing beside it that would help"
 
     other = Home(tmp_path / "other")
     other.create()
@@ -123,19 +123,19 @@ async def test_outdated_lost_or_foreign_copy_is_repaired_or_refused(url: str, ho
         await store.commit([Put("sessions", (0,), b"own")])
     other.write_settings({"store_at": url})
     with pytest.raises(OtherWriterError, match="lucid-node store adopt"):
-        await kept(other)
+        await stored_rows(other)
     async with open_store(home) as store:
         aside = await store_location.adopt(other, url, "")
         with pytest.raises(OtherWriterError, match=r"another machine|store adopt"):
             await store.commit([Put("sessions", (0,), b"too late")])
-    assert await kept(other) == {**ROWS, (99,): b"late", **{(number,): b"later" for number in range(100, 103)}}
+    assert await stored_rows(other) == {**ROWS, (99,): b"late", **{(number,): b"later" for number in range(100, 103)}}
     assert aside == other.store / "before-1"
     async with LmdbStore.open(aside) as store:
         assert store.peek("sessions", (0,)) == b"own"
     async with open_store(other) as store:
         await store.commit([Put("sessions", (0,), b"theirs")])
     await store_location.adopt(home, url, "")
-    assert (await kept(home))[0,] == b"theirs", "the older file beside the store brings nothing back"
+    assert (await stored_rows(home))[0,] == b"theirs", "the older file beside the store brings nothing back"
 
 
 STEPS: list[tuple[object, str]] = [
@@ -155,14 +155,14 @@ def killed_at(step: int, move: Callable[[], object]) -> bool:
         for owner, name in STEPS:
             real = getattr(owner, name)
 
-            def deadly(*args: Any, _real: Callable[..., Any] = real, **named: Any) -> Any:
+            def kill_or_call(*args: Any, _real: Callable[..., Any] = real, **named: Any) -> Any:
                 nonlocal left
                 left -= 1
                 if left < 0:
                     os.kill(os.getpid(), signal.SIGKILL)
                 return _real(*args, **named)
 
-            setattr(owner, name, deadly)
+            setattr(owner, name, kill_or_call)
         move()
         os._exit(0)
     _, status = os.waitpid(child, 0)
@@ -185,22 +185,22 @@ def test_move_killed_at_any_step_loses_nothing_and_resumes(url: str, home: Home)
         told, kills = 0, 0
         while killed_at(kills, move):
             kills += 1
-            if home.config().store_at or not marked(home):
-                assert trio.run(kept, home) == ROWS
+            if home.config().store_at or not is_marked_as_copy(home):
+                assert trio.run(stored_rows, home) == ROWS
             else:
                 with pytest.raises(UnavailableError, match="`lucid-node store move` to finish the interrupted move"):
-                    trio.run(kept, home)
+                    trio.run(stored_rows, home)
                 told += 1
         assert kills >= 4
         assert told >= 1
         assert is_over()
         assert not home.moving.exists()
-        assert trio.run(kept, home) == ROWS
+        assert trio.run(stored_rows, home) == ROWS
     with pytest.raises(UsageError, match="already has the records of a node"):
         there()
     trio.run(store_location.drop, home, url, "")
     there()
-    assert trio.run(kept, home) == ROWS
+    assert trio.run(stored_rows, home) == ROWS
 
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
@@ -210,7 +210,7 @@ def test_writer_killed_in_a_transaction_is_atomic_and_leaves_no_lock(url: str, h
         async with open_store(home) as store:
             await store.commit([Put("sessions", (0,), value), Put("sessions", (1,), value)])
 
-    def deadly(session: ClientSession, value: bytes, is_kept: bool) -> None:
+    def kill_or_call(session: ClientSession, value: bytes, is_kept: bool) -> None:
         is_ours = value in home.redo.read_bytes()  # earlier transactions belong to opening the store
         if is_kept or not is_ours:
             real(session)
@@ -221,7 +221,7 @@ def test_writer_killed_in_a_transaction_is_atomic_and_leaves_no_lock(url: str, h
     real = ClientSession.commit_transaction
     for value, is_kept in ((b"undone", False), (b"done", True)):
         if (child := os.fork()) == 0:
-            ClientSession.commit_transaction = partialmethod(deadly, value, is_kept)  # type: ignore[assignment]
+            ClientSession.commit_transaction = partialmethod(kill_or_call, value, is_kept)  # type: ignore[assignment]
             trio.run(write, value)
             os._exit(0)
         assert os.WTERMSIG(os.waitpid(child, 0)[1]) == signal.SIGKILL
@@ -229,7 +229,7 @@ def test_writer_killed_in_a_transaction_is_atomic_and_leaves_no_lock(url: str, h
             found = {value for key, value in rows.page(BEGIN)[0].items() if value in {b"undone", b"done"}}
         assert found == ({value} if is_kept else set())
         home.redo.unlink()  # the redo log has the write in either case
-        after = trio.run(kept, home)
+        after = trio.run(stored_rows, home)
         assert (after[0,], after[1,]) == ((value, value) if is_kept else (ROWS[0,], ROWS[1,]))
         trio.run(write, b"next")
 
@@ -271,6 +271,6 @@ async def test_a_sharded_cluster_spreads_the_records(home: Home) -> None:
         await store_location.move_to(home, url, "", lambda _: None)
         async with open_store(home) as store:
             await store.commit([Put("sessions", (99,), b"late")])
-        assert await kept(home) == {**ROWS, (99,): b"late"}
+        assert await stored_rows(home) == {**ROWS, (99,): b"late"}
         await store_location.move_back(home)
-        assert await kept(home) == {**ROWS, (99,): b"late"}
+        assert await stored_rows(home) == {**ROWS, (99,): b"late"}

@@ -13,14 +13,14 @@ EDGES = st.sampled_from(
 KEYS = st.lists(PARTS | EDGES, max_size=4).map(tuple)
 
 
-def stated(key: Key) -> list[tuple[int, int | str | bytes]]:
+def sort_key(key: Key) -> list[tuple[int, int | str | bytes]]:
     """Return a sort key for the specified order: by type, then by value."""
     return [(0 if isinstance(part, int) else 1 if isinstance(part, bytes) else 2, part) for part in key]
 
 
 @given(KEYS, KEYS)
 def test_encoded_keys_sort_as_keys_do(one: Key, other: Key) -> None:
-    assert (encode(one) < encode(other)) == (stated(one) < stated(other))
+    assert (encode(one) < encode(other)) == (sort_key(one) < sort_key(other))
 
 
 @given(KEYS)
@@ -32,7 +32,7 @@ def test_keys_round_trip(key: Key) -> None:
 @given(KEYS, KEYS)
 def test_key_prefix_matches_exactly_when_encoded_prefix_does(prefix: Key, key: Key) -> None:
     assert encode(prefix + key) == encode(prefix) + encode(key)
-    assert encode(key).startswith(encode(prefix)) == (stated(key)[: len(prefix)] == stated(prefix))
+    assert encode(key).startswith(encode(prefix)) == (sort_key(key)[: len(prefix)] == sort_key(prefix))
 
 
 @given(st.binary(max_size=12) | st.binary(max_size=12).map(lambda tail: b"\x06a\0\xff" + tail))

@@ -33,11 +33,11 @@ def transfer(made_ms: int, lives_ms: int = 10 * HOUR) -> SignedTransaction:
     return SignedTransaction(raw, (sign_digest(SECRET, txid(raw)),))
 
 
-class Killed(Exception):
+class SimulatedCrashError(Exception):
     """A simulated crash."""
 
 
-class Ledger:
+class FlakyTron:
     """A fake TRON with hourly blocks that are solid after three more. It randomly drops, fails and reverts
     transactions.
     """
@@ -72,12 +72,18 @@ class Ledger:
     async def send(self, signed: SignedTransaction) -> None:
         if self.bad():
             raise self.dice.choice(
-                [Killed("before it was sent"), UnavailableError("nobody answers"), BroadcastRefusedError("no")]
+                [
+                    SimulatedCrashError("before it was sent"),
+                    UnavailableError("nobody answers"),
+                    BroadcastRefusedError("no"),
+                ]
             )
         if not self.bad():  # otherwise it is lost in transit
             self.pool[txid(signed.raw)] = read(signed.raw).expires_ms
         if self.bad():
-            raise self.dice.choice([Killed("after it was sent"), UnavailableError("the answer did not come")])
+            raise self.dice.choice(
+                [SimulatedCrashError("after it was sent"), UnavailableError("the answer did not come")]
+            )
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
         if self.bad():
@@ -88,21 +94,21 @@ class Ledger:
         return Outcome(OutcomeState.EXPIRED if self.time(self.solid) > expires_ms else OutcomeState.WAITING)
 
 
-class Disk(MemoryStore):
+class CrashingStore(MemoryStore):
     """A store that randomly simulates a crash before or after a commit."""
 
-    ledger: Ledger
+    ledger: FlakyTron
 
     async def commit(self, ops: Sequence[Put | Delete]) -> int:
         if self.ledger.bad():
-            raise Killed("before it was on the disk")
+            raise SimulatedCrashError("before it was on the disk")
         made = await super().commit(ops)
         if self.ledger.bad():
-            raise Killed("after it was on the disk")
+            raise SimulatedCrashError("after it was on the disk")
         return made
 
 
-async def started(store: MemoryStore, tron: Any) -> TronOutbox:
+async def start_outbox(store: MemoryStore, tron: Any) -> TronOutbox:
     box = TronOutbox(store, tron, EventLog(level="error", out=StringIO()))
     await box.load()
     return box
@@ -110,17 +116,17 @@ async def started(store: MemoryStore, tron: Any) -> TronOutbox:
 
 async def test_each_payment_is_made_once_despite_crashes_and_forks() -> None:
     # A single run may have no crash at all; thirty runs cover every crash point.
-    assert sum([await paid_through_trouble(seed) for seed in range(30)]) > 60
+    assert sum([await pay_with_faults(seed) for seed in range(30)]) > 60
 
 
-async def paid_through_trouble(seed: int) -> int:
+async def pay_with_faults(seed: int) -> int:
     """Make eight payments amid crashes, lost responses and forks. Return the number of crashes."""
     dice = Random(seed)
-    ledger, store = Ledger(dice, 0.1), Disk()
+    ledger, store = FlakyTron(dice, 0.1), CrashingStore()
     store.ledger = ledger
     payments = [(b"payroll", number) for number in range(8)]
     of: dict[Digest, Any] = {}
-    box = await started(store, ledger)
+    box = await start_outbox(store, ledger)
     made, deaths = 0, 0
     for step in range(200):
         if step == 150:
@@ -134,9 +140,9 @@ async def paid_through_trouble(seed: int) -> int:
                     of[txid(signed.raw)] = key
                     await box.put({key: signed})
             await box.settle()
-        except* Killed:
+        except* SimulatedCrashError:
             deaths += 1
-            box = await started(store, ledger)
+            box = await start_outbox(store, ledger)
         ledger.mine()
         if ledger.bad():
             ledger.fork()
@@ -148,8 +154,8 @@ async def paid_through_trouble(seed: int) -> int:
 
 
 async def test_pending_or_confirmed_transaction_cannot_be_replaced() -> None:
-    ledger, store = Ledger(Random(1), 0), MemoryStore()
-    box = await started(store, ledger)
+    ledger, store = FlakyTron(Random(1), 0), MemoryStore()
+    box = await start_outbox(store, ledger)
     key, first, other = (b"x",), transfer(0), transfer(1)
     await box.put({key: first})
     await box.put({key: first})
@@ -163,12 +169,12 @@ async def test_pending_or_confirmed_transaction_cannot_be_replaced() -> None:
     (done,) = await box.wait_all([key])
     assert (done.state, done.fee, done.block) == (OutcomeState.SOLID, 100, 1)
     with pytest.raises(AlreadySentError, match="SOLID"):
-        await (await started(store, ledger)).put({key: other})
+        await (await start_outbox(store, ledger)).put({key: other})
 
 
 async def test_expired_transaction_can_be_replaced_and_is_remembered() -> None:
-    ledger, store = Ledger(Random(1), 0), MemoryStore()
-    box = await started(store, ledger)
+    ledger, store = FlakyTron(Random(1), 0), MemoryStore()
+    box = await start_outbox(store, ledger)
     key, first = (b"x",), transfer(0, lives_ms=HOUR // 2)
     await box.put({key: first})
     for _ in range(LAG + 2):
@@ -182,15 +188,15 @@ async def test_expired_transaction_can_be_replaced_and_is_remembered() -> None:
 
 
 async def test_unsigned_transaction_is_rejected() -> None:
-    box = await started(MemoryStore(), Ledger(Random(1), 0))
+    box = await start_outbox(MemoryStore(), FlakyTron(Random(1), 0))
     for signed in (SignedTransaction(transfer(0).raw, ()), SignedTransaction(transfer(0).raw, (bytes(65),))):
         with pytest.raises(MalformedError):
             await box.put({(b"x",): signed})
 
 
 async def test_background_task_sends_and_confirms_automatically(autojump_clock: Any) -> None:
-    ledger = Ledger(Random(1), 0)
-    box = await started(MemoryStore(), ledger)
+    ledger = FlakyTron(Random(1), 0)
+    box = await start_outbox(MemoryStore(), ledger)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(box.run)
         await trio.sleep(100)
@@ -210,12 +216,12 @@ async def test_background_task_sends_and_confirms_automatically(autojump_clock: 
 async def test_concurrent_sends_are_limited_and_new_entry_skips_the_backlog(autojump_clock: Any) -> None:
     sent_at = dict[SignedTransaction, float]()
 
-    class Far(Ledger):
+    class SlowTron(FlakyTron):
         async def send(self, signed: SignedTransaction) -> None:
             sent_at[signed] = trio.current_time()
             await trio.sleep(1)
 
-    box, urgent = await started(MemoryStore(), Far(Random(1), 0)), transfer(1_000)
+    box, urgent = await start_outbox(MemoryStore(), SlowTron(Random(1), 0)), transfer(1_000)
     await box.put({(number,): transfer(number) for number in range(31)})
     async with trio.open_nursery() as nursery:
         nursery.start_soon(box.settle)

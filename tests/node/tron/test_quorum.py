@@ -84,7 +84,7 @@ def log(block: int, place: int = 0) -> Any:
 
 
 @asynccontextmanager
-async def asked(*fakes: Callable[[httpx.Request], httpx.Response]) -> AsyncIterator[TronNodes]:
+async def nodes_over(*fakes: Callable[[httpx.Request], httpx.Response]) -> AsyncIterator[TronNodes]:
     clients = [httpx.AsyncClient(transport=httpx.MockTransport(fake)) for fake in fakes]
     yield TronNodes([TronNode(f"https://{name}.example", one, []) for name, one in zip("abc", clients, strict=False)])
     for client in clients:
@@ -107,7 +107,7 @@ async def asked(*fakes: Callable[[httpx.Request], httpx.Response]) -> AsyncItera
 )
 async def test_invalid_response_is_retried_and_then_reported(bad: Any, autojump_clock: Any) -> None:
     fake = FakeTron()
-    async with asked(fake) as nodes:
+    async with nodes_over(fake) as nodes:
         fake.changed["walletsolidity/getblock"] = [bad] * len(PAUSES_S)
         assert (await nodes.head()).ref.number == 20_000
         fake.changed["walletsolidity/getblock"] = [bad] * 10
@@ -121,14 +121,14 @@ async def test_unresponsive_node_times_out_within_two_minutes(autojump_clock: An
     async def silent(request: httpx.Request) -> httpx.Response:
         await trio.sleep_forever()
 
-    async with asked(silent) as nodes:
+    async with nodes_over(silent) as nodes:
         with trio.fail_after(120), pytest.raises(UnavailableError, match="no response within 20 s"):
             await nodes.prices()
 
 
 async def test_two_nodes_are_compared_at_the_lower_head(autojump_clock: Any) -> None:
     one, other = FakeTron(20_000), FakeTron(19_990)
-    async with asked(one, other) as nodes:
+    async with nodes_over(one, other) as nodes:
         assert (await nodes.head()).ref.number == 19_990
         other.changed["wallet/getblock"] = FakeTron().block(19_990) | {"blockID": f"{19_990:016x}" + "ee" * 24}
         with pytest.raises(UnavailableError, match=r"(?s)disagree .* block 19990: .*example reports .*example "):
@@ -138,9 +138,9 @@ async def test_two_nodes_are_compared_at_the_lower_head(autojump_clock: Any) -> 
 async def test_quorum_is_two_of_three_but_not_one_of_two(autojump_clock: Any) -> None:
     broken = FakeTron()
     broken.changed["wallet/getblock"] = httpx.Response(503)
-    async with asked(broken, FakeTron(), FakeTron()) as nodes:
+    async with nodes_over(broken, FakeTron(), FakeTron()) as nodes:
         assert await nodes.genesis() == bytes(32)
-    async with asked(broken, FakeTron()) as nodes:
+    async with nodes_over(broken, FakeTron()) as nodes:
         with pytest.raises(UnavailableError, match=r"a\.example .*HTTP 503"):
             await nodes.genesis()
 
@@ -148,7 +148,7 @@ async def test_quorum_is_two_of_three_but_not_one_of_two(autojump_clock: Any) ->
 async def test_events_are_complete_despite_result_limits(autojump_clock: Any) -> None:
     fake = FakeTron()
     fake.logs = [log(block, place) for block in (99, 100, 101, 6_000, 13_999, 14_000) for place in range(3)]
-    async with asked(fake) as nodes:
+    async with nodes_over(fake) as nodes:
         found = await nodes.logs(TOKEN, [b"\xab" * 32], fake.time(100), fake.time(14_000))
         assert [(one.block, one.place) for one in found] == [
             (block, place) for block in (100, 101, 6_000, 13_999) for place in range(3)
@@ -164,7 +164,7 @@ async def test_events_are_complete_despite_result_limits(autojump_clock: Any) ->
 async def test_events_omitted_by_one_node_are_detected(autojump_clock: Any) -> None:
     honest, other = FakeTron(), FakeTron()
     honest.logs, other.logs = [log(5), log(6)], [log(5)]
-    async with asked(honest, other) as nodes:
+    async with nodes_over(honest, other) as nodes:
         with pytest.raises(UnavailableError, match="disagree about events"):
             await nodes.logs(TOKEN, [], BEGAN, honest.time(100))
 
@@ -176,7 +176,7 @@ def info(**more: Any) -> Any:
 async def test_transaction_outcome_requires_both_nodes_to_agree(autojump_clock: Any) -> None:
     one, other = FakeTron(), FakeTron()
     path, before, after = "walletsolidity/gettransactioninfobyid", one.time(30_000), one.time(10)
-    async with asked(one, other) as nodes:
+    async with nodes_over(one, other) as nodes:
         assert (await nodes.outcome(NAME, before)).state is OutcomeState.WAITING
         assert (await nodes.outcome(NAME, after)).state is OutcomeState.EXPIRED
         other.solid = 5  # lagging: this node may still see the transaction
@@ -200,7 +200,7 @@ async def test_transaction_outcome_requires_both_nodes_to_agree(autojump_clock: 
 async def test_broadcast_succeeds_when_one_node_accepts_it(autojump_clock: Any) -> None:
     one, other = FakeTron(), FakeTron()
     path = "wallet/broadcasthex"
-    async with asked(one, other) as nodes:
+    async with nodes_over(one, other) as nodes:
         one.changed[path] = {"code": "SIGERROR", "message": b"validate \x1b[2Jsignature".hex()}
         await nodes.send(SIGNED)
         other.changed[path] = [{"code": "SERVER_BUSY"}, {"code": "DUP_TRANSACTION_ERROR"}]
@@ -310,7 +310,7 @@ async def test_onion_is_reached_through_tor_without_dns_lookup() -> None:
     assert b"python" not in heard[1]
 
 
-def self_made_certificate(host: str, place: Path) -> ssl.SSLContext:
+def self_signed_certificate(host: str, place: Path) -> ssl.SSLContext:
     key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, host)])
     day = datetime(2026, 1, 1, tzinfo=UTC)
     made = x509.CertificateBuilder(name, name, key.public_key(), 5, day, day + timedelta(days=10_000))
@@ -324,7 +324,7 @@ def self_made_certificate(host: str, place: Path) -> ssl.SSLContext:
 
 async def test_man_in_the_middle_behind_tor_fails_certificate_check(tmp_path: Path, monkeypatch: Any) -> None:
     monkeypatch.setattr("node.tron.client.PAUSES_S", ())
-    context = self_made_certificate("tron.example", tmp_path / "pem")
+    context = self_signed_certificate("tron.example", tmp_path / "pem")
     asked_for: list[str | None] = []
     context.sni_callback = lambda _sock, name, _context: asked_for.append(name)
 

@@ -40,7 +40,7 @@ OWNER, B, C, D = [Address(bytes.fromhex(row["address"])) for row in GOLDEN["addr
 BLOCK = BlockRef(0x123DCE, Digest(bytes(8) + bytes.fromhex("20895da42177db00") + bytes(16)))
 NOW, LATER = 1_798_758_000_000, 1_798_761_600_000
 TWO_OF_THREE = ((B, 1), (C, 1), (D, 1))
-DRAWN = [
+OPERATIONS = [
     # The operations given to tronweb, in the order of the golden file.
     (TrxTransfer(OWNER, B, 1_234_567), {}),
     (FreezeTrx(OWNER, 5_000_000, Staked.ENERGY), {}),
@@ -68,7 +68,9 @@ DRAWN = [
 ]
 
 
-@pytest.mark.parametrize(("row", "said"), list(zip(GOLDEN["transactions"], DRAWN, strict=True)), ids=range(len(DRAWN)))
+@pytest.mark.parametrize(
+    ("row", "said"), list(zip(GOLDEN["transactions"], OPERATIONS, strict=True)), ids=range(len(OPERATIONS))
+)
 def test_encoding_id_and_signature_match_tronweb(row, said) -> None:
     operation, options = said
     assert type(operation).__name__ == row["operation"]

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.component
 
 
 @pytest.fixture
-def closed(passphrase: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def cheap_passphrase(passphrase: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A passphrase file, with cheap key derivation."""
     monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
     return passphrase
@@ -53,20 +53,20 @@ def test_pinned_wheel_is_fetched_once_and_missing_wheel_is_reported(pins: Path, 
 
 
 def test_release_requires_two_publishers_and_the_online_key(
-    typed: Typed, closed: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    typed: Typed, cheap_passphrase: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder, keys = tmp_path / "releases", tmp_path / "keys"
 
     def release(*words: str | Path, by: tuple[str, ...] = ()) -> dict[str, object]:
         signing = [word for name in by for word in ("--key", keys / f"{name}.key")]
-        code, facts, said = typed("release", *words, *signing, "--passphrase-file", closed)
+        code, facts, said = typed("release", *words, *signing, "--passphrase-file", cheap_passphrase)
         assert code == 0, said
         return facts
 
     assert release("begin", folder, "--keys", keys)["lacks"] == {}
-    assert typed("release", "begin", folder, "--keys", keys, "--passphrase-file", closed)[0] == 2
+    assert typed("release", "begin", folder, "--keys", keys, "--passphrase-file", cheap_passphrase)[0] == 2
     monkeypatch.setattr(build, "pins", lambda _: {})
-    monkeypatch.setattr(build, "own_wheel", lambda _, into: _written(into))
+    monkeypatch.setattr(build, "own_wheel", lambda _, into: _write_wheel(into))
     spread = ("--platform", "aarch64", "--stages", "10 % 0h, 100% after 2 days")
     assert release("publish", folder, *spread, by=("targets-2", "online"))["lacks"] == {"targets": 1}
     assert release("sign", folder, by=("targets-1",))["lacks"] == {"timestamp": 1}
@@ -84,7 +84,7 @@ def test_release_requires_two_publishers_and_the_online_key(
     assert typed("release", "sign", folder)[0] == 2
 
 
-def _written(into: Path) -> Path:
+def _write_wheel(into: Path) -> Path:
     name, data = wheel("1.0")
     (into / name).write_bytes(data)
     return into / name

@@ -25,23 +25,23 @@ ONION = onion_of(bytes(32))
 
 
 @pytest.fixture
-def by(tmp_path: Path) -> Publishers:
+def publishers(tmp_path: Path) -> Publishers:
     return Publishers(tmp_path)
 
 
 @pytest.fixture
-def node(tmp_path: Path, by: Publishers) -> Any:
+def node(tmp_path: Path, publishers: Publishers) -> Any:
     """A factory for a fresh release source, as each update check creates one."""
-    return lambda: ReleaseSource(str(by.folder.path), tmp_path / "trusted", by.root, None)
+    return lambda: ReleaseSource(str(publishers.folder.path), tmp_path / "trusted", publishers.root, None)
 
 
 def versions(source: ReleaseSource) -> list[str]:
     return [one.version for one in source.releases()]
 
 
-def forged(by: Publishers, role: str, *names: str) -> None:
+def forge(publishers: Publishers, role: str, *names: str) -> None:
     """Publish the next version of a role's metadata signed only by these keys, as an attacker holding them could."""
-    folder = by.folder.path / "metadata"
+    folder = publishers.folder.path / "metadata"
     last = max(folder.glob(f"*.{role}.json"), key=lambda file: int(file.name.split(".")[0]))
     made: Metadata[Any] = Metadata.from_file(str(last))
     made.signed.version += 1
@@ -49,12 +49,12 @@ def forged(by: Publishers, role: str, *names: str) -> None:
     for name in names:
         made.sign(SIGNERS[name], append=True)
     made.to_file(str(folder / f"{made.signed.version}.{role}.json"))
-    by.sign("online")
+    publishers.sign("online")
 
 
-def test_releases_and_wheels_are_fetched_as_signed(by: Publishers, node: Any, tmp_path: Path) -> None:
-    by.release("1.0")
-    by.release("1.1")
+def test_releases_and_wheels_are_fetched_as_signed(publishers: Publishers, node: Any, tmp_path: Path) -> None:
+    publishers.release("1.0")
+    publishers.release("1.1")
     source = node()
     assert versions(source) == ["1.1", "1.0"]
     name, data = wheel("1.1")
@@ -66,21 +66,23 @@ def test_releases_and_wheels_are_fetched_as_signed(by: Publishers, node: Any, tm
     assert [one.name for one in file.parent.iterdir()] == [name]
 
 
-def test_oldest_release_is_dropped_from_a_full_list(by: Publishers, node: Any) -> None:
-    by.release("1.0")
-    (first,) = by.folder.releases()
-    by.folder.list_releases(lambda _: tuple(replace(first, version=f"1.{at}", number=at) for at in range(100, 0, -1)))
-    by.release("2.0")
+def test_oldest_release_is_dropped_from_a_full_list(publishers: Publishers, node: Any) -> None:
+    publishers.release("1.0")
+    (first,) = publishers.folder.releases()
+    publishers.folder.list_releases(
+        lambda _: tuple(replace(first, version=f"1.{at}", number=at) for at in range(100, 0, -1))
+    )
+    publishers.release("2.0")
     assert [one.version for one in node().releases()] == ["2.0", *(f"1.{at}" for at in range(100, 1, -1))]
 
 
-def test_each_attack_on_the_repository_is_rejected_with_its_cause(by: Publishers, node: Any) -> None:
-    folder = by.folder.path / "metadata"
-    by.release("1.0")
+def test_each_attack_on_the_repository_is_rejected_with_its_cause(publishers: Publishers, node: Any) -> None:
+    folder = publishers.folder.path / "metadata"
+    publishers.release("1.0")
     assert versions(node()) == ["1.0"]
     old = (folder / "timestamp.json").read_bytes()
 
-    tampered = by.release("1.1")
+    tampered = publishers.release("1.1")
     whole = tampered.read_bytes()
     tampered.write_bytes(whole[:-1] + bytes([whole[-1] ^ 1]))
     with pytest.raises(CheckFailedError, match="does not match its signed hash"):
@@ -95,13 +97,13 @@ def test_each_attack_on_the_repository_is_rejected_with_its_cause(by: Publishers
     stamp.write_bytes(new)
 
     for names in (("t1",), ("t1", "online"), ("t1", "thief"), ("r1", "r2")):
-        forged(by, "targets", *names)
+        forge(publishers, "targets", *names)
         with pytest.raises(CheckFailedError, match="too few of the publishers' keys"):
             node().releases()
-    forged(by, "targets", "t1", "t3")
+    forge(publishers, "targets", "t1", "t3")
     assert versions(node()) == ["1.1", "1.0"]
 
-    forged(by, "root", "r2")
+    forge(publishers, "root", "r2")
     with pytest.raises(CheckFailedError, match="too few of the publishers' keys"):
         node().releases()
     (folder / "2.root.json").unlink()
@@ -122,33 +124,33 @@ def test_each_attack_on_the_repository_is_rejected_with_its_cause(by: Publishers
     assert versions(node()) == ["1.1", "1.0"]
 
 
-def test_expired_repository_is_rejected_until_renewed(by: Publishers, node: Any) -> None:
-    by.days = -31
-    by.release("1.0")
+def test_expired_repository_is_rejected_until_renewed(publishers: Publishers, node: Any) -> None:
+    publishers.days = -31
+    publishers.release("1.0")
     with pytest.raises(CheckFailedError, match="has expired"):
         node().releases()
-    by.days = 0
-    by.sign("online")
+    publishers.days = 0
+    publishers.sign("online")
     assert versions(node()) == ["1.0"]
 
 
-def test_remaining_keys_rotate_a_key_and_node_follows_from_first_root(by: Publishers, node: Any) -> None:
-    by.release("1.0")
-    assert by.folder.replace_key(KEYS["r3"].keyid[:12], KEYS["thief"]) == ["root"]
-    assert by.sign("r1") == {"root": 1}
-    assert by.sign("thief") == {"root": 1}  # the new key does not count for the old root
-    assert by.sign("r2") == {}
-    assert by.folder.replace_key(KEYS["t1"].keyid, KEYS["r3"]) == ["targets"]
-    assert by.sign("r1", "thief") == {"targets": 2}
-    assert by.sign("t1", "t2") == {"targets": 1}
-    assert by.sign("r3", "online") == {}
-    by.release("1.1", signed=("t1", "t2", "online"))
+def test_remaining_keys_rotate_a_key_and_node_follows_from_first_root(publishers: Publishers, node: Any) -> None:
+    publishers.release("1.0")
+    assert publishers.folder.replace_key(KEYS["r3"].keyid[:12], KEYS["thief"]) == ["root"]
+    assert publishers.sign("r1") == {"root": 1}
+    assert publishers.sign("thief") == {"root": 1}  # the new key does not count for the old root
+    assert publishers.sign("r2") == {}
+    assert publishers.folder.replace_key(KEYS["t1"].keyid, KEYS["r3"]) == ["targets"]
+    assert publishers.sign("r1", "thief") == {"targets": 2}
+    assert publishers.sign("t1", "t2") == {"targets": 1}
+    assert publishers.sign("r3", "online") == {}
+    publishers.release("1.1", signed=("t1", "t2", "online"))
     assert versions(node()) == ["1.0"]
-    assert by.sign("t3", "online") == {}
+    assert publishers.sign("t3", "online") == {}
     assert versions(node()) == ["1.1", "1.0"]
-    assert by.folder.root.version == 3
+    assert publishers.folder.root.version == 3
     with pytest.raises(UsageError, match="keys match the ID prefix ''"):
-        by.folder.replace_key("", KEYS["t1"])
+        publishers.folder.replace_key("", KEYS["t1"])
 
 
 class _Onion(SimpleHTTPRequestHandler):
@@ -184,11 +186,11 @@ class _Onion(SimpleHTTPRequestHandler):
 
 
 @pytest.fixture
-def socks(by: Publishers) -> Iterator[Path]:
+def socks(publishers: Publishers) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="sk") as folder:
         path = Path(folder, "socks")
         with socketserver.ThreadingUnixStreamServer(
-            str(path), partial(_Onion, directory=str(by.folder.path))
+            str(path), partial(_Onion, directory=str(publishers.folder.path))
         ) as server:
             server.daemon_threads = True
             threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
@@ -196,10 +198,12 @@ def socks(by: Publishers) -> Iterator[Path]:
             server.shutdown()
 
 
-def test_onion_is_reached_through_tor_and_broken_download_resumes(by: Publishers, socks: Path, tmp_path: Path) -> None:
-    by.release("1.0")
+def test_onion_is_reached_through_tor_and_broken_download_resumes(
+    publishers: Publishers, socks: Path, tmp_path: Path
+) -> None:
+    publishers.release("1.0")
     _Onion.asked.clear()
-    source = ReleaseSource(f"http://{ONION}.onion", tmp_path / "trusted", by.root, socks)
+    source = ReleaseSource(f"http://{ONION}.onion", tmp_path / "trusted", publishers.root, socks)
     assert versions(source) == ["1.0"]
     _Onion.breaks = 3
     name, data = wheel("1.0")
@@ -208,7 +212,7 @@ def test_onion_is_reached_through_tor_and_broken_download_resumes(by: Publishers
     assert _Onion.breaks == 0
     assert set(_Onion.asked) == {f"{ONION}.onion"}
     with pytest.raises(UnavailableError, match="is tor running"):
-        ReleaseSource(f"http://{ONION}.onion", tmp_path / "other", by.root, tmp_path / "nothing").releases()
+        ReleaseSource(f"http://{ONION}.onion", tmp_path / "other", publishers.root, tmp_path / "nothing").releases()
 
 
 @pytest.mark.parametrize(
@@ -236,12 +240,12 @@ def test_pasted_source_is_normalised() -> None:
     assert parse_source("file:///media/stick/releases/") == "/media/stick/releases"
 
 
-def test_invalid_root_is_rejected(by: Publishers, tmp_path: Path) -> None:
+def test_invalid_root_is_rejected(publishers: Publishers, tmp_path: Path) -> None:
     for data in (
         b"",
         b"{}",
-        by.root.replace(b"root", b"toor"),
-        (by.folder.path / "metadata" / "timestamp.json").read_bytes(),
+        publishers.root.replace(b"root", b"toor"),
+        (publishers.folder.path / "metadata" / "timestamp.json").read_bytes(),
     ):
         with pytest.raises(CommandError):
-            ReleaseSource(str(by.folder.path), tmp_path / "trusted", data, None)
+            ReleaseSource(str(publishers.folder.path), tmp_path / "trusted", data, None)

@@ -36,7 +36,7 @@ NOW = Millis(1_800_000_000_000)
 NODE = bytes(32)
 
 
-class Judging:
+class FakeNode:
     """A fake node with known bad versions. `ran` lists the versions that it was started with."""
 
     def __init__(self, versions: Versions, *bad: str) -> None:
@@ -59,7 +59,7 @@ def versions(tmp_path: Path) -> Versions:
         folder.mkdir(parents=True)
         (folder / "python").touch()
     for version in "123":
-        assert switch(made, Judging(made), version, int(version), NOW)
+        assert switch(made, FakeNode(made), version, int(version), NOW)
     return made
 
 
@@ -71,7 +71,7 @@ def test_healthy_version_is_kept(versions: Versions) -> None:
 
 
 def test_rollback_skips_several_bad_versions_and_remembers_them(versions: Versions) -> None:
-    node = Judging(versions, "4", "3", "2")
+    node = FakeNode(versions, "4", "3", "2")
     assert not switch(versions, node, "4", 4, NOW)
     state = versions.state()
     assert node.ran == ["4", "3", "2", "1"]
@@ -83,14 +83,14 @@ def test_rollback_skips_several_bad_versions_and_remembers_them(versions: Versio
 
 def test_no_version_is_marked_bad_when_all_fail(versions: Versions) -> None:
     before = versions.state()
-    assert not switch(versions, Judging(versions, *"1234"), "4", 4, NOW)
+    assert not switch(versions, FakeNode(versions, *"1234"), "4", 4, NOW)
     after = versions.state()
     assert versions.running == "3"
     assert (after.proven, after.bad, after.number) == (before.proven, (), 3)
     assert "no version passes the health check" in after.history[0].why
 
 
-def steps(work: Callable[[], object], at: int) -> bool:
+def killed_at_step(work: Callable[[], object], at: int) -> bool:
     """Run `work` in a child that is killed just before disk operation number `at`. Return whether it was killed."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)  # warns of fork with threads; the child needs none
@@ -113,14 +113,14 @@ def steps(work: Callable[[], object], at: int) -> bool:
 @pytest.mark.parametrize(("bad", "ends"), [("", "4"), ("43", "2")])
 def test_switch_killed_at_any_step_stays_runnable_and_ends_the_same(versions: Versions, bad: str, ends: str) -> None:
     kept, killed = versions.state(), 0
-    while steps(lambda: switch(versions, Judging(versions, *bad), "4", 4, NOW), killed):
+    while killed_at_step(lambda: switch(versions, FakeNode(versions, *bad), "4", 4, NOW), killed):
         killed += 1
         assert versions.has(versions.running)
         assert versions.has(os.readlink(versions.proven).rpartition("/")[2])
         if versions.state().trial is None:  # not started yet, or already finished
             assert versions.running in {"3", ends}
         else:
-            settle(versions, Judging(versions, *bad), NOW)
+            settle(versions, FakeNode(versions, *bad), NOW)
             assert versions.running == ends
             assert versions.state().bad == tuple(bad)
         versions.point(versions.current, "3")
@@ -155,27 +155,27 @@ def test_rollout_reaches_each_stages_share_in_a_per_release_order() -> None:
 
 
 @pytest.fixture
-def by(tmp_path: Path) -> Publishers:
+def publishers(tmp_path: Path) -> Publishers:
     return Publishers(tmp_path)
 
 
 @pytest.fixture
-def node(tmp_path: Path, by: Publishers) -> NodeUpdater:
+def node(tmp_path: Path, publishers: Publishers) -> NodeUpdater:
     home = Home(tmp_path / "home")
     home.path.mkdir()
     versions = Versions(tmp_path / "opt")
     versions.path.mkdir()
-    versions.root.write_bytes(by.root)
-    versions.store_state(replace(versions.state(), source=str(by.folder.path)))
+    versions.root.write_bytes(publishers.root)
+    versions.store_state(replace(versions.state(), source=str(publishers.folder.path)))
     return NodeUpdater(home, versions, ProgramCheck(versions), None, lambda: NODE)
 
 
 @pytest.mark.parametrize(("days", "ends", "bad"), [(2, "1.1", ()), (3, "1.0", ("1.1",))])
-def test_release_that_fails_by_being_offline_is_tried_on_three_days(by, node, days, ends, bad) -> None:
-    by.release("1.0")
+def test_release_that_fails_by_being_offline_is_tried_on_three_days(publishers, node, days, ends, bad) -> None:
+    publishers.release("1.0")
     assert node.run(NOW)
-    by.release("1.1")
-    cut_off = Judging(node.versions)
+    publishers.release("1.1")
+    cut_off = FakeNode(node.versions)
     cut_off.check_health = lambda version: OFFLINE if version == "1.1" else ""
     for half_day in range(2 * days):
         assert not replace(node, node=cut_off).run(NOW + half_day * PAUSE_MS // 2)
@@ -184,29 +184,29 @@ def test_release_that_fails_by_being_offline_is_tried_on_three_days(by, node, da
     assert (node.versions.running, node.versions.state().bad) == (ends, bad)
 
 
-def test_bad_release_is_rolled_back_remembered_and_skipped(by: Publishers, node: NodeUpdater) -> None:
-    by.release("1.0")
+def test_bad_release_is_rolled_back_remembered_and_skipped(publishers: Publishers, node: NodeUpdater) -> None:
+    publishers.release("1.0")
     assert node.run(NOW)
-    by.release("1.1", starts=False)
-    by.release("1.2", starts=False)
+    publishers.release("1.1", starts=False)
+    publishers.release("1.2", starts=False)
     assert not node.run(NOW)
     assert not node.run(NOW)
     assert not node.run(NOW)
     facts = update_status(node.home, node.versions)
     assert (facts["running"], facts["newest"], facts["bad"]) == ("1.0", "1.2", ["1.2", "1.1"])
     assert "the program exited with code 4" in facts["history"][0]["why"]
-    by.release("1.3")
+    publishers.release("1.3")
     assert node.run(NOW)
     assert node.versions.running == "1.3"
     heard = ["ReleaseRuns", "ReleaseFailed", "ReleaseFailed", "ReleaseRuns"]
     assert [one.alert.alert for one in load_alerts(node.home)] == heard, "each once"
 
 
-def test_update_waits_for_its_rollout_stage_unless_requested(by: Publishers, node: NodeUpdater) -> None:
-    by.release("1.0")
+def test_update_waits_for_its_rollout_stage_unless_requested(publishers: Publishers, node: NodeUpdater) -> None:
+    publishers.release("1.0")
     node.run(NOW)
-    by.release("1.1", stages=[(24, 100)], at=NOW)
-    by.release("1.2", stages=[(0, 0)], at=NOW)
+    publishers.release("1.1", stages=[(24, 100)], at=NOW)
+    publishers.release("1.2", stages=[(0, 0)], at=NOW)
     assert not node.run(Millis(NOW + 24 * HOUR_MS - 1))
     assert node.run(Millis(NOW + 24 * HOUR_MS))
     assert node.versions.running == "1.1"
@@ -216,17 +216,17 @@ def test_update_waits_for_its_rollout_stage_unless_requested(by: Publishers, nod
     assert not update_status(node.home, node.versions)["asked"]
 
 
-def test_downgrade_happens_only_by_pinning(by: Publishers, node: NodeUpdater) -> None:
-    by.release("1.0")
+def test_downgrade_happens_only_by_pinning(publishers: Publishers, node: NodeUpdater) -> None:
+    publishers.release("1.0")
     node.run(NOW)
-    by.release("1.1")
+    publishers.release("1.1")
     node.run(NOW)
-    by.folder.list_releases(lambda known: tuple(one for one in known if one.version == "1.0"))
-    by.sign("t1", "t2", "online")
+    publishers.folder.list_releases(lambda known: tuple(one for one in known if one.version == "1.0"))
+    publishers.sign("t1", "t2", "online")
     assert not node.run(NOW)
     store_preferences(node.home.updates, UpdatePreferences(pinned="1.0"))
     assert node.run(NOW)
-    by.release("1.2")
+    publishers.release("1.2")
     assert not node.run(NOW)
     assert node.versions.running == "1.0"
     store_preferences(node.home.updates, UpdatePreferences(pinned="7"))
@@ -237,16 +237,16 @@ def test_downgrade_happens_only_by_pinning(by: Publishers, node: NodeUpdater) ->
     assert node.versions.running == "1.2"
 
 
-def test_update_waits_a_limited_time_for_a_running_recording(by: Publishers, node: NodeUpdater) -> None:
-    by.release("1.0")
+def test_update_waits_a_limited_time_for_a_running_recording(publishers: Publishers, node: NodeUpdater) -> None:
+    publishers.release("1.0")
     node.run(NOW)
-    by.release("1.1")
+    publishers.release("1.1")
     with recording_lock(ensure_journal_directory(node.home, SessionId(bytes(32)))):
         assert not node.run(NOW)
         assert "session 000000000000 is being recorded" in update_status(node.home, node.versions)["waits"]
         assert not node.run(Millis(NOW + PATIENCE_MS - 1))
         assert node.run(Millis(NOW + PATIENCE_MS))
-    by.release("1.2")
+    publishers.release("1.2")
     with recording_lock(ensure_journal_directory(node.home, SessionId(bytes(32)))):
         assert not node.run(NOW)
     assert node.run(NOW)
@@ -254,21 +254,25 @@ def test_update_waits_a_limited_time_for_a_running_recording(by: Publishers, nod
 
 
 @pytest.mark.parametrize("damage", [b"", b"\xff" * 40, None])
-def test_updates_continue_after_the_state_was_damaged(by: Publishers, node: NodeUpdater, damage: bytes | None) -> None:
-    by.release("1.0")
+def test_updates_continue_after_the_state_was_damaged(
+    publishers: Publishers, node: NodeUpdater, damage: bytes | None
+) -> None:
+    publishers.release("1.0")
     assert node.run(NOW)
     before, file = node.versions.state(), node.versions.path / "state"
     file.unlink()
     if damage is not None:
         file.write_bytes(damage)
     assert node.versions.state() == before
-    by.release("1.1")
+    publishers.release("1.1")
     assert node.run(NOW)
     assert node.versions.running == "1.1"
 
 
-def test_damage_to_both_state_files_is_reported_and_rollback_survives(by: Publishers, node: NodeUpdater) -> None:
-    by.release("1.0")
+def test_damage_to_both_state_files_is_reported_and_rollback_survives(
+    publishers: Publishers, node: NodeUpdater
+) -> None:
+    publishers.release("1.0")
     assert node.run(NOW)
     for file in node.versions.path.glob("state*"):
         file.write_bytes(b"")
@@ -284,17 +288,17 @@ def test_concurrent_update_is_refused(node: NodeUpdater) -> None:
 
 
 def test_failed_release_and_unreachable_source_are_reported(
-    by: Publishers, node: NodeUpdater, monkeypatch: pytest.MonkeyPatch
+    publishers: Publishers, node: NodeUpdater, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Versions, "ours", lambda: node.versions)
     assert list(updates(node.home)) == []
     now = Millis(time.time_ns() // 1_000_000)
-    by.release("1.0")
+    publishers.release("1.0")
     node.run(now)
-    by.release("1.1", starts=False)
+    publishers.release("1.1", starts=False)
     node.run(now)
-    by.sign("online")
-    (by.folder.path / "metadata" / "timestamp.json").unlink()
+    publishers.sign("online")
+    (publishers.folder.path / "metadata" / "timestamp.json").unlink()
     with pytest.raises(UnavailableError):
         node.run(now)
     assert [one.code for one in updates(node.home)] == ["update.failed", "update.unseen"]

@@ -17,7 +17,7 @@ ME, OTHER = (KeyPair.from_seed(bytes((number,)) * 32) for number in (1, 2))
 NETWORK = Network(b"n" * 32)
 
 
-def drawn(folder: Path, era: int, seeds: bytes) -> None:
+def write_legacy_era_file(folder: Path, era: int, seeds: bytes) -> None:
     """Write an era key file as release b870cf2 did."""
     label, nonce = domain("era keys", NETWORK), os.urandom(24)
     key = expand(extract(NETWORK, ME.secret[:32]), label, 32)
@@ -82,7 +82,7 @@ def test_random_keys_of_earlier_release_work_and_export_until_retired(tmp_path: 
     home, seeds = tmp_path / "home", {era: os.urandom(64) for era in (4, 5)}
     home.mkdir()
     for era, both in seeds.items():
-        drawn(home, era, both)
+        write_legacy_era_file(home, era, both)
     files = EraKeyFiles(home, ME, NETWORK, era=4)
     assert files.is_new
     assert files.has_signed

@@ -28,7 +28,7 @@ SECRET = bytes(range(32))
 AUDITOR, STRANGER = KeyPair.from_seed(b"r" * 32), KeyPair.from_seed(b"s" * 32)
 
 
-def to(*recipients: KeyPair) -> Handover:
+def handover_to(*recipients: KeyPair) -> Handover:
     return Handover(SESSION, tuple(to_identity(SECRET, recipient.public) for recipient in recipients))
 
 
@@ -44,7 +44,7 @@ def test_only_the_right_passphrase_and_session_open_a_handover(phrase: bytes, ot
 
 
 def test_named_recipient_opens_it_and_others_see_who_it_is_for() -> None:
-    handover = to(AUDITOR, KeyPair.from_seed(b"t" * 32))
+    handover = handover_to(AUDITOR, KeyPair.from_seed(b"t" * 32))
     assert open_with_identity(handover, AUDITOR) == SECRET
     with pytest.raises(CheckFailedError, match=AUDITOR.public.hex()):
         open_with_identity(handover, STRANGER)

@@ -23,7 +23,7 @@ from tests.node.wallet.test_signers import check
 
 VECTORS = Path(__file__).parents[2] / "vectors"
 RECORDED = json.loads((VECTORS / "tron.json").read_text())["ledger"]
-MAKERS = json.loads((VECTORS / "ledger.json").read_text())
+VENDOR = json.loads((VECTORS / "ledger.json").read_text())
 PATH = bytes.fromhex("058000002c800000c3800000000000000000000000")
 PUBLIC = bytes.fromhex(
     "040357bda0e415396eab766d392d5b996eb4a0bec6ccbb166d581341ebb50ebb54"
@@ -67,7 +67,7 @@ def test_fake_app_responses_have_the_format_of_the_real_app() -> None:
     assert format_address(DeviceSigner(public, bytes).address).encode() == address
 
 
-@pytest.mark.parametrize("row", MAKERS["transactions"], ids=lambda row: f"{len(row['raw']) // 2} bytes")
+@pytest.mark.parametrize("row", VENDOR["transactions"], ids=lambda row: f"{len(row['raw']) // 2} bytes")
 def test_transaction_is_split_as_in_the_vendor_client(row: dict) -> None:
     app = TronApp()
     LedgerDevice(app.answer).sign(bytes.fromhex(row["raw"]))
@@ -77,7 +77,7 @@ def test_transaction_is_split_as_in_the_vendor_client(row: dict) -> None:
 def test_derivation_path_matches_the_vendor_client() -> None:
     app = TronApp()
     LedgerDevice(app.answer, account=3)
-    assert app.heard[0].hex() == MAKERS["address_of_account_3"]
+    assert app.heard[0].hex() == VENDOR["address_of_account_3"]
 
 
 @given(st.lists(st.binary(max_size=200).map(lambda data: data + b"\x90\0") | st.binary(max_size=3), max_size=4))

@@ -28,7 +28,7 @@ ERA = DEVNET.era_hours * HOUR
 TWIN = 100
 
 
-class Homes(Town):
+class RestorableTown(Town):
     """A simulated network whose nodes store era keys as the daemon does. It remembers every run of each node."""
 
     def __init__(self, founders: int, folder: Path) -> None:
@@ -92,7 +92,7 @@ class Homes(Town):
         self.meet()
         return twin
 
-    def check_words(self) -> None:
+    def check_no_equivocation(self) -> None:
         """Check that no node signed conflicting votes or headers, was expelled, or had a record rejected."""
         votes = [signed.vote for one in self.lives for signed in one.votes()]
         assert not [1 for one in votes for other in votes if votes_conflict(one, other)]
@@ -110,7 +110,7 @@ class Homes(Town):
 def test_finality_returns_when_lost_voters_are_restored_from_old_exports(
     founders: int, lost: Collection[int], eras_away: int, tmp_path: Path
 ) -> None:
-    town = Homes(founders, tmp_path)
+    town = RestorableTown(founders, tmp_path)
     town.run(2)
     exported = {number: town.eras(number).secrets for number in lost}
     town.run(3 * ERA + 6)
@@ -125,26 +125,26 @@ def test_finality_returns_when_lost_voters_are_restored_from_old_exports(
     town.run((8 + eras_away) * ERA)
     assert town.finals() == {(8 + eras_away) * ERA // HOUR - 2}
     assert len(town.heads()) == 1
-    town.check_words()
+    town.check_no_equivocation()
     assert not any(one.told(DoubleHeard) for one in town.lives)
 
 
 def test_export_of_earlier_release_restores_voter_if_others_have_quorum(tmp_path: Path) -> None:
-    town = Homes(7, tmp_path)
+    town = RestorableTown(7, tmp_path)
     town.run(3 * ERA + 6)
     town.lose(0)
     made = town.restore(0, EraSecrets(0, bytes(32), (), has_signed=True))
     town.run(8 * ERA)
     assert made.votes()
     assert town.finals() == {8 * ERA // HOUR - 2}
-    town.check_words()
+    town.check_no_equivocation()
 
 
 @pytest.mark.parametrize("slot", range(3 * ERA + 4, 3 * ERA + 9))
 @pytest.mark.parametrize("into", [100, 3_100])
 def test_immediately_restored_voter_never_equivocates(slot: int, into: int, tmp_path: Path) -> None:
     """In some cases no peer received the last vote, so only waiting avoids a second one."""
-    town = Homes(3, tmp_path)
+    town = RestorableTown(3, tmp_path)
     town.run(2)
     exported = town.eras(0).secrets
     town.run(slot, into)
@@ -157,12 +157,12 @@ def test_immediately_restored_voter_never_equivocates(slot: int, into: int, tmp_
     assert made.told(Silent) == [Silent((slot + 1) // HOUR + 2)]
     assert min(signed.vote.target_hour for signed in made.votes()) == (slot + 1) // HOUR + 2, "after a whole HOUR"
     assert town.finals() == {5 * ERA // HOUR - 2}
-    town.check_words()
+    town.check_no_equivocation()
 
 
 def test_restored_node_without_peers_starts_no_second_chain(tmp_path: Path) -> None:
     """The genesis names this identity as the fallback proposer, so alone it could finalise a second history."""
-    town = Homes(2, tmp_path)
+    town = RestorableTown(2, tmp_path)
     town.run(2 * ERA)
     exported = town.eras(0).secrets
     town.lose(0)
@@ -175,11 +175,11 @@ def test_restored_node_without_peers_starts_no_second_chain(tmp_path: Path) -> N
     town.part(range(2))
     town.run(9 * ERA)
     assert town.finals() == {9 * ERA // HOUR - 2}
-    town.check_words()
+    town.check_no_equivocation()
 
 
 def test_restored_node_signs_nothing_while_the_old_machine_runs(tmp_path: Path) -> None:
-    town = Homes(3, tmp_path)
+    town = RestorableTown(3, tmp_path)
     town.run(3 * ERA + 6)
     twin = town.twin(0, {})
     town.run(4 * ERA + 6)
@@ -195,11 +195,11 @@ def test_restored_node_signs_nothing_while_the_old_machine_runs(tmp_path: Path) 
     twin = town.twin(0, twin.rows)
     town.run(8 * ERA)
     assert town.finals() == {8 * ERA // HOUR - 2}
-    town.check_words()
+    town.check_no_equivocation()
 
 
 def test_old_machine_that_returns_detects_the_restored_one(tmp_path: Path) -> None:
-    town = Homes(3, tmp_path)
+    town = RestorableTown(3, tmp_path)
     town.run(3 * ERA + 6)
     town.stop(0)
     old = town.down.pop(0)
@@ -211,4 +211,4 @@ def test_old_machine_that_returns_detects_the_restored_one(tmp_path: Path) -> No
     assert twin.participant.is_doubled
     assert not made.participant.is_doubled
     assert town.finals() == {8 * ERA // HOUR - 2}
-    town.check_words()
+    town.check_no_equivocation()

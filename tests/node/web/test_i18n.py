@@ -24,7 +24,7 @@ def _utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     time.tzset()
 
 
-def places(text: str) -> set[str | None]:
+def placeholders(text: str) -> set[str | None]:
     return {name for _, name, _, _ in string.Formatter().parse(text)} - {None}
 
 
@@ -39,7 +39,7 @@ def test_a_catalogue_translates_exactly_the_texts_of_the_templates(language: str
         english = message.id[-1] if message.pluralizable else message.id
         for translation in message.string if message.pluralizable else [message.string]:
             assert translation, f"no translation of {english!r}"
-            assert places(translation) == places(english)
+            assert placeholders(translation) == placeholders(english)
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,8 @@ from consensus.ids import Millis
 from node.config import Home
 from node.web.pages.policies import policies
 from node.web.pages.session import recorded_spans
-from tests.node.web.test_playback import kept, part, recorded
-from tests.node.web.test_templates import shown
+from tests.node.web.test_playback import part, recorded, store_records
+from tests.node.web.test_templates import render
 from tests.pipeline.sessions import small
 from tests.system.homes import typed_here
 
@@ -32,8 +32,8 @@ async def test_all_policies_are_listed_and_truncated_session_list_is_noted(
     for number in range(250):
         (home.policies / f"customer {number}.policy").write_text('[rights]\nmay = ["mouse"]\n')
     for name in "abc":
-        await kept(home, recorded(home, name, [part(0)], count=1))
-    page = shown("policies.html", **policies(home))
+        await store_records(home, recorded(home, name, [part(0)], count=1))
+    page = render("policies.html", **policies(home))
     assert (page.count("share --policy"), "Only the newest" in page) == (250, False)
     monkeypatch.setattr("node.web.pages.policies.SESSIONS_LISTED", 2)
-    assert "Only the newest 2 sessions" in shown("policies.html", **policies(home))
+    assert "Only the newest 2 sessions" in render("policies.html", **policies(home))

@@ -28,18 +28,18 @@ from node.tron.addresses import format_address
 from node.tron.transactions import TrxTransfer
 from node.web.accounts import Accounts
 from tests.browser import Browser, browser
-from tests.node.payouts.payer import NETWORK, PEOPLE, SIGNERS, Lists, PayingNetwork, paying, sending
+from tests.node.payouts.payer import NETWORK, PEOPLE, SIGNERS, FixedPayroll, PayingNetwork, paying, sending
 from tests.node.web.test_accounts import new_code
-from tests.node.web.test_process import made
+from tests.node.web.test_process import make_web_process
 from tests.reservations import free_port
 from tests.system.waiting import within
 
 pytestmark = pytest.mark.component
 PAID, ELSEWHERE = (address_of(SIGNERS[0]), *PEOPLE[:2]), PEOPLE[3]
-LISTS = Lists(people=PAID)
+LISTS = FixedPayroll(people=PAID)
 
 
-def in_its_network(folder: Path, payouts: Payouts) -> Home:
+def home_with_payouts(folder: Path, payouts: Payouts) -> Home:
     """Create a data directory in a network with these payout settings."""
     home, author = Home(folder), KeyPair.from_seed(b"\x31" * 32)
     me = NodeId(author.public)
@@ -59,29 +59,29 @@ async def node(home: Home, stage: PayingNetwork) -> AsyncIterator[BatchInbox]:
     async def signers() -> Collection[Address]:
         return payouts.signers
 
-    async def told(_request: Request) -> Mapping[str, Any]:
+    async def empty_result(_request: Request) -> Mapping[str, Any]:
         return {"node": "", "last": 0}
 
     inbox = BatchInbox(home.inbox, NETWORK, payouts, signers, lambda: Millis(time.time_ns() // 1_000_000))
     async with sending(stage.tron, stage.store, payouts, home.payrolls) as post, trio.open_nursery() as nursery:
         preparing = stage.preparing(LISTS)
         BatchApi(NETWORK, preparing, post, signers).register(control)
-        passing = SimpleNamespace(submit=lambda file: kept(inbox, file))
+        passing = SimpleNamespace(submit=lambda file: store_batch(inbox, file))
         SigningApi(payouts, preparing, passing, signers, {address_of(key): key}).register(control)  # type: ignore[arg-type]
         TronAccountApi(stage.tron, stage.faucet.outbox, payouts, {address_of(key): key}).register(control)
-        control.add("explain", told)
-        control.add("payroll", told)
+        control.add("explain", empty_result)
+        control.add("payroll", empty_result)
         await nursery.start(control.serve)
         nursery.start_soon(post.run)
         yield inbox
         nursery.cancel_scope.cancel()
 
 
-async def kept(inbox: BatchInbox, file: Any) -> Mapping[str, Any]:
+async def store_batch(inbox: BatchInbox, file: Any) -> Mapping[str, Any]:
     return {"file": str((await inbox.take(file)).place)}
 
 
-async def shown(tab: Browser, *words: str) -> None:
+async def wait_for_text(tab: Browser, *words: str) -> None:
     """Reload the payouts page until it contains all of `words`."""
     text = ""
     with within(lambda: f"the page never said {words}, but {text!r}", 120):
@@ -93,8 +93,8 @@ async def shown(tab: Browser, *words: str) -> None:
 
 async def test_signer_approves_and_pays_with_a_fresh_totp_code_each_time(tmp_path: Path) -> None:
     async with paying(tmp_path / "tron") as stage, trio.open_nursery() as nursery:
-        home = in_its_network(tmp_path / "home", stage.payouts)
-        page = made(home.path, Config(web_listen=f"127.0.0.1:{free_port()}"))
+        home = home_with_payouts(tmp_path / "home", stage.payouts)
+        page = make_web_process(home.path, Config(web_listen=f"127.0.0.1:{free_port()}"))
         accounts = Accounts(home.web)
         secret = accounts.add("ann", "operator", b"correct horse")
 
@@ -115,7 +115,7 @@ async def test_signer_approves_and_pays_with_a_fresh_totp_code_each_time(tmp_pat
             await tab.says("Send the payments")
             assert [await stage.has(one) for one in PAID] == [0] * 3
             await tab.send("/payouts/send", code=new_code(home, secret))
-            await shown(tab, "4 transactions confirmed")
+            await wait_for_text(tab, "4 transactions confirmed")
             (each,) = {await stage.has(one) for one in PAID}
             assert each > 0
 
@@ -124,6 +124,6 @@ async def test_signer_approves_and_pays_with_a_fresh_totp_code_each_time(tmp_pat
             await tab.send("/payouts/withdraw", to=format_address(ELSEWHERE), amount="12.5")
             await tab.says("Withdraw 12.50 USDT?")
             await tab.send("/payouts/withdraw/yes", code=new_code(home, secret))
-            await shown(tab, f"12.5 USDT to {format_address(ELSEWHERE)}", "confirmed")
+            await wait_for_text(tab, f"12.5 USDT to {format_address(ELSEWHERE)}", "confirmed")
             assert (await stage.has(ELSEWHERE), await stage.has(PAID[0])) == (12_500_000, each - 12_500_000)
         nursery.cancel_scope.cancel()

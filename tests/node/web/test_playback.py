@@ -24,7 +24,7 @@ from pipeline.sealing.writer import seal_chunk, sealing_buffer
 from pipeline.sources.audit_buffer import line
 from pipeline.stream import Stream
 from pipeline.video.boxes import frame, segment_header
-from tests.node.sessions.test_records import keep
+from tests.node.sessions.test_records import store_session
 from tests.node.web.test_app import served, signed_in
 from tests.pipeline.films import SETS, tracks
 from tests.pipeline.sessions import STARTED, Made, keys, seal, terms, told
@@ -58,10 +58,10 @@ def recorded(home: Home, name: str, datas: Iterable[bytes], *, count: int) -> Ma
     return told(of, [head], chunks, {}, ended=chunks[-1].last)
 
 
-async def kept(home: Home, made: Made, *, close: bool = True) -> str:
+async def store_records(home: Home, made: Made, *, close: bool = True) -> str:
     """Store the session's records in the data directory and return its ID."""
     async with open_store(home) as store:
-        await keep(store, made, close=close)  # type: ignore[arg-type]
+        await store_session(store, made, close=close)  # type: ignore[arg-type]
     return made.opening.session.hex()
 
 
@@ -69,7 +69,7 @@ async def test_ten_viewers_watch_eight_hours_at_different_positions(tmp_path: Pa
     typed_here(tmp_path, "init", "--insecure-plaintext-keys")
     home = Home(tmp_path)
     made = recorded(home, "long", map(part, range(CHUNKS)), count=CHUNKS)
-    video = f"/play/{await kept(home, made)}/video.mp4"
+    video = f"/play/{await store_records(home, made)}/video.mp4"
     async with served(tmp_path) as (client, accounts, node):
         node.secret = made.terms.secret
         csrf = await signed_in(client, accounts)
@@ -103,7 +103,7 @@ async def test_open_session_plays_up_to_its_last_sealed_chunk(tmp_path: Path) ->
     typed_here(tmp_path, "init", "--insecure-plaintext-keys")
     home = Home(tmp_path)
     made, longer = (recorded(home, "open", map(part, range(count)), count=9) for count in (2, 3))
-    session = await kept(home, made, close=False)
+    session = await store_records(home, made, close=False)
     async with served(tmp_path) as (client, accounts, node):
         node.secret = made.terms.secret
         await signed_in(client, accounts)
@@ -133,7 +133,7 @@ async def test_long_audit_trail_is_paginated_and_searched_in_full(tmp_path: Path
     for chunk in made.chunks:
         ChunkFiles(home.chunks).put(chunk.file, memoryview(made.read(chunk)))
     head = Head(of.opening.session, 0, Millis(STARTED), Digest(bytes(32)), tuple(one.leaf() for one in made.chunks), ())
-    player = f"/play/{await kept(home, told(of, [head], made.chunks, {}))}"
+    player = f"/play/{await store_records(home, told(of, [head], made.chunks, {}))}"
     async with served(tmp_path) as (client, accounts, node):
         node.secret = of.secret
         await signed_in(client, accounts)

@@ -25,19 +25,19 @@ pytestmark = pytest.mark.component
 ASKED_S = 60
 
 
-def made(path: Path, config: Config, tor: Tor | None = None) -> WebProcess:
+def make_web_process(path: Path, config: Config, tor: Tor | None = None) -> WebProcess:
     log = EventLog(level="error")
     return WebProcess(Home(path), config, tor, log, TaskSupervisor(log, path))
 
 
 async def test_address_is_stable_across_process_restarts(tmp_path: Path) -> None:
     port = free_port()
-    page = made(tmp_path, Config(web_listen=f"127.0.0.1:{port}"))
+    page = make_web_process(tmp_path, Config(web_listen=f"127.0.0.1:{port}"))
     async with trio.open_nursery() as nursery:
         with trio.fail_after(2 * ASKED_S):
             await nursery.start(page.run)
             assert page.address == f"http://127.0.0.1:{port}/"
-            other = made(tmp_path, Config(web_listen=f"127.0.0.1:{port}"))
+            other = make_web_process(tmp_path, Config(web_listen=f"127.0.0.1:{port}"))
             await nursery.start(other.run)
             assert other.address not in {None, page.address}, "a port that is taken keeps no node from running"
             async with httpx.AsyncClient(base_url=page.address, timeout=ASKED_S) as client:
@@ -56,9 +56,9 @@ async def test_unix_socket_is_accessible_only_to_its_owner(tmp_path: Path) -> No
     place = tmp_path / "page"
     place.touch()
     with pytest.raises(UnavailableError, match=r"web\.listen"):
-        await made(tmp_path, Config(web_listen=f"unix:{place}")).run()
+        await make_web_process(tmp_path, Config(web_listen=f"unix:{place}")).run()
     place.unlink()
-    page = made(tmp_path, Config(web_listen=f"unix:{place}"))
+    page = make_web_process(tmp_path, Config(web_listen=f"unix:{place}"))
     for _ in range(2):  # the second run finds the socket left by the first
         async with trio.open_nursery() as nursery:
             with trio.fail_after(ASKED_S):
@@ -78,7 +78,7 @@ async def test_onion_service_requires_the_client_authorisation_key(
     secret = secrets.token_bytes(32)
     config = Config(web_listen=f"127.0.0.1:{free_port()}", web_reader=reader_key(secret))
     async with loopback(request) as (server, client), trio.open_nursery() as nursery:
-        page = made(tmp_path, config, server)
+        page = make_web_process(tmp_path, config, server)
         with trio.fail_after(ASKED_S):
             await nursery.start(page.run)
             while page.onion is None:

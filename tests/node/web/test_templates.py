@@ -21,7 +21,7 @@ AT = Millis(1_798_031_258_000)
 SESSION = {"session": "ab" * 32, "state": "deleted", "chunks": 1, "copies": 2, "copies_wanted": 3, "recorder": None}
 
 
-def shown(template: str, role: str = "operator", **facts: Any) -> str:
+def render(template: str, role: str = "operator", **facts: Any) -> str:
     w = Localizer("en-GB")
     known = {
         "w": w,
@@ -45,7 +45,7 @@ def test_vote_buttons_appear_only_for_active_proposals(state: str) -> None:
     row = {"name": "cooldownSlots", "value": 16, "usual": 16, "low": 8, "high": 64}
     facts = {"eligible": 9, "may_vote": True, "parameters": [row], "values": {"cooldownSlots": 16}, "signers": ["ab"]}
     changes = [{"parameter": "cooldownSlots", "value": 20}, {"signers": ["aa", "bb", "cc"]}]
-    page = shown("governance.html", proposals=[proposal(state, change) for change in changes], **facts)
+    page = render("governance.html", proposals=[proposal(state, change) for change in changes], **facts)
     assert page.count('value="against"') == (2 if state == "active" else 0)
     assert "changes from 16 to 20" in page
     assert "&lt;b&gt;why" in page
@@ -56,7 +56,7 @@ def test_earnings_page_shows_the_status_of_each_payout() -> None:
     paid = due | {"paid": 11 * USDT, "txid": "ab" * 32, "time": AT}
     sums = dict.fromkeys(("income", "tax", "management", "vault", "shared", "due", "rolled_due"), 1_234_567_890)
     payroll = {"month": 3, "begins": AT, "ends": AT, "paid": 5, "hash": "ff" * 32, **sums}
-    page = shown(
+    page = render(
         "earnings.html",
         months=[],
         begins=5,
@@ -103,7 +103,7 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
         policy=["Guests can be allowed: nothing."],
         incidents=manifest.incidents,
     )
-    page = shown("session.html", **facts)
+    page = render("session.html", **facts)
     for said in (
         "60 seconds: ",
         "&lt;i&gt;screen",
@@ -116,13 +116,13 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
         assert said in page
     assert "chunks=true" not in page
     many = replace(manifest, gaps=manifest.gaps * 300, incidents=manifest.incidents * 250)
-    long = shown("session.html", **facts | {"manifest": many, "incidents": many.incidents})
+    long = render("session.html", **facts | {"manifest": many, "incidents": many.incidents})
     assert (long.count("&lt;i&gt;screen"), long.count("a clock was set")) == (300, 250)
-    assert [shown("session.html", role, **facts).count("<form") for role in ROLES] == [1, 1, 5]
-    assert ["/proof" in shown("session.html", role, **facts) for role in ROLES] == [False, True, True]
+    assert [render("session.html", role, **facts).count("<form") for role in ROLES] == [1, 1, 5]
+    assert ["/proof" in render("session.html", role, **facts) for role in ROLES] == [False, True, True]
 
 
 def test_keys_page_shows_restore_test_faults() -> None:
     drill = Drill(AT, "keys.backup", 1, 3, 1, ("it holds another node's identity",))
-    page = shown("keys.html", node="ab" * 32, account=None, drill=drill, findings=[])
+    page = render("keys.html", node="ab" * 32, account=None, drill=drill, findings=[])
     assert "it holds another node&#39;s identity" in page

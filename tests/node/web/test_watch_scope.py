@@ -9,7 +9,7 @@ from node.commands.web import SCOPES
 from node.config import Home
 from node.web.accounts import STEP_S, Scope, code_at
 from tests.node.web.test_app import bearer, served, signed_in
-from tests.node.web.test_playback import kept, part, recorded
+from tests.node.web.test_playback import part, recorded, store_records
 from tests.system.homes import typed_here
 
 pytestmark = pytest.mark.component
@@ -23,7 +23,7 @@ def test_the_command_line_offers_every_scope() -> None:
 async def test_only_watch_opens_a_recording(tmp_path: Path) -> None:
     typed_here(tmp_path, "init", "--insecure-plaintext-keys")
     made = recorded(Home(tmp_path), "short", [part(0)], count=1)
-    session = await kept(Home(tmp_path), made)
+    session = await store_records(Home(tmp_path), made)
     async with served(tmp_path) as (client, accounts, node):
         node.secret = made.terms.secret
         others = {"authorization": f"Bearer {accounts.issue_token('others', OTHERS)}"}
