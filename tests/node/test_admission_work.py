@@ -23,11 +23,11 @@ AT, LATER = Digest(b"a" * 32), Digest(b"b" * 32)
 pytestmark = pytest.mark.component
 
 
-class Hearing:
+class FakeHost:
     """A fake host that records the inputs submitted to its state machine."""
 
     def __init__(self) -> None:
-        self.told, self.heard = trio.open_memory_channel[ProofFound](9)
+        self.send_proof, self.proofs = trio.open_memory_channel[ProofFound](9)
         self.request: Callable[[Prove], None] = lambda _: None
 
     def on_fact(self, kind: type, call: Callable[[Any], None]) -> None:
@@ -35,7 +35,7 @@ class Hearing:
         self.request = call
 
     def submit(self, order: ProofFound) -> None:
-        self.told.send_nowait(order)
+        self.send_proof.send_nowait(order)
 
 
 def searching() -> bool:
@@ -43,7 +43,7 @@ def searching() -> bool:
 
 
 async def test_prover_solves_the_most_recent_request() -> None:
-    host: Any = Hearing()
+    host: Any = FakeHost()
     admitting = RegistrationProver(host, NETWORK, ME, EventLog(out=StringIO()))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(admitting.run)
@@ -52,7 +52,7 @@ async def test_prover_solves_the_most_recent_request() -> None:
         assert searching()
         host.request(Prove(2, LATER, 4))
         with trio.fail_after(180):
-            found = await host.heard.receive()
+            found = await host.proofs.receive()
         assert found.call == 2
         assert is_proof(NETWORK, ME, LATER, found.nonce, 4)
         host.request(Prove(3, AT, DIFFICULTY_MAX))

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.component
 KEY, PHRASE = b"k" * 32, "lusab babad gutih tugad natag"
 
 
-def keep(home: Path, host: str, *, entry: KeyPair | None = None, role: Role = Role.CLIENT) -> None:
+def store_agreement(home: Path, host: str, *, entry: KeyPair | None = None, role: Role = Role.CLIENT) -> None:
     """Store an agreement with the peer whose ID repeats the byte `host`. Without `entry`, this node is the host."""
     node, public = NodeId(bytes.fromhex(host) * 32), entry.public if entry else bytes(32)
     who = (node, NodeId(b"me" * 16)) if entry else (NodeId(b"me" * 16), node)
@@ -35,17 +35,17 @@ def keep(home: Path, host: str, *, entry: KeyPair | None = None, role: Role = Ro
 
 
 def test_saving_agreement_keeps_unreadable_ones(home: Path) -> None:
-    keep(home, "aa")
+    store_agreement(home, "aa")
     (file,) = Home(home).agreements.iterdir()
     file.write_bytes(b"of a later version")
-    keep(home, "bb")
+    store_agreement(home, "bb")
     assert file.read_bytes() == b"of a later version"
 
 
 def test_agreements_are_listed_and_revoked_by_number_or_peer_id(home: Path, typed: Typed) -> None:
     assert typed("again")[1]["agreements"] == []
-    keep(home, "aa")
-    keep(home, "bb", entry=pair(KEY, PHRASE), role=Role.OBSERVER)
+    store_agreement(home, "aa")
+    store_agreement(home, "bb", entry=pair(KEY, PHRASE), role=Role.OBSERVER)
     first, second = typed("again")[1]["agreements"]
     assert (first["host"], first["may_come"], first["watches"]) == ("bb" * 32, True, True)
     assert (second["guest"], second["may_come"], second["watches"]) == ("aa" * 32, False, False)
@@ -69,11 +69,11 @@ def test_nothing_is_sent_without_correct_phrase_and_unique_host(home: Path, tmp_
             redeem_grant(Namespace(again=host, passphrase_file=str(written)), Home(home), ask)
         return caught.value
 
-    keep(home, "aa")
+    store_agreement(home, "aa")
     assert "no grant matches this request" in str(refused(PHRASE))
-    keep(home, "bb", entry=pair(KEY, PHRASE))
+    store_agreement(home, "bb", entry=pair(KEY, PHRASE))
     assert isinstance(refused("natag babad gutih tugad lusab"), CheckFailedError)
     assert isinstance(refused("correct horse battery"), UsageError)
-    keep(home, "cc", entry=pair(KEY, PHRASE))
+    store_agreement(home, "cc", entry=pair(KEY, PHRASE))
     assert "2 grants match this request" in str(refused(PHRASE))
     assert isinstance(refused("natag babad gutih tugad lusab", "CC"), CheckFailedError)

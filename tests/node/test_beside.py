@@ -31,8 +31,8 @@ class Recorder:
         self.given = b""
         self.give(1000)
         assert self.process.stdout is not None
-        said = next(line for line in self.process.stdout if line.startswith(b"Recording session"))
-        self.session = said.split()[-1].decode()
+        announcement = next(line for line in self.process.stdout if line.startswith(b"Recording session"))
+        self.session = announcement.split()[-1].decode()
 
     def __enter__(self) -> Self:
         return self
@@ -57,7 +57,7 @@ class Recorder:
 
 def test_recorders_and_commands_run_concurrently(recorded: str, home: Path, typed: Typed, tmp_path: Path) -> None:
     with Recorder(home) as one, Recorder(home) as two:
-        used_beside(one, two, recorded, typed, tmp_path)
+        run_concurrent_commands(one, two, recorded, typed, tmp_path)
     rows = {row["session"]: row for row in typed("sessions")[1]["sessions"]}
     assert [rows[one.session][name] for name in ("state", "label")] == ["sealed", "the first"]
     assert [rows[two.session][name] for name in ("state", "legal_hold")] == ["incomplete", True]
@@ -81,7 +81,7 @@ def test_session_interrupted_twice_is_closed_by_recover(home: Path, typed: Typed
     assert typed("recover")[1]["closed"] == [recorder.session]
 
 
-def used_beside(one: Recorder, two: Recorder, recorded: str, typed: Typed, tmp_path: Path) -> None:
+def run_concurrent_commands(one: Recorder, two: Recorder, recorded: str, typed: Typed, tmp_path: Path) -> None:
     """Run other commands while both recorders are active, then kill the second recorder."""
     for recorder in (one, two):
         recorder.give(400_000)

@@ -36,8 +36,8 @@ def typed(tmp_path: Path, passphrase: Path, capsys: pytest.CaptureFixture[str]) 
     def type_it(*words: str | Path) -> tuple[int, dict[str, Any], str]:
         capsys.readouterr()
         code = main(["--home", str(tmp_path / "home"), "--json", *map(str, words)])
-        said = capsys.readouterr()
-        return code, json.loads(said.out.splitlines()[-1]) if said.out else {}, said.err
+        output = capsys.readouterr()
+        return code, json.loads(output.out.splitlines()[-1]) if output.out else {}, output.err
 
     return type_it
 
@@ -53,10 +53,10 @@ def home(typed: Typed, tmp_path: Path) -> Path:
 def recorded(home: Path, typed: Typed, tmp_path: Path) -> str:
     """The ID of a recorded session with several chunks of raw data."""
     (tmp_path / "input").write_bytes(os.urandom(300_000))
-    code, facts, _ = typed("record", "--input", tmp_path / "input", "--chunk-bytes", "65536:131072")
+    code, result, _ = typed("record", "--input", tmp_path / "input", "--chunk-bytes", "65536:131072")
     assert code == 0
-    assert facts["chunks"] >= 3
-    session: str = facts["session"]
+    assert result["chunks"] >= 3
+    session: str = result["session"]
     return session
 
 
@@ -97,10 +97,10 @@ def test_recording_is_listed_verified_exported_and_played(
         text=True,
         check=False,
     )
-    facts = json.loads(alone.stdout.splitlines()[-1])
-    assert (alone.returncode, facts["valid"], facts["signer_trusted"]) == (0, True, True)
+    result = json.loads(alone.stdout.splitlines()[-1])
+    assert (alone.returncode, result["valid"], result["signer_trusted"]) == (0, True, True)
     assert NO_SIGNER in verdict["not_proven"]
-    assert NO_SIGNER not in facts["not_proven"]
+    assert NO_SIGNER not in result["not_proven"]
 
 
 def test_last_refers_to_the_newest_session(
@@ -153,9 +153,9 @@ def test_damaged_chunk_is_named_by_verify_and_play(damage: str, recorded: str, t
     assert code == 1
     assert [fault["chunk"] for fault in verdict["faults"]] == ["video/1"]
     assert typed("scrub")[0] == 1
-    code, _, said = typed("play", recorded, "--out", home / "played")
+    code, _, output = typed("play", recorded, "--out", home / "played")
     assert code == 1
-    assert "video/1" in said
+    assert "video/1" in output
     assert not (home / "played").exists()
 
 
@@ -179,17 +179,17 @@ def test_damaged_chunk_is_named_by_verify_and_play(damage: str, recorded: str, t
 def test_user_error_prints_one_line_and_sets_exit_code(
     words: list[str], code: int, part: str, recorded: str, typed: Typed
 ) -> None:
-    got, facts, said = typed(*words)
+    got, result, output = typed(*words)
     assert got == code
-    assert part in said
-    assert len(said.strip().splitlines()) == 1
-    assert facts["code"] == code
+    assert part in output
+    assert len(output.strip().splitlines()) == 1
+    assert result["code"] == code
 
 
 def test_empty_input_creates_no_session(home: Path, typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "empty").touch()
-    code, _, said = typed("record", "--input", tmp_path / "empty")
-    assert (code, "empty" in said) == (3, True)
+    code, _, output = typed("record", "--input", tmp_path / "empty")
+    assert (code, "empty" in output) == (3, True)
     assert typed("sessions")[1]["sessions"] == []
 
 
@@ -203,16 +203,16 @@ def test_usage_errors_exit_2(home: Path) -> None:
 def test_data_directory_from_newer_version_is_refused(recorded: str, typed: Typed, home: Path) -> None:
     (home / "version").write_text(f"{HOME_VERSION + 1}\n")
     for words in (["sessions"], ["verify", recorded], ["record", "--input", "/dev/zero"], ["recover"], ["scrub"]):
-        code, _, said = typed(*words)
-        assert (code, "newer" in said) == (2, True)
+        code, _, output = typed(*words)
+        assert (code, "newer" in output) == (2, True)
 
 
 def test_all_settings_errors_are_reported_together(home: Path, typed: Typed, tmp_path: Path) -> None:
     (home / "config.toml").write_text("[record]\nfps = 900\ncolour = 1\n[attic]\nx = 1\n[store]\nquota_gb = 'much'\n")
-    code, _, said = typed("record", "--input", tmp_path / "x")
+    code, _, output = typed("record", "--input", tmp_path / "x")
     assert code == 2
     for part in ("record.fps", "record.colour", "[attic]", "store.quota_gb"):
-        assert part in said
+        assert part in output
 
 
 def test_encrypted_vault_requires_correct_passphrase(
@@ -222,15 +222,15 @@ def test_encrypted_vault_requires_correct_passphrase(
     wrong.write_text("something else entirely\n")
     assert main(["--home", home, "--passphrase-file", str(passphrase), "init"]) == 0
     (tmp_path / "input").write_bytes(os.urandom(5000))
-    said: dict[Path | None, str] = {}
+    output: dict[Path | None, str] = {}
     codes = {}
     for file in (wrong, None, passphrase):
         given = ["--passphrase-file", str(file)] if file else []
         codes[file] = main(["--home", home, *given, "record", "--input", str(tmp_path / "input")])
-        said[file] = capsys.readouterr().err
+        output[file] = capsys.readouterr().err
     assert codes == {wrong: 3, None: 2, passphrase: 0}
-    assert "wrong" in said[wrong]
-    assert "--passphrase-file" in said[None]
+    assert "wrong" in output[wrong]
+    assert "--passphrase-file" in output[None]
     vault = (tmp_path / "closed" / "vault").read_bytes()
     assert b"none" not in vault
 
@@ -332,21 +332,21 @@ def test_client_key_setting_requires_server_and_controllable_tor(
     settings: str, named: str, home: Path, typed: Typed
 ) -> None:
     (home / "config.toml").write_text(settings.format("A" * 52, "a" * 56))
-    code, _, said = typed("run")
+    code, _, output = typed("run")
     assert code == 2
-    assert named in said
+    assert named in output
 
 
 def test_web_links_accounts_and_tokens_are_managed(home: Path, typed: Typed, passphrase: Path) -> None:
     assert typed("web", "link")[0] == 0, "a home is made with a page"
     (home / "config.toml").write_text("")
-    code, _, said = typed("web", "link")
-    assert (code, "under [web]" in said) == (2, True)
+    code, _, output = typed("web", "link")
+    assert (code, "under [web]" in output) == (2, True)
     (home / "config.toml").write_text('[web]\nlisten = "localhost:8080"\n')
     _, made, _ = typed("web", "link", "--role", "auditor")
     assert made["urls"][0].startswith("http://127.0.0.1:8080/link/")
-    code, _, said = typed("web", "account", "add", "ann")
-    assert (code, "--account-passphrase-file" in said) == (2, True)
+    code, _, output = typed("web", "account", "add", "ann")
+    assert (code, "--account-passphrase-file" in output) == (2, True)
     _, made, _ = typed("web", "account", "add", "ann", "--account-passphrase-file", passphrase)
     assert made["otpauth"].startswith("otpauth://totp/Lucid:ann?secret=")
     assert typed("web", "account", "list")[1] == {"accounts": [{"name": "ann", "role": "observer"}]}

@@ -119,8 +119,8 @@ def test_scrub_and_keys_drill_fail_if_store_has_lost_sessions(
     assert typed("keys", "drill", "--from", home / "vault")[0] == 3
     (tmp_path / "older").rename(home / "store")
     monkeypatch.setattr("time.sleep", lambda _seconds: None)
-    code, facts, _ = typed("scrub")
-    assert (code, facts["valid"], facts["complete"]) == (3, False, False)
+    code, result, _ = typed("scrub")
+    assert (code, result["valid"], result["complete"]) == (3, False, False)
     assert (typed("recover")[0], typed("scrub")[0]) == (0, 0)
 
 
@@ -128,8 +128,8 @@ def test_recover_fails_for_a_damaged_store_without_a_redo_log(recorded: str, typ
     (home / "store" / "data.mdb").write_bytes(b"\xff" * 50_000)
     (home / "redo").unlink()
     shutil.rmtree(home / "chunks")
-    code, facts, _ = typed("recover")
-    assert (code, Path(facts["damaged_store"]).exists()) == (1, True)
+    code, result, _ = typed("recover")
+    assert (code, Path(result["damaged_store"]).exists()) == (1, True)
 
 
 def test_export_without_voting_keys_is_written_but_exits_1(
@@ -137,8 +137,8 @@ def test_export_without_voting_keys_is_written_but_exits_1(
 ) -> None:
     (home / "eras").mkdir(exist_ok=True)
     (home / "eras" / "seed").write_bytes(bytes(100))
-    code, facts, _ = typed("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", passphrase)
-    assert (code, facts["complete"], (tmp_path / "keys").exists()) == (1, False, True)
+    code, result, _ = typed("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", passphrase)
+    assert (code, result["complete"], (tmp_path / "keys").exists()) == (1, False, True)
 
 
 def test_import_keeps_voting_keys_missing_from_export(
@@ -157,8 +157,8 @@ def test_delete_unknown_keeps_recoverable_files(recorded: str, typed: Typed, hom
     key, row = last_row(home, recorded)  # the recorder was killed between sealing this chunk and recording it
     commit(home, Delete("chunks", key), Delete("files", (row.chunk.file,)), Delete("manifests", key[:1]))
     before = files_in(home / "chunks")
-    code, facts, _ = typed("delete", "--unknown", "--yes")
-    assert (code, facts["files"], facts["kept"], files_in(home / "chunks")) == (1, 0, 1, before)
+    code, result, _ = typed("delete", "--unknown", "--yes")
+    assert (code, result["files"], result["kept"], files_in(home / "chunks")) == (1, 0, 1, before)
 
 
 def test_delete_unknown_deletes_only_what_was_confirmed(

@@ -41,21 +41,29 @@ def test_delete_removes_chunks_and_keeps_signed_records(
     unread = home / "journals" / recorded / "0-000000000000.damaged"
     unread.parent.mkdir(parents=True, exist_ok=True)
     unread.write_bytes(b"a journal that was not read whole")
-    code, facts, _ = typed("delete", recorded[:8], "--yes", "--reason", "asked for by the émigré")
-    assert (code, [one["session"] for one in facts["deleted"]], facts["bytes"]) == (0, [recorded], before["bytes_out"])
+    code, result, _ = typed("delete", recorded[:8], "--yes", "--reason", "asked for by the émigré")
+    assert (code, [one["session"] for one in result["deleted"]], result["bytes"]) == (
+        0,
+        [recorded],
+        before["bytes_out"],
+    )
     assert len(files(home)) == row_of(typed, other)["chunks"]
     assert not unread.exists()
     row = row_of(typed, recorded)
     assert (row["state"], row["missing"], row["owed"], row["root"]) == ("deleted", 0, 0, before["root"])
-    told = row["deletion"]
-    assert (told["cause"], told["reason"], told["chunks"]) == ("owner", "asked for by the émigré", before["chunks"])
+    deletion = row["deletion"]
+    assert (deletion["cause"], deletion["reason"], deletion["chunks"]) == (
+        "owner",
+        "asked for by the émigré",
+        before["chunks"],
+    )
     code, verdict, _ = typed("verify", recorded)
-    assert (code, verdict["valid"], verdict["with_chunks"], verdict["deletion"]) == (0, True, False, told)
+    assert (code, verdict["valid"], verdict["with_chunks"], verdict["deletion"]) == (0, True, False, deletion)
     assert typed("verify", recorded, "--require", "chunks")[0] == 1
     assert typed("scrub")[1]["valid"]
     assert typed("verify", other)[1]["with_chunks"]
     code, again, _ = typed("delete", recorded, "--yes")
-    assert (code, again["deleted"], again["deleted_before"][0]["deletion"]) == (0, [], told)
+    assert (code, again["deleted"], again["deleted_before"][0]["deletion"]) == (0, [], deletion)
     assert typed("status")[1]["replicas_owed"] == row_of(typed, other)["owed"]
 
 
@@ -93,8 +101,8 @@ def test_legal_hold_blocks_deletion_and_shows_reason(recorded: str, typed: Typed
     other = typed("record", "--input", tmp_path / "input")[1]["session"]
     typed("hold", recorded, "--reason", "case 7")
     before = files(home)
-    code, _, said = typed("delete", other, recorded, "--yes")
-    assert (code, "legal hold (case 7)" in said, "--release" in said) == (1, True, True)
+    code, _, output = typed("delete", other, recorded, "--yes")
+    assert (code, "legal hold (case 7)" in output, "--release" in output) == (1, True, True)
     assert files(home) == before, "not even the other one, which was asked for with it"
     typed("hold", recorded, "--release")
     assert typed("delete", recorded, "--yes")[0] == 0
@@ -104,8 +112,8 @@ def test_session_being_recorded_is_not_deleted(recorded: str, typed: Typed, home
     folder = home / "journals" / recorded
     folder.mkdir(parents=True, exist_ok=True)
     with recording_lock(folder):
-        code, _, said = typed("delete", recorded, "--yes")
-    assert (code, "being recorded" in said) == (3, True)
+        code, _, output = typed("delete", recorded, "--yes")
+    assert (code, "being recorded" in output) == (3, True)
     assert files(home)
 
 
@@ -130,8 +138,8 @@ async def test_deletion_is_atomic_when_killed_at_any_step(
                 raise Killed
 
         async def run(copy: Path, dies: bool) -> bool:
-            async with open_for_writing(Home(copy), Config(), secrets) as desk:
-                commit, remove = desk.store.commit, desk.chunks.delete
+            async with open_for_writing(Home(copy), Config(), secrets) as opened:
+                commit, remove = opened.store.commit, opened.chunks.delete
 
                 async def committed(ops: Any) -> int:
                     step()
@@ -141,14 +149,14 @@ async def test_deletion_is_atomic_when_killed_at_any_step(
                     step()
                     remove(digest)
 
-                deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(5))
+                deletions = SessionDeleter(opened, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(5))
                 if dies:
-                    monkeypatch.setattr(desk.store, "commit", committed)
-                    monkeypatch.setattr(desk.chunks, "delete", removed)
+                    monkeypatch.setattr(opened.store, "commit", committed)
+                    monkeypatch.setattr(opened.chunks, "delete", removed)
                     await deletions.delete(session, Cause.OWNER, "")
                 else:
                     await deletions.finish()
-                return await desk.store.get(DELETIONS, (session,)) is not None
+                return await opened.store.get(DELETIONS, (session,)) is not None
 
         try:
             await run(copy, True)
@@ -172,17 +180,17 @@ async def test_other_device_applies_deletion_unless_session_is_on_hold(
     others = [tmp_path / "other", tmp_path / "held"]
     for other in others:
         shutil.copytree(home, other)
-    async with open_for_writing(Home(home), Config(), secrets) as desk:
-        deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(5))
+    async with open_for_writing(Home(home), Config(), secrets) as opened:
+        deletions = SessionDeleter(opened, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(5))
         await deletions.delete(session, Cause.OWNER, "")
-        said = await deletions.annotations.pending_bodies()
+        output = await deletions.annotations.pending_bodies()
     for other in others:
-        async with open_for_writing(Home(other), Config(), secrets) as desk:
-            deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(6))
+        async with open_for_writing(Home(other), Config(), secrets) as opened:
+            deletions = SessionDeleter(opened, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(6))
             assert await deletions.apply_remote_deletions() == []
             if other.name == "held":
                 await deletions.annotations.edit(lambda index: index.hold(session, Millis(1), "case 7"))
-            assert await deletions.annotations.merge(said) == len(said)
+            assert await deletions.annotations.merge(output) == len(output)
             assert await deletions.apply_remote_deletions() == ([] if other.name == "held" else [session])
             assert await deletions.apply_remote_deletions() == []
         assert bool(files(other)) is (other.name == "held")
@@ -197,8 +205,10 @@ def test_retention_deletes_a_day_after_notice_and_respects_holds(
     secrets, clock, setting = unlock(Home(home), None), [began], [90 * 86_400]
 
     async def days() -> None:
-        async with open_for_writing(Home(home), Config(), secrets) as desk:
-            deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(clock[0]))
+        async with open_for_writing(Home(home), Config(), secrets) as opened:
+            deletions = SessionDeleter(
+                opened, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(clock[0])
+            )
             retention = Retention(deletions, lambda: setting[0], lambda: Millis(clock[0]))
 
             async def at(days: float) -> tuple[list[SessionId], list[SessionId]]:
@@ -231,9 +241,9 @@ def test_retention_keeps_session_recorded_with_wrong_clock(recorded: str, typed:
     secrets = unlock(Home(home), None)
 
     async def due(days: float) -> list[SessionId]:
-        async with open_for_writing(Home(home), Config(), secrets) as desk:
+        async with open_for_writing(Home(home), Config(), secrets) as opened:
             now = Millis(ended + round(days * NOTICE_MS))
-            deletions = SessionDeleter(desk, Annotations(desk.store, desk.chunks, secrets), lambda: now)
+            deletions = SessionDeleter(opened, Annotations(opened.store, opened.chunks, secrets), lambda: now)
             return (await Retention(deletions, lambda: 90 * 86_400, lambda: now).apply()).coming
 
     assert trio.run(due, 20 * 365 + 1) == []
@@ -247,6 +257,6 @@ def test_delete_unknown_removes_unreferenced_files_if_confirmed(recorded: str, t
     assert typed("recover")[1]["unknown"]["files"] == len(kept)
     assert typed("delete", "--unknown")[0] == 2
     assert files(home) == kept
-    code, facts, _ = typed("delete", "--unknown", "--yes")
-    assert (code, facts["files"], files(home)) == (0, len(kept), set())
+    code, result, _ = typed("delete", "--unknown", "--yes")
+    assert (code, result["files"], files(home)) == (0, len(kept), set())
     assert os.listdir(home / "chunks")

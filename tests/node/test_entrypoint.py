@@ -71,7 +71,7 @@ def test_crash_is_reported_on_stderr_and_in_json(home: Path) -> None:
     assert json.loads(done.stdout)["code"] == CRASHED
 
 
-def begun(*words: str, setup: str = "", env: dict[str, str] | None = None) -> tuple[int, str]:
+def run_in_shell(*words: str, setup: str = "", env: dict[str, str] | None = None) -> tuple[int, str]:
     """Run a command after the shell lines in `setup`. Return its exit code and stderr."""
     script = f'{setup}\nexec "$@"'
     done = subprocess.run(
@@ -101,17 +101,19 @@ def begun(*words: str, setup: str = "", env: dict[str, str] | None = None) -> tu
 def test_verify_works_in_unusual_process_environments(
     setup: str, code: int, part: str, recorded: str, home: Path, tmp_path: Path
 ) -> None:
-    got, said = begun("--home", str(home), "verify", recorded, setup=f"cd {tmp_path}\n{setup}")
-    assert (got, part in said) == (code, True), said
-    assert said.count("\n") == (1 if part else 0)
+    got, output = run_in_shell("--home", str(home), "verify", recorded, setup=f"cd {tmp_path}\n{setup}")
+    assert (got, part in output) == (code, True), output
+    assert output.count("\n") == (1 if part else 0)
 
 
 @pytest.mark.component
 def test_missing_data_or_working_directory_is_reported(tmp_path: Path) -> None:
-    code, said = begun("sessions", env={"HOME": str(tmp_path)})
-    assert (code, str(tmp_path / ".lucid") in said) == (UNAVAILABLE, True)
-    code, said = begun("sessions", env={"LUCID_HOME": "a"}, setup=f"cd {tmp_path}; mkdir gone; cd gone; rmdir ../gone")
-    assert (code, "was removed" in said) == (USAGE, True)
+    code, output = run_in_shell("sessions", env={"HOME": str(tmp_path)})
+    assert (code, str(tmp_path / ".lucid") in output) == (UNAVAILABLE, True)
+    code, output = run_in_shell(
+        "sessions", env={"LUCID_HOME": "a"}, setup=f"cd {tmp_path}; mkdir gone; cd gone; rmdir ../gone"
+    )
+    assert (code, "was removed" in output) == (USAGE, True)
 
 
 @pytest.mark.component
@@ -121,9 +123,9 @@ def test_usage_error_prints_one_line_and_json(capsys: pytest.CaptureFixture[str]
     for words in (["record", "--duration", "soon"], ["verify"], ["nonsense"], []):
         with pytest.raises(SystemExit) as ended:
             main([*words, "--json"])
-        said = capsys.readouterr()
-        assert (ended.value.code, said.err.count("\n")) == (USAGE, 1)
-        assert json.loads(said.out)["code"] == USAGE
+        output = capsys.readouterr()
+        assert (ended.value.code, output.err.count("\n")) == (USAGE, 1)
+        assert json.loads(output.out)["code"] == USAGE
 
 
 SLOW = """

@@ -40,9 +40,9 @@ def daemon(tmp_path: Path) -> Any:
 
 def test_sign_in_link_is_printed_on_terminal_until_first_use(daemon: Any) -> None:
     accounts = Accounts(daemon.desk.home.web)
-    said = Terminal()
-    _announce(daemon, (), Console(out=said))
-    links = re.findall(r"http://127\.0\.0\.1:8080/link/(\S+)", said.getvalue())
+    output = Terminal()
+    _announce(daemon, (), Console(out=output))
+    links = re.findall(r"http://127\.0\.0\.1:8080/link/(\S+)", output.getvalue())
     assert len(links) == 1
     assert not accounts.was_used
     accounts.redeem_link(links[0])
@@ -54,19 +54,19 @@ def test_sign_in_link_is_printed_on_terminal_until_first_use(daemon: Any) -> Non
 
 @pytest.mark.component
 async def test_node_without_network_joins_one_in_web_ui(tmp_path: Path) -> None:
-    home, file, said = Home(tmp_path / "home"), tmp_path / "net", Terminal()
+    home, file, output = Home(tmp_path / "home"), tmp_path / "net", Terminal()
     home.create({"web_listen": f"127.0.0.1:{free_port()}"})
     create_nodes(tmp_path / "other", 1, Carrier.LOOPBACK, TIMINGS[Mode.DEVNET])
     file.write_bytes((tmp_path / "other" / "devnet.network").read_bytes())
     async with trio.open_nursery() as nursery:
 
         async def run() -> None:
-            terms = await wait_for_network(home, home.config(), Console(out=said), EventLog("error"))
-            said.write("goes on" if terms else "stopped")
+            terms = await wait_for_network(home, home.config(), Console(out=output), EventLog("error"))
+            output.write("goes on" if terms else "stopped")
 
         nursery.start_soon(run)
-        with within(lambda: f"no link in {said.getvalue()}", 60):
-            while (found := re.search(r"(http://\S+?/)(link/\S+)", said.getvalue())) is None:
+        with within(lambda: f"no link in {output.getvalue()}", 60):
+            while (found := re.search(r"(http://\S+?/)(link/\S+)", output.getvalue())) is None:
                 await trio.sleep(0.05)
         async with httpx.AsyncClient(base_url=found[1], follow_redirects=True, timeout=60) as person:
             first = (await person.post(found[2])).text
@@ -79,7 +79,7 @@ async def test_node_without_network_joins_one_in_web_ui(tmp_path: Path) -> None:
             ):
                 answer = await person.post("join", data={"csrf": csrf[1], "gb": "7"}, files={"network": ("net", data)})
                 assert (answer.status_code, words in answer.text) == (status, True)
-    assert "goes on" in said.getvalue()
+    assert "goes on" in output.getvalue()
     assert home.config().replicas_gb == 7
 
 

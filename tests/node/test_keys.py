@@ -28,9 +28,9 @@ pytestmark = pytest.mark.component
 
 def findings(typed: Typed) -> dict[str, str]:
     """Return doctor's findings about the restore test, ignoring all others."""
-    _, facts, _ = typed("doctor")
-    assert "restore drill" in facts["checked"]
-    return {one["check"]: one["mend"] for one in facts["findings"] if one["check"] == "restore drill"}
+    _, result, _ = typed("doctor")
+    assert "restore drill" in result["checked"]
+    return {one["check"]: one["mend"] for one in result["findings"] if one["check"] == "restore drill"}
 
 
 def test_export_passes_check_until_rotation_outdates_it(
@@ -39,27 +39,27 @@ def test_export_passes_check_until_rotation_outdates_it(
     with_phrase = ("--export-passphrase-file", passphrase)
     assert "has been tested" in findings(typed)["restore drill"]
     assert typed("keys", "export", "--out", tmp_path / "old", *with_phrase)[0] == 0
-    code, facts, _ = typed("keys", "drill", "--from", tmp_path / "old", *with_phrase)
-    assert (code, facts["ok"]) == (0, True)
-    found = facts["drill"]
+    code, result, _ = typed("keys", "drill", "--from", tmp_path / "old", *with_phrase)
+    assert (code, result["ok"]) == (0, True)
+    found = result["drill"]
     assert (found["generations"], found["sessions"], found["opened"], found["faults"]) == (1, 1, 1, [])
     assert findings(typed) == {}
     assert typed("doctor")[1]["drill"] == found
 
-    code, facts, _ = typed("keys", "rotate")
-    assert (code, facts["generations"]) == (0, 2)
+    code, result, _ = typed("keys", "rotate")
+    assert (code, result["generations"]) == (0, 2)
     assert findings(typed) == {}, "nothing was recorded under the new key yet"
-    code, facts, _ = typed("record", "--input", tmp_path / "input")
+    code, result, _ = typed("record", "--input", tmp_path / "input")
     assert code == 0
     assert "newer key" in findings(typed)["restore drill"]
-    code, facts, _ = typed("keys", "drill", "--from", tmp_path / "old", *with_phrase)
+    code, result, _ = typed("keys", "drill", "--from", tmp_path / "old", *with_phrase)
     assert code == 1
-    assert len(facts["drill"]["faults"]) == 2, "the export is behind the vault, and lacks the second session's key"
+    assert len(result["drill"]["faults"]) == 2, "the export is behind the vault, and lacks the second session's key"
     assert "failed" in findings(typed)["restore drill"]
 
     assert typed("keys", "export", "--out", tmp_path / "new", *with_phrase)[0] == 0
-    code, facts, _ = typed("keys", "drill", "--from", tmp_path / "new", *with_phrase)
-    assert (code, facts["drill"]["sessions"], facts["drill"]["opened"]) == (0, 2, 2)
+    code, result, _ = typed("keys", "drill", "--from", tmp_path / "new", *with_phrase)
+    assert (code, result["drill"]["sessions"], result["drill"]["opened"]) == (0, 2, 2)
     assert findings(typed) == {}
     for session in (row["session"] for row in typed("sessions")[1]["sessions"]):
         assert typed("play", session, "--out", tmp_path / session)[0] == 0
@@ -74,9 +74,9 @@ def test_check_detects_foreign_keys_and_undecryptable_chunks(
     assert (
         main([*other, "--passphrase-file", str(passphrase), "keys", "export", "--out", str(tmp_path / "theirs")]) == 0
     )
-    code, facts, _ = typed("keys", "drill", "--from", tmp_path / "theirs", "--export-passphrase-file", passphrase)
-    assert (code, facts["drill"]["sessions"]) == (1, 0)
-    assert all(part in str(facts["drill"]["faults"]) for part in ("identity", "account", "master", "another key"))
+    code, result, _ = typed("keys", "drill", "--from", tmp_path / "theirs", "--export-passphrase-file", passphrase)
+    assert (code, result["drill"]["sessions"]) == (1, 0)
+    assert all(part in str(result["drill"]["faults"]) for part in ("identity", "account", "master", "another key"))
 
     with read_only(home / "store") as reader:
         kept = load(reader, bytes.fromhex(recorded))  # type: ignore[arg-type]
@@ -85,12 +85,12 @@ def test_check_detects_foreign_keys_and_undecryptable_chunks(
     typed("keys", "export", "--out", tmp_path / "ours", "--export-passphrase-file", passphrase)
     drill = ("keys", "drill", "--from", tmp_path / "ours", "--export-passphrase-file", passphrase)
     files.path(kept.chunks[0].file).write_bytes(os.urandom(100))
-    code, facts, _ = typed(*drill)
-    assert (code, facts["drill"]["sessions"], facts["drill"]["opened"]) == (1, 1, 0)
-    assert "video/0" in facts["drill"]["faults"][0]
+    code, result, _ = typed(*drill)
+    assert (code, result["drill"]["sessions"], result["drill"]["opened"]) == (1, 1, 0)
+    assert "video/0" in result["drill"]["faults"][0]
     files.path(kept.chunks[0].file).unlink()
-    code, facts, _ = typed(*drill)
-    assert (code, facts["drill"]["opened"]) == (0, 1), "the next chunk that is here"
+    code, result, _ = typed(*drill)
+    assert (code, result["drill"]["opened"]) == (0, 1), "the next chunk that is here"
 
 
 def test_export_restores_voting_keys_and_check_detects_their_absence(
@@ -103,8 +103,8 @@ def test_export_restores_voting_keys_and_check_detects_their_absence(
     old = ("keys", "drill", "--from", tmp_path / "old", "--export-passphrase-file", tmp_path / "phrase")
     assert typed(*old)[0] == 0, "this home has never taken part in a network"
     made = EraKeyFiles(home / "eras", secrets.identity, NO_NETWORK).new_keys(5)
-    code, facts, _ = typed(*old)
-    assert (code, "voting keys" in facts["drill"]["faults"][0]) == (1, True)
+    code, result, _ = typed(*old)
+    assert (code, "voting keys" in result["drill"]["faults"][0]) == (1, True)
     assert "voting keys" in findings(typed)["restore drill"]
 
     capsys.readouterr()
@@ -133,9 +133,9 @@ async def test_rotation_is_refused_while_daemon_runs(home: Path, typed: Typed) -
     before = (home / "vault").read_bytes()
     async with trio.open_nursery() as nursery:
         await nursery.start(ControlServer(home).serve)
-        code, _, said = await trio.to_thread.run_sync(typed, "keys", "rotate")
+        code, _, stderr = await trio.to_thread.run_sync(typed, "keys", "rotate")
         nursery.cancel_scope.cancel()
-    assert (code, "stop it" in said) == (3, True)
+    assert (code, "stop it" in stderr) == (3, True)
     assert (home / "vault").read_bytes() == before
 
 

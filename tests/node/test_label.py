@@ -29,24 +29,24 @@ pytestmark = pytest.mark.component
 async def daemon(home: Path) -> AsyncIterator[OpenHome]:
     """Run the part of the daemon that stores annotations."""
     secrets = unlock(Home(home), None)
-    async with open_for_writing(Home(home), Config(), secrets) as desk, trio.open_nursery() as nursery:
+    async with open_for_writing(Home(home), Config(), secrets) as opened, trio.open_nursery() as nursery:
         control = ControlServer(home)
-        annotations = Annotations(desk.store, desk.chunks, secrets)
-        AnnotationApi(desk.store, annotations, lambda: Millis(7)).register(control)
+        annotations = Annotations(opened.store, opened.chunks, secrets)
+        AnnotationApi(opened.store, annotations, lambda: Millis(7)).register(control)
         await nursery.start(control.serve)
-        yield desk
+        yield opened
         nursery.cancel_scope.cancel()
 
 
 def test_labels_notes_and_holds_are_listed(recorded: str, typed: Typed) -> None:
     (row,) = typed("sessions")[1]["sessions"]
     assert (row["label"], row["notes"], row["holds"], row["legal_hold"]) == ("", [], [], False)
-    code, facts, _ = typed("label", recorded[:8], "the émigré's")
-    assert (code, facts["changed"], facts["label"]) == (0, True, "the émigré's")
+    code, result, _ = typed("label", recorded[:8], "the émigré's")
+    assert (code, result["changed"], result["label"]) == (0, True, "the émigré's")
     assert typed("label", recorded[:8], "the émigré's")[1]["changed"] is False
     assert typed("note", recorded[:8], "looks odd")[0] == 0
-    code, facts, _ = typed("hold", recorded[:8], "--reason", "case 7")
-    assert (code, facts["changed"], facts["legal_hold"]) == (0, True, True)
+    code, result, _ = typed("hold", recorded[:8], "--reason", "case 7")
+    assert (code, result["changed"], result["legal_hold"]) == (0, True, True)
     assert typed("hold", recorded[:8], "--reason", "case 7")[1]["changed"] is False
     _, listed, _ = typed("sessions")
     (row,) = listed["sessions"]
@@ -65,15 +65,15 @@ async def test_daemon_stores_and_returns_annotations(recorded: str, home: Path) 
         """Run a command in a subprocess, because LMDB can open a store only once per process."""
         command = [sys.executable, "-m", "node", "--home", str(home), "--json", *words]
         done = await trio.run_process(command, capture_stdout=True)
-        facts: dict[str, object] = json.loads(done.stdout.splitlines()[-1])
-        return facts
+        result: dict[str, object] = json.loads(done.stdout.splitlines()[-1])
+        return result
 
     async with daemon(home):
         assert (await type_it("label", recorded[:8], "by the daemon"))["label"] == "by the daemon"
         await type_it("hold", recorded[:8])
-        told = await type_it("sessions")
-    assert told == await type_it("sessions"), "with and without a daemon"
-    assert json.dumps(told).count("by the daemon") == 1
+        listing = await type_it("sessions")
+    assert listing == await type_it("sessions"), "with and without a daemon"
+    assert json.dumps(listing).count("by the daemon") == 1
 
 
 @pytest.mark.parametrize(
@@ -115,16 +115,16 @@ async def test_chunks_of_held_session_cannot_be_deleted(recorded: str, typed: Ty
     """This also applies to a sweep that finds no record of the chunks, and to a process without keys."""
     await trio.to_thread.run_sync(typed, "hold", recorded)
     session = SessionId(bytes.fromhex(recorded))
-    async with daemon(home) as desk:
-        kept = await load_one(desk.store, session)
+    async with daemon(home) as opened:
+        kept = await load_one(opened.store, session)
         assert kept is not None
         files = [chunk.file for chunk in kept.chunks]
         for file in files:
             with pytest.raises(LegalHoldError):
-                desk.chunks.delete(file)
-        await desk.store.commit([Delete("files", (file,)) for file in files])
-    async with daemon(home) as desk:
-        assert all(desk.chunks.has(file) for file in files)
+                opened.chunks.delete(file)
+        await opened.store.commit([Delete("files", (file,)) for file in files])
+    async with daemon(home) as opened:
+        assert all(opened.chunks.has(file) for file in files)
         await trio.to_thread.run_sync(typed, "hold", recorded, "--release")
-        desk.chunks.delete(files[0])
-        assert not desk.chunks.has(files[0])
+        opened.chunks.delete(files[0])
+        assert not opened.chunks.has(files[0])

@@ -63,6 +63,6 @@ def test_leave_reports_replicas_at_risk_and_when_shutdown_is_safe(
     monkeypatch.setattr("time.sleep", sleep)
     monkeypatch.setattr("time.monotonic", lambda: now[0])
     assert main(["leave", *words]) == code
-    told = capsys.readouterr().out
-    assert said in told
-    assert "--stay" in words or "the only replica of 1 chunk" in told
+    output = capsys.readouterr().out
+    assert said in output
+    assert "--stay" in words or "the only replica of 1 chunk" in output

@@ -33,8 +33,8 @@ def typed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Typed:
     def type_it(home: str, *words: str | Path) -> tuple[int, dict[str, Any], str]:
         capsys.readouterr()
         code = main(["--home", str(tmp_path / home), "--json", *map(str, words)])
-        said = capsys.readouterr()
-        return code, json.loads(said.out.splitlines()[-1]) if said.out else {}, said.err
+        output = capsys.readouterr()
+        return code, json.loads(output.out.splitlines()[-1]) if output.out else {}, output.err
 
     for name in ("a", "b"):
         assert type_it(name, "init", "--insecure-plaintext-keys")[0] == 0
@@ -166,9 +166,9 @@ def test_join_prompts_for_capacity_on_terminal_or_uses_default(
     ],
 )
 def test_invalid_network_is_not_created(words: tuple[str, ...], why: str, typed: Typed, tmp_path: Path) -> None:
-    code, facts, error = typed("a", "network", "create", "first", *words, "--out", tmp_path / "file")
+    code, result, error = typed("a", "network", "create", "first", *words, "--out", tmp_path / "file")
     assert code == 2
-    assert why in error + str(facts)
+    assert why in error + str(result)
     assert not (tmp_path / "file").exists()
 
 

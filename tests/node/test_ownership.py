@@ -81,10 +81,10 @@ def test_root_owned_files_are_reported_with_fix_and_repaired_by_root(place: Path
     for path in (home / "chunks").glob("*"):
         os.chown(path, 0, 0)
         path.chmod(0o700)
-    mend = f"belongs to root, but the data directory is yours: run `sudo chown -R --reference={home} {home}`"
+    fix = f"belongs to root, but the data directory is yours: run `sudo chown -R --reference={home} {home}`"
     for words in (["record", "--input", place / "input"], ["scrub"], ["sessions"]):
-        assert mend in run(*words, ann=True, code=3)
-    assert mend in run("doctor", ann=True, code=1)
+        assert fix in run(*words, ann=True, code=3)
+    assert fix in run("doctor", ann=True, code=1)
     (home / "link").symlink_to("/etc/passwd")
     os.link(place / "input", home / "linked")
     assert "that belonged to root" in run("sessions")

@@ -26,10 +26,10 @@ def offered(typed: Typed, tmp_path: Path) -> dict[str, Any]:
     network = tmp_path / "network"
     assert typed("a", "network", "create", "first", "--mode", "sandbox", "--out", network)[0] == 0
     assert typed("a", "network", "join", network)[0] == 0
-    code, facts, _ = typed("a", "pair", "offer", "--out", tmp_path / "offer", "--name", "desk")
+    code, result, _ = typed("a", "pair", "offer", "--out", tmp_path / "offer", "--name", "desk")
     assert code == 0
-    (tmp_path / "code").write_text(facts["code"])
-    return facts
+    (tmp_path / "code").write_text(result["code"])
+    return result
 
 
 def paired(typed: Typed, folder: Path, home: str, offer: str = "offer", code: str = "code") -> tuple[int, Any, str]:
@@ -42,8 +42,8 @@ def test_paired_device_has_owners_keys_and_own_identity(offered: dict[str, Any],
     first = unlock(Home(tmp_path / "a"), None)
     copy = file.read_text()
     assert not any(master.hex() in copy for master in first.masters)
-    code, facts, _ = paired(typed, tmp_path, "laptop")
-    assert (code, facts["paired_with"]) == (0, first.identity.public.hex())
+    code, result, _ = paired(typed, tmp_path, "laptop")
+    assert (code, result["paired_with"]) == (0, first.identity.public.hex())
     second = unlock(Home(tmp_path / "laptop"), None)
     assert second.masters == first.masters
     assert len({first.identity_seed, second.identity_seed, first.account_key, second.account_key}) == 4
@@ -58,21 +58,21 @@ def test_paired_device_has_owners_keys_and_own_identity(offered: dict[str, Any],
 
     # An offer is single-use, so its file is deleted. Reuse of a copy is detected later.
     assert not file.exists()
-    code, _, said = paired(typed, tmp_path, "third")
-    assert (code, "deleted after its first use" in said) == (3, True)
+    code, _, stderr = paired(typed, tmp_path, "third")
+    assert (code, "deleted after its first use" in stderr) == (3, True)
     assert not (tmp_path / "third").exists()
 
 
 def test_reuse_of_copied_offer_is_detected(offered: dict[str, Any], typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "copy").write_text((tmp_path / "offer").read_text())
     assert paired(typed, tmp_path, "laptop")[0] == paired(typed, tmp_path, "thief", "copy")[0] == 0
-    tell(tmp_path / "thief", tmp_path / "laptop")
+    sync_index(tmp_path / "thief", tmp_path / "laptop")
     code, listed, _ = typed("laptop", "pair", "devices")
     assert (code, listed["ok"]) == (1, False)
     assert {row["name"]: row["reused"] for row in listed["devices"]} == {"desk": False, "laptop": True, "thief": True}
 
 
-def tell(home: Path, other: Path) -> None:
+def sync_index(home: Path, other: Path) -> None:
     """Merge the pending index entries of `home` into `other`."""
     import trio
 
@@ -84,8 +84,8 @@ def tell(home: Path, other: Path) -> None:
         bodies: list[bytes] = []
         for one in (home, other):
             secrets = unlock(Home(one), None)
-            async with open_for_writing(Home(one), Config(), secrets) as desk:
-                annotations = Annotations(desk.store, desk.chunks, secrets)
+            async with open_for_writing(Home(one), Config(), secrets) as opened:
+                annotations = Annotations(opened.store, opened.chunks, secrets)
                 await annotations.merge(bodies)
                 bodies += await annotations.pending_bodies()
 
@@ -127,9 +127,9 @@ def test_invalid_offer_or_code_changes_nothing(
 ) -> None:
     breaks(tmp_path)
     before = (tmp_path / "offer").read_bytes()
-    found, _, said = paired(typed, tmp_path, "laptop")
-    assert (found, said.count("\n")) == (code, 1)
-    assert sentence in said
+    found, _, stderr = paired(typed, tmp_path, "laptop")
+    assert (found, stderr.count("\n")) == (code, 1)
+    assert sentence in stderr
     assert not (tmp_path / "laptop").exists()
     assert (tmp_path / "offer").read_bytes() == before
 

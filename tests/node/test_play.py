@@ -64,8 +64,8 @@ def test_new_recording_is_indexed_by_default_and_old_one_is_not(folder: Path, se
         ("old", ["--index"], True),
     ):
         out = folder / f"{name}{''.join(options)}.out"
-        code, facts, _ = typed("play", sessions[name], "--out", out.name, *options, *OWNER)
-        assert (code, facts["indexed"], facts["bytes"]) == (0, indexed, out.stat().st_size)
+        code, result, _ = typed("play", sessions[name], "--out", out.name, *options, *OWNER)
+        assert (code, result["indexed"], result["bytes"]) == (0, indexed, out.stat().st_size)
         if not indexed:
             assert out.read_bytes() == (folder / f"{name}.mp4").read_bytes()
         elif name == "new":
@@ -81,8 +81,8 @@ def test_time_range_is_extracted(folder: Path, sessions: dict[str, str]) -> None
     (track,) = tracks((folder / "part.mp4").read_bytes())
     assert [data for _, data, _ in track.samples] == [PICTURES[ms] for ms in PICTURES if 1920 <= ms < 4000]
     assert track.duration == 2000
-    code, _, said = typed("play", sessions["new"], "--from", "2.5s", "--out", "undecodable.mp4", *OWNER)
-    assert (code, "cannot be decoded" in said, (folder / "undecodable.mp4").exists()) == (1, True, False)
+    code, _, stderr = typed("play", sessions["new"], "--from", "2.5s", "--out", "undecodable.mp4", *OWNER)
+    assert (code, "cannot be decoded" in stderr, (folder / "undecodable.mp4").exists()) == (1, True, False)
     for wrong, code in ((("--from", "1h"), 1), (("--from", "5s", "--to", "4s"), 2), (("--to", "4s", "--raw"), 2)):
         assert typed("play", sessions["new"], *wrong, "--out", "x.mp4", *OWNER)[0] == code
 
@@ -96,39 +96,39 @@ def test_stdout_receives_only_the_recording(folder: Path, sessions: dict[str, st
 
 def test_playable_bundle_opens_with_its_passphrase(folder: Path, sessions: dict[str, str]) -> None:
     given = ("--playable-passphrase-file", "given")
-    code, facts, _ = typed("export", sessions["new"], "--playable", *given, "--out", "given.tar", *OWNER)
-    assert (code, facts["playable"], facts["with_chunks"], facts["recipients"]) == (0, True, True, [])
+    code, result, _ = typed("export", sessions["new"], "--playable", *given, "--out", "given.tar", *OWNER)
+    assert (code, result["playable"], result["with_chunks"], result["recipients"]) == (0, True, True, [])
     code, verdict, _ = typed("verify", "given.tar")
     assert (code, verdict["valid"], verdict["playable"]) == (0, True, True)
-    code, _, said = typed("play", "given.tar", "--out", "given.mp4")
-    assert (code, "--passphrase-file" in said) == (2, True)
-    code, _, said = typed("play", "given.tar", "--out", "given.mp4", "--passphrase-file", "own")
-    assert (code, "the passphrase is wrong" in said, (folder / "given.mp4").exists()) == (1, True, False)
+    code, _, stderr = typed("play", "given.tar", "--out", "given.mp4")
+    assert (code, "--passphrase-file" in stderr) == (2, True)
+    code, _, stderr = typed("play", "given.tar", "--out", "given.mp4", "--passphrase-file", "own")
+    assert (code, "the passphrase is wrong" in stderr, (folder / "given.mp4").exists()) == (1, True, False)
     assert typed("play", "given.tar", "--out", "given.mp4", "--passphrase-file", "given")[0] == 0
     assert len(tracks((folder / "given.mp4").read_bytes())[0].samples) == len(PICTURES)
 
 
 def test_bundle_for_a_key_opens_only_with_that_key(folder: Path, sessions: dict[str, str]) -> None:
     public = typed("keys", "show", *AUDITOR)[1]["identity"]
-    code, facts, _ = typed("export", sessions["old"], "--to", public, "--out", "his.tar", *OWNER)
-    assert (code, facts["playable"], facts["recipients"]) == (0, True, [public])
+    code, result, _ = typed("export", sessions["old"], "--to", public, "--out", "his.tar", *OWNER)
+    assert (code, result["playable"], result["recipients"]) == (0, True, [public])
     assert typed("play", "his.tar", "--out", "his.mp4", *AUDITOR)[0] == 0
     assert (folder / "his.mp4").read_bytes() == (folder / "old.mp4").read_bytes()
-    code, _, said = typed("play", "his.tar", "--out", "x.mp4")
-    assert (code, public in said) == (3, True)
+    code, _, stderr = typed("play", "his.tar", "--out", "x.mp4")
+    assert (code, public in stderr) == (3, True)
     # The auditor's key opens no ordinary bundle of the owner's sessions.
     assert typed("export", sessions["new"], "--with-chunks", "--out", "plain.tar", *OWNER)[0] == 0
-    code, _, said = typed("play", "plain.tar", "--out", "x.mp4", *AUDITOR)
-    assert (code, "only its owner's keys" in said) == (1, True)
+    code, _, stderr = typed("play", "plain.tar", "--out", "x.mp4", *AUDITOR)
+    assert (code, "only its owner's keys" in stderr) == (1, True)
     assert typed("play", "plain.tar", "--out", "owner.mp4", *OWNER)[0] == 0
 
 
 def test_vault_passphrase_is_refused_for_playable_bundle(folder: Path, sessions: dict[str, str]) -> None:
     given = ("--playable-passphrase-file", "own")
-    code, _, said = typed("export", sessions["new"], "--playable", *given, "--out", "no.tar", *OWNER)
-    assert (code, "your own key vault" in said, (folder / "no.tar").exists()) == (2, True, False)
-    code, _, said = typed("export", sessions["new"], "--playable", "--out", "no.tar", *OWNER)
-    assert (code, "--playable-passphrase-file" in said) == (2, True)
+    code, _, stderr = typed("export", sessions["new"], "--playable", *given, "--out", "no.tar", *OWNER)
+    assert (code, "your own key vault" in stderr, (folder / "no.tar").exists()) == (2, True, False)
+    code, _, stderr = typed("export", sessions["new"], "--playable", "--out", "no.tar", *OWNER)
+    assert (code, "--playable-passphrase-file" in stderr) == (2, True)
 
 
 @pytest.mark.parametrize("damage", ["cut", "flipped", "empty", "random", "without chunks", "folder"])
@@ -152,20 +152,20 @@ def test_unplayable_bundle_fails_with_one_line_error(damage: str, folder: Path, 
             case _:
                 pass
         bad.write_bytes(data)
-    code, _, said = typed("play", bad.name, "--out", "x.mp4", *OWNER)
+    code, _, stderr = typed("play", bad.name, "--out", "x.mp4", *OWNER)
     assert code == {"without chunks": 3, "folder": 2}.get(damage, 1)
-    assert said.startswith("lucid-node: ")
-    assert len(said.splitlines()) == 1
+    assert stderr.startswith("lucid-node: ")
+    assert len(stderr.splitlines()) == 1
     assert not (folder / "x.mp4").exists()
 
 
 def test_deleted_session_is_unplayable_and_bundle_shows_deletion(folder: Path) -> None:
     session = typed("record", "--input", "new.mp4", *OWNER)[1]["session"]
     assert typed("delete", session, "--yes", "--reason", "a visitor asked", *OWNER)[0] == 0
-    code, _, said = typed("play", session, "--out", "x.mp4", *OWNER)
-    assert (code, "a visitor asked" in said) == (1, True)
-    code, _, said = typed("export", session, "--with-chunks", "--out", "x.tar", *OWNER)
-    assert (code, "were deleted" in said) == (1, True)
+    code, _, stderr = typed("play", session, "--out", "x.mp4", *OWNER)
+    assert (code, "a visitor asked" in stderr) == (1, True)
+    code, _, stderr = typed("export", session, "--with-chunks", "--out", "x.tar", *OWNER)
+    assert (code, "were deleted" in stderr) == (1, True)
     assert typed("export", session, "--out", "deleted.tar", *OWNER)[0] == 0
     code, verdict, _ = typed("verify", "deleted.tar")
     assert (code, verdict["valid"], verdict["deletion"]["reason"]) == (0, True, "a visitor asked")
@@ -173,5 +173,5 @@ def test_deleted_session_is_unplayable_and_bundle_shows_deletion(folder: Path) -
 
 def test_too_many_recipients_are_refused(folder: Path, sessions: dict[str, str]) -> None:
     keys = [word for number in range(65) for word in ("--to", KeyPair.from_seed(bytes([number]) * 32).public.hex())]
-    code, _, said = typed("export", sessions["old"], *keys, "--out", "many.tar", *OWNER)
-    assert (code, "at most 64 recipients" in said, (folder / "many.tar").exists()) == (2, True, False)
+    code, _, stderr = typed("export", sessions["old"], *keys, "--out", "many.tar", *OWNER)
+    assert (code, "at most 64 recipients" in stderr, (folder / "many.tar").exists()) == (2, True, False)

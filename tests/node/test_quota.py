@@ -19,7 +19,7 @@ from node.store.replicas import RESERVE_BYTES
 GB = 10**9
 
 
-class Told:
+class AdvertiserHarness:
     """A StorageAdvertiser on a fake disk. Records the limits sent to the state machine and the capacity advertised."""
 
     def __init__(self, home: Path, held: int) -> None:
@@ -45,40 +45,42 @@ def patient_clock(autojump_clock: trio.testing.MockClock) -> trio.testing.MockCl
 
 
 @pytest.fixture
-def told(tmp_path: Path) -> Told:
-    return Told(tmp_path, 2 * GB)
+def harness(tmp_path: Path) -> AdvertiserHarness:
+    return AdvertiserHarness(tmp_path, 2 * GB)
 
 
-async def test_advertised_capacity_follows_free_space(told: Told, patient_clock: trio.testing.MockClock) -> None:
+async def test_advertised_capacity_follows_free_space(
+    harness: AdvertiserHarness, patient_clock: trio.testing.MockClock
+) -> None:
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(told.offering.run)
+        nursery.start_soon(harness.offering.run)
         await trio.sleep(POLL_S / 2)
         for spare in (GB, -GB // 10, -RESERVE_BYTES, 5 * GB):
-            told.spare = spare
+            harness.spare = spare
             await trio.sleep(POLL_S)
         nursery.cancel_scope.cancel()
     sizes = [4 * GB, 3 * GB, 2 * GB - GB // 10, 2 * GB - RESERVE_BYTES, 4 * GB]
-    assert [one.size for one in told.bounds[:5]] == sizes
-    assert [one.at_once for one in told.bounds[:5]] == [False, False, False, True, False]
-    assert told.offered == [4 * GB, 3 * GB, 2 * GB, 4 * GB], "what is held is still answered for"
-    assert told.log.getvalue().count("disk.promised") == 2
+    assert [one.size for one in harness.bounds[:5]] == sizes
+    assert [one.at_once for one in harness.bounds[:5]] == [False, False, False, True, False]
+    assert harness.offered == [4 * GB, 3 * GB, 2 * GB, 4 * GB], "what is held is still answered for"
+    assert harness.log.getvalue().count("disk.promised") == 2
 
 
 async def test_leaving_node_accepts_nothing_and_stays_listed_until_empty(
-    told: Told, tmp_path: Path, patient_clock: trio.testing.MockClock
+    harness: AdvertiserHarness, tmp_path: Path, patient_clock: trio.testing.MockClock
 ) -> None:
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(told.offering.run)
+        nursery.start_soon(harness.offering.run)
         await trio.sleep(1)
-        await told.offering.leave(for_good=True)
+        await harness.offering.leave(for_good=True)
         await trio.sleep(1)
-        assert (told.bounds[-1], told.offered[-1]) == (KeepAtMost(0), 2 * GB)
-        told.held = 0
+        assert (harness.bounds[-1], harness.offered[-1]) == (KeepAtMost(0), 2 * GB)
+        harness.held = 0
         await trio.sleep(POLL_S)
-        assert told.offered[-1] == 0
-        assert Told(tmp_path, 0).offering.is_leaving, "also after a restart"
-        await told.offering.leave(for_good=False)
+        assert harness.offered[-1] == 0
+        assert AdvertiserHarness(tmp_path, 0).offering.is_leaving, "also after a restart"
+        await harness.offering.leave(for_good=False)
         await trio.sleep(1)
-        assert (told.bounds[-1], told.offered[-1]) == (KeepAtMost(4 * GB), 4 * GB)
+        assert (harness.bounds[-1], harness.offered[-1]) == (KeepAtMost(4 * GB), 4 * GB)
         nursery.cancel_scope.cancel()
-    assert not Told(tmp_path, 0).offering.is_leaving
+    assert not AdvertiserHarness(tmp_path, 0).offering.is_leaving

@@ -23,9 +23,9 @@ def record(typed: Typed, home: Path, tmp_path: Path) -> Callable[[int], str]:
 
     def make(number: int) -> str:
         (tmp_path / f"input-{number}").write_bytes(os.urandom(200_000 + number))
-        code, facts, _ = typed("record", "--input", tmp_path / f"input-{number}", *CHUNKS)
+        code, result, _ = typed("record", "--input", tmp_path / f"input-{number}", *CHUNKS)
         assert code == 0
-        return str(facts["session"])
+        return str(result["session"])
 
     return make
 
@@ -43,12 +43,12 @@ def plays(typed: Typed, tmp_path: Path, session: str, number: int) -> bool:
     )
 
 
-def cut(data: Path) -> None:
+def truncate_half(data: Path) -> None:
     with data.open("r+b") as file:
         file.truncate(data.stat().st_size // 2)
 
 
-def lose(how: str, store: Path, copy: Path) -> None:
+def damage_store(how: str, store: Path, copy: Path) -> None:
     """Damage the store in the way named by `how`."""
     data = store / "data.mdb"
     match how:
@@ -57,7 +57,7 @@ def lose(how: str, store: Path, copy: Path) -> None:
             if how == "older":
                 shutil.copytree(copy, store)
         case "cut short":
-            cut(data)
+            truncate_half(data)
         case "without its file":
             data.unlink()
         case _:
@@ -74,12 +74,12 @@ def test_lost_or_rolled_back_store_loses_no_recording(
     typed("hold", since, "--reason", "case 7")
     typed("label", before, "Monday")
     files = set(ChunkFiles(home / "chunks").digests())
-    lose(loss, home / "store", tmp_path / "copy")
-    code, facts, said = typed("recover")
-    assert code == 0, said
-    assert facts["restored"]["manifests"] == (1 if loss == "older" else 2)
-    assert (facts["closed"], facts["unknown"]["files"]) == ([], 0)
-    assert (facts["damaged_store"] is None) is (loss not in {"cut short", "overwritten"})
+    damage_store(loss, home / "store", tmp_path / "copy")
+    code, result, stderr = typed("recover")
+    assert code == 0, stderr
+    assert result["restored"]["manifests"] == (1 if loss == "older" else 2)
+    assert (result["closed"], result["unknown"]["files"]) == ([], 0)
+    assert (result["damaged_store"] is None) is (loss not in {"cut short", "overwritten"})
     after = record(2)
     assert files <= set(ChunkFiles(home / "chunks").digests())
     for number, session in enumerate((before, since, after)):
@@ -93,18 +93,18 @@ def test_damaged_store_error_suggests_recover(
     record: Callable[[int], str], typed: Typed, home: Path, tmp_path: Path
 ) -> None:
     session = record(0)
-    cut(home / "store" / "data.mdb")
+    truncate_half(home / "store" / "data.mdb")
     for words in (
         ("sessions",),
         ("verify", session),
         ("record", "--input", tmp_path / "input-0"),
         ("label", session, "x"),
     ):
-        code, _, said = typed(*words)
-        assert (code, "`lucid-node recover` restores it" in said) == (3, True), words
+        code, _, stderr = typed(*words)
+        assert (code, "`lucid-node recover` restores it" in stderr) == (3, True), words
     (home / "store" / "data.mdb").unlink()
-    code, _, said = typed("sessions")
-    assert (code, "`lucid-node recover` restores" in said) == (3, True)
+    code, _, stderr = typed("sessions")
+    assert (code, "`lucid-node recover` restores" in stderr) == (3, True)
 
 
 def test_sealed_files_without_records_are_kept_and_reported(
@@ -116,8 +116,8 @@ def test_sealed_files_without_records_are_kept_and_reported(
     shutil.rmtree(home / "store")
     (home / "redo").unlink()
     for _ in range(2):
-        code, facts, _ = typed("recover")
-        assert (code, facts["unknown"]["files"], facts["unknown"]["sessions"]) == (1, len(files), [session])
+        code, result, _ = typed("recover")
+        assert (code, result["unknown"]["files"], result["unknown"]["sessions"]) == (1, len(files), [session])
         assert typed("scrub")[1]["unknown"]["files"] == typed("status")[1]["unknown_files"] == len(files)
         assert "store.unknown" in [one["code"] for one in typed("doctor")[1]["findings"]]
         record(1)
@@ -145,12 +145,12 @@ def test_killed_recorder_and_rolled_back_store_lose_no_sealed_chunk(
         recorder.kill()
     shutil.rmtree(home / "store")
     shutil.copytree(tmp_path / "copy", home / "store")
-    code, facts, _ = typed("recover")
-    assert (code, len(facts["closed"])) == (0, 1)
-    assert facts["unknown"]["files"] <= 1, (
+    code, result, _ = typed("recover")
+    assert (code, len(result["closed"])) == (0, 1)
+    assert result["unknown"]["files"] <= 1, (
         "but for a chunk that was sealed before the one ahead of it, and again from its journal"
     )
-    (session,) = facts["closed"]
+    (session,) = result["closed"]
     assert typed("verify", session)[0] == 0
     assert typed("play", session, "--out", tmp_path / "out")[0] == 0
     played = (tmp_path / "out").read_bytes()

@@ -15,8 +15,8 @@ __all__ = ["home", "passphrase", "typed"]
 def test_screen_options_are_refused_for_a_file(home: Path, typed: Typed, passphrase: Path) -> None:
     record = ("record", "--input", str(passphrase))
     for option in ("--monitor=1", "--window=a", "--fps=15", "--encoder=auto", "--audit", "--sound=mic"):
-        code, facts, _ = typed(*record, option)
-        assert (code, facts["error"].endswith(f"remove {option.partition('=')[0]}")) == (2, True)
+        code, result, _ = typed(*record, option)
+        assert (code, result["error"].endswith(f"remove {option.partition('=')[0]}")) == (2, True)
     assert typed(*record, "--no-audit", "--sound", "off")[0] == 0
 
 

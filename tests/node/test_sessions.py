@@ -27,7 +27,7 @@ COUNT = 30
 Row = dict[str, Any]
 
 
-def began(number: int) -> str:
+def start_time(number: int) -> str:
     return f"{datetime.fromtimestamp((BEGAN_MS + number * EVERY_MS) / 1000, UTC):%Y-%m-%d %H:%M}"
 
 
@@ -46,9 +46,9 @@ def many(home: Path, typed: Typed) -> list[Row]:
 
 
 FILTERS: dict[tuple[str, ...], Callable[[int, Row], bool]] = {
-    ("--since", began(5)): lambda number, _: number >= 5,
-    ("--until", began(21)): lambda number, _: number <= 21,
-    ("--on", f"{began(2)}..{began(25)}"): lambda number, _: 2 <= number <= 25,
+    ("--since", start_time(5)): lambda number, _: number >= 5,
+    ("--until", start_time(21)): lambda number, _: number <= 21,
+    ("--on", f"{start_time(2)}..{start_time(25)}"): lambda number, _: 2 <= number <= 25,
     ("--longer-than", "39 min"): lambda _number, _row: True,
     ("--shorter-than", "40:01"): lambda _number, _row: True,
     ("--state", "sealed, open"): lambda _number, _row: True,
@@ -64,9 +64,9 @@ def test_filters_work_alone_and_combined(many: list[Row], typed: Typed) -> None:
     for chosen in random.Random(1).sample(pairs, 25):
         wanted = [row for number, row in enumerate(many) if all(FILTERS[one](number, row) for one in chosen)]
         words = [word for one in chosen for word in one]
-        code, facts, said = typed("sessions", *words)
+        code, result, stderr = typed("sessions", *words)
         last = 12 if ("--last", "12") in chosen else COUNT
-        assert (code, facts["sessions"], facts["more"]) == (0, wanted[-last:], len(wanted) > last), (words, said)
+        assert (code, result["sessions"], result["more"]) == (0, wanted[-last:], len(wanted) > last), (words, stderr)
     for nothing in (["--longer-than", "40 min"], ["--state", "incomplete"], ["--until", "2001-02-03"]):
         assert typed("sessions", *nothing)[1]["sessions"] == []
     assert [row["session"] for row in typed("sessions", "--search", many[4]["session"][:10])[1]["sessions"]] == [
@@ -86,11 +86,11 @@ def test_filters_work_alone_and_combined(many: list[Row], typed: Typed) -> None:
 def test_invalid_filter_is_rejected(
     words: tuple[str, ...], sentence: str, home: Path, typed: Typed, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    said = ""
+    stderr = ""
     with pytest.raises(SystemExit, match="2"):  # argparse raises SystemExit, the command returns a code
-        code, _, said = typed("sessions", *words)
+        code, _, stderr = typed("sessions", *words)
         raise SystemExit(code)
-    assert sentence in said + capsys.readouterr().err
+    assert sentence in stderr + capsys.readouterr().err
 
 
 class Terminal(io.StringIO):

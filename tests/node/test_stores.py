@@ -16,8 +16,8 @@ pytestmark = pytest.mark.component
 def test_commands_work_after_moving_records_to_cluster(url: str, typed: Typed, recorded: str) -> None:
     nothing = {"moving": None, "trouble": "", "chunks_elsewhere": 0, "chunks_to_remove": 0}
     assert typed("store", "status")[:2] == (0, {"at": "", "rows": ANY, **nothing})
-    code, said, _ = typed("store", "move", "--to", url)
-    assert (code, said["at"], said["brought"] > 5) == (0, url, True)
+    code, result, _ = typed("store", "move", "--to", url)
+    assert (code, result["at"], result["brought"] > 5) == (0, url, True)
     assert typed("store", "status")[:2] == (0, {"at": url, "rows": ANY, **nothing})
     assert typed("verify", recorded)[1]["complete"]
     assert typed("label", recorded, "Monday")[0] == 0
@@ -40,12 +40,12 @@ def test_records_are_queued_while_cluster_is_down(
         assert typed("store", "move", "--to", url)[0] == 0
         made.kill(mongod.PORT)
         (tmp_path / "input").write_bytes(bytes(100_000))
-        code, said, told = typed("record", "--input", tmp_path / "input")
-        assert (code, said["complete"]) == (0, True)
-        assert "records are queued in" in told
+        code, result, stderr = typed("record", "--input", tmp_path / "input")
+        assert (code, result["complete"]) == (0, True)
+        assert "records are queued in" in stderr
         assert "does not respond" in typed("store", "status")[1]["trouble"]
         made.mongod(mongod.PORT, "--replSet", "rs")
         with made.client(mongod.PORT) as asked:
             mongod.until("primary", lambda: asked.admin.command("hello")["isWritablePrimary"])
         assert typed("recover")[0] == 0
-        assert typed("verify", said["session"])[1]["complete"]
+        assert typed("verify", result["session"])[1]["complete"]

@@ -326,8 +326,8 @@ def test_amounts_are_exact() -> None:
     with pytest.raises(ArgumentTypeError, match="100,000 could be 100000 or "):
         dollars("100,000")
     assert dollars_or_all(" ALL ") is None
-    said = ("12,5", "all", "20 TRX", "all trx")
-    assert [withdrawal(text) for text in said] == [
+    texts = ("12,5", "all", "20 TRX", "all trx")
+    assert [withdrawal(text) for text in texts] == [
         ("usdt", 12_500_000),
         ("usdt", None),
         ("trx", 20_000_000),

@@ -37,7 +37,7 @@ def encoded(scale: int, lasts: int, frames: Sequence[bytes], *, wide: bool = Tru
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class Track:
     """A track as a player sees it."""
 
     scale: int
@@ -68,7 +68,7 @@ def numbers(body: bytes, at: int, kind: str = "I") -> list[int]:
     return list(struct.unpack_from(f">{(len(body) - at) // struct.calcsize(kind)}{kind}", body, at))
 
 
-def tracks(film: bytes) -> list[Shown]:
+def tracks(film: bytes) -> list[Track]:
     """Parse the tracks of an MP4 file using only its sample tables."""
     boxes = list(leaves(film, 0, len(film)))
     assert [name for name, _ in boxes if name in {b"ftyp", b"moov", b"mdat"}] == [b"ftyp", b"moov", b"mdat"]
@@ -78,7 +78,7 @@ def tracks(film: bytes) -> list[Shown]:
     ]
 
 
-def track(film: bytes, found: dict[bytes, bytes]) -> Shown:
+def track(film: bytes, found: dict[bytes, bytes]) -> Track:
     durations = [ticks for count, ticks in pairs(numbers(found[b"stts"], 8)) for _ in range(count)]
     sizes, offsets, of_chunks = numbers(found[b"stsz"], 12), numbers(found[b"co64"], 8, "Q"), numbers(found[b"stsc"], 8)
     rows = list(zip(of_chunks[::3], of_chunks[1::3], strict=True))
@@ -100,7 +100,7 @@ def track(film: bytes, found: dict[bytes, bytes]) -> Shown:
     width, height = struct.unpack(">II", found[b"tkhd"][-8:])
     (scale,) = struct.unpack_from(">I", found[b"mdhd"], 20)
     delay = sum(lasts for lasts, begins, _ in edits if begins < 0)
-    return Shown(scale, delay, time, (width >> 16, height >> 16), entries, samples)
+    return Track(scale, delay, time, (width >> 16, height >> 16), entries, samples)
 
 
 def pairs(values: list[int]) -> list[tuple[int, int]]:

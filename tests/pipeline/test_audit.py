@@ -50,12 +50,12 @@ def test_keys_are_counted_per_window_without_loss_or_timestamps(events: list[tup
         held[what] += with_modifier
         fragments += [log.take()] if look else []
     fragments.append(log.take(everything=True))
-    told = [json.loads(text) for fragment in fragments if fragment for text in fragment.data.splitlines()]
-    assert sum((Counter(entry["n"]) for entry in told), Counter()) == truth
-    assert sum((Counter(entry["m"]) for entry in told), Counter()) == +held
-    assert [set(entry) for entry in told] == [{"t", "k", "w", "n", "m"}] * len(told)
+    parsed = [json.loads(text) for fragment in fragments if fragment for text in fragment.data.splitlines()]
+    assert sum((Counter(entry["n"]) for entry in parsed), Counter()) == truth
+    assert sum((Counter(entry["m"]) for entry in parsed), Counter()) == +held
+    assert [set(entry) for entry in parsed] == [{"t", "k", "w", "n", "m"}] * len(parsed)
     # Windows are aligned to the wall clock and emitted once, when they end, so no keystroke time is revealed.
-    starts = [entry["t"] for entry in told]
+    starts = [entry["t"] for entry in parsed]
     assert starts == sorted(set(starts))
     assert all(start % 500 == 0 for start in starts)
 
@@ -86,9 +86,9 @@ def test_excess_entries_are_dropped_and_counted() -> None:
         log.add("focus", pid=1)
     fragment = log.take()
     assert fragment is not None
-    told = [json.loads(text) for text in fragment.data.splitlines()]
-    assert Counter(entry["k"] for entry in told) == {"focus": LINES_MAX, "dropped": 1}
-    assert {"k": "dropped", "n": 5, "t": 7} in told
+    parsed = [json.loads(text) for text in fragment.data.splitlines()]
+    assert Counter(entry["k"] for entry in parsed) == {"focus": LINES_MAX, "dropped": 1}
+    assert {"k": "dropped", "n": 5, "t": 7} in parsed
 
 
 @pytest.mark.parametrize(

@@ -68,12 +68,12 @@ def test_ffmpeg_reads_size_colours_times_and_keyframes(profile: str, tmp_path: P
     shown = ["-show_streams", "-show_packets", "-of", "json", str(out)]
     found = subprocess.run(["ffprobe", "-v", "error", *shown], check=True, capture_output=True)
     assert found.stderr == b""
-    told = json.loads(found.stdout)
-    (video,) = told["streams"]
+    parsed = json.loads(found.stdout)
+    (video,) = parsed["streams"]
     assert (video["codec_name"], video["width"], video["height"], video["time_base"]) == ("h264", 70, 50, "1/1000")
     assert {video[name] for name in ("color_space", "color_transfer", "color_primaries")} == {"bt709"}
     assert video["color_range"] == "tv"
-    packets = told["packets"]
+    packets = parsed["packets"]
     assert [packet["pts"] for packet in packets] == times
     assert [packet["flags"][0] == "K" for packet in packets] == [n % 5 == 0 for n in range(10)]
     decode = [

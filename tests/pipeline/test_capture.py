@@ -98,7 +98,7 @@ async def record(enough: int, limits: Limits | None = None, **options: object) -
     return pieces
 
 
-def told(pieces: list[Piece]) -> list[bytes | str]:
+def summarise(pieces: list[Piece]) -> list[bytes | str]:
     """Summarise the pieces: the segment header and frame data of each fragment, and the reason of each gap."""
     return [
         piece.data[: piece.data.find(b"\0\0\0\x64moof")] + piece.data.rpartition(b"mdat")[2]
@@ -119,7 +119,7 @@ if run == 0:
 until_stopped()
 """)
     pieces = await record(4)
-    assert told(pieces)[:5] == [b"head0picture1", b"picture2", KILLED, b"head1picture1", b"picture2"]
+    assert summarise(pieces)[:5] == [b"head0picture1", b"picture2", KILLED, b"head1picture1", b"picture2"]
     gap = pieces[2]
     assert isinstance(gap, Gap)
     assert (gap.first, gap.last) == (pieces[1].last, pieces[3].first)
@@ -159,12 +159,12 @@ until_stopped()
 
 async def test_frames_flushed_after_stop_are_delivered(fake: Fake) -> None:
     fake("out(head, picture(1)); until_stopped(); out(picture(2)); out(picture(3))")
-    assert told(await record(1)) == [b"head0picture1", b"picture2", b"picture3"]
+    assert summarise(await record(1)) == [b"head0picture1", b"picture2", b"picture3"]
 
 
 async def test_process_ignoring_stop_is_killed_and_gap_is_reported(fake: Fake) -> None:
     fake("out(head, picture(1), picture(2).pack()[:9]); signal.pause()")
-    assert told(await record(1)) == [b"head0picture1", KILLED]
+    assert summarise(await record(1)) == [b"head0picture1", KILLED]
 
 
 async def test_silent_process_is_restarted(fake: Fake) -> None:
@@ -176,7 +176,7 @@ until_stopped()
 """)
     pieces = await record(2, Limits(silent_s=3, failing_s=0.1))  # as after a suspend: a long time, but one failure
     silent = "neither the X server nor the encoder answered for 3 s"
-    assert told(pieces) == [b"head0picture1", silent, b"head1picture1"]
+    assert summarise(pieces) == [b"head0picture1", silent, b"head1picture1"]
 
 
 async def test_malformed_output_restarts_process(fake: Fake) -> None:
@@ -187,7 +187,7 @@ if run == 0:
 until_stopped()
 """)
     nonsense = "the process that sees the screen told nonsense"
-    assert told(await record(2)) == [b"head0picture1", nonsense, b"head1picture1"]
+    assert summarise(await record(2)) == [b"head0picture1", nonsense, b"head1picture1"]
 
 
 async def test_consecutive_failures_form_one_gap_with_last_error(fake: Fake) -> None:
@@ -199,7 +199,7 @@ if run == 0:
     sys.exit(0)
 until_stopped()
 """)
-    assert told(await record(2)) == [
+    assert summarise(await record(2)) == [
         b"head0picture1",
         "the process that sees the screen ended with status 1: trouble number 2",
         b"head3picture1",
@@ -229,7 +229,7 @@ out(head, picture(2)); until_stopped()
     missing, seen = list[str](), list[bool]()
     view = CaptureView(missing=missing.append, seen=lambda _at, changed: seen.append(changed))
     pieces = await record(2, Limits(failing_s=0.1), view=view)
-    assert told(pieces) == [b"head0picture1", "its server has gone", b"head0picture2"]
+    assert summarise(pieces) == [b"head0picture1", "its server has gone", b"head0picture2"]
     assert missing == ["its server has gone"] * 10
     assert seen == [True, True]
 
@@ -256,12 +256,12 @@ out(ScreenMessage(MessageKind.LOST, 0, b"it did not answer", Flag.SEEN)); time.s
 out(head, picture(1))
 until_stopped()
 """)
-    assert told(await record(1)) == ["it did not answer", b"head0picture1"]
+    assert summarise(await record(1)) == ["it did not answer", b"head0picture1"]
 
 
 async def test_stderr_flood_does_not_block_frames(fake: Fake) -> None:
     fake("os.write(2, b'complaint' * 100_000); out(head, picture(1)); until_stopped()")
-    assert told(await record(1)) == [b"head0picture1"]
+    assert summarise(await record(1)) == [b"head0picture1"]
 
 
 async def test_controls_reach_process_and_frame_rate_survives_restart(fake: Fake) -> None:
@@ -281,7 +281,7 @@ out(picture(2 + os.read(wishes, 1)[0])); until_stopped()
 
     ended = "the process that sees the screen ended with status 0: it says nothing"
     pieces = await record(4, view=CaptureView(seen=seen), steering=steering)
-    assert told(pieces) == [b"head0picture1", b"picture9", ended, b"head1picture1", b"picture9"]
+    assert summarise(pieces) == [b"head0picture1", b"picture9", ended, b"head1picture1", b"picture9"]
     steering.keyframe()  # not an error without a running process
 
 

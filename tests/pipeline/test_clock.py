@@ -65,7 +65,7 @@ def test_time_is_monotonic_and_each_suspend_or_change_reported_once(
     kernel = Kernel()
     clock = SessionClock(kernel.read)
     passed = slept = moved = 0
-    before, told = clock.now(), list[Suspended | ClockSet]()
+    before, reported = clock.now(), list[Suspended | ClockSet]()
     for what, ms, back in steps:
         change = NOTABLE_MS + ms
         if what == "run":
@@ -81,20 +81,20 @@ def test_time_is_monotonic_and_each_suspend_or_change_reported_once(
         before = clock.now()
         found = clock.poll()
         assert [type(one) for one in found] == {"run": [], "suspend": [Suspended], "set": [ClockSet]}[what]
-        told += found
+        reported += found
     assert clock.poll() == ()
-    assert sum(one.last - one.first for one in told if isinstance(one, Suspended)) == slept
-    assert sum(one.shows - one.was for one in told if isinstance(one, ClockSet)) == moved
+    assert sum(one.last - one.first for one in reported if isinstance(one, Suspended)) == slept
+    assert sum(one.shows - one.was for one in reported if isinstance(one, ClockSet)) == moved
 
 
 def test_small_clock_changes_are_reported_when_they_add_up() -> None:
     kernel = Kernel()
     clock = SessionClock(kernel.read)
-    told: list[object] = []
+    reported: list[object] = []
     for _ in range(5):
         kernel.wall += 30 * MS
-        told += clock.poll()
-    assert told == [ClockSet(Millis(BEGUN), Millis(BEGUN), Millis(BEGUN + 120))]
+        reported += clock.poll()
+    assert reported == [ClockSet(Millis(BEGUN), Millis(BEGUN), Millis(BEGUN + 120))]
 
 
 @pytest.mark.parametrize("wait", range(18))

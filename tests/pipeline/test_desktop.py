@@ -69,12 +69,12 @@ async def test_a_child_dies_with_a_parent_that_is_killed() -> None:
             child([sys.executable, "-c", PARENT], stdout=writing) as parent,
         ):
             os.close(writing)
-            said = b""
-            while not said.endswith(b"\n"):
-                said += await pids.receive_some(32)
-            sleeper = os.pidfd_open(int(said))
+            output = b""
+            while not output.endswith(b"\n"):
+                output += await pids.receive_some(32)
+            sleeper = os.pidfd_open(int(output))
             # the parent-death signal is not set until then
-            while Path(f"/proc/{int(said)}/comm").read_text() != "sleep\n":
+            while Path(f"/proc/{int(output)}/comm").read_text() != "sleep\n":
                 await trio.sleep(0.01)
             parent.signal(signal.SIGKILL)
             await trio.lowlevel.wait_readable(sleeper)
@@ -88,8 +88,8 @@ async def test_child_that_ignores_sigterm_is_killed() -> None:
     reading, writing = os.pipe()
     script = 'trap "" TERM; echo ready; while :; do read line; sleep 1; done'
     with trio.fail_after(LIMIT_S):
-        async with trio.lowlevel.FdStream(reading) as said:
+        async with trio.lowlevel.FdStream(reading) as output:
             async with child([shell, "-c", script], stdout=writing, ending=signal.SIGTERM) as deaf:
                 os.close(writing)
-                assert await said.receive_some(32) == b"ready\n"
+                assert await output.receive_some(32) == b"ready\n"
             assert deaf.process.returncode == -signal.SIGKILL

@@ -84,11 +84,11 @@ def test_chunks_sort_by_stream_and_index_and_heads_pack_as_array() -> None:
 
 
 def test_rendering_is_json_with_all_fields_and_hex_bytes() -> None:
-    told = json.loads(render(MADE.opening, MADE.manifest))
-    assert told["opening"]["session"] == MADE.opening.session.hex()
-    assert told["manifest"]["gaps"][0]["reason"] == "it died"
-    assert told["opening"].keys() == {field.name for field in fields(Opening)} | {"v"}
-    assert told["manifest"].keys() == {field.name for field in fields(Manifest)} | {"v"}
+    parsed = json.loads(render(MADE.opening, MADE.manifest))
+    assert parsed["opening"]["session"] == MADE.opening.session.hex()
+    assert parsed["manifest"]["gaps"][0]["reason"] == "it died"
+    assert parsed["opening"].keys() == {field.name for field in fields(Opening)} | {"v"}
+    assert parsed["manifest"].keys() == {field.name for field in fields(Manifest)} | {"v"}
 
 
 def test_open_opening_accepts_only_a_signed_opening() -> None:

@@ -13,10 +13,12 @@ from hypothesis import strategies as st
 from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.playback import RecordedStream, join_epochs, movie, seekable
 from pipeline.video.track_boxes import SAMPLES_MAX
-from tests.pipeline.films import SETS, Shown, encoded, picture, recorded, since_opening, tone, tracks
+from tests.pipeline.films import SETS, Track, encoded, picture, recorded, since_opening, tone, tracks
 
 
-def film(data: bytes, starts: Mapping[int, int] | None = None, ends: int = 0, sizes: list[int] | None = None) -> bytes:
+def build_mp4(
+    data: bytes, starts: Mapping[int, int] | None = None, ends: int = 0, sizes: list[int] | None = None
+) -> bytes:
     cuts = [0, *sorted({min(size, len(data)) for size in sizes or []}), len(data)]
     parts = [data[a:b] for a, b in pairwise(cuts)]
     made = movie([RecordedStream(lambda: parts, starts or {}, ends)])
@@ -25,8 +27,8 @@ def film(data: bytes, starts: Mapping[int, int] | None = None, ends: int = 0, si
     return whole
 
 
-def shown(*given: object) -> Shown:
-    (track,) = tracks(film(*given))  # type: ignore[arg-type]
+def only_track(*given: object) -> Track:
+    (track,) = tracks(build_mp4(*given))  # type: ignore[arg-type]
     return track
 
 
@@ -43,21 +45,21 @@ def test_frames_keep_their_times_with_any_input_fragmentation(
 ) -> None:
     times = list(accumulate((step for step, _, _ in steps), initial=opened))
     frames = {ms: key + data for ms, (_, key, data) in zip(times, steps, strict=False)}
-    found = shown(recorded(frames), None, 0, sizes)
+    found = only_track(recorded(frames), None, 0, sizes)
     assert found.samples == [(ms - times[0], data, data[:1] == b"K") for ms, data in frames.items()]
     assert (found.scale, found.delay_ms, found.duration) == (1000, 0, times[len(frames) - 1] - times[0] + 500)
 
 
 def test_resize_continues_track_with_parameter_sets_in_keyframes() -> None:
     first, second = recorded({40: b"Ka", 90: b"pb"}), recorded({900: b"Kc", 950: b"pd", 990: b"Ke"}, 3)
-    found = shown(first + second + recorded({2000: b"Kf"}))
+    found = only_track(first + second + recorded({2000: b"Kf"}))
     expected = [(0, sets(1) + b"Ka", True), (50, b"pb", False), (860, sets(3) + b"Kc", True), (910, b"pd", False)]
     assert found.samples == [*expected, (950, sets(3) + b"Ke", True), (1960, sets(1) + b"Kf", True)]
     assert (found.sides, len(found.entries)) == ((100, 80), 1)
 
 
 def test_encoder_restart_with_same_settings_adds_no_parameter_sets() -> None:
-    found = shown(recorded({0: b"Ka"}) + recorded({700: b"Kb"}))
+    found = only_track(recorded({0: b"Ka"}) + recorded({700: b"Kb"}))
     assert found.samples == [(0, b"Ka", True), (700, b"Kb", True)]
 
 
@@ -68,7 +70,7 @@ def test_ffmpeg_segments_with_different_time_scales_keep_their_speed(wide: bool)
     second = encoded(12_288, 1024, [b"Kd", b"pe", b"pf"], wide=wide)
     third = encoded(90_000, 9000, [b"Kg"], wide=wide)
     starts = {0: 0, len(first): 3000, len(first + second): 8500}
-    found = shown(first + second + third, starts, 12_000)
+    found = only_track(first + second + third, starts, 12_000)
     times = [0, 1024, 2048, *(46_080 + 1280 * n for n in range(3)), 130_560]
     assert [(time, data[-2:]) for time, data, _ in found.samples] == list(
         zip(times, [b"Ka", b"pb", b"pc", b"Kd", b"pe", b"pf", b"Kg"], strict=True)
@@ -90,15 +92,15 @@ def test_any_byte_range_can_be_read_independently(
 
 def test_times_are_monotonic() -> None:
     first, second = encoded(1000, 100, [b"Ka", b"pb"]), encoded(1000, 100, [b"Kc", b"pd"])
-    assert [time for time, _, _ in shown(first + second, {0: 0, len(first): 50}).samples] == [0, 100, 101, 201]
-    assert [time for time, _, _ in shown(first + second).samples] == [0, 100, 200, 300], "one follows the other"
+    assert [time for time, _, _ in only_track(first + second, {0: 0, len(first): 50}).samples] == [0, 100, 101, 201]
+    assert [time for time, _, _ in only_track(first + second).samples] == [0, 100, 200, 300], "one follows the other"
     back = recorded({5000: b"Ka", 5100: b"pb"}) + recorded({100: b"Kc", 250: b"pd"})
-    assert [time for time, _, _ in shown(back).samples] == [0, 100, 101, 251]
+    assert [time for time, _, _ in only_track(back).samples] == [0, 100, 101, 251]
 
 
 def test_gap_of_weeks_falls_back_to_millisecond_time_scale() -> None:
     first, weeks = encoded(90_000, 6000, [b"Ka", b"pb", b"pc"]), 30 * 86_400_000
-    found = shown(first + encoded(90_000, 6000, [b"Kd"]), {0: 0, len(first): weeks})
+    found = only_track(first + encoded(90_000, 6000, [b"Kd"]), {0: 0, len(first): weeks})
     assert (found.scale, [time for time, _, _ in found.samples]) == (1000, [0, 67, 133, weeks])
     assert found.duration == weeks + 67
 
@@ -107,14 +109,14 @@ def test_gap_of_weeks_falls_back_to_millisecond_time_scale() -> None:
 def test_truncated_last_fragment_is_omitted(less: int) -> None:
     whole = recorded({0: b"Ka", 70: b"pb" * 20, 1100: b"pc" * 20})
     kept = 2 if less <= 148 else 1
-    assert [time for time, _, _ in shown(whole[:-less]).samples] == [0, 70][:kept]
+    assert [time for time, _, _ in only_track(whole[:-less]).samples] == [0, 70][:kept]
 
 
 @given(st.binary(max_size=300))
 def test_arbitrary_bytes_raise_only_malformed_error(data: bytes) -> None:
     for prefix in (b"", recorded({0: b"Ka"}), recorded({}) * 2, encoded(1000, 9, [b"K"])):
         try:
-            film(prefix + data)
+            build_mp4(prefix + data)
         except MalformedVideoError:
             continue
 
@@ -124,7 +126,7 @@ def test_damaged_box_raises_only_malformed_error(at: int, change: int, less: int
     data = bytearray(recorded({0: b"Ka", 2**32 - 1: b"pb"}) + encoded(1000, 9, [b"K", b"p", b"p"], size=2))
     data[at % len(data)] ^= change
     try:
-        film(bytes(data[: len(data) - less]), {0: 2**40})
+        build_mp4(bytes(data[: len(data) - less]), {0: 2**40})
     except MalformedVideoError:
         return
 
@@ -135,7 +137,7 @@ def test_excessive_sample_count_is_rejected_immediately() -> None:
     for flags in (b"\0\0\0\1", b"\0\0\2\5"):
         claim = flags + (SAMPLES_MAX + 1).to_bytes(4, "big")
         with pytest.raises(MalformedVideoError):
-            film(whole[:at] + claim + whole[at + 8 :])
+            build_mp4(whole[:at] + claim + whole[at + 8 :])
 
 
 def test_clip_starting_during_a_keyframe_is_copied() -> None:
@@ -168,10 +170,10 @@ def test_chapters_are_readable_and_long_titles_are_truncated(tmp_path: Path) -> 
     file = tmp_path / "film.mp4"
     file.write_bytes(b"".join(movie([RecordedStream(lambda: [recorded({500: b"Ka", 3000: b"Kb"})])], chapters).parts))
     command = ["ffprobe", "-v", "error", "-show_chapters", "-of", "json", str(file)]
-    told = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)["chapters"]
-    starts = [float(one["start_time"]) for one in told]
+    parsed = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)["chapters"]
+    starts = [float(one["start_time"]) for one in parsed]
     assert starts == [0, 0.2, 2.2], "the film begins with its first picture"
-    assert [one["tags"]["title"] for one in told] == ["recording", "nothing for 0:02: " + "é" * 118, "recording"]
+    assert [one["tags"]["title"] for one in parsed] == ["recording", "nothing for 0:02: " + "é" * 118, "recording"]
 
 
 def probed(file: Path) -> tuple[dict[str, list[float]], float]:
@@ -179,11 +181,11 @@ def probed(file: Path) -> tuple[dict[str, list[float]], float]:
     command = ["ffprobe", "-v", "error", "-show_packets", "-show_format", "-show_streams", "-of", "json", str(file)]
     done = subprocess.run(command, check=True, capture_output=True)
     assert done.stderr == b""
-    told = json.loads(done.stdout)
-    times: dict[str, list[float]] = {stream["codec_name"]: [] for stream in told["streams"]}
-    for packet in told["packets"]:
-        times[told["streams"][packet["stream_index"]]["codec_name"]].append(float(packet["pts_time"]))
-    return times, float(told["format"]["duration"])
+    parsed = json.loads(done.stdout)
+    times: dict[str, list[float]] = {stream["codec_name"]: [] for stream in parsed["streams"]}
+    for packet in parsed["packets"]:
+        times[parsed["streams"][packet["stream_index"]]["codec_name"]].append(float(packet["pts_time"]))
+    return times, float(parsed["format"]["duration"])
 
 
 def decoded(file: Path, *options: str) -> str:
@@ -209,7 +211,7 @@ def test_recordings_of_two_sizes_and_speeds_play_as_one(tmp_path: Path) -> None:
     small, large = picture("64x48", 10, 2), picture("160x120", 15, 3)
     rng = random.Random(3)
     file = tmp_path / "film.mp4"
-    file.write_bytes(film(small + large, {0: 0, len(small): 6500}, 0, [rng.randrange(60_000) for _ in range(9)]))
+    file.write_bytes(build_mp4(small + large, {0: 0, len(small): 6500}, 0, [rng.randrange(60_000) for _ in range(9)]))
     times, lasts = probed(file)
     assert times["h264"] == pytest.approx([n / 10 for n in range(20)] + [6.5 + n / 15 for n in range(45)], abs=0.001)
     assert lasts == pytest.approx(9.5, abs=0.001)
@@ -231,8 +233,8 @@ def test_audio_is_in_sync_with_video_and_gaps_are_silent(codec: str, tmp_path: P
     (heard,) = times.values()
     assert max(later - earlier for earlier, later in pairwise(heard)) < 0.04
     assert lasts == pytest.approx(4.2, abs=0.001) == made.duration_ms / 1000
-    said = decoded(file, "-af", "silencedetect=n=-60dB:d=0.5")
-    silent = [float(line.split("silence_")[1].split()[1]) for line in said.splitlines() if "silence_" in line]
+    output = decoded(file, "-af", "silencedetect=n=-60dB:d=0.5")
+    silent = [float(line.split("silence_")[1].split()[1]) for line in output.splitlines() if "silence_" in line]
     assert silent == pytest.approx([1, 3], abs=0.05)
 
 
@@ -246,7 +248,7 @@ def test_sound_card_clock_drift_does_not_desynchronise_audio(drift: int) -> None
         (time,) = struct.unpack_from(">Q", sound, at + 8)
         times.append(time + drift * len(times))
         struct.pack_into(">Q", sound, at + 8, times[-1])
-    (heard,) = tracks(film(bytes(sound)))
+    (heard,) = tracks(build_mp4(bytes(sound)))
     assert abs(drift) * len(times) > 48_000 / 4, "a quarter of a second"
     assert abs(1024 * len(heard.samples) - heard.duration) < 48_000 / 10
 

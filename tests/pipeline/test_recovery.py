@@ -98,7 +98,7 @@ def streams(disk: Disk) -> dict[Stream, bytes]:
     }
 
 
-def checked(disk: Disk) -> Manifest:
+def check_session(disk: Disk) -> Manifest:
     """Check that the closed session is valid, is a prefix of the input and left no journal. Return its manifest."""
     verdict = verify(disk.ledger.evidence(disk.chunks))
     assert verdict.faults == ()
@@ -133,7 +133,7 @@ async def test_recorder_killed_at_any_step_loses_at_most_two_seconds(tmp_path: P
         whole = Disk(tmp_path / "whole")
         whole.folder.mkdir()
         await recorded(whole)
-        assert checked(whole).complete
+        assert check_session(whole).complete
         assert {"append", "gap", "sync", "create", "put", "sealed", "headed", "unlink", "closed"} <= set(whole.steps)
         assert streams(whole) == CONTENT
         for dies_at in range(1, len(whole.steps)):
@@ -147,7 +147,7 @@ async def test_recorder_killed_at_any_step_loses_at_most_two_seconds(tmp_path: P
                 if power:
                     disk.cut_power()
                 await recovered(disk)
-                manifest, found = checked(disk), streams(disk)
+                manifest, found = check_session(disk), streams(disk)
                 assert (manifest.complete, manifest.closer) == (False, Closer.IDENTITY)
                 for stream in BOTH:
                     assert len(found[stream]) >= sent(stream, died - 2), (dies_at, power, stream.name)
@@ -165,14 +165,14 @@ async def test_recovery_killed_at_any_step_gives_same_result_on_retry(
         await recorded(left)
         at_once = left.copy(tmp_path / "at once")
         await recovered(at_once)
-        expected = checked(at_once)
+        expected = check_session(at_once)
         assert {"put", "sealed", "closed", "unlink"} <= set(at_once.steps)
         for at in range(len(at_once.steps)):
             dying = left.copy(tmp_path / str(at), at)
             await recovered(dying)
             if dying.ledger.manifest is None:
                 await recovered(dying.reborn())
-                checked(dying)
+                check_session(dying)
             assert dying.ledger.manifest
             # Only the recovery run that adopted chunks without their times can report that as an incident.
             assert replace(unpack(Manifest, dying.ledger.manifest.body), incidents=expected.incidents) == expected

@@ -15,7 +15,7 @@ def cells(places: Iterable[Rect]) -> set[tuple[int, int]]:
     return {cell for one in places for cell in product(range(one.left, one.right), range(one.top, one.bottom))}
 
 
-def drawn(rng: random.Random) -> Rect:
+def random_rect(rng: random.Random) -> Rect:
     left, top = rng.randrange(SIDE), rng.randrange(SIDE)
     return Rect(left, top, rng.randrange(left, SIDE + 1), rng.randrange(top, SIDE + 1))
 
@@ -23,7 +23,7 @@ def drawn(rng: random.Random) -> Rect:
 def test_rectangle_operations_match_set_operations_on_cells() -> None:
     rng = random.Random(1)
     for _ in range(500):
-        one, other = drawn(rng), drawn(rng)
+        one, other = random_rect(rng), random_rect(rng)
         parts = [*one.without(other)]
         assert cells(parts) == cells([one]) - cells([other])
         assert sum(len(cells([part])) for part in parts) == len(cells(parts))
@@ -37,7 +37,7 @@ def test_exactly_the_visible_parts_of_hidden_windows_are_covered() -> None:
         stack, top = Stack(alone=rng.random() < 0.5), dict[tuple[int, int], bool]()
         shown = dict.fromkeys(cells([screen]), stack._alone)
         for number in range(1, 6):
-            place, is_hidden, solid = drawn(rng), rng.random() < 0.4, drawn(rng)
+            place, is_hidden, solid = random_rect(rng), rng.random() < 0.4, random_rect(rng)
             one = _Window(place, rng.random() < 0.8, is_hidden, [solid.within(Rect(0, 0, *place.size))])
             stack.windows[number] = one
             if one.is_shown:

@@ -62,7 +62,9 @@ def sealed(
     return bytes(out[:size])
 
 
-def by_hand(keys: SessionKeys, stream: int, index: int, payload: bytes, flags: int, gaps: int, plain: int) -> bytes:
+def reference_seal(
+    keys: SessionKeys, stream: int, index: int, payload: bytes, flags: int, gaps: int, plain: int
+) -> bytes:
     """Build a sealed chunk as docs/formats.md describes it, without the production code."""
     place = bytes([stream]) + index.to_bytes(8, "big")
     counts = gaps.to_bytes(4, "big") + plain.to_bytes(8, "big")
@@ -147,7 +149,7 @@ def test_sealed_bytes_match_second_implementation(
 ) -> None:
     stream, index = place
     noise = blake3(plain).digest(length=len(plain))  # does not compress
-    assert sealed(noise, stream, index, last=last, gaps=gaps) == by_hand(
+    assert sealed(noise, stream, index, last=last, gaps=gaps) == reference_seal(
         KEYS, stream, index, noise, 2 | last, gaps, len(noise)
     )
     lines = b"x" * 100 + plain
@@ -157,7 +159,7 @@ def test_sealed_bytes_match_second_implementation(
     payload = nacl.bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(
         data[116:], associated + data[8:12] + data[20:28], data[92:116], both[:32]
     )
-    assert data == by_hand(KEYS, stream, index, payload, 0 | last, gaps, len(lines))
+    assert data == reference_seal(KEYS, stream, index, payload, 0 | last, gaps, len(lines))
     assert zstandard.ZstdDecompressor().decompress(payload) == lines
 
 
@@ -225,8 +227,8 @@ def test_authentic_but_invalid_payload_is_malformed() -> None:
         (frame(b"a"), 1),
     ):
         with pytest.raises(MalformedError):
-            open_sealed(key, by_hand(KEYS, Stream.AUDIT, 0, payload, 0, 0, plain))
-    assert open_sealed(key, by_hand(KEYS, Stream.AUDIT, 0, frame(bytes(5000)), 0, 0, 5000))[1] == bytes(5000)
+            open_sealed(key, reference_seal(KEYS, Stream.AUDIT, 0, payload, 0, 0, plain))
+    assert open_sealed(key, reference_seal(KEYS, Stream.AUDIT, 0, frame(bytes(5000)), 0, 0, 5000))[1] == bytes(5000)
 
 
 def test_key_of_other_position_or_session_is_rejected() -> None:
@@ -334,7 +336,7 @@ def test_sealing_from_file_matches_sealing_from_memory(size: int) -> None:
         assert file == blake3(out[:end]).digest()
 
 
-def drawn_nonce(plain: bytes) -> bytes:
+def random_nonce(plain: bytes) -> bytes:
     """Seal data that has no journal, which uses a random nonce, and return that nonce."""
     out = memoryview(bytearray(len(plain) + OVERHEAD))
     end, _ = seal(out, KEYS, (Stream.VIDEO, 4), in_file(plain), last=False, gaps=0, draw=True)
@@ -343,19 +345,19 @@ def drawn_nonce(plain: bytes) -> bytes:
 
 
 def test_random_nonces_are_distinct() -> None:
-    assert len({drawn_nonce(plain) for plain in (NOISE, LINES, b"") for _ in range(20)}) == 60
+    assert len({random_nonce(plain) for plain in (NOISE, LINES, b"") for _ in range(20)}) == 60
 
 
 def test_random_nonce_differs_after_memory_snapshot_rollback(monkeypatch: pytest.MonkeyPatch) -> None:
     """A different clock or different content is enough on its own, even if everything else repeats."""
     video = random.Random(8).randbytes(2 * PIECE_BYTES)
     monkeypatch.setattr("os.urandom", bytes)
-    assert len({drawn_nonce(video) for _ in range(20)}) == 20
+    assert len({random_nonce(video) for _ in range(20)}) == 20
     monkeypatch.setattr("time.time_ns", lambda: 1_700_000_000_000_000_000)
     monkeypatch.setattr("time.perf_counter_ns", lambda: 5)
-    assert drawn_nonce(video) == drawn_nonce(video)
+    assert random_nonce(video) == random_nonce(video)
     others = [random.Random(seed).randbytes(2 * PIECE_BYTES) for seed in range(20)]
-    assert len({drawn_nonce(other) for other in others}) == 20
+    assert len({random_nonce(other) for other in others}) == 20
 
 
 def test_repr_of_keys_contains_no_secrets() -> None:

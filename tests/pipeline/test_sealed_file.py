@@ -20,10 +20,10 @@ def header(flags: Flags = RAW, plain: int = 5) -> Header:
     return Header(Network(NETWORK), SessionId(SESSION), Stream.AUDIT, 0x0102030405060708, flags, 0x0A0B0C0D, plain)
 
 
-SOUND = header().spell(NONCE) + bytes(5 + TAG_BYTES)
+VALID = header().spell(NONCE) + bytes(5 + TAG_BYTES)
 
 
-def changed(at: int, new: bytes, data: bytes = SOUND) -> bytes:
+def changed(at: int, new: bytes, data: bytes = VALID) -> bytes:
     return data[:at] + new + data[at + len(new) :]
 
 
@@ -81,7 +81,7 @@ def test_different_headers_have_different_associated_data(one: Header, other: He
 @pytest.mark.parametrize("size", [0, 1, 4, HEADER_BYTES - 1, HEADER_BYTES, OVERHEAD - 1])
 def test_short_input_is_malformed(size: int) -> None:
     with pytest.raises(MalformedError, match=f"^{size} bytes are too few"):
-        parse(SOUND[:size])
+        parse(VALID[:size])
 
 
 @pytest.mark.parametrize(
@@ -101,12 +101,12 @@ def test_short_input_is_malformed(size: int) -> None:
         (changed(20, PLAIN_BYTES_MAX.to_bytes(8, "big")), "size does not match"),
         (changed(27, b"\x04"), "size does not match"),
         (changed(27, b"\x06"), "size does not match"),
-        (SOUND[:-1], "size does not match"),
-        (SOUND + b"\x00", "size does not match"),
+        (VALID[:-1], "size does not match"),
+        (VALID + b"\x00", "size does not match"),
     ],
 )
 def test_out_of_range_field_is_malformed(data: bytes, sentence: str) -> None:
-    parse(SOUND)
+    parse(VALID)
     with pytest.raises(MalformedError, match=sentence):
         parse(data)
 
@@ -123,7 +123,7 @@ def test_compressed_payload_must_be_shorter_than_plaintext() -> None:
     assert parse(header(Flags.RAW, 0).spell(NONCE) + bytes(TAG_BYTES))[0].plain == 0
 
 
-def survives(data: bytes) -> bool:
+def parses(data: bytes) -> bool:
     """Return whether the data parses. If it does, check that the header encodes to the same bytes."""
     try:
         found, nonce = parse(data)
@@ -135,7 +135,7 @@ def survives(data: bytes) -> bool:
 
 
 def test_first_eight_bytes_accept_only_documented_values() -> None:
-    sound: list[Any] = [(at, byte) for at in range(8) for byte in range(256) if survives(changed(at, bytes([byte])))]
+    sound: list[Any] = [(at, byte) for at in range(8) for byte in range(256) if parses(changed(at, bytes([byte])))]
     flags = [(6, 2), (6, 3)]  # without RAW the payload would have to be shorter
     assert sound == [(0, 0x4C), (1, 0x55), (2, 0x43), (3, 0x44), (4, 1), (4, 2), (5, 0), (5, 1), (5, 2), *flags, (7, 0)]
 
@@ -144,10 +144,10 @@ def test_random_and_damaged_bytes_parse_or_are_malformed() -> None:
     rng = random.Random(2)
     outcomes = set()
     for _ in range(3000):
-        data = bytearray(SOUND)
+        data = bytearray(VALID)
         for _ in range(rng.randint(1, 3)):
             data[rng.randrange(len(data))] = rng.randrange(256)
-        outcomes.add(survives(bytes(data[: rng.choice([None, None, rng.randrange(len(data))])])))
-        assert not survives(rng.randbytes(rng.randint(0, 300)))
-        survives(b"LUCD\x01" + rng.randbytes(rng.randint(0, 300)))
+        outcomes.add(parses(bytes(data[: rng.choice([None, None, rng.randrange(len(data))])])))
+        assert not parses(rng.randbytes(rng.randint(0, 300)))
+        parses(b"LUCD\x01" + rng.randbytes(rng.randint(0, 300)))
     assert outcomes == {False, True}

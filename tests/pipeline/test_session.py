@@ -59,7 +59,7 @@ def plain(disk: Disk, of: RecordingParams, stream: Stream = Stream.VIDEO) -> lis
     return list(stream_bytes(of.opening, chunks, stream, of.secret, lambda chunk: disk.chunks.read(chunk.file)))
 
 
-def sound(disk: Disk) -> Manifest:
+def valid_manifest(disk: Disk) -> Manifest:
     """Check that the session verifies without faults, and return its manifest."""
     verdict = verify(disk.ledger.evidence(disk.chunks))
     assert verdict.faults == ()
@@ -96,7 +96,7 @@ async def test_data_is_journalled_within_250_ms_and_synced_every_second(autojump
     assert all(later - time >= 0.9999 for time, later in itertools.pairwise(times[:-1]))
     assert not any(sent[-1][0] + 1.26 < time < sent[-1][0] + 19 for time in times)  # no syncs while idle
     assert plain(disk, of) == [DATA[:3600]]
-    assert sound(disk).complete
+    assert valid_manifest(disk).complete
     assert not list(disk.folder.iterdir())
 
 
@@ -114,7 +114,7 @@ async def test_chunks_are_cut_at_their_target_or_after_300_seconds(autojump_cloc
         assert (chunk.plain - 10) % 100 == 0 or chunk.index > 2
     assert [bool(chunk.flags & Flags.LAST) for chunk in chunks] == [False] * (len(chunks) - 1) + [True]
     assert b"".join(plain(disk, of)) == DATA[:30_070]
-    sound(disk)
+    valid_manifest(disk)
 
 
 async def test_heads_every_30_seconds_attest_sealed_and_synced_data(
@@ -153,7 +153,7 @@ async def test_heads_every_30_seconds_attest_sealed_and_synced_data(
     leaves = [leaf for head in heads for leaf in head.leaves]
     assert sorted(leaves) == sorted(chunk.leaf() for chunk in disk.ledger.chunks)
     assert len(leaves) > 4
-    assert sound(disk).heads == 7
+    assert valid_manifest(disk).heads == 7
 
 
 async def test_clock_set_back_does_not_invalidate_session(autojump_clock: MockClock, disk: Disk) -> None:
@@ -165,11 +165,11 @@ async def test_clock_set_back_does_not_invalidate_session(autojump_clock: MockCl
         now=lambda: Millis(STARTED - round(trio.current_time() * 1000)),
     )
     assert [unpack(Head, head.body).at for head in disk.ledger.heads] == [STARTED] * 4
-    sound(disk)
+    valid_manifest(disk)
 
 
 async def test_gaps_are_counted_per_chunk_listed_and_reported(autojump_clock: MockClock, disk: Disk) -> None:
-    of, told = terms(streams=VIDEO), list[GapNote]()
+    of, reported = terms(streams=VIDEO), list[GapNote]()
     pieces: list[Piece | float] = [
         gap("late"),
         fragment(DATA[:100]),
@@ -180,10 +180,10 @@ async def test_gaps_are_counted_per_chunk_listed_and_reported(autojump_clock: Mo
         fragment(b""),
         gap(),
     ]
-    await recording(of, disk.places, {Stream.VIDEO: script(*pieces)}, noted=told.append)
-    manifest = sound(disk)
-    assert list(manifest.gaps) == told
-    assert [(note.offset, note.reason) for note in told] == [(0, "late"), (100, "x" * 200), (9000, "it died")]
+    await recording(of, disk.places, {Stream.VIDEO: script(*pieces)}, noted=reported.append)
+    manifest = valid_manifest(disk)
+    assert list(manifest.gaps) == reported
+    assert [(note.offset, note.reason) for note in reported] == [(0, "late"), (100, "x" * 200), (9000, "it died")]
     counts = [chunk.gaps for chunk in disk.ledger.chunks]
     assert counts[0] == 2
     assert counts[-1] == 3
@@ -195,7 +195,7 @@ async def test_gap_limit_ends_session_and_keeps_recorded_data(autojump_clock: Mo
     of = terms(streams=VIDEO)
     pieces: list[Piece | float] = [fragment(b"first"), *[gap()] * (GAPS_MAX + 50), fragment(b"never")]
     manifest = await recording(of, disk.places, {Stream.VIDEO: script(*pieces)})
-    assert manifest == sound(disk)
+    assert manifest == valid_manifest(disk)
     assert not manifest.complete
     assert manifest.reason == "16384 gaps in the video, the limit of a session: start a new one"
     assert len(manifest.gaps) == GAPS_MAX
@@ -209,7 +209,7 @@ async def test_an_empty_stream_is_one_empty_last_chunk(autojump_clock: MockClock
         ("video/0", 0, True),
         ("audit/0", 0, True),
     ]
-    assert sound(disk).complete
+    assert valid_manifest(disk).complete
     assert "create" not in disk.steps
 
 
@@ -235,7 +235,7 @@ async def test_chunks_are_listed_in_order_even_if_stored_out_of_order(
     assert disk.steps.index("put") < disk.steps.index("sealed")
     assert disk.steps[: disk.steps.index("sealed")].count("put") >= 2  # chunk 1 was stored before chunk 0
     assert b"".join(plain(disk, of)) == DATA[:40_000]
-    sound(disk)
+    valid_manifest(disk)
 
 
 async def test_no_journal_is_created_until_previous_chunk_is_durable(tmp_path: Path, autojump_clock: MockClock) -> None:
@@ -289,7 +289,7 @@ async def test_full_disk_ends_session_and_seals_rest_using_reserve(
     of = terms(streams=VIDEO)
     monkeypatch.setattr(disk.chunks, "put", Failing(disk.chunks.put, NO_ROOM))
     manifest = await recording(of, disk.places, {Stream.VIDEO: script(*PIECES)})
-    assert manifest == sound(disk)
+    assert manifest == valid_manifest(disk)
     assert (manifest.complete, manifest.reason) == (False, "the disk is full")
     assert [(incident.damaging, incident.what) for incident in manifest.incidents] == [(False, "the disk is full")]
     assert DATA.startswith(b"".join(plain(disk, of)))
@@ -319,7 +319,7 @@ async def test_unstorable_chunk_stays_in_journal_for_recovery(
     assert len(disk.ledger.rows) == 1
     setattr(owner, step, works)
     manifest = await recovered(disk, of)
-    assert manifest == sound(disk)
+    assert manifest == valid_manifest(disk)
     assert manifest.incidents == ()
     found = b"".join(plain(disk, of))
     assert DATA.startswith(found)
@@ -372,7 +372,7 @@ async def test_journal_failure_ends_session_without_data_loss(
     failing = Failing(getattr(Journal, step), BROKEN)
     monkeypatch.setattr(Journal, step, failing)
     manifest = await recording(of, disk.places, {Stream.VIDEO: script(*PIECES)})
-    assert manifest == sound(disk)
+    assert manifest == valid_manifest(disk)
     assert manifest.reason == str(BROKEN)
     assert DATA.startswith(b"".join(plain(disk, of)))
     assert not list(disk.folder.iterdir())
@@ -403,7 +403,7 @@ async def test_failed_journal_gets_no_further_writes(
     (tail,) = unpack(Head, disk.ledger.heads[0].body).tails
     assert tail.size <= len(held.data)
     await recovered(disk, of)
-    sound(disk)
+    valid_manifest(disk)
 
 
 async def test_failure_to_store_manifest_leaves_session_open(
@@ -414,7 +414,7 @@ async def test_failure_to_store_manifest_leaves_session_open(
     with pytest.raises(OSError, match="Input/output"):
         await recording(of, disk.places, {Stream.VIDEO: script(*PIECES)})
     await recovered(disk, of)
-    assert sound(disk).chunk_count == len(disk.ledger.rows)
+    assert valid_manifest(disk).chunk_count == len(disk.ledger.rows)
     assert b"".join(plain(disk, of)) == DATA[:20_000]
 
 
@@ -429,7 +429,7 @@ async def test_failure_to_store_head_ends_session_with_intact_chain(
         await stop.wait()
 
     manifest = await recording(of, disk.places, {Stream.VIDEO: source}, stop)
-    assert manifest == sound(disk)
+    assert manifest == valid_manifest(disk)
     assert manifest.ended == STARTED + 30_000
     assert manifest.reason == "the disk is full"
 
@@ -451,7 +451,7 @@ async def test_lost_source_ends_all_streams_with_its_reason(
         await send.send(Fragment(b"end\n", now(), now()))
 
     manifest = await recording(of, disk.places, {Stream.VIDEO: lost, Stream.AUDIT: other}, stop)
-    assert manifest == sound(disk)
+    assert manifest == valid_manifest(disk)
     assert not manifest.complete
     assert "the screen is gone" in manifest.reason
     assert (plain(disk, of), plain(disk, of, Stream.AUDIT)) == ([b"picture"], [b"key\nend\n"])
@@ -472,7 +472,7 @@ async def test_stop_ends_a_session_as_complete(autojump_clock: MockClock, disk: 
             stop.set()
 
         manifest = await recording(of, disk.places, {Stream.VIDEO: source}, stop)
-    assert manifest == sound(disk)
+    assert manifest == valid_manifest(disk)
     assert (manifest.complete, manifest.reason, manifest.ended) == (True, "closed by the recorder", STARTED + 7000)
 
 
@@ -537,7 +537,7 @@ async def test_pipe_and_file_input_give_same_chunk_boundaries(autojump_clock: Mo
             await recording(of, other.places, {Stream.VIDEO: pipe(DATA[:length], sizes)}, exact=True)
             assert cut(other) == cut(whole), (length, sizes)
             assert b"".join(plain(other, of)) == DATA[:length]
-            assert sound(other).chunk_count == sound(whole).chunk_count
+            assert valid_manifest(other).chunk_count == valid_manifest(whole).chunk_count
     assert not list(disk.folder.iterdir())
 
 
@@ -553,7 +553,7 @@ async def test_shrinking_input_file_leaves_recoverable_session(
     with pytest.raises(SessionNotClosedError, match="the input became shorter while it was being recorded"):
         await recording(of, disk.places, {Stream.VIDEO: file}, exact=True, stored=stored)
     manifest = await recovered(disk, of)
-    assert manifest == sound(disk)
+    assert manifest == valid_manifest(disk)
     found = b"".join(plain(disk, of))
     assert 3 * of.bounds.low < len(found)
     assert DATA.startswith(found)
@@ -564,7 +564,7 @@ async def test_stop_ends_file_input_at_chunk_boundary(autojump_clock: MockClock,
     manifest = await recording(
         of, disk.places, {Stream.VIDEO: file}, stop, exact=True, stored=lambda _chunk: stop.set()
     )
-    assert manifest == sound(disk)
+    assert manifest == valid_manifest(disk)
     assert DATA.startswith(b"".join(plain(disk, of)))
     assert disk.ledger.chunks[-1].plain == 0
     assert not manifest.complete
@@ -578,20 +578,20 @@ async def test_cancelled_recording_leaves_journal_and_no_manifest(autojump_clock
     assert scope.cancelled_caught
     assert disk.ledger.manifest is None
     manifest = await recovered(disk, of)
-    assert manifest == sound(disk)
+    assert manifest == valid_manifest(disk)
     assert manifest.heads == 1
     assert b"".join(plain(disk, of)) == DATA[:6300]
 
 
 async def test_rerecording_golden_session_gives_same_chunks(autojump_clock: MockClock, tmp_path: Path) -> None:
     """Only raw chunks are compared byte for byte: another Zstandard version may compress differently."""
-    facts = json.loads((make_session.FOLDER / "session.json").read_text())
+    expected = json.loads((make_session.FOLDER / "session.json").read_text())
     disk = await make_session.made(tmp_path)
-    assert [chunk.name for chunk in disk.ledger.chunks] == facts["chunks"]
+    assert [chunk.name for chunk in disk.ledger.chunks] == expected["chunks"]
     raw = {chunk.name: chunk.file.hex() for chunk in disk.ledger.chunks if chunk.flags & Flags.RAW}
     assert len(raw) == 4
-    assert raw.items() <= facts["files"].items()
-    assert sound(disk).heads == facts["heads"]
+    assert raw.items() <= expected["files"].items()
+    assert valid_manifest(disk).heads == expected["heads"]
     for stream, data in make_session.content().items():
         assert b"".join(plain(disk, make_session.golden_terms(), stream)) == data
     assert make_session.main() == 1  # the golden session is never regenerated
@@ -611,6 +611,6 @@ async def test_session_is_closed_before_reaching_chunk_limit(
 
     with trio.fail_after(20 * of.bounds.age_ms / 1000):
         manifest = await record(of, disk.places, {Stream.VIDEO: endless}, stop=stop, now=now)
-    assert manifest == sound(disk)
+    assert manifest == valid_manifest(disk)
     assert (manifest.complete, manifest.reason) == (False, "nearly 12 chunks, the limit of a session: start a new one")
     assert 8 <= manifest.chunk_count <= 12

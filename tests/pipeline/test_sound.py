@@ -51,7 +51,7 @@ def test_non_aac_data_is_rejected(data: bytes) -> None:
         list(frames(bytearray(data)))
 
 
-def heard(clock: SoundClock, at: float, number: int, rate: float, wait: float = 0) -> int:
+def placement_error(clock: SoundClock, at: float, number: int, rate: float, wait: float = 0) -> int:
     """Feed the clock one fragment from a card with relative speed `rate`. Return the placement error in samples."""
     for frame in range(FRAMES):
         truth = at + (number * FRAMES + frame) * SAMPLES * rate
@@ -66,19 +66,19 @@ def test_audio_stays_in_sync_for_an_hour_despite_clock_drift(rate: float) -> Non
     away = []
     for number in range(3600 * RATE // (FRAMES * SAMPLES)):
         wait = rng.choice([0, 0, 0, 0, rng.randrange(20 * RATE)])  # occasionally the reader stalls
-        away.append(heard(clock, 7_000, number, rate, wait))
+        away.append(placement_error(clock, 7_000, number, rate, wait))
     assert max(map(abs, away)) < RATE // 50
 
 
 def test_missing_audio_shifts_later_frames_but_backlog_does_not() -> None:
     clock = SoundClock(0)
-    assert heard(clock, 9_000, 0, 1) == 0
-    assert heard(clock, 9_000, 1, 1, wait=8 * RATE) == 0
-    assert heard(clock, 9_000, 2, 1) == 0
+    assert placement_error(clock, 9_000, 0, 1) == 0
+    assert placement_error(clock, 9_000, 1, 1, wait=8 * RATE) == 0
+    assert placement_error(clock, 9_000, 2, 1) == 0
     end = clock.end
-    assert heard(clock, 9_000 + 5 * RATE, 3, 1) == 0
+    assert placement_error(clock, 9_000 + 5 * RATE, 3, 1) == 0
     assert clock.end - end == 5 * RATE + FRAMES * SAMPLES
-    assert heard(clock, 9_000 + 5 * RATE + LEAP // 2, 4, 1) < 0, "a little late is held up, and not missing"
+    assert placement_error(clock, 9_000 + 5 * RATE + LEAP // 2, 4, 1) < 0, "a little late is held up, and not missing"
 
 
 def test_new_segment_never_starts_before_previous_end() -> None:

@@ -59,7 +59,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SharedDesktop, "_in_input_thread", by_hand)
 
 
-class Noted:
+class FakeDevices:
     """A fake input injector, clipboard and capture that records its calls."""
 
     copies, owner_is_active, lost_keys = 0, False, LostKeys()
@@ -89,140 +89,140 @@ class Noted:
         self.fps.append(fps)
 
 
-class Stage:
+class DesktopHarness:
     """A shared desktop under test, with in-memory streams for its guests."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
-        self.noted, self.trail, self.now = Noted(), list[tuple[str, dict[str, Any]]](), 5_000
+        self.devices, self.trail, self.now = FakeDevices(), list[tuple[str, dict[str, Any]]](), 5_000
         self.participants = list[Participant]()
         self._nursery = nursery
         self.desk = SharedDesktop(
             OPENING,
-            self.noted,
-            cast(InputInjector, self.noted),
-            cast(Clipboard, self.noted),
+            self.devices,
+            cast(InputInjector, self.devices),
+            cast(Clipboard, self.devices),
             15,
             lambda: Millis(self.now),
             lambda kind, **fields: self.trail.append((kind, fields)),
             self.participants,
         )
 
-    def comes(self, keys: KeyPair) -> "Visitor":
+    def connect(self, keys: KeyPair) -> "FakeGuest":
         ours, theirs = memory_stream_pair()
         self._nursery.start_soon(self.desk.serve, NodeId(keys.public), theirs)
-        return Visitor(keys, ours)
+        return FakeGuest(keys, ours)
 
-    def shows(self, number: int, *, key: bool = False, size: int = 0) -> bytes:
+    def show_frame(self, number: int, *, key: bool = False, size: int = 0) -> bytes:
         data = frame(number, 40 * number, (b"picture %d" % number).ljust(size), key=key)
         self.desk.show(Fragment((EPOCH if number == 1 else b"") + data, Millis(0), Millis(0)))
         return data
 
 
-class Visitor:
+class FakeGuest:
     """A guest's end of the stream."""
 
     def __init__(self, keys: KeyPair, stream: trio.abc.Stream) -> None:
         self.keys, self.stream = keys, stream
-        self._said = SharingMessageReader(stream.receive_some, 1 << 20)
+        self._reader = SharingMessageReader(stream.receive_some, 1 << 20)
 
-    async def says(self, kind: SharingMessageKind, content: bytes | Any) -> None:
+    async def send(self, kind: SharingMessageKind, content: bytes | Any) -> None:
         data = content if isinstance(content, bytes) else json.dumps(content).encode()
         await self.stream.send_all(SharingMessage(kind, data).pack())
 
-    async def hears(self, kind: SharingMessageKind) -> bytes:
+    async def expect(self, kind: SharingMessageKind) -> bytes:
         """Return the content of the next message of the given kind."""
         with trio.fail_after(PATIENCE_S):
-            async for message in self._said:
+            async for message in self._reader:
                 if message.kind is kind:
                     return message.content
         raise AssertionError(f"the stream ended before {kind.name}")
 
-    async def enters(self, secret: bytes, *, signs: bool = True) -> Any:
+    async def join(self, secret: bytes, *, signs: bool = True) -> Any:
         """Perform the handshake and return the owner's welcome message."""
-        await self.says(SharingMessageKind.HELLO, secret)
-        await self.hears(SharingMessageKind.TERMS)
-        said = consent(OPENING.session, OPENING.policy, OPENING.started if signs else Millis(1))
-        await self.says(SharingMessageKind.CONSENT, self.keys.sign("consent", NETWORK, said))
-        return json.loads(await self.hears(SharingMessageKind.WELCOME)) if signs else None
+        await self.send(SharingMessageKind.HELLO, secret)
+        await self.expect(SharingMessageKind.TERMS)
+        message = consent(OPENING.session, OPENING.policy, OPENING.started if signs else Millis(1))
+        await self.send(SharingMessageKind.CONSENT, self.keys.sign("consent", NETWORK, message))
+        return json.loads(await self.expect(SharingMessageKind.WELCOME)) if signs else None
 
     async def refused(self, secret: bytes) -> str:
-        await self.says(SharingMessageKind.HELLO, secret)
-        return cast(str, json.loads(await self.hears(SharingMessageKind.NO)))
+        await self.send(SharingMessageKind.HELLO, secret)
+        return cast(str, json.loads(await self.expect(SharingMessageKind.NO)))
 
 
 @asynccontextmanager
-async def a_desktop() -> AsyncIterator[Stage]:
+async def desktop_harness() -> AsyncIterator[DesktopHarness]:
     async with trio.open_nursery() as nursery:
-        yield Stage(nursery)
+        yield DesktopHarness(nursery)
         nursery.cancel_scope.cancel()
 
 
 async def test_guest_signs_consent_then_receives_frames_from_a_keyframe() -> None:
-    async with a_desktop() as stage:
-        stage.shows(1, key=True)
-        guest = stage.comes(KEYS[0])
-        welcome = await guest.enters(stage.desk.invite(1_000)[0])
-        assert (welcome["watches"], stage.noted.keys) == (False, 1)
+    async with desktop_harness() as stage:
+        stage.show_frame(1, key=True)
+        guest = stage.connect(KEYS[0])
+        welcome = await guest.join(stage.desk.invite(1_000)[0])
+        assert (welcome["watches"], stage.devices.keys) == (False, 1)
         assert [(one.role, one.key) for one in stage.participants] == [(Role.CLIENT, KEYS[0].public)]
-        stage.shows(2)  # cannot be decoded without the previous frame
-        third, fourth = stage.shows(3, key=True), stage.shows(4)
-        assert await guest.hears(SharingMessageKind.EPOCH) == EPOCH
-        assert await guest.hears(SharingMessageKind.FRAME) == (3).to_bytes(4, "big") + third
-        assert await guest.hears(SharingMessageKind.FRAME) == (4).to_bytes(4, "big") + fourth
+        stage.show_frame(2)  # cannot be decoded without the previous frame
+        third, fourth = stage.show_frame(3, key=True), stage.show_frame(4)
+        assert await guest.expect(SharingMessageKind.EPOCH) == EPOCH
+        assert await guest.expect(SharingMessageKind.FRAME) == (3).to_bytes(4, "big") + third
+        assert await guest.expect(SharingMessageKind.FRAME) == (4).to_bytes(4, "big") + fourth
 
 
 async def test_guest_input_is_injected_only_while_allowed() -> None:
-    async with a_desktop() as stage:
-        guest = stage.comes(KEYS[0])
-        await guest.enters(stage.desk.invite(1_000)[0])
-        await guest.says(SharingMessageKind.INPUT, [["t", "no"], ["m", 1, 2]])
-        await guest.says(SharingMessageKind.ASK, b"keyboard")
+    async with desktop_harness() as stage:
+        guest = stage.connect(KEYS[0])
+        await guest.join(stage.desk.invite(1_000)[0])
+        await guest.send(SharingMessageKind.INPUT, [["t", "no"], ["m", 1, 2]])
+        await guest.send(SharingMessageKind.ASK, b"keyboard")
         while stage.trail[-1][0] != "ask":
             await trio.testing.wait_all_tasks_blocked()
         stage.desk.allow("keyboard")
-        await guest.says(SharingMessageKind.INPUT, [["t", "yes"], ["m", 1, 2]])
-        while not stage.noted.done:
+        await guest.send(SharingMessageKind.INPUT, [["t", "yes"], ["m", 1, 2]])
+        while not stage.devices.done:
             await trio.sleep(0.001)
         stage.desk.allow("keyboard", yes=False)
-        await guest.says(SharingMessageKind.INPUT, [["t", "no more"]])
+        await guest.send(SharingMessageKind.INPUT, [["t", "no more"]])
         await guest.stream.aclose()
         while stage.trail[-1][0] != "left":
             await trio.sleep(0.001)
-        assert stage.noted.done == [["t", "yes"]]
+        assert stage.devices.done == [["t", "yes"]]
         assert [kind for kind, _ in stage.trail] == ["guest", "ask", "allow", "deny", "left"]
 
 
 async def test_clipboard_text_is_transferred_only_while_allowed() -> None:
-    async with a_desktop() as stage:
-        guest, observer = stage.comes(KEYS[0]), stage.comes(KEYS[1])
-        await guest.enters(stage.desk.invite(1_000)[0])
-        await observer.enters(stage.desk.invite(1_000, watches=True)[0])
+    async with desktop_harness() as stage:
+        guest, observer = stage.connect(KEYS[0]), stage.connect(KEYS[1])
+        await guest.join(stage.desk.invite(1_000)[0])
+        await observer.join(stage.desk.invite(1_000, watches=True)[0])
         for one, text in (
             (guest, "not allowed"),
             (observer, "of an observer"),
             (guest, "x" * 200_001),
             (guest, "für dort"),
         ):
-            await one.says(SharingMessageKind.PASTE, text.encode())
+            await one.send(SharingMessageKind.PASTE, text.encode())
             if text == "not allowed":
-                await one.says(SharingMessageKind.ASK, b"paste")
+                await one.send(SharingMessageKind.ASK, b"paste")
                 while stage.trail[-1][0] != "ask":
                     await trio.sleep(0.001)
                 stage.desk.allow("paste")
         while stage.trail[-1][0] != "paste":
             await trio.sleep(0.001)
-        assert stage.noted.done == ["für dort"]
+        assert stage.devices.done == ["für dort"]
         assert stage.trail[-1][1] == {"node": KEYS[0].public.hex(), "characters": 8}
 
 
 async def test_audio_is_sent_only_while_allowed_and_never_blocks() -> None:
-    async with a_desktop() as stage:
-        guest = stage.comes(KEYS[0])
-        await guest.enters(stage.desk.invite(1_000)[0])
+    async with desktop_harness() as stage:
+        guest = stage.connect(KEYS[0])
+        await guest.join(stage.desk.invite(1_000)[0])
         for number in range(2 * SOUNDS_MAX):
             stage.desk.sound(Fragment(bytes((number,)), Millis(0), Millis(0)))
             stage.desk.allow("sound", yes=0 < number < 2 * SOUNDS_MAX - 2)
-        assert [await guest.hears(SharingMessageKind.SOUND) for _ in range(SOUNDS_MAX)] == [
+        assert [await guest.expect(SharingMessageKind.SOUND) for _ in range(SOUNDS_MAX)] == [
             b"\x04",
             b"\x05",
             b"\x06",
@@ -232,60 +232,60 @@ async def test_audio_is_sent_only_while_allowed_and_never_blocks() -> None:
 
 
 async def test_invitation_expires_and_is_bound_to_its_first_guest() -> None:
-    async with a_desktop() as stage:
+    async with desktop_harness() as stage:
         secret, expires = stage.desk.invite(1_000)
         late, _ = stage.desk.invite(10)
         turned_away = list[None]()
         stage.desk.refused_guest = lambda: turned_away.append(None)
         stage.now = expires
-        assert "has expired" in await stage.comes(KEYS[1]).refused(late)
-        first, second = stage.comes(KEYS[0]), stage.comes(KEYS[1])
-        await first.enters(secret)
+        assert "has expired" in await stage.connect(KEYS[1]).refused(late)
+        first, second = stage.connect(KEYS[0]), stage.connect(KEYS[1])
+        await first.join(secret)
         assert "already used" in await second.refused(secret), "it is his who came first"
         assert len(turned_away) == 2
         stage.now += 3_600_000
-        returned = stage.comes(KEYS[0])
-        await returned.says(SharingMessageKind.HELLO, secret)
-        assert json.loads(await returned.hears(SharingMessageKind.WELCOME))["network"] == NETWORK.hex()
-        assert "from somewhere else" in json.loads(await first.hears(SharingMessageKind.NO))
+        returned = stage.connect(KEYS[0])
+        await returned.send(SharingMessageKind.HELLO, secret)
+        assert json.loads(await returned.expect(SharingMessageKind.WELCOME))["network"] == NETWORK.hex()
+        assert "from somewhere else" in json.loads(await first.expect(SharingMessageKind.NO))
         assert len(stage.desk.guests) == len(stage.participants) == 1
 
 
 async def test_rdp_guest_is_refused_without_rdp_but_can_join_by_browser() -> None:
-    async with a_desktop() as stage:
+    async with desktop_harness() as stage:
         secret, _ = stage.desk.invite(1_000)
-        assert "run the command again without --rdp" in await stage.comes(KEYS[0]).refused(secret + b"rdp")
+        assert "run the command again without --rdp" in await stage.connect(KEYS[0]).refused(secret + b"rdp")
         assert stage.participants == []
-        await stage.comes(KEYS[0]).enters(secret)
+        await stage.connect(KEYS[0]).join(secret)
 
 
 async def test_guest_without_valid_consent_is_refused() -> None:
-    async with a_desktop() as stage:
+    async with desktop_harness() as stage:
         secret, _ = stage.desk.invite(1_000)
-        guest = stage.comes(KEYS[0])
-        await guest.enters(secret, signs=False)
-        assert "has not signed" in json.loads(await guest.hears(SharingMessageKind.NO))
+        guest = stage.connect(KEYS[0])
+        await guest.join(secret, signs=False)
+        assert "has not signed" in json.loads(await guest.expect(SharingMessageKind.NO))
         assert (stage.participants, stage.trail) == ([], [])
 
 
 async def test_observer_input_and_requests_are_ignored() -> None:
-    async with a_desktop() as stage:
+    async with desktop_harness() as stage:
         stage.desk.allow("keyboard")
-        guest = stage.comes(KEYS[0])
-        assert (await guest.enters(stage.desk.invite(1_000, watches=True)[0]))["watches"]
-        facts = {"allowed": [], "possible": [*RIGHTS], "asked": [], "guests": 1, "since": stage.now}
-        assert json.loads(await guest.hears(SharingMessageKind.RIGHTS)) == facts | {"ms": 0, "missing": ""}
-        await guest.says(SharingMessageKind.INPUT, [["t", "no"]])
-        await guest.says(SharingMessageKind.ASK, b"keyboard")
+        guest = stage.connect(KEYS[0])
+        assert (await guest.join(stage.desk.invite(1_000, watches=True)[0]))["watches"]
+        result = {"allowed": [], "possible": [*RIGHTS], "asked": [], "guests": 1, "since": stage.now}
+        assert json.loads(await guest.expect(SharingMessageKind.RIGHTS)) == result | {"ms": 0, "missing": ""}
+        await guest.send(SharingMessageKind.INPUT, [["t", "no"]])
+        await guest.send(SharingMessageKind.ASK, b"keyboard")
         await guest.stream.aclose()
         while stage.trail[-1][0] != "left":
             await trio.sleep(0.001)
-        assert stage.noted.done == []
+        assert stage.devices.done == []
         assert "ask" not in [kind for kind, _ in stage.trail]
 
 
 async def test_owner_preview_starts_at_keyframe_and_is_not_a_guest() -> None:
-    async with a_desktop() as stage:
+    async with desktop_harness() as stage:
         sent, shown = bytearray(), trio.Event()
 
         async def send(data: bytes) -> None:
@@ -295,8 +295,8 @@ async def test_owner_preview_starts_at_keyframe_and_is_not_a_guest() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(stage.desk.serve_owner, send)
             await trio.testing.wait_all_tasks_blocked()
-            stage.shows(1)
-            second = stage.shows(2, key=True)
+            stage.show_frame(1)
+            second = stage.show_frame(2, key=True)
             with trio.fail_after(PATIENCE_S):
                 await shown.wait()
             assert (
@@ -309,28 +309,28 @@ async def test_owner_preview_starts_at_keyframe_and_is_not_a_guest() -> None:
 
 
 async def test_guest_limit_is_enforced_and_removed_guest_cannot_return() -> None:
-    async with a_desktop() as stage:
+    async with desktop_harness() as stage:
         secrets = [stage.desk.invite(1_000)[0] for _ in range(GUESTS_MAX + 1)]
-        guests = [stage.comes(keys) for keys in KEYS[: GUESTS_MAX + 1]]
+        guests = [stage.connect(keys) for keys in KEYS[: GUESTS_MAX + 1]]
         for guest, secret in zip(guests[:-1], secrets, strict=False):
-            await guest.enters(secret)
-        await guests[-1].enters(secrets[-1], signs=False)
-        assert "has not signed" in json.loads(await guests[-1].hears(SharingMessageKind.NO))
-        late = stage.comes(KEYS[GUESTS_MAX])
-        await late.says(SharingMessageKind.HELLO, secrets[-1])
-        await late.hears(SharingMessageKind.TERMS)
-        said = consent(OPENING.session, OPENING.policy, OPENING.started)
-        await late.says(SharingMessageKind.CONSENT, late.keys.sign("consent", NETWORK, said))
-        assert "guests has been reached" in json.loads(await late.hears(SharingMessageKind.NO))
+            await guest.join(secret)
+        await guests[-1].join(secrets[-1], signs=False)
+        assert "has not signed" in json.loads(await guests[-1].expect(SharingMessageKind.NO))
+        late = stage.connect(KEYS[GUESTS_MAX])
+        await late.send(SharingMessageKind.HELLO, secrets[-1])
+        await late.expect(SharingMessageKind.TERMS)
+        message = consent(OPENING.session, OPENING.policy, OPENING.started)
+        await late.send(SharingMessageKind.CONSENT, late.keys.sign("consent", NETWORK, message))
+        assert "guests has been reached" in json.loads(await late.expect(SharingMessageKind.NO))
         await stage.desk.end(NodeId(KEYS[GUESTS_MAX - 1].public))
-        assert "ended your visit" in json.loads(await guests[-2].hears(SharingMessageKind.NO))
-        assert "already used" in await stage.comes(KEYS[GUESTS_MAX - 1]).refused(secrets[-2])
+        assert "ended your visit" in json.loads(await guests[-2].expect(SharingMessageKind.NO))
+        assert "already used" in await stage.connect(KEYS[GUESTS_MAX - 1]).refused(secrets[-2])
 
 
 @pytest.mark.parametrize("nonsense", [b"GET / HTTP/1.1\r\n\r\n", b"H\xff\xff\xff\xff", b"I\0\0\0\2[]", b""])
 async def test_connection_with_another_protocol_is_closed_silently(nonsense: bytes) -> None:
-    async with a_desktop() as stage:
-        guest = stage.comes(KEYS[0])
+    async with desktop_harness() as stage:
+        guest = stage.connect(KEYS[0])
         if nonsense:
             await guest.stream.send_all(nonsense)
         else:
@@ -340,12 +340,12 @@ async def test_connection_with_another_protocol_is_closed_silently(nonsense: byt
 
 
 async def test_flooding_guest_is_disconnected_and_audit_trail_is_bounded() -> None:
-    async with a_desktop() as stage:
-        guest = stage.comes(KEYS[0])
-        await guest.enters(stage.desk.invite(1_000)[0])
+    async with desktop_harness() as stage:
+        guest = stage.connect(KEYS[0])
+        await guest.join(stage.desk.invite(1_000)[0])
         with pytest.raises(trio.BrokenResourceError), trio.fail_after(PATIENCE_S):
             while True:
-                await guest.says(SharingMessageKind.ASK, b"keyboard")
+                await guest.send(SharingMessageKind.ASK, b"keyboard")
                 await trio.sleep(0)
         while stage.trail[-1][0] != "left":
             await trio.sleep(0.001)
@@ -355,29 +355,29 @@ async def test_flooding_guest_is_disconnected_and_audit_trail_is_bounded() -> No
 async def test_slow_guest_lowers_frame_rate_but_silent_guest_does_not(
     at_once: None, autojump_clock: trio.testing.MockClock
 ) -> None:
-    async with a_desktop() as stage, trio.open_nursery() as nursery:
+    async with desktop_harness() as stage, trio.open_nursery() as nursery:
         nursery.start_soon(stage.desk.monitor_guests)
-        guest = stage.comes(KEYS[0])
-        await guest.enters(stage.desk.invite(1_000)[0])
+        guest = stage.connect(KEYS[0])
+        await guest.join(stage.desk.invite(1_000)[0])
         took = 0.1
 
         async def watch() -> None:
             async for message in SharingMessageReader(guest.stream.receive_some, 1 << 20):
                 if message.kind is SharingMessageKind.FRAME:
                     await trio.sleep(took)
-                    await guest.says(SharingMessageKind.SHOWN, message.content[:4])
+                    await guest.send(SharingMessageKind.SHOWN, message.content[:4])
 
         nursery.start_soon(watch)
         for number in range(1, 400):
-            stage.shows(number, key=number == 1)
+            stage.show_frame(number, key=number == 1)
             if number == 20:
                 took = 1.0
             if number == 60:
-                assert stage.noted.fps[-1] < 10
+                assert stage.devices.fps[-1] < 10
                 nursery.cancel_scope.deadline = trio.current_time() + 10 * GONE_S
                 took = 1e6
             await trio.sleep(1 / 15)
-        assert stage.noted.fps[-1] == 15
+        assert stage.devices.fps[-1] == 15
         nursery.cancel_scope.cancel()
 
 
@@ -386,10 +386,10 @@ async def test_scrolling_page_keeps_its_frame_rate_from_the_start(
     delay: float, jitter: float, at_once: None, autojump_clock: trio.testing.MockClock
 ) -> None:
     """The link carries 150 kB/s. Every 12 s, a 170 kB keyframe delays the 5 kB frames behind it."""
-    async with a_desktop() as stage, trio.open_nursery() as nursery:
+    async with desktop_harness() as stage, trio.open_nursery() as nursery:
         nursery.start_soon(stage.desk.monitor_guests)
-        guest = stage.comes(KEYS[0])
-        await guest.enters(stage.desk.invite(1_000)[0])
+        guest = stage.connect(KEYS[0])
+        await guest.join(stage.desk.invite(1_000)[0])
         chance, shown, came = random.Random(7), list[float](), trio.open_memory_channel[tuple[float, bytes]](1000)
 
         async def carry() -> None:
@@ -403,14 +403,14 @@ async def test_scrolling_page_keeps_its_frame_rate_from_the_start(
             async for at, number in came[1]:
                 await trio.sleep_until(at)
                 shown.append(trio.current_time())
-                await guest.says(SharingMessageKind.SHOWN, number)
+                await guest.send(SharingMessageKind.SHOWN, number)
 
         nursery.start_soon(carry)
         nursery.start_soon(confirm)
         for number in range(1, 300):
-            stage.shows(number, key=number % 120 == 1, size=170_000 if number % 120 == 1 else 5_000)
+            stage.show_frame(number, key=number % 120 == 1, size=170_000 if number % 120 == 1 else 5_000)
             await trio.sleep(0.1)
-        assert min(stage.noted.fps, default=15) >= 10, "a keyframe has it recorded with fewer"
+        assert min(stage.devices.fps, default=15) >= 10, "a keyframe has it recorded with fewer"
         assert len(shown) > 270
         nursery.cancel_scope.cancel()
 

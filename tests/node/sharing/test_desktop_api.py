@@ -16,13 +16,13 @@ from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.sharing import desktop_api
 from node.sharing.protocol import OWNER, SharingMessageKind
 from tests.node.control.declared import assert_declared
-from tests.node.sharing.test_desktop import KEYS, a_desktop
+from tests.node.sharing.test_desktop import KEYS, desktop_harness
 from tests.node.sharing.test_host_commands import Owner
 
 SESSIONS = ["ab" * 32, "ac" * 32, "bb" * 32, "cc" * 32]
 
 
-def place(home: Home, session: str) -> Path:
+def owner_socket_path(home: Home, session: str) -> Path:
     folder = home.path / "journals" / session
     folder.mkdir(parents=True)
     return folder / OWNER
@@ -42,7 +42,7 @@ async def test_each_shared_desktop_is_queried_independently(tmp_path: Path, monk
                 raise CheckFailedError("the policy never allows it")
             return {"obeyed": request.args["do"], "by": session}
 
-        control = ControlServer(tmp_path, place=place(home, session))
+        control = ControlServer(tmp_path, place=owner_socket_path(home, session))
         control.add("desk", tell)
         control.add("obey", obey)
         return control
@@ -52,7 +52,7 @@ async def test_each_shared_desktop_is_queried_independently(tmp_path: Path, monk
 
     with socket.socket(socket.AF_UNIX) as stopped, socket.socket(socket.AF_UNIX) as dead:
         for one_of, session in ((stopped, SESSIONS[2]), (dead, SESSIONS[3])):
-            with short_socket_path(place(home, session)) as name:
+            with short_socket_path(owner_socket_path(home, session)) as name:
                 one_of.bind(name)
         stopped.listen()
         (home.path / "journals" / ("dd" * 32)).mkdir()
@@ -68,27 +68,27 @@ async def test_each_shared_desktop_is_queried_independently(tmp_path: Path, monk
                 ]
             }
             assert await asked("desk", session="ABAB", do="deny") == {"obeyed": "deny", "by": SESSIONS[0]}
-            for session, kind, said in (
+            for session, kind, message in (
                 (SESSIONS[0], CheckFailedError, "never allows it"),
                 (SESSIONS[2], UnavailableError, "type fg in its terminal"),
                 (SESSIONS[3], UsageError, "is no longer shared"),
                 ("dd" * 32, UsageError, "is no longer shared"),
                 ("x", UsageError, "by ID or ID prefix"),
             ):
-                with pytest.raises(kind, match=said):
+                with pytest.raises(kind, match=message):
                     await asked("desk", session=session, do="allow")
             nursery.cancel_scope.cancel()
 
 
 async def test_real_desktop_status_matches_declared_schema(tmp_path: Path) -> None:
-    async with a_desktop() as stage:
-        owner, guest = Owner(stage, tmp_path), stage.comes(KEYS[0])
-        await guest.enters(stage.desk.invite(1_000)[0])
+    async with desktop_harness() as stage:
+        owner, guest = Owner(stage, tmp_path), stage.connect(KEYS[0])
+        await guest.join(stage.desk.invite(1_000)[0])
         stage.desk.invite(1_000)
-        await guest.says(SharingMessageKind.ASK, b"mouse")
+        await guest.send(SharingMessageKind.ASK, b"mouse")
         while not owner.orders.to_json()["asks"]:
-            await guest.hears(SharingMessageKind.RIGHTS)
+            await guest.expect(SharingMessageKind.RIGHTS)
         desktop = json.loads(json.dumps(owner.orders.to_json(), default=bytes.hex))
         assert all(desktop[name] for name in ("guests", "asks", "invitations"))
         assert_declared("desks", {"desks": [{**desktop, "answers": True}]})
-        assert_declared("desk", await owner.does(do="invite"))
+        assert_declared("desk", await owner.execute(do="invite"))

@@ -18,7 +18,7 @@ from node.sharing.protocol import SharingMessageKind
 from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.shared_folder import Permission, SharedFiles
 from pipeline.proofs.manifest import Role
-from tests.node.sharing.test_desktop import KEYS, OPENING, Stage, a_desktop
+from tests.node.sharing.test_desktop import KEYS, OPENING, DesktopHarness, desktop_harness
 
 SAME: list[tuple[str, dict[str, Any]]] = [
     ("allow", {"do": "allow"}),
@@ -51,46 +51,46 @@ def test_invalid_input_is_ignored_or_raises_usage_error() -> None:
 class Owner:
     """The owner's command handler for a desktop without a display."""
 
-    def __init__(self, stage: Stage, folder: Path) -> None:
-        self.said, self.offered, self.recorder = list[str](), list[Any](), Recorder()
+    def __init__(self, stage: DesktopHarness, folder: Path) -> None:
+        self.output, self.offered, self.recorder = list[str](), list[Any](), Recorder()
         permission = Permission(stage.desk.refusal, stage.desk.wait_until_refused, lambda _name, _length: "")
         files = SharedFiles(folder / "files", permission, lambda *_a, **_b: None, lambda _files: None)
         self.orders = HostCommandHandler(
-            stage.desk, cast(ReconnectEndpoint, self), files, self.recorder, lambda role: role.name, self.said.append
+            stage.desk, cast(ReconnectEndpoint, self), files, self.recorder, lambda role: role.name, self.output.append
         )
 
     def offer(self, guest: NodeId, role: Role, days: int) -> None:
         self.offered.append((guest, role, days))
 
-    async def does(self, **args: Any) -> Any:
+    async def execute(self, **args: Any) -> Any:
         return await self.orders.execute(command_from_args(args))
 
 
 async def test_owner_allows_and_denies_requests_and_removes_guest(tmp_path: Path) -> None:
-    async with a_desktop() as stage:
-        owner, guest, node = Owner(stage, tmp_path), stage.comes(KEYS[0]), KEYS[0].public
+    async with desktop_harness() as stage:
+        owner, guest, node = Owner(stage, tmp_path), stage.connect(KEYS[0]), KEYS[0].public
         secret, expires = stage.desk.invite(1_000)
         assert owner.orders.to_json()["invitations"] == [{"watches": False, "expires": expires}]
-        await guest.enters(secret)
+        await guest.join(secret)
         for right in (b"mouse", b"keyboard", b"mouse", b"everything"):
-            await guest.says(SharingMessageKind.ASK, right)
+            await guest.send(SharingMessageKind.ASK, right)
         while len(stage.trail) < 4:
-            await guest.hears(SharingMessageKind.RIGHTS)
-        facts = owner.orders.to_json()
-        assert [(one["node"], one["right"]) for one in facts["asks"]] == [(node, "mouse"), (node, "keyboard")]
-        assert (facts["session"], facts["allowed"], facts["invitations"]) == (OPENING.session, [], [])
-        await owner.does(do="allow", rights=["mouse"], once=True)
-        await owner.does(do="deny", rights=["keyboard"])
-        facts = owner.orders.to_json()
-        assert (facts["asks"], facts["allowed"], facts["once"]) == ([], ["mouse"], ["mouse"])
-        await owner.does(do="again", node=node.hex()[:6], days=90)
+            await guest.expect(SharingMessageKind.RIGHTS)
+        result = owner.orders.to_json()
+        assert [(one["node"], one["right"]) for one in result["asks"]] == [(node, "mouse"), (node, "keyboard")]
+        assert (result["session"], result["allowed"], result["invitations"]) == (OPENING.session, [], [])
+        await owner.execute(do="allow", rights=["mouse"], once=True)
+        await owner.execute(do="deny", rights=["keyboard"])
+        result = owner.orders.to_json()
+        assert (result["asks"], result["allowed"], result["once"]) == ([], ["mouse"], ["mouse"])
+        await owner.execute(do="again", node=node.hex()[:6], days=90)
         assert owner.offered == [(node, Role.CLIENT, 90)]
-        await owner.does(do="end", node=node.hex())
-        assert b"ended your visit" in await guest.hears(SharingMessageKind.NO)
+        await owner.execute(do="end", node=node.hex())
+        assert b"ended your visit" in await guest.expect(SharingMessageKind.NO)
         assert owner.orders.to_json()["guests"] == []
-        told = [(kind, fields.get("right")) for kind, fields in stage.trail]
+        entries = [(kind, fields.get("right")) for kind, fields in stage.trail]
         asked = [("ask", "mouse"), ("ask", "keyboard"), ("ask", "mouse")]
-        assert told == [
+        assert entries == [
             ("guest", None),
             *asked,
             ("allow", "mouse"),
@@ -98,21 +98,21 @@ async def test_owner_allows_and_denies_requests_and_removes_guest(tmp_path: Path
             ("left", None),
             ("deny", "mouse"),
         ]
-        assert owner.said == ["Guests may use: mouse (once)."] * 2
+        assert owner.output == ["Guests may use: mouse (once)."] * 2
 
 
 async def test_impossible_commands_fail_with_specific_errors(tmp_path: Path) -> None:
-    async with a_desktop() as stage:
+    async with desktop_harness() as stage:
         owner = Owner(stage, tmp_path)
         stage.desk.policy = replace(UNRESTRICTED, rights=("mouse",))
-        for args, kind, said in (
+        for args, kind, message in (
             ({"do": "allow", "rights": ["keyboard"]}, CheckFailedError, "never allows keyboard"),
             ({"do": "end", "node": "ab"}, UsageError, "no connected guest has an ID that starts with ab"),
             ({"do": "end"}, UsageError, "no connected guest"),
             ({"do": "again", "node": "ab", "days": 731}, UsageError, "1 to 730 days"),
         ):
-            with pytest.raises(kind, match=said):
-                await owner.does(**args)
+            with pytest.raises(kind, match=message):
+                await owner.execute(**args)
         assert not owner.recorder.stop.is_set()
-        await owner.does(do="stop")
+        await owner.execute(do="stop")
         assert owner.recorder.stop.is_set()

@@ -18,13 +18,13 @@ from node.sharing.x11_clipboard import Clipboard
 from node.sharing.x11_input import InputInjector
 from pipeline.proofs.manifest import consent
 from pipeline.proofs.policy import Policy, policy_digest
-from tests.node.sharing.test_desktop import KEYS, NETWORK, OPENING, Stage, Visitor, a_desktop, at_once
-from tests.node.sharing.test_shared_folder import _impatient, carried
+from tests.node.sharing.test_desktop import KEYS, NETWORK, OPENING, DesktopHarness, FakeGuest, at_once, desktop_harness
+from tests.node.sharing.test_shared_folder import _impatient, transfer_harness
 
 __all__ = ["_impatient", "at_once"]  # _impatient shortens the delays of file transfers
 
 
-def under(stage: Stage, policy: Policy, *, named: Policy | None = None) -> list[str]:
+def apply_policy(stage: DesktopHarness, policy: Policy, *, named: Policy | None = None) -> list[str]:
     """Apply `policy` to the desktop and return the list that collects violations.
 
     The opening record names `named` if it is given, otherwise `policy`.
@@ -32,17 +32,17 @@ def under(stage: Stage, policy: Policy, *, named: Policy | None = None) -> list[
     broken = list[str]()
     opening = replace(OPENING, policy=policy_digest(named or policy, NETWORK))
 
-    def told(kind: str, **fields: Any) -> None:
+    def audit(kind: str, **fields: Any) -> None:
         stage.trail.append((kind, fields))
 
     stage.desk = SharedDesktop(
         opening,
-        stage.noted,
-        cast(InputInjector, stage.noted),
-        cast(Clipboard, stage.noted),
+        stage.devices,
+        cast(InputInjector, stage.devices),
+        cast(Clipboard, stage.devices),
         15,
         lambda: Millis(stage.now),
-        told,
+        audit,
         stage.participants,
         policy,
         b"signed",
@@ -56,8 +56,8 @@ def focus(application: str) -> bytes:
 
 
 async def test_owner_can_allow_only_rights_in_the_policy() -> None:
-    async with a_desktop() as stage:
-        under(stage, replace(UNRESTRICTED, rights=("mouse", "paste"), begin=("mouse",)))
+    async with desktop_harness() as stage:
+        apply_policy(stage, replace(UNRESTRICTED, rights=("mouse", "paste"), begin=("mouse",)))
         assert stage.desk.allowed == {"mouse"}
         with pytest.raises(PolicyViolationError, match="never allows keyboard"):
             stage.desk.allow("keyboard")
@@ -67,14 +67,14 @@ async def test_owner_can_allow_only_rights_in_the_policy() -> None:
 
 
 async def test_one_time_right_ends_on_first_use_or_when_last_guest_leaves() -> None:
-    async with a_desktop() as stage:
-        guest = stage.comes(KEYS[0])
-        await guest.enters(stage.desk.invite(1_000)[0])
+    async with desktop_harness() as stage:
+        guest = stage.connect(KEYS[0])
+        await guest.join(stage.desk.invite(1_000)[0])
         stage.desk.allow("paste", once=True)
         stage.desk.allow("keyboard", once=True)
         stage.desk.allow("mouse")
         for text in (b"one", b"two"):
-            await guest.says(SharingMessageKind.PASTE, text)
+            await guest.send(SharingMessageKind.PASTE, text)
         while "paste" in stage.desk.allowed:
             await trio.sleep(0.001)
         assert stage.trail[-3:] == [
@@ -85,81 +85,81 @@ async def test_one_time_right_ends_on_first_use_or_when_last_guest_leaves() -> N
         await guest.stream.aclose()
         while "keyboard" in stage.desk.allowed:
             await trio.sleep(0.001)
-        assert (stage.noted.done, stage.desk.allowed) == (["one"], {"mouse"})
+        assert (stage.devices.done, stage.desk.allowed) == (["one"], {"mouse"})
 
 
 async def test_denied_paste_becomes_a_request_if_policy_permits_it() -> None:
-    async with a_desktop() as stage:
+    async with desktop_harness() as stage:
         for keys, right in zip(KEYS, ("paste", "copy"), strict=False):
-            under(stage, replace(UNRESTRICTED, rights=(right,)))
-            guest = stage.comes(keys)
-            await enters(guest, stage.desk.invite(1_000)[0], stage)
+            apply_policy(stage, replace(UNRESTRICTED, rights=(right,)))
+            guest = stage.connect(keys)
+            await join_with_policy(guest, stage.desk.invite(1_000)[0], stage)
             stage.trail.clear()
-            await guest.says(SharingMessageKind.PASTE, b"text")
-            await guest.says(SharingMessageKind.ASK, b"copy")
+            await guest.send(SharingMessageKind.PASTE, b"text")
+            await guest.send(SharingMessageKind.ASK, b"copy")
             await guest.stream.aclose()
             while stage.trail[-1:] != [("left", {"node": keys.public.hex()})]:
                 await trio.sleep(0.001)
             assert [fields["right"] for kind, fields in stage.trail if kind == "ask"] == [right]
-        assert not stage.noted.done
+        assert not stage.devices.done
 
 
 async def test_unlisted_guest_does_not_consume_invitation() -> None:
-    async with a_desktop() as stage:
-        under(stage, replace(UNRESTRICTED, guests=(NodeId(KEYS[0].public),)))
+    async with desktop_harness() as stage:
+        apply_policy(stage, replace(UNRESTRICTED, guests=(NodeId(KEYS[0].public),)))
         secret, _ = stage.desk.invite(1_000)
-        assert "is not listed" in await stage.comes(KEYS[1]).refused(secret)
-        assert (await enters(stage.comes(KEYS[0]), secret, stage))["watches"] is False
+        assert "is not listed" in await stage.connect(KEYS[1]).refused(secret)
+        assert (await join_with_policy(stage.connect(KEYS[0]), secret, stage))["watches"] is False
 
 
-async def enters(guest: Visitor, secret: bytes, stage: Stage) -> Any:
-    """Perform the handshake like `Visitor.enters`, but consent to the desktop's current policy."""
-    await guest.says(SharingMessageKind.HELLO, secret)
-    assert json.loads(await guest.hears(SharingMessageKind.TERMS))["signed"] == b"signed".hex()
+async def join_with_policy(guest: FakeGuest, secret: bytes, stage: DesktopHarness) -> Any:
+    """Perform the handshake like `FakeGuest.join`, but consent to the desktop's current policy."""
+    await guest.send(SharingMessageKind.HELLO, secret)
+    assert json.loads(await guest.expect(SharingMessageKind.TERMS))["signed"] == b"signed".hex()
     of = stage.desk.opening
-    said = consent(of.session, of.policy, of.started)
-    await guest.says(SharingMessageKind.CONSENT, guest.keys.sign("consent", NETWORK, said))
-    return json.loads(await guest.hears(SharingMessageKind.WELCOME))
+    message = consent(of.session, of.policy, of.started)
+    await guest.send(SharingMessageKind.CONSENT, guest.keys.sign("consent", NETWORK, message))
+    return json.loads(await guest.expect(SharingMessageKind.WELCOME))
 
 
 async def test_visit_time_limit_also_applies_after_reconnect(
     at_once: None, autojump_clock: trio.testing.MockClock
 ) -> None:
-    async with a_desktop() as stage:
-        under(stage, replace(UNRESTRICTED, visit_s=60))
+    async with desktop_harness() as stage:
+        apply_policy(stage, replace(UNRESTRICTED, visit_s=60))
         secret, _ = stage.desk.invite(1_000)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(stage.desk.enforce_time_limits)
-            guest = stage.comes(KEYS[0])
-            await enters(guest, secret, stage)
+            guest = stage.connect(KEYS[0])
+            await join_with_policy(guest, secret, stage)
             stage.now += 59_999
             await trio.sleep(3)
             assert len(stage.desk.guests) == 1
             stage.now += 1
-            assert "ends after 1:00" in (await guest.hears(SharingMessageKind.NO)).decode()
-            assert "ends after 1:00" in await stage.comes(KEYS[0]).refused(secret)
+            assert "ends after 1:00" in (await guest.expect(SharingMessageKind.NO)).decode()
+            assert "ends after 1:00" in await stage.connect(KEYS[0]).refused(secret)
             nursery.cancel_scope.cancel()
 
 
 async def test_forbidden_application_ends_session_if_a_guest_is_present() -> None:
-    async with a_desktop() as stage:
-        broken = under(stage, replace(UNRESTRICTED, applications=("firefox",), ends=True))
+    async with desktop_harness() as stage:
+        broken = apply_policy(stage, replace(UNRESTRICTED, applications=("firefox",), ends=True))
         stage.desk.process_audit(focus("Firefox"))
-        guest = stage.comes(KEYS[0])
-        await enters(guest, stage.desk.invite(1_000)[0], stage)
+        guest = stage.connect(KEYS[0])
+        await join_with_policy(guest, stage.desk.invite(1_000)[0], stage)
         assert not broken
         stage.desk.process_audit(focus("firefox") + focus("Chat"))
         assert broken == ["Chat came to the front, which the session's policy does not allow"]
-        broken = under(stage, replace(UNRESTRICTED, applications=("firefox",)))  # this policy only covers it
-        await enters(stage.comes(KEYS[1]), stage.desk.invite(1_000)[0], stage)
+        broken = apply_policy(stage, replace(UNRESTRICTED, applications=("firefox",)))  # this policy only covers it
+        await join_with_policy(stage.connect(KEYS[1]), stage.desk.invite(1_000)[0], stage)
         stage.desk.process_audit(focus("Chat"))
         assert not broken
 
 
 async def test_guests_are_refused_if_policy_differs_from_anchored_one() -> None:
-    async with a_desktop() as stage:
-        broken = under(stage, UNRESTRICTED, named=replace(UNRESTRICTED, rights=()))
-        assert "differs from the one" in await stage.comes(KEYS[0]).refused(stage.desk.invite(1_000)[0])
+    async with desktop_harness() as stage:
+        broken = apply_policy(stage, UNRESTRICTED, named=replace(UNRESTRICTED, rights=()))
+        assert "differs from the one" in await stage.connect(KEYS[0]).refused(stage.desk.invite(1_000)[0])
         assert broken == ["the policy at work is not the one that the session was opened under"]
 
 
@@ -167,13 +167,13 @@ async def test_file_transfers_are_filtered_by_policy(tmp_path: Path) -> None:
     policy = replace(UNRESTRICTED, no_files=("*.exe",), file_bytes=100)
     (tmp_path / "b.exe").touch()
     (tmp_path / "large").write_bytes(bytes(101))
-    async with carried(tmp_path, UPLOAD, DOWNLOAD) as one:
+    async with transfer_harness(tmp_path, UPLOAD, DOWNLOAD) as one:
         one.files._permission = one.files._permission._replace(file=partial(file_refusal, policy))
-        assert (await one.sends("a.txt", b"a"))["name"] == "a.txt"
+        assert (await one.upload("a.txt", b"a"))["name"] == "a.txt"
         for name, body in (("A.EXE", b"a"), ("more.txt", bytes(101))):
-            await one.sends(name, body)
+            await one.upload(name, body)
         for name in ("b.exe", "large"):
-            await one.asks(f"GET files/{name}")
+            await one.request(f"GET files/{name}")
         trail = await one.trail(5)
         assert [kind for kind, _ in trail] == ["upload"] + 4 * ["refused"]
         assert all("the policy of this desktop" in fields["reason"] for _, fields in trail[1:])

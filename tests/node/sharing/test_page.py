@@ -24,40 +24,42 @@ MONITORS = [
 LIMIT_S = 30
 
 
-class Desk:
+class FakeDesktop:
     """A fake desktop that records the input sent by the viewer."""
 
     def __init__(self) -> None:
-        self.heard = list[Any]()
+        self.actions = list[Any]()
 
     def ask(self, _call: object, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
         assert fd is not None
-        facts = {"allowed": ["keyboard", "mouse"], "guests": 1, "since": 0, "ms": 7}
-        said = (
+        rights = {"allowed": ["keyboard", "mouse"], "guests": 1, "since": 0, "ms": 7}
+        messages = (
             (SharingMessageKind.WELCOME, {"watches": False, "network": ""}),
-            (SharingMessageKind.RIGHTS, facts),
+            (SharingMessageKind.RIGHTS, rights),
             (SharingMessageKind.MONITORS, MONITORS),
         )
         with socket.socket(fileno=socket.dup(fd)) as page:
-            page.sendall(b"".join(SharingMessage(kind, json.dumps(content).encode()).pack() for kind, content in said))
+            page.sendall(
+                b"".join(SharingMessage(kind, json.dumps(content).encode()).pack() for kind, content in messages)
+            )
             while head := page.recv(5, socket.MSG_WAITALL):
                 content = page.recv(int.from_bytes(head[1:], "big"), socket.MSG_WAITALL)
                 if head[0] == SharingMessageKind.INPUT:
-                    self.heard += json.loads(content)
+                    self.actions += json.loads(content)
         return {}
 
-    async def hears(self, *wanted: Any) -> None:
+    async def expect(self, *wanted: Any) -> None:
         """Wait until exactly these actions have arrived, ignoring mouse movements."""
         with trio.move_on_after(LIMIT_S):
-            while [one for one in self.heard if one[0] != "m"] != [*wanted]:
+            while [one for one in self.actions if one[0] != "m"] != [*wanted]:
                 await trio.sleep(0.02)
-        assert [one for one in self.heard if one[0] != "m"] == [*wanted]
-        self.heard.clear()
+        assert [one for one in self.actions if one[0] != "m"] == [*wanted]
+        self.actions.clear()
 
 
 @asynccontextmanager
-async def a_page(kind: str) -> AsyncIterator[tuple[Desk, Browser]]:
-    desk = Desk()
+async def open_viewer(kind: str) -> AsyncIterator[tuple[FakeDesktop, Browser]]:
+    desk = FakeDesktop()
     one = Visit(desk.ask, Invitation(NodeId(bytes(32)), (), SessionId(bytes(32)), bytes(16), Millis(9)), print, print)
     async with browser(kind) as page, trio.open_nursery() as nursery:
         await nursery.start(one.run)
@@ -71,30 +73,30 @@ async def a_page(kind: str) -> AsyncIterator[tuple[Desk, Browser]]:
 
 
 async def test_touch_gestures_click_drag_scroll_and_zoom() -> None:
-    async with a_page("chromium") as (desk, page):
+    async with open_viewer("chromium") as (desk, page):
         press, release = ["b", 1, True, ""], ["b", 1, False, ""]
         await page.touch([(300, 300)])
-        await desk.hears(press, release)
+        await desk.expect(press, release)
         await page.touch([(300, 300), (350, 340), (400, 380)])
-        await desk.hears(press, release)
+        await desk.expect(press, release)
         await page.touch([(300, 300)], hold_ms=700)
-        await desk.hears(["b", 3, True, ""], ["b", 3, False, ""])
+        await desk.expect(["b", 3, True, ""], ["b", 3, False, ""])
         await page.touch([(300, 400), (300, 360), (300, 200)], [(400, 400), (400, 360), (400, 200)])
         with trio.fail_after(LIMIT_S):
-            while sum(one[1] for one in desk.heard if one[0] == "w") < 3:
+            while sum(one[1] for one in desk.actions if one[0] == "w") < 3:
                 await trio.sleep(0.02)
-        assert {one[0] for one in desk.heard} == {"w"}
+        assert {one[0] for one in desk.actions} == {"w"}
         await page.touch([(400, 400), (300, 400)], [(500, 400), (600, 400)])
         assert await page.run("return zoom") > 2
-        desk.heard.clear()
+        desk.actions.clear()
         await page.run("$('type').click()")
         await page.type("ä\ue003")
-        await desk.hears(["t", "ä"], ["k", "Backspace", ""])
+        await desk.expect(["t", "ä"], ["k", "Backspace", ""])
 
 
 @pytest.mark.parametrize("kind", ["chromium", "webkit"])
 async def test_pointer_coordinates_are_correct_in_single_monitor_view(kind: str) -> None:
-    async with a_page(kind) as (desk, page):
+    async with open_viewer(kind) as (desk, page):
         await page.run("$('monitors').selectedIndex = 2; $('monitors').onchange({target: $('monitors')})")
         await page.run("[canvas.width, canvas.height] = [320, 360]; fit()")
         left, top, width, height = await page.run(
@@ -102,15 +104,15 @@ async def test_pointer_coordinates_are_correct_in_single_monitor_view(kind: str)
         )
         await page.click(round(left + width / 2), round(top + height / 2))
         with trio.fail_after(LIMIT_S):
-            while ["b", 1, False, ""] not in desk.heard:
+            while ["b", 1, False, ""] not in desk.actions:
                 await trio.sleep(0.02)
-        (_, x, y), *_ = desk.heard
+        (_, x, y), *_ = desk.actions
         assert abs(x - 480) <= 1
         assert abs(y - 180) <= 1
-        assert {tuple(one) for one in desk.heard if one[0] == "m"} == {("m", x, y)}
-        desk.heard.clear()
+        assert {tuple(one) for one in desk.actions if one[0] == "m"} == {("m", x, y)}
+        desk.actions.clear()
         await page.run("for (let n = 0; n < 10; n++) canvas.dispatchEvent(new WheelEvent('wheel', {deltaY: 25}))")
         with trio.fail_after(LIMIT_S):
-            while not desk.heard:
+            while not desk.actions:
                 await trio.sleep(0.02)
-        assert desk.heard == [["w", 2, 0]]
+        assert desk.actions == [["w", 2, 0]]

@@ -223,8 +223,8 @@ def test_check_lists_entries_and_warnings_and_share_warns_too(
     assert [row.split()[1] for row in printed.out.splitlines() if "files.deny" in row] == ["*.exe", "secret"]
     assert 'line 2: deny: "secret" matches only' in printed.err
     assert main([*check, "--json"]) == 0
-    facts = json.loads(capsys.readouterr().out)
-    assert (facts["entries"]["files.deny"], len(facts["warnings"])) == (["*.exe", "secret"], 1)
+    result = json.loads(capsys.readouterr().out)
+    assert (result["entries"]["files.deny"], len(result["warnings"])) == (["*.exe", "secret"], 1)
     share = ["share", "--policy", str(file)]
     policy_from_options(parser().parse_args(share))
     assert capsys.readouterr().err == printed.err

@@ -38,34 +38,34 @@ async def test_owner_lookup_works_with_real_socket_table() -> None:
 
 @pytest.mark.component
 async def test_client_waits_while_daemon_is_down_then_is_forwarded() -> None:
-    told, heard = list[str](), list[bytes]()
+    messages, received = list[str](), list[bytes]()
 
     def ask(_call: object, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
-        heard.append(b"")
-        if len(heard) < 3:
+        received.append(b"")
+        if len(received) < 3:
             raise UnavailableError("no daemon runs")
         assert fd is not None
         with socket.socket(fileno=os.dup(fd)) as desk:
-            heard.append(desk.recv(100))
+            received.append(desk.recv(100))
             desk.sendall(SharingMessage(SharingMessageKind.WELCOME, b'{"network": "00"}').pack())
-            heard.append(desk.recv(100))
+            received.append(desk.recv(100))
             desk.sendall(SharingMessage(SharingMessageKind.RDP, b"an answer").pack())
             desk.recv(100)
         return {}
 
-    visit = RdpVisit(ask, INVITATION, lambda sentence, *_: told.append(sentence), trio.sleep_forever)
+    visit = RdpVisit(ask, INVITATION, lambda sentence, *_: messages.append(sentence), trio.sleep_forever)
     async with trio.open_nursery() as nursery:
         await nursery.start(visit.run)
         visit.announce()
-        host, _, port = told[0].split()[4].partition(":")
+        host, _, port = messages[0].split()[4].partition(":")
         async with await trio.open_tcp_stream(host, int(port)) as client:
             await client.send_all(b"a question")
             with trio.fail_after(PATIENCE_S):
                 assert await client.receive_some() == b"an answer"
         nursery.cancel_scope.cancel()
-    hello, question = filter(None, heard)
+    hello, question = filter(None, received)
     assert hello == SharingMessage(SharingMessageKind.HELLO, INVITATION.secret + b"rdp").pack()
     assert question == SharingMessage(SharingMessageKind.RDP, b"a question").pack()
-    assert [sentence for sentence in told if "unreachable" in sentence] == [
+    assert [sentence for sentence in messages if "unreachable" in sentence] == [
         "The desktop is unreachable: no daemon runs. Your client will retry."
     ]

@@ -51,13 +51,13 @@ async def signed(keys: KeyPair, agreement: GuestAgreement) -> bytes:
     return keys.sign(DOMAIN, agreement.network, pack(agreement))
 
 
-class Hosting:
+class ReconnectHarness:
     """A session's reconnect endpoint, with a fake clock and an audit trail."""
 
     def __init__(self, folder: Path, opening: Any = EARLIER) -> None:
         self.now, self.trail, self.roles = 1_000, list[tuple[str, Any]](), list[Role]()
         self.agreements = Agreements(folder / "agreements")
-        self.door = ReconnectEndpoint(
+        self.endpoint = ReconnectEndpoint(
             opening,
             self.agreements,
             partial(signed, HOST),
@@ -74,17 +74,17 @@ class Hosting:
     async def visited(self, by: KeyPair = GUEST) -> AsyncIterator[trio.abc.Stream]:
         ours, theirs = memory_stream_pair()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.door.serve, NodeId(by.public), theirs)
+            nursery.start_soon(self.endpoint.serve, NodeId(by.public), theirs)
             with trio.fail_after(PATIENCE_S):
                 yield ours
             await ours.aclose()
 
-    async def agrees(self, role: Role = Role.CLIENT, days: int = 30) -> SignedAgreement:
-        self.door.offer(NodeId(GUEST.public), role, days)
+    async def make_agreement(self, role: Role = Role.CLIENT, days: int = 30) -> SignedAgreement:
+        self.endpoint.offer(NodeId(GUEST.public), role, days)
         async with self.visited() as stream:
             return await agree(stream, NodeId(HOST.public), entry().public, KEY, partial(signed, GUEST))
 
-    async def lets_in(self, of: GuestAgreement, by: KeyPair = GUEST, both: KeyPair | None = None) -> Invitation:
+    async def redeem(self, of: GuestAgreement, by: KeyPair = GUEST, both: KeyPair | None = None) -> Invitation:
         async with self.visited(by) as stream:
             return await redeem_agreement(stream, of, both or entry())
 
@@ -98,63 +98,63 @@ async def refused(act: Callable[[], Any], why: type[CommandError] = CheckFailedE
 
 
 async def test_agreement_signed_by_both_admits_guest_to_later_session(tmp_path: Path) -> None:
-    first = Hosting(tmp_path)
-    guests = await first.agrees(Role.OBSERVER)
+    first = ReconnectHarness(tmp_path)
+    guests = await first.make_agreement(Role.OBSERVER)
     of = guests.agreement
     assert (of.session, of.policy, of.until) == (EARLIER.session, EARLIER.policy, 1_000 + 30 * DAY_MS)
     assert of.is_signed(of.host, guests.host)
     assert of.is_signed(of.guest, guests.guest)
     assert first.agreements.list_valid(Millis(0)) == [replace(guests, key=b"")]
-    later = Hosting(tmp_path, LATER)
-    assert await later.lets_in(of) == INVITATION
+    later = ReconnectHarness(tmp_path, LATER)
+    assert await later.redeem(of) == INVITATION
     assert later.roles == [Role.OBSERVER]
     assert [kind for kind, _ in first.trail + later.trail] == ["agreement", "again"]
 
 
 async def test_invalid_reconnect_is_refused_with_reason(tmp_path: Path) -> None:
-    of = (await Hosting(tmp_path).agrees()).agreement
-    later = Hosting(tmp_path, LATER)
+    of = (await ReconnectHarness(tmp_path).make_agreement()).agreement
+    later = ReconnectHarness(tmp_path, LATER)
     assert "phrase or your node's key" in await refused(
-        lambda: later.lets_in(of, both=entry(words="natag babad gutih tugad lusab"))
+        lambda: later.redeem(of, both=entry(words="natag babad gutih tugad lusab"))
     )
-    assert "phrase or your node's key" in await refused(lambda: later.lets_in(of, both=entry(key=b"x" * 32)))
-    assert "has revoked this grant" in await refused(lambda: later.lets_in(of, by=STRANGER))
-    assert "has revoked this grant" in await refused(lambda: later.lets_in(replace(of, until=Millis(1 << 50))))
-    stricter = Hosting(tmp_path, replace(LATER, policy=b"q" * 32))
-    assert "policy has changed" in await refused(lambda: stricter.lets_in(of))
+    assert "phrase or your node's key" in await refused(lambda: later.redeem(of, both=entry(key=b"x" * 32)))
+    assert "has revoked this grant" in await refused(lambda: later.redeem(of, by=STRANGER))
+    assert "has revoked this grant" in await refused(lambda: later.redeem(replace(of, until=Millis(1 << 50))))
+    stricter = ReconnectHarness(tmp_path, replace(LATER, policy=b"q" * 32))
+    assert "policy has changed" in await refused(lambda: stricter.redeem(of))
     later.now = of.until + 1
-    assert "expired on 1970-01-31" in await refused(lambda: later.lets_in(of))
+    assert "expired on 1970-01-31" in await refused(lambda: later.redeem(of))
     later.now = 1_000
     (kept,) = later.agreements.list_valid(Millis(0))
     later.agreements.end(kept)
-    assert "has revoked this grant" in await refused(lambda: later.lets_in(of))
+    assert "has revoked this grant" in await refused(lambda: later.redeem(of))
     assert (later.trail, later.roles) == ([], [])
 
 
 async def test_replayed_handshake_is_refused(tmp_path: Path) -> None:
-    of = (await Hosting(tmp_path).agrees()).agreement
-    later, answers = Hosting(tmp_path, LATER), list[bytes]()
+    of = (await ReconnectHarness(tmp_path).make_agreement()).agreement
+    later, answers = ReconnectHarness(tmp_path, LATER), list[bytes]()
     for number in range(2):
         async with later.visited() as stream:
-            said = SharingMessageReader(stream.receive_some, 1 << 16)
+            reader = SharingMessageReader(stream.receive_some, 1 << 16)
             await stream.send_all(SharingMessage(SharingMessageKind.HELLO, of.name).pack())
-            question = await said.expect(SharingMessageKind.TERMS)
+            question = await reader.expect(SharingMessageKind.TERMS)
             answers.append(entry().sign("entry", of.network, of.name + question))
             await stream.send_all(SharingMessage(SharingMessageKind.CONSENT, answers[0]).pack())
-            assert (await anext(said)).kind is (SharingMessageKind.NO if number else SharingMessageKind.WELCOME)
+            assert (await anext(reader)).kind is (SharingMessageKind.NO if number else SharingMessageKind.WELCOME)
 
 
 async def test_agreement_needs_an_unused_offer_signed_by_the_host(tmp_path: Path) -> None:
-    hosting = Hosting(tmp_path)
-    await hosting.agrees()
+    hosting = ReconnectHarness(tmp_path)
+    await hosting.make_agreement()
 
     async def unasked() -> None:
         async with hosting.visited() as stream:
             await agree(stream, NodeId(HOST.public), entry().public, KEY, partial(signed, GUEST))
 
     assert "has not offered you" in await refused(unasked)
-    hosting.door._sign = partial(signed, STRANGER)
-    assert "has not signed" in await refused(hosting.agrees, UnavailableError)
+    hosting.endpoint._sign = partial(signed, STRANGER)
+    assert "has not signed" in await refused(hosting.make_agreement, UnavailableError)
     assert len(hosting.agreements.list_valid(Millis(0))) == 1
 
 
@@ -176,7 +176,7 @@ async def test_malformed_host_reply_raises_command_error(kind: SharingMessageKin
 
 async def test_only_expired_agreements_are_evicted_and_damaged_are_ignored(tmp_path: Path) -> None:
     agreements = Agreements(tmp_path / "agreements")
-    one = await Hosting(tmp_path).agrees()
+    one = await ReconnectHarness(tmp_path).make_agreement()
     agreements.end(one)
     *earlier, last = [replace(one, agreement=replace(one.agreement, until=Millis(until))) for until in range(1_200)]
     for other in earlier:
@@ -191,21 +191,21 @@ async def test_only_expired_agreements_are_evicted_and_damaged_are_ignored(tmp_p
 async def test_agreement_allows_two_sessions_a_day_and_unlimited_rejoins(
     tmp_path: Path,
 ) -> None:
-    of = (await Hosting(tmp_path).agrees()).agreement
+    of = (await ReconnectHarness(tmp_path).make_agreement()).agreement
     for number in (1, 2, 1, 2, 2):
-        await Hosting(tmp_path, replace(LATER, session=SessionId(bytes((number,)) * 32))).lets_in(of)
-    third = Hosting(tmp_path)
-    assert "try again after 1970-01-02 00:00:01 UTC" in await refused(lambda: third.lets_in(of))
+        await ReconnectHarness(tmp_path, replace(LATER, session=SessionId(bytes((number,)) * 32))).redeem(of)
+    third = ReconnectHarness(tmp_path)
+    assert "try again after 1970-01-02 00:00:01 UTC" in await refused(lambda: third.redeem(of))
     third.now += DAY_MS
-    assert await third.lets_in(of) == INVITATION
+    assert await third.redeem(of) == INVITATION
 
 
 @given(st.lists(st.tuples(st.integers(0, DAY_MS), st.integers(0, 4)), max_size=30))
 def test_at_most_two_new_sessions_are_joined_in_any_24_hours(
-    comes: list[tuple[int, int]],
+    connect: list[tuple[int, int]],
 ) -> None:
     now, counts, began = 1, (), list[int]()
-    for later, number in comes:
+    for later, number in connect:
         now += later
         session = SessionId(bytes((number,)) * 32)
         after = count_join(counts, session, Millis(now))
@@ -239,17 +239,17 @@ def test_invalid_phrase_is_rejected(text: str) -> None:
 @pytest.mark.parametrize("how", ["ended", "expired"])
 @pytest.mark.usefixtures("autojump_clock")
 async def test_guest_is_removed_once_when_agreement_is_revoked_or_expires(how: str, tmp_path: Path) -> None:
-    kept = await Hosting(tmp_path).agrees()
-    later, reserved, ended = Hosting(tmp_path, LATER), dict[bytes, NodeId](), list[NodeId]()
-    later.door.reserve = reserved.__setitem__
+    kept = await ReconnectHarness(tmp_path).make_agreement()
+    later, reserved, ended = ReconnectHarness(tmp_path, LATER), dict[bytes, NodeId](), list[NodeId]()
+    later.endpoint.reserve = reserved.__setitem__
 
     async def end(node: NodeId) -> None:
         ended.append(node)
 
-    await later.lets_in(kept.agreement)
+    await later.redeem(kept.agreement)
     assert reserved == {INVITATION.secret: GUEST.public}
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(later.door.watch, end)
+        nursery.start_soon(later.endpoint.watch, end)
         await trio.sleep(10)
         assert ended == []
         if how == "ended":
@@ -262,14 +262,14 @@ async def test_guest_is_removed_once_when_agreement_is_revoked_or_expires(how: s
 
 
 async def test_agreement_revoked_during_handshake_stays_revoked(tmp_path: Path) -> None:
-    kept = await Hosting(tmp_path).agrees()
-    later, name = Hosting(tmp_path, LATER), kept.agreement.name
+    kept = await ReconnectHarness(tmp_path).make_agreement()
+    later, name = ReconnectHarness(tmp_path, LATER), kept.agreement.name
     async with later.visited() as stream:
-        said = SharingMessageReader(stream.receive_some, 1 << 16)
+        reader = SharingMessageReader(stream.receive_some, 1 << 16)
         await stream.send_all(SharingMessage(SharingMessageKind.HELLO, name).pack())
-        answer = entry().sign("entry", LATER.network, name + await said.expect(SharingMessageKind.TERMS))
+        answer = entry().sign("entry", LATER.network, name + await reader.expect(SharingMessageKind.TERMS))
         later.agreements.end(kept)
         await stream.send_all(SharingMessage(SharingMessageKind.CONSENT, answer).pack())
-        assert (await anext(said)).kind is SharingMessageKind.NO
+        assert (await anext(reader)).kind is SharingMessageKind.NO
     assert not later.agreements.update(kept, Millis(0))
     assert (later.agreements.get(name), later.roles) == (None, [])

@@ -26,7 +26,7 @@ from node.sharing.protocol import PIECE_BYTES, SharingMessage, SharingMessageKin
 from node.sharing.shared_folder import FILE_BYTES_MAX, LISTED_MAX, Permission, SharedFiles, build_file_list
 from node.sharing.transfer_storage import PNG, PartialUpload
 from node.sharing.x11_clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
-from tests.node.sharing.test_desktop import KEYS, Stage, a_desktop
+from tests.node.sharing.test_desktop import KEYS, DesktopHarness, desktop_harness
 from tests.system.waiting import PATIENCE_S
 
 CONTENT = random.Random(1).randbytes(40 * PIECE_BYTES + 7)
@@ -39,22 +39,22 @@ def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(guest_files, "RETRY_S", 0.01)
 
 
-class Carried:
+class TransferHarness:
     """A connected guest, the guest node's side of file transfers, and a fake browser."""
 
-    def __init__(self, stage: Stage, folder: Path, nursery: trio.Nursery) -> None:
+    def __init__(self, stage: DesktopHarness, folder: Path, nursery: trio.Nursery) -> None:
         self.stage, self._nursery = stage, nursery
         desk = stage.desk
         self.files = SharedFiles(folder, Permission(desk.refusal, desk.wait_until_refused), desk._audit, self.paste)
         desk.streams |= {SharingMessageKind.OFFER: self.files.receive, SharingMessageKind.FETCH: self.files.send}
-        self.told = list[dict[str, Any]]()
+        self.events = list[dict[str, Any]]()
         self.pasted = list[dict[str, bytes]]()
         self.breaks_after: int | None = None
         self.passed = list[int]()
-        self.guest = GuestFiles(self.way, self.tell)
+        self.guest = GuestFiles(self.connection, self.record_event)
 
     @asynccontextmanager
-    async def way(self) -> AsyncIterator[trio.SocketStream]:
+    async def connection(self) -> AsyncIterator[trio.SocketStream]:
         ours, theirs = memory_stream_pair()
         self.passed.append(0)
         most, self.breaks_after = self.breaks_after, None
@@ -74,10 +74,10 @@ class Carried:
     async def paste(self, what: dict[str, bytes]) -> None:
         self.pasted.append(what)
 
-    async def tell(self, _kind: bytes, facts: dict[str, Any]) -> None:
-        self.told.append(facts)
+    async def record_event(self, _kind: bytes, facts: dict[str, Any]) -> None:
+        self.events.append(facts)
 
-    async def asks(self, head: str, *, body: bytes = b"", size: int | None = None) -> bytes:
+    async def request(self, head: str, *, body: bytes = b"", size: int | None = None) -> bytes:
         """Send an HTTP request and return the response body. If `size` exceeds `body`, the upload is cut short."""
         ours, theirs = memory_stream_pair()
         length = len(body) if size is None else size
@@ -101,27 +101,27 @@ class Carried:
                 await trio.sleep(0.001)
         return self.stage.trail
 
-    async def sends(self, name: str, body: bytes = CONTENT, size: int | None = None, **more: Any) -> Any:
+    async def upload(self, name: str, body: bytes = CONTENT, size: int | None = None, **more: Any) -> Any:
         query = urlencode({key: json.dumps(value) for key, value in more.items()})
-        await self.asks(f"PUT files/{len(self.told)}/{quote(name, safe='')}?{query}", body=body, size=size)
-        return self.told[-1]
+        await self.request(f"PUT files/{len(self.events)}/{quote(name, safe='')}?{query}", body=body, size=size)
+        return self.events[-1]
 
 
 @asynccontextmanager
-async def carried(folder: Path, *rights: str) -> AsyncIterator[Carried]:
-    async with a_desktop() as stage, trio.open_nursery() as nursery:
-        await stage.comes(KEYS[0]).enters(stage.desk.invite(1_000)[0])
+async def transfer_harness(folder: Path, *rights: str) -> AsyncIterator[TransferHarness]:
+    async with desktop_harness() as stage, trio.open_nursery() as nursery:
+        await stage.connect(KEYS[0]).join(stage.desk.invite(1_000)[0])
         for right in rights:
             stage.desk.allow(right)
         stage.trail.clear()
-        yield Carried(stage, folder, nursery)
+        yield TransferHarness(stage, folder, nursery)
         nursery.cancel_scope.cancel()
 
 
 async def test_upload_arrives_intact_under_an_unused_name(tmp_path: Path) -> None:
-    async with carried(tmp_path / "new", UPLOAD) as one:
-        assert (await one.sends("../ü.txt"))["name"] == "ü.txt"
-        assert (await one.sends("ü.txt", b""))["name"] == "ü (1).txt"
+    async with transfer_harness(tmp_path / "new", UPLOAD) as one:
+        assert (await one.upload("../ü.txt"))["name"] == "ü.txt"
+        assert (await one.upload("ü.txt", b""))["name"] == "ü (1).txt"
         assert [(kind, fields["name"], fields["size"], fields["digest"]) for kind, fields in await one.trail(2)] == [
             ("upload", "ü.txt", len(CONTENT), DIGEST),
             ("upload", "ü (1).txt", 0, blake3().hexdigest()),
@@ -134,21 +134,21 @@ async def test_upload_arrives_intact_under_an_unused_name(tmp_path: Path) -> Non
 
 
 async def test_transfer_resumes_after_connection_loss(tmp_path: Path) -> None:
-    async with carried(tmp_path, UPLOAD, DOWNLOAD) as one:
+    async with transfer_harness(tmp_path, UPLOAD, DOWNLOAD) as one:
         one.breaks_after = len(CONTENT) // 2
-        assert (await one.sends("a"))["name"] == "a"
+        assert (await one.upload("a"))["name"] == "a"
         assert len(one.passed) == 2
         assert sum(one.passed) < len(CONTENT) * 1.5, "what had arrived is not sent again"
         assert (tmp_path / "a").read_bytes() == CONTENT
         one.breaks_after = 200  # bytes sent by the guest; some pieces have arrived by then
-        assert await one.asks("GET files/a") == CONTENT
+        assert await one.request("GET files/a") == CONTENT
         assert [kind for kind, _ in await one.trail(3)] == ["upload", "refused", "download"]
         assert 0 < one.stage.trail[1][1]["passed"] < len(CONTENT)
         assert one.stage.trail[2][1]["digest"] == DIGEST
 
 
 async def test_denial_aborts_upload_notifies_both_sides_and_leaves_no_file(tmp_path: Path) -> None:
-    async with carried(tmp_path, UPLOAD) as one:
+    async with transfer_harness(tmp_path, UPLOAD) as one:
         (tmp_path / "here").write_bytes(b"")
         write = PartialUpload.write
 
@@ -159,23 +159,23 @@ async def test_denial_aborts_upload_notifies_both_sides_and_leaves_no_file(tmp_p
 
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(PartialUpload, "write", deny)
-            told = await one.sends("a")
-        assert told["error"] == "the desktop's owner has not allowed this (upload)"
+            event = await one.upload("a")
+        assert event["error"] == "the desktop's owner has not allowed this (upload)"
         assert (await one.trail(2))[-1][0] == "refused"
-        assert one.stage.trail[-1][1]["reason"] == told["error"]
+        assert one.stage.trail[-1][1]["reason"] == event["error"]
         assert len(CONTENT) // 2 < one.stage.trail[-1][1]["passed"] < len(CONTENT)
     assert os.listdir(tmp_path) == ["here"]
 
 
 async def test_refused_transfers_are_explained_and_audited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with carried(tmp_path / "new", UPLOAD) as one:
-        assert "limited to 64 GB" in (await one.sends("large", b"", FILE_BYTES_MAX + 1))["error"]
-        assert "cancelled by the guest" in (await one.sends("half", CONTENT[:99], len(CONTENT)))["error"]
+    async with transfer_harness(tmp_path / "new", UPLOAD) as one:
+        assert "limited to 64 GB" in (await one.upload("large", b"", FILE_BYTES_MAX + 1))["error"]
+        assert "cancelled by the guest" in (await one.upload("half", CONTENT[:99], len(CONTENT)))["error"]
         monkeypatch.setattr(hosting_files, "free_bytes", lambda _: hosting_files.LEFT_FREE + 99)
-        assert "not enough space" in (await one.sends("full"))["error"]
+        assert "not enough space" in (await one.upload("full"))["error"]
         one.stage.desk.allow(UPLOAD, yes=False)
-        assert "has not allowed this" in (await one.sends("no"))["error"]
-        assert b"has not allowed this" in await one.asks("GET files/a")
+        assert "has not allowed this" in (await one.upload("no"))["error"]
+        assert b"has not allowed this" in await one.request("GET files/a")
         refused = [fields["name"] for kind, fields in await one.trail(5) if kind == "refused"]
         assert refused == ["large", "half", "full", "no", "a"]
     assert os.listdir(tmp_path / "new") == []
@@ -191,35 +191,35 @@ async def test_download_excludes_links_special_and_hidden_files(tmp_path: Path) 
     os.mkfifo(folder / "pipe")
     (folder / "für dich.txt").write_bytes(CONTENT)
     (folder / os.fsdecode(b"\xff")).write_bytes(b"no text")
-    async with carried(folder, DOWNLOAD) as one:
+    async with transfer_harness(folder, DOWNLOAD) as one:
         assert {found.name for found in one.files.listing()} == {"für dich.txt", "\ufffd"}
-        assert await one.asks(f"GET files/{quote('für dich.txt')}") == CONTENT
-        assert await one.asks("GET files/%EF%BF%BD") == b"no text"
+        assert await one.request(f"GET files/{quote('für dich.txt')}") == CONTENT
+        assert await one.request("GET files/%EF%BF%BD") == b"no text"
         for name in ("link", ".hidden", "sub", "pipe", "../secret", "..", "none"):
-            assert b"secret" not in await one.asks(f"GET files/{quote(name, safe='')}"), name
+            assert b"secret" not in await one.request(f"GET files/{quote(name, safe='')}"), name
         assert sorted(kind for kind, _ in await one.trail(9)) == ["download"] * 2 + ["refused"] * 7
 
 
 async def test_clipboard_pastes_images_and_files_and_copies_images(tmp_path: Path) -> None:
     picture, as_picture = PNG + CONTENT, quote(json.dumps(PICTURE))
-    async with carried(tmp_path, PASTE) as one:
-        assert (await one.sends("image.png", picture, **{"as": PICTURE}))["name"] == PICTURE
-        assert "only PNG" in (await one.sends("image.png", b"GIF89a", **{"as": PICTURE}))["error"]
-        assert "up to 16 MiB" in (await one.sends("image.png", b"", PICTURE_BYTES_MAX + 1, **{"as": PICTURE}))["error"]
-        assert "has not allowed this" in (await one.sends("a b"))["error"]
+    async with transfer_harness(tmp_path, PASTE) as one:
+        assert (await one.upload("image.png", picture, **{"as": PICTURE}))["name"] == PICTURE
+        assert "only PNG" in (await one.upload("image.png", b"GIF89a", **{"as": PICTURE}))["error"]
+        assert "up to 16 MiB" in (await one.upload("image.png", b"", PICTURE_BYTES_MAX + 1, **{"as": PICTURE}))["error"]
+        assert "has not allowed this" in (await one.upload("a b"))["error"]
         one.stage.desk.allow(UPLOAD)
-        await one.sends("a b")
-        await one.sends("c", beside=["a b"])
+        await one.upload("a b")
+        await one.upload("c", beside=["a b"])
         uris = f"{tmp_path.as_uri()}/a%20b", f"{tmp_path.as_uri()}/c"
         assert [pasted.get(PICTURE) or pasted[FILES].decode() for pasted in one.pasted] == [
             picture,
             "".join(f"{uri}\r\n" for uri in uris),
         ]
         one.files.set_copied_image(picture)
-        assert await one.asks(f"GET files/picture.png?as={as_picture}") != picture
+        assert await one.request(f"GET files/picture.png?as={as_picture}") != picture
         one.stage.desk.allow(COPY)
         one.breaks_after = 200
-        assert await one.asks(f"GET files/picture.png?as={as_picture}") == picture
+        assert await one.request(f"GET files/picture.png?as={as_picture}") == picture
         assert (await one.trail(12))[-1][0] == "copy"
         assert os.listdir(tmp_path) in (["a b", "c"], ["c", "a b"])
 
@@ -227,14 +227,16 @@ async def test_clipboard_pastes_images_and_files_and_copies_images(tmp_path: Pat
 @pytest.mark.parametrize("seed", range(8))
 async def test_malformed_transfer_messages_do_not_disconnect_guest(seed: int, tmp_path: Path) -> None:
     draw = random.Random(seed)
-    facts = [{"id": "a", "name": "n", "size": 9}, {"name": "n", "at": 1, "version": ""}, [], "x", {"id": 1}, None]
-    async with carried(tmp_path, UPLOAD, DOWNLOAD) as one:
+    result = [{"id": "a", "name": "n", "size": 9}, {"name": "n", "at": 1, "version": ""}, [], "x", {"id": 1}, None]
+    async with transfer_harness(tmp_path, UPLOAD, DOWNLOAD) as one:
         (tmp_path / "n").write_bytes(b"123")
         for _ in range(20):
-            async with one.way() as stream:
+            async with one.connection() as stream:
                 kinds = [SharingMessageKind.OFFER, SharingMessageKind.FETCH, *draw.choices([*SharingMessageKind], k=4)]
                 for kind in kinds[draw.randrange(2) :]:
-                    content = draw.choice([json.dumps(draw.choice(facts)).encode(), draw.randbytes(draw.randrange(20))])
+                    content = draw.choice(
+                        [json.dumps(draw.choice(result)).encode(), draw.randbytes(draw.randrange(20))]
+                    )
                     try:
                         await stream.send_all(SharingMessage(kind, content).pack())
                     except trio.BrokenResourceError:
@@ -273,8 +275,8 @@ async def test_unlisted_files_are_counted_and_many_files_can_be_pasted(tmp_path:
     names = [f"scan {number}" for number in range(LISTED_MAX + 7)]
     for name in names:
         (tmp_path / name).touch()
-    async with carried(tmp_path, UPLOAD, PASTE) as one:
+    async with transfer_harness(tmp_path, UPLOAD, PASTE) as one:
         listed = build_file_list(one.files.listing())
         assert [entry.get("more") for entry in listed] == [None] * (LISTED_MAX - 1) + [7]
-        await one.sends("last", b"", beside=names[:300])
+        await one.upload("last", b"", beside=names[:300])
         assert one.pasted[-1][FILES].count(b"\r\n") == 301

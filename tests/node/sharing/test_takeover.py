@@ -23,7 +23,7 @@ from tests.system.waiting import PATIENCE_S
 __all__ = ["home", "passphrase", "recorded", "typed"]
 
 
-def begun(home: Home, number: int) -> tuple[SessionId, Path]:
+def new_session(home: Home, number: int) -> tuple[SessionId, Path]:
     """Create the journal directory of a new session. Return the session ID and the directory."""
     session = SessionId(bytes((number,)) * 32)
     home.journals(session).mkdir(parents=True)
@@ -40,7 +40,7 @@ def live() -> Iterator[ExitStack]:
 async def test_takeover_stops_session_on_same_display_or_all_on_request(tmp_path: Path, live: ExitStack) -> None:
     home, recorders = Home(tmp_path), list[Recorder]()
     (one, first), (other, second), (_, alone), (_, killed), (_, newer), (_, newest) = [
-        begun(home, number) for number in range(6)
+        new_session(home, number) for number in range(6)
     ]
     take_over_display(home, killed, ":1")
     (killed / GUESTS).touch()

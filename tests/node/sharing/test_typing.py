@@ -39,7 +39,7 @@ def _real_focus(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(browsers, "write_firefox_profile", write)
 
 
-class Line:
+class OwnerConnection:
     """The owner's end of the connection. It injects the viewer's input and records every message."""
 
     def __init__(self, hands: InputInjector) -> None:
@@ -47,21 +47,21 @@ class Line:
         self._page: socket.socket | None = None
         self.actions, self.pasted, self.asked = list[Any](), list[str](), list[str]()
 
-    def say(self, kind: SharingMessageKind, content: object) -> None:
+    def send(self, kind: SharingMessageKind, content: object) -> None:
         assert self._page is not None
         self._page.sendall(SharingMessage(kind, json.dumps(content).encode()).pack())
 
     def allow(self, *rights: str) -> None:
-        facts = {"possible": ["keyboard", "mouse", "paste", "copy"], "guests": 1, "since": 0, "ms": 7, "missing": ""}
-        self.say(SharingMessageKind.RIGHTS, {"allowed": rights, **facts})
+        result = {"possible": ["keyboard", "mouse", "paste", "copy"], "guests": 1, "since": 0, "ms": 7, "missing": ""}
+        self.send(SharingMessageKind.RIGHTS, {"allowed": rights, **result})
 
     def ask(self, _call: object, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
         assert fd is not None
         with socket.socket(fileno=socket.dup(fd)) as page:
             self._page = page
-            self.say(SharingMessageKind.WELCOME, {"watches": False, "network": ""})
+            self.send(SharingMessageKind.WELCOME, {"watches": False, "network": ""})
             self.allow("keyboard", "mouse")
-            self.say(SharingMessageKind.MONITORS, MONITORS)
+            self.send(SharingMessageKind.MONITORS, MONITORS)
             while head := page.recv(5, socket.MSG_WAITALL):
                 content = page.recv(int.from_bytes(head[1:], "big"), socket.MSG_WAITALL)
                 if head[0] == SharingMessageKind.INPUT:
@@ -77,7 +77,7 @@ class Session:
     window: Window
     keyboard: Keyboard
     """The guest's keyboard."""
-    line: Line
+    line: OwnerConnection
     owner: Desktop
 
     async def received(self, *chords: Sequence[int]) -> list[Received]:
@@ -101,7 +101,7 @@ class Session:
 @asynccontextmanager
 async def session(kind: str, folder: Path) -> AsyncIterator[Session]:
     async with desktop(folder) as owner, windowed(kind) as window, trio.open_nursery() as nursery:
-        line, keyboard = Line(owner.hands), Keyboard(window.display)
+        line, keyboard = OwnerConnection(owner.hands), Keyboard(window.display)
         visit = Visit(
             line.ask, Invitation(NodeId(bytes(32)), (), SessionId(bytes(32)), bytes(16), Millis(9)), print, print
         )
@@ -159,7 +159,7 @@ async def test_typing_works_after_each_control_and_wheel_keeps_modifiers(kind: s
         assert set(names_of(await guest.received())) == {"ctrl+4"}
 
 
-async def visits_another_window(window: Window, selection: str) -> None:
+async def copy_in_another_window(window: Window, selection: str) -> None:
     """Leave the browser, put a text into a selection, and come back."""
     browser = await window.xdotool("getactivewindow")
     async with child(["xterm", "-display", window.display]):
@@ -204,15 +204,15 @@ async def test_guest_clipboard_is_sent_only_for_an_intended_paste(kind: str, tmp
         assert await guest.pastes() == ["a command"]
         await guest.keyboard.set(Setting("us,ru", 1, caps_lock=True))
         assert await guest.pastes() == ["a command"]
-        guest.line.say(SharingMessageKind.COPIED, "from the desktop")
+        guest.line.send(SharingMessageKind.COPIED, "from the desktop")
         await window.until("pastesDesktop()")
         assert await guest.pastes() == [], "its own copy does not come back as plain text"
         await window.click("#clipboard")
         await guest.received([CTRL, C])
-        await visits_another_window(window, "primary")
+        await copy_in_another_window(window, "primary")
         assert await guest.pastes() == [], "only looking elsewhere changes nothing"
         await guest.received([CTRL, C])
-        await visits_another_window(window, "clipboard")
+        await copy_in_another_window(window, "clipboard")
         if kind == "firefox":  # Firefox does not report the copy, so the viewer sends nothing and points to the button
             assert await guest.pastes() == []
             await window.until("$('state').textContent.includes('Paste from')")

@@ -28,7 +28,7 @@ NODE = NodeId(GUEST.public)
 SPS, PPS = bytes.fromhex("6742c00ad90b09a8"), bytes.fromhex("68cb83cb20")
 
 
-def film(count: int) -> list[bytes]:
+def make_frames(count: int) -> list[bytes]:
     return [frame(number, 40 * number, b"%d" % number, key=number == 1) for number in range(1, count + 1)]
 
 
@@ -38,7 +38,7 @@ def signed(seen: SeenFrames) -> GuestReceipt:
 
 @given(st.integers(1, 30), st.data())
 def test_shown_frames_are_signed_in_contiguous_runs(count: int, data: st.DataObject) -> None:
-    taken, run, made = film(count), ShownFrames(SESSION), list[SeenFrames | None]()
+    taken, run, made = make_frames(count), ShownFrames(SESSION), list[SeenFrames | None]()
     shown = [n for n in range(1, count + 1) if data.draw(st.integers(0, 4))]
     for number in range(1, count + 1):
         run.record_received(number, taken[number - 1])
@@ -54,7 +54,7 @@ def test_shown_frames_are_signed_in_contiguous_runs(count: int, data: st.DataObj
 
 
 def test_changed_or_missing_frame_or_bad_signature_fails_comparison() -> None:
-    taken, run = film(5), ShownFrames(SESSION)
+    taken, run = make_frames(5), ShownFrames(SESSION)
     for number, one in enumerate(taken, 1):
         run.record_received(number, one)
         assert run.record_shown(number) is None
@@ -72,13 +72,13 @@ def test_changed_or_missing_frame_or_bad_signature_fails_comparison() -> None:
 @pytest.mark.parametrize("size", [1, 7, 1000])
 def test_receipts_are_parsed_from_trail_in_pieces_of_any_size(size: int) -> None:
     run = ShownFrames(SESSION)
-    run.record_received(1, film(1)[0])
+    run.record_received(1, make_frames(1)[0])
     run.record_shown(1)
     seen = run.end()
     assert seen is not None
     receipt = signed(seen)
-    told = {"first": seen.first, "last": seen.last, "frames": 1, "digest": seen.digest.hex()}
-    more = line("seen", 5, node=NODE.hex(), signature=receipt.signature.hex(), **told)
+    fields = {"first": seen.first, "last": seen.last, "frames": 1, "digest": seen.digest.hex()}
+    more = line("seen", 5, node=NODE.hex(), signature=receipt.signature.hex(), **fields)
     trail = line("start", 0, display=":0") + more + line("end", 9)
     assert json.loads(more)["k"] == "seen"
     portions = [trail[at : at + size] for at in range(0, len(trail), size)]
@@ -87,7 +87,7 @@ def test_receipts_are_parsed_from_trail_in_pieces_of_any_size(size: int) -> None
 
 def test_receipt_matches_golden_vector() -> None:
     run = ShownFrames(SESSION)
-    for number, one in enumerate(film(2), 1):
+    for number, one in enumerate(make_frames(2), 1):
         run.record_received(number, one)
         run.record_shown(number)
     seen = run.end()

@@ -33,7 +33,7 @@ async def visit(error: Exception | None = None) -> AsyncIterator[Visit]:
         nursery.cancel_scope.cancel()
 
 
-async def asked(one: Visit, target: str, **headers: str) -> str:
+async def http_get(one: Visit, target: str, **headers: str) -> str:
     port = int(one.url.split("/")[2].partition(":")[2])
     lines = {"host": f"127.0.0.1:{port}", "connection": "close", **headers}
     head = "".join(f"{name}: {value}\r\n" for name, value in lines.items())
@@ -49,12 +49,12 @@ async def asked(one: Visit, target: str, **headers: str) -> str:
 async def test_viewer_and_script_are_served_with_token() -> None:
     async with visit() as one:
         path = "/" + one.url.split("/", 3)[3]
-        page, script = await asked(one, path), await asked(one, f"{path}viewer.js")
+        page, script = await http_get(one, path), await http_get(one, f"{path}viewer.js")
         assert page.startswith("HTTP/1.1 200")
         assert "default-src 'none'; script-src 'self'" in page
         assert "<canvas" in page
         assert "VideoDecoder" in script
-        assert (await asked(one, f"{path}secrets")).startswith("HTTP/1.1 404")
+        assert (await http_get(one, f"{path}secrets")).startswith("HTTP/1.1 404")
 
 
 @pytest.mark.parametrize(
@@ -63,10 +63,10 @@ async def test_viewer_and_script_are_served_with_token() -> None:
 )
 async def test_foreign_origin_or_wrong_token_is_forbidden(headers: dict[str, str]) -> None:
     async with visit() as one:
-        assert (await asked(one, "/" + one.url.split("/", 3)[3], **headers)).startswith("HTTP/1.1 403")
-        assert (await asked(one, "/guessed/")).startswith("HTTP/1.1 403")
-        assert (await asked(one, "/")).startswith("HTTP/1.1 403")
-        assert (await asked(one, "/guessed/desk", upgrade="websocket")).startswith("HTTP/1.1 403")
+        assert (await http_get(one, "/" + one.url.split("/", 3)[3], **headers)).startswith("HTTP/1.1 403")
+        assert (await http_get(one, "/guessed/")).startswith("HTTP/1.1 403")
+        assert (await http_get(one, "/")).startswith("HTTP/1.1 403")
+        assert (await http_get(one, "/guessed/desk", upgrade="websocket")).startswith("HTTP/1.1 403")
 
 
 @pytest.mark.parametrize(

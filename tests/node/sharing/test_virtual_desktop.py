@@ -46,22 +46,22 @@ def walls() -> None:
 
 @pytest.mark.system
 async def test_guest_programs_are_sandboxed_and_die_with_the_owner(walls: None, tmp_path: Path) -> None:
-    home, said = tmp_path / "home", tmp_path / "said"
+    home, fifo = tmp_path / "home", tmp_path / "said"
     home.mkdir()
     (home / "vault").touch()
-    os.mkfifo(said)
-    says = f"ls -A {home} | wc -l; ls -d /proc/[1-9]* | wc -l; pactl list short sinks; exec setsid sleep 600"
-    typed = f"mkdir {tmp_path}/once && ({says}) > {said} &"
+    os.mkfifo(fifo)
+    script = f"ls -A {home} | wc -l; ls -d /proc/[1-9]* | wc -l; pactl list short sinks; exec setsid sleep 600"
+    typed = f"mkdir {tmp_path}/once && ({script}) > {fifo} &"
     async with child([sys.executable, "-c", OWNER, str(home), typed]) as owner:
-        async with trio.lowlevel.FdStream(os.open(said, os.O_RDONLY | os.O_NONBLOCK)) as heard:
-            told = b""
-            with within(lambda: f"only {told!r} was said"):
-                while told.count(b"\n") < 3:
-                    told += await _next(heard)
-            files, processes = map(int, told.split()[:2])
+        async with trio.lowlevel.FdStream(os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)) as heard:
+            output = b""
+            with within(lambda: f"only {output!r} was said"):
+                while output.count(b"\n") < 3:
+                    output += await _next(heard)
+            files, processes = map(int, output.split()[:2])
             assert files == 0
             assert processes < 20, "those of the whole machine"
-            assert told.split()[3] == b"desk", "a sound card of its own"
+            assert output.split()[3] == b"desk", "a sound card of its own"
             owner.signal(signal.SIGKILL)
             with within(lambda: "a program that a guest left behind still runs"):
                 while await heard.receive_some():

@@ -22,16 +22,16 @@ class PrivateTor:
     controls: tuple[Path, ...]
     socks: tuple[Path, ...]
 
-    said: str
+    description: str
 
 
 RUNNING: Final = "LUCID_TEST_TOR"
 
 
-def told(folder: Path, said: str) -> PrivateTor:
-    ready = json.loads(said)
+def parse_network(folder: Path, description: str) -> PrivateTor:
+    ready = json.loads(description)
     controls, socks = (tuple(Path(client[what]) for client in ready["clients"]) for what in ("control", "socks"))
-    return PrivateTor(folder, ready["torrc"], controls, socks, said)
+    return PrivateTor(folder, ready["torrc"], controls, socks, description)
 
 
 @pytest.fixture(scope="session")
@@ -41,7 +41,7 @@ def private_tor() -> Iterator[PrivateTor]:
     If the environment variable RUNNING describes a network, as it does for tests without interfaces, that one is used.
     """
     if RUNNING in os.environ:
-        yield told(Path(os.environ["TMPDIR"]), os.environ[RUNNING])
+        yield parse_network(Path(os.environ["TMPDIR"]), os.environ[RUNNING])
         return
     with tempfile.TemporaryDirectory(prefix="tn") as folder:
         command = [sys.executable, "-P", "-m", "node.tor.network", folder, "--clients", "3"]
@@ -50,9 +50,9 @@ def private_tor() -> Iterator[PrivateTor]:
         )
         assert running.stdout is not None
         try:
-            said = running.stdout.readline()
-            assert said, f"the private Tor network did not start: it ended with {running.wait()}"
-            yield told(Path(folder), said.decode())
+            output = running.stdout.readline()
+            assert output, f"the private Tor network did not start: it ended with {running.wait()}"
+            yield parse_network(Path(folder), output.decode())
         finally:
             running.terminate()
             running.stdout.close()

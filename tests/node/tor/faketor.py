@@ -24,11 +24,11 @@ class FakeTor:
         self.control = folder / "control"
         self.cookie = folder / "cookie"
         self.methods = "COOKIE,SAFECOOKIE"
-        self.knows = COOKIE
+        self.known_cookie = COOKIE
         self.answer: Answer = lambda line: b"250 OK\r\n"
         self.lines: list[str] = []
         self.streams: list[trio.SocketStream] = []
-        self.heard = trio.Event()
+        self.line_received = trio.Event()
         self.sending = trio.Lock()
         self.cookie.write_bytes(COOKIE)
 
@@ -39,7 +39,7 @@ class FakeTor:
                 f'250-VERSION Tor="0.4.9.11"\r\n250 OK\r\n'
             ).encode()
         if line.startswith("AUTHCHALLENGE SAFECOOKIE "):
-            message = self.knows + bytes.fromhex(line.split()[2]) + NONCE
+            message = self.known_cookie + bytes.fromhex(line.split()[2]) + NONCE
             shown = hmac.digest(b"Tor safe cookie authentication server-to-controller hash", message, "sha256").hex()
             self.wanted = hmac.digest(
                 b"Tor safe cookie authentication controller-to-server hash", message, "sha256"
@@ -58,16 +58,16 @@ class FakeTor:
                 *lines, rest = (rest + data).split(b"\r\n")
                 for raw in lines:
                     self.lines.append(raw.decode())
-                    said = self.reply(raw.decode())
-                    self.heard.set()
-                    self.heard = trio.Event()
-                    if said is not None:
+                    output = self.reply(raw.decode())
+                    self.line_received.set()
+                    self.line_received = trio.Event()
+                    if output is not None:
                         async with self.sending:
-                            await stream.send_all(said)
+                            await stream.send_all(output)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             pass
 
-    async def say(self, data: bytes) -> None:
+    async def send(self, data: bytes) -> None:
         async with self.sending:
             await self.streams[-1].send_all(data)
 

@@ -20,7 +20,7 @@ def no_network() -> Iterator[str]:
         yield f"HTTPSProxy 127.0.0.1:{closed.getsockname()[1]}\n"
 
 
-class Road:
+class NetworkProxy:
     """An HTTP proxy on loopback that supports only CONNECT."""
 
     def __init__(self, port: int) -> None:
@@ -65,10 +65,10 @@ class Road:
 
 
 @asynccontextmanager
-async def road() -> AsyncIterator[Road]:
+async def road() -> AsyncIterator[NetworkProxy]:
     """Run the proxy on a free port."""
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    one = Road(listener.socket.getsockname()[1])
+    one = NetworkProxy(listener.socket.getsockname()[1])
     async with trio.open_nursery() as nursery:
         nursery.start_soon(trio.serve_listeners, one.serve, [listener])
         yield one

@@ -57,7 +57,7 @@ async def greet(stream: trio.abc.Stream) -> None:
         await stream.send_all(b"here")
 
 
-async def dialled(carried: OpenTransport, address: bytes) -> bytes:
+async def dial_and_read(carried: OpenTransport, address: bytes) -> bytes:
     with trio.fail_after(90):
         while True:
             try:
@@ -84,17 +84,17 @@ async def test_system_tor_and_external_onion_nodes_reach_each_other(
     homes = home_of(folder, "external", external), home_of(folder, "system", system, private_tor.torrc)
     log = EventLog()
     async with (
-        open_control(private_tor.controls[0]) as somebody,
+        open_control(private_tor.controls[0]) as controller,
         open_transport(homes[0], homes[0].config(), TERMS, log) as one,
         open_transport(homes[1], homes[1].config(), TERMS, log) as other,
         trio.open_nursery() as nursery,
     ):
-        await somebody.add_onion(seed, {77: ours})
+        await controller.add_onion(seed, {77: ours})
         (here,) = await nursery.start(one.transport.listen, greet)
         (there,) = await nursery.start(other.transport.listen, greet)
         assert here == multiaddr(onion_of(seed), 77)
-        assert await dialled(other, here) == b"here"
-        assert await dialled(one, there) == b"here"
+        assert await dial_and_read(other, here) == b"here"
+        assert await dial_and_read(one, there) == b"here"
         assert one.tor is not None
         status = one.tor.status()
         with trio.fail_after(PATIENCE_S):

@@ -59,7 +59,7 @@ async def test_cancelled_command_does_not_shift_later_replies(folder: Path) -> N
             nursery.start_soon(control.info, "a")
             await trio.testing.wait_all_tasks_blocked()
             while tor.lines[-1] != "GETINFO a":
-                await tor.heard.wait()
+                await tor.line_received.wait()
             nursery.cancel_scope.cancel()
         tor.answer = lambda line: b"250-a=1\r\n250 OK\r\n250-b=2\r\n250 OK\r\n"
         assert await control.info("b") == "2"
@@ -80,7 +80,7 @@ async def test_events_reach_all_listeners_and_full_channel_drops_newest(folder: 
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
         async with control.events("HS_DESC", "STATUS_CLIENT") as both, control.events("HS_DESC", most=1) as one:
             assert [line for line in tor.lines if "SETEVENTS" in line] == ["SETEVENTS HS_DESC STATUS_CLIENT"]
-            await tor.say(b"650 HS_DESC UPLOADED a\r\n650 STATUS_CLIENT NOTICE x\r\n650 HS_DESC UPLOADED b\r\n")
+            await tor.send(b"650 HS_DESC UPLOADED a\r\n650 STATUS_CLIENT NOTICE x\r\n650 HS_DESC UPLOADED b\r\n")
             await control.command("GETINFO version")
             assert [both.receive_nowait().words[-1] for _ in range(3)] == ["a", "x", "b"]
             assert one.receive_nowait().text == "UPLOADED a"
@@ -105,13 +105,13 @@ async def test_tor_exit_raises_unwrapped_error_in_callers(folder: Path) -> None:
 
 async def tor_dies(tor: FakeTor) -> None:
     while not tor.lines[-1].startswith("GETINFO"):
-        await tor.heard.wait()
+        await tor.line_received.wait()
     await tor.hang_up()
 
 
 async def test_unsolicited_reply_closes_connection(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
-        await tor.say(b"250 nobody asked\r\n")
+        await tor.send(b"250 nobody asked\r\n")
         assert "unsolicited reply" in await control.wait_closed()
         with pytest.raises(TorClosedError):
             await control.version()
@@ -198,7 +198,7 @@ async def test_authentication_error_names_method_path_and_fix(folder: Path) -> N
             async with open_control(tor.control):
                 pass
         tor.methods = "COOKIE,SAFECOOKIE"
-        tor.knows = bytes(32)
+        tor.known_cookie = bytes(32)
         with pytest.raises(TorUnreachableError, match=f"does not know the cookie in {tor.cookie}"):
             async with open_control(tor.control):
                 pass

@@ -21,7 +21,7 @@ from tests.system.waiting import PATIENCE_S
 ONION = onion_of(bytes(32))
 
 
-class Shelves:
+class FakeDirectories:
     """Six fake directories, some of which hold the descriptor. tor picks each once; a named one is always queried."""
 
     def __init__(self, *having: str) -> None:
@@ -34,15 +34,15 @@ class Shelves:
     def __call__(self, line: str) -> bytes:
         match line.split():
             case ["HSFETCH", onion]:
-                return b"250 OK\r\n" + (self.told(onion, self.fresh.pop(0)) if self.fresh else b"")
+                return b"250 OK\r\n" + (self.event_lines(onion, self.fresh.pop(0)) if self.fresh else b"")
             case ["HSFETCH", onion, server]:
                 name = server.removeprefix("SERVER=")
                 known = name in self.known
-                return b"250 OK\r\n" + self.told(onion, name) if known else b'552 Server "$A" not found\r\n'
+                return b"250 OK\r\n" + self.event_lines(onion, name) if known else b'552 Server "$A" not found\r\n'
             case _:
                 return b"250 OK\r\n"
 
-    def told(self, onion: str, name: str) -> bytes:
+    def event_lines(self, onion: str, name: str) -> bytes:
         self.asked.append(name[1])
         what, why = ("RECEIVED", "") if name[1] in self.having else ("FAILED", f" REASON={self.reason}")
         events = ("REQUESTED", " HSDIR_INDEX=00"), (what, why)
@@ -50,39 +50,39 @@ class Shelves:
 
 
 @asynccontextmanager
-async def asking(shelves: Shelves) -> AsyncIterator[tuple[TorControl, FakeTor]]:
+async def scripted_control(hsdirs: FakeDirectories) -> AsyncIterator[tuple[TorControl, FakeTor]]:
     with tempfile.TemporaryDirectory(prefix="ds") as place:
         async with fake_tor(Path(place)) as fake, open_control(fake.control) as control:
-            fake.answer = shelves
+            fake.answer = hsdirs
             yield control, fake
 
 
 async def test_directories_are_queried_by_name_once_tor_has_used_all(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    shelves = Shelves(*"ABCDEF")
+    hsdirs = FakeDirectories(*"ABCDEF")
     directories = DescriptorSearch(10)
-    async with asking(shelves) as (control, _):
+    async with scripted_control(hsdirs) as (control, _):
         assert [await directories.fetch(control, ONION, 10) for _ in range(9)] == [True] * 9
-    assert "".join(shelves.asked) == "ABCDEFABC"
+    assert "".join(hsdirs.asked) == "ABCDEFABC"
 
 
 async def test_descriptor_is_found_if_any_directory_has_it(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    async with asking(shelves := Shelves("D")) as (control, _):
+    async with scripted_control(hsdirs := FakeDirectories("D")) as (control, _):
         assert await DescriptorSearch(10).fetch(control, ONION, 10) is True
-        assert "".join(shelves.asked) == "ABCD"
-    async with asking(shelves := Shelves()) as (control, _):
+        assert "".join(hsdirs.asked) == "ABCD"
+    async with scripted_control(hsdirs := FakeDirectories()) as (control, _):
         directories = DescriptorSearch(10)
         assert await directories.fetch(control, ONION, 10) is False
         assert await directories.fetch(control, ONION, 10) is False
-        assert "".join(shelves.asked) == "ABCDEF" * 2
+        assert "".join(hsdirs.asked) == "ABCDEF" * 2
 
 
 async def test_result_is_unknown_without_query_or_timely_response(autojump_clock: trio.testing.MockClock) -> None:
-    async with asking(shelves := Shelves()) as (control, fake):
-        shelves.fresh = []
+    async with scripted_control(hsdirs := FakeDirectories()) as (control, fake):
+        hsdirs.fresh = []
         assert await DescriptorSearch(10).fetch(control, ONION, 10) is None
         fake.answer = lambda line: f"250 OK\r\n650 HS_DESC REQUESTED {ONION} NO_AUTH $A~a id\r\n".encode()
         began = trio.current_time()
@@ -91,27 +91,27 @@ async def test_result_is_unknown_without_query_or_timely_response(autojump_clock
 
 
 async def test_result_is_unknown_if_directories_are_busy(autojump_clock: trio.testing.MockClock) -> None:
-    async with asking(shelves := Shelves()) as (control, _):
-        shelves.reason = "UNEXPECTED"
+    async with scripted_control(hsdirs := FakeDirectories()) as (control, _):
+        hsdirs.reason = "UNEXPECTED"
         assert await DescriptorSearch(10).fetch(control, ONION, 10) is None
-        assert "".join(shelves.asked) == "ABCDEF"
+        assert "".join(hsdirs.asked) == "ABCDEF"
 
 
 async def test_directory_that_left_the_network_is_skipped(autojump_clock: trio.testing.MockClock) -> None:
-    shelves = Shelves(*"ABCDEF")
+    hsdirs = FakeDirectories(*"ABCDEF")
     directories = DescriptorSearch(10)
-    async with asking(shelves) as (control, _):
+    async with scripted_control(hsdirs) as (control, _):
         for _ in range(6):
             await directories.fetch(control, ONION, 10)
-        shelves.known.remove("$" + 40 * "A")
+        hsdirs.known.remove("$" + 40 * "A")
         assert await directories.fetch(control, ONION, 10) is True
-    assert shelves.asked[-1] == "B"
+    assert hsdirs.asked[-1] == "B"
 
 
 async def test_own_upload_events_are_ignored(autojump_clock: trio.testing.MockClock) -> None:
-    async with asking(Shelves()) as (control, fake):
-        told = f"650 HS_DESC FAILED {ONION} UNKNOWN $A~a REASON=UPLOAD_REJECTED\r\n"
-        fake.answer = lambda line: f"250 OK\r\n{told}".encode()
+    async with scripted_control(FakeDirectories()) as (control, fake):
+        event_lines = f"650 HS_DESC FAILED {ONION} UNKNOWN $A~a REASON=UPLOAD_REJECTED\r\n"
+        fake.answer = lambda line: f"250 OK\r\n{event_lines}".encode()
         assert await DescriptorSearch(10).fetch(control, ONION, 10) is None
 
 

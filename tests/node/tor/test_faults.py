@@ -43,7 +43,7 @@ LIMITS = TorLimits(dial_s=30, heartbeat_s=0.5, answer_s=0.5, silences=6)
 
 
 @asynccontextmanager
-async def ours(net: PrivateTor, torrc: str = "", limits: TorLimits = LIMITS) -> AsyncIterator[tuple[Tor, Path]]:
+async def managed_tor(net: PrivateTor, torrc: str = "", limits: TorLimits = LIMITS) -> AsyncIterator[tuple[Tor, Path]]:
     """Run a managed tor. Yield it and the directory of its sockets."""
     with tempfile.TemporaryDirectory(prefix="mt") as place:
         folder = Path(place, "t")
@@ -66,7 +66,7 @@ async def until(tor: Tor, holds: Callable[[TorStatus], bool]) -> TorStatus:
     return status
 
 
-async def answers(tor: Tor, onion: Onion) -> None:
+async def wait_for_echo(tor: Tor, onion: Onion) -> None:
     """Dial until the onion service echoes, retrying as any caller must."""
     with trio.fail_after(PATIENCE_S):
         while True:
@@ -87,11 +87,11 @@ async def pid_of(folder: Path) -> int:
 async def test_killed_tor_is_restarted_and_onion_is_republished(private_tor: PrivateTor) -> None:
     async with (
         echo_at(private_tor.folder / "f1") as target,
-        ours(private_tor) as (tor, folder),
+        managed_tor(private_tor) as (tor, folder),
         peer(private_tor) as client,
     ):
         onion = await tor.serve(OnionService(secrets.token_bytes(32), {80: target}))
-        await answers(client, onion)
+        await wait_for_echo(client, onion)
         first = await pid_of(folder)
         os.kill(first, signal.SIGKILL)
         status = await until(tor, lambda status: status.state is not TorState.UP)
@@ -99,13 +99,16 @@ async def test_killed_tor_is_restarted_and_onion_is_republished(private_tor: Pri
         status = await until(tor, lambda status: status.state is TorState.UP)
         assert status.onions == (onion,)
         assert await pid_of(folder) != first
-        await answers(client, onion)
+        await wait_for_echo(client, onion)
 
 
 async def test_frozen_tor_is_degraded_then_recovers_or_is_killed(private_tor: PrivateTor) -> None:
     async with (
         echo_at(private_tor.folder / "f2") as target,
-        ours(private_tor, limits=TorLimits(dial_s=30, heartbeat_s=0.2, answer_s=0.5, silences=10)) as (tor, folder),
+        managed_tor(private_tor, limits=TorLimits(dial_s=30, heartbeat_s=0.2, answer_s=0.5, silences=10)) as (
+            tor,
+            folder,
+        ),
         peer(private_tor) as client,
     ):
         onion = await tor.serve(OnionService(secrets.token_bytes(32), {80: target}))
@@ -116,13 +119,13 @@ async def test_frozen_tor_is_degraded_then_recovers_or_is_killed(private_tor: Pr
         os.kill(first, signal.SIGCONT)
         await until(tor, lambda status: status.state is TorState.UP)
         assert await pid_of(folder) == first
-        await answers(client, onion)
+        await wait_for_echo(client, onion)
         os.kill(first, signal.SIGSTOP)
         status = await until(tor, lambda status: status.state is TorState.DOWN)
         assert "has been killed" in status.reason
         await until(tor, lambda status: status.onions == (onion,))
         assert await pid_of(folder) != first
-        await answers(client, onion)
+        await wait_for_echo(client, onion)
 
 
 async def test_onion_is_reachable_again_after_silent_network_change(
@@ -132,18 +135,18 @@ async def test_onion_is_reachable_again_after_silent_network_change(
     async with (
         echo_at(private_tor.folder / "f4") as target,
         road() as way,
-        ours(private_tor, way.torrc, limits) as (tor, _),
+        managed_tor(private_tor, way.torrc, limits) as (tor, _),
         peer(private_tor, limits) as client,
     ):
         onion = await tor.serve(OnionService(secrets.token_bytes(32), {80: target}))
         async with await client.dial(onion, 80, "a") as stream:
             assert await echoed(stream) == b"hello"
             way.leave()
-            await answers(client, onion)
+            await wait_for_echo(client, onion)
 
 
 async def test_tor_startup_failure_is_reported_with_its_output(private_tor: PrivateTor) -> None:
-    async with ours(private_tor, "NoSuchOption 1\n") as (tor, _):
+    async with managed_tor(private_tor, "NoSuchOption 1\n") as (tor, _):
         status = await until(tor, lambda status: "NoSuchOption" in status.reason)
         assert status.state is TorState.CONNECTING
         assert "tor exited and was restarted" in status.reason
@@ -158,8 +161,8 @@ async def test_external_onion_is_served_without_control_port(private_tor: Privat
         status = await until(tor, lambda status: status.state is TorState.PUBLISHING)
         assert status.onions == ()
         assert len(nursery.child_tasks) == 1
-        async with open_control(private_tor.controls[0]) as somebody:
-            await somebody.add_onion(seed, {80: backend})
+        async with open_control(private_tor.controls[0]) as external:
+            await external.add_onion(seed, {80: backend})
             status = await until(tor, lambda status: status.state is TorState.DEGRADED)
             assert status == TorStatus(
                 TorState.DEGRADED,
@@ -171,8 +174,8 @@ async def test_external_onion_is_served_without_control_port(private_tor: Privat
             async with echo_at(backend):
                 await until(tor, lambda status: status.state is TorState.UP)
                 assert await tor.serve(OnionService(secrets.token_bytes(32), {80: backend})) == mode.onion
-                await answers(client, mode.onion)
-            await somebody.del_onion(mode.onion)
+                await wait_for_echo(client, mode.onion)
+            await external.del_onion(mode.onion)
             status = await until(tor, lambda status: "could not be reached" in status.reason)
             assert status.state is TorState.DEGRADED
 
@@ -192,7 +195,7 @@ def test_node_without_network_interfaces_serves_and_dials(private_tor: PrivateTo
     tests = [f"tests/node/tor/{name}[system]" for name in WITHOUT_INTERFACES]
     done = subprocess.run(
         ["unshare", *mapped, "--net", sys.executable, "-c", SEALED, "-P", "-m", "pytest", "-q", *tests],
-        env={**os.environ, RUNNING: private_tor.said, "TMPDIR": str(private_tor.folder)},
+        env={**os.environ, RUNNING: private_tor.description, "TMPDIR": str(private_tor.folder)},
         capture_output=True,
         check=False,
         text=True,

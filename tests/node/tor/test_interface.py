@@ -100,7 +100,7 @@ async def replaced_service(server: Tor, client: Tor, target: Path) -> None:
     seed = secrets.token_bytes(32)
     onion = await server.serve(OnionService(seed, {80: target.with_name("nobody")}))
     assert await server.serve(OnionService(seed, {80: target})) == onion
-    async with await dialled(client, onion, "replaced") as stream:
+    async with await dial_with_retry(client, onion, "replaced") as stream:
         assert await echoed(stream) == b"hello"
     assert server.status().onions == (onion,)
     await server.withdraw(onion)
@@ -122,7 +122,7 @@ async def service_with_readers(server: Tor, client: Tor, target: Path, ours: byt
     await server.withdraw(onion)
 
 
-async def dialled(tor: Tor, onion: Onion, isolation: str) -> trio.abc.Stream:
+async def dial_with_retry(tor: Tor, onion: Onion, isolation: str) -> trio.abc.Stream:
     """Return a stream to the onion service, retrying as any caller must."""
     while True:
         try:

@@ -41,7 +41,7 @@ async def published(control: TorControl, target: Path, *, readers: Sequence[str]
     await control.del_onion(onion)
 
 
-async def reached(socks: Path, onion: Onion, isolation: str) -> trio.SocketStream:
+async def dial_with_retry(socks: Path, onion: Onion, isolation: str) -> trio.SocketStream:
     """Return a stream, retrying while a new descriptor is not found: tor can be slow on a busy machine."""
     with trio.fail_after(PATIENCE_S):
         while True:
@@ -56,9 +56,9 @@ async def reached(socks: Path, onion: Onion, isolation: str) -> trio.SocketStrea
 async def test_published_onion_can_be_dialled_and_echoes(private_tor: PrivateTor) -> None:
     async with echo_at(private_tor.folder / "b1") as target, open_control(private_tor.controls[0]) as control:
         async with published(control, target) as onion:
-            async with await reached(private_tor.socks[1], onion, "a") as stream:
+            async with await dial_with_retry(private_tor.socks[1], onion, "a") as stream:
                 assert await echoed(stream) == b"hello"
-                async with await reached(private_tor.socks[0], onion, "hairpin") as own:
+                async with await dial_with_retry(private_tor.socks[0], onion, "hairpin") as own:
                     assert await echoed(own) == b"hello"
                 with pytest.raises(DialFailedError) as failed:
                     await dial_onion(private_tor.socks[1], onion, 81, "a")
@@ -81,7 +81,7 @@ async def test_onion_with_client_authorisation_requires_the_key(private_tor: Pri
             await dial_onion(private_tor.socks[1], onion, 80, "b")
         assert (failed.value.code, failed.value.retry) == (0xF5, False)
         await reader.add_reader(onion, ours)
-        async with await reached(private_tor.socks[1], onion, "b") as stream:
+        async with await dial_with_retry(private_tor.socks[1], onion, "b") as stream:
             assert await echoed(stream) == b"hello"
 
 
@@ -127,17 +127,17 @@ async def test_tors_exit_with_parent_and_network_restarts_unchanged() -> None:
         command = [sys.executable, "-P", "-m", "node.tor.network", place, "--relays", "3"]
         running = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
         assert running.stdout is not None
-        said = json.loads(await trio.to_thread.run_sync(running.stdout.readline))
+        output = json.loads(await trio.to_thread.run_sync(running.stdout.readline))
         running.stdout.close()
-        assert is_private(said["torrc"])
-        assert "Testing" not in said["torrc"]  # test mode rotates introduction points every 30 s
+        assert is_private(output["torrc"])
+        assert "Testing" not in output["torrc"]  # test mode rotates introduction points every 30 s
         assert len(tors_of(folder)) == 4
         running.kill()
         await trio.to_thread.run_sync(running.wait)
         with trio.fail_after(PATIENCE_S):
             while tors_of(folder):
                 await trio.sleep(0.02)  # another process's children can only be polled
-        assert await torrc_of(folder) == said["torrc"]
+        assert await torrc_of(folder) == output["torrc"]
         assert not tors_of(folder)
 
 

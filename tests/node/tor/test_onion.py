@@ -26,10 +26,10 @@ from tests.vectors.make import NETWORK
 from tests.vectors.onion import IDENTITY, NEW, OLD, ROTATION
 from tests.vectors.stored import vector
 
-SPELLED = vector("onion_v1")
+VECTORS = vector("onion_v1")
 
 
-@pytest.mark.parametrize("entry", SPELLED["addresses"], ids=lambda entry: entry["address"][:6])
+@pytest.mark.parametrize("entry", VECTORS["addresses"], ids=lambda entry: entry["address"][:6])
 def test_addresses_from_specification_and_tor_round_trip(entry: dict[str, str]) -> None:
     onion = parse_onion(entry["address"] + ".onion")
     assert onion == entry["address"] == parse_onion(entry["address"])
@@ -57,7 +57,7 @@ def test_changing_one_character_invalidates_address(place: int, character: str) 
             parse_onion(changed)
 
 
-def spelled(key: bytes, version: int = 3) -> str:
+def encode_address(key: bytes, version: int = 3) -> str:
     checksum = hashlib.sha3_256(b".onion checksum" + key + bytes([version])).digest()[:2]
     return base64.b32encode(key + checksum + bytes([version])).decode().lower()
 
@@ -76,10 +76,10 @@ NON_CANONICAL = bytes.fromhex("ee" + "ff" * 30 + "7f")
         (onion_of(bytes(32)) + ".onion.onion", "56 characters"),
         ("expyuzz4wqqyqhjn.onion", "56 characters"),
         ("example.com", "56 characters"),
-        (spelled(KeyPair.from_seed(bytes(32)).public, 4), "version 4"),
-        (spelled(SMALL_ORDER), "not a point"),
-        (spelled(NOT_A_POINT), "not a point"),
-        (spelled(NON_CANONICAL), "not a point"),
+        (encode_address(KeyPair.from_seed(bytes(32)).public, 4), "version 4"),
+        (encode_address(SMALL_ORDER), "not a point"),
+        (encode_address(NOT_A_POINT), "not a point"),
+        (encode_address(NON_CANONICAL), "not a point"),
     ],
 )
 def test_invalid_v3_address_is_rejected_with_reason(text: str, why: str) -> None:
@@ -94,7 +94,7 @@ def test_client_authorisation_key_matches_rfc_7748_vector() -> None:
 
 
 def test_version_1_records_match_golden_vectors() -> None:
-    rotation, emergency = (bytes.fromhex(SPELLED[name]) for name in ("rotation", "emergency"))
+    rotation, emergency = (bytes.fromhex(VECTORS[name]) for name in ("rotation", "emergency"))
     assert verified_rotation(rotation, ROTATION.identity, NETWORK) == ROTATION
     assert sign_rotation(ROTATION, IDENTITY, NETWORK, old=OLD, new=NEW) == rotation
     assert verified_rotation(emergency, ROTATION.identity, NETWORK) == replace(ROTATION, emergency=True)
@@ -103,7 +103,7 @@ def test_version_1_records_match_golden_vectors() -> None:
 
 @given(st.data())
 def test_changing_any_byte_invalidates_record(data: st.DataObject) -> None:
-    whole = data.draw(st.sampled_from([bytes.fromhex(SPELLED[name]) for name in ("rotation", "emergency")]))
+    whole = data.draw(st.sampled_from([bytes.fromhex(VECTORS[name]) for name in ("rotation", "emergency")]))
     place = data.draw(st.integers(0, len(whole) - 1))
     changed = bytearray(whole)
     changed[place] ^= data.draw(st.integers(1, 255))

@@ -128,14 +128,14 @@ async def test_node_is_reachable_and_can_rotate_after_crash_at_any_save(emergenc
                 disk = Disk(fresh())
                 first = onion_of(disk.keys.current)
                 disk.crash_at, disk.written = crash_at, written
-                crashed = await lived_through(disk, target, emergency=emergency)
-                await met_after(disk, target, first)
+                crashed = await rotate_until_crash(disk, target, emergency=emergency)
+                await check_after_restart(disk, target, first)
                 if not crashed:
                     break
             assert crash_at == 4  # three saves: the new seed, the switch and the removal of the old seed
 
 
-async def lived_through(disk: Disk, target: Path, *, emergency: bool) -> bool:
+async def rotate_until_crash(disk: Disk, target: Path, *, emergency: bool) -> bool:
     """Rotate and wait for the end of the overlap. Return whether the node crashed."""
     onions = LoopbackOnions()
     try:
@@ -149,7 +149,7 @@ async def lived_through(disk: Disk, target: Path, *, emergency: bool) -> bool:
     return False
 
 
-async def met_after(disk: Disk, target: Path, first: Onion) -> None:
+async def check_after_restart(disk: Disk, target: Path, first: Onion) -> None:
     """Restart the node and check that any address it announced leads to it, directly or by a rotation record."""
     onions = LoopbackOnions()
     disk.crash_at = None

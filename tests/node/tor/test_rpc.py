@@ -20,7 +20,7 @@ from tests.node.tor.test_interface import Pair, every_tor
 from tests.rpc.stage import LAW, Served
 
 
-async def asked(tor: Tor, address: str, host: str) -> tuple[int, str]:
+async def call_rpc(tor: Tor, address: str, host: str) -> tuple[int, str]:
     """Make an RPC call to an onion address and return the HTTP status and body."""
     body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "eth_chainId", "params": []}).encode()
     head = (
@@ -52,11 +52,11 @@ async def test_rpc_onion_requires_client_authorisation_key(
             await publish_rpc(daemon, rpc)
             assert rpc.onion == onion_of(Home(tmp_path).rpc_onion.read_bytes()) + ".onion"
             with pytest.raises(DialFailedError):
-                await asked(client, rpc.onion, rpc.onion)
+                await call_rpc(client, rpc.onion, rpc.onion)
             await client.add_reader(parse_onion(rpc.onion), secret)
-            status, body = await asked(client, rpc.onion, f"{rpc.onion}:{RPC_PORT}")
+            status, body = await call_rpc(client, rpc.onion, f"{rpc.onion}:{RPC_PORT}")
             assert (status, json.loads(body)["result"]) == (200, hex(LAW.chain_id))
-            assert (await asked(client, rpc.onion, "another.onion"))[0] == 403
+            assert (await call_rpc(client, rpc.onion, "another.onion"))[0] == 403
         nursery.cancel_scope.cancel()
 
 
@@ -64,7 +64,7 @@ async def test_rpc_onion_requires_client_authorisation_key(
 async def test_rpc_onion_is_not_published_without_client_key_or_tor(reader: str, has_tor: bool, tmp_path: Path) -> None:
     rpc = RpcServer(Served(), 0)
     rpc.address = "127.0.0.1:1"
-    desk = SimpleNamespace(config=SimpleNamespace(rpc_reader=reader), home=Home(tmp_path))
-    await publish_rpc(SimpleNamespace(desk=desk, tor=object() if has_tor else None), rpc)  # type: ignore[arg-type]
+    opened = SimpleNamespace(config=SimpleNamespace(rpc_reader=reader), home=Home(tmp_path))
+    await publish_rpc(SimpleNamespace(desk=opened, tor=object() if has_tor else None), rpc)  # type: ignore[arg-type]
     assert rpc.onion is None
     assert not Home(tmp_path).rpc_onion.exists()

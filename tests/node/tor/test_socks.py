@@ -46,13 +46,13 @@ def answering(*answers: bytes, heard: list[bytes] | None = None) -> Serve:
 
 
 async def test_handshake_takes_two_writes_and_preserves_early_peer_data() -> None:
-    heard: list[bytes] = []
-    serve = answering(b"\x05\x02", b"\x01\x00" + GRANTED + b"the peer speaks first", heard=heard)
+    received: list[bytes] = []
+    serve = answering(b"\x05\x02", b"\x01\x00" + GRANTED + b"the peer speaks first", heard=received)
     async with socks_port(serve) as socks:
         stream = await dial_onion(socks, ONION, 4001, "peer")
         assert await stream.receive_some(100) == b"the peer speaks first"
         await stream.aclose()
-    method, rest = heard
+    method, rest = received
     assert method == b"\x05\x01\x02"
     size = rest[1]
     assert not rest[2 : 2 + size].startswith(b"<torS0X>")

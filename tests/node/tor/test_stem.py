@@ -48,7 +48,7 @@ async def test_getinfo_results_match_stem(private_tor: PrivateTor) -> None:
     async with open_control(path) as control:
         onion = await control.add_onion(seed, {80: private_tor.folder / "nobody"})
         mine = {key: await control.info(key) for key in KEYS}
-        theirs = await trio.to_thread.run_sync(said_to_stem, path)
+        theirs = await trio.to_thread.run_sync(getinfo_with_stem, path)
         # stem strips surrounding whitespace. Its connection does not see the onion services of ours.
         assert mine.pop("onions/current") == onion
         assert theirs.pop("onions/current") == ""
@@ -60,27 +60,27 @@ async def test_getinfo_results_match_stem(private_tor: PrivateTor) -> None:
 
 
 @contextmanager
-def controlled(path: Path) -> Iterator[Any]:
+def stem_controller(path: Path) -> Iterator[Any]:
     """Yield an authenticated stem controller. It blocks, so use it in a thread."""
     with stem.control.Controller.from_socket_file(str(path)) as controller:
         controller.authenticate()
         yield controller
 
 
-def said_to_stem(path: Path) -> dict[str, str]:
-    with controlled(path) as controller:
+def getinfo_with_stem(path: Path) -> dict[str, str]:
+    with stem_controller(path) as controller:
         return {key: str(value) for key, value in controller.get_info(KEYS).items()}
 
 
 async def agree_on_circuits(control: TorControl, path: Path) -> None:
     def by_stem() -> set[str]:
-        with controlled(path) as controller:
+        with stem_controller(path) as controller:
             return {circuit.id for circuit in controller.get_circuits()}
 
     before = await control.info("circuit-status")
     theirs = await trio.to_thread.run_sync(by_stem)
     after = await control.info("circuit-status")
-    seen = [{line.split()[0] for line in said.splitlines()} for said in (before, after)]
+    seen = [{line.split()[0] for line in output.splitlines()} for output in (before, after)]
     assert seen[0] & seen[1] <= theirs
     assert seen[0] & seen[1]
 
@@ -91,7 +91,7 @@ async def test_keys_yield_same_onion_addresses_as_with_stem(private_tor: Private
     seed, reader = secrets.token_bytes(32), reader_key(secrets.token_bytes(32))
 
     def by_stem(kind: str, content: str, **more: Any) -> tuple[str, str]:
-        with controlled(path) as controller:
+        with stem_controller(path) as controller:
             try:
                 made = controller.create_ephemeral_hidden_service({80: f"unix:{nobody}"}, kind, content, **more)
             except stem.ProtocolError as refused:
@@ -125,7 +125,7 @@ async def test_events_and_quoted_strings_are_parsed_like_stem(private_tor: Priva
     send, theirs = trio.open_memory_channel[Any](1000)
     token = trio.lowlevel.current_trio_token()
     async with open_control(path) as control, control.events(*kinds) as ours:
-        with controlled(path) as controller:
+        with stem_controller(path) as controller:
             await trio.to_thread.run_sync(
                 lambda: controller.add_event_listener(
                     lambda event: trio.from_thread.run_sync(send.send_nowait, event, trio_token=token), *kinds
@@ -134,8 +134,8 @@ async def test_events_and_quoted_strings_are_parsed_like_stem(private_tor: Priva
             with pytest.raises(DialFailedError):
                 await dial_onion(private_tor.socks[2], onion, 80, name)
             with trio.fail_after(PATIENCE_S):
-                mine = [event async for event in about(onion, ours)]
-                stems = [event async for event in about(onion, theirs)]
+                mine = [event async for event in events_about(onion, ours)]
+                stems = [event async for event in events_about(onion, theirs)]
             await trio.to_thread.run_sync(controller.close)
     assert [event.name for event in mine] == [event.type for event in stems]
     for event, other in zip(mine, stems, strict=True):
@@ -150,7 +150,7 @@ async def test_events_and_quoted_strings_are_parsed_like_stem(private_tor: Priva
         assert line.pop_mapping(quoted=True, escaped=True) == ("SOCKS_PASSWORD", name)
 
 
-async def about(onion: str, events: AsyncIterator[Any]) -> AsyncIterator[Any]:
+async def events_about(onion: str, events: AsyncIterator[Any]) -> AsyncIterator[Any]:
     """Yield the events that mention `onion`, until a stream to it closes."""
     async for event in events:
         text = str(event) if isinstance(event, stem.response.events.Event) else f"{event.name} {event.text}"

@@ -36,10 +36,10 @@ class Script:
     def __init__(self, seeds: list[bytes]) -> None:
         self.version = "0.4.9.11"
         self.phase = 'NOTICE BOOTSTRAP PROGRESS=100 TAG=done SUMMARY="Done"'
-        self.read, self.heard, self.relays = 0, True, {"$A", "$B"}
+        self.read, self.has_traffic, self.relays = 0, True, {"$A", "$B"}
         self.has_descriptors, self.slow = True, False
         self.frozen = False
-        self.owed: list[str] = []
+        self.unanswered: list[str] = []
         self.uploads = 4
         self.collisions = 0
         self.held: set[Onion] = set()
@@ -47,7 +47,7 @@ class Script:
 
     def __call__(self, line: str) -> bytes | None:
         if self.frozen:
-            self.owed.append(line)
+            self.unanswered.append(line)
             return None
         match line.split():
             case ["GETINFO", "version"]:
@@ -57,7 +57,7 @@ class Script:
             case ["GETINFO", "network-liveness"]:
                 return b"250-network-liveness=up\r\n250 OK\r\n"
             case ["GETINFO", "network-liveness", "traffic/read"]:
-                self.read += 600 * self.heard
+                self.read += 600 * self.has_traffic
                 return f"250-network-liveness=up\r\n250-traffic/read={self.read}\r\n250 OK\r\n".encode()
             case ["GETINFO", "orconn-status"]:
                 return b"250+orconn-status=\r\n$A~a CONNECTED\r\n$B~b CONNECTED\r\n$C~c LAUNCHED\r\n.\r\n250 OK\r\n"
@@ -70,8 +70,8 @@ class Script:
                 return self.add(self.keys[key.removeprefix("ED25519-V3:")])
             case ["HSFETCH", onion]:
                 kinds = ["REQUESTED", "RECEIVED" if self.has_descriptors else "FAILED"][: 1 if self.slow else 2]
-                told = "".join(f"650 HS_DESC {kind} {onion} NO_AUTH $A~a id REASON=NOT_FOUND\r\n" for kind in kinds)
-                return f"250 OK\r\n{told}".encode()
+                events = "".join(f"650 HS_DESC {kind} {onion} NO_AUTH $A~a id REASON=NOT_FOUND\r\n" for kind in kinds)
+                return f"250 OK\r\n{events}".encode()
             case ["DEL_ONION", onion]:
                 self.held.discard(Onion(onion))
                 return b"250 OK\r\n"
@@ -83,8 +83,8 @@ class Script:
             self.collisions -= 1
             return b"550 Onion address collision\r\n"
         self.held.add(onion)
-        told = f"650 HS_DESC UPLOADED {onion} UNKNOWN $A~a\r\n" * self.uploads
-        return f"250-ServiceID={onion}\r\n250 OK\r\n{told}".encode()
+        events = f"650 HS_DESC UPLOADED {onion} UNKNOWN $A~a\r\n" * self.uploads
+        return f"250-ServiceID={onion}\r\n250 OK\r\n{events}".encode()
 
 
 @asynccontextmanager
@@ -140,14 +140,14 @@ async def test_bootstrap_progress_is_reported_with_tor_warnings(autojump_clock: 
         status = await until(tor, lambda status: status.state is TorState.BOOTSTRAPPING)
         assert (status.reason, status.progress) == ("Connected to a relay (conn_done)", 10)
         nursery.start_soon(tor.serve, OnionService(seed, {80: NOWHERE}))
-        await fake.say(
+        await fake.send(
             b'650 STATUS_CLIENT WARN BOOTSTRAP PROGRESS=14 TAG=handshake SUMMARY="Handshaking" '
             b'WARNING="Clock skew" COUNT=3\r\n'
         )
         status = await until(tor, lambda status: status.progress == 14)
         assert "Handshaking (handshake): Clock skew; check this machine" in status.reason
         assert sent(fake, "ADD_ONION") == 0
-        await fake.say(b'650 STATUS_CLIENT NOTICE BOOTSTRAP PROGRESS=100 TAG=done SUMMARY="Done"\r\n')
+        await fake.send(b'650 STATUS_CLIENT NOTICE BOOTSTRAP PROGRESS=100 TAG=done SUMMARY="Done"\r\n')
         status = await until(tor, lambda status: status.state is TorState.UP)
         assert status.onions == (onion_of(seed),)
 
@@ -179,8 +179,8 @@ async def test_frozen_tor_is_degraded_until_it_responds(autojump_clock: trio.tes
         await trio.sleep(1000)  # a system tor must not be killed
         assert tor.status() == status
         script.frozen = False
-        for line in script.owed:
-            await fake.say(script(line) or b"")
+        for line in script.unanswered:
+            await fake.send(script(line) or b"")
         assert (await until(tor, lambda status: status.state is TorState.UP)).onions == (onion,)
         assert sent(fake, "ADD_ONION") == 1
 
@@ -193,7 +193,7 @@ async def test_relay_outage_is_reported_and_onions_are_republished_after(
         await tor.serve(OnionService(seed, {80: NOWHERE}))
         await trio.sleep(100)
         assert sent(fake, "EXTENDCIRCUIT") == 0  # padding traffic shows that tor is connected
-        script.heard = False
+        script.has_traffic = False
         await trio.sleep(100)
         assert sent(fake, "EXTENDCIRCUIT") == sent(fake, "CLOSECIRCUIT") > 0
         assert tor.status().state is TorState.UP
@@ -201,7 +201,7 @@ async def test_relay_outage_is_reported_and_onions_are_republished_after(
         status = await until(tor, lambda status: status.state is TorState.DEGRADED)
         assert "no relay responds to tor" in status.reason
         assert sent(fake, "ADD_ONION") == 1
-        script.relays, script.heard = {"$B"}, True
+        script.relays, script.has_traffic = {"$B"}, True
         await until(tor, lambda status: status.state is TorState.UP)
         await trio.sleep(1)
         assert (sent(fake, "ADD_ONION"), sent(fake, "SETCONF")) == (2, 0)  # a system tor is shared, so no SETCONF
@@ -211,12 +211,12 @@ async def test_outgoing_traffic_does_not_count_as_relay_response(autojump_clock:
     seed = secrets.token_bytes(32)
     async with scripted([seed]) as (tor, fake, script):
         await tor.serve(OnionService(seed, {80: NOWHERE}))
-        script.heard, script.relays = False, set()
+        script.has_traffic, script.relays = False, set()
 
         async def talk(received: int) -> None:
             while True:
                 script.read += 5000 + received
-                await fake.say(f"650 CIRC_BW ID=3 READ={received} WRITTEN=5140 TIME=x\r\n".encode())
+                await fake.send(f"650 CIRC_BW ID=3 READ={received} WRITTEN=5140 TIME=x\r\n".encode())
                 await trio.sleep(1)
 
         async with trio.open_nursery() as nursery:
@@ -238,7 +238,7 @@ async def test_clock_skew_is_reported_until_corrected(
     monkeypatch.setattr(heartbeat, "_boot_time", lambda: 1e9 + set_by)
     async with scripted([]) as (tor, fake, _):
         await until(tor, lambda status: status.state is TorState.UP)
-        await fake.say(f"650 STATUS_GENERAL WARN CLOCK_SKEW SKEW={skew} SOURCE=CONSENSUS\r\n".encode())
+        await fake.send(f"650 STATUS_GENERAL WARN CLOCK_SKEW SKEW={skew} SOURCE=CONSENSUS\r\n".encode())
         status = await until(tor, lambda status: status.state is TorState.DEGRADED)
         assert f"clock is {skew} s off" in status.reason
         set_by = skew  # adjusted in the wrong direction
@@ -272,7 +272,7 @@ async def test_at_most_ten_onions_are_published_concurrently(autojump_clock: tri
         await trio.sleep(1)
         assert (tor.status().state, sent(fake, "ADD_ONION")) == (TorState.PUBLISHING, 10)
         for onion in list(script.held):
-            await fake.say(f"650 HS_DESC UPLOADED {onion} UNKNOWN $A~a\r\n".encode() * 4)
+            await fake.send(f"650 HS_DESC UPLOADED {onion} UNKNOWN $A~a\r\n".encode() * 4)
         await trio.sleep(1)
         assert (len(tor.status().onions), sent(fake, "ADD_ONION")) == (10, 20)
         nursery.cancel_scope.cancel()
@@ -290,8 +290,8 @@ async def test_failed_publication_is_retried_and_one_upload_suffices(
     async with scripted([seed], limits, silent) as (tor, fake, script), trio.open_nursery() as nursery:
         nursery.start_soon(tor.serve, OnionService(seed, {80: NOWHERE}))
         while not sent(fake, "ADD_ONION"):
-            await fake.heard.wait()
-        await fake.say(f"650 HS_DESC FAILED {onion_of(seed)} UNKNOWN $A~a REASON=UPLOAD_REJECTED\r\n".encode())
+            await fake.line_received.wait()
+        await fake.send(f"650 HS_DESC FAILED {onion_of(seed)} UNKNOWN $A~a REASON=UPLOAD_REJECTED\r\n".encode())
         status = await until(tor, lambda status: status.state is TorState.DEGRADED)
         assert "not published within 60 s: an onion service directory rejected it (UPLOAD_REJECTED)" in status.reason
         script.uploads, script.collisions = 1, 1  # collides with the service from the first attempt
@@ -313,10 +313,10 @@ async def test_onion_is_served_once_all_uploads_have_finished(autojump_clock: tr
     async with scripted([seed], TorLimits(settle_s=50), silent) as (tor, fake, _), trio.open_nursery() as nursery:
         nursery.start_soon(tor.serve, OnionService(seed, {80: NOWHERE}))
         await trio.sleep(1)
-        await fake.say(6 * begun + 4 * done + failed)
+        await fake.send(6 * begun + 4 * done + failed)
         await trio.sleep(1)
         assert tor.status().onions == ()  # the sixth upload may be the one that clients need
-        await fake.say(done)
+        await fake.send(done)
         await trio.sleep(1)
         assert tor.status().onions == (onion_of(seed),)
 
@@ -373,7 +373,7 @@ async def test_descriptor_check_waits_for_slow_directories(
             onion = await tor.serve(OnionService(seed, {80: NOWHERE}))
             script.slow = True
             await trio.sleep(630)
-            await fake.say(f"650 HS_DESC FAILED {onion} NO_AUTH $A~a id REASON=NOT_FOUND\r\n".encode())
+            await fake.send(f"650 HS_DESC FAILED {onion} NO_AUTH $A~a id REASON=NOT_FOUND\r\n".encode())
             status = await until(tor, lambda status: status.state is TorState.DEGRADED)
             assert "new peers cannot find it" in status.reason
 

@@ -11,7 +11,7 @@ CODES = st.integers(100, 999)
 LINES = st.lists(st.tuples(TEXT, st.none() | st.lists(TEXT, max_size=3)), max_size=4)
 
 
-def written(code: int, lines: list[tuple[str, list[str] | None]], last: str) -> bytes:
+def encode_reply(code: int, lines: list[tuple[str, list[str] | None]], last: str) -> bytes:
     out = ""
     for text, block in lines:
         out += f"{code}{'-' if block is None else '+'}{text}\r\n"
@@ -24,7 +24,7 @@ def written(code: int, lines: list[tuple[str, list[str] | None]], last: str) -> 
 def test_parsing_is_independent_of_packet_boundaries(
     replies: list[tuple[int, list[tuple[str, list[str] | None]], str]], piece: int
 ) -> None:
-    data = b"".join(written(*reply) for reply in replies)
+    data = b"".join(encode_reply(*reply) for reply in replies)
     parser = ReplyParser()
     read = [reply for at in range(0, len(data), piece) for reply in parser.feed(data[at : at + piece])]
     assert [(reply.code, *reply.lines) for reply in read] == [
