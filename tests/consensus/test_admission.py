@@ -132,27 +132,27 @@ def signatures(places: Sequence[int]) -> SignatureList:
     )
 
 
-def signed(one: SignatureList, threshold: int = 2, keys: Sequence[bytes] = PUBLIC) -> bool:
+def is_signed(one: SignatureList, threshold: int = 2, keys: Sequence[bytes] = PUBLIC) -> bool:
     return are_signed(one, keys, threshold, MESSAGE, verify_as_is)
 
 
 @given(st.sets(st.integers(0, 4)), st.integers(1, 6))
 def test_signature_list_requires_threshold(places: set[int], threshold: int) -> None:
-    assert signed(signatures([*places]), threshold) == (len(places) >= threshold)
+    assert is_signed(signatures([*places]), threshold) == (len(places) >= threshold)
 
 
 def test_every_signature_must_be_valid_and_match_the_mask() -> None:
     good = signatures([1, 3, 4])
-    assert signed(good)
-    assert not signed(replace(good, mask=0b01011))
-    assert not signed(replace(good, mask=0b11110))
-    assert not signed(replace(good, mask=0b10010))
-    assert not signed(replace(good, signatures=good.signatures[:2]))
-    assert not signed(replace(good, signatures=(*good.signatures, good.signatures[0])))
-    assert not signed(replace(good, signatures=good.signatures[::-1]))
-    assert not signed(replace(good, signatures=(*good.signatures[:2], bytes(64))))
-    assert not signed(good, keys=PUBLIC[:4])
-    assert not signed(replace(good, mask=0b111010))  # mask bit beyond the key list
+    assert is_signed(good)
+    assert not is_signed(replace(good, mask=0b01011))
+    assert not is_signed(replace(good, mask=0b11110))
+    assert not is_signed(replace(good, mask=0b10010))
+    assert not is_signed(replace(good, signatures=good.signatures[:2]))
+    assert not is_signed(replace(good, signatures=(*good.signatures, good.signatures[0])))
+    assert not is_signed(replace(good, signatures=good.signatures[::-1]))
+    assert not is_signed(replace(good, signatures=(*good.signatures[:2], bytes(64))))
+    assert not is_signed(good, keys=PUBLIC[:4])
+    assert not is_signed(replace(good, mask=0b111010))  # mask bit beyond the key list
     assert not are_signed(good, PUBLIC, 2, b"another message", verify_as_is)
 
 
@@ -162,7 +162,7 @@ def test_any_flipped_signature_bit_is_rejected(bit: int) -> None:
     whole = bytearray(b"".join(good.signatures))
     whole[bit // 8] ^= 1 << bit % 8
     changed = tuple(bytes(whole[at : at + 64]) for at in (0, 64, 128))
-    assert not signed(replace(good, signatures=changed))
+    assert not is_signed(replace(good, signatures=changed))
 
 
 # ------------------------------------------------------------------ registration encoding

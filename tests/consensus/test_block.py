@@ -83,7 +83,7 @@ BODY = BlockBody(
 )
 
 
-def made(body: BlockBody) -> Block:
+def make_block(body: BlockBody) -> Block:
     """Return a signed block with the given body and a placeholder header."""
     return Block(sign_header(replace(HEADER, body=body_digest(body)), key(1), NETWORK), body)
 
@@ -94,7 +94,7 @@ def made(body: BlockBody) -> Block:
 def test_block_id_hashes_header_and_network_but_not_signature() -> None:
     assert block_id(HEADER, NETWORK) == blake3(b"lucid/block/v1" + NETWORK + pack(HEADER)).digest()
     assert block_id(HEADER, NETWORK) != block_id(HEADER, Network(bytes(32)))
-    block = made(BODY)
+    block = make_block(BODY)
     other = replace(block, signed=replace(block.signed, signatures=SignatureList(2, (bytes(64),))))
     assert other != block
     assert block_id(other.header, NETWORK) == block_id(block.header, NETWORK)
@@ -147,7 +147,7 @@ def test_body_is_busy_with_any_content_except_uncles() -> None:
 
 def test_block_round_trips() -> None:
     for body in (BODY, BlockBody()):
-        block = made(body)
+        block = make_block(body)
         assert read_block(pack(block)) == block
         assert block.header == block.signed.header
 
@@ -155,7 +155,7 @@ def test_block_round_trips() -> None:
 def test_largest_possible_block_fits_size_limit() -> None:
     """Proposers fill a body by item count only, so the count limits must imply the byte limit."""
     header = replace(SIGNED, signatures=POOL.signatures)
-    fullest = made(
+    fullest = make_block(
         BlockBody(
             (VOTE,) * VOTES_MAX,
             (REPORT,) * REPORTS_MAX,
@@ -176,7 +176,7 @@ def test_oversized_block_or_mismatched_body_is_malformed() -> None:
     with pytest.raises(MalformedError, match="too long"):
         read_block(bytes(BLOCK_BYTES_MAX + 1))
     with pytest.raises(MalformedError, match="body does not match the digest"):
-        read_block(pack(Block(made(BODY).signed, BlockBody())))
+        read_block(pack(Block(make_block(BODY).signed, BlockBody())))
     with pytest.raises(MalformedError, match="fields of a Block"):
         read_block(pack(SIGNED))
 
@@ -198,7 +198,7 @@ def test_oversized_block_or_mismatched_body_is_malformed() -> None:
 )
 def test_block_with_malformed_record_is_malformed(body: BlockBody, why: str) -> None:
     with pytest.raises(MalformedError, match=why):
-        read_block(pack(made(body)))
+        read_block(pack(make_block(body)))
 
 
 @pytest.mark.parametrize(

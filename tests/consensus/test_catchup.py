@@ -26,12 +26,12 @@ from tests.consensus.worlds import named
 OURS = [named(number) for number in range(3_000)]
 
 
-def theirs(number: int) -> Digest:
+def fork_id(number: int) -> Digest:
     """Return the ID of a block on another branch."""
     return named(1 << 20 | number)
 
 
-def past(chain: list[Digest]) -> Ancestry:
+def ancestry_of(chain: list[Digest]) -> Ancestry:
     """Return a finalised chain that is mostly read from storage rows."""
     rows: dict[tuple[str, bytes], bytes] = {("chain", key_of(height)): name for height, name in enumerate(chain)}
     rows |= {("heights", name): key_of(height) for height, name in enumerate(chain)}
@@ -41,31 +41,35 @@ def past(chain: list[Digest]) -> Ancestry:
 def reply(asked: bytes, branch: list[Digest], stored: Callable[[Digest], bytes | None]) -> list[bytes]:
     """Return the response of a node whose branch is finalised up to its midpoint."""
     final = len(branch) // 2
-    return [*unpack(BlockAnswer, blocks_after_locator(asked, past(branch[: final + 1]), branch[final:], stored)).blocks]
+    return [
+        *unpack(
+            BlockAnswer, blocks_after_locator(asked, ancestry_of(branch[: final + 1]), branch[final:], stored)
+        ).blocks
+    ]
 
 
-def told(asked: bytes, branch: list[Digest]) -> list[Digest]:
+def response_ids(asked: bytes, branch: list[Digest]) -> list[Digest]:
     """Return the IDs in the response, using each block's ID as its bytes."""
     return [Digest(data) for data in reply(asked, branch, lambda name: name)]
 
 
 def test_response_starts_after_newest_common_block() -> None:
-    asked = pack(BlockQuestion((theirs(9), OURS[7], OURS[3], OURS[0])))
-    assert told(asked, OURS[:12]) == OURS[8:12]
-    assert told(asked, OURS[:8]) == []
-    assert told(asked, OURS[:5]) == [OURS[4]]
+    asked = pack(BlockQuestion((fork_id(9), OURS[7], OURS[3], OURS[0])))
+    assert response_ids(asked, OURS[:12]) == OURS[8:12]
+    assert response_ids(asked, OURS[:8]) == []
+    assert response_ids(asked, OURS[:5]) == [OURS[4]]
 
 
 def test_locator_without_common_block_gets_empty_response() -> None:
-    assert told(pack(BlockQuestion(())), OURS) == []
-    assert told(pack(BlockQuestion((theirs(0),))), OURS) == []
+    assert response_ids(pack(BlockQuestion(())), OURS) == []
+    assert response_ids(pack(BlockQuestion((fork_id(0),))), OURS) == []
     with pytest.raises(MalformedError):
         reply(b"\xff", OURS, lambda name: name)
 
 
 def test_response_is_bounded_in_blocks_and_bytes() -> None:
     asked = pack(BlockQuestion((OURS[0],)))
-    assert told(asked, OURS) == OURS[1 : 1 + ANSWER_BLOCKS]
+    assert response_ids(asked, OURS) == OURS[1 : 1 + ANSWER_BLOCKS]
     third = bytes(ANSWER_BYTES // 3)
     assert len(reply(asked, OURS, lambda _: third)) == 3
     assert len(reply(asked, OURS, lambda _: third + b"\0")) == 2
@@ -91,19 +95,19 @@ def test_response_ends_before_missing_block() -> None:
 
 def test_locator_lists_recent_then_even_then_doubling_steps_and_genesis() -> None:
     recent = list(reversed(OURS[1_000:1_100]))
-    asked = unpack(BlockQuestion, build_locator(recent, past(OURS[:1_001]))).known
+    asked = unpack(BlockQuestion, build_locator(recent, ancestry_of(OURS[:1_001]))).known
     places = [OURS.index(name) for name in asked]
     nearest, even, chain = places[:8], places[8:21], places[21:]
     assert nearest == [*range(1_099, 1_091, -1)]
     assert even == [*range(1_085, 1_000, -7)]
     assert chain == [1_000, 999, 997, 993, 985, 969, 937, 873, 745, 489, 0]
-    assert unpack(BlockQuestion, build_locator([OURS[0]], past(OURS[:1]))).known == (OURS[0],)
+    assert unpack(BlockQuestion, build_locator([OURS[0]], ancestry_of(OURS[:1]))).known == (OURS[0],)
 
 
 @given(st.integers(1, 2_000), st.integers(0, 2_500))
 def test_locator_is_bounded_unique_and_includes_head_root_and_genesis(final: int, more: int) -> None:
     have = OURS[:1] + [named(number) for number in range(1, final + more)]
-    asked = unpack(BlockQuestion, build_locator(reversed(have[final - 1 :]), past(have[:final]))).known
+    asked = unpack(BlockQuestion, build_locator(reversed(have[final - 1 :]), ancestry_of(have[:final]))).known
     assert len(asked) <= QUESTION_IDS
     assert len({*asked}) == len(asked)
     assert asked[0] == have[-1]
@@ -121,10 +125,10 @@ def test_lagging_or_forked_node_catches_up_in_bounded_rounds(
     """
     ahead = data.draw(st.integers(0, 700))
     branch = OURS[: final + common + ahead]
-    recent = OURS[final - 1 : final + common] + [theirs(number) for number in range(forked)]
+    recent = OURS[final - 1 : final + common] + [fork_id(number) for number in range(forked)]
     known = {*OURS[: final + common]}
     rounds = 0
-    while sent := told(build_locator(reversed(recent), past(OURS[:final])), branch):
+    while sent := response_ids(build_locator(reversed(recent), ancestry_of(OURS[:final])), branch):
         rounds += 1
         assert branch.index(sent[0]) == 0 or branch[branch.index(sent[0]) - 1] in known
         if not ({*sent} - known):
@@ -154,7 +158,7 @@ def test_ancestry_caches_recent_heights_and_reads_older_ones_from_rows() -> None
     assert (made.at(5), made.height_of(OURS[5])) == (None, None), "its rows are lost"
     rows |= {(one.table, bytes(one.key[0])): one.value or b"" for one in kept if isinstance(one.key[0], bytes)}
     assert (made.at(5), made.height_of(OURS[5])) == (OURS[5], 5)
-    assert (made.at(len(OURS)), made.height_of(theirs(1))) == (None, None)
+    assert (made.at(len(OURS)), made.height_of(fork_id(1))) == (None, None)
     again = Ancestry(OURS[0], OURS[7], 7, stored)
     assert [*again._above()] == OURS[8:]
     assert again.at(8) is None, "not final in this life as yet"

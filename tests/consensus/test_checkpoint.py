@@ -33,53 +33,58 @@ from tests.consensus.worlds import NETWORK, key, named
 
 A, B, C, D, E = (NodeId(named(number)) for number in range(1, 6))
 POOL = bytes(named(50))
-LAW = ConsensusConfig(NETWORK, DEVNET, (A, B, C))
-LASTING = replace(LAW, params=replace(DEVNET, era_hours=100, month_hours=100))
-GENESIS = genesis_checkpoint(LAW, genesis_registry(LAW.founders, {}))
+CONFIG = ConsensusConfig(NETWORK, DEVNET, (A, B, C))
+LONG_ERA_CONFIG = replace(CONFIG, params=replace(DEVNET, era_hours=100, month_hours=100))
+GENESIS = genesis_checkpoint(CONFIG, genesis_registry(CONFIG.founders, {}))
 SETTLED = settled_hours(DEVNET)
 WORKED = IncludedReport(Work(6_400, 0, 1_000), bytes(A))
 
 
-def happened(before: Checkpoint, **what: Any) -> EpochChanges:
+def epoch_changes(before: Checkpoint, **what: Any) -> EpochChanges:
     """Return epoch changes that contain only the given fields."""
     return EpochChanges(**{"justified": before.justified, "final": before.final, **what})
 
 
-def next_one(
+def advance_epoch(
     law: ConsensusConfig, recent: Sequence[Checkpoint], at_final: Checkpoint | None = None, **what: Any
 ) -> Checkpoint:
     """Return the checkpoint after an epoch with the given changes."""
     before = recent[-1]
     block, seed = named(1_000 + before.hour), named(2_000 + before.hour)
     return next_checkpoint(
-        law, recent, GENESIS if at_final is None else at_final, happened(before, **what), block, seed
+        law, recent, GENESIS if at_final is None else at_final, epoch_changes(before, **what), block, seed
     )
 
 
-USED: tuple[EpochCredits, ...] = tuple(
+BASELINE_CREDITS: tuple[EpochCredits, ...] = tuple(
     EpochCredits.of(hour, ((bytes(node), Credit(0, 0, 0, 0, 6_400)) for node in (A, B, C, D)))
     for hour in range(-26, -2)
 )
 """Credits that give nodes a baseline of 6,400 MB per epoch but have no weight themselves."""
 
 
-def used(*nodes: NodeId, hours: int = 24) -> Checkpoint:
+def genesis_with_baseline(*nodes: NodeId, hours: int = 24) -> Checkpoint:
     """Return a genesis checkpoint in which the nodes already have a day of work history."""
-    known = [EpochCredits.of(one.hour, (row for row in one.entries() if row[0] in nodes)) for one in USED[-hours:]]
+    known = [
+        EpochCredits.of(one.hour, (row for row in one.entries() if row[0] in nodes))
+        for one in BASELINE_CREDITS[-hours:]
+    ]
     return replace(GENESIS, tally=recompute(known), credit_digests=(named(77),) * hours)
 
 
-def after(
+def checkpoints_until(
     law: ConsensusConfig, hours: Mapping[int, dict[str, Any]], until: int, first: Checkpoint = GENESIS
 ) -> list[Checkpoint]:
     """Return the checkpoints up to epoch `until`; `hours` maps each epoch to its changes."""
     made = [first]
     while made[-1].hour < until:
-        made.append(next_one(law, made, **hours.get(made[-1].hour, {})))
+        made.append(advance_epoch(law, made, **hours.get(made[-1].hour, {})))
     return made
 
 
-def joins(node: NodeId, era: int = 1, pool: bytes | None = None, era_key: bytes | None = None) -> Registration:
+def registration_of(
+    node: NodeId, era: int = 1, pool: bytes | None = None, era_key: bytes | None = None
+) -> Registration:
     signing = named(int.from_bytes(node, "big") + 100) if era_key is None else era_key
     return Registration(node, era, 0, GENESIS.block, bytes(16), signing, named(9), Address(bytes(20)), pool, 7)
 
@@ -92,11 +97,11 @@ def test_genesis_is_final_and_founders_have_equal_votes_and_weights() -> None:
     assert GENESIS.voters == GENESIS.electors == GENESIS.successors == (Voter(A, A), Voter(B, B), Voter(C, C))
     assert GENESIS.key_of == {A: A, B: B, C: C}
     assert GENESIS.weights == {A: 1, B: 1, C: 1}
-    assert LAW.server == A
+    assert CONFIG.server == A
 
 
 def test_empty_epoch_only_advances_the_checkpoint() -> None:
-    made = next_one(LASTING, [GENESIS])
+    made = advance_epoch(LONG_ERA_CONFIG, [GENESIS])
     assert made.point == Point(1, named(1_000))
     assert made.seed == named(2_000)
     assert made.points == (GENESIS.block, named(1_000))
@@ -109,13 +114,13 @@ def test_empty_epoch_only_advances_the_checkpoint() -> None:
 
 def test_justified_checkpoints_before_final_are_dropped() -> None:
     justified = {0: GENESIS.block, 1: named(11), 2: named(12)}
-    made = next_one(LASTING, [GENESIS], justified=justified, final=Point(1, named(11)))
+    made = advance_epoch(LONG_ERA_CONFIG, [GENESIS], justified=justified, final=Point(1, named(11)))
     assert made.final == Point(1, named(11))
     assert made.justified == {1: named(11), 2: named(12)}
 
 
 def test_checkpoint_remembers_ancestors_for_24_epochs() -> None:
-    made = after(LASTING, {}, 30)
+    made = checkpoints_until(LONG_ERA_CONFIG, {}, 30)
     assert made[-1].has(made[6].point)
     assert made[-1].has(made[30].point)
     assert not made[-1].has(made[5].point)
@@ -132,25 +137,27 @@ def voted(hour: int, *nodes: NodeId) -> dict[str, Any]:
 
 
 def test_vote_is_due_only_in_epochs_with_votes() -> None:
-    made = after(LASTING, {1: voted(1, A, B), 3: voted(3, A)}, 5)[-1]
+    made = checkpoints_until(LONG_ERA_CONFIG, {1: voted(1, A, B), 3: voted(3, A)}, 5)[-1]
     assert made.duties == {A: Duty(0b1010, 0b1010), B: Duty(0b1000, 0b1010), C: Duty(0, 0b1010)}
     assert [votes_per_mille(made.duties, node) for node in (A, B, C, D)] == [1_000, 500, 0, 1_000]
 
 
 def test_vote_one_epoch_late_counts_for_its_target_and_makes_it_due() -> None:
-    made = after(LASTING, {1: voted(1, A), 2: voted(1, A, B), 4: voted(3, C)}, 5)[-1]
+    made = checkpoints_until(LONG_ERA_CONFIG, {1: voted(1, A), 2: voted(1, A, B), 4: voted(3, C)}, 5)[-1]
     assert made.duties == {A: Duty(0b1000, 0b1010), B: Duty(0b1000, 0b1010), C: Duty(0b10, 0b1010)}
 
 
 def test_new_voter_has_no_duties_for_earlier_epochs() -> None:
     before = replace(GENESIS, hour=7, voters=(*GENESIS.voters, Voter(D, D)), duties={A: Duty(1, 1), E: Duty(1, 1)})
-    made = next_checkpoint(LASTING, [before], GENESIS, happened(before, **voted(6, A, B)), named(0), named(0))
+    made = next_checkpoint(
+        LONG_ERA_CONFIG, [before], GENESIS, epoch_changes(before, **voted(6, A, B)), named(0), named(0)
+    )
     assert made.duties == {A: Duty(2, 2), B: Duty(2, 0), C: Duty(0, 0), D: Duty(0, 0)}
 
 
 def test_duties_are_remembered_for_24_epochs() -> None:
     plan = {hour: voted(hour, *((A, B) if hour == 1 else (A,))) for hour in range(1, 40)}
-    made = after(LASTING, plan, 40)
+    made = checkpoints_until(LONG_ERA_CONFIG, plan, 40)
     assert [votes_per_mille(made[hour].duties, B) for hour in (2, 3, 25, 26)] == [1_000, 500, 41, 0]
     assert made[40].duties[A] == Duty((1 << 24) - 1, (1 << 24) - 1)
     assert active_voters(made[25].duties, GENESIS.voters) == {A, B}
@@ -168,7 +175,12 @@ def test_voter_is_inactive_only_after_missing_24_due_votes() -> None:
 
 def test_epoch_is_settled_when_its_report_window_closes() -> None:
     reported = {"reports": {(1, B): WORKED}}
-    made = after(LASTING, {2: reported, 3: {"reports": {(1, C): WORKED, (2, C): WORKED}}}, 1 + SETTLED + 1, used(B, C))
+    made = checkpoints_until(
+        LONG_ERA_CONFIG,
+        {2: reported, 3: {"reports": {(1, C): WORKED, (2, C): WORKED}}},
+        1 + SETTLED + 1,
+        genesis_with_baseline(B, C),
+    )
     assert made[3].reports == {1: {B: WORKED}}
     assert not any(one.hours for one in made[4 - 1].tally.sums.values())
     assert SETTLED == 3
@@ -191,7 +203,9 @@ def test_epoch_is_settled_when_its_report_window_closes() -> None:
 def test_report_includer_earns_one_sixty_fourth_rounded_down() -> None:
     small = IncludedReport(Work(63, 0, 1_000), bytes(A))
     one = IncludedReport(Work(64, 0, 1_000), bytes(A))
-    made = after(LASTING, {2: {"reports": {(1, B): small, (1, C): one}}}, 1 + SETTLED, used(B, C))[-1]
+    made = checkpoints_until(
+        LONG_ERA_CONFIG, {2: {"reports": {(1, B): small, (1, C): one}}}, 1 + SETTLED, genesis_with_baseline(B, C)
+    )[-1]
     assert dict(made.tally.hours[-1].entries()) == {
         A: Credit(1, 0),
         B: Credit(63, 0, 1, 1_000, 63),
@@ -201,28 +215,32 @@ def test_report_includer_earns_one_sixty_fourth_rounded_down() -> None:
 
 def test_work_spike_is_capped_at_one_and_a_half_times_baseline() -> None:
     captured = {2: {"reports": {(1, node): IncludedReport(Work(640_000, 0, 1_000), bytes(D)) for node in (A, B, C)}}}
-    first = used(A, B, hours=13)  # just over half of the last 24 epochs
-    made = after(LASTING, captured, 1 + SETTLED, first)[-1]
+    first = genesis_with_baseline(A, B, hours=13)  # just over half of the last 24 epochs
+    made = checkpoints_until(LONG_ERA_CONFIG, captured, 1 + SETTLED, first)[-1]
     counted = dict(made.tally.hours[-1].entries())
     assert counted[A] == counted[B] == Credit(9_600, 0, 1, 1_000, 640_000)
     assert counted[C] == Credit(0, 1, 1, 1_000, 640_000)  # no work history yet
     assert counted[D] == Credit(2 * 150, 0)
     hours = {hour + 1: {"reports": {(hour, C): WORKED}} for hour in range(40)}
-    worth = [one.tally.hours[-1].entries() for one in after(LASTING, hours, 30)[SETTLED:]]
+    worth = [one.tally.hours[-1].entries() for one in checkpoints_until(LONG_ERA_CONFIG, hours, 30)[SETTLED:]]
     assert [dict(one).get(C, Credit(0, 0)).work for one in worth] == [0] * 13 + [6_400] * (len(worth) - 13)
 
 
 def test_credit_is_scaled_by_vote_participation() -> None:
     hours = {1: voted(1, A, B), 2: voted(2, A) | {"reports": {(1, node): WORKED for node in (A, B, C, D)}}}
-    sums = dict(after(LASTING, hours, 1 + SETTLED, used(A, B, C, D))[-1].tally.hours[-1].entries())
+    sums = dict(
+        checkpoints_until(LONG_ERA_CONFIG, hours, 1 + SETTLED, genesis_with_baseline(A, B, C, D))[-1]
+        .tally.hours[-1]
+        .entries()
+    )
     assert {node: sums[node].work for node in (B, C, D)} == {B: 3_200, C: 0, D: 6_400}
     assert sums[C] == Credit(0, 1, 1, 1_000, 6_400)
     assert sums[A].work == 6_400 + 6_400 // 64 + 3_200 // 64 + 6_400 // 64
 
 
 def test_work_expires_after_the_window() -> None:
-    law = replace(LASTING, params=replace(LASTING.params, window_hours=24))
-    made = after(law, {2: {"reports": {(1, B): WORKED}}}, 1 + SETTLED + 24, used(B))
+    law = replace(LONG_ERA_CONFIG, params=replace(LONG_ERA_CONFIG.params, window_hours=24))
+    made = checkpoints_until(law, {2: {"reports": {(1, B): WORKED}}}, 1 + SETTLED + 24, genesis_with_baseline(B))
     assert B in made[-2].tally.sums
     assert made[-1].tally.sums == {}
     assert len(made[-1].credit_digests) == len(made[-1].tally.hours) == 24
@@ -234,7 +252,7 @@ def test_work_expires_after_the_window() -> None:
 
 def test_misses_age_out() -> None:
     hours = {2: {"misses": {bytes(B): 3}}, 5: {"misses": {bytes(B): 1, bytes(C): 1}}}
-    made = after(LASTING, hours, 5 + DEVNET.miss_hours + 1)
+    made = checkpoints_until(LONG_ERA_CONFIG, hours, 5 + DEVNET.miss_hours + 1)
     assert made[3].misses == {B: (2, 2, 2)}
     assert made[3].weights == {A: PPM, B: PPM * 19 // 21, C: PPM}
     assert made[6].misses == {B: (2, 2, 2, 5), C: (5,)}
@@ -245,7 +263,7 @@ def test_misses_age_out() -> None:
 
 
 def test_expelled_entities_have_no_weight() -> None:
-    made = after(LASTING, {2: {"expelled": (bytes(B),)}, 3: {"expelled": (bytes(C),)}}, 4)
+    made = checkpoints_until(LONG_ERA_CONFIG, {2: {"expelled": (bytes(B),)}, 3: {"expelled": (bytes(C),)}}, 4)
     assert made[3].expelled == {B: 2}
     assert made[3].weights == {A: PPM, C: PPM}
     assert made[4].expelled == {B: 2, C: 3}
@@ -254,16 +272,16 @@ def test_expelled_entities_have_no_weight() -> None:
 
 def test_pool_weight_includes_member_credits_and_its_own() -> None:
     pools = {POOL: PoolRegistration(1, (named(9),), 1, named(9), Address(bytes(20)), (B, C))}
-    joining = {node: joins(node, pool=None if node == A else POOL) for node in (A, B, C)}
+    joining = {node: registration_of(node, pool=None if node == A else POOL) for node in (A, B, C)}
     reports = {hour: {(hour, one): IncludedReport(WORKED.work, POOL) for one in (A, B, C)} for hour in (2, 3, 4)}
     hours = {0: {"registrations": joining, "pools": pools}} | {hour + 1: {"reports": reports[hour]} for hour in reports}
-    made = after(LAW, hours, 4 + SETTLED + 1)  # the members' baseline is established in epoch 4
+    made = checkpoints_until(CONFIG, hours, 4 + SETTLED + 1)  # the members' baseline is established in epoch 4
     assert made[3].registry.entities == {A: A, B: POOL, C: POOL}
     assert made[3].weights == {A: PPM, POOL: PPM}
     assert made[4 + SETTLED - 1].weights == {A: PPM, POOL: PPM}
     # Era 2 started at epoch 6 with no new registrations, so all members remain.
     assert made[4 + SETTLED].weights == {A: 6_402 * PPM, POOL: (2 * 6_402 + 300) * PPM}
-    gone = next_one(LAW, made, expelled=(POOL,))
+    gone = advance_epoch(CONFIG, made, expelled=(POOL,))
     assert gone.weights == {A: 6_402 * PPM}
 
 
@@ -271,11 +289,14 @@ def test_pool_weight_includes_member_credits_and_its_own() -> None:
 
 
 def test_registry_contains_nodes_registered_two_epochs_before_era() -> None:
-    hours = {0: {"registrations": {node: joins(node) for node in (B, D)}}, 1: {"registrations": {C: joins(C)}}}
-    made = after(LAW, hours, 3)
-    assert made[1].joining == {B: joins(B), D: joins(D)}
+    hours = {
+        0: {"registrations": {node: registration_of(node) for node in (B, D)}},
+        1: {"registrations": {C: registration_of(C)}},
+    }
+    made = checkpoints_until(CONFIG, hours, 3)
+    assert made[1].joining == {B: registration_of(B), D: registration_of(D)}
     assert made[2].newcomers == 1
-    assert made[2].joining == {B: joins(B), D: joins(D), C: joins(C)}
+    assert made[2].joining == {B: registration_of(B), D: registration_of(D), C: registration_of(C)}
     era = made[3]
     assert era.registry.era == 1
     assert era.registry.order == (A, B, D)  # the fallback proposer always remains
@@ -285,68 +306,68 @@ def test_registry_contains_nodes_registered_two_epochs_before_era() -> None:
 
 
 def test_registry_carries_over_without_timely_registrations() -> None:
-    made = after(LAW, {1: {"registrations": {D: joins(D)}}}, 3)[-1]
+    made = checkpoints_until(CONFIG, {1: {"registrations": {D: registration_of(D)}}}, 3)[-1]
     assert made.registry == GENESIS.registry._replace(era=1)
 
 
 def test_successor_voters_take_over_once_their_checkpoint_is_final() -> None:
-    hours: dict[int, dict[str, Any]] = {0: {"registrations": {node: joins(node) for node in (A, B, C)}}}
-    made = after(LAW, hours, 3)
+    hours: dict[int, dict[str, Any]] = {0: {"registrations": {node: registration_of(node) for node in (A, B, C)}}}
+    made = checkpoints_until(CONFIG, hours, 3)
     renewed = tuple(Voter(node, named(100 + number)) for number, node in enumerate((A, B, C), 1))
     assert made[3].successors == made[3].electors == renewed
     assert made[3].voters == GENESIS.voters
     assert made[3].named == 3
-    made.append(next_one(LAW, made, final=Point(2, made[2].block)))
+    made.append(advance_epoch(CONFIG, made, final=Point(2, made[2].block)))
     assert made[4].voters == GENESIS.voters
-    made.append(next_one(LAW, made, final=Point(3, made[3].block)))
+    made.append(advance_epoch(CONFIG, made, final=Point(3, made[3].block)))
     assert made[5].voters == made[5].successors == renewed
 
 
 def test_no_new_successors_while_handover_is_not_final() -> None:
     hours: dict[int, dict[str, Any]] = {
-        0: {"registrations": {node: joins(node) for node in (A, B, C)}},
-        3: {"registrations": {node: joins(node, 2, era_key=named(300)) for node in (A, B, C)}},
+        0: {"registrations": {node: registration_of(node) for node in (A, B, C)}},
+        3: {"registrations": {node: registration_of(node, 2, era_key=named(300)) for node in (A, B, C)}},
     }
-    made = after(LAW, hours, 6)[-1]
+    made = checkpoints_until(CONFIG, hours, 6)[-1]
     assert made.registry.members[B].era_key == named(300)
     assert made.successors == made.electors == tuple(Voter(one, named(101 + at)) for at, one in enumerate((A, B, C)))
     assert (made.voters, made.named) == (GENESIS.voters, 3)
 
 
 def test_electors_come_from_final_checkpoint_and_exclude_expelled() -> None:
-    founded = replace(LAW, founders=(A, B, C, D))
+    founded = replace(CONFIG, founders=(A, B, C, D))
     wider = genesis_checkpoint(founded, genesis_registry(founded.founders, {}))
     hours: dict[int, dict[str, Any]] = {
-        0: {"registrations": {node: joins(node) for node in (A, B, C, D)}},
+        0: {"registrations": {node: registration_of(node) for node in (A, B, C, D)}},
         1: {"expelled": (bytes(C),)},
     }
-    made = after(founded, hours, 2)
-    assert next_one(founded, made, at_final=GENESIS).electors == (Voter(A, named(101)), Voter(B, named(102)))
-    electors = next_one(founded, made, at_final=wider).electors
+    made = checkpoints_until(founded, hours, 2)
+    assert advance_epoch(founded, made, at_final=GENESIS).electors == (Voter(A, named(101)), Voter(B, named(102)))
+    electors = advance_epoch(founded, made, at_final=wider).electors
     assert electors == (Voter(A, named(101)), Voter(B, named(102)), Voter(D, named(104)))
 
 
 def test_duties_of_former_voters_are_dropped() -> None:
     hours: dict[int, dict[str, Any]] = {1: voted(1, A, B, C)}
-    made = after(LAW, hours, 2)
-    era = next_one(LAW, made)
+    made = checkpoints_until(CONFIG, hours, 2)
+    era = advance_epoch(CONFIG, made)
     assert era.duties == dict.fromkeys((A, B, C), Duty(2, 2))
     era = replace(era, voters=(Voter(A, A),), successors=(Voter(A, A),), electors=(Voter(A, A),), final=era.point)
-    later = [era, next_one(LAW, [era]), era]
+    later = [era, advance_epoch(CONFIG, [era]), era]
     before = replace(later[1], hour=5, duties={A: Duty(1, 1), B: Duty(1, 1)})
-    again = next_checkpoint(LAW, [era, later[1], before], before, happened(before), named(0), named(0))
+    again = next_checkpoint(CONFIG, [era, later[1], before], before, epoch_changes(before), named(0), named(0))
     assert again.duties == {A: Duty(2, 2)}
 
 
 def test_difficulty_is_retargeted_by_new_registrations_in_era() -> None:
-    law = replace(LAW, difficulty=8, newcomers_wanted=2)
+    law = replace(CONFIG, difficulty=8, newcomers_wanted=2)
     first = genesis_checkpoint(law, genesis_registry(law.founders, {}))
     assert first.difficulty == 8
-    came = {node: joins(node) for node in (A, B, D, E, NodeId(named(6)), NodeId(named(7)))}
-    made = [first, next_one(law, [first], registrations=came)]
-    made.append(next_one(law, made))
+    came = {node: registration_of(node) for node in (A, B, D, E, NodeId(named(6)), NodeId(named(7)))}
+    made = [first, advance_epoch(law, [first], registrations=came)]
+    made.append(advance_epoch(law, made))
     assert made[-1].newcomers == 4
-    assert next_one(law, made).difficulty == 16
+    assert advance_epoch(law, made).difficulty == 16
 
 
 def test_candidate_is_rated_on_settled_epochs_since_registration() -> None:
@@ -355,7 +376,7 @@ def test_candidate_is_rated_on_settled_epochs_since_registration() -> None:
     hours = {
         hour + 1: {"reports": {(hour, B): report} | ({(hour, C): report} if hour % 2 else {})} for hour in range(9)
     }
-    at = after(LASTING, hours, 9, used(B, C))[-1]
+    at = checkpoints_until(LONG_ERA_CONFIG, hours, 9, genesis_with_baseline(B, C))[-1]
     assert candidates(at, 12) == [
         Candidate(A, A, 12, 0, at.tally.sums[A].work),
         Candidate(B, B, 12, 900, 630),
@@ -369,29 +390,29 @@ def test_candidate_is_rated_on_settled_epochs_since_registration() -> None:
 
 # ------------------------------------------------------------------ digests
 
-FULL_ONE = replace(
-    next_one(
-        LASTING,
-        after(LASTING, {2: {"reports": {(1, B): WORKED, (1, A): WORKED}}}, 4),
+FULL_CHECKPOINT = replace(
+    advance_epoch(
+        LONG_ERA_CONFIG,
+        checkpoints_until(LONG_ERA_CONFIG, {2: {"reports": {(1, B): WORKED, (1, A): WORKED}}}, 4),
         reports={(3, A): WORKED, (3, B): WORKED, (4, C): WORKED},
         misses={bytes(B): 2, bytes(C): 1},
         expelled=(bytes(D), bytes(E)),
-        registrations={node: joins(node) for node in (D, E)},
+        registrations={node: registration_of(node) for node in (D, E)},
         pools={name: PoolRegistration(1, (named(8),), 1, named(9), Address(bytes(20)), (D,)) for name in (POOL, b"a")},
         justified={0: GENESIS.block, 3: named(33), 4: named(44)},
         **voted(4, A, B),
     ),
 )
-POOLED = FULL_ONE.registry._replace(pools={POOL: Pool((named(8),), 1, named(9), Address(bytes(20)))})
+POOLED = FULL_CHECKPOINT.registry._replace(pools={POOL: Pool((named(8),), 1, named(9), Address(bytes(20)))})
 DERIVED = {"tally": "named by credit_digests", "weights": "follow from the rest"}
 CHANGES: dict[str, Any] = {
     "hour": 6,
     "block": named(1),
     "seed": named(1),
-    "registry": FULL_ONE.registry._replace(era=9),
-    "electors": FULL_ONE.electors[1:],
-    "voters": FULL_ONE.voters[1:],
-    "successors": FULL_ONE.successors[1:],
+    "registry": FULL_CHECKPOINT.registry._replace(era=9),
+    "electors": FULL_CHECKPOINT.electors[1:],
+    "voters": FULL_CHECKPOINT.voters[1:],
+    "successors": FULL_CHECKPOINT.successors[1:],
     "named": 1,
     "justified": {0: GENESIS.block, 3: named(33)},
     "final": Point(0, named(1)),
@@ -399,31 +420,31 @@ CHANGES: dict[str, Any] = {
     "joining_pools": {},
     "difficulty": 2,
     "newcomers": 3,
-    "credit_digests": FULL_ONE.credit_digests[1:],
-    "reports": {3: FULL_ONE.reports[3]},
+    "credit_digests": FULL_CHECKPOINT.credit_digests[1:],
+    "reports": {3: FULL_CHECKPOINT.reports[3]},
     "duties": {A: Duty(1, 1)},
     "led": {bytes(A): (1,)},
     "misses": {B: (4, 4)},
     "expelled": {D: 4},
-    "points": FULL_ONE.points[1:],
+    "points": FULL_CHECKPOINT.points[1:],
     "electorate": Electorate(({A: 5},)),
 }
 DEEPER: list[tuple[str, Any]] = [
-    ("registry", FULL_ONE.registry._replace(members={A: GENESIS.registry.members[A]._replace(since=1)})),
-    ("registry", FULL_ONE.registry._replace(members={A: GENESIS.registry.members[A]})),
+    ("registry", FULL_CHECKPOINT.registry._replace(members={A: GENESIS.registry.members[A]._replace(since=1)})),
+    ("registry", FULL_CHECKPOINT.registry._replace(members={A: GENESIS.registry.members[A]})),
     ("registry", POOLED),
-    ("electors", (Voter(A, B), *FULL_ONE.electors[1:])),
-    ("voters", (Voter(A, B), *FULL_ONE.voters[1:])),
+    ("electors", (Voter(A, B), *FULL_CHECKPOINT.electors[1:])),
+    ("voters", (Voter(A, B), *FULL_CHECKPOINT.voters[1:])),
     ("justified", {0: GENESIS.block, 3: named(34), 4: named(44)}),
-    ("joining", dict(FULL_ONE.joining) | {D: joins(D, era_key=named(1))}),
-    ("reports", {3: FULL_ONE.reports[3], 4: {C: IncludedReport(WORKED.work, bytes(B))}}),
-    ("reports", {3: FULL_ONE.reports[3], 4: {C: IncludedReport(Work(1, 0, 0), bytes(A))}}),
-    ("reports", {3: FULL_ONE.reports[3], 5: FULL_ONE.reports[4]}),
-    ("duties", dict(FULL_ONE.duties) | {C: Duty(1, 1)}),
-    ("misses", dict(FULL_ONE.misses) | {bytes(B): (4, 3)}),
-    ("expelled", dict(FULL_ONE.expelled) | {bytes(D): 3}),
-    ("electorate", replace(FULL_ONE.electorate, paid=frozenset({Address(bytes(20))}))),
-    ("electorate", replace(FULL_ONE.electorate, voters={Address(bytes(20)): False})),
+    ("joining", dict(FULL_CHECKPOINT.joining) | {D: registration_of(D, era_key=named(1))}),
+    ("reports", {3: FULL_CHECKPOINT.reports[3], 4: {C: IncludedReport(WORKED.work, bytes(B))}}),
+    ("reports", {3: FULL_CHECKPOINT.reports[3], 4: {C: IncludedReport(Work(1, 0, 0), bytes(A))}}),
+    ("reports", {3: FULL_CHECKPOINT.reports[3], 5: FULL_CHECKPOINT.reports[4]}),
+    ("duties", dict(FULL_CHECKPOINT.duties) | {C: Duty(1, 1)}),
+    ("misses", dict(FULL_CHECKPOINT.misses) | {bytes(B): (4, 3)}),
+    ("expelled", dict(FULL_CHECKPOINT.expelled) | {bytes(D): 3}),
+    ("electorate", replace(FULL_CHECKPOINT.electorate, paid=frozenset({Address(bytes(20))}))),
+    ("electorate", replace(FULL_CHECKPOINT.electorate, voters={Address(bytes(20)): False})),
 ]
 
 
@@ -433,33 +454,33 @@ def test_every_checkpoint_field_is_digested_or_derived() -> None:
 
 @pytest.mark.parametrize(("name", "value"), [*CHANGES.items(), *DEEPER], ids=lambda value: str(value)[:20])
 def test_changing_a_part_changes_its_digest_and_checkpoint_digest(name: str, value: Any) -> None:
-    changed = replace(FULL_ONE, **{name: value})
-    assert changed != FULL_ONE
-    before, now = part_digests(LASTING, FULL_ONE), part_digests(LASTING, changed)
+    changed = replace(FULL_CHECKPOINT, **{name: value})
+    assert changed != FULL_CHECKPOINT
+    before, now = part_digests(LONG_ERA_CONFIG, FULL_CHECKPOINT), part_digests(LONG_ERA_CONFIG, changed)
     assert len(before) == len(now) == 10
     assert sum(one != other for one, other in zip(before, now, strict=True)) == 1
-    assert checkpoint_digest(LASTING, changed) != checkpoint_digest(LASTING, FULL_ONE)
+    assert checkpoint_digest(LONG_ERA_CONFIG, changed) != checkpoint_digest(LONG_ERA_CONFIG, FULL_CHECKPOINT)
 
 
 def test_credits_are_committed_by_per_epoch_digests() -> None:
     plan = {2: {"reports": {(1, B): WORKED}}}
     other = {2: {"reports": {(1, B): WORKED._replace(work=Work(6_401, 0, 1_000))}}}
-    one, another = (after(LASTING, hours, 1 + SETTLED)[-1] for hours in (plan, other))
+    one, another = (checkpoints_until(LONG_ERA_CONFIG, hours, 1 + SETTLED)[-1] for hours in (plan, other))
     assert one.credit_digests[:-1] == another.credit_digests[:-1]
     assert one.credit_digests[-1] != another.credit_digests[-1]
 
 
-def turned(value: Any) -> Any:
+def reverse_mappings(value: Any) -> Any:
     """Return the value with the entries of all its mappings in reverse order."""
     if isinstance(value, dict):
-        return {name: turned(value[name]) for name in reversed([*value])}
+        return {name: reverse_mappings(value[name]) for name in reversed([*value])}
     return value
 
 
 @given(st.sets(st.sampled_from(["justified", "joining", "joining_pools", "reports", "duties", "misses", "expelled"])))
 def test_checkpoint_digest_is_independent_of_mapping_order(names: set[str]) -> None:
-    changed = replace(FULL_ONE, **{name: turned(getattr(FULL_ONE, name)) for name in names})
-    assert checkpoint_digest(LASTING, changed) == checkpoint_digest(LASTING, FULL_ONE)
+    changed = replace(FULL_CHECKPOINT, **{name: reverse_mappings(getattr(FULL_CHECKPOINT, name)) for name in names})
+    assert checkpoint_digest(LONG_ERA_CONFIG, changed) == checkpoint_digest(LONG_ERA_CONFIG, FULL_CHECKPOINT)
 
 
 @given(st.permutations(range(6)))
@@ -469,24 +490,24 @@ def test_checkpoint_is_independent_of_order_of_epoch_changes(order: list[int]) -
     def made(numbers: Sequence[int]) -> Checkpoint:
         """Return the checkpoint after an epoch whose records arrived in the given order."""
         mine = [nodes[number] for number in numbers]
-        recent = after(LASTING, {}, 4)
-        return next_one(
-            LASTING,
+        recent = checkpoints_until(LONG_ERA_CONFIG, {}, 4)
+        return advance_epoch(
+            LONG_ERA_CONFIG,
             recent,
             reports={(2 + number % 2, nodes[number]): WORKED for number in numbers},
-            registrations={node: joins(node) for node in mine},
+            registrations={node: registration_of(node) for node in mine},
             misses={bytes(node): 1 for node in mine},
             votes={(4, node): Point(0, GENESIS.block) for node in (A, B)},
             pools={bytes(node): PoolRegistration(1, (node,), 1, node, Address(bytes(20)), ()) for node in mine},
         )
 
     one, other = made(order), made(range(6))
-    assert checkpoint_digest(LASTING, one) == checkpoint_digest(LASTING, other)
+    assert checkpoint_digest(LONG_ERA_CONFIG, one) == checkpoint_digest(LONG_ERA_CONFIG, other)
     assert [*one.weights.items()] == [*other.weights.items()]
     assert one.tally == other.tally
 
 
 def test_checkpoint_digest_is_bound_to_network() -> None:
-    elsewhere = replace(LASTING, network=type(NETWORK)(bytes(32)))
-    assert checkpoint_digest(elsewhere, FULL_ONE) != checkpoint_digest(LASTING, FULL_ONE)
-    assert not {*part_digests(elsewhere, FULL_ONE)} & {*part_digests(LASTING, FULL_ONE)}
+    elsewhere = replace(LONG_ERA_CONFIG, network=type(NETWORK)(bytes(32)))
+    assert checkpoint_digest(elsewhere, FULL_CHECKPOINT) != checkpoint_digest(LONG_ERA_CONFIG, FULL_CHECKPOINT)
+    assert not {*part_digests(elsewhere, FULL_CHECKPOINT)} & {*part_digests(LONG_ERA_CONFIG, FULL_CHECKPOINT)}

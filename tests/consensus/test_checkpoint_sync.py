@@ -33,7 +33,7 @@ from consensus.machine.participant import ConsensusParticipant
 from consensus.members.tally import EpochCredits
 from consensus.params import DEVNET, ERA_LOT
 from consensus.records import pack, unpack
-from tests.consensus.test_participant import STRANGER, again, carried
+from tests.consensus.test_participant import STRANGER, execute_payloads, restart_from
 from tests.consensus.towns import BEGAN, Dweller, Town, verify
 from tests.consensus.worlds import FULL
 
@@ -43,7 +43,7 @@ ERAS = replace(DEVNET, hour_slots=4, era_hours=6, month_hours=60)
 HOURS = 24
 
 
-class Stay:
+class SyncSource:
     """A seven-node network run for several eras, with the checkpoint file its first node could offer in each epoch."""
 
     def __init__(self) -> None:
@@ -65,39 +65,41 @@ class Stay:
 
 
 @pytest.fixture(scope="module")
-def stay() -> Stay:
-    return Stay()
+def source() -> SyncSource:
+    return SyncSource()
 
 
 def rows_of(offered: VerifiedCheckpoint) -> dict[Any, bytes]:
     return {(one.table, one.key): one.value or b"" for one in offered.rows}
 
 
-def caught_up(stay: Stay, rows: dict[Any, bytes]) -> ConsensusParticipant:
+def caught_up(source: SyncSource, rows: dict[Any, bytes]) -> ConsensusParticipant:
     """Return a new node started from `rows` after it has fetched the missing blocks from the first node."""
-    made = again(stay.town, rows)
+    made = restart_from(source.town, rows)
     questions = [made.block_locator()]
     while questions:
-        doing = made.on_sync_response(stay.town.now, STRANGER, stay.me.participant.serve_blocks(questions.pop()))[1]
-        questions += [one.question for one in carried(stay.town, made, doing) if isinstance(one, FetchBlocks)][:1]
+        doing = made.on_sync_response(source.town.now, STRANGER, source.me.participant.serve_blocks(questions.pop()))[1]
+        questions += [
+            one.question for one in execute_payloads(source.town, made, doing) if isinstance(one, FetchBlocks)
+        ][:1]
     return made
 
 
 # ------------------------------------------------------------------ valid checkpoints
 
 
-def test_node_started_from_checkpoint_reaches_canonical_chain(stay: Stay) -> None:
-    offered = accept(stay.law, stay.last, verify)
+def test_node_started_from_checkpoint_reaches_canonical_chain(source: SyncSource) -> None:
+    offered = accept(source.law, source.last, verify)
     assert offered.verdict.trust == "genesis"
     assert offered.point.hour > 2 * ERAS.era_hours
-    begun = again(stay.town, rows_of(offered))
+    begun = restart_from(source.town, rows_of(offered))
     assert begun.tree.root == offered.point.block
     assert (begun.final, begun.head()) == (offered.point, offered.state)
-    made = caught_up(stay, rows_of(offered))
-    assert made.head().id == stay.me.participant.head().id
-    assert made.head().state == stay.me.participant.head().state
-    assert made.head().final == stay.me.participant.head().final
-    assert made.next()[0].checkpoint.weights == stay.me.participant.next()[0].checkpoint.weights
+    made = caught_up(source, rows_of(offered))
+    assert made.head().id == source.me.participant.head().id
+    assert made.head().state == source.me.participant.head().state
+    assert made.head().final == source.me.participant.head().final
+    assert made.next()[0].checkpoint.weights == source.me.participant.next()[0].checkpoint.weights
 
 
 def test_node_started_from_checkpoint_votes_and_offers_checkpoints() -> None:
@@ -120,19 +122,19 @@ def test_node_started_from_checkpoint_votes_and_offers_checkpoints() -> None:
     assert accept(town.law, sections(town.up[0].stored) or (), verify).point.hour >= 12
 
 
-def test_recent_checkpoint_is_available_in_most_epochs(stay: Stay) -> None:
+def test_recent_checkpoint_is_available_in_most_epochs(source: SyncSource) -> None:
     late = range(3 + SNAPSHOT_HOURS, HOURS)
-    assert sum(hour in stay.offers for hour in late) >= len(late) * 4 // 6
-    for hour, parts in stay.offers.items():
-        assert hour - accept(stay.law, parts, verify).point.hour <= SNAPSHOT_HOURS + 3
+    assert sum(hour in source.offers for hour in late) >= len(late) * 4 // 6
+    for hour, parts in source.offers.items():
+        assert hour - accept(source.law, parts, verify).point.hour <= SNAPSHOT_HOURS + 3
 
 
-def test_each_era_has_one_handover_across_restarts(stay: Stay) -> None:
+def test_each_era_has_one_handover_across_restarts(source: SyncSource) -> None:
     def kept(rows: dict[Any, bytes]) -> list[bytes]:
         names = sorted(name for name in rows if name[0] == "handovers")
         return [rows[name] for name in names]
 
-    steps = [unpack(HandOver, row) for row in kept(stay.me.rows)]
+    steps = [unpack(HandOver, row) for row in kept(source.me.rows)]
     assert [one.finality.point.hour // ERAS.era_hours for one in steps] == [1, 2, 3]
     town = Town(3, ERAS, work=FULL)
     for hour in range(2, 16):  # restart one node in every epoch
@@ -179,12 +181,12 @@ def test_node_without_handovers_follows_chain_but_offers_no_checkpoint() -> None
 
 
 @pytest.mark.parametrize("table", ["snapshot", "credits", "handovers", "proof"])
-def test_corrupt_rows_yield_no_valid_checkpoint(stay: Stay, table: str) -> None:
-    names = [name for name in stay.me.rows if name[0] == table]
-    state = accept(stay.law, stay.last, verify).state
+def test_corrupt_rows_yield_no_valid_checkpoint(source: SyncSource, table: str) -> None:
+    names = [name for name in source.me.rows if name[0] == table]
+    state = accept(source.law, source.last, verify).state
     for name in names[-1:]:
-        for damaged in (None, b"\0" + stay.me.rows[name][1:]):
-            rows = dict(stay.me.rows)
+        for damaged in (None, b"\0" + source.me.rows[name][1:]):
+            rows = dict(source.me.rows)
             del rows[name]
             rows |= {} if damaged is None else {name: damaged}
 
@@ -192,38 +194,38 @@ def test_corrupt_rows_yield_no_valid_checkpoint(stay: Stay, table: str) -> None:
                 return rows.get((table, (key,)))
 
             if table == "handovers":
-                path = [*stay.me.participant.tree.ancestors(stay.me.participant.head().id)][::-1]
+                path = [*source.me.participant.tree.ancestors(source.me.participant.head().id)][::-1]
                 assert [
-                    *Succession(stay.law, state, stored).follow(
-                        path, state.checkpoint.point, stay.me.participant.tree.block
+                    *Succession(source.law, state, stored).follow(
+                        path, state.checkpoint.point, source.me.participant.tree.block
                     )
                 ] == []
             elif (found := sections(stored)) is not None:
                 with pytest.raises((MalformedError, InvalidProofError)):
-                    accept(stay.law, found, verify)
+                    accept(source.law, found, verify)
 
 
-def test_snapshot_of_empty_epoch_gets_no_proof_of_another_epoch(stay: Stay) -> None:
+def test_snapshot_of_empty_epoch_gets_no_proof_of_another_epoch(source: SyncSource) -> None:
     """The previous snapshot had no finality proof yet and has been replaced."""
-    path = [*stay.me.participant.tree.ancestors(stay.me.participant.head().id)][::-1]
+    path = [*source.me.participant.tree.ancestors(source.me.participant.head().id)][::-1]
     root = path[0]
     first = path[1].checkpoint.point
     assert first.block == root.id
-    made = Succession(stay.law, path[-1], stay.me.stored)
-    [*_] = made.follow(path, first, stay.me.participant.tree.block)
+    made = Succession(source.law, path[-1], source.me.stored)
+    [*_] = made.follow(path, first, source.me.participant.tree.block)
     made._wanted = path[1].id
     empty = first._replace(hour=first.hour - 1)
-    told = [*made.follow(path, empty, stay.me.participant.tree.block)]
-    assert [one.key for one in told] == [(NEWEST,)]
+    emitted = [*made.follow(path, empty, source.me.participant.tree.block)]
+    assert [one.key for one in emitted] == [(NEWEST,)]
     assert made._wanted is None
 
 
 # ------------------------------------------------------------------ invalid checkpoints
 
 
-def test_file_splits_into_sections_and_rejects_bad_framing(stay: Stay) -> None:
-    data = b"".join(encode_sections(stay.last))
-    assert split(data) == stay.last
+def test_file_splits_into_sections_and_rejects_bad_framing(source: SyncSource) -> None:
+    data = b"".join(encode_sections(source.last))
+    assert split(data) == source.last
     assert data.startswith(b"lucid-checkpoint\x03")
     for cut in (len(MAGIC), len(MAGIC) + 3, len(data) // 2, len(data) - 1):
         with pytest.raises(MalformedError, match="truncated"):
@@ -238,27 +240,27 @@ def test_file_splits_into_sections_and_rejects_bad_framing(stay: Stay) -> None:
         split(MAGIC + bytes(4) * 70_000)
 
 
-def test_snapshot_of_other_epoch_or_network_is_rejected(stay: Stay) -> None:
-    hours = sorted(stay.offers)
-    early, late = stay.offers[hours[0]], stay.last
+def test_snapshot_of_other_epoch_or_network_is_rejected(source: SyncSource) -> None:
+    hours = sorted(source.offers)
+    early, late = source.offers[hours[0]], source.last
     with pytest.raises(InvalidProofError, match="does not match the state digest in the header"):
-        accept(stay.law, [late[0], *early[1:]], verify)
+        accept(source.law, [late[0], *early[1:]], verify)
     with pytest.raises(InvalidProofError, match="does not match the state digest in the header"):
-        accept(stay.law, [early[0], *late[1:]], verify)
+        accept(source.law, [early[0], *late[1:]], verify)
     with pytest.raises(InvalidProofError, match="does not start at the trust point"):
-        accept(replace(stay.law, network=Network(bytes(32))), late, verify)
+        accept(replace(source.law, network=Network(bytes(32))), late, verify)
     with pytest.raises(MalformedError, match="credits that are missing"):
-        accept(stay.law, late[:-1], verify)
+        accept(source.law, late[:-1], verify)
     with pytest.raises(MalformedError, match="credits that are missing"):
-        accept(stay.law, [*late[:-1], credits_row(EpochCredits(9_999))], verify)
+        accept(source.law, [*late[:-1], credits_row(EpochCredits(9_999))], verify)
     body: Any = decode(late[1][33:])
     wordy = rehashed(encode([body[0], [*body[1], body[1][0]], *body[2:]]))  # the same state with a redundant registry
     with pytest.raises(MalformedError, match="not canonically encoded"):
-        accept(stay.law, [late[0], wordy, *late[2:]], verify)
-    assert accept(stay.law, [*late, b"the execution layer's"], verify).rest == (b"the execution layer's",)
+        accept(source.law, [late[0], wordy, *late[2:]], verify)
+    assert accept(source.law, [*late, b"the execution layer's"], verify).rest == (b"the execution layer's",)
     proof = read_proof(late[0])
     with pytest.raises(InvalidProofError):
-        accept(stay.law, [pack(replace(proof, headers=proof.headers[1:])), *late[1:]], verify)
+        accept(source.law, [pack(replace(proof, headers=proof.headers[1:])), *late[1:]], verify)
 
 
 def rehashed(data: bytes) -> bytes:
@@ -267,24 +269,24 @@ def rehashed(data: bytes) -> bytes:
 
 
 @given(st.data())
-def test_mutated_file_is_rejected(stay: Stay, data: st.DataObject) -> None:
+def test_mutated_file_is_rejected(source: SyncSource, data: st.DataObject) -> None:
     """Mutate bytes and fix the row hash: the file is either unchanged or rejected with a proper error."""
-    parts = [*stay.last]
+    parts = [*source.last]
     place = data.draw(st.integers(0, len(parts) - 1))
     part = bytearray(parts[place] if place == 0 else parts[place][33:])
     for _ in range(data.draw(st.integers(1, 3))):
         part[data.draw(st.integers(0, len(part) - 1))] = data.draw(st.integers(0, 255))
     parts[place] = bytes(part) if place == 0 else rehashed(bytes(part))
-    if parts == stay.last:
+    if parts == source.last:
         return
     with pytest.raises((MalformedError, InvalidProofError)):
-        accept(stay.law, parts, verify)
+        accept(source.law, parts, verify)
 
 
 @given(st.data())
-def test_snapshot_with_substituted_value_is_rejected(stay: Stay, data: st.DataObject) -> None:
+def test_snapshot_with_substituted_value_is_rejected(source: SyncSource, data: st.DataObject) -> None:
     """Replace any value in the snapshot with a number, text, null or a list of the wrong length."""
-    body: Any = decode(stay.last[1][33:])
+    body: Any = decode(source.last[1][33:])
     before, at = encode(body), body
     for _ in range(data.draw(st.integers(0, 6))):
         lists = [one for one in at if isinstance(one, list) and one]
@@ -296,29 +298,29 @@ def test_snapshot_with_substituted_value_is_rejected(stay: Stay, data: st.DataOb
     if encode(body) == before:
         return
     with pytest.raises((MalformedError, InvalidProofError)):
-        accept(stay.law, [stay.last[0], rehashed(encode(body)), *stay.last[2:]], verify)
+        accept(source.law, [source.last[0], rehashed(encode(body)), *source.last[2:]], verify)
 
 
-def test_snapshot_too_far_behind_header_is_rejected(stay: Stay) -> None:
-    body: Any = decode(stay.last[1][33:])
+def test_snapshot_too_far_behind_header_is_rejected(source: SyncSource) -> None:
+    body: Any = decode(source.last[1][33:])
     body[3][1] = 0  # claim that the oldest checkpoint is the final one
     with pytest.raises(InvalidProofError, match="older than the header's state covers"):
-        accept(stay.law, [stay.last[0], rehashed(encode(body)), *stay.last[2:]], verify)
+        accept(source.law, [source.last[0], rehashed(encode(body)), *source.last[2:]], verify)
 
 
-def test_first_header_belongs_to_child_of_checkpoint_block(stay: Stay) -> None:
-    offered = accept(stay.law, stay.last, verify)
-    header = read_proof(stay.last[0]).headers[0]
-    block = stay.me.rows["blocks", (offered.verdict.block,)]
+def test_first_header_belongs_to_child_of_checkpoint_block(source: SyncSource) -> None:
+    offered = accept(source.law, source.last, verify)
+    header = read_proof(source.last[0]).headers[0]
+    block = source.me.rows["blocks", (offered.verdict.block,)]
     assert read_block(block).header == header
     assert header.parent == offered.point.block
     assert isinstance(offered.rows[0], Keep)
-    assert stay.town.now > BEGAN
+    assert source.town.now > BEGAN
 
 
-def test_file_fits_twenty_years_of_handovers_at_maximum_voters(stay: Stay) -> None:
+def test_file_fits_twenty_years_of_handovers_at_maximum_voters(source: SyncSource) -> None:
     """Each vote that the prover retains names a different head, which gives the largest possible certificate."""
-    proof, votes = read_proof(stay.last[0]), 2 * ERA_LOT // 3 + 1
+    proof, votes = read_proof(source.last[0]), 2 * ERA_LOT // 3 + 1
     assert proof.finality is not None
     largest = replace(
         proof.finality.justifies,
@@ -330,19 +332,19 @@ def test_file_fits_twenty_years_of_handovers_at_maximum_voters(stay: Stay) -> No
     step = HandOver(Finality(largest, largest), bytes(64 * ERA_LOT))
     assert HAND_OVERS_MAX * len(pack(step)) + (1 << 20) < min(PROOF_BYTES_MAX, SECTION_BYTES_MAX)
     five_years = replace(proof, hand_overs=(step,) * 5 * 52)
-    assert read_proof(split(b"".join(encode_sections([pack(five_years), *stay.last[1:]])))[0]) == five_years
+    assert read_proof(split(b"".join(encode_sections([pack(five_years), *source.last[1:]])))[0]) == five_years
 
 
 def test_long_proof_is_stored_without_handovers_and_served_complete(
-    stay: Stay, monkeypatch: pytest.MonkeyPatch
+    source: SyncSource, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consensus.history.succession.PROOF_ROW_BYTES_MAX", 0)
-    short = Stay()
-    assert read_proof(stay.last[0]).hand_overs
-    assert short.offers == stay.offers
+    short = SyncSource()
+    assert read_proof(source.last[0]).hand_overs
+    assert short.offers == source.offers
     newest = read_proof(short.me.stored("proof", NEWEST) or b"")
     assert newest.hand_overs == ()
-    assert pack(with_hand_overs(newest, stored_hand_overs(short.me.stored))) == stay.me.stored("proof", NEWEST)
-    rows = rows_of(accept(stay.law, stay.last, verify))
+    assert pack(with_hand_overs(newest, stored_hand_overs(short.me.stored))) == source.me.stored("proof", NEWEST)
+    rows = rows_of(accept(source.law, source.last, verify))
     assert read_proof(rows["proof", (b"last",)]).hand_overs == ()
-    assert sections(lambda table, key: rows.get((table, (key,)))) == stay.last
+    assert sections(lambda table, key: rows.get((table, (key,)))) == source.last

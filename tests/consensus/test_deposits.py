@@ -56,7 +56,7 @@ digests = st.binary(min_size=32, max_size=32).map(Digest)
 hours = st.integers(0, (1 << 64) - 1)
 
 
-def by_hand(name: bytes, message: bytes) -> bytes:
+def domain_hash(name: bytes, message: bytes) -> bytes:
     return blake3(b"lucid/" + name + b"/v1" + NETWORK + message).digest()
 
 
@@ -91,7 +91,7 @@ def test_deposit_and_receipt_match_stored_vectors() -> None:
     }
     assert cbor2.loads(deposit)["roots"] == list(made.ROOTS)
     assert signable(RECEIPT) == b"lucid/receipt/v1" + NETWORK + receipt == bytes.fromhex(STORED["receipt_signable"])
-    assert receipt_id(RECEIPT) == by_hand(b"receipt", receipt) == bytes.fromhex(STORED["receipt_id"])
+    assert receipt_id(RECEIPT) == domain_hash(b"receipt", receipt) == bytes.fromhex(STORED["receipt_id"])
     for key, name, record in ((made.OWNER, "deposit", deposit), (made.HOLDER, "receipt", receipt)):
         assert verify(key.public, bytes.fromhex(STORED[f"{name}_signature"]), name, NETWORK, record)
     assert signable(DEPOSIT) == b"lucid/deposit/v1" + NETWORK + deposit
@@ -291,7 +291,7 @@ ENTITIES = {one.node: one.entity for one in REGISTRY}
 def test_placement_vectors_sort_nodes_with_capacity_by_keyed_hash() -> None:
     for j in range(REPLICAS):
         key = placement_key(NETWORK, SEED, CHUNK, j)
-        assert key == by_hand(b"place", SEED + CHUNK + bytes([j])) == bytes.fromhex(STORED["placement_keys"][j])
+        assert key == domain_hash(b"place", SEED + CHUNK + bytes([j])) == bytes.fromhex(STORED["placement_keys"][j])
         room = [one.node for one in REGISTRY if one.capacity >= 20_000]
         expected = sorted(room, key=lambda node: blake3(node, key=key).digest())[:10]
         assert order(key, REGISTRY, 20_000, 10) == tuple(expected)
@@ -302,7 +302,7 @@ def test_watcher_and_repairer_selection_matches_stored_vectors() -> None:
     holders = tuple(one.node for one in REGISTRY[:MEMBERS_MAX])
     owner = NodeId(made.OWNER.public)
     drawn = lots(NETWORK, SEED, CHUNK, 1 << 33)
-    assert drawn == by_hand(b"watch", SEED + CHUNK + struct.pack(">Q", 1 << 33)) == bytes.fromhex(STORED["lots"])
+    assert drawn == domain_hash(b"watch", SEED + CHUNK + struct.pack(">Q", 1 << 33)) == bytes.fromhex(STORED["lots"])
     words = struct.unpack(">8I", drawn)
     for at, stored in enumerate(STORED["watchers"]):
         pool = [*holders[:at], *holders[at + 1 :], owner]

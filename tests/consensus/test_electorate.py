@@ -50,7 +50,7 @@ def hour(number: int, **uptimes: int) -> EpochCredits:
     return EpochCredits.of(number, sorted(entries))
 
 
-def lived(hours: int, **uptimes: int) -> Electorate:
+def electorate_after(hours: int, **uptimes: int) -> Electorate:
     """Return the electorate after `hours` identical epochs in which every account has been paid."""
     known = Electorate(paid=frozenset(ACCOUNTS.values()))
     for number in range(hours):
@@ -72,7 +72,7 @@ def test_uptime_is_summed_per_period_and_four_periods_are_retained() -> None:
 
 
 def test_node_may_vote_after_three_periods_of_uptime_and_a_payment() -> None:
-    whole = lived(3 * MONTH + 1, a=800, b=799, c=1_000)
+    whole = electorate_after(3 * MONTH + 1, a=800, b=799, c=1_000)
     settled_to = 3 * MONTH
 
     def able(known: Electorate, among: Registry, gone: tuple[bytes, ...] = (), to: int = settled_to) -> set[Address]:
@@ -84,20 +84,20 @@ def test_node_may_vote_after_three_periods_of_uptime_and_a_payment() -> None:
     assert able(replace(whole, paid=frozenset({ACCOUNTS[A]})), registry()) == {ACCOUNTS[A]}
     assert able(whole, registry(member(A), member(C, address=NOBODY))) == {ACCOUNTS[A]}
     assert able(whole, registry(member(A), member(C, address=ACCOUNTS[A]))) == {ACCOUNTS[A]}
-    short = lived(3 * MONTH, a=1_000)  # the third period has ended, but no epoch of the fourth is settled
+    short = electorate_after(3 * MONTH, a=1_000)  # the third period has ended, but no epoch of the fourth is settled
     assert able(short, registry(), to=3 * MONTH - 1) == set()
 
 
 def test_pool_members_share_payment_status_and_expulsion_of_pool() -> None:
     pools = {POOL: Pool((), 1, b"", POOLED)}
     among = registry(member(A, entity=POOL), member(B, entity=POOL), member(C), pools=pools)
-    known = replace(lived(3 * MONTH + 1, a=1_000, b=900), paid=frozenset({POOLED}))
+    known = replace(electorate_after(3 * MONTH + 1, a=1_000, b=900), paid=frozenset({POOLED}))
     assert update_voters(known, among, (), 3 * MONTH, MONTH).voters == {ACCOUNTS[A]: True, ACCOUNTS[B]: True}
     assert update_voters(known, among, (POOL,), 3 * MONTH, MONTH).voters == {}
 
 
 def test_former_voter_stays_listed_as_ineligible() -> None:
-    before = update_voters(lived(3 * MONTH + 1, a=1_000, c=1_000), registry(), (), 3 * MONTH, MONTH)
+    before = update_voters(electorate_after(3 * MONTH + 1, a=1_000, c=1_000), registry(), (), 3 * MONTH, MONTH)
     later = update_voters(before, registry(member(C)), (), 3 * MONTH, MONTH)
     assert later.voters == {ACCOUNTS[A]: False, ACCOUNTS[C]: True}
     assert later.paid == {ACCOUNTS[A], ACCOUNTS[C]}  # B is dropped: not registered and never a voter
@@ -129,8 +129,8 @@ def test_block_payee_is_marked_paid_at_next_epoch() -> None:
 def test_facts_commit_to_last_settled_credits_and_voters() -> None:
     village = Village(2)
     state = village.genesis
-    told = facts_of(state)
-    assert (told.credits, told.voters) == (EMPTY_LIST, EMPTY_LIST)
+    block_facts = facts_of(state)
+    assert (block_facts.credits, block_facts.voters) == (EMPTY_LIST, EMPTY_LIST)
     pools = {POOL: Pool((), 1, b"", POOLED)}
     among = registry(member(A), member(B, address=ACCOUNTS[A]), member(C, address=NOBODY), pools=pools)
     hours = (
@@ -151,11 +151,11 @@ def test_facts_commit_to_last_settled_credits_and_voters() -> None:
     checkpoint = replace(
         state.checkpoint, registry=among, tally=Tally(hours, {}), electorate=Electorate((), frozenset(), voters)
     )
-    told = facts_of(replace(state, recent=(checkpoint,)))
+    block_facts = facts_of(replace(state, recent=(checkpoint,)))
     credited = {ACCOUNTS[A]: 11, POOLED: 3}
     assert credits_list(checkpoint) == (7, credited)
-    assert told.credits == ListCommitment(7, list_root(credits_entries(credited)), 2)
-    assert told.voters == ListCommitment(1, list_root(voters_entries(voters)), 2)
+    assert block_facts.credits == ListCommitment(7, list_root(credits_entries(credited)), 2)
+    assert block_facts.voters == ListCommitment(1, list_root(voters_entries(voters)), 2)
     nothing = replace(checkpoint, tally=Tally((EpochCredits(8),), {}))
     assert facts_of(replace(state, recent=(nothing,))).credits == EMPTY_LIST
     assert credits_list(state.checkpoint) == (-1, {})

@@ -35,7 +35,7 @@ HASHES = st.binary(min_size=32, max_size=32).map(Digest)
 ADDRESSES = st.binary(min_size=20, max_size=20).map(Address)
 LISTS = st.builds(ListCommitment, NUMBERS, HASHES, NUMBERS)
 FACTS = st.builds(Facts, HASHES, st.builds(BlockReward, NUMBERS, ADDRESSES, NUMBERS), LISTS, LISTS)
-SAID = Facts(
+SAMPLE_FACTS = Facts(
     Digest(b"b" * 32),
     BlockReward(7, Address(b"p" * 20), 50),
     ListCommitment(3, Digest(b"c" * 32), 9),
@@ -48,7 +48,7 @@ def hashed(prefix: int, *parts: bytes) -> Digest:
     return Digest(keccak256(bytes([prefix]) + b"".join(parts)))
 
 
-def spelled(facts: Facts) -> list[bytes]:
+def abi_encoded_leaves(facts: Facts) -> list[bytes]:
     """Return the leaf data as encoded by eth-abi."""
     lists = [encode(["uint256", "bytes32", "uint256"], list(one)) for one in (facts.credits, facts.voters)]
     reward = encode(["uint256", "address", "uint256"], list(facts.reward))
@@ -69,13 +69,13 @@ def entries(count: int) -> list[Digest]:
 
 @given(FACTS)
 def test_root_commits_to_four_abi_encoded_leaves(facts: Facts) -> None:
-    leaves = [hashed(0, data) for data in spelled(facts)]
+    leaves = [hashed(0, data) for data in abi_encoded_leaves(facts)]
     assert list(facts_leaves(facts)) == leaves
     assert facts_root(facts) == top(leaves)
 
 
 def test_root_matches_pinned_value() -> None:
-    assert facts_root(SAID).hex() == "ff3ed38d5aeb7d1d50007b6c6820393beaa53ddf88eb37999e8a7c769dd0d4b4"
+    assert facts_root(SAMPLE_FACTS).hex() == "ff3ed38d5aeb7d1d50007b6c6820393beaa53ddf88eb37999e8a7c769dd0d4b4"
 
 
 @given(FACTS, st.sampled_from([BLOCK, REWARD, CREDITS, VOTERS]), st.data())
@@ -104,18 +104,18 @@ def test_different_facts_have_different_roots(one: Facts, other: Facts) -> None:
 @pytest.mark.parametrize("place", [-1, 4, -4])
 def test_out_of_range_fact_index_is_rejected(place: int) -> None:
     with pytest.raises(IndexError):
-        facts_proof(SAID, place)
+        facts_proof(SAMPLE_FACTS, place)
 
 
 @pytest.mark.parametrize(
     "wrong",
     [
-        SAID._replace(block=Digest(b"b" * 31)),
-        SAID._replace(reward=SAID.reward._replace(payee=Address(b"p" * 32))),
-        SAID._replace(reward=SAID.reward._replace(slot=-1)),
-        SAID._replace(reward=SAID.reward._replace(amount=1 << 256)),
-        SAID._replace(credits=SAID.credits._replace(root=Digest(b""))),
-        SAID._replace(voters=SAID.voters._replace(size=-1)),
+        SAMPLE_FACTS._replace(block=Digest(b"b" * 31)),
+        SAMPLE_FACTS._replace(reward=SAMPLE_FACTS.reward._replace(payee=Address(b"p" * 32))),
+        SAMPLE_FACTS._replace(reward=SAMPLE_FACTS.reward._replace(slot=-1)),
+        SAMPLE_FACTS._replace(reward=SAMPLE_FACTS.reward._replace(amount=1 << 256)),
+        SAMPLE_FACTS._replace(credits=SAMPLE_FACTS.credits._replace(root=Digest(b""))),
+        SAMPLE_FACTS._replace(voters=SAMPLE_FACTS.voters._replace(size=-1)),
     ],
 )
 def test_value_that_does_not_fit_its_abi_type_is_rejected(wrong: Facts) -> None:
@@ -126,8 +126,8 @@ def test_value_that_does_not_fit_its_abi_type_is_rejected(wrong: Facts) -> None:
 
 def test_maximum_integers_and_zero_address_are_accepted() -> None:
     most = (1 << 256) - 1
-    facts = SAID._replace(reward=BlockReward(most, NOBODY, most))
-    assert facts_root(facts) == top([hashed(0, data) for data in spelled(facts)])
+    facts = SAMPLE_FACTS._replace(reward=BlockReward(most, NOBODY, most))
+    assert facts_root(facts) == top([hashed(0, data) for data in abi_encoded_leaves(facts)])
 
 
 @given(st.dictionaries(ADDRESSES, NUMBERS, max_size=9), st.dictionaries(ADDRESSES, st.booleans(), max_size=9))

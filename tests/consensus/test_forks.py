@@ -36,7 +36,7 @@ class Plan(NamedTuple):
     late: bool
 
 
-def planted(*plans: Plan) -> tuple[BlockTree, list[Digest]]:
+def build_tree(*plans: Plan) -> tuple[BlockTree, list[Digest]]:
     """Return the tree built from the plans and its block IDs, starting with the root."""
     tree, names = BlockTree(GENESIS), [ROOT]
     for plan in plans:
@@ -170,7 +170,7 @@ plans = st.lists(
 heads = st.dictionaries(st.sampled_from(VOTERS), st.integers(0, 14), max_size=6)
 
 
-def below(parents: dict[Digest, Digest], name: Digest) -> list[Digest]:
+def ancestors_of(parents: dict[Digest, Digest], name: Digest) -> list[Digest]:
     """Return a block and all its ancestors."""
     path = [name]
     while parents[path[-1]] != path[-1]:
@@ -180,7 +180,7 @@ def below(parents: dict[Digest, Digest], name: Digest) -> list[Digest]:
 
 @given(plans, heads, st.sets(st.sampled_from(VOTERS), max_size=2))
 def test_head_matches_reference_definition(plan: list[Plan], votes: dict[NodeId, int], expelled: set[NodeId]) -> None:
-    tree, names = planted(*plan)
+    tree, names = build_tree(*plan)
     parents = {ROOT: ROOT} | {named(one.name): names[one.parent % (at + 1)] for at, one in enumerate(plan)}
     ranks = {named(one.name): 7 if one.late else one.rank for one in plan}
     latest = {voter: names[number] if number < len(names) else named(0) for voter, number in votes.items()}
@@ -188,9 +188,9 @@ def test_head_matches_reference_definition(plan: list[Plan], votes: dict[NodeId,
     while children := [name for name in parents if parents[name] == at and name != at]:
 
         def order(child: Digest) -> tuple[int, int, int, Digest]:
-            above = [name for name in parents if child in below(parents, name)]
+            above = [name for name in parents if child in ancestors_of(parents, name)]
             weight = sum(head in above for voter, head in latest.items() if voter not in expelled)
-            length = max(len(below(parents, name)) for name in above)
+            length = max(len(ancestors_of(parents, name)) for name in above)
             return -weight, -length, ranks[child], child
 
         at = min(children, key=order)
@@ -201,10 +201,10 @@ def test_head_matches_reference_definition(plan: list[Plan], votes: dict[NodeId,
 def test_pruning_keeps_exactly_final_block_and_descendants(
     plan: list[Plan], number: int, votes: dict[NodeId, int]
 ) -> None:
-    tree, names = planted(*plan)
+    tree, names = build_tree(*plan)
     parents = {ROOT: ROOT} | {named(one.name): names[one.parent % (at + 1)] for at, one in enumerate(plan)}
     final = names[number % len(names)]
-    above = {name for name in names if final in below(parents, name)}
+    above = {name for name in names if final in ancestors_of(parents, name)}
     latest = {voter: names[at % len(names)] for voter, at in votes.items()}
     inside = {voter: head for voter, head in latest.items() if head in above}
     gone = tree.prune(Point(1, final))

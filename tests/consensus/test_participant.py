@@ -58,7 +58,7 @@ from consensus.reasons import Acceptance, Reason
 from consensus.records import pack, unpack
 from node.daemon.chain_status import chain_status
 from tests.consensus.test_transition import pool, sign_pool
-from tests.consensus.towns import BEGAN, EMPTY, LASTING, SLOT, Dweller, Town, kept, verify, verify_proof
+from tests.consensus.towns import BEGAN, EMPTY, LASTING, SLOT, Dweller, Town, state_snapshot, verify, verify_proof
 from tests.consensus.worlds import FULL, NETWORK, Village, key, named, sign_registration
 from tests.examples import examples
 
@@ -85,7 +85,9 @@ def observer(town: Town, rules: Rules | None = None) -> ConsensusParticipant:
     return made
 
 
-def carried(town: Town, participant: ConsensusParticipant, doing: list[ConsensusAction]) -> list[ConsensusAction]:
+def execute_payloads(
+    town: Town, participant: ConsensusParticipant, doing: list[ConsensusAction]
+) -> list[ConsensusAction]:
     """Answer every payload execution request as valid and return the remaining actions."""
     out: list[ConsensusAction] = []
     waiting = [*doing]
@@ -98,23 +100,23 @@ def carried(town: Town, participant: ConsensusParticipant, doing: list[Consensus
     return out
 
 
-def hear(
+def deliver(
     town: Town, participant: ConsensusParticipant, topic: Topic, record: Any
 ) -> tuple[Acceptance, list[ConsensusAction]]:
     data = record if isinstance(record, bytes) else pack(record)
     heard, doing = participant.on_record(town.now, topic, data, STRANGER)
-    return heard, carried(town, participant, doing)
+    return heard, execute_payloads(town, participant, doing)
 
 
-def a_block(
+def make_block(
     town: Town, participant: ConsensusParticipant, slot: int, rank: int = 0, parent: Any = None, **body: Any
 ) -> Block:
     """Return the block of the given rank on top of `parent`, or of the head by default."""
     made = participant.head() if parent is None else parent
-    return named_payload(town.village, made, slot, rank, BlockBody(**body))
+    return block_with_empty_payload(town.village, made, slot, rank, BlockBody(**body))
 
 
-def named_payload(village: Village, parent: Any, slot: int, rank: int, body: BlockBody) -> Block:
+def block_with_empty_payload(village: Village, parent: Any, slot: int, rank: int, body: BlockBody) -> Block:
     header = replace(village.header(parent, slot, body, rank), payload=Digest(EMPTY))
     return Block(sign_header(header, village.keys[header.entity], NETWORK), body)
 
@@ -260,7 +262,7 @@ def test_fork_deeper_than_one_sync_response_heals(monkeypatch: pytest.MonkeyPatc
     one, other = town.up[0].participant, town.up[2].participant
     for slot in range(100, 140):
         town.run(slot, into=4_500)
-        hear(town, other, Topic.BLOCKS, a_block(town, other, slot, 0))
+        deliver(town, other, Topic.BLOCKS, make_block(town, other, slot, 0))
     assert len(town.heads()) == 2
     assert one.final == other.final == town.village.genesis.final
     town.part(range(3))
@@ -285,7 +287,7 @@ def test_sync_response_with_invalid_block_is_rejected() -> None:
     assert fresh.on_sync_response(town.now, STRANGER, pack(BlockAnswer(()))) == (Acceptance.ACCEPT, [])
     assert len(fresh.tree) == 1
     heard, doing = fresh.on_sync_response(town.now, STRANGER, pack(answer))
-    out = carried(town, fresh, doing)
+    out = execute_payloads(town, fresh, doing)
     assert heard is Acceptance.ACCEPT
     assert fresh.head().id == town.up[0].participant.head().id
     assert out[-1] == FetchBlocks(STRANGER, fresh.block_locator(fresh.head().id))
@@ -295,10 +297,10 @@ def test_sync_with_known_blocks_continues_only_while_it_progresses() -> None:
     town = Town(1)
     town.run(8)
     me = observer(town)
-    blocks = unpack(BlockAnswer, town.up[0].participant.serve_blocks(pack_question(town))).blocks
+    blocks = unpack(BlockAnswer, town.up[0].participant.serve_blocks(genesis_locator(town))).blocks
     once, twice = pack(BlockAnswer(blocks[:3])), pack(BlockAnswer(blocks[:5]))
     assert me.on_sync_response(town.now, STRANGER, once)[1] == [
-        FetchBlocks(STRANGER, me.block_locator(block_name(blocks[2])))
+        FetchBlocks(STRANGER, me.block_locator(encoded_block_id(blocks[2])))
     ]
     assert me.on_sync_response(town.now, STRANGER, once) == (Acceptance.ACCEPT, [])
     assert len(me.on_sync_response(town.now, STRANGER, once)[1]) == 1
@@ -322,12 +324,12 @@ def test_disconnected_sync_response_reports_that_peer_is_pruned() -> None:
     assert len(me.tree) == 1
 
 
-def pack_question(town: Town) -> bytes:
+def genesis_locator(town: Town) -> bytes:
     fresh = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
     return fresh.block_locator()
 
 
-def block_name(data: bytes) -> Digest:
+def encoded_block_id(data: bytes) -> Digest:
     return block_id(read_block(data).header, NETWORK)
 
 
@@ -357,7 +359,7 @@ def test_payload_built_after_other_block_or_after_slot_is_not_signed() -> None:
     first, second, third = (one.call for one in builds if isinstance(one, BuildPayload))
     assert builds[0] == BuildPayload(first, payload_attributes(state, 5, me.own.node), state)  # type: ignore[union-attr]
     assert builds[0].terms[:3] == (head.payload, 5, state.seed)
-    hear(town, me, Topic.BLOCKS, a_block(town, me, 5, 0))
+    deliver(town, me, Topic.BLOCKS, make_block(town, me, 5, 0))
     assert me.head().slot == 5
     assert me.on_payload_built(town.now, first, Digest(EMPTY), b"") == []
     assert me.wake(town.now, ("propose", 5, SERVER_RANK)) == []
@@ -389,8 +391,8 @@ def test_invalid_payload_is_rejected_after_execution_and_then_cached() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = observer(town)
-    before = kept(me)
-    data = pack(a_block(town, me, 5))
+    before = state_snapshot(me)
+    data = pack(make_block(town, me, 5))
     heard, (wish,) = me.on_record(town.now, Topic.BLOCKS, data, STRANGER)
     assert heard is Acceptance.ACCEPT
     assert isinstance(wish, ExecutePayload)
@@ -398,7 +400,7 @@ def test_invalid_payload_is_rejected_after_execution_and_then_cached() -> None:
     refused = [Notify(RecordRefused(Topic.BLOCKS, INVALID_PAYLOAD))]
     assert me.on_payload_executed(town.now, wish.call, valid=False) == refused
     assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.REJECT, refused)
-    assert kept(me) == before
+    assert state_snapshot(me) == before
 
 
 # ---------------------------------------------------------------------- time
@@ -409,16 +411,19 @@ def test_early_block_is_held_until_due_and_then_relayed() -> None:
     town.run(5, into=100)
     me = observer(town)
     parent = me.head()
-    soon, later = a_block(town, me, 6, 0), a_block(town, me, 7, 0)
+    soon, later = make_block(town, me, 6, 0), make_block(town, me, 7, 0)
     due = BEGAN + 6 * SLOT
-    before = kept(me)
-    assert hear(town, me, Topic.BLOCKS, later) == (Acceptance.IGNORE, [Wake(("early",), Millis(due + SLOT - EARLY_MS))])
+    before = state_snapshot(me)
+    assert deliver(town, me, Topic.BLOCKS, later) == (
+        Acceptance.IGNORE,
+        [Wake(("early",), Millis(due + SLOT - EARLY_MS))],
+    )
     first = Wake(("early",), Millis(due - EARLY_MS))
-    assert hear(town, me, Topic.BLOCKS, soon) == (Acceptance.IGNORE, [first])  # the timer moves to the earlier block
-    assert hear(town, me, Topic.BLOCKS, soon) == (Acceptance.IGNORE, [])
-    assert kept(me) == before
+    assert deliver(town, me, Topic.BLOCKS, soon) == (Acceptance.IGNORE, [first])  # the timer moves to the earlier block
+    assert deliver(town, me, Topic.BLOCKS, soon) == (Acceptance.IGNORE, [])
+    assert state_snapshot(me) == before
     town.now = Millis(due - EARLY_MS)
-    out = carried(town, me, me.wake(town.now, ("early",)))
+    out = execute_payloads(town, me, me.wake(town.now, ("early",)))
     assert [one for one in out if isinstance(one, Spread)] == [Spread(Topic.BLOCKS, pack(soon))]
     assert Wake(("early",), Millis(due + SLOT - EARLY_MS)) in out
     assert me.head().slot == 6
@@ -430,15 +435,15 @@ def test_far_future_block_is_ignored_and_invalid_early_block_not_held() -> None:
     town.run(5, into=100)
     me = observer(town)
     for slot in (8, 1 << 40, (1 << 64) - 1):
-        header = replace(a_block(town, me, 6).header, slot=slot)
+        header = replace(make_block(town, me, 6).header, slot=slot)
         block = Block(sign_header(header, town.village.keys[header.entity], NETWORK), BlockBody())
-        assert hear(town, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
-    wrong = replace(a_block(town, me, 6).header, state=named(1))
-    heard, told = hear(
+        assert deliver(town, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
+    wrong = replace(make_block(town, me, 6).header, state=named(1))
+    heard, emitted = deliver(
         town, me, Topic.BLOCKS, Block(sign_header(wrong, town.village.keys[wrong.entity], NETWORK), BlockBody())
     )
     assert heard is Acceptance.REJECT
-    assert told == [Notify(RecordRefused(Topic.BLOCKS, "block has the wrong state digest"))]
+    assert emitted == [Notify(RecordRefused(Topic.BLOCKS, "block has the wrong state digest"))]
     assert len(me._early) == 0
 
 
@@ -447,16 +452,16 @@ def test_early_block_flood_holds_one_block_per_rank() -> None:
     town.run(5, into=100)
     me = observer(town)
     for turn in range(40):
-        hear(town, me, Topic.BLOCKS, a_block(town, me, 6, 0, payload=bytes([16 + turn])))
+        deliver(town, me, Topic.BLOCKS, make_block(town, me, 6, 0, payload=bytes([16 + turn])))
     assert len(me._early) == 1
     for slot in (6, 7):
         for rank in range(7):
-            hear(town, me, Topic.BLOCKS, a_block(town, me, slot, rank))
+            deliver(town, me, Topic.BLOCKS, make_block(town, me, slot, rank))
     assert len(me._early) == 14
     for parent in [*me.tree.ancestors(me.head().id)][1:]:
         for slot in (6, 7):
             for rank in range(7):
-                hear(town, me, Topic.BLOCKS, a_block(town, me, slot, rank, parent))
+                deliver(town, me, Topic.BLOCKS, make_block(town, me, slot, rank, parent))
     assert len(me._early) == EARLY_MAX
 
 
@@ -563,7 +568,7 @@ def test_restart_in_any_slot_restores_state_without_equivocation(hour: int, into
     assert len(town.heads()) == 1
 
 
-def extended(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+def track_validated_slots(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Return a live list of the slots of the blocks that participants validate from now on."""
     slots: list[int] = []
 
@@ -576,41 +581,43 @@ def extended(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
 
 @pytest.fixture(scope="module")
-def lasting() -> Town:
+def long_running() -> Town:
     """A network of three founders after twenty epochs."""
     town = Town(3, replace(DEVNET, hour_slots=4, era_hours=7, month_hours=70), work=FULL)
     town.run(20 * 4 + 2)
     return town
 
 
-def again(town: Town, rows: dict[Any, bytes]) -> ConsensusParticipant:
+def restart_from(town: Town, rows: dict[Any, bytes]) -> ConsensusParticipant:
     """Start a participant from stored rows."""
     made = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, rows)
     made.start(town.now)
     return made
 
 
-def test_restart_resumes_from_last_snapshot(lasting: Town, monkeypatch: pytest.MonkeyPatch) -> None:
-    me = lasting.up[0]
-    alone = again(lasting, {key: row for key, row in me.rows.items() if key[0] not in {"snapshot", "credits"}})
-    slots = extended(monkeypatch)
-    made = again(lasting, dict(me.rows))
+def test_restart_resumes_from_last_snapshot(long_running: Town, monkeypatch: pytest.MonkeyPatch) -> None:
+    me = long_running.up[0]
+    alone = restart_from(
+        long_running, {key: row for key, row in me.rows.items() if key[0] not in {"snapshot", "credits"}}
+    )
+    slots = track_validated_slots(monkeypatch)
+    made = restart_from(long_running, dict(me.rows))
     assert made.head() == alone.head() == me.participant.head()
     assert (made.final, made.tree.root, made.tree.justified, len(made.tree)) == (
         *(alone.final, alone.tree.root, alone.tree.justified, len(alone.tree)),
     )
     assert min(slots) // 4 >= made.final.hour - SNAPSHOT_HOURS
     assert made.block_locator() == alone.block_locator()
-    fresh = again(lasting, {}).block_locator()
+    fresh = restart_from(long_running, {}).block_locator()
     assert made.serve_blocks(fresh) == alone.serve_blocks(fresh) == me.participant.serve_blocks(fresh)
     credits_kept = {name[0] for table, name in me.rows if table == "credits"}
     assert [name for table, name in me.rows if table == "snapshot"] == [(b"last",)]
     assert credits_kept >= {*alone.tree.parent(alone.tree.root).checkpoint.credit_digests}
-    assert len(credits_kept) <= lasting.params.window_hours + SNAPSHOT_HOURS + 9
+    assert len(credits_kept) <= long_running.params.window_hours + SNAPSHOT_HOURS + 9
 
 
-def test_branch_table_holds_only_unfinalised_blocks(lasting: Town) -> None:
-    me = lasting.up[0]
+def test_branch_table_holds_only_unfinalised_blocks(long_running: Town) -> None:
+    me = long_running.up[0]
     assert {key[1][0] for key in me.rows if key[0] == "branches"} == {
         state.id for state in me.participant.tree.ancestors(me.participant.head().id)
     } - {me.participant.tree.root}
@@ -620,32 +627,36 @@ def test_branch_table_holds_only_unfinalised_blocks(lasting: Town) -> None:
 
 
 @pytest.mark.parametrize("table", ["snapshot", "credits", "blocks", "chain"])
-def test_node_recovers_from_corrupt_row_by_syncing(lasting: Town, table: str) -> None:
-    me = lasting.up[0]
+def test_node_recovers_from_corrupt_row_by_syncing(long_running: Town, table: str) -> None:
+    me = long_running.up[0]
     for name in sorted(name for name in me.rows if name[0] == table)[::9]:
         for damaged in (None, b"\0" + me.rows[name][1:]):
             rows = {one: row for one, row in me.rows.items() if one != name}
-            made = again(lasting, rows if damaged is None else rows | {name: damaged})
+            made = restart_from(long_running, rows if damaged is None else rows | {name: damaged})
             questions = [made.block_locator()]
             while questions:
-                doing = made.on_sync_response(lasting.now, STRANGER, me.participant.serve_blocks(questions.pop()))[1]
-                questions += [one.question for one in carried(lasting, made, doing) if isinstance(one, FetchBlocks)][:1]
+                doing = made.on_sync_response(long_running.now, STRANGER, me.participant.serve_blocks(questions.pop()))[
+                    1
+                ]
+                questions += [
+                    one.question for one in execute_payloads(long_running, made, doing) if isinstance(one, FetchBlocks)
+                ][:1]
             assert made.head().id == me.participant.head().id
 
 
-def test_rows_from_release_without_chain_index_are_migrated(lasting: Town) -> None:
-    me = lasting.up[0]
+def test_rows_from_release_without_chain_index_are_migrated(long_running: Town) -> None:
+    me = long_running.up[0]
     old = {key: row for key, row in me.rows.items() if key[0] in {"blocks", "journal"}}
-    made = ConsensusParticipant(lasting.rules, lasting.village.genesis, BEGAN, None, old)
+    made = ConsensusParticipant(long_running.rules, long_running.village.genesis, BEGAN, None, old)
     rows = dict(old)
-    for one in made.start(lasting.now):
+    for one in made.start(long_running.now):
         if isinstance(one, Keep):
             rows[one.table, one.key] = one.value or b""
     assert made.head() == me.participant.head()
     assert {key for key in rows if key[0] in {"chain", "heights"}} == {
         key for key in me.rows if key[0] in {"chain", "heights"}
     }
-    assert again(lasting, rows).head() == me.participant.head()
+    assert restart_from(long_running, rows).head() == me.participant.head()
 
 
 def test_stale_copy_of_data_directory_does_not_equivocate() -> None:
@@ -707,7 +718,7 @@ def test_forged_or_replayed_records_do_not_trigger_duplicate_detection() -> None
         *((Topic.BLOCKS, data) for data in town.up[0].spread(Topic.BLOCKS)),
     ]
     for topic, record in forged:
-        heard, _ = hear(town, me, topic, record)
+        heard, _ = deliver(town, me, topic, record)
         assert heard is not Acceptance.ACCEPT
     assert not me.is_doubled
     assert node not in me._doubles
@@ -737,7 +748,7 @@ def records(town: Town) -> list[tuple[Topic, bytes]]:
     first = town.up[1]
     me = first.participant
     state, slot = me.next()
-    fresh = a_block(town, me, slot)
+    fresh = make_block(town, me, slot)
     return [
         (Topic.BLOCKS, pack(fresh)),
         *((Topic.BLOCKS, data) for data in first.spread(Topic.BLOCKS)[-2:]),
@@ -759,7 +770,7 @@ def test_tampered_record_does_not_change_state(
     watched: tuple[Town, ConsensusParticipant, list[tuple[Topic, bytes]]], data: st.DataObject
 ) -> None:
     town, me, good = watched
-    before = kept(me)
+    before = state_snapshot(me)
     for _ in range(data.draw(st.integers(1, 4))):
         topic, packed = data.draw(st.sampled_from(good))
         bad = bytearray(packed)
@@ -784,7 +795,7 @@ def test_tampered_record_does_not_change_state(
             heard is Acceptance.REJECT
         )
         assert {type(one) for one in doing} <= {Notify, FetchBlocks, Wake}
-        assert kept(me) == before
+        assert state_snapshot(me) == before
     assert len(me._orphans) <= ORPHANS_MAX
     assert len(me._unplaced) <= 7 * 4
 
@@ -793,22 +804,22 @@ def test_tampered_record_does_not_change_state(
 def test_replayed_records_do_not_change_state(seven: Town, data: st.DataObject) -> None:
     me = seven.up[3].participant
     sent = [one for each in seven.up.values() for one in each.sent]
-    before = kept(me)
+    before = state_snapshot(me)
     for one in data.draw(st.lists(st.sampled_from(sent), min_size=1, max_size=30)):
         slots = data.draw(st.sampled_from([0, 0, 1, 5]))
         assert me.on_record(Millis(seven.now + slots * SLOT), one.topic, one.data, STRANGER) == (Acceptance.IGNORE, [])
-        assert kept(me) == before
+        assert state_snapshot(me) == before
 
 
 @given(st.sampled_from([*Topic]), st.binary(max_size=200))
 def test_random_bytes_are_rejected_without_exception(seven: Town, topic: Topic, data: bytes) -> None:
     me = seven.up[2].participant
-    before = kept(me)
+    before = state_snapshot(me)
     heard, doing = me.on_record(seven.now, topic, data, STRANGER)
     assert heard is Acceptance.REJECT
     assert len(doing) == 1
     assert me.on_sync_response(seven.now, STRANGER, data)[0] is Acceptance.REJECT
-    assert kept(me) == before
+    assert state_snapshot(me) == before
 
 
 keys = st.lists(st.one_of(st.sampled_from(["slot", "propose", "vote", "early"]), st.integers(-9, 9)), max_size=4)
@@ -826,26 +837,26 @@ def test_orphans_are_bounded_and_forgeries_do_not_block_genuine_block() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = observer(town)
-    first = a_block(town, me, 5)
-    after = me._known.after(me.head(), first, block_name(pack(first)))
+    first = make_block(town, me, 5)
+    after = me._known.after(me.head(), first, encoded_block_id(pack(first)))
     assert not isinstance(after, Exception)
     town.now = Millis(BEGAN + 6 * SLOT)
-    second = named_payload(town.village, after, 6, 0, BlockBody())
+    second = block_with_empty_payload(town.village, after, 6, 0, BlockBody())
     forged = Block(replace(second.signed, signatures=first.signed.signatures), second.body)
     for block in (forged, second):
-        heard, (fetch,) = hear(town, me, Topic.BLOCKS, block)
+        heard, (fetch,) = deliver(town, me, Topic.BLOCKS, block)
         assert heard is Acceptance.IGNORE
         assert fetch == FetchBlocks(STRANGER, me.block_locator())
-        assert hear(town, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
-    heard, out = hear(town, me, Topic.BLOCKS, first)
+        assert deliver(town, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
+    heard, out = deliver(town, me, Topic.BLOCKS, first)
     assert heard is Acceptance.ACCEPT
     assert [one.fact.reason for one in out if isinstance(one, Notify) and isinstance(one.fact, RecordRefused)] == [
         "block has an invalid proposer signature"
     ]
-    assert me.head().id == block_name(pack(second))
+    assert me.head().id == encoded_block_id(pack(second))
     for number in range(ORPHANS_MAX + 9):
         header = replace(second.header, parent=named(number))
-        hear(town, me, Topic.BLOCKS, Block(sign_header(header, key(0), NETWORK), second.body))
+        deliver(town, me, Topic.BLOCKS, Block(sign_header(header, key(0), NETWORK), second.body))
     assert len(me._orphans) == ORPHANS_MAX
 
 
@@ -853,9 +864,9 @@ def test_blocks_excluded_by_finality_are_neither_stored_nor_fetched(seven: Town)
     me = observer(seven)
     assert me.tree.parent(me.tree.root).slot > 20
     for number in range(3):
-        header = replace(a_block(seven, me, 44).header, slot=5 + number, parent=named(number))
+        header = replace(make_block(seven, me, 44).header, slot=5 + number, parent=named(number))
         block = Block(sign_header(header, seven.village.keys[header.entity], NETWORK), BlockBody())
-        assert hear(seven, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
+        assert deliver(seven, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
     assert len(me._orphans) == 0
 
 
@@ -863,14 +874,14 @@ def test_invalid_block_flood_uses_bounded_memory() -> None:
     town = Town(3)
     town.run(5, into=100)
     me = observer(town, Rules(town.law, verify, verify_proof))
-    block = a_block(town, me, 5)
-    before = kept(me)
+    block = make_block(town, me, 5)
+    before = state_snapshot(me)
     for number in range(2 * REMEMBERED_MAX):
         header = replace(block.header, payload=named(number))
-        heard, told = hear(town, me, Topic.BLOCKS, Block(replace(block.signed, header=header), block.body))
-        assert (heard, len(told)) == (Acceptance.REJECT, 1)
+        heard, emitted = deliver(town, me, Topic.BLOCKS, Block(replace(block.signed, header=header), block.body))
+        assert (heard, len(emitted)) == (Acceptance.REJECT, 1)
     assert len(me._known) <= REMEMBERED_MAX
-    assert kept(me) == before
+    assert state_snapshot(me) == before
 
 
 def test_votes_for_unknown_block_are_held_only_for_voters() -> None:
@@ -880,37 +891,37 @@ def test_votes_for_unknown_block_are_held_only_for_voters() -> None:
     good = town.village.vote(me.next()[0], 1)
     for number in range(30):
         away = replace(good.vote, target=named(number))
-        assert hear(town, me, Topic.VOTES, sign_vote(away, key(2), NETWORK)) == (Acceptance.IGNORE, [])
+        assert deliver(town, me, Topic.VOTES, sign_vote(away, key(2), NETWORK)) == (Acceptance.IGNORE, [])
         stranger = replace(away, voter=NodeId(key(50).public))
-        assert hear(town, me, Topic.VOTES, sign_vote(stranger, key(50), NETWORK)) == (Acceptance.IGNORE, [])
+        assert deliver(town, me, Topic.VOTES, sign_vote(stranger, key(50), NETWORK)) == (Acceptance.IGNORE, [])
     assert me._unplaced == {}
     for number in range(30):  # voting for many targets is equivocation
-        heard, _ = hear(town, me, Topic.VOTES, sign_vote(replace(good.vote, target=named(number)), key(1), NETWORK))
+        heard, _ = deliver(town, me, Topic.VOTES, sign_vote(replace(good.vote, target=named(number)), key(1), NETWORK))
         assert heard is (Acceptance.ACCEPT if number < 2 else Acceptance.IGNORE)
     assert len(me._unplaced) == 1
     assert {*me.pools.double_votes} == {good.vote.voter}
     assert me.latest == {}
     for hour in (0, 1 << 40):
         out = sign_vote(replace(good.vote, source_hour=hour, target_hour=hour + 6), key(1), NETWORK)
-        assert hear(town, me, Topic.VOTES, out) == (Acceptance.IGNORE, [])
+        assert deliver(town, me, Topic.VOTES, out) == (Acceptance.IGNORE, [])
 
 
 def test_held_vote_counts_when_its_block_arrives() -> None:
     town = Town(3)
     town.run(8, into=100)
     me = observer(town)
-    last = a_block(town, me, 7, SERVER_RANK, [*me.tree.ancestors(me.head().id)][1])
-    state = me._known.after(me.tree.parent(me.head().id), last, block_name(pack(last)))
+    last = make_block(town, me, 7, SERVER_RANK, [*me.tree.ancestors(me.head().id)][1])
+    state = me._known.after(me.tree.parent(me.head().id), last, encoded_block_id(pack(last)))
     assert not isinstance(state, Exception)
     vote = town.village.vote(town.village.at(state, 9), 1)
     town.now = Millis(BEGAN + 9 * SLOT)
     me.wake(town.now, ("slot", 9))
-    assert hear(town, me, Topic.VOTES, vote)[0] is Acceptance.ACCEPT
-    assert hear(town, me, Topic.VOTES, vote) == (Acceptance.IGNORE, [])
+    assert deliver(town, me, Topic.VOTES, vote)[0] is Acceptance.ACCEPT
+    assert deliver(town, me, Topic.VOTES, vote) == (Acceptance.IGNORE, [])
     assert vote.vote.voter not in me.latest or me.latest[vote.vote.voter][0] < 2
     header = replace(last.header, payload=Digest(EMPTY))
     made = Block(sign_header(header, town.village.keys[header.entity], NETWORK), last.body)
-    assert hear(town, me, Topic.BLOCKS, made)[0] is Acceptance.ACCEPT
+    assert deliver(town, me, Topic.BLOCKS, made)[0] is Acceptance.ACCEPT
     assert me.latest[vote.vote.voter] == (2, vote.vote.head)
     assert me._unplaced == {}
 
@@ -922,7 +933,7 @@ def test_vote_for_non_checkpoint_target_is_dropped() -> None:
     head = me.head()
     vote = town.village.vote(me.next()[0], 1)
     wrong = sign_vote(replace(vote.vote, target=head.id), key(1), NETWORK)  # a block inside the target epoch
-    assert hear(town, me, Topic.VOTES, wrong) == (Acceptance.IGNORE, [])
+    assert deliver(town, me, Topic.VOTES, wrong) == (Acceptance.IGNORE, [])
     assert me._unplaced == {}
 
 
@@ -932,16 +943,16 @@ def test_state_of_other_target_is_computed_only_for_signed_votes() -> None:
     me = observer(town)
     good = town.village.vote(me.next()[0], 1)
     elsewhere = replace(good.vote, target=town.village.genesis.id)
-    assert hear(town, me, Topic.VOTES, sign_vote(elsewhere, key(2), NETWORK)) == (Acceptance.IGNORE, [])
+    assert deliver(town, me, Topic.VOTES, sign_vote(elsewhere, key(2), NETWORK)) == (Acceptance.IGNORE, [])
     assert me._views == {}
     refused = [Notify(RecordRefused(Topic.VOTES, Reason.VOTE_UNSIGNED))]
-    assert hear(town, me, Topic.VOTES, sign_vote(good.vote, key(2), NETWORK)) == (Acceptance.REJECT, refused)
+    assert deliver(town, me, Topic.VOTES, sign_vote(good.vote, key(2), NETWORK)) == (Acceptance.REJECT, refused)
     nobody = sign_vote(replace(good.vote, voter=NodeId(key(50).public)), key(50), NETWORK)
-    assert hear(town, me, Topic.VOTES, nobody) == (
+    assert deliver(town, me, Topic.VOTES, nobody) == (
         Acceptance.REJECT,
         [Notify(RecordRefused(Topic.VOTES, Reason.NO_VOTER))],
     )
-    assert hear(town, me, Topic.VOTES, sign_vote(elsewhere, key(1), NETWORK))[0] is Acceptance.ACCEPT
+    assert deliver(town, me, Topic.VOTES, sign_vote(elsewhere, key(1), NETWORK))[0] is Acceptance.ACCEPT
     assert len(me._views) == 2
 
 
@@ -963,12 +974,12 @@ def test_double_voter_is_ignored_and_expelled_by_all_nodes() -> None:
         assert dweller.participant.pools.double_votes == {}
     assert len(town.heads()) == 1
     again = town.village.vote(town.up[0].participant.next()[0], 6)
-    assert hear(town, town.up[0].participant, Topic.VOTES, again) == (Acceptance.IGNORE, [])
+    assert deliver(town, town.up[0].participant, Topic.VOTES, again) == (Acceptance.IGNORE, [])
     fresh = observer(town)  # learns of the double vote only from a block
     assert fresh._doubles == {town.village.nodes[6]}
     fresh._doubles.clear()
-    heard, told = hear(town, fresh, Topic.VOTES, again)
-    assert (heard, told) == (Acceptance.REJECT, [Notify(RecordRefused(Topic.VOTES, Reason.NO_VOTER))])
+    heard, emitted = deliver(town, fresh, Topic.VOTES, again)
+    assert (heard, emitted) == (Acceptance.REJECT, [Notify(RecordRefused(Topic.VOTES, Reason.NO_VOTER))])
     town.run(28)
     assert town.finals() == {5}
 
@@ -977,12 +988,12 @@ def test_double_proposal_yields_evidence_and_third_block_is_ignored() -> None:
     town = Town(7)
     town.run(5, into=10)
     me = observer(town)
-    twice = [a_block(town, me, 5, 1, payload=bytes([16 + turn])) for turn in range(4)]
+    twice = [make_block(town, me, 5, 1, payload=bytes([16 + turn])) for turn in range(4)]
     heard = []
     for block in twice:
         header = replace(block.header, payload=named(0))
         heard.append(
-            hear(
+            deliver(
                 town,
                 me,
                 Topic.BLOCKS,
@@ -992,7 +1003,7 @@ def test_double_proposal_yields_evidence_and_third_block_is_ignored() -> None:
     assert heard == [Acceptance.ACCEPT, Acceptance.ACCEPT, Acceptance.IGNORE, Acceptance.IGNORE]
     assert {*me.pools.double_proposals} == {twice[0].header.entity}
     third = pack(twice[2])
-    assert carried(
+    assert execute_payloads(
         town, me, me.on_sync_response(town.now, STRANGER, pack(BlockAnswer((third,))))[1]
     )  # accepted when it arrives in a sync response
     for dweller in town.up.values():
@@ -1007,15 +1018,15 @@ def test_pending_registrations_and_pools_are_bounded() -> None:
     town.run(5, into=100)
     me = observer(town)
     good = town.village.registration(me.next()[0], 40)
-    assert hear(town, me, Topic.ADMISSIONS, good) == (Acceptance.ACCEPT, [])
-    assert hear(town, me, Topic.ADMISSIONS, good) == (Acceptance.IGNORE, [])
-    assert hear(town, me, Topic.POOLS, sign_pool(pool())) == (Acceptance.ACCEPT, [])
-    assert hear(town, me, Topic.POOLS, sign_pool(pool())) == (Acceptance.IGNORE, [])
+    assert deliver(town, me, Topic.ADMISSIONS, good) == (Acceptance.ACCEPT, [])
+    assert deliver(town, me, Topic.ADMISSIONS, good) == (Acceptance.IGNORE, [])
+    assert deliver(town, me, Topic.POOLS, sign_pool(pool())) == (Acceptance.ACCEPT, [])
+    assert deliver(town, me, Topic.POOLS, sign_pool(pool())) == (Acceptance.IGNORE, [])
     me.pools.registrations |= {(1, NodeId(named(number))): good for number in range(WAITING_MAX)}
     me.pools.pools |= {(1, named(number)): sign_pool(pool()) for number in range(WAITING_MAX // 8)}
-    assert hear(town, me, Topic.ADMISSIONS, town.village.registration(me.next()[0], 41)) == (Acceptance.IGNORE, [])
+    assert deliver(town, me, Topic.ADMISSIONS, town.village.registration(me.next()[0], 41)) == (Acceptance.IGNORE, [])
     other = sign_pool(pool(threshold=1), 30)
-    assert hear(town, me, Topic.POOLS, other) == (Acceptance.IGNORE, [])
+    assert deliver(town, me, Topic.POOLS, other) == (Acceptance.IGNORE, [])
 
 
 @pytest.mark.parametrize(
@@ -1034,9 +1045,9 @@ def test_registration_invalid_on_every_branch_is_rejected_not_ignored(
     town.run(5, into=100)
     me = observer(town)
     made = replace(town.village.registration(me.next()[0], 40).registration, **change)
-    assert hear(town, me, Topic.ADMISSIONS, sign_registration(made, key(by)))[0] is heard
+    assert deliver(town, me, Topic.ADMISSIONS, sign_registration(made, key(by)))[0] is heard
     wrong = sign_pool(pool(era=2)) if heard is Acceptance.IGNORE else sign_pool(pool(vrf_key=bytes(32)))
-    assert hear(town, me, Topic.POOLS, wrong)[0] is heard
+    assert deliver(town, me, Topic.POOLS, wrong)[0] is heard
     assert (me.pools.registrations, me.pools.pools) == ({}, {})
 
 
@@ -1046,9 +1057,9 @@ def test_report_is_relayed_once_and_never_outside_its_window() -> None:
     me = observer(town)
     state = me.next()[0]
     good = town.village.report(state, 0, 1)
-    assert hear(town, me, Topic.REPORTS, good) == (Acceptance.ACCEPT, [])
-    assert hear(town, me, Topic.REPORTS, good) == (Acceptance.IGNORE, [])
-    assert hear(town, me, Topic.REPORTS, town.village.report(state, 1, 1)) == (Acceptance.IGNORE, [])
+    assert deliver(town, me, Topic.REPORTS, good) == (Acceptance.ACCEPT, [])
+    assert deliver(town, me, Topic.REPORTS, good) == (Acceptance.IGNORE, [])
+    assert deliver(town, me, Topic.REPORTS, town.village.report(state, 1, 1)) == (Acceptance.IGNORE, [])
     assert {*me.pools.reports} == {(0, town.village.nodes[1])}
 
 
@@ -1073,10 +1084,10 @@ def test_head_that_omits_long_pending_report_gets_no_vote() -> None:
     before = me.participant.pools.heard_at[0, me.node]
     assert before == 42
     for slot in range(43, 43 + OMISSION_SLOTS + 1):
-        block = a_block(town, me.participant, slot, SERVER_RANK)
+        block = make_block(town, me.participant, slot, SERVER_RANK)
         town.now = Millis(BEGAN + slot * SLOT + 4_000)
         me.participant.wake(town.now, ("slot", slot))
-        hear(town, me.participant, Topic.BLOCKS, block)
+        deliver(town, me.participant, Topic.BLOCKS, block)
         assert head().slot == slot
         assert me.participant.pools.omits_report(me.participant.rules, head()) == (slot > before + OMISSION_SLOTS)
     tip, parent = head(), me.participant.tree.parent(head().id)
@@ -1215,7 +1226,7 @@ def test_block_at_report_limit_is_marked_full(monkeypatch: pytest.MonkeyPatch) -
     town.run(5, into=100)
     me = observer(town)
     assert (
-        hear(town, me, Topic.BLOCKS, a_block(town, me, 5, reports=(town.village.report(me.next()[0], 0, 1),)))[0]
+        deliver(town, me, Topic.BLOCKS, make_block(town, me, 5, reports=(town.village.report(me.next()[0], 0, 1),)))[0]
         is Acceptance.ACCEPT
     )
     assert me._full == {me.head().id}
@@ -1232,7 +1243,7 @@ def test_observer_builds_no_blocks() -> None:
 
 def test_block_orphaned_by_finality_during_execution_is_dropped(seven: Town) -> None:
     me = observer(seven)
-    block, size = a_block(seven, me, 44), len(me.tree)
+    block, size = make_block(seven, me, 44), len(me.tree)
     elsewhere = replace(block.signed, header=replace(block.header, parent=named(1)))
     me._executing[77] = Block(elsewhere, block.body), b"", me.head(), False
     assert me.on_payload_executed(seven.now, 77, valid=True) == []
@@ -1251,7 +1262,7 @@ def test_state_cache_is_shared_in_simulation_and_pruned_otherwise() -> None:
 
 
 def test_sync_response_is_bounded(seven: Town) -> None:
-    answer = unpack(BlockAnswer, seven.up[0].participant.serve_blocks(pack_question(seven)))
+    answer = unpack(BlockAnswer, seven.up[0].participant.serve_blocks(genesis_locator(seven)))
     assert len(answer.blocks) == min(ANSWER_BLOCKS, 42)
 
 

@@ -67,7 +67,7 @@ def test_block_reward_is_minted_by_next_block_with_valid_proof() -> None:
     after = replace(known, payout=BlockReward(1, paid, 2))
     terms = payload_attributes(after, 2, other)
     assert terms.payout == after.payout
-    told, other_way = facts_of(after), facts_of(replace(after, payout=BlockReward(1, paid, 3)))
-    assert is_fact(terms.root, REWARD, facts_leaves(told)[REWARD], [*map(Digest, terms.siblings)])
+    block_facts, other_way = facts_of(after), facts_of(replace(after, payout=BlockReward(1, paid, 3)))
+    assert is_fact(terms.root, REWARD, facts_leaves(block_facts)[REWARD], [*map(Digest, terms.siblings)])
     assert not is_fact(terms.root, REWARD, facts_leaves(other_way)[REWARD], [*map(Digest, terms.siblings)])
     assert pending_state_value(after) != pending_state_value(known) != pending_state_value(replace(known, minted=1))

@@ -61,7 +61,7 @@ def key(number: int) -> KeyPair:
     return KeyPair.from_seed(number.to_bytes(32, "big"))
 
 
-class Story:
+class SyntheticChain:
     """A synthetic chain with two blocks per epoch, three epochs per era and new voter keys in each era.
 
     In each era one node joins and one leaves; node 0, the fallback proposer, always stays. All voters vote, except in
@@ -86,7 +86,7 @@ class Story:
         self.final = self.source = self.points[0]
         self.era = self.following = self.named = 0
         for hour in range(hours):
-            self._live(hour, quiet, weak)
+            self._add_epoch(hour, quiet, weak)
 
     def keys(self, era: int) -> dict[NodeId, KeyPair]:
         """Return the voters of an era with their era keys."""
@@ -113,7 +113,7 @@ class Story:
         root = voters_root(self.voters(era if to is None else to), self.network)
         return certify(self.votes(era, source, target, root, [target.block])[who], self.voters(era))
 
-    def _live(self, hour: int, quiet: Sequence[int], weak: Sequence[int]) -> None:
+    def _add_epoch(self, hour: int, quiet: Sequence[int], weak: Sequence[int]) -> None:
         if self.final.hour >= self.named:
             self.era = self.following
         if hour and hour % 3 == 0 and self.era == self.following:
@@ -172,13 +172,13 @@ class Story:
 
 
 @cache
-def story(size: int = 9) -> Story:
+def synthetic_chain(size: int = 9) -> SyntheticChain:
     """Return a cached synthetic chain of ten epochs."""
-    return Story(size)
+    return SyntheticChain(size)
 
 
 @cache
-def lived() -> tuple[SharedConsensusSetup, Chain]:
+def simulated_chain() -> tuple[SharedConsensusSetup, Chain]:
     """Simulate seven nodes for ten epochs (six slots each, three per era) and return the first node's chain."""
     society = SharedConsensusSetup(1, 7, 7, replace(MAINNET, era_hours=3, hour_slots=6, report_slots=12, voter_hours=0))
     number = {node: place for place, node in enumerate(society.ids)}
@@ -206,7 +206,7 @@ def parts_at(society: SharedConsensusSetup, chain: Chain, block: Block) -> tuple
     return parts_of(society.law, at_slot(society.law, before[-1], first))
 
 
-def refusal(proof: ChainProof, trust: TrustPoint) -> str:
+def rejection_message(proof: ChainProof, trust: TrustPoint) -> str:
     """Return the error message with which a proof is rejected."""
     with pytest.raises(InvalidProofError) as caught:
         check(proof, trust, verify)
@@ -217,7 +217,7 @@ def refusal(proof: ChainProof, trust: TrustPoint) -> str:
 
 
 def test_block_of_each_simulated_era_is_proved_from_genesis() -> None:
-    society, chain = lived()
+    society, chain = simulated_chain()
     trust = genesis_trust(society.law)
     keys = set()
     for era in range(3):
@@ -241,7 +241,7 @@ def test_block_of_each_simulated_era_is_proved_from_genesis() -> None:
 
 
 def test_trusted_checkpoint_skips_earlier_handovers() -> None:
-    society, chain = lived()
+    society, chain = simulated_chain()
     at = next(
         state.at_final
         for _, state in chain
@@ -260,21 +260,21 @@ def test_trusted_checkpoint_skips_earlier_handovers() -> None:
         f"a history in which the voters of the checkpoint of HOUR {at.hour} and their successors were honest"
         " contains this anchor"
     )
-    assert refusal(proof, genesis_trust(society.law)) == "the proof does not start at the trust point"
+    assert rejection_message(proof, genesis_trust(society.law)) == "the proof does not start at the trust point"
 
 
 def test_checkpoint_during_handover_is_not_a_trust_point() -> None:
-    told = story()
-    trusted = [checkpoint_trust(told.law, at) is not None for at in told.checkpoints]
+    synthetic = synthetic_chain()
+    trusted = [checkpoint_trust(synthetic.law, at) is not None for at in synthetic.checkpoints]
     assert trusted == [True, True, True, False, False, True, False, False, True, False]
-    assert checkpoint_trust(told.law, told.checkpoints[0]) == told.trust
+    assert checkpoint_trust(synthetic.law, synthetic.checkpoints[0]) == synthetic.trust
 
 
 def test_block_before_trust_point_is_proved_by_headers_only() -> None:
-    told = story()
-    trust = checkpoint_trust(told.law, told.checkpoints[5])
+    synthetic = synthetic_chain()
+    trust = checkpoint_trust(synthetic.law, synthetic.checkpoints[5])
     assert trust is not None
-    proof = told.proof(4, trust)
+    proof = synthetic.proof(4, trust)
     assert (proof.finality, proof.hand_overs, len(proof.headers)) == (None, (), 6)
     verdict = check(proof, trust, verify)
     assert verdict.trust == "checkpoint"
@@ -283,13 +283,13 @@ def test_block_before_trust_point_is_proved_by_headers_only() -> None:
         "headers from the block of slot 9 to that checkpoint: 6",
     )
     assert verdict.not_proven == ("what the block carries: its header alone was looked at",)
-    assert prove(trust, told.chain[:9], told.chain[4][1].id) is None
-    surplus = replace(proof, hand_overs=told.proof(10).hand_overs)
-    assert refusal(surplus, trust) == "the hand-overs lead to no final checkpoint"
+    assert prove(trust, synthetic.chain[:9], synthetic.chain[4][1].id) is None
+    surplus = replace(proof, hand_overs=synthetic.proof(10).hand_overs)
+    assert rejection_message(surplus, trust) == "the hand-overs lead to no final checkpoint"
 
 
 def test_verdict_states_vote_counts_and_that_activity_is_unproven() -> None:
-    verdict = check(story().proof(10), story().trust, verify)
+    verdict = check(synthetic_chain().proof(10), synthetic_chain().trust, verify)
     assert verdict.proven == (
         FROM_GENESIS,
         "hand-overs from the voters of the trust point to those who voted: 1",
@@ -305,58 +305,60 @@ def test_verdict_states_vote_counts_and_that_activity_is_unproven() -> None:
 
 
 def test_simple_majority_is_accepted_without_claiming_two_thirds() -> None:
-    told = story()
+    synthetic = synthetic_chain()
     few = Finality(
-        told.certificate(0, told.points[0], told.points[1], who=slice(5)),
-        told.certificate(0, told.points[1], told.points[2], who=slice(5)),
+        synthetic.certificate(0, synthetic.points[0], synthetic.points[1], who=slice(5)),
+        synthetic.certificate(0, synthetic.points[1], synthetic.points[2], who=slice(5)),
     )
-    verdict = check(replace(told.proof(0), finality=few), told.trust, verify)
+    verdict = check(replace(synthetic.proof(0), finality=few), synthetic.trust, verify)
     assert "the checkpoint of HOUR 1 is final: 5 and 5 of 9 voters agreed" in verdict.proven
     assert not any("two thirds" in sentence for sentence in verdict.proven)
     assert verdict.not_proven[-1] == "who of the voters was active, or expelled: at the least 5 of all 9 agreed"
-    fewer = replace(few, finalises=told.certificate(0, told.points[1], told.points[2], who=slice(4)))
-    assert refusal(replace(told.proof(0), finality=fewer), told.trust) == (
+    fewer = replace(few, finalises=synthetic.certificate(0, synthetic.points[1], synthetic.points[2], who=slice(4)))
+    assert rejection_message(replace(synthetic.proof(0), finality=fewer), synthetic.trust) == (
         "the final checkpoint, the votes for epoch 2: 4 of 9 are not a quorum"
     )
 
 
 def test_below_seven_voters_fallback_proposer_is_trusted_and_required() -> None:
-    told = story(5)
-    proof = told.proof(10)
-    verdict = check(proof, told.trust, verify)
-    assert (verdict.trust, verdict.trust_point) == ("server", told.points[0])
+    synthetic = synthetic_chain(5)
+    proof = synthetic.proof(10)
+    verdict = check(proof, synthetic.trust, verify)
+    assert (verdict.trust, verdict.trust_point) == ("server", synthetic.points[0])
     assert verdict.proven[0] == FROM_GENESIS
     assert "the checkpoint of HOUR 6 is final: 5 and 5 of 5 voters agreed" in verdict.proven
     assert verdict.not_proven[-1] == (
         "that the Server signed no second history: among fewer than seven voters its vote decides"
     )
     assert not any("active" in sentence for sentence in verdict.not_proven)
-    second = told.certificate(0, told.points[1], told.points[2])
-    start = told.proof(0)
+    second = synthetic.certificate(0, synthetic.points[1], synthetic.points[2])
+    start = synthetic.proof(0)
     for who, count in ((slice(1, None), 4), (slice(2), 2)):
-        first = told.certificate(0, told.points[0], told.points[1], who=who)
+        first = synthetic.certificate(0, synthetic.points[0], synthetic.points[1], who=who)
         wrong = replace(start, finality=Finality(first, second))
         assert (
-            refusal(wrong, told.trust) == f"the final checkpoint, the votes for epoch 1: {count} of 5 are not a quorum"
+            rejection_message(wrong, synthetic.trust)
+            == f"the final checkpoint, the votes for epoch 1: {count} of 5 are not a quorum"
         )
-    least = told.certificate(0, told.points[0], told.points[1], who=slice(3))
-    assert check(replace(start, finality=Finality(least, second)), told.trust, verify).trust == "server"
+    least = synthetic.certificate(0, synthetic.points[0], synthetic.points[1], who=slice(3))
+    assert check(replace(start, finality=Finality(least, second)), synthetic.trust, verify).trust == "server"
 
 
 def test_handover_to_fewer_than_seven_voters_trusts_fallback_proposer() -> None:
-    told, few = story(9), story(5)
-    header = told.chain[0][0].header
+    synthetic, few = synthetic_chain(9), synthetic_chain(5)
+    header = synthetic.chain[0][0].header
     point = Point(4, block_id(header, NETWORK))
     root = voters_root(few.voters(1), NETWORK)
     first, second = (
-        certify(told.votes(0, told.points[at], told.points[at + 1], root, [OTHER]), told.voters(0)) for at in (0, 1)
+        certify(synthetic.votes(0, synthetic.points[at], synthetic.points[at + 1], root, [OTHER]), synthetic.voters(0))
+        for at in (0, 1)
     )
     over = HandOver(Finality(first, second), spell_voters(few.voters(1)))
     for who, is_claimed in ((slice(None), True), (slice(3), False)):
         finality = Finality(
-            few.certificate(1, told.points[2], point, who=who), few.certificate(1, point, Point(5, OTHER))
+            few.certificate(1, synthetic.points[2], point, who=who), few.certificate(1, point, Point(5, OTHER))
         )
-        verdict = check(ChainProof(0, told.trust.block, (over,), (header,), finality), told.trust, verify)
+        verdict = check(ChainProof(0, synthetic.trust.block, (over,), (header,), finality), synthetic.trust, verify)
         assert verdict.trust == "server"
         assert any("at the least 7 of all 9 agreed" in sentence for sentence in verdict.not_proven)
         assert any("no second history" in sentence for sentence in verdict.not_proven)
@@ -367,26 +369,26 @@ def test_handover_to_fewer_than_seven_voters_trusts_fallback_proposer() -> None:
 
 
 def test_no_proof_for_unknown_or_unfinalised_block() -> None:
-    told = story()
-    assert prove(told.trust, told.chain, Digest(bytes(32))) is None
-    assert prove(told.trust, told.chain, told.chain[-1][1].id) is None
-    assert prove(told.trust, told.chain[:-4], told.chain[12][1].id) is None
+    synthetic = synthetic_chain()
+    assert prove(synthetic.trust, synthetic.chain, Digest(bytes(32))) is None
+    assert prove(synthetic.trust, synthetic.chain, synthetic.chain[-1][1].id) is None
+    assert prove(synthetic.trust, synthetic.chain[:-4], synthetic.chain[12][1].id) is None
 
 
 def test_known_handovers_replace_the_blocks_that_proved_them() -> None:
-    told = story()
-    whole, known = told.proof(14), told.proof(10).hand_overs
+    synthetic = synthetic_chain()
+    whole, known = synthetic.proof(14), synthetic.proof(10).hand_overs
     assert (len(whole.hand_overs), len(known)) == (2, 1)
-    assert prove(told.trust, told.chain[10:], told.chain[14][1].id, known) == whole
-    assert prove(told.trust, told.chain[10:], told.chain[14][1].id) is None
+    assert prove(synthetic.trust, synthetic.chain[10:], synthetic.chain[14][1].id, known) == whole
+    assert prove(synthetic.trust, synthetic.chain[10:], synthetic.chain[14][1].id) is None
 
 
 @pytest.mark.parametrize("quiet", [(), (4, 5)])
 def test_old_blocks_are_proved_without_their_states(quiet: tuple[int, ...]) -> None:
-    told = Story(7, quiet=quiet)
-    trust, names = genesis_trust(told.law), [state.id for _, state in told.chain]
-    blocks = [block for block, _ in told.chain]
-    shown = [prove(trust, told.chain, name) for name in names]
+    synthetic = SyntheticChain(7, quiet=quiet)
+    trust, names = genesis_trust(synthetic.law), [state.id for _, state in synthetic.chain]
+    blocks = [block for block, _ in synthetic.chain]
+    shown = [prove(trust, synthetic.chain, name) for name in names]
     known = next(one.hand_overs for one in reversed(shown) if one is not None)
     assert known
     for at, proof in enumerate(shown):
@@ -399,47 +401,51 @@ def test_old_blocks_are_proved_without_their_states(quiet: tuple[int, ...]) -> N
 
 
 def test_epochs_without_quorum_are_skipped() -> None:
-    told = Story(9, 14, quiet=(4,), weak=(7,))
+    synthetic = SyntheticChain(9, 14, quiet=(4,), weak=(7,))
     for place in range(24):
-        proof = told.proof(place)
-        verdict = check(proof, told.trust, verify)
-        assert verdict.block == told.chain[place][1].id
+        proof = synthetic.proof(place)
+        verdict = check(proof, synthetic.trust, verify)
+        assert verdict.block == synthetic.chain[place][1].id
         assert verdict.final.hour not in {3, 4, 6, 7, 10}
-    assert [one.finality.point.hour for one in told.proof(18).hand_overs] == [5, 9]
+    assert [one.finality.point.hour for one in synthetic.proof(18).hand_overs] == [5, 9]
 
 
 def test_certificate_requires_one_link_and_one_voter_set() -> None:
-    told = story()
-    root = voters_root(told.voters(0), NETWORK)
-    one, other = (told.votes(0, told.points[0], told.points[to], root, [root]) for to in (1, 2))
-    for votes in ([], [*one[:4], *other[4:]], told.votes(1, told.points[0], told.points[1], root, [root])):
+    synthetic = synthetic_chain()
+    root = voters_root(synthetic.voters(0), NETWORK)
+    one, other = (synthetic.votes(0, synthetic.points[0], synthetic.points[to], root, [root]) for to in (1, 2))
+    for votes in (
+        [],
+        [*one[:4], *other[4:]],
+        synthetic.votes(1, synthetic.points[0], synthetic.points[1], root, [root]),
+    ):
         with pytest.raises(ValueError, match="requires votes on one link by voters of one set"):
-            certify(votes, told.voters(0))
+            certify(votes, synthetic.voters(0))
 
 
 def test_certificate_drops_surplus_votes_rarest_heads_first() -> None:
-    told = story()
-    root, rare, common = voters_root(told.voters(0), NETWORK), Digest(bytes(32)), Digest(b"\xff" * 32)
-    votes = told.votes(0, told.points[0], told.points[1], root, [common, common, rare])
-    made = certify(votes, told.voters(0))
+    synthetic = synthetic_chain()
+    root, rare, common = voters_root(synthetic.voters(0), NETWORK), Digest(bytes(32)), Digest(b"\xff" * 32)
+    votes = synthetic.votes(0, synthetic.points[0], synthetic.points[1], root, [common, common, rare])
+    made = certify(votes, synthetic.voters(0))
     assert {len(made.head_of), len(made.signatures) // 64, made.voted[0].bit_count() + made.voted[1].bit_count()} == {7}
     assert sorted(made.heads) == [rare, common]
     assert made.head_of.count(made.heads.index(common)) == 6
-    assert certify(reversed(votes), told.voters(0)[::-1]) == made
+    assert certify(reversed(votes), synthetic.voters(0)[::-1]) == made
 
 
 @pytest.mark.parametrize(("size", "most"), [(5, 1_900), (100, 17_000), (512, 82_000)])
 def test_handover_size_is_bounded(size: int, most: int) -> None:
-    told = Story(size, 7)
-    (hand_over,) = told.proof(8).hand_overs
+    synthetic = SyntheticChain(size, 7)
+    (hand_over,) = synthetic.proof(8).hand_overs
     assert most * 0.8 < len(pack(hand_over)) < most
-    assert check(told.proof(8), told.trust, verify).final.hour == 5
+    assert check(synthetic.proof(8), synthetic.trust, verify).final.hour == 5
 
 
 # ------------------------------------------------------------------ rejection
 
 
-def last(proof: ChainProof) -> Finality:
+def finality_of(proof: ChainProof) -> Finality:
     """Return the certificates that finalise the proof's final checkpoint."""
     assert proof.finality is not None
     return proof.finality
@@ -447,7 +453,7 @@ def last(proof: ChainProof) -> Finality:
 
 def with_first(proof: ChainProof, **changes: Any) -> ChainProof:
     """Return the proof with changes to the justifying certificate of its final checkpoint."""
-    finality = last(proof)
+    finality = finality_of(proof)
     return replace(proof, finality=replace(finality, justifies=replace(finality.justifies, **changes)))
 
 
@@ -465,15 +471,18 @@ def with_header(proof: ChainProof, place: int, **changes: Any) -> ChainProof:
     return replace(proof, headers=tuple(made))
 
 
-def with_finality(told: Story, proof: ChainProof, era: int, *hops: Point) -> ChainProof:
+def with_finality(synthetic: SyntheticChain, proof: ChainProof, era: int, *hops: Point) -> ChainProof:
     """Return the proof with finality links between the given points, signed by the voters of `era`."""
     first, second = hops[:2], hops[-2:]
     return replace(
-        proof, finality=Finality(told.certificate(era, first[0], first[1]), told.certificate(era, second[0], second[1]))
+        proof,
+        finality=Finality(
+            synthetic.certificate(era, first[0], first[1]), synthetic.certificate(era, second[0], second[1])
+        ),
     )
 
 
-Mutation = Callable[[ChainProof, Story], ChainProof]
+Mutation = Callable[[ChainProof, SyntheticChain], ChainProof]
 FINAL = "the final checkpoint"
 MUTATIONS: list[tuple[str, Mutation, str]] = [
     ("another HOUR of trust", lambda p, _: replace(p, trust_hour=1), "does not start at the trust point"),
@@ -542,7 +551,7 @@ MUTATIONS: list[tuple[str, Mutation, str]] = [
     ),
     (
         "certificates exchanged",
-        lambda p, _: replace(p, finality=Finality(last(p).finalises, last(p).justifies)),
+        lambda p, _: replace(p, finality=Finality(finality_of(p).finalises, finality_of(p).justifies)),
         "the headers do not lead to the final checkpoint",
     ),
     (
@@ -589,34 +598,36 @@ MUTATIONS: list[tuple[str, Mutation, str]] = [
     ("one more voter", lambda p, _: with_first(p, voted=b"\xff\x01"), "numbers of heads, signatures and votes differ"),
     (
         "a head too few",
-        lambda p, _: with_first(p, head_of=last(p).justifies.head_of[1:]),
+        lambda p, _: with_first(p, head_of=finality_of(p).justifies.head_of[1:]),
         "numbers of heads, signatures and votes differ",
     ),
     (
         "a signature too few",
-        lambda p, _: with_first(p, signatures=last(p).justifies.signatures[64:]),
+        lambda p, _: with_first(p, signatures=finality_of(p).justifies.signatures[64:]),
         "numbers of heads, signatures and votes differ",
     ),
     (
         "a head that nobody named",
-        lambda p, _: with_first(p, heads=(*last(p).justifies.heads, OTHER)),
+        lambda p, _: with_first(p, heads=(*finality_of(p).justifies.heads, OTHER)),
         "heads are not listed once each and in order",
     ),
     (
         "heads in another order",
         lambda p, _: with_first(
-            p, heads=last(p).justifies.heads[::-1], head_of=tuple(1 - at for at in last(p).justifies.head_of)
+            p,
+            heads=finality_of(p).justifies.heads[::-1],
+            head_of=tuple(1 - at for at in finality_of(p).justifies.head_of),
         ),
         "heads are not listed once each and in order",
     ),
     (
         "a head twice",
-        lambda p, _: with_first(p, heads=last(p).justifies.heads[:1] * 2),
+        lambda p, _: with_first(p, heads=finality_of(p).justifies.heads[:1] * 2),
         "heads are not listed once each and in order",
     ),
     (
         "heads exchanged",
-        lambda p, _: with_first(p, heads=last(p).justifies.heads[::-1]),
+        lambda p, _: with_first(p, heads=finality_of(p).justifies.heads[::-1]),
         "is not signed with its key",
     ),
     ("another target", lambda p, _: with_first(p, target=OTHER), "do not lead to the final checkpoint"),
@@ -642,111 +653,114 @@ MUTATIONS: list[tuple[str, Mutation, str]] = [
     ("mutate", "sentence"), [one[1:] for one in MUTATIONS], ids=[one[0].replace(" ", "-") for one in MUTATIONS]
 )
 def test_mutated_proof_is_rejected_with_specific_message(mutate: Mutation, sentence: str) -> None:
-    told = story()
-    proof = told.proof(14)
+    synthetic = synthetic_chain()
+    proof = synthetic.proof(14)
     assert len(proof.hand_overs) == len(proof.headers) == 2
-    assert sentence in refusal(mutate(proof, told), told.trust)
+    assert sentence in rejection_message(mutate(proof, synthetic), synthetic.trust)
 
 
 def test_every_vote_count_below_quorum_is_rejected() -> None:
-    told = story()
+    synthetic = synthetic_chain()
     for count in range(1, 10):
         finality = Finality(
-            told.certificate(0, told.points[0], told.points[1], who=slice(count)),
-            told.certificate(0, told.points[1], told.points[2]),
+            synthetic.certificate(0, synthetic.points[0], synthetic.points[1], who=slice(count)),
+            synthetic.certificate(0, synthetic.points[1], synthetic.points[2]),
         )
-        proof = replace(told.proof(0), finality=finality)
+        proof = replace(synthetic.proof(0), finality=finality)
         if count < 5:
-            assert refusal(proof, told.trust) == f"{FINAL}, the votes for epoch 1: {count} of 9 are not a quorum"
+            assert (
+                rejection_message(proof, synthetic.trust)
+                == f"{FINAL}, the votes for epoch 1: {count} of 9 are not a quorum"
+            )
         else:
-            assert check(proof, told.trust, verify).final.hour == 1
+            assert check(proof, synthetic.trust, verify).final.hour == 1
 
 
 def test_minority_cannot_prove_another_chain() -> None:
     """Four of nine voters finalise their own block, name themselves as successors and continue alone."""
-    told = story()
-    mine = told.voters(0)[:4]
-    header = replace(told.chain[0][0].header, slot=3)
+    synthetic = synthetic_chain()
+    mine = synthetic.voters(0)[:4]
+    header = replace(synthetic.chain[0][0].header, slot=3)
     point = Point(1, block_id(header, NETWORK))
     beyond = Point(2, OTHER)
     root = voters_root(mine, NETWORK)
-    pairs = {voter.node: told.keys(0)[voter.node] for voter in mine}
+    pairs = {voter.node: synthetic.keys(0)[voter.node] for voter in mine}
 
     def forged(source: Point, target: Point) -> list[SignedVote]:
         return [sign_vote(Vote(node, *source, *target, root, OTHER), pair, NETWORK) for node, pair in pairs.items()]
 
-    first, second = forged(told.points[0], point), forged(point, beyond)
-    finality = Finality(certify(first, told.voters(0)), certify(second, told.voters(0)))
+    first, second = forged(synthetic.points[0], point), forged(point, beyond)
+    finality = Finality(certify(first, synthetic.voters(0)), certify(second, synthetic.voters(0)))
     hand_over = HandOver(finality, spell_voters(mine))
     alone = Finality(certify(first, mine), certify(second, mine))
     for proof in (
-        ChainProof(0, told.trust.block, (), (header,), finality),
-        ChainProof(0, told.trust.block, (hand_over,), (header,), alone),
+        ChainProof(0, synthetic.trust.block, (), (header,), finality),
+        ChainProof(0, synthetic.trust.block, (hand_over,), (header,), alone),
     ):
-        assert "4 of 9 are not a quorum" in refusal(proof, told.trust)
-    by_themselves = ChainProof(0, told.trust.block, (), (header,), alone)
-    assert "the bitmap does not match the number of voters" in refusal(by_themselves, told.trust)
+        assert "4 of 9 are not a quorum" in rejection_message(proof, synthetic.trust)
+    by_themselves = ChainProof(0, synthetic.trust.block, (), (header,), alone)
+    assert "the bitmap does not match the number of voters" in rejection_message(by_themselves, synthetic.trust)
     stolen = replace(finality.justifies, voted=b"\xff\x01", head_of=(0,) * 9, signatures=bytes(64 * 9))
     padded = replace(by_themselves, finality=Finality(stolen, finality.finalises))
-    assert "is not signed with its key" in refusal(padded, told.trust)
+    assert "is not signed with its key" in rejection_message(padded, synthetic.trust)
 
 
 def test_proof_is_invalid_on_another_network() -> None:
     other = Network(bytes(32))
-    told, there = story(), Story(9, network=other)
-    assert there.trust == replace(told.trust, network=other, block=Digest(other))
-    assert "does not start at the trust point" in refusal(told.proof(14), there.trust)
-    assert "does not follow the previous header" in refusal(
-        replace(told.proof(14), trust_block=there.trust.block), there.trust
+    synthetic, there = synthetic_chain(), SyntheticChain(9, network=other)
+    assert there.trust == replace(synthetic.trust, network=other, block=Digest(other))
+    assert "does not start at the trust point" in rejection_message(synthetic.proof(14), there.trust)
+    assert "does not follow the previous header" in rejection_message(
+        replace(synthetic.proof(14), trust_block=there.trust.block), there.trust
     )
-    one, ours = there.proof(0), last(told.proof(0))
+    one, ours = there.proof(0), finality_of(synthetic.proof(0))
     assert check(one, there.trust, verify).final.hour == 1
     signed = with_first(one, signatures=ours.justifies.signatures)
-    assert "is not signed with its key" in refusal(signed, there.trust)
-    assert "the headers do not lead" in refusal(replace(one, finality=ours), there.trust)
-    elsewhere = with_first(one, source=told.trust.block)
-    assert "do not start at the justified checkpoint" in refusal(elsewhere, there.trust)
+    assert "is not signed with its key" in rejection_message(signed, there.trust)
+    assert "the headers do not lead" in rejection_message(replace(one, finality=ours), there.trust)
+    elsewhere = with_first(one, source=synthetic.trust.block)
+    assert "do not start at the justified checkpoint" in rejection_message(elsewhere, there.trust)
 
 
 def test_trust_point_without_voters_is_rejected() -> None:
-    told = story()
-    assert "a voter list" in refusal(told.proof(0), replace(told.trust, voters=b""))
+    synthetic = synthetic_chain()
+    assert "a voter list" in rejection_message(synthetic.proof(0), replace(synthetic.trust, voters=b""))
 
 
 @pytest.mark.component
 def test_proof_with_any_byte_changed_is_rejected() -> None:
-    told = story(3)
-    proof = told.proof(9)
+    synthetic = synthetic_chain(3)
+    proof = synthetic.proof(9)
     assert len(proof.hand_overs) == 1
     data = pack(proof)
     for at in range(len(data)):
         flipped = bytes((data[at] ^ 1 << at % 8,))
-        assert judged(data[:at] + flipped + data[at + 1 :], told) is None
+        assert verdict_of(data[:at] + flipped + data[at + 1 :], synthetic) is None
 
 
-def judged(data: bytes, told: Story) -> ChainVerdict | None:
+def verdict_of(data: bytes, synthetic: SyntheticChain) -> ChainVerdict | None:
     """Return the verdict for an encoded proof, or None if it is rejected."""
     try:
-        return check(read_proof(data), told.trust, verify)
+        return check(read_proof(data), synthetic.trust, verify)
     except (MalformedError, InvalidProofError):
         return None
 
 
 @given(st.binary(max_size=200))
 def test_random_bytes_are_rejected(data: bytes) -> None:
-    assert judged(data, story(5)) is None
+    assert verdict_of(data, synthetic_chain(5)) is None
 
 
 @given(st.data())
 def test_spliced_proof_is_rejected(data: st.DataObject) -> None:
-    told = story(5)
-    spelled = pack(told.proof(6))
+    synthetic = synthetic_chain(5)
+    spelled = pack(synthetic.proof(6))
     places = st.integers(0, len(spelled))
     start, end, into = (data.draw(places) for _ in range(3))
     made = spelled[:into] + data.draw(st.one_of(st.just(spelled[start:end]), st.binary(max_size=8))) + spelled[into:]
     cut = data.draw(st.integers(0, 70))
     made = made[:into] + made[into + cut :]
-    assert made == spelled or judged(made, told) is None
+    assert made == spelled or verdict_of(made, synthetic) is None
 
 
 def test_oversized_proof_is_malformed() -> None:
@@ -758,7 +772,7 @@ def test_oversized_proof_is_malformed() -> None:
 
 
 def test_state_part_is_proved_against_header() -> None:
-    society, chain = lived()
+    society, chain = simulated_chain()
     block, state = chain[20]
     at, network = state.checkpoint, society.law.network
     parts = parts_at(society, chain, block)
@@ -769,7 +783,7 @@ def test_state_part_is_proved_against_header() -> None:
 
 
 def test_part_of_other_state_or_index_is_rejected() -> None:
-    society, chain = lived()
+    society, chain = simulated_chain()
     block, state = chain[20]
     header, network = block.header, society.law.network
     parts = parts_at(society, chain, block)
@@ -789,9 +803,9 @@ def test_part_of_other_state_or_index_is_rejected() -> None:
 
 
 def test_certificate_signatures_verify_over_original_vote_bytes() -> None:
-    told = story()
-    one = last(told.proof(0)).justifies
-    voted = [voter for place, voter in enumerate(told.voters(0)) if one.voted[place // 8] >> place % 8 & 1]
+    synthetic = synthetic_chain()
+    one = finality_of(synthetic.proof(0)).justifies
+    voted = [voter for place, voter in enumerate(synthetic.voters(0)) if one.voted[place // 8] >> place % 8 & 1]
     assert len(voted) == 7
     for at, voter in enumerate(voted):
         vote = {
@@ -800,7 +814,7 @@ def test_certificate_signatures_verify_over_original_vote_bytes() -> None:
             "source_hour": 0,
             "source": NETWORK,
             "target_hour": 1,
-            "target": told.points[1].block,
+            "target": synthetic.points[1].block,
             "successors": one.successors,
             "head": one.heads[one.head_of[at]],
         }
@@ -809,10 +823,12 @@ def test_certificate_signatures_verify_over_original_vote_bytes() -> None:
 
 
 def test_version_1_proof_vectors_still_verify() -> None:
-    for stored, told in zip(vector("chain_proof_v1")["proofs"], (story(9), story(5)), strict=True):
+    for stored, synthetic in zip(
+        vector("chain_proof_v1")["proofs"], (synthetic_chain(9), synthetic_chain(5)), strict=True
+    ):
         trust = unpack(TrustPoint, bytes.fromhex(stored["trust"]))
         proof = read_proof(bytes.fromhex(stored["proof"]))
-        assert (trust, proof) == (told.trust, told.proof(stored["place"]))
+        assert (trust, proof) == (synthetic.trust, synthetic.proof(stored["place"]))
         verdict = check(proof, trust, verify_as_is)
         assert {
             "trust": verdict.trust,

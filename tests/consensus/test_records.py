@@ -190,7 +190,7 @@ OF_EVERY_TYPE: list[Value] = [
 ]
 
 
-def spelling(name: str, value: Value) -> bytes:
+def packed_with(name: str, value: Value) -> bytes:
     """Return the packed sample with one field replaced."""
     whole: Any = to_value(SAMPLE)
     return encode({**whole, name: value})
@@ -199,12 +199,12 @@ def spelling(name: str, value: Value) -> bytes:
 @pytest.mark.parametrize("name", FITTING)
 def test_field_accepts_boundary_values_and_rejects_the_rest(name: str) -> None:
     for value in FITTING[name]:
-        data = spelling(name, value)
+        data = packed_with(name, value)
         assert pack(unpack(Whole, data)) == data
     kinds = {type(value) for value in FITTING[name]}
     for value in UNFIT.get(name, []) + [value for value in OF_EVERY_TYPE if type(value) not in kinds]:
         with pytest.raises(MalformedError):
-            unpack(Whole, spelling(name, value))
+            unpack(Whole, packed_with(name, value))
 
 
 def test_every_field_has_test_values() -> None:
@@ -244,7 +244,7 @@ def test_extra_field_is_malformed(extra: int | str) -> None:
 @pytest.mark.parametrize("version", [0, 2, 4, -3, UINT64_MAX, "3", b"\x03", None, [3], b"x" * 10_000])
 def test_wrong_version_is_malformed_with_short_message(version: Value) -> None:
     with pytest.raises(MalformedError, match="version") as caught:
-        unpack(Whole, spelling("v", version))
+        unpack(Whole, packed_with("v", version))
     assert len(str(caught.value)) < 200
 
 
@@ -267,7 +267,7 @@ def test_record_of_another_class_is_malformed() -> None:
         unpack(Part, pack(SAMPLE))
 
 
-def survives(data: bytes) -> bool:
+def unpacks(data: bytes) -> bool:
     """Return whether the bytes unpack; if so, assert that they repack identically."""
     try:
         record = unpack(Whole, data)
@@ -294,13 +294,13 @@ def test_corrupt_record_is_canonical_or_malformed() -> None:
                     del data[at : at + rng.randint(1, 4)]
                 case _:
                     data[at:at] = rng.randbytes(rng.randint(1, 4))
-        outcomes.add(survives(bytes(data)))
+        outcomes.add(unpacks(bytes(data)))
     assert outcomes == {False, True}
 
 
 def test_random_bytes_do_not_unpack() -> None:
     rng = random.Random(1)
-    assert not any(survives(rng.randbytes(rng.randint(0, 60))) for _ in range(5_000))
+    assert not any(unpacks(rng.randbytes(rng.randint(0, 60))) for _ in range(5_000))
 
 
 keys = st.sampled_from(["v", *FITTING])
@@ -312,7 +312,7 @@ anything: st.SearchStrategy[Any] = st.recursive(
 @given(st.dictionaries(keys, anything, min_size=1, max_size=4))
 def test_record_with_replaced_fields_unpacks_or_is_malformed(replaced: dict[str, Any]) -> None:
     whole: Any = to_value(SAMPLE)
-    survives(encode(whole | replaced))
+    unpacks(encode(whole | replaced))
 
 
 @dataclass(frozen=True, slots=True)

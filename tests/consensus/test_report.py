@@ -38,7 +38,7 @@ LARGEST = Work(MB_MAX, MB_MAX, 1_000)
 works = st.builds(Work, st.integers(0, MB_MAX), st.integers(0, MB_MAX), st.integers(0, 1_000))
 
 
-def said(*works_by_place: Work | None) -> HourReport:
+def report_with(*works_by_place: Work | None) -> HourReport:
     """Return a report with a statement from each witness whose work is not None."""
     stated = {
         place: sign_statement(WITNESS_KEYS[place], NETWORK, ME, HOUR, ROOT, work)
@@ -48,14 +48,14 @@ def said(*works_by_place: Work | None) -> HourReport:
     return assemble(ME, HOUR, ROOT, stated)
 
 
-def judged(report: HourReport, keys: list[bytes] = PUBLIC) -> Work | Reason:
+def verified_work(report: HourReport, keys: list[bytes] = PUBLIC) -> Work | Reason:
     return verify_report(report, NETWORK, keys, verify_as_is)
 
 
 # ------------------------------------------------------------------ witness selection
 
 
-def world(count: int, entities: int) -> tuple[dict[NodeId, bytes], list[NodeId]]:
+def make_nodes(count: int, entities: int) -> tuple[dict[NodeId, bytes], list[NodeId]]:
     """Return the entity map and list of `count` nodes, assigned round-robin to `entities` entities."""
     nodes = [NodeId(named(number)) for number in range(count)]
     return {node: named(1_000 + number % entities) for number, node in enumerate(nodes)}, nodes
@@ -63,7 +63,7 @@ def world(count: int, entities: int) -> tuple[dict[NodeId, bytes], list[NodeId]]
 
 @given(st.integers(1, 60), st.integers(1, 60), st.binary(min_size=32, max_size=32), st.integers(0, 1 << 40))
 def test_at_most_nine_witnesses_and_none_from_own_entity(count: int, entities: int, seed: bytes, hour: int) -> None:
-    entity_of, nodes = world(count, entities)
+    entity_of, nodes = make_nodes(count, entities)
     drawn = witnesses(NETWORK, Digest(seed), hour, nodes[0], entity_of, nodes)
     others = [node for node in nodes if entity_of[node] != entity_of[nodes[0]]]
     assert len({*drawn}) == len(drawn)
@@ -75,7 +75,7 @@ def test_at_most_nine_witnesses_and_none_from_own_entity(count: int, entities: i
 
 
 def test_witness_selection_is_uniform_and_depends_on_node_epoch_and_seed() -> None:
-    entity_of, nodes = world(60, 60)
+    entity_of, nodes = make_nodes(60, 60)
     counts = Counter(
         node for hour in range(1_180) for node in witnesses(NETWORK, named(0), hour, nodes[5], entity_of, nodes)
     )
@@ -93,7 +93,7 @@ def test_witness_selection_is_uniform_and_depends_on_node_epoch_and_seed() -> No
 
 
 def test_witness_order_is_uniform_over_all_permutations() -> None:
-    entity_of, nodes = world(4, 4)
+    entity_of, nodes = make_nodes(4, 4)
     stranger = NodeId(named(99))
     drawn = Counter(witnesses(NETWORK, named(3), hour, stranger, entity_of, nodes) for hour in range(2_400))
     assert len(drawn) == 24
@@ -101,12 +101,12 @@ def test_witness_order_is_uniform_over_all_permutations() -> None:
 
 
 def test_nine_witnesses_are_found_when_own_entity_has_half_the_nodes() -> None:
-    entity_of, nodes = world(60, 2)
+    entity_of, nodes = make_nodes(60, 2)
     assert all(len(witnesses(NETWORK, named(0), hour, nodes[0], entity_of, nodes)) == WITNESSES for hour in range(500))
 
 
 def test_witness_selection_terminates_with_single_entity() -> None:
-    entity_of, nodes = world(1_000, 1)
+    entity_of, nodes = make_nodes(1_000, 1)
     assert witnesses(NETWORK, named(0), 0, nodes[0], entity_of, nodes) == ()
     assert witnesses(NETWORK, named(0), 0, nodes[0], {}, []) == ()
 
@@ -140,38 +140,38 @@ def test_statement_signs_node_epoch_root_and_work() -> None:
 
 @given(st.lists(st.one_of(st.none(), works), min_size=9, max_size=9))
 def test_report_yields_median_or_too_few_witnesses(spoke: list[Work | None]) -> None:
-    report = said(*spoke)
+    report = report_with(*spoke)
     assert report.mask == sum(1 << place for place, work in enumerate(spoke) if work is not None)
     found = median([work for work in spoke if work is not None], WITNESSES)
-    assert judged(report) == (Reason.FEW_WITNESSES if found is None else found)
+    assert verified_work(report) == (Reason.FEW_WITNESSES if found is None else found)
 
 
 def test_report_requires_majority_of_witnesses() -> None:
-    assert judged(said(*[FULL] * 5)) == FULL
-    assert judged(said(*[FULL] * 4)) is Reason.FEW_WITNESSES
-    assert judged(said(FULL, FULL), PUBLIC[:3]) == FULL
-    assert judged(said(FULL), PUBLIC[:2]) is Reason.FEW_WITNESSES
-    assert judged(said(), []) is Reason.FEW_WITNESSES
+    assert verified_work(report_with(*[FULL] * 5)) == FULL
+    assert verified_work(report_with(*[FULL] * 4)) is Reason.FEW_WITNESSES
+    assert verified_work(report_with(FULL, FULL), PUBLIC[:3]) == FULL
+    assert verified_work(report_with(FULL), PUBLIC[:2]) is Reason.FEW_WITNESSES
+    assert verified_work(report_with(), []) is Reason.FEW_WITNESSES
 
 
 def test_statement_without_witness_or_with_wrong_signature_is_rejected() -> None:
-    assert judged(said(*[FULL] * 9), PUBLIC[:8]) is Reason.STATEMENT_OF_NOBODY
-    assert judged(said(*[FULL] * 9), [*PUBLIC[:8], PUBLIC[0]]) is Reason.STATEMENT_UNSIGNED
+    assert verified_work(report_with(*[FULL] * 9), PUBLIC[:8]) is Reason.STATEMENT_OF_NOBODY
+    assert verified_work(report_with(*[FULL] * 9), [*PUBLIC[:8], PUBLIC[0]]) is Reason.STATEMENT_UNSIGNED
     for other in (
-        replace(said(*[FULL] * 9), node=NodeId(named(9))),
-        replace(said(*[FULL] * 9), hour=HOUR + 1),
-        replace(said(*[FULL] * 9), next=named(9)),
-        replace(said(*[FULL] * 5), mask=0b111110),
+        replace(report_with(*[FULL] * 9), node=NodeId(named(9))),
+        replace(report_with(*[FULL] * 9), hour=HOUR + 1),
+        replace(report_with(*[FULL] * 9), next=named(9)),
+        replace(report_with(*[FULL] * 5), mask=0b111110),
     ):
-        assert judged(other) is Reason.STATEMENT_UNSIGNED
+        assert verified_work(other) is Reason.STATEMENT_UNSIGNED
 
 
 def test_every_statement_bit_is_signed() -> None:
-    report = said(*[FULL] * 5)
+    report = report_with(*[FULL] * 5)
     for bit in range(8 * 72):
         changed = bytearray(report.said)
         changed[72 + bit // 8] ^= 1 << bit % 8
-        assert judged(replace(report, said=bytes(changed))) is Reason.STATEMENT_UNSIGNED, bit
+        assert verified_work(replace(report, said=bytes(changed))) is Reason.STATEMENT_UNSIGNED, bit
 
 
 # ------------------------------------------------------------------ report encoding
@@ -192,11 +192,11 @@ def test_full_report_round_trips_within_size_limit() -> None:
 @pytest.mark.parametrize(
     ("report", "why"),
     [
-        (replace(said(FULL, FULL), mask=0b1), "statements do not match its mask"),
-        (replace(said(FULL, FULL), mask=0b111), "statements do not match its mask"),
-        (replace(said(FULL, FULL), said=said(FULL, FULL).said[:-1]), "statements do not match its mask"),
-        (replace(said(FULL), said=bytes(6) + b"\x03\xe9" + bytes(64)), "more than 100 % uptime"),
-        (replace(said(FULL, FULL), said=said(FULL).said + b"\xff" * 72), "more than 100 % uptime"),
+        (replace(report_with(FULL, FULL), mask=0b1), "statements do not match its mask"),
+        (replace(report_with(FULL, FULL), mask=0b111), "statements do not match its mask"),
+        (replace(report_with(FULL, FULL), said=report_with(FULL, FULL).said[:-1]), "statements do not match its mask"),
+        (replace(report_with(FULL), said=bytes(6) + b"\x03\xe9" + bytes(64)), "more than 100 % uptime"),
+        (replace(report_with(FULL, FULL), said=report_with(FULL).said + b"\xff" * 72), "more than 100 % uptime"),
     ],
 )
 def test_report_with_wrong_mask_or_uptime_is_malformed(report: HourReport, why: str) -> None:
@@ -207,13 +207,13 @@ def test_report_with_wrong_mask_or_uptime_is_malformed(report: HourReport, why: 
 def test_oversized_or_invalid_report_is_malformed() -> None:
     with pytest.raises(MalformedError, match="too long"):
         read_report(bytes(REPORT_BYTES_MAX + 1))
-    for data in (b"", bytes(9), pack(said(FULL)), pack(signed(said(FULL))) + b"\0"):
+    for data in (b"", bytes(9), pack(report_with(FULL)), pack(signed(report_with(FULL))) + b"\0"):
         with pytest.raises(MalformedError):
             read_report(data)
     for broken in (
-        replace(said(), mask=1 << WITNESSES),
-        replace(said(), said=bytes(9 * 72 + 1)),
-        replace(said(), node=NodeId(bytes(31))),
+        replace(report_with(), mask=1 << WITNESSES),
+        replace(report_with(), said=bytes(9 * 72 + 1)),
+        replace(report_with(), node=NodeId(bytes(31))),
     ):
         with pytest.raises(MalformedError):
             pack(broken)
@@ -221,7 +221,7 @@ def test_oversized_or_invalid_report_is_malformed() -> None:
 
 @given(st.integers(0, 2_000), st.integers(1, 255))
 def test_report_with_changed_byte_is_malformed_or_fails_signature(place: int, change: int) -> None:
-    report = signed(said(*[FULL] * 5))
+    report = signed(report_with(*[FULL] * 5))
     data = bytearray(pack(report))
     data[place % len(data)] ^= change
     try:

@@ -30,7 +30,7 @@ sessions = digests.map(SessionId)
 accounts = st.binary(min_size=20, max_size=20).map(Address)
 numbers = st.integers(0, (1 << 64) - 1)
 chunks = st.builds(ChunkNamed, digests, numbers, digests)
-NEWS = st.one_of(
+EVENTS = st.one_of(
     st.builds(SessionEnded, sessions, accounts),
     st.builds(ChunksNamed, sessions, accounts, numbers, st.lists(chunks, min_size=1, max_size=4).map(tuple)),
     st.builds(ReplicasHeld, sessions, accounts, st.integers(0, 255), numbers, st.integers(1, (1 << 256) - 1)),
@@ -39,7 +39,7 @@ NEWS = st.one_of(
 S, A, H = bytes(32), bytes(20), b"\1" * 32
 
 
-@given(st.lists(NEWS, min_size=1, max_size=6), st.binary(max_size=40))
+@given(st.lists(EVENTS, min_size=1, max_size=6), st.binary(max_size=40))
 def test_events_and_block_round_trip_through_payload(events: list[SessionEvent], block: bytes) -> None:
     payload = encode_payload(events, block)
     assert split(payload) == (tuple(events), block)
@@ -57,7 +57,7 @@ def test_other_payloads_have_no_events_and_invalid_events_are_malformed(data: by
     assert encode_payload(events, block) == b"\2" + data
 
 
-def spelled(*items: Value) -> bytes:
+def events_payload(*items: Value) -> bytes:
     said = encode(list(items))
     return b"\2" + len(said).to_bytes(4, "big") + said
 
@@ -68,28 +68,28 @@ def spelled(*items: Value) -> bytes:
         b"\2",
         b"\2\0\0\0\0",
         b"\2\0\0\0\5\x80",
-        spelled(),
+        events_payload(),
         b"\2" + (1).to_bytes(4, "big") + encode(7),
-        spelled(7),
-        spelled([0, S]),
-        spelled([0, S, A, A]),
-        spelled([0, A, A]),
-        spelled([0, S, S]),
-        spelled([1, S, A, 0, []]),
-        spelled([1, S, A, -1, [[S, 1, S]]]),
-        spelled([1, A, A, 0, [[S, 1, S]]]),
-        spelled([1, S, A, 0, [[S, 1, A]]]),
-        spelled([1, S, A, 0, [[S, True, S]]]),
-        spelled([1, S, A, 0, [[S, 1, S], 5]]),
-        spelled([2, S, A, 0, 0, S]),
-        spelled([2, S, A, 0, 0, b"\1"]),
-        spelled([2, S, A, True, 0, H]),
-        spelled([3, S, 0, 0, A]),
-        spelled([3, S, 0, False, A, A]),
-        spelled([3, S, -1, 0, A, A]),
-        spelled([3, S, 0, 0, A, S]),
-        spelled([4, S, A]),
-        spelled([0, S, A])[:-1],
+        events_payload(7),
+        events_payload([0, S]),
+        events_payload([0, S, A, A]),
+        events_payload([0, A, A]),
+        events_payload([0, S, S]),
+        events_payload([1, S, A, 0, []]),
+        events_payload([1, S, A, -1, [[S, 1, S]]]),
+        events_payload([1, A, A, 0, [[S, 1, S]]]),
+        events_payload([1, S, A, 0, [[S, 1, A]]]),
+        events_payload([1, S, A, 0, [[S, True, S]]]),
+        events_payload([1, S, A, 0, [[S, 1, S], 5]]),
+        events_payload([2, S, A, 0, 0, S]),
+        events_payload([2, S, A, 0, 0, b"\1"]),
+        events_payload([2, S, A, True, 0, H]),
+        events_payload([3, S, 0, 0, A]),
+        events_payload([3, S, 0, False, A, A]),
+        events_payload([3, S, -1, 0, A, A]),
+        events_payload([3, S, 0, 0, A, S]),
+        events_payload([4, S, A]),
+        events_payload([0, S, A])[:-1],
     ],
 )
 def test_non_canonical_events_are_malformed(wrong: bytes) -> None:
@@ -99,9 +99,9 @@ def test_non_canonical_events_are_malformed(wrong: bytes) -> None:
 
 def test_block_with_malformed_events_is_malformed() -> None:
     village = Village(2)
-    good = village.block(village.genesis, 1, BlockBody(payload=spelled([0, S, A]) + b"block"))
-    assert read_block(pack(good)).body.payload == spelled([0, S, A]) + b"block"
-    wrong = village.block(village.genesis, 1, BlockBody(payload=spelled([0, S, A])[:-1]))
+    good = village.block(village.genesis, 1, BlockBody(payload=events_payload([0, S, A]) + b"block"))
+    assert read_block(pack(good)).body.payload == events_payload([0, S, A]) + b"block"
+    wrong = village.block(village.genesis, 1, BlockBody(payload=events_payload([0, S, A])[:-1]))
     with pytest.raises(MalformedError):
         read_block(pack(wrong))
 

@@ -52,7 +52,7 @@ def pools_with_votes() -> RecordPools:
     return made
 
 
-def elsewhere(number: int, era: int = 1) -> State:
+def state_with_other_key(number: int, era: int = 1) -> State:
     """Return the same slot's state on a branch where a voter has a different era key."""
     at = STATE.checkpoint
     other = key(1_000 * era + number).public
@@ -98,13 +98,13 @@ def test_freshly_started_or_duplicated_node_signs_nothing() -> None:
 
 def test_vote_uses_highest_justified_source_and_is_cast_once() -> None:
     me = signatory(1)
-    vote, (keep, told) = me.vote(STATE, FIRST.id)
+    vote, (keep, reported) = me.vote(STATE, FIRST.id)
     assert vote == V.vote(STATE, 1, head=FIRST.id)
     assert isinstance(keep, Keep)
     assert (keep.table, keep.key) == ("journal", journal_key(V.nodes[1]))
     assert keep.value is not None
     assert unpack(SigningJournal, keep.value).target_hour == 1
-    assert told == Notify(DutyDone("vote", 1))
+    assert reported == Notify(DutyDone("vote", 1))
     assert me.vote(STATE, FIRST.id) == (None, [])
     assert not [one for one in me.schedule_duties(V.at(FIRST, 7), 7, (), Millis(0)) if isinstance(one, Wake)]
     row = {("journal", journal_key(V.nodes[1])): keep.value}
@@ -114,7 +114,7 @@ def test_vote_uses_highest_justified_source_and_is_cast_once() -> None:
 
 def test_no_conflict_with_messages_signed_by_another_key_of_the_node() -> None:
     """A node has different keys on branches with different registries, and evidence covers all of them."""
-    other = elsewhere(1)
+    other = state_with_other_key(1)
     assert TOWN.own(1).new_keys(1).signing == key(1_001)
     me = signatory(1)
     vote, (keep, _) = me.vote(STATE, FIRST.id)
@@ -137,14 +137,14 @@ def test_only_fallback_proposer_publishes_empty_block() -> None:
     for number in range(3):
         rank = leaders(TOWN.law, STATE, 6).index(V.nodes[number])
         assert signatory(number).propose(TOWN.rules, RecordPools(), STATE, 6, rank, Digest(EMPTY), b"") == (None, [])
-        block, (keep, told) = signatory(number).propose(
+        block, (keep, reported) = signatory(number).propose(
             TOWN.rules, pools_with_votes(), STATE, 6, rank, Digest(EMPTY), b""
         )
         assert block is not None
         assert len(block.body.votes) == 3
         assert extend(TOWN.rules, FIRST, block).slot == 6
         assert isinstance(keep, Keep)
-        assert told == Notify(DutyDone("block", 6))
+        assert reported == Notify(DutyDone("block", 6))
     block, _ = signatory(0).propose(TOWN.rules, RecordPools(), STATE, 6, SERVER_RANK, Digest(EMPTY), b"")
     assert block is not None
     assert extend(TOWN.rules, FIRST, block).rank == SERVER_RANK
@@ -229,8 +229,8 @@ def test_restored_node_reports_suspension_once_and_waits_for_a_block() -> None:
 
 
 def test_unreferenced_era_keys_are_retired() -> None:
-    told: list[Collection[bytes]] = []
-    me = Signatory(TOWN.law, replace(TOWN.own(1), retire=told.append), {}, 0)
+    reported: list[Collection[bytes]] = []
+    me = Signatory(TOWN.law, replace(TOWN.own(1), retire=reported.append), {}, 0)
     at = STATE.checkpoint
     other = replace(
         at,
@@ -238,7 +238,7 @@ def test_unreferenced_era_keys_are_retired() -> None:
         electors=tuple(one._replace(key=b"e" * 32) for one in at.voters),
     )
     me.register(replace(STATE, recent=(*STATE.recent[:-1], other)), 6, 1)
-    assert told == [{V.nodes[1], b"s" * 32, b"e" * 32}]
+    assert reported == [{V.nodes[1], b"s" * 32, b"e" * 32}]
 
 
 @pytest.mark.parametrize("since", [0, 4, 9])
@@ -247,8 +247,8 @@ def test_own_old_vote_is_journalled_and_new_one_reveals_duplicate(since: int) ->
     vote = V.vote(STATE, 1)
     doing = me.observe_vote(V.nodes[1], vote)
     if since == 0:  # started before epoch 1
-        silence, told = doing
-        assert told == Notify(DoubleHeard("vote"))
+        silence, reported = doing
+        assert reported == Notify(DoubleHeard("vote"))
         assert silent_until(silence) == 2
         assert me.is_doubled
         assert me.observe_vote(V.nodes[1], V.vote(V.at(FIRST, 9), 1)) == []
@@ -275,8 +275,8 @@ def test_node_recognises_own_header_and_votes_in_blocks() -> None:
     assert (journal.slot, journal.target_hour) == (6, 1)
     assert old.propose(TOWN.rules, pools_with_votes(), STATE, 6, rank, named(0), b"") == (None, [])
     assert old.vote(STATE, named(1)) == (None, [])
-    silence, told = signatory(1, since=3).observe_block(after, block)
-    assert (silent_until(silence), told) == (2, Notify(DoubleHeard("block")))
+    silence, reported = signatory(1, since=3).observe_block(after, block)
+    assert (silent_until(silence), reported) == (2, Notify(DoubleHeard("block")))
     own_vote, _ = signatory(2, since=8).observe_block(after, block)
     assert isinstance(own_vote, Keep)
     stranger = replace(block.header, entity=bytes(32))

@@ -76,17 +76,17 @@ def held(holder: int, bits: int = 0b11, first: int = 0, replica: int = 0) -> Rep
     return ReplicasHeld(SESSION, account(100 + holder), replica, first, bits)
 
 
-def shown(holder: int, prober: int, number: int = 0) -> ReplicaShown:
+def challenged(holder: int, prober: int, number: int = 0) -> ReplicaShown:
     return ReplicaShown(SESSION, number, 0, account(100 + holder), account(100 + prober))
 
 
-def grown(storage: Storage, slot: int, *events: SessionEvent, among: Registry | None = None) -> Storage:
+def with_events(storage: Storage, slot: int, *events: SessionEvent, among: Registry | None = None) -> Storage:
     return apply_events(storage, events, slot, among or registry(), NETWORK)
 
 
 def committed(slot: int = 10, among: Registry | None = None) -> Storage:
     """Return the storage state of a session closed and committed in `slot`, after its seed is revealed."""
-    return apply_seed(grown(NOTHING, slot, ENDED, NAMED, among=among), slot + REVEALED, SEED)
+    return apply_seed(with_events(NOTHING, slot, ENDED, NAMED, among=among), slot + REVEALED, SEED)
 
 
 def holders(storage: Storage, number: int = 0) -> set[NodeId]:
@@ -96,7 +96,7 @@ def holders(storage: Storage, number: int = 0) -> set[NodeId]:
 def test_session_with_three_holders_and_passed_challenge_is_paid_once() -> None:
     storage = committed(10)
     pays = 10 + PAID_SLOTS_MIN
-    storage = grown(storage, 13, held(1), held(2, replica=1), held(3, replica=2), shown(1, 2))
+    storage = with_events(storage, 13, held(1), held(2, replica=1), held(3, replica=2), challenged(1, 2))
     assert holders(storage) == {node(1), node(2), node(3)}
     (paid,) = payable_sessions(storage, pays, HOUR_SLOTS)
     receipts = tuple(
@@ -113,27 +113,27 @@ def test_session_with_three_holders_and_passed_challenge_is_paid_once() -> None:
     "events",
     [
         [held(1), held(2), held(3)],  # no challenge
-        [held(1), held(2), shown(1, 2)],  # only two holders
-        [held(1), held(2), held(OWNER), shown(1, 2)],  # one holder is the owner
-        [held(1), held(2), held(3), shown(1, 1)],  # a holder challenged itself
-        [held(1), held(2), held(3), shown(1, 4)],  # the challenger holds nothing
-        [held(1), held(2), held(3), shown(4, 1)],  # the challenged node holds nothing
-        [held(1), held(2), held(3), shown(1, 2, 2)],  # the challenged chunk does not exist
-        [held(1, 0b10), held(2, 0b01), held(3), shown(3, 1, 1)],  # no chunk has three holders
-        [held(1), held(2), held(9), shown(1, 2)],  # one holder is not registered
-        [held(1), held(2), held(3, replica=3), shown(1, 2)],  # the replica does not exist
-        [held(1), held(2), held(3, first=2), shown(1, 2)],  # the chunks do not exist
+        [held(1), held(2), challenged(1, 2)],  # only two holders
+        [held(1), held(2), held(OWNER), challenged(1, 2)],  # one holder is the owner
+        [held(1), held(2), held(3), challenged(1, 1)],  # a holder challenged itself
+        [held(1), held(2), held(3), challenged(1, 4)],  # the challenger holds nothing
+        [held(1), held(2), held(3), challenged(4, 1)],  # the challenged node holds nothing
+        [held(1), held(2), held(3), challenged(1, 2, 2)],  # the challenged chunk does not exist
+        [held(1, 0b10), held(2, 0b01), held(3), challenged(3, 1, 1)],  # no chunk has three holders
+        [held(1), held(2), held(9), challenged(1, 2)],  # one holder is not registered
+        [held(1), held(2), held(3, replica=3), challenged(1, 2)],  # the replica does not exist
+        [held(1), held(2), held(3, first=2), challenged(1, 2)],  # the chunks do not exist
     ],
 )
 def test_session_without_three_holders_and_challenge_is_not_paid(events: list[SessionEvent]) -> None:
-    assert payable_sessions(grown(committed(10), 13, *events), 10 + PAID_SLOTS_MIN, HOUR_SLOTS) == ()
+    assert payable_sessions(with_events(committed(10), 13, *events), 10 + PAID_SLOTS_MIN, HOUR_SLOTS) == ()
 
 
 def test_chunk_can_be_committed_before_or_after_session_closes() -> None:
     more = NAMED._replace(first=2, chunks=(ChunkNamed(named(23), SIZE, named(33)),))
-    storage = grown(NOTHING, 5, NAMED)
+    storage = with_events(NOTHING, 5, NAMED)
     assert storage.sessions[SESSION].closed == 0
-    storage = grown(apply_seed(storage, 7, SEED), 8, held(1), held(2), ENDED, held(3), shown(2, 3), more)
+    storage = with_events(apply_seed(storage, 7, SEED), 8, held(1), held(2), ENDED, held(3), challenged(2, 3), more)
     assert [one.slot for one in storage.sessions[SESSION].chunks] == [5, 5, 8]
     assert [bool(one.seed) for one in storage.sessions[SESSION].chunks] == [True, True, False]
     storage = apply_seed(apply_seed(storage, 9, named(50)), 10, named(51))
@@ -142,10 +142,10 @@ def test_chunk_can_be_committed_before_or_after_session_closes() -> None:
 
 
 def test_holder_needs_revealed_seed_and_enough_capacity() -> None:
-    early = grown(NOTHING, 10, ENDED, NAMED, held(1))
-    assert holders(early) == holders(grown(early, 11, held(2))) == set()
+    early = with_events(NOTHING, 10, ENDED, NAMED, held(1))
+    assert holders(early) == holders(with_events(early, 11, held(2))) == set()
     among = registry(*[member(number, capacity=SIZE - (number == 1)) for number in range(6)])
-    storage = grown(committed(10, among), 13, held(1), held(2), among=among)
+    storage = with_events(committed(10, among), 13, held(1), held(2), among=among)
     assert (holders(storage, 0), holders(storage, 1)) == ({node(2)}, {node(1), node(2)})
 
 
@@ -154,7 +154,7 @@ def test_holder_counts_once_and_account_covers_all_its_nodes() -> None:
     two = registry(
         member(OWNER), member(1), member(2, address=1), member(3, entity=pool), member(4, entity=pool), member(5)
     )
-    storage = grown(committed(10, two), 13, held(1), held(1), held(3), held(4), shown(3, 4), among=two)
+    storage = with_events(committed(10, two), 13, held(1), held(1), held(3), held(4), challenged(3, 4), among=two)
     assert dict(storage.sessions[SESSION].chunks[0].holders) == {
         node(1): node(1),
         node(2): node(2),
@@ -162,38 +162,38 @@ def test_holder_counts_once_and_account_covers_all_its_nodes() -> None:
         node(4): pool,
     }
     assert storage.sessions[SESSION].passed == 0  # both belong to the same pool
-    assert grown(storage, 14, shown(3, 1), among=two).sessions[SESSION].passed == 1
+    assert with_events(storage, 14, challenged(3, 1), among=two).sessions[SESSION].passed == 1
     of_owner = registry(*[member(number, entity=node(OWNER) if number == 1 else None) for number in range(6)])
-    assert holders(grown(committed(10, of_owner), 13, held(1), among=of_owner)) == set()
+    assert holders(with_events(committed(10, of_owner), 13, held(1), among=of_owner)) == set()
 
 
 def test_chunks_are_committed_in_order_and_count_for_one_session() -> None:
     storage = committed(10)
-    assert grown(storage, 11, NAMED).sessions[SESSION].chunks == storage.sessions[SESSION].chunks
+    assert with_events(storage, 11, NAMED).sessions[SESSION].chunks == storage.sessions[SESSION].chunks
     other = SessionId(named(9))
     again = NAMED._replace(session=other, chunks=(*CHUNKS, ChunkNamed(named(40), REPLICA_BYTES_MAX + 1, named(0))))
-    storage = grown(storage, 12, again)
+    storage = with_events(storage, 12, again)
     assert [one.size for one in storage.sessions[other].chunks] == [0, 0, 0]
-    storage = grown(apply_seed(storage, 14, SEED), 15, held(1)._replace(session=other))
+    storage = with_events(apply_seed(storage, 14, SEED), 15, held(1)._replace(session=other))
     assert not any(one.holders for one in storage.sessions[other].chunks)
     many = tuple(ChunkNamed(named(1_000 + number), 1, named(0)) for number in range(CHUNKS_MAX))
-    storage = grown(storage, 16, NAMED._replace(first=2, chunks=many))
+    storage = with_events(storage, 16, NAMED._replace(first=2, chunks=many))
     assert len(storage.sessions[SESSION].chunks) == CHUNKS_MAX
     assert storage.sessions[SESSION].heard == 16
 
 
 def test_only_registered_owners_are_tracked_with_up_to_eight_sessions() -> None:
     ends = [SessionEnded(SessionId(named(number)), account(100)) for number in range(OWNED_MAX + 1)]
-    storage = grown(NOTHING, 10, *ends)
+    storage = with_events(NOTHING, 10, *ends)
     assert [*storage.sessions] == [one.session for one in ends[:-1]]
-    assert grown(NOTHING, 10, SessionEnded(SESSION, account(99)), held(1), shown(1, 2)) is NOTHING
+    assert with_events(NOTHING, 10, SessionEnded(SESSION, account(99)), held(1), challenged(1, 2)) is NOTHING
     other = SessionId(named(99))
-    assert grown(storage, 11, SessionEnded(other, account(101))).sessions[other].owner == node(1)
+    assert with_events(storage, 11, SessionEnded(other, account(101))).sessions[other].owner == node(1)
 
 
 def test_owner_is_paid_for_two_sessions_per_day() -> None:
     pays, storage = 10 + PAID_SLOTS_MIN, committed(10)
-    storage = grown(storage, 13, held(1), held(2), held(3), shown(1, 2))
+    storage = with_events(storage, 13, held(1), held(2), held(3), challenged(1, 2))
     day = OWNER_HOURS * HOUR_SLOTS
     for history, count in (
         (((9, node(OWNER)), (10 - day + 1, node(OWNER))), 0),
@@ -208,7 +208,7 @@ def test_owner_is_paid_for_two_sessions_per_day() -> None:
 
 
 def test_open_session_is_tracked_for_a_day_after_last_event() -> None:
-    storage = grown(NOTHING, 10, NAMED)
+    storage = with_events(NOTHING, 10, NAMED)
     last = 10 + FOLLOWED_HOURS * HOUR_SLOTS - 1
     assert settle_sessions(storage, last, HOUR_SLOTS, []).sessions == storage.sessions
     assert settle_sessions(storage, last + 1, HOUR_SLOTS, []) is NOTHING
@@ -240,7 +240,7 @@ def test_selection_has_expected_size_and_nearly_always_first_eight() -> None:
 
 
 def test_storage_round_trips_as_part_of_pending_state() -> None:
-    storage = grown(committed(10), 13, held(1), shown(1, 2))
+    storage = with_events(committed(10), 13, held(1), challenged(1, 2))
     storage = Storage(storage.sessions, ((9, node(1)),))
     assert read_storage(decode(encode(storage_value(storage)))) == storage
     assert read_storage(decode(encode(storage_value(NOTHING)))) == NOTHING
@@ -254,7 +254,7 @@ def test_storage_round_trips_as_part_of_pending_state() -> None:
 # ---------------------------------------------------------------------- in blocks
 
 
-def town() -> tuple[Village, State]:
+def registered_founders() -> tuple[Village, State]:
     """Return founders that are all registered with capacity, and the state after the first block."""
     village = Village(6)
     members = [Member(one, one, one, one, account(100 + number), SIZE, 0) for number, one in enumerate(village.nodes)]
@@ -264,7 +264,7 @@ def town() -> tuple[Village, State]:
 
 
 def test_session_events_in_blocks_determine_reward_of_paying_slot() -> None:
-    village, first = town()
+    village, first = registered_founders()
     law, others = village.law, [SessionId(named(number)) for number in (60, 61)]
 
     def events(kind: int) -> list[SessionEvent]:
@@ -305,7 +305,7 @@ def test_session_events_in_blocks_determine_reward_of_paying_slot() -> None:
 
 
 def test_block_seed_selects_holders_for_commitments_two_slots_earlier() -> None:
-    village, first = town()
+    village, first = registered_founders()
     state = village.after(first, 2, BlockBody(payload=encode_payload([ENDED, NAMED], b"")))
     state = village.after(state, 4)
     assert state.storage.sessions[SESSION].chunks[0].seed == state.seed

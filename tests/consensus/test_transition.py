@@ -33,7 +33,7 @@ from tests.consensus.worlds import NETWORK, Village, key, named, sign_registrati
 SLOT = 10
 
 
-class Place(NamedTuple):
+class BlockContext(NamedTuple):
     """The context of a test block: seven founders, two epochs of history, and the third slot of the third epoch."""
 
     village: Village
@@ -60,33 +60,33 @@ def resigned(header: BlockHeader, by: bytes, body: BlockBody) -> Block:
     return Block(sign_header(header, pair, NETWORK), body)
 
 
-def place_of(founders: int = 7, difficulty: int = 1) -> Place:
+def make_context(founders: int = 7, difficulty: int = 1) -> BlockContext:
     village = Village(founders, LASTING, difficulty)
     village.rules = rules = Rules(village.law, verify, verify_proof)
     fork = village.after(village.after(village.genesis, 1), 2, rank=3)
     reports = (village.report(village.at(fork, 5), 0, 0), village.report(village.at(fork, 5), 0, 1))
     fifth = village.after(fork, 5, BlockBody(votes=village.votes(village.at(fork, 5)), reports=reports), rank=2)
     votes = village.votes(village.at(fifth, 9))[:-1]
-    return Place(village, rules, fork, village.after(fifth, 9, BlockBody(votes=votes)))
+    return BlockContext(village, rules, fork, village.after(fifth, 9, BlockBody(votes=votes)))
 
 
 @pytest.fixture(scope="module")
-def place() -> Place:
-    return place_of()
+def place() -> BlockContext:
+    return make_context()
 
 
 @pytest.fixture(scope="module")
-def shamed(place: Place) -> Place:
+def after_expulsion(place: BlockContext) -> BlockContext:
     """The context after voter 6 has been expelled and a new epoch has started; the next slot is 13, not SLOT."""
     state = place.village.after(place.parent, SLOT, BlockBody(double_votes=(double_vote(place, 6),)))
     return place._replace(parent=place.village.after(state, 12))
 
 
-def double_vote(place: Place, voter: int) -> DoubleVote:
+def double_vote(place: BlockContext, voter: int) -> DoubleVote:
     return DoubleVote(place.village.vote(place.now, voter), place.village.vote(place.now, voter, head=named(1)))
 
 
-def double_proposal(place: Place, entity: bytes | None = None, slot: int = SLOT) -> DoubleProposal:
+def double_proposal(place: BlockContext, entity: bytes | None = None, slot: int = SLOT) -> DoubleProposal:
     header = place.village.header(place.parent, SLOT, BlockBody())
     header = replace(header, slot=slot, entity=header.entity if entity is None else entity)
     return DoubleProposal(
@@ -95,7 +95,7 @@ def double_proposal(place: Place, entity: bytes | None = None, slot: int = SLOT)
     )
 
 
-def other(place: Place) -> bytes:
+def other(place: BlockContext) -> bytes:
     """Return a leader other than the slot's first rank."""
     return leaders(place.village.law, place.now, SLOT)[1]
 
@@ -113,34 +113,34 @@ def sign_pool(one: PoolRegistration, *numbers: int) -> SignedPool:
     return SignedPool(one, SignatureList(mask, signatures))
 
 
-def vote(place: Place, **changes: Any) -> SignedVote:
+def vote(place: BlockContext, **changes: Any) -> SignedVote:
     good = place.village.vote(place.now, 6)
     return sign_vote(replace(good.vote, **changes), key(6), NETWORK)
 
 
-def report(place: Place, *, hour: int = 1, number: int = 0, **changes: Any) -> SignedReport:
+def report(place: BlockContext, *, hour: int = 1, number: int = 0, **changes: Any) -> SignedReport:
     made = replace(place.village.report(place.now, hour, number).report, **changes)
     return SignedReport(made, key(number).sign_as_is(report_signable(made, NETWORK)))
 
 
-def joins(place: Place, number: int = 20, by: int | None = None, **changes: Any) -> Any:
+def registration_of(place: BlockContext, number: int = 20, by: int | None = None, **changes: Any) -> Any:
     made = replace(place.village.registration(place.now, number).registration, **changes)
     return sign_registration(made, key(number if by is None else by))
 
 
-def late(place: Place, rank: int, slot: int = 5) -> SignedHeader:
+def uncle_header(place: BlockContext, rank: int, slot: int = 5) -> SignedHeader:
     """Return the header of a skipped rank in `slot`, on top of the fork."""
     return place.village.block(place.fork, slot, rank=rank).signed
 
 
-def mask_of(place: Place, mask: int, signatures: int) -> Block:
+def mask_of(place: BlockContext, mask: int, signatures: int) -> Block:
     block = place.block()
     signed = SignatureList(mask, block.signed.signatures.signatures * signatures)
     return Block(replace(block.signed, signatures=signed), block.body)
 
 
 NO_KEY = bytes(32)
-BROKEN: dict[str, tuple[str, Callable[[Place], Block]]] = {
+BROKEN: dict[str, tuple[str, Callable[[BlockContext], Block]]] = {
     # the header
     "slot of the parent": ("not after its parent's slot", lambda p: p.header(slot=9)),
     "slot before the parent": ("not after its parent's slot", lambda p: p.header(slot=1)),
@@ -218,21 +218,33 @@ BROKEN: dict[str, tuple[str, Callable[[Place], Block]]] = {
         lambda p: p.block(reports=(p.village.report(p.now, 1, 0, silent=(0, 2, 4)),)),
     ),
     # registrations
-    "a registration for this ERA": ("not for the next era", lambda p: p.block(registrations=(joins(p, era=0),))),
-    "a registration for a far ERA": ("not for the next era", lambda p: p.block(registrations=(joins(p, era=2),))),
-    "a registration twice": ("duplicate registration", lambda p: p.block(registrations=(joins(p), joins(p)))),
+    "a registration for this ERA": (
+        "not for the next era",
+        lambda p: p.block(registrations=(registration_of(p, era=0),)),
+    ),
+    "a registration for a far ERA": (
+        "not for the next era",
+        lambda p: p.block(registrations=(registration_of(p, era=2),)),
+    ),
+    "a registration twice": (
+        "duplicate registration",
+        lambda p: p.block(registrations=(registration_of(p), registration_of(p))),
+    ),
     "a registration with a checkpoint to come": (
         "too old or on another branch",
-        lambda p: p.block(registrations=(joins(p, checkpoint_hour=3),)),
+        lambda p: p.block(registrations=(registration_of(p, checkpoint_hour=3),)),
     ),
     "a registration with another's checkpoint": (
         "too old or on another branch",
-        lambda p: p.block(registrations=(joins(p, checkpoint=named(1)),)),
+        lambda p: p.block(registrations=(registration_of(p, checkpoint=named(1)),)),
     ),
-    "a registration without a key": ("invalid VRF key", lambda p: p.block(registrations=(joins(p, vrf_key=NO_KEY),))),
+    "a registration without a key": (
+        "invalid VRF key",
+        lambda p: p.block(registrations=(registration_of(p, vrf_key=NO_KEY),)),
+    ),
     "a registration signed by another": (
         "registration has an invalid signature",
-        lambda p: p.block(registrations=(joins(p, by=21),)),
+        lambda p: p.block(registrations=(registration_of(p, by=21),)),
     ),
     "a pool for this ERA": ("not for the next era", lambda p: p.block(pools=(sign_pool(pool(era=0)),))),
     "a pool twice": ("duplicate registration", lambda p: p.block(pools=(sign_pool(pool()), sign_pool(pool())))),
@@ -298,24 +310,28 @@ BROKEN: dict[str, tuple[str, Callable[[Place], Block]]] = {
         ),
     ),
     # uncles
-    "an uncle of the rank that published": ("rank was skipped", lambda p: p.block(uncles=(late(p, 2),))),
-    "an uncle of an empty slot": ("rank was skipped", lambda p: p.block(uncles=(late(p, 0, 6),))),
-    "an uncle twice": ("duplicate uncle", lambda p: p.block(uncles=(late(p, 1), late(p, 1)))),
+    "an uncle of the rank that published": ("rank was skipped", lambda p: p.block(uncles=(uncle_header(p, 2),))),
+    "an uncle of an empty slot": ("rank was skipped", lambda p: p.block(uncles=(uncle_header(p, 0, 6),))),
+    "an uncle twice": ("duplicate uncle", lambda p: p.block(uncles=(uncle_header(p, 1), uncle_header(p, 1)))),
     "an uncle of another's rank": (
         "uncle has an invalid header",
         lambda p: p.block(
-            uncles=(resigned(replace(late(p, 0).header, rank=1), late(p, 0).header.entity, BlockBody()).signed,)
+            uncles=(
+                resigned(
+                    replace(uncle_header(p, 0).header, rank=1), uncle_header(p, 0).header.entity, BlockBody()
+                ).signed,
+            )
         ),
     ),
     "an uncle after nine slots": (
         "rank was skipped",
-        lambda p: p.village.block(p.parent, 14, BlockBody(uncles=(late(p, 0),))),
+        lambda p: p.village.block(p.parent, 14, BlockBody(uncles=(uncle_header(p, 0),))),
     ),
 }
 
 
 @pytest.mark.parametrize("name", BROKEN)
-def test_rule_violation_is_named_and_leaves_state_unchanged(place: Place, name: str) -> None:
+def test_rule_violation_is_named_and_leaves_state_unchanged(place: BlockContext, name: str) -> None:
     sentence, made = BROKEN[name]
     block, before = made(place), deepcopy(place.parent)
     with pytest.raises(InvalidBlockError, match=sentence):
@@ -323,16 +339,16 @@ def test_rule_violation_is_named_and_leaves_state_unchanged(place: Place, name: 
     assert place.parent == before
 
 
-def test_valid_block_with_every_record_type_is_applied(place: Place) -> None:
+def test_valid_block_with_every_record_type_is_applied(place: BlockContext) -> None:
     found = double_vote(place, 5)
     block = place.block(
         votes=(vote(place),),
         reports=(report(place), report(place, hour=0, number=2)),
-        registrations=(joins(place),),
+        registrations=(registration_of(place),),
         pools=(sign_pool(pool()),),
         double_votes=(found,),
         double_proposals=(double_proposal(place),),
-        uncles=(late(place, 1), late(place, 0)),
+        uncles=(uncle_header(place, 1), uncle_header(place, 0)),
         payload=b"anything",
     )
     before = deepcopy(place.parent)
@@ -347,9 +363,9 @@ def test_valid_block_with_every_record_type_is_applied(place: Place) -> None:
     assert state.happened.expelled == (place.village.nodes[5], block.header.entity)
     assert next(one for one in state.published if one.slot == 5).uncles == (1, 0)
     with pytest.raises(InvalidBlockError, match="duplicate uncle"):
-        extend(place.rules, state, place.village.block(state, 11, BlockBody(uncles=(late(place, 1),))))
+        extend(place.rules, state, place.village.block(state, 11, BlockBody(uncles=(uncle_header(place, 1),))))
     for slot in (11, 13):  # in this epoch and in the next
-        for body in (BlockBody(registrations=(joins(place),)), BlockBody(pools=(sign_pool(pool()),))):
+        for body in (BlockBody(registrations=(registration_of(place),)), BlockBody(pools=(sign_pool(pool()),))):
             with pytest.raises(InvalidBlockError, match="duplicate registration"):
                 extend(place.rules, state, place.village.block(state, slot, body, SERVER_RANK))
         with pytest.raises(InvalidBlockError, match="duplicate report"):
@@ -360,7 +376,7 @@ def test_valid_block_with_every_record_type_is_applied(place: Place) -> None:
             extend(place.rules, state, place.village.block(state, slot, again, SERVER_RANK))
 
 
-SHAMED: dict[str, tuple[str, Callable[[Place, State], BlockBody]]] = {
+EXPELLED_CASES: dict[str, tuple[str, Callable[[BlockContext, State], BlockBody]]] = {
     "vote": ("not a voter", lambda p, state: BlockBody(votes=(p.village.vote(state, 6),))),
     "report": (
         "report from an unregistered node",
@@ -375,26 +391,34 @@ SHAMED: dict[str, tuple[str, Callable[[Place, State], BlockBody]]] = {
 }
 
 
-@pytest.mark.parametrize("what", SHAMED)
-def test_records_of_expelled_node_are_rejected(shamed: Place, what: str) -> None:
-    sentence, body = SHAMED[what]
-    block = shamed.village.block(shamed.parent, 13, body(shamed, shamed.village.at(shamed.parent, 13)), SERVER_RANK)
+@pytest.mark.parametrize("what", EXPELLED_CASES)
+def test_records_of_expelled_node_are_rejected(after_expulsion: BlockContext, what: str) -> None:
+    sentence, body = EXPELLED_CASES[what]
+    block = after_expulsion.village.block(
+        after_expulsion.parent,
+        13,
+        body(after_expulsion, after_expulsion.village.at(after_expulsion.parent, 13)),
+        SERVER_RANK,
+    )
     with pytest.raises(InvalidBlockError, match=sentence):
-        extend(shamed.rules, shamed.parent, block)
+        extend(after_expulsion.rules, after_expulsion.parent, block)
 
 
-def test_expelled_node_cannot_propose_even_if_elected(shamed: Place) -> None:
-    outcast = shamed.village.nodes[6]
-    drawn = {slot: leaders(shamed.village.law, shamed.village.at(shamed.parent, slot), slot) for slot in range(13, 20)}
+def test_expelled_node_cannot_propose_even_if_elected(after_expulsion: BlockContext) -> None:
+    outcast = after_expulsion.village.nodes[6]
+    drawn = {
+        slot: leaders(after_expulsion.village.law, after_expulsion.village.at(after_expulsion.parent, slot), slot)
+        for slot in range(13, 20)
+    }
     slot = next(slot for slot, who in drawn.items() if outcast in who)
     with pytest.raises(InvalidBlockError, match="proposer is not registered"):
-        shamed.village.after(shamed.parent, slot, rank=drawn[slot].index(outcast))
-    after = shamed.village.at(shamed.parent, 24)
+        after_expulsion.village.after(after_expulsion.parent, slot, rank=drawn[slot].index(outcast))
+    after = after_expulsion.village.at(after_expulsion.parent, 24)
     assert outcast not in after.checkpoint.weights
-    assert all(outcast not in leaders(shamed.village.law, after, slot) for slot in range(24, 28))
+    assert all(outcast not in leaders(after_expulsion.village.law, after, slot) for slot in range(24, 28))
 
 
-def test_expelled_pool_cannot_register_again(place: Place) -> None:
+def test_expelled_pool_cannot_register_again(place: BlockContext) -> None:
     at = replace(place.now.checkpoint, expelled={pool_id(pool(), NETWORK): 1})
     parent = replace(place.parent, recent=(*place.parent.recent[:-1], at))
     with pytest.raises(InvalidBlockError, match="from an expelled node"):
@@ -402,20 +426,20 @@ def test_expelled_pool_cannot_register_again(place: Place) -> None:
 
 
 def test_registration_without_enough_work_is_rejected() -> None:
-    place = place_of(difficulty=1 << 30)
+    place = make_context(difficulty=1 << 30)
     with pytest.raises(InvalidBlockError, match="below the minimum difficulty"):
-        extend(place.rules, place.parent, place.block(registrations=(joins(place),)))
+        extend(place.rules, place.parent, place.block(registrations=(registration_of(place),)))
 
 
 def test_work_valid_in_another_era_is_not_blamed() -> None:
-    place = place_of(difficulty=2)
-    one = joins(place).registration
+    place = make_context(difficulty=2)
+    one = registration_of(place).registration
     enough = next(
         nonce
         for nonce in (number.to_bytes(16, "big") for number in range(99))
         if is_proof(NETWORK, one.node, one.checkpoint, nonce, 2)
     )
-    signed = joins(place, nonce=enough)
+    signed = registration_of(place, nonce=enough)
     assert check_registration(place.rules, place.now, signed) is None
     harder = replace(place.now.checkpoint, difficulty=1 << 60)
     now = replace(place.now, recent=(*place.now.recent[:-1], harder))
@@ -430,7 +454,7 @@ def test_rank_beyond_number_of_founders_has_no_proposer() -> None:
         extend(village.rules, village.genesis, resigned(header, header.entity, block.body))
 
 
-def test_signature_checks_are_bounded_by_block_content(place: Place) -> None:
+def test_signature_checks_are_bounded_by_block_content(place: BlockContext) -> None:
     asked: list[bytes] = []
 
     def counted(public: bytes, signature: bytes, message: bytes) -> bool:
@@ -441,11 +465,11 @@ def test_signature_checks_are_bounded_by_block_content(place: Place) -> None:
     costs: dict[str, tuple[Any, int]] = {
         "votes": ((vote(place),), 1),
         "reports": ((report(place),), 1 + 6),
-        "registrations": ((joins(place),), 1),
+        "registrations": ((registration_of(place),), 1),
         "pools": ((sign_pool(pool()),), 2),
         "double_votes": ((double_vote(place, 6),), 2),
         "double_proposals": ((double_proposal(place),), 2),
-        "uncles": ((late(place, 0),), 1),
+        "uncles": ((uncle_header(place, 0),), 1),
     }
     for name, (carried, cost) in costs.items():
         asked.clear()
@@ -458,7 +482,7 @@ def test_signature_checks_are_bounded_by_block_content(place: Place) -> None:
     assert len(asked) == 3  # validation stops at the first invalid record
 
 
-def test_miss_is_charged_after_busy_block_without_uncle_in_eight_slots(place: Place) -> None:
+def test_miss_is_charged_after_busy_block_without_uncle_in_eight_slots(place: BlockContext) -> None:
     """Rank 3 published an empty block in slot 2, and rank 2 a busy block in slot 5."""
     village = place.village
     zero, one, *_ = next(published.drawn for published in place.parent.published if published.slot == 5)
@@ -466,9 +490,9 @@ def test_miss_is_charged_after_busy_block_without_uncle_in_eight_slots(place: Pl
     at_13 = village.after(place.parent, 13)
     assert (at_13.happened.misses, at_13.published[0].slot) == ({}, 5)
     assert village.after(place.parent, 14).happened.misses == {zero: 1, one: 1}
-    saved = village.after(place.parent, 13, BlockBody(uncles=(late(place, 1),)))
+    saved = village.after(place.parent, 13, BlockBody(uncles=(uncle_header(place, 1),)))
     assert village.after(saved, 14).happened.misses == {zero: 1}
-    both = village.after(place.parent, 13, BlockBody(uncles=(late(place, 1), late(place, 0))))
+    both = village.after(place.parent, 13, BlockBody(uncles=(uncle_header(place, 1), uncle_header(place, 0))))
     assert village.after(both, 14).happened.misses == {}
     charged = village.at(village.after(saved, 14), 16).checkpoint
     assert charged.misses == {zero: (3,)}
@@ -587,6 +611,6 @@ def test_pool_proposes_with_multisig_and_is_expelled_as_a_whole() -> None:
         village.after(led, slot + 1, half, SERVER_RANK)
 
 
-def test_header_commits_to_body_digest(place: Place) -> None:
+def test_header_commits_to_body_digest(place: BlockContext) -> None:
     block = place.block(votes=(vote(place),))
     assert block.header.body == body_digest(block.body) != body_digest(BlockBody())

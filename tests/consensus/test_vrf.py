@@ -63,7 +63,7 @@ def secret_scalar(secret: bytes) -> bytes:
     return (number - number % 8 + 2**254).to_bytes(32, "little")
 
 
-def by_hand(suite: Suite, gamma: bytes, number: int) -> bytes:
+def custom_proof(suite: Suite, gamma: bytes, number: int) -> bytes:
     """Build a proof for SECRET and ALPHA with an arbitrary Gamma and nonce, as a dishonest key owner could."""
     base, nonce = vrf._encode_to_curve(PUBLIC, ALPHA, suite), number.to_bytes(32, "little")
     u, v = crypto_scalarmult_ed25519_base_noclamp(nonce), crypto_scalarmult_ed25519_noclamp(nonce, base)
@@ -169,7 +169,7 @@ def test_proof_is_deterministic_and_bound_to_key_input_and_suite(secret: bytes, 
 @given(st.integers(1, ORDER - 1), st.sampled_from(Suite))
 def test_different_nonce_gives_different_proof_of_same_output(nonce: int, suite: Suite) -> None:
     proof = prove(SECRET, ALPHA, suite)
-    other = by_hand(suite, proof[:32], nonce)
+    other = custom_proof(suite, proof[:32], nonce)
     assert other != proof
     assert verify(PUBLIC, ALPHA, other, suite) == verify(PUBLIC, ALPHA, proof, suite) is not None
 
@@ -179,16 +179,16 @@ def test_key_owner_cannot_prove_another_output(factor: int, suite: Suite) -> Non
     base = vrf._encode_to_curve(PUBLIC, ALPHA, suite)
     true = prove(SECRET, ALPHA, suite)[:32]
     false = crypto_scalarmult_ed25519_noclamp(factor.to_bytes(32, "little"), base)
-    assert verify(PUBLIC, ALPHA, by_hand(suite, true, 9), suite) is not None
+    assert verify(PUBLIC, ALPHA, custom_proof(suite, true, 9), suite) is not None
     assert false != true
-    assert verify(PUBLIC, ALPHA, by_hand(suite, false, 9), suite) is None
+    assert verify(PUBLIC, ALPHA, custom_proof(suite, false, 9), suite) is None
 
 
 @pytest.mark.parametrize("torsion", TORSION[1:], ids=lambda torsion: torsion.hex()[:8])
 def test_mixed_order_gamma_is_rejected_even_if_equations_hold(torsion: bytes) -> None:
     gamma = crypto_core_ed25519_add(prove(SECRET, ALPHA)[:32], torsion)
     assert not crypto_core_ed25519_is_valid_point(gamma)  # PyNaCl before 1.6.2 accepts the 4·T case (CVE-2025-69277)
-    proofs = (by_hand(Suite.ELL2, gamma, nonce) for nonce in range(1, 1000))
+    proofs = (custom_proof(Suite.ELL2, gamma, nonce) for nonce in range(1, 1000))
     whole = next(proof for proof in proofs if proof[32] % 8 == 0)  # c·T is the identity, so V matches the prover's
     assert vrf._clear_cofactor(gamma) == vrf._clear_cofactor(prove(SECRET, ALPHA)[:32])
     assert verify(PUBLIC, ALPHA, whole) is None

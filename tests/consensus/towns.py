@@ -186,7 +186,9 @@ class Town:
         """Execute a participant's actions."""
         wanted = [*doing]
         kinds = [
-            "sent" if isinstance(one, Spread) else "row" for one in wanted if is_row(one) or isinstance(one, Spread)
+            "sent" if isinstance(one, Spread) else "row"
+            for one in wanted
+            if is_journal_row(one) or isinstance(one, Spread)
         ]
         assert kinds == sorted(kinds, reverse=False), wanted
         participant = dweller.participant
@@ -201,7 +203,7 @@ class Town:
                 case Notify(fact):
                     dweller.facts.append(fact)
                 case ExecutePayload(call, block, _):
-                    valid = is_payable(block)
+                    valid = payload_matches_header(block)
                     self._queue.appendleft(
                         lambda call=call, valid=valid: self.do(
                             dweller, participant.on_payload_executed(self.now, call, valid=valid)
@@ -274,17 +276,17 @@ class Town:
         return {one.participant.head().final.hour for one in self.up.values()}
 
 
-def is_row(one: ConsensusAction) -> bool:
+def is_journal_row(one: ConsensusAction) -> bool:
     """Return whether an action stores a journal row."""
     return isinstance(one, Keep) and one.table == "journal"
 
 
-def is_payable(block: Block) -> bool:
+def payload_matches_header(block: Block) -> bool:
     """Return whether the block's payload matches the digest in its header."""
     return block.header.payload == blake3(block.body.payload).digest()
 
 
-def kept(participant: ConsensusParticipant) -> tuple[Any, ...]:
+def state_snapshot(participant: ConsensusParticipant) -> tuple[Any, ...]:
     """Return a comparable snapshot of a participant's state."""
     pools = participant.pools
     return (

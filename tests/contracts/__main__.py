@@ -29,7 +29,7 @@ def main() -> int:
                 return 1
             wanted |= {target.built / file.name: file.read_text() for file in made}
     contracts = len(wanted)
-    differ = _settle(wanted, check)
+    differ = _update_files(wanted, check)
     for old in {file for target in (GENESIS, TRON) for file in target.built.glob("*.json")} - wanted.keys():
         differ = True
         print(f"{'differs' if check else 'removed'}: {old.relative_to(ROOT)}")
@@ -38,12 +38,12 @@ def main() -> int:
     if check and differ:
         return 1
     costs = {GAS: measured(), ENERGY: energies()}
-    differ |= _settle({file: json.dumps(cost, indent=1) + "\n" for file, cost in costs.items()}, check)
+    differ |= _update_files({file: json.dumps(cost, indent=1) + "\n" for file, cost in costs.items()}, check)
     print(f"{contracts} contracts, {sum(map(len, costs.values()))} calls")
     return int(check and differ)
 
 
-def _settle(wanted: dict[Path, str], check: bool) -> bool:
+def _update_files(wanted: dict[Path, str], check: bool) -> bool:
     """Write the files that differ, or only list them if `check` is set. Return whether any differed."""
     differ = [file for file, text in sorted(wanted.items()) if not file.exists() or file.read_text() != text]
     for file in differ:

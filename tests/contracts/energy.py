@@ -6,7 +6,7 @@ from consensus.ids import Address
 from node.tron.routers import PAUSE, call, reclaim
 from tests.contracts.tvm import DAY_S, DISBURSER, ISSUER, KYC_ROUTER, PAUSER, USDT, V0, VOLUNTEER, Tron, payment
 
-DEAR: Final = 34_000
+HIGHEST_FACTOR: Final = 34_000
 """The factor that TRON mainnet applies to its most used contract: a surcharge of 3.4 times the energy."""
 
 
@@ -18,7 +18,7 @@ def _transfer() -> dict[str, int]:
     }
 
 
-def _paying(router: Address, name: str, factor: int) -> dict[str, int]:
+def _payment_costs(router: Address, name: str, factor: int) -> dict[str, int]:
     """Measure a payment to an empty account, and another to it a day later. The router has already paid others."""
     tron, dear = Tron(), ", USDT at its dearest" if factor else ""
     tron.pay(router, payment(0, DISBURSER))
@@ -38,10 +38,10 @@ def energies() -> dict[str, int]:
     return {
         **{f"{contract}, created": energy for contract, energy in tron.created.items()},
         **_transfer(),
-        **_paying(V0, "PayoutRouterV0.disburse", 0),
-        **_paying(V0, "PayoutRouterV0.disburse", DEAR),
-        **_paying(KYC_ROUTER, "PayoutRouterKYC.disburseKYC", 0),
-        **_paying(KYC_ROUTER, "PayoutRouterKYC.disburseKYC", DEAR),
+        **_payment_costs(V0, "PayoutRouterV0.disburse", 0),
+        **_payment_costs(V0, "PayoutRouterV0.disburse", HIGHEST_FACTOR),
+        **_payment_costs(KYC_ROUTER, "PayoutRouterKYC.disburseKYC", 0),
+        **_payment_costs(KYC_ROUTER, "PayoutRouterKYC.disburseKYC", HIGHEST_FACTOR),
         "pause": tron.send(PAUSER, V0, PAUSE).energy,
         "reclaim": tron.send(DISBURSER, V0, reclaim(1)).energy,
     }

@@ -71,7 +71,7 @@ def _committed(count: int) -> World:
 
 def _mint(world: World, slot: int) -> int:
     facts = _facts(slot)
-    call = (*facts.reward, world.tell(facts), facts_proof(facts, REWARD))
+    call = (*facts.reward, world.start_block_with(facts), facts_proof(facts, REWARD))
     return world.send(OWNER, "RewardMinter", "mint", *call).gas
 
 
@@ -83,14 +83,14 @@ def _mint_again() -> int:
 
 def _commit_hour() -> int:
     world, facts = World(), _facts()
-    call = (*facts.credits, world.tell(facts), facts_proof(facts, CREDITS))
+    call = (*facts.credits, world.start_block_with(facts), facts_proof(facts, CREDITS))
     return world.send(OWNER, "WorkCreditsOracle", "commit", *call).gas
 
 
 def _enrol(count: int) -> int:
     world, facts = World(), _facts()
     entries = [(place, account, True) for place, account in enumerate(NODES[:count])]
-    call = (*facts.voters, world.tell(facts), facts_proof(facts, VOTERS), entries, VOTER_PROOFS[:count])
+    call = (*facts.voters, world.start_block_with(facts), facts_proof(facts, VOTERS), entries, VOTER_PROOFS[:count])
     return world.send(OWNER, "WorkCreditsOracle", "enrol", *call).gas
 
 

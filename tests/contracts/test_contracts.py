@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from consensus.ids import Address, keccak256, session_id
 from node.chain.execution.genesis import PLACES
-from tests.contracts.world import ACCOUNTS, SLOT_S, Reverted, Told, World
+from tests.contracts.world import ACCOUNTS, SLOT_S, ContractEvent, Reverted, World
 
 pytestmark = pytest.mark.component
 
@@ -32,17 +32,19 @@ def test_only_owner_anchors_and_closes_opened_session(world: World) -> None:
     assert opened.returned == (ID,)
     who = "0x" + OWNER.address.hex()
     assert opened.events == (
-        Told("SessionOpened", {"session": ID, "owner": who, "uuid": UUID, "ephemeralKey": KEY, "policyHash": POLICY}),
+        ContractEvent(
+            "SessionOpened", {"session": ID, "owner": who, "uuid": UUID, "ephemeralKey": KEY, "policyHash": POLICY}
+        ),
     )
     assert world.ask("LucidAnchors", "sessionOf", ID) == (who, world.time, False)
     world.pass_blocks()
     head = world.send(OWNER, "LucidAnchors", "head", ID, 7, b"h" * 32)
-    assert head.events == (Told("HeadAnchored", {"session": ID, "number": 7, "head": b"h" * 32}),)
+    assert head.events == (ContractEvent("HeadAnchored", {"session": ID, "number": 7, "head": b"h" * 32}),)
     for call in (("head", ID, 8, b"h" * 32), ("close", ID, bytes(32), bytes(32), 1, 1)):
         assert world.refusal(OTHER, "LucidAnchors", *call) == ("NotOwner", (ID, who))
     closed = world.send(OWNER, "LucidAnchors", "close", ID, b"m" * 32, b"r" * 32, 12, 3)
     said = {"session": ID, "manifestHash": b"m" * 32, "merkleRoot": b"r" * 32, "chunkCount": 12, "headCount": 3}
-    assert closed.events == (Told("SessionClosed", said),)
+    assert closed.events == (ContractEvent("SessionClosed", said),)
     assert world.ask("LucidAnchors", "sessionOf", ID) == (who, world.time - SLOT_S, True)
 
 
@@ -79,9 +81,9 @@ def chunk(number: int) -> tuple[bytes, int, list[bytes]]:
     return bytes([number]) * 32, 1_000 + number, [bytes([number, j]) * 16 for j in range(3)]
 
 
-def committed(*numbers: int) -> tuple[Told, ...]:
+def committed(*numbers: int) -> tuple[ContractEvent, ...]:
     return tuple(
-        Told(
+        ContractEvent(
             "ChunkCommitted", {"session": ID, "chunk": name, "number": number - 1, "size": size, "roots": tuple(roots)}
         )
         for number in numbers
@@ -123,7 +125,7 @@ def test_hold_emits_replica_bitmap_with_sender_as_holder(world: World) -> None:
     for first, bits, replica in ((0, 1, 0), (299, 1, 2), (44, 2**255, 1), (0, 2**256 - 1, 2), (290, 2**9 + 4, 0)):
         done = world.send(OTHER, "LucidChunkStore", "hold", ID, first, bits, replica)
         said = {"session": ID, "holder": who, "replica": replica, "first": first, "bits": bits}
-        assert done.events == (Told("ChunksHeld", said),)
+        assert done.events == (ContractEvent("ChunksHeld", said),)
 
 
 def test_probe_emits_result_with_sender_as_prober(world: World) -> None:
@@ -132,7 +134,7 @@ def test_probe_emits_result_with_sender_as_prober(world: World) -> None:
     for number, replica, available in ((0, 0, True), (2, 2, False)):
         done = world.send(OTHER, "LucidChunkStore", "probe", ID, number, replica, OWNER.address, available)
         found = {"number": number, "replica": replica, "available": available}
-        assert done.events == (Told("ChunkProbed", said | found),)
+        assert done.events == (ContractEvent("ChunkProbed", said | found),)
 
 
 def test_hold_and_probe_revert_for_unknown_chunk_or_replica(world: World) -> None:
@@ -194,7 +196,7 @@ def test_only_governance_sets_values_and_only_within_bounds(world: World) -> Non
     for value in (8, 64, 0x10):
         before = world.ask("ParamRegistry", "get", name)
         done = world.act("ParamRegistry", "Governance", "set", name, value)
-        assert done.events == (Told("ParamSet", {"key": name, "before": before, "value": value}),)
+        assert done.events == (ContractEvent("ParamSet", {"key": name, "before": before, "value": value}),)
         assert world.ask("ParamRegistry", "get", name) == value
     for value in (0, 7, 65, 2**256 - 1):
         with pytest.raises(Reverted) as caught:

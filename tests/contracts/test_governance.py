@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from consensus.ids import keccak256
 from node.chain.execution.genesis import PLACES
-from tests.contracts.world import ACCOUNTS, Account, Done, Reverted, Told, World, encoded
+from tests.contracts.world import ACCOUNTS, Account, CallResult, ContractEvent, Reverted, World, encoded
 from tests.examples import examples
 
 pytestmark = pytest.mark.component
@@ -22,7 +22,7 @@ VOTING, DELAY, EXECUTION = 2_160, 1_440, 10_080
 AGAINST, FOR, ABSTAIN = range(3)
 ANYBODY, *NODES = ACCOUNTS
 KEY: Final = b"cooldownSlots".ljust(32, b"\0")
-USUAL: Final = 16
+DEFAULT_COOLDOWN: Final = 16
 PARAMS, SIGNERS = PLACES["ParamRegistry"], PLACES["SignerRegistry"]
 THREE: Final = [one.address for one in NODES[:3]]
 
@@ -51,7 +51,7 @@ def rotating(three: Sequence[bytes]) -> Call:
     return Call(SIGNERS, encoded("SignerRegistry", "rotate", three))
 
 
-def named(call: Call, proposer: Account) -> bytes:
+def proposal_id(call: Call, proposer: Account) -> bytes:
     return keccak256(encode(["address", "bytes", "address", "bytes32"], call.by(proposer)))
 
 
@@ -74,8 +74,8 @@ def world() -> World:
 
 def propose(world: World, proposer: Account, call: Call) -> bytes:
     done = world.send(proposer, "Governance", "propose", *call)
-    assert done.returned == (named(call, proposer),)
-    return named(call, proposer)
+    assert done.returned == (proposal_id(call, proposer),)
+    return proposal_id(call, proposer)
 
 
 def vote(world: World, proposal: bytes, support: int, *voters: Account) -> None:
@@ -83,7 +83,7 @@ def vote(world: World, proposal: bytes, support: int, *voters: Account) -> None:
         world.send(voter, "Governance", "vote", proposal, support)
 
 
-def execute(world: World, proposer: Account, call: Call) -> Done:
+def execute(world: World, proposer: Account, call: Call) -> CallResult:
     return world.send(ANYBODY, "Governance", "execute", *call.by(proposer))
 
 
@@ -101,15 +101,15 @@ def cooldown(world: World) -> int:
 
 def test_passed_proposal_is_executable_once_by_anyone_after_delay(world: World) -> None:
     call, proposer = setting(20), NODES[0]
-    proposal, who = named(call, proposer), "0x" + proposer.address.hex()
+    proposal, who = proposal_id(call, proposer), "0x" + proposer.address.hex()
     made = world.send(proposer, "Governance", "propose", *call)
     said = {"proposal": proposal, "proposer": who, "target": "0x" + PARAMS.hex(), "data": call.data}
     snapshot = world.block - 1
-    assert made.events == (Told("ProposalMade", said | {"description": "because", "snapshot": snapshot}),)
+    assert made.events == (ContractEvent("ProposalMade", said | {"description": "because", "snapshot": snapshot}),)
     assert world.ask("Governance", "idOf", *call.by(proposer)) == proposal
     cast = world.send(NODES[1], "Governance", "vote", proposal, FOR)  # in the same block
     voter = "0x" + NODES[1].address.hex()
-    assert cast.events == (Told("VoteCast", {"proposal": proposal, "voter": voter, "support": FOR}),)
+    assert cast.events == (ContractEvent("VoteCast", {"proposal": proposal, "voter": voter, "support": FOR}),)
     world.pass_blocks(VOTING - 1)  # the last block of the voting period
     vote(world, proposal, AGAINST, NODES[2])
     vote(world, proposal, FOR, NODES[3])
@@ -122,11 +122,11 @@ def test_passed_proposal_is_executable_once_by_anyone_after_delay(world: World) 
             assert world.refusal(ANYBODY, "Governance", "execute", *call.by(proposer)) == ("NotReady", (proposal, now))
         if now != State.ACTIVE:
             assert world.refusal(proposer, "Governance", "vote", proposal, FOR) == ("NotActive", (proposal, now))
-    assert cooldown(world) == USUAL
+    assert cooldown(world) == DEFAULT_COOLDOWN
     done = execute(world, proposer, call)
     assert done.events == (
-        Told("ParamSet", {"key": KEY, "before": USUAL, "value": 20}),
-        Told("ProposalExecuted", {"proposal": proposal}),
+        ContractEvent("ParamSet", {"key": KEY, "before": DEFAULT_COOLDOWN, "value": 20}),
+        ContractEvent("ProposalExecuted", {"proposal": proposal}),
     )
     for passed in (1, VOTING + DELAY + EXECUTION):
         assert cooldown(world) == 20
@@ -156,7 +156,7 @@ def test_unexecuted_proposal_expires_after_fourteen_days(world: World) -> None:
     world.pass_blocks(VOTING + DELAY + EXECUTION - 1)
     execute(world, NODES[0], last)
     world.pass_blocks()
-    proposal = named(late, NODES[1])
+    proposal = proposal_id(late, NODES[1])
     for passed in (1, 100_000):
         refused = world.refusal(ANYBODY, "Governance", "execute", *late.by(NODES[1]))
         assert refused == ("NotReady", (proposal, State.EXPIRED))
@@ -177,9 +177,9 @@ def test_proposal_reverted_by_target_stays_ready_until_it_expires(world: World) 
     for proposer, (error, call) in zip(NODES[:4], calls.items(), strict=True):
         for _ in range(2):
             assert world.refusal(ANYBODY, "Governance", "execute", *call.by(proposer))[0] == error
-        assert state(world, named(call, proposer)) == State.READY
+        assert state(world, proposal_id(call, proposer)) == State.READY
     world.pass_blocks(EXECUTION)
-    assert state(world, named(calls["OutOfBounds"], NODES[0])) == State.EXPIRED
+    assert state(world, proposal_id(calls["OutOfBounds"], NODES[0])) == State.EXPIRED
 
 
 # ------------------------------------------------------------------ access control
@@ -318,7 +318,7 @@ def test_proposal_needs_quorum_above_a_third_and_majority(
         execute(world, NODES[0], setting(20))
     else:
         assert world.refusal(ANYBODY, "Governance", "execute", *setting(20).by(NODES[0])) == refused
-    assert cooldown(world) == (20 if carried else USUAL)
+    assert cooldown(world) == (20 if carried else DEFAULT_COOLDOWN)
 
 
 # ------------------------------------------------------------------ model-based tests
@@ -347,7 +347,7 @@ class Model:
         """The nodes that were eligible in the previous block."""
         self.ballots: list[Ballot] = []
         self.done: list[int] = []
-        self.value = USUAL
+        self.value = DEFAULT_COOLDOWN
 
     def state(self, one: Ballot) -> State:
         passed = self.world.block - one.began + 1
@@ -389,7 +389,7 @@ class Model:
     def vote(self, node: int, which: int, support: int) -> None:
         one = self.ballots[which]
         may = self.state(one) == State.ACTIVE and node in one.roll and node not in one.given
-        assert self.tried(NODES[node], "vote", named(one.call, NODES[one.proposer]), support) == may
+        assert self.tried(NODES[node], "vote", proposal_id(one.call, NODES[one.proposer]), support) == may
         if may:
             one.given[node] = support
 
@@ -404,7 +404,7 @@ class Model:
     def check(self) -> None:
         assert cooldown(self.world) == self.value
         for one in self.ballots:
-            proposal = named(one.call, NODES[one.proposer])
+            proposal = proposal_id(one.call, NODES[one.proposer])
             assert state(self.world, proposal) == self.state(one)
             given = list(one.given.values())
             count = tuple(given.count(support) for support in range(3))
@@ -440,7 +440,7 @@ def test_random_operations_match_model(data: st.DataObject) -> None:
             model.check()
 
 
-def walked(seed: int, steps: int) -> Counter[tuple[str, State]]:
+def random_walk(seed: int, steps: int) -> Counter[tuple[str, State]]:
     """Run a random walk whose time steps hit the period boundaries; count the attempts by move and proposal state."""
     model, rng, tried = Model(), Random(seed), Counter[tuple[str, State]]()
     for node in rng.sample(range(5), rng.randint(2, 5)):
@@ -468,5 +468,5 @@ def walked(seed: int, steps: int) -> Counter[tuple[str, State]]:
 
 def test_long_random_walks_match_model_and_cover_every_state() -> None:
     """Fixed seeds allow asserting the coverage, because a walk that stops reaching a state no longer tests it."""
-    tried = sum((walked(seed, 150) for seed in (0, 2, 4, 5, 6)), Counter[tuple[str, State]]())
+    tried = sum((random_walk(seed, 150) for seed in (0, 2, 4, 5, 6)), Counter[tuple[str, State]]())
     assert min(tried[move, state] for move in ("vote", "execute") for state in State) >= 3

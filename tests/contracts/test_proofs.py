@@ -24,7 +24,7 @@ from consensus.rewards.facts import (
 )
 from consensus.rewards.reward import LUCID, SLOT_MAX
 from tests.consensus.reference import is_listed
-from tests.contracts.world import ACCOUNTS, SLOT_S, Reverted, Told, World
+from tests.contracts.world import ACCOUNTS, SLOT_S, ContractEvent, Reverted, World
 from tests.examples import examples
 
 pytestmark = pytest.mark.component
@@ -37,7 +37,7 @@ RING: Final = 8_191
 """The number of roots that EIP-4788 retains."""
 
 
-def shown(account: bytes) -> str:
+def hex_address(account: bytes) -> str:
     return "0x" + account.hex()
 
 
@@ -51,13 +51,13 @@ def world() -> World:
 # ------------------------------------------------------------------ RewardMinter
 
 
-def rewarding(slot: int, payee: Address = PAYEES[0], amount: int = 7) -> Facts:
+def reward_facts(slot: int, payee: Address = PAYEES[0], amount: int = 7) -> Facts:
     return NOTHING._replace(reward=BlockReward(slot, payee, amount))
 
 
-def minting(world: World, facts: Facts) -> tuple[Any, ...]:
+def mint_call(world: World, facts: Facts) -> tuple[Any, ...]:
     """Start a block with `facts` and return the call that mints their reward."""
-    return "RewardMinter", "mint", *facts.reward, world.tell(facts), facts_proof(facts, REWARD)
+    return "RewardMinter", "mint", *facts.reward, world.start_block_with(facts), facts_proof(facts, REWARD)
 
 
 def test_minter_slot_maximum_matches_consensus(world: World) -> None:
@@ -65,12 +65,12 @@ def test_minter_slot_maximum_matches_consensus(world: World) -> None:
 
 
 def test_anyone_can_mint_reward_in_its_block_or_later(world: World) -> None:
-    first = minting(world, rewarding(9, PAYEES[0], 50))
+    first = mint_call(world, reward_facts(9, PAYEES[0], 50))
     done = world.send(ANYBODY, *first)
-    minted = Told("RewardMinted", {"slot": 9, "payee": shown(PAYEES[0]), "amount": 50})
-    moved = {"from": shown(NOBODY), "to": shown(PAYEES[0]), "value": 50 * LUCID}
-    assert done.events == (Told("Transfer", moved), minted)
-    late = minting(world, rewarding(10, PAYEES[1], 1))
+    minted = ContractEvent("RewardMinted", {"slot": 9, "payee": hex_address(PAYEES[0]), "amount": 50})
+    moved = {"from": hex_address(NOBODY), "to": hex_address(PAYEES[0]), "value": 50 * LUCID}
+    assert done.events == (ContractEvent("Transfer", moved), minted)
+    late = mint_call(world, reward_facts(10, PAYEES[1], 1))
     world.pass_blocks(RING - 1)
     world.send(ANYBODY, *late)
     assert [world.ask("LucidToken", "balanceOf", who) for who in (*PAYEES[:2], ANYBODY.address)] == [
@@ -85,20 +85,20 @@ def test_slot_is_minted_only_once(world: World) -> None:
     slots = (0, 1, 127, 128, 255, 256, 257, 2**256 - 1)
     for done, slot in enumerate(slots):
         assert [world.ask("RewardMinter", "minted", one) for one in slots] == [at < done for at in range(len(slots))]
-        call = minting(world, rewarding(slot))
+        call = mint_call(world, reward_facts(slot))
         world.send(ANYBODY, *call)
         assert world.refusal(ANYBODY, *call) == ("MintedAlready", (slot,))
     for slot in slots:
-        again = minting(world, rewarding(slot, PAYEES[1], 8))
+        again = mint_call(world, reward_facts(slot, PAYEES[1], 8))
         assert world.refusal(ANYBODY, *again) == ("MintedAlready", (slot,))
     assert world.ask("LucidToken", "totalSupply") == 7 * len(slots) * LUCID
     assert not world.ask("RewardMinter", "minted", 2)
 
 
 def test_mint_without_valid_proof_reverts(world: World) -> None:
-    facts = rewarding(9, PAYEES[0], 7)
-    _, _, slot, payee, amount, time, proof = minting(world, facts)
-    other = world.tell(rewarding(10, PAYEES[0], 7))
+    facts = reward_facts(9, PAYEES[0], 7)
+    _, _, slot, payee, amount, time, proof = mint_call(world, facts)
+    other = world.start_block_with(reward_facts(10, PAYEES[0], 7))
     turned, zeros = proof[::-1], (bytes(32), bytes(32))
     refused: list[tuple[Any, ...]] = [
         (8, payee, amount, time, proof),
@@ -121,18 +121,21 @@ def test_mint_without_valid_proof_reverts(world: World) -> None:
 
 
 def test_proof_expires_when_its_root_is_overwritten(world: World) -> None:
-    call = minting(world, rewarding(9))
+    call = mint_call(world, reward_facts(9))
     world.pass_blocks(RING)
     assert world.refusal(ANYBODY, *call) == ("NoBlockAt", (call[5],))
 
 
 def test_zero_payee_zero_amount_or_excess_amount_reverts_despite_proof(world: World) -> None:
-    for facts in (rewarding(9, NOBODY, 7), rewarding(9, PAYEES[0], 0), rewarding(9, NOBODY, 0)):
-        assert world.refusal(ANYBODY, *minting(world, facts)) == ("NothingToMint", (9,))
+    for facts in (reward_facts(9, NOBODY, 7), reward_facts(9, PAYEES[0], 0), reward_facts(9, NOBODY, 0)):
+        assert world.refusal(ANYBODY, *mint_call(world, facts)) == ("NothingToMint", (9,))
     for amount in (51, 2**256 - 1):
-        assert world.refusal(ANYBODY, *minting(world, rewarding(9, PAYEES[0], amount))) == ("AboveSlotMax", (amount,))
+        assert world.refusal(ANYBODY, *mint_call(world, reward_facts(9, PAYEES[0], amount))) == (
+            "AboveSlotMax",
+            (amount,),
+        )
     assert not world.ask("RewardMinter", "minted", 9)
-    world.send(ANYBODY, *minting(world, rewarding(9, PAYEES[0], 50)))
+    world.send(ANYBODY, *mint_call(world, reward_facts(9, PAYEES[0], 50)))
 
 
 MINTINGS = st.lists(
@@ -148,7 +151,7 @@ MINTINGS = st.lists(
 def test_total_supply_equals_rewards_of_distinct_minted_slots(steps: list[tuple[int, int, int, int]]) -> None:
     world, paid, sent = World(), dict[int, tuple[Address, int]](), list[tuple[Any, ...]]()
     for slot, payee, amount, again in steps:
-        call = sent[-again] if 0 < again <= len(sent) else minting(world, rewarding(slot, PAYEES[payee], amount))
+        call = sent[-again] if 0 < again <= len(sent) else mint_call(world, reward_facts(slot, PAYEES[payee], amount))
         sent.append(call)
         try:
             world.send(ANYBODY, *call)
@@ -166,24 +169,24 @@ def test_total_supply_equals_rewards_of_distinct_minted_slots(steps: list[tuple[
 # ------------------------------------------------------------------ WorkCreditsOracle: credits
 
 
-def of_hour(hour: int, credited: dict[Address, int]) -> Facts:
+def credits_facts(hour: int, credited: dict[Address, int]) -> Facts:
     entries = credits_entries(credited)
     return NOTHING._replace(credits=ListCommitment(hour, list_root(entries), len(entries)))
 
 
-def committing(world: World, facts: Facts) -> tuple[Any, ...]:
-    return "WorkCreditsOracle", "commit", *facts.credits, world.tell(facts), facts_proof(facts, CREDITS)
+def commit_call(world: World, facts: Facts) -> tuple[Any, ...]:
+    return "WorkCreditsOracle", "commit", *facts.credits, world.start_block_with(facts), facts_proof(facts, CREDITS)
 
 
 CREDITED: Final = {account: 1_000 * at for at, account in enumerate(PAYEES)}
 
 
 def test_epoch_credits_are_committed_once_and_each_is_provable(world: World) -> None:
-    facts = of_hour(3, CREDITED)
+    facts = credits_facts(3, CREDITED)
     root, count = facts.credits.root, len(PAYEES)
-    call = committing(world, facts)
+    call = commit_call(world, facts)
     done = world.send(ANYBODY, *call)
-    assert done.events == (Told("CreditsCommitted", {"hour": 3, "root": root, "count": count}),)
+    assert done.events == (ContractEvent("CreditsCommitted", {"hour": 3, "root": root, "count": count}),)
     assert [world.ask("WorkCreditsOracle", "creditsRoot", hour) for hour in (2, 3)] == [bytes(32), root]
     proofs = list_proofs(credits_entries(CREDITED))
     for place, account in enumerate(sorted(CREDITED)):
@@ -201,14 +204,14 @@ def test_epoch_credits_are_committed_once_and_each_is_provable(world: World) -> 
             assert not world.ask("WorkCreditsOracle", "hasCredits", *changed)
     with pytest.raises(Reverted, match="HourUnknown"):
         world.ask("WorkCreditsOracle", "hasCredits", 2, PAYEES[0], 0, 0, count, proofs[0])
-    for again in (call, committing(world, of_hour(3, {PAYEES[0]: 1}))):
+    for again in (call, commit_call(world, credits_facts(3, {PAYEES[0]: 1}))):
         assert world.refusal(ANYBODY, *again) == ("CommittedAlready", (3,))
     assert world.ask("WorkCreditsOracle", "creditsRoot", 3) == root
 
 
 def test_commit_without_valid_proof_reverts(world: World) -> None:
-    facts = of_hour(3, CREDITED)._replace(voters=ListCommitment(4, Digest(b"v" * 32), 5))
-    _, _, hour, root, count, time, proof = committing(world, facts)
+    facts = credits_facts(3, CREDITED)._replace(voters=ListCommitment(4, Digest(b"v" * 32), 5))
+    _, _, hour, root, count, time, proof = commit_call(world, facts)
     for said in (
         (2, root, count, time, proof),
         (hour, b"v" * 32, count, time, proof),
@@ -221,8 +224,8 @@ def test_commit_without_valid_proof_reverts(world: World) -> None:
     unknown = (hour, root, count, time + SLOT_S, proof)
     assert world.refusal(ANYBODY, "WorkCreditsOracle", "commit", *unknown) == ("NoBlockAt", (time + SLOT_S,))
     rootless = facts._replace(credits=ListCommitment(3, Digest(bytes(32)), 0))
-    assert world.refusal(ANYBODY, *committing(world, rootless)) == ("NoList", ())
-    world.send(ANYBODY, *committing(world, of_hour(3, {})))  # an epoch without credits can be committed
+    assert world.refusal(ANYBODY, *commit_call(world, rootless)) == ("NoList", ())
+    world.send(ANYBODY, *commit_call(world, credits_facts(3, {})))  # an epoch without credits can be committed
     assert not world.ask("WorkCreditsOracle", "hasCredits", 3, PAYEES[0], 0, 0, 0, [])
 
 
@@ -231,9 +234,9 @@ def test_commit_without_valid_proof_reverts(world: World) -> None:
 def test_contract_accepts_same_proofs_as_reference(count: int, data: st.DataObject) -> None:
     """Try valid and corrupt proofs, with the correct index and count and with others."""
     credited = {Address(keccak256(bytes([number]))[:20]): number for number in range(count)}
-    facts, entries = of_hour(1, credited), credits_entries(credited)
+    facts, entries = credits_facts(1, credited), credits_entries(credited)
     world = World()
-    world.send(ANYBODY, *committing(world, facts))
+    world.send(ANYBODY, *commit_call(world, facts))
     number = data.draw(st.integers(0, count - 1))
     account = sorted(credited)[number]
     proof = list(list_proofs(entries)[number])
@@ -251,18 +254,18 @@ def test_contract_accepts_same_proofs_as_reference(count: int, data: st.DataObje
 # ------------------------------------------------------------------ WorkCreditsOracle: voters
 
 
-def of_era(era: int, eligible: dict[Address, bool]) -> Facts:
+def voters_facts(era: int, eligible: dict[Address, bool]) -> Facts:
     entries = voters_entries(eligible)
     return NOTHING._replace(voters=ListCommitment(era, list_root(entries), len(entries)))
 
 
-def enrolling(world: World, era: int, eligible: dict[Address, bool], accounts: Sequence[Address]) -> tuple[Any, ...]:
+def enrol_call(world: World, era: int, eligible: dict[Address, bool], accounts: Sequence[Address]) -> tuple[Any, ...]:
     """Start a block with the voter list and return the call that enrols `accounts` in the given order."""
-    facts, ordered = of_era(era, eligible), sorted(eligible)
+    facts, ordered = voters_facts(era, eligible), sorted(eligible)
     proofs = list_proofs(voters_entries(eligible))
     places = [ordered.index(account) for account in accounts]
     entries = [(place, ordered[place], eligible[ordered[place]]) for place in places]
-    time, proof = world.tell(facts), facts_proof(facts, VOTERS)
+    time, proof = world.start_block_with(facts), facts_proof(facts, VOTERS)
     return "WorkCreditsOracle", "enrol", *facts.voters, time, proof, entries, [proofs[place] for place in places]
 
 
@@ -272,29 +275,31 @@ def votes(world: World) -> list[int]:
 
 def test_anyone_with_proof_can_grant_and_revoke_eligibility(world: World) -> None:
     listed = dict.fromkeys(PAYEES[:4], True) | {PAYEES[4]: False}
-    done = world.send(ANYBODY, *enrolling(world, 5, listed, PAYEES[:3]))
-    changed = [Told("EligibilityChanged", {"node": shown(node), "eligible": True}) for node in PAYEES[:3]]
-    root = of_era(5, listed).voters.root
-    assert done.events == (*changed, Told("VotersEnrolled", {"era": 5, "root": root, "taken": 3}))
+    done = world.send(ANYBODY, *enrol_call(world, 5, listed, PAYEES[:3]))
+    changed = [
+        ContractEvent("EligibilityChanged", {"node": hex_address(node), "eligible": True}) for node in PAYEES[:3]
+    ]
+    root = voters_facts(5, listed).voters.root
+    assert done.events == (*changed, ContractEvent("VotersEnrolled", {"era": 5, "root": root, "taken": 3}))
     assert votes(world) == [1, 1, 1, 0, 0, 0, 0]
-    world.send(NODES[3], *enrolling(world, 5, listed, [PAYEES[3], PAYEES[4]]))
+    world.send(NODES[3], *enrol_call(world, 5, listed, [PAYEES[3], PAYEES[4]]))
     assert votes(world) == [1, 1, 1, 1, 0, 0, 0]
-    world.send(ANYBODY, *enrolling(world, 6, {PAYEES[0]: False, PAYEES[1]: True}, PAYEES[:2]))
+    world.send(ANYBODY, *enrol_call(world, 6, {PAYEES[0]: False, PAYEES[1]: True}, PAYEES[:2]))
     assert votes(world) == [0, 1, 1, 1, 0, 0, 0]  # unlisted accounts are unchanged
     assert [world.ask("WorkCreditsOracle", "takenFrom", one) for one in PAYEES[:6]] == [7, 7, 6, 6, 6, 0]
 
 
 def test_entry_applies_once_per_era_and_never_from_older_era(world: World) -> None:
-    world.send(ANYBODY, *enrolling(world, 5, {PAYEES[0]: True, PAYEES[1]: False}, PAYEES[:2]))
+    world.send(ANYBODY, *enrol_call(world, 5, {PAYEES[0]: True, PAYEES[1]: False}, PAYEES[:2]))
     for era, listed in ((4, False), (5, False), (0, False), (5, True)):
-        done = world.send(ANYBODY, *enrolling(world, era, {PAYEES[0]: listed}, PAYEES[:1]))
+        done = world.send(ANYBODY, *enrol_call(world, era, {PAYEES[0]: listed}, PAYEES[:1]))
         assert [(event.name, event.said["taken"]) for event in done.events] == [("VotersEnrolled", 0)]
     mixed = world.send(
-        ANYBODY, *enrolling(world, 4, dict.fromkeys(PAYEES[:4], True), [PAYEES[at] for at in (0, 2, 1, 3)])
+        ANYBODY, *enrol_call(world, 4, dict.fromkeys(PAYEES[:4], True), [PAYEES[at] for at in (0, 2, 1, 3)])
     )
     assert mixed.events[-1].said["taken"] == 2  # stale entries do not block the others
     assert votes(world) == [1, 0, 1, 1, 0, 0, 0]
-    twice = enrolling(world, 7, {PAYEES[0]: False, PAYEES[5]: True}, [PAYEES[5], PAYEES[5], PAYEES[0]])
+    twice = enrol_call(world, 7, {PAYEES[0]: False, PAYEES[5]: True}, [PAYEES[5], PAYEES[5], PAYEES[0]])
     assert world.send(ANYBODY, *twice).events[-1].said["taken"] == 2
     assert votes(world) == [0, 0, 1, 1, 0, 1, 0]
     world.pass_blocks()
@@ -304,15 +309,15 @@ def test_entry_applies_once_per_era_and_never_from_older_era(world: World) -> No
 def test_skipped_entries_affect_no_account(world: World) -> None:
     """This includes the zero address, which the unused array elements would otherwise denote."""
     listed = {NOBODY: True, PAYEES[0]: True, PAYEES[1]: True}
-    world.send(ANYBODY, *enrolling(world, 5, listed, [*listed]))
-    again = world.send(ANYBODY, *enrolling(world, 5, listed, [*listed]))
+    world.send(ANYBODY, *enrol_call(world, 5, listed, [*listed]))
+    again = world.send(ANYBODY, *enrol_call(world, 5, listed, [*listed]))
     assert [event.name for event in again.events] == ["VotersEnrolled"]
     assert world.ask("EligibilityManager", "getVotes", NOBODY) == 1
 
 
 def test_enrol_without_valid_proofs_reverts(world: World) -> None:
     listed = {account: at < 4 for at, account in enumerate(PAYEES)}
-    contract, function, *fact, entries, proofs = enrolling(world, 5, listed, PAYEES[:5])
+    contract, function, *fact, entries, proofs = enrol_call(world, 5, listed, PAYEES[:5])
     era, root, count, time, proof = fact
 
     def refused(*said: Any) -> tuple[str, tuple[Any, ...]]:
@@ -320,7 +325,7 @@ def test_enrol_without_valid_proofs_reverts(world: World) -> None:
 
     for other in ((6, root, count, time, proof), (era, b"r" * 32, count, time, proof), (era, root, 8, time, proof)):
         assert refused(*other, entries, proofs) == ("NotAFact", (VOTERS, time))
-    of_credits = facts_proof(of_era(5, listed), CREDITS)
+    of_credits = facts_proof(voters_facts(5, listed), CREDITS)
     assert refused(era, root, count, time, of_credits, entries, proofs) == ("NotAFact", (VOTERS, time))
     assert refused(era, root, count, time + 1, proof, entries, proofs) == ("NoBlockAt", (time + 1,))
     assert refused(*fact, entries, proofs[:-1]) == ("LengthsDiffer", (5, 4))
@@ -348,7 +353,7 @@ def test_eligibility_follows_latest_era_of_each_account(steps: list[tuple[int, i
     world, newest = World(), dict[Address, tuple[int, bool]]()
     for era, listed, eligible in steps:
         said = {one: bool(eligible >> at & 1) for at, one in enumerate(PAYEES) if listed >> at & 1}
-        done = world.send(ANYBODY, *enrolling(world, era, said, list(said)))
+        done = world.send(ANYBODY, *enrol_call(world, era, said, list(said)))
         fresh = {one: (era, may) for one, may in said.items() if one not in newest or newest[one][0] < era}
         assert done.events[-1].said["taken"] == len(fresh)
         newest |= fresh

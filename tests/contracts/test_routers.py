@@ -59,7 +59,7 @@ def tron() -> Tron:
     return Tron()
 
 
-def refused(done: Any) -> str:
+def revert_message(done: Any) -> str:
     assert done.result == "REVERT", done
     return refusal(done.output)
 
@@ -76,8 +76,8 @@ def test_payment_succeeds_and_emits_event_although_usdt_returns_false(tron: Tron
     assert done.result == "SUCCESS"
     assert tron.has(VOLUNTEER.address) == 123_456_789
     assert tron.has(place) == SUPPLY // 10 - 123_456_789
-    told = [parse_paid_event([topic.to_bytes(32, "big") for topic in topics], data) for _, topics, data in done.logs]
-    assert told == [None, made]  # USDT's own event, then the router's
+    events = [parse_paid_event([topic.to_bytes(32, "big") for topic in topics], data) for _, topics, data in done.logs]
+    assert events == [None, made]  # USDT's own event, then the router's
 
 
 @BOTH
@@ -85,26 +85,28 @@ def test_payment_id_is_never_paid_twice(tron: Tron, place: Address) -> None:
     assert tron.pay(place, payment(1)).result == "SUCCESS"
     assert tron.ask(place, "paid(bytes32)", payment(1).id) == 1
     tron.now_s += 1_000 * DAY_S
-    again = refused(tron.pay(place, payment(1, OTHER, 1)))
+    again = revert_message(tron.pay(place, payment(1, OTHER, 1)))
     assert again == "payment 000000000000 was already made and is not repeated"
 
 
 @BOTH
 def test_payment_daily_and_recipient_caps_apply_until_midnight(tron: Tron, place: Address) -> None:
-    assert refused(tron.pay(place, payment(1, amount=CAPS.payment + 1))).startswith(
+    assert revert_message(tron.pay(place, payment(1, amount=CAPS.payment + 1))).startswith(
         "1,000.000001 USDT is more than the router's cap of 1,000 USDT per payment: split the payment"
     )
     for number, amount in ((2, CAPS.payment), (3, CAPS.recipient - CAPS.payment)):
         assert tron.pay(place, payment(number, amount=amount)).result == "SUCCESS"
     tron.now_s += DAY_S - 1
-    assert refused(tron.pay(place, payment(4, amount=1))) == (
+    assert revert_message(tron.pay(place, payment(4, amount=1))) == (
         f"0.000001 USDT is more than the 0 USDT left of the daily cap for {format_address(VOLUNTEER.address)}: "
         "continue after midnight UTC"
     )
     left = tron.send(OTHER, place, call("leftToday(address)", OTHER.address)).output
     assert [int.from_bytes(left[at : at + 32], "big") for at in (0, 32)] == [500 * USDT_1, 1_500 * USDT_1]
     assert tron.pay(place, payment(5, OTHER, 500 * USDT_1)).result == "SUCCESS"
-    assert "more than the 0 USDT left of the router's daily cap" in refused(tron.pay(place, payment(6, OTHER, 1)))
+    assert "more than the 0 USDT left of the router's daily cap" in revert_message(
+        tron.pay(place, payment(6, OTHER, 1))
+    )
     tron.now_s += 1
     assert tron.pay(place, payment(6, amount=CAPS.payment)).result == "SUCCESS"
 
@@ -112,13 +114,13 @@ def test_payment_daily_and_recipient_caps_apply_until_midnight(tron: Tron, place
 @BOTH
 def test_only_pauser_pauses_and_only_disburser_pays_and_reclaims(tron: Tron, place: Address) -> None:
     for who in (OTHER, DISBURSER, COMPLIANCE):
-        assert "only the router's pauser" in refused(tron.send(who, place, PAUSE))
-        assert "only the router's pauser" in refused(tron.send(who, place, UNPAUSE))
+        assert "only the router's pauser" in revert_message(tron.send(who, place, PAUSE))
+        assert "only the router's pauser" in revert_message(tron.send(who, place, UNPAUSE))
     for who in (OTHER, PAUSER, COMPLIANCE):
-        assert "only the router's disburser" in refused(tron.pay(place, payment(1), who))
-        assert "only the router's disburser" in refused(tron.send(who, place, reclaim(1)))
+        assert "only the router's disburser" in revert_message(tron.pay(place, payment(1), who))
+        assert "only the router's disburser" in revert_message(tron.send(who, place, reclaim(1)))
     assert tron.send(PAUSER, place, PAUSE).result == "SUCCESS"
-    assert "is paused" in refused(tron.pay(place, payment(1)))
+    assert "is paused" in revert_message(tron.pay(place, payment(1)))
     assert tron.send(DISBURSER, place, reclaim(7)).result == "SUCCESS"
     assert tron.has(DISBURSER.address) == 7
     assert tron.send(PAUSER, place, UNPAUSE).result == "SUCCESS"
@@ -138,17 +140,17 @@ def test_rejected_or_reduced_usdt_transfer_leaves_id_unpaid(tron: Tron, place: A
         ("addBlackList(address)", "removeBlackList(address)", (place,)),
     ):
         owner(off, *said)
-        assert "USDT rejected the transfer" in refused(tron.pay(place, payment(1)))
+        assert "USDT rejected the transfer" in revert_message(tron.pay(place, payment(1)))
         owner(on, *said)
     owner("setParams(uint256,uint256)", 10, 1)
-    assert f"{format_address(VOLUNTEER.address)} would receive only 9.99 USDT of 10 USDT" in refused(
+    assert f"{format_address(VOLUNTEER.address)} would receive only 9.99 USDT of 10 USDT" in revert_message(
         tron.pay(place, payment(1))
     )
     assert (
         tron.send(DISBURSER, place, reclaim(SUPPLY // 10 - 1)).result == "SUCCESS"
     )  # a transfer fee does not block reclaiming
     owner("setParams(uint256,uint256)", 0, 0)
-    assert "the router's balance is too low" in refused(tron.pay(place, payment(1)))
+    assert "the router's balance is too low" in revert_message(tron.pay(place, payment(1)))
     assert tron.ask(place, "paid(bytes32)", payment(1).id) == tron.has(VOLUNTEER.address) == 0
     assert tron.pay(place, payment(1, amount=1)).result == "SUCCESS"
 
@@ -158,13 +160,13 @@ def test_payment_to_frozen_recipient_reverts_and_id_stays_usable(tron: Tron, pla
     tron.send(ISSUER, USDT, call("addBlackList(address)", VOLUNTEER.address))
     assert tron.send(ISSUER, USDT, call("transfer(address,uint256)", VOLUNTEER.address, 1)).result == "SUCCESS"
     assert tron.send(VOLUNTEER, USDT, call("transfer(address,uint256)", OTHER.address, 1)).result == "REVERT"
-    assert f"USDT has frozen {format_address(VOLUNTEER.address)}" in refused(tron.pay(place, payment(1)))
+    assert f"USDT has frozen {format_address(VOLUNTEER.address)}" in revert_message(tron.pay(place, payment(1)))
     assert tron.pay(place, payment(1, OTHER)).result == "SUCCESS"
 
 
 def test_zero_amount_and_payment_to_router_revert(tron: Tron) -> None:
-    assert refused(tron.pay(V0, payment(1, amount=0))) == "the amount of a payment must not be zero"
-    assert "would receive only 0 USDT" in refused(tron.pay(V0, payment(1)._replace(to=V0)))
+    assert revert_message(tron.pay(V0, payment(1, amount=0))) == "the amount of a payment must not be zero"
+    assert "would receive only 0 USDT" in revert_message(tron.pay(V0, payment(1)._replace(to=V0)))
 
 
 # ------------------------------------------------------------------ attestations
@@ -175,7 +177,7 @@ def test_attestation_is_bound_to_payment_and_router_and_expires(tron: Tron) -> N
     word = tron.attest(right)
 
     def tried(made: Disbursement, with_word: Attestation) -> str:
-        return refused(tron.send(DISBURSER, KYC_ROUTER, routers.disburse_kyc(made, with_word)))
+        return revert_message(tron.send(DISBURSER, KYC_ROUTER, routers.disburse_kyc(made, with_word)))
 
     for made, said in (
         (right._replace(id=payment(2).id), word),
@@ -203,9 +205,9 @@ def test_router_creation_requires_token_and_all_roles(tron: Tron) -> None:
     who, nobody = OTHER.address, Address(bytes(20))
     for said in ((who, who, who), (USDT, nobody, who), (USDT, who, nobody)):
         done = tron.create(ISSUER, Address(keccak256(b"another")[12:]), routers.router(*said, CAPS))
-        assert "needs the token's contract, a disburser, a pauser" in refused(done)
+        assert "needs the token's contract, a disburser, a pauser" in revert_message(done)
     code = routers.router(USDT, who, who, CAPS, nobody)
-    assert "a compliance key" in refused(tron.create(ISSUER, Address(keccak256(b"another")[12:]), code))
+    assert "a compliance key" in revert_message(tron.create(ISSUER, Address(keccak256(b"another")[12:]), code))
 
 
 def test_error_and_event_signatures_match_contract_abis() -> None:
@@ -239,7 +241,7 @@ STEPS = st.one_of(
 )
 
 
-class Books:
+class RouterModel:
     """A reference model of a router's state."""
 
     def __init__(self) -> None:
@@ -250,12 +252,12 @@ class Books:
 
     def pays(self, day: int, number: int, to: Party, amount: int, caps: Caps) -> bool:
         """Return whether the router must accept a payment, and record it if so."""
-        all_day, his = self.days.get((day, None), 0) + amount, self.days.get((day, to.address), 0) + amount
-        fits = 0 < amount <= caps.payment and all_day <= caps.day and his <= caps.recipient
+        all_day, recipient_total = self.days.get((day, None), 0) + amount, self.days.get((day, to.address), 0) + amount
+        fits = 0 < amount <= caps.payment and all_day <= caps.day and recipient_total <= caps.recipient
         if self.paused or number in self.ids or not fits:
             return False
         self.ids.add(number)
-        self.days |= {(day, None): all_day, (day, to.address): his}
+        self.days |= {(day, None): all_day, (day, to.address): recipient_total}
         self.got[to.address] = self.got.get(to.address, 0) + amount
         return True
 
@@ -266,7 +268,7 @@ def test_no_call_sequence_pays_twice_exceeds_cap_or_leaks_funds(
     place: Address, steps: list[Any], recipient: int
 ) -> None:
     caps = Caps(1_000, 2_000, recipient)
-    tron, books, back = Tron(caps), Books(), 0
+    tron, books, back = Tron(caps), RouterModel(), 0
     for step in steps:
         match step:
             case "pay", number, to, amount:

@@ -30,19 +30,19 @@ class Reverted(Exception):
         self.name, self.said = name, said
 
 
-class Told(NamedTuple):
+class ContractEvent(NamedTuple):
     """A decoded event: its name and its arguments by name."""
 
     name: str
     said: Mapping[str, Any]
 
 
-class Done(NamedTuple):
+class CallResult(NamedTuple):
     """The result of a transaction: gas used, return values and events."""
 
     gas: int
     returned: tuple[Any, ...]
-    events: tuple[Told, ...]
+    events: tuple[ContractEvent, ...]
 
 
 def abi_of(contract: str) -> Sequence[Mapping[str, Any]]:
@@ -136,12 +136,12 @@ class World:
         self._vm = PragueVM(later, self._chain.chaindb, self._chain, self._chain.consensus_context)
         self._vm.block_preprocessing(self._vm.get_block())
 
-    def tell(self, facts: Facts) -> int:
+    def start_block_with(self, facts: Facts) -> int:
         """Start a block whose beacon root commits to `facts`; return its timestamp, which proofs refer to."""
         self.pass_blocks(1, facts_root(facts))
         return self.time
 
-    def send(self, who: Account, contract: str, function: str, *said: Any) -> Done:
+    def send(self, who: Account, contract: str, function: str, *said: Any) -> CallResult:
         """Send a transaction in the current block. On failure raise Reverted; only the nonce and balance change."""
         found, data = _call(contract, function, said)
         nonce = self._vm.state.get_nonce(who.address)
@@ -150,7 +150,7 @@ class World:
         receipt, computation = self._vm.apply_transaction(header, transaction)
         if computation.is_error:
             raise _reverted(contract, computation.output)
-        return Done(receipt.gas_used, _returned(found, computation.output), _told(receipt.logs))
+        return CallResult(receipt.gas_used, _returned(found, computation.output), _receipt_events(receipt.logs))
 
     def refusal(self, who: Account, contract: str, function: str, *said: Any) -> tuple[str, tuple[Any, ...]]:
         """Send a transaction that must revert, and return the error's name and arguments."""
@@ -160,14 +160,14 @@ class World:
             return refused.name, refused.said
         raise AssertionError(f"{contract}.{function} was not refused")
 
-    def act(self, contract: str, by: str, function: str, *said: Any) -> Done:
+    def act(self, contract: str, by: str, function: str, *said: Any) -> CallResult:
         """Call a contract with the genesis contract `by` as the sender."""
         found, data = _call(contract, function, said)
         computation = self._run(PLACES[by], PLACES[contract], data)
         if computation.is_error:
             raise _reverted(contract, computation.output)
         logs = computation.get_log_entries()
-        return Done(computation.get_gas_used(), _returned(found, computation.output), _told_of(logs))
+        return CallResult(computation.get_gas_used(), _returned(found, computation.output), _decode_events(logs))
 
     def ask(self, contract: str, function: str, *said: Any) -> Any:
         """Call a view and return its single value, or a tuple of several."""
@@ -211,11 +211,11 @@ def _reverted(contract: str, output: bytes) -> Reverted:
     return Reverted("unknown", (output,))
 
 
-def _told(logs: Any) -> tuple[Told, ...]:
-    return _told_of((log.address, log.topics, log.data) for log in logs)
+def _receipt_events(logs: Any) -> tuple[ContractEvent, ...]:
+    return _decode_events((log.address, log.topics, log.data) for log in logs)
 
 
-def _told_of(logs: Any) -> tuple[Told, ...]:
+def _decode_events(logs: Any) -> tuple[ContractEvent, ...]:
     made = []
     names = {place: name for name, place in PLACES.items()}
     for address, topics, data in logs:
@@ -229,6 +229,8 @@ def _told_of(logs: Any) -> tuple[Told, ...]:
         }
         decoded = decode(_types(plain), data)
         made.append(
-            Told(one["name"], values | {part["name"]: value for part, value in zip(plain, decoded, strict=True)})
+            ContractEvent(
+                one["name"], values | {part["name"]: value for part, value in zip(plain, decoded, strict=True)}
+            )
         )
     return tuple(made)

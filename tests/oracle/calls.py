@@ -29,7 +29,7 @@ class Call(NamedTuple):
     value: int = 0
 
 
-class Opened:
+class OpenedSession:
     """An opened session, as tracked by its owner."""
 
     def __init__(self, owner: Account, uuid: bytes, key: bytes) -> None:
@@ -41,7 +41,7 @@ class Calls:
 
     def __init__(self, rng: Random, senders: Senders) -> None:
         self._rng, self._senders = rng, senders
-        self._sessions: list[Opened] = []
+        self._sessions: list[OpenedSession] = []
 
     def draw(self, time: int, number: int) -> Call:
         """Return a random call for block `number`, whose parent has the timestamp `time`."""
@@ -65,7 +65,7 @@ class Calls:
         rng = self._rng
         if not self._sessions or rng.random() < 0.3:
             uuid, key = rng.randbytes(16), rng.randbytes(32)
-            self._sessions.append(Opened(who, uuid, key))
+            self._sessions.append(OpenedSession(who, uuid, key))
             return Call(who, PLACES["LucidAnchors"], encoded("LucidAnchors", "open", uuid, key, rng.randbytes(32)))
         one = rng.choice(self._sessions[-8:])
         owner = one.owner if rng.random() < 0.9 else who

@@ -18,7 +18,7 @@ from tests.vectors.payloads import Allotted
 CALL_GAS: Final = (0, 3_000, 40_000, *(300_000,) * 6, 1_500_000)
 
 
-class Lawless(Allotted):
+class UnrestrictedEvm(Allotted):
     """A chain without Lucid's transaction rules: any transaction may create contracts or call precompiles.
 
     EIP-7702 transactions, which give an account code, are excluded. py-evm treats each frame called by such an account
@@ -54,7 +54,7 @@ def code(oracle: Oracle, seed: int, blocks: int, size: int) -> Tally:
     accounts = dict(Evm(MemoryRows(), LAW)._accounts(LAW)) | {
         place: GenesisAccount(rng.choice((0, 0, 10**6)), 1, author.runtime()) for place in author.places
     }
-    comparison = Comparison(oracle, LAW, lambda: Lawless(MemoryRows(), LAW, accounts))
+    comparison = Comparison(oracle, LAW, lambda: UnrestrictedEvm(MemoryRows(), LAW, accounts))
 
     def offer(time: int) -> list[bytes]:
         del time

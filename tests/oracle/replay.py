@@ -45,7 +45,7 @@ from ethereum_types.numeric import U64, U256, Uint
 EMPTY: Any = root(Trie(secured=False, default=None))
 
 
-def begin(said: Mapping[str, Any]) -> tuple[BlockChain, dict[str, Any]]:
+def start_chain(said: Mapping[str, Any]) -> tuple[BlockChain, dict[str, Any]]:
     """Return a chain that contains only the genesis, and the genesis hash and state root."""
     state = State()
     for address, (balance, nonce, code) in said["accounts"].items():
@@ -76,10 +76,10 @@ def begin(said: Mapping[str, Any]) -> tuple[BlockChain, dict[str, Any]]:
     )
     genesis = Block(header=header, transactions=(), ommers=(), withdrawals=())
     chain = BlockChain(blocks=[genesis], state=state, chain_id=U64(said["chain"]))
-    return chain, {"name": name_of(header), "state_root": header.state_root.hex()}
+    return chain, {"name": block_hash(header), "state_root": header.state_root.hex()}
 
 
-def name_of(header: Header) -> str:
+def block_hash(header: Header) -> str:
     """Return a block's hash."""
     return str(keccak256(rlp.encode(header)).hex())
 
@@ -93,14 +93,14 @@ def execute(chain: BlockChain, payload: bytes, left_out: list[tuple[int, bytes]]
     process_unchecked_system_transaction(environment, BEACON_ROOTS_ADDRESS, block.header.parent_beacon_block_root)
     process_unchecked_system_transaction(environment, HISTORY_STORAGE_ADDRESS, environment.block_hashes[-1])
     for place in range(len(block.transactions) + 1):
-        taken += [data.hex() for at, data in left_out if at == place and could_have(environment, output, data)]
+        taken += [data.hex() for at, data in left_out if at == place and is_includable(environment, output, data)]
         if place < len(block.transactions):
             process_transaction(environment, output, read(environment, block.transactions[place]), Uint(place))
     process_withdrawals(environment, output, block.withdrawals)
     process_general_purpose_requests(environment, output)
     chain.blocks = [*chain.blocks[-255:], block]
     return {
-        "name": name_of(block.header),
+        "name": block_hash(block.header),
         "state_root": state_root(environment.state).hex(),
         "transaction_root": root(output.transactions_trie).hex(),
         "receipt_root": root(output.receipts_trie).hex(),
@@ -138,7 +138,7 @@ def read(environment: vm.BlockEnvironment, spelled: LegacyTransaction | bytes) -
     return one
 
 
-def could_have(environment: vm.BlockEnvironment, output: vm.BlockOutput, data: bytes) -> bool:
+def is_includable(environment: vm.BlockEnvironment, output: vm.BlockOutput, data: bytes) -> bool:
     """Return whether a transaction would be valid as the block's next."""
     try:
         one = read(environment, data if data and data[0] < 0x80 else rlp.decode_to(LegacyTransaction, data))
@@ -161,7 +161,7 @@ def main() -> None:
     for line in sys.stdin:
         said = json.loads(line)
         if "accounts" in said:
-            chain, answer = begin(said)
+            chain, answer = start_chain(said)
         else:
             assert chain is not None
             left_out = [(place, bytes.fromhex(data)) for place, data in said["left_out"]]

@@ -18,11 +18,11 @@ from tests.contracts.world import ACCOUNTS, LAW
 from tests.oracle import fuzz
 from tests.oracle.bytecode import CREATE, CREATE2, INITCODE_BYTES_MAX, creates
 from tests.oracle.eels import ROOTS, Comparison, Disagreement, Oracle, replayed, running
-from tests.vectors.payloads import BEACON_ROOTS, BLOCK_HASHES, BLOCKS, NEWCOMER, Author, recorded, slots
+from tests.vectors.payloads import BEACON_ROOTS, BLOCK_HASHES, BLOCKS, NEWCOMER, TransactionSigner, recorded, slots
 
 pytestmark = pytest.mark.component
 
-PLANTED = Address(b"\xcd" * 20)
+CONTRACT = Address(b"\xcd" * 20)
 
 
 @pytest.fixture(scope="module")
@@ -63,10 +63,10 @@ def test_random_bytecode_matches_eels(oracle: Oracle, seed: int) -> None:
     assert 0.2 < tally.failed / tally.transactions < 0.8
 
 
-def _planted(oracle: Oracle, code: bytes, *offered: bytes) -> None:
+def _compare_calls(oracle: Oracle, code: bytes, *offered: bytes) -> None:
     """Compare one block of calls to a contract with the given code."""
-    accounts = {**Evm(MemoryRows(), LAW)._accounts(LAW), PLANTED: GenesisAccount(0, 1, code)}
-    comparison = Comparison(oracle, LAW, lambda: fuzz.Lawless(MemoryRows(), LAW, accounts))
+    accounts = {**Evm(MemoryRows(), LAW)._accounts(LAW), CONTRACT: GenesisAccount(0, 1, code)}
+    comparison = Comparison(oracle, LAW, lambda: fuzz.UnrestrictedEvm(MemoryRows(), LAW, accounts))
     assert len(comparison.block(slots()[0].attributes, offered).receipts) == len(offered)
 
 
@@ -77,13 +77,13 @@ def test_unpatched_py_evm_differs_from_eels_on_oversized_init_code(
     """The EIP-3860 size limit is checked before the balance. The contract here creates with more value than it has."""
 
     def create(size: int) -> None:
-        _planted(oracle, creates(kind, 300, size) + b"\0", Author().sign(ACCOUNTS[0], PLANTED))
+        _compare_calls(oracle, creates(kind, 300, size) + b"\0", TransactionSigner().sign(ACCOUNTS[0], CONTRACT))
 
     for size in (INITCODE_BYTES_MAX, INITCODE_BYTES_MAX + 1):
         create(size)
-    for mended in (CreateEIP3860, Create2EIP3860):
-        (usual,) = mended.get_gas_cost.__defaults__ or ()
-        monkeypatch.setattr(mended, "get_gas_cost", usual)
+    for patched in (CreateEIP3860, Create2EIP3860):
+        (usual,) = patched.get_gas_cost.__defaults__ or ()
+        monkeypatch.setattr(patched, "get_gas_cost", usual)
     create(INITCODE_BYTES_MAX)
     with pytest.raises(Disagreement, match="another state_root"):
         create(INITCODE_BYTES_MAX + 1)
@@ -91,13 +91,13 @@ def test_unpatched_py_evm_differs_from_eels_on_oversized_init_code(
 
 def test_unpatched_py_evm_reports_less_gas_than_eels(oracle: Oracle, monkeypatch: pytest.MonkeyPatch) -> None:
     """Combine the EIP-7623 floor with a capped refund: set ten slots, then clear them with 3,000 bytes of data."""
-    code, author = b"".join(b"\x5f\x35\x60" + bytes([slot]) + b"\x55" for slot in range(10)), Author()
+    code, author = b"".join(b"\x5f\x35\x60" + bytes([slot]) + b"\x55" for slot in range(10)), TransactionSigner()
     said = (bytes(31) + b"\1", bytes(32) + b"x" * 3_000)
-    offered = [author.sign(ACCOUNTS[0], PLANTED, data) for data in said]
-    _planted(oracle, code, *offered)
+    offered = [author.sign(ACCOUNTS[0], CONTRACT, data) for data in said]
+    _compare_calls(oracle, code, *offered)
     monkeypatch.setattr(_Vm, "finalize_gas_used", PragueVM.finalize_gas_used)
     with pytest.raises(Disagreement, match="another receipt_root"):
-        _planted(oracle, code, *offered)
+        _compare_calls(oracle, code, *offered)
 
 
 OTHER = {"bloom": 7, "gas_used": 7}
@@ -122,4 +122,4 @@ def test_rejected_block_and_omitted_valid_transaction_are_reported(oracle: Oracl
     oracle.begin(LAW, evm._accounts(LAW))
     _, empty = evm.build(evm.genesis, slots()[0].attributes, [])
     with pytest.raises(Disagreement, match="block 1 could have had these in EELS"):
-        oracle.agree(empty, [(0, Author().sign(ACCOUNTS[0], PLANTED))])
+        oracle.agree(empty, [(0, TransactionSigner().sign(ACCOUNTS[0], CONTRACT))])

@@ -21,7 +21,7 @@ owner, *signers = people
 me, bank = (key.public_key.to_base58check_address() for key in (owner, faucet))
 
 
-def done(builder, *keys):
+def submit(builder, *keys):
     """Sign and broadcast a transaction, and return its result."""
     transaction = builder.fee_limit(100 * TRX).build()
     for key in keys:
@@ -29,24 +29,24 @@ def done(builder, *keys):
     return transaction.broadcast().wait()
 
 
-seen = {"transfer": done(client.trx.transfer(bank, me, 10_000 * TRX), faucet)}
+seen = {"transfer": submit(client.trx.transfer(bank, me, 10_000 * TRX), faucet)}
 built = json.loads(Path(artefact).read_text())
 code = bytes.fromhex(built["creation"].removeprefix("0x")) + encode(["uint256"], [10**12])
-made = done(client.trx.deploy_contract(me, Contract(name="TestUSDT", bytecode=code, abi=built["abi"])), owner)
+made = submit(client.trx.deploy_contract(me, Contract(name="TestUSDT", bytecode=code, abi=built["abi"])), owner)
 token = client.get_contract(made["contract_address"])
-seen["paid"] = done(token.functions.transfer.with_owner(me)(bank, 5_000_000), owner)
+seen["paid"] = submit(token.functions.transfer.with_owner(me)(bank, 5_000_000), owner)
 seen["balance"] = token.functions.balanceOf(bank)
-seen["staked"] = done(client.trx.freeze_balance(me, 1_000 * TRX, "ENERGY"), owner)
+seen["staked"] = submit(client.trx.freeze_balance(me, 1_000 * TRX, "ENERGY"), owner)
 seen["energy"] = client.get_account_resource(me)["EnergyLimit"]
 permissions = client.get_account_permission(me)
 keys = [{"address": key.public_key.to_base58check_address(), "weight": 1} for key in signers]
 operations = (1 << 31).to_bytes(32, "little").hex()
 active = {"type": "Active", "permission_name": "payout", "threshold": 2, "operations": operations, "keys": keys}
-done(client.trx.account_permission_update(me, permissions | {"actives": [active]}), owner)
+submit(client.trx.account_permission_update(me, permissions | {"actives": [active]}), owner)
 paying = token.functions.transfer.with_owner(me)(bank, 1).permission_id(2)
 try:
-    done(paying, signers[0])
+    submit(paying, signers[0])
 except BadSignature as error:
     seen["refused"] = str(error)
-seen["together"] = done(paying, *signers[:2])
+seen["together"] = submit(paying, *signers[:2])
 print(json.dumps(seen))

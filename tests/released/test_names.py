@@ -27,18 +27,18 @@ NAMES = (HERE / "names.txt").read_text().splitlines()
 EMPTY = inspect.Parameter.empty
 
 
-def offered(command: str, parser: argparse.ArgumentParser) -> Iterator[str]:
+def command_surface(command: str, parser: argparse.ArgumentParser) -> Iterator[str]:
     """Yield a command, its options and all its subcommands, as written in the help."""
     yield command
     for action in parser._actions:
         yield from (f"{command} {option}" for option in action.option_strings)
         if isinstance(action, argparse._SubParsersAction):
             for name, below in action.choices.items():
-                yield from offered(f"{command} {name}", below)
+                yield from command_surface(f"{command} {name}", below)
 
 
 def test_every_released_command_and_option_exists() -> None:
-    now = {*offered("lucid-node", node_parser()), *offered("lucid-netsim", netsim_parser(HANDLERS))}
+    now = {*command_surface("lucid-node", node_parser()), *command_surface("lucid-netsim", netsim_parser(HANDLERS))}
     released = (HERE / "surface.txt").read_text().splitlines()
     assert len(released) > 1000
     now.add("lucid-node pair offer --pair")  # the list was read from help texts, and this one mentions `init --pair`

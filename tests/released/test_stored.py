@@ -56,7 +56,7 @@ def stored(request: pytest.FixtureRequest) -> Iterator[Path]:
         yield Path(folder)
 
 
-def typed(*words: str | Path, expected: int = 0) -> dict[str, object]:
+def run_cli(*words: str | Path, expected: int = 0) -> dict[str, object]:
     said = io.StringIO()
     with contextlib.redirect_stdout(said):
         code = main(["--json", *map(str, words)])
@@ -66,43 +66,45 @@ def typed(*words: str | Path, expected: int = 0) -> dict[str, object]:
 
 
 def played_digest(stored: Path, options: Sequence[str | Path], session: str) -> str:
-    typed(*options, "play", session, "--out", stored / session)
+    run_cli(*options, "play", session, "--out", stored / session)
     return sha256((stored / session).read_bytes()).hexdigest()
 
 
 def test_released_sessions_bundles_and_keys_open(stored: Path) -> None:
     owner = stored / "owner"
     ours = ("--home", owner / "home", "--passphrase-file", owner / "passphrase")
-    rows = typed(*ours, "sessions")["sessions"]
+    rows = run_cli(*ours, "sessions")["sessions"]
     assert isinstance(rows, list)
     listed = [f"{row['session']} {row['label']} {row['legal_hold']}" for row in rows]
     assert listed == (owner / "sessions.txt").read_text().splitlines()
     played = [line.split() for line in (owner / "played.txt").read_text().splitlines()]
     assert {session for session, _ in played} == {row["session"] for row in rows if row["state"] != "deleted"}
     for session, digest in played:
-        assert typed(*ours, "verify", session)["valid"]
+        assert run_cli(*ours, "verify", session)["valid"]
         if digest != "-":  # no digest for the screen recording, whose container may differ
             assert played_digest(stored, ours, session) == digest, "it plays otherwise"
     bundles = sorted(owner.glob("*.tar"))
     assert len(bundles) == 2
     for bundle in bundles:
         nobody = ("--home", stored / "nobody")
-        assert typed(*nobody, "verify", bundle, "--network", stored / "network" / "devnet.network")["valid"]
-    typed("--home", stored / "new", "--passphrase-file", owner / "passphrase", "keys", "import", owner / "keys.backup")
+        assert run_cli(*nobody, "verify", bundle, "--network", stored / "network" / "devnet.network")["valid"]
+    run_cli(
+        "--home", stored / "new", "--passphrase-file", owner / "passphrase", "keys", "import", owner / "keys.backup"
+    )
 
 
 @pytest.mark.parametrize("stored", LATER, ids=release_of, indirect=True)
 def test_released_backups_receipts_playable_bundles_and_policies_open(stored: Path) -> None:
     owner, nobody = stored / "owner", ("--home", stored / "nobody")
     opens = ("--passphrase-file", owner / "passphrase")
-    typed(*nobody, *opens, "backup", "restore", stored / "restored", "--to", owner / "backup")
+    run_cli(*nobody, *opens, "backup", "restore", stored / "restored", "--to", owner / "backup")
     session, digest = (owner / "played.txt").read_text().split()[:2]
     assert played_digest(stored, ("--home", stored / "restored", *opens), session) == digest
     auditor = (*nobody, "--passphrase-file", owner / "playable.passphrase")
-    assert typed(*auditor, "verify", owner / "visit.bundle", "--seen")["valid"]
-    typed(*auditor, "play", owner / "playable.bundle", "--out", stored / "played.mp4")
+    assert run_cli(*auditor, "verify", owner / "visit.bundle", "--seen")["valid"]
+    run_cli(*auditor, "play", owner / "playable.bundle", "--out", stored / "played.mp4")
     assert (stored / "played.mp4").stat().st_size
-    typed(*nobody, "policy", "check", owner / "office.policy")
+    run_cli(*nobody, "policy", "check", owner / "office.policy")
 
 
 @pytest.mark.parametrize("stored", LATER, ids=release_of, indirect=True)
@@ -117,17 +119,17 @@ def test_released_backup_is_continued_and_survives_key_rotation(stored: Path) ->
     (owner / "backup").mkdir()
     assert main([*map(str, (*ours, "backup", *to))]) == 3, "the empty mount point is refused"
     (stored / "unplugged").rename(owner / "backup")
-    typed(*ours, "backup", "drill", *to)
+    run_cli(*ours, "backup", "drill", *to)
     (old,) = owner.glob("backup/*/copies/*")
-    assert typed(*ours, "backup", "--chunks", *to)["warnings"] == []
-    typed(*ours, "keys", "rotate")
-    assert (typed(*ours, "backup", "--chunks", *to)["warnings"], old.exists()) == ([], False)
-    typed(*ours, "backup", "restore", stored / "restored", *to)
+    assert run_cli(*ours, "backup", "--chunks", *to)["warnings"] == []
+    run_cli(*ours, "keys", "rotate")
+    assert (run_cli(*ours, "backup", "--chunks", *to)["warnings"], old.exists()) == ([], False)
+    run_cli(*ours, "backup", "restore", stored / "restored", *to)
     session, digest = (owner / "played.txt").read_text().split()[:2]
     assert played_digest(stored, ("--home", stored / "restored", *ours[2:]), session) == digest
 
 
-SOON: Final = """
+CLOCK_SHIFT: Final = """
 import time
 of, of_ns, away = time.time, time.time_ns, {away_s}
 time.time, time.time_ns = lambda: of() - away, lambda: of_ns() - away * 1_000_000_000
@@ -141,7 +143,7 @@ A devnet epoch lasts 20 s, and nodes process empty epochs one by one.
 async def test_released_nodes_resume_their_chain_an_hour_later(stored: Path) -> None:
     network = stored / "network"
     away_s = int(time.time() - (network / "0" / "log").stat().st_mtime) - 3_600
-    (stored / "sitecustomize.py").write_text(SOON.format(away_s=away_s))
+    (stored / "sitecustomize.py").write_text(CLOCK_SHIFT.format(away_s=away_s))
     before = int((stored / "owner" / "head_slot").read_text())
     anchored = (stored / "owner" / "anchored").read_text().strip()
     has_api = FIRST not in stored.name
@@ -181,11 +183,11 @@ async def _routes(stored: Path) -> list[str]:
 def _offered_by_commands(stored: Path) -> list[str]:
     """Return the settings of a new data directory, and the metrics and status fields of a running node."""
     node, section = ("--home", str(stored / "network" / "0")), ""
-    found = [f"status {name}" for name in typed(*node, "status")]
+    found = [f"status {name}" for name in run_cli(*node, "status")]
     with contextlib.redirect_stdout(io.StringIO()) as metrics:
         assert main([*node, "metrics"]) == 0
     found += [f"metric {name}" for name in re.findall(r"(?m)^# TYPE (\S+)", metrics.getvalue())]
-    typed("--home", stored / "fresh", "init", "--insecure-plaintext-keys")
+    run_cli("--home", stored / "fresh", "init", "--insecure-plaintext-keys")
     for heading, name in re.findall(r"(?m)^#? ?(?:\[(\w+)\]|(\w+) = )", (stored / "fresh" / "config.toml").read_text()):
         section = heading or section
         found += [f"setting {section}.{name}"] if name else []

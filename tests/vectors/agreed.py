@@ -190,11 +190,11 @@ def history() -> list[dict[str, Any]]:
         passed = (world.block(state, slot, BlockBody()).signed,) if slot == 7 else ()
         block = world.block(state, slot, body, rank)
         state = world.after(state, slot, body, rank)
-        made.append({"block": pack(block).hex(), **told(world, state)})
+        made.append({"block": pack(block).hex(), **state_summary(world, state)})
     return made
 
 
-def told(world: Village, state: State) -> dict[str, Any]:
+def state_summary(world: Village, state: State) -> dict[str, Any]:
     """Return a summary of the state after a block."""
     at = state.checkpoint
     return {
@@ -216,7 +216,7 @@ def history_v4() -> dict[str, Any]:
             "those of before are in consensus_v1.json, history_v2.json and history_v3.json."
         ),
         "founders": [node.hex() for node in world.nodes],
-        "genesis": told(world, world.genesis),
+        "genesis": state_summary(world, world.genesis),
         "history": history(),
     }
 

@@ -76,7 +76,7 @@ def video() -> bytes:
     return boxes.segment_header(PARAMETERS, 64, 48) + b"".join(frames)
 
 
-def heard() -> bytes:
+def audio() -> bytes:
     """Return an audio segment of silence: two fragments one second apart."""
     return sound.segment_header() + sound.fragment(1, 0, [SILENCE] * 2) + sound.fragment(2, 48_000, [SILENCE])
 
@@ -93,7 +93,7 @@ def home_v1() -> dict[str, Any]:
         "call_v1": encode({**older, "v": 1}).hex(),
         "redo": redo().hex(),
         "video": video().hex(),
-        "sound": heard().hex(),
+        "sound": audio().hex(),
     }
 
 

@@ -22,20 +22,20 @@ def told(index: Index) -> list[dict[str, Any]]:
 
 def index_v1() -> dict[str, Any]:
     """Return the updates out of order, and the result of merging them."""
-    desk = Index(MASTERS[:1], 1, lambda: bytes(8))
+    desktop = Index(MASTERS[:1], 1, lambda: bytes(8))
     laptop = Index(MASTERS, 2, lambda: bytes(range(8)))
     bodies: list[Body | None] = [
-        desk.start(ONE, NOW, b"place"),
-        desk.hold(ONE, NOW, "old"),
-        desk.label(ONE, "Größe"),
-        desk.note(ONE, NOW, "two\nlines"),
-        desk.add_device(NodeId(ONE), NOW, "desk"),
+        desktop.start(ONE, NOW, b"place"),
+        desktop.hold(ONE, NOW, "old"),
+        desktop.label(ONE, "Größe"),
+        desktop.note(ONE, NOW, "two\nlines"),
+        desktop.add_device(NodeId(ONE), NOW, "desk"),
     ]
     for body in bodies:
         laptop.merge(body or b"")
     bodies += [
         laptop.release(ONE),
-        desk.hold(ONE, Millis(NOW + 1), "new"),
+        desktop.hold(ONE, Millis(NOW + 1), "new"),
         laptop.label(TWO, "x"),
         laptop.label(TWO, ""),
     ]

@@ -37,12 +37,12 @@ class Slot(NamedTuple):
     transactions: Sequence[bytes]
 
 
-def drawn(*what: object) -> bytes:
+def derived_bytes(*what: object) -> bytes:
     """Return 32 bytes derived deterministically from the arguments."""
     return hashlib.sha256(repr(what).encode()).digest()
 
 
-class Author:
+class TransactionSigner:
     """A signer that tracks nonces and cycles through transaction types 0, 1 and 2."""
 
     def __init__(self) -> None:
@@ -76,29 +76,33 @@ def attributes(number: int) -> Attributes:
     grants = (Grant(Address(NEWCOMER.address), 10**9), Grant(LEADERS[0], number)) if number % 4 == 1 else ()
     time = BEGAN + SLOT_S * (number + number // 3)
     leader = LEADERS[number % len(LEADERS)]
-    return Attributes(time, Digest(drawn("seed", number)), leader, Digest(drawn("beacon", number)), grants)
+    return Attributes(
+        time, Digest(derived_bytes("seed", number)), leader, Digest(derived_bytes("beacon", number)), grants
+    )
 
 
 def slots() -> list[Slot]:
     """Return the inputs of all blocks after the genesis."""
-    author = Author()
+    author = TransactionSigner()
     return [Slot(attributes(number), _calls(number, author)) for number in range(1, BLOCKS + 1)]
 
 
-def _calls(number: int, author: Author) -> list[bytes]:
+def _calls(number: int, author: TransactionSigner) -> list[bytes]:
     """Return a block's transactions.
 
     Over four blocks, one of eight accounts opens a session, anchors a head, commits chunks and closes it. Calls that
     must fail are mixed in.
     """
     who, other, third = (ACCOUNTS[(number // 4 + step) % len(ACCOUNTS)] for step in range(3))
-    uuid, key = drawn("uuid", number // 4)[:16], drawn("key", number // 4)
+    uuid, key = derived_bytes("uuid", number // 4)[:16], derived_bytes("key", number // 4)
     session = session_id(Address(who.address), uuid, key)
-    opens = encoded("LucidAnchors", "open", uuid, key, drawn("policy"))
-    head = encoded("LucidAnchors", "head", session, number, drawn("head", number))
-    chunks = [(drawn("chunk", number, place), 8_000_000 + place, [bytes(32)] * 3) for place in range(number % 3 + 1)]
+    opens = encoded("LucidAnchors", "open", uuid, key, derived_bytes("policy"))
+    head = encoded("LucidAnchors", "head", session, number, derived_bytes("head", number))
+    chunks = [
+        (derived_bytes("chunk", number, place), 8_000_000 + place, [bytes(32)] * 3) for place in range(number % 3 + 1)
+    ]
     commits = encoded("LucidChunkStore", "commit", session, 0, chunks)
-    closes = encoded("LucidAnchors", "close", session, drawn("manifest"), drawn("root"), 4, 2)
+    closes = encoded("LucidAnchors", "close", session, derived_bytes("manifest"), derived_bytes("root"), 4, 2)
     match number % 4:
         case 0:
             # the second sender is not the owner
@@ -127,8 +131,8 @@ def _other_calls(number: int, somebody: Address) -> Sequence[tuple[Address, byte
         (PLACES["ParamRegistry"], encoded("ParamRegistry", "set", b"dMinPpm".ljust(32, b"\0"), 1), 0),
         (BEACON_ROOTS, before, 0),
         (BLOCK_HASHES, (number - 1).to_bytes(32, "big"), 0),
-        (WITHDRAWALS, drawn("validator") + bytes(24), 2),
-        (CONSOLIDATIONS, drawn("validator") + bytes(64), 2),
+        (WITHDRAWALS, derived_bytes("validator") + bytes(24), 2),
+        (CONSOLIDATIONS, derived_bytes("validator") + bytes(64), 2),
     )
 
 
@@ -151,7 +155,7 @@ def payloads_v1() -> dict[str, Any]:
     for slot in slots():
         name, payload = evm.build(parent, *slot)
         done = evm.execute(parent, slot.attributes, payload)
-        blocks.append(_spelled(slot.attributes, payload, done))
+        blocks.append(_block_json(slot.attributes, payload, done))
         parent = name
     return {
         "origin": "Twenty payloads of version 1 as first released, made by payloads.py; EELS 2.20.0 came to the same.",
@@ -165,7 +169,7 @@ def payloads_v1() -> dict[str, Any]:
     }
 
 
-def _spelled(said: Attributes, payload: bytes, done: Executed) -> dict[str, Any]:
+def _block_json(said: Attributes, payload: bytes, done: Executed) -> dict[str, Any]:
     return {
         "timestamp": said.timestamp,
         "randao": said.randao.hex(),

@@ -60,13 +60,13 @@ def test_replaying_stored_blocks_gives_stored_states() -> None:
     state = world.genesis
     assert [node.hex() for node in world.nodes] == STORED["genesis"]["founders"]
     assert [part.hex() for part in part_digests(world.law, state.checkpoint)] == STORED["genesis"]["parts"]
-    assert agreed.told(world, state) == HISTORY["genesis"]
+    assert agreed.state_summary(world, state) == HISTORY["genesis"]
     assert HISTORY["founders"] == STORED["genesis"]["founders"]
     for step in HISTORY["history"]:
         block = read_block(bytes.fromhex(step["block"]))
         assert pack(block).hex() == step["block"]
         state = extend(world.rules, state, block)
-        assert agreed.told(world, state) == {name: said for name, said in step.items() if name != "block"}
+        assert agreed.state_summary(world, state) == {name: said for name, said in step.items() if name != "block"}
     assert (state.justified.hour, state.final.hour) == (9, 8)
     assert state.checkpoint.expelled == {world.nodes[3]: 5}
     assert len({*state.checkpoint.weights.values()}) > 1  # weights now depend on work

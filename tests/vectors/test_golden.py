@@ -113,7 +113,7 @@ def test_export_with_era_secrets_opens() -> None:
     assert encode_secrets(spoken.EXPORTED).hex() == stored["secrets"]
 
 
-def by_hand(secret: str, salt: bytes, label: bytes, sealed: bytes, head: bytes) -> bytes:
+def decrypt_independently(secret: str, salt: bytes, label: bytes, sealed: bytes, head: bytes) -> bytes:
     """Decrypt with libsodium directly, using a key derived by HKDF (RFC 5869) over BLAKE2b."""
     first = hmac.digest(salt, bytes.fromhex(secret), "blake2b")
     key = hmac.digest(first, label + b"\x01", "blake2b")
@@ -127,10 +127,12 @@ def test_version_1_metadata_archive_and_pointer_decrypt_independently() -> None:
     assert metadata_archive.unseal(sealed, session, bytes.fromhex(kept["secret"])) == spoken.DOSSIER
     assert read_pointer(pointer, spoken.SECRETS) == spoken.PLACEMENT
     assert sealed[:1] == b"\x01"
-    assert by_hand(kept["secret"], session, metadata_archive.LABEL, sealed[1:], session) == pack(spoken.DOSSIER)
+    assert decrypt_independently(kept["secret"], session, metadata_archive.LABEL, sealed[1:], session) == pack(
+        spoken.DOSSIER
+    )
     master, head = stored["pointer"]["master"], pointer[:5]
     assert head == b"\x01" + (2).to_bytes(4, "big")
-    assert by_hand(master, LABEL, LABEL, pointer[5:], head) == pack(spoken.PLACEMENT)
+    assert decrypt_independently(master, LABEL, LABEL, pointer[5:], head) == pack(spoken.PLACEMENT)
 
 
 def test_version_1_replica_is_plain_chacha20_of_sealed_file() -> None:

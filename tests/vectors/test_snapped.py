@@ -20,7 +20,7 @@ from tests.vectors.stored import vector
 STORED = vector("snapshot_v4")
 
 
-def law() -> ConsensusConfig:
+def consensus_config() -> ConsensusConfig:
     founders = tuple(NodeId(bytes.fromhex(one)) for one in STORED["founders"])
     params = replace(DEVNET, window_hours=STORED["window_hours"])
     return ConsensusConfig(Network(bytes.fromhex(STORED["network"])), params, founders)
@@ -28,7 +28,7 @@ def law() -> ConsensusConfig:
 
 def test_current_snapshot_version_matches_stored_vector() -> None:
     rows = {bytes.fromhex(name): bytes.fromhex(row) for name, row in STORED["credits"].items()}
-    state, final = read(law(), bytes.fromhex(STORED["snapshot"]), rows.get)
+    state, final = read(consensus_config(), bytes.fromhex(STORED["snapshot"]), rows.get)
     said = STORED["state"]
     assert [final.hour, final.block.hex()] == STORED["final"]
     assert (state.id.hex(), state.state.hex(), state.seed.hex()) == (said["id"], said["checkpoint"], said["seed"])
@@ -47,7 +47,7 @@ def test_older_snapshot_version_is_rejected(version: int) -> None:
     before = vector(f"snapshot_v{version}")
     rows = {bytes.fromhex(name): bytes.fromhex(row) for name, row in before["credits"].items()}
     with pytest.raises(MalformedError, match=f"version 0{version}; this program reads version 4"):
-        read(law(), bytes.fromhex(before["snapshot"]), rows.get)
+        read(consensus_config(), bytes.fromhex(before["snapshot"]), rows.get)
 
 
 def test_row_layout_is_version_hash_and_cbor() -> None:
@@ -74,7 +74,7 @@ def test_current_checkpoint_file_version_is_accepted() -> None:
     )
     data = bytes.fromhex(made["file"])
     parts = split(data)
-    offered = accept(law(), parts, verify_as_is)
+    offered = accept(consensus_config(), parts, verify_as_is)
     assert [offered.point.hour, offered.point.block.hex()] == made["point"]
     assert len(read_proof(parts[0]).hand_overs) == 1
     assert b"".join(encode_sections(parts)) == data
