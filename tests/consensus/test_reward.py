@@ -86,7 +86,7 @@ def test_reward_is_monotonic_in_sessions_bytes_entities_and_supply(
         (10, 0, 10, SUPPLY, 1),  # the reference supply is not a cap
     ],
 )
-def test_reward_examples(sessions: int, size: int, entities: int, minted: int, expected: int) -> None:
+def test_rewards_by_hand(sessions: int, size: int, entities: int, minted: int, expected: int) -> None:
     assert paid(SlotWork(sessions, size, entities), minted) == expected
 
 
