@@ -25,7 +25,7 @@ NODES, MINUTES = 25, 14
 
 
 @dataclass
-class Siege:
+class AttackRun:
     """A simulation with adversaries and the observations collected from it."""
 
     stage: Stage
@@ -50,11 +50,11 @@ class Siege:
 
 
 @cache
-def besiege(name: str, share: int = 200) -> Siege:
+def run_attack(name: str, share: int = 200) -> AttackRun:
     """Run a scenario once and cache it. Tests must not modify the result."""
     settings = {"adversaries": str(share), "join_s": "20", "look_ups": "100", "messages": "40"}
     what = recipe(named(name), NODES, 3, MINUTES, settings, Plan())
-    seen = Siege(stage(what))
+    seen = AttackRun(stage(what))
     world = seen.stage.world
     world.on_fact(Graylisted, lambda _now, _node, fact: seen.graylisted.update([fact.peer]))
     world.on_fact(Blocked, lambda _now, node, fact: seen.blocked.update([(node, fact.peer)]))
@@ -66,7 +66,7 @@ def besiege(name: str, share: int = 200) -> Siege:
     return seen
 
 
-def weigh(value: Any, seen: set[int]) -> int:
+def memory_units(value: Any, seen: set[int]) -> int:
     """Estimate memory use: one unit per item in nested containers and one per 100 bytes of data."""
     if isinstance(value, bytes | str):
         return len(value) // 100
@@ -74,29 +74,29 @@ def weigh(value: Any, seen: set[int]) -> int:
         return 0
     seen.add(id(value))
     if isinstance(value, dict):
-        return sum(1 + weigh(key, seen) + weigh(item, seen) for key, item in list(value.items()))
+        return sum(1 + memory_units(key, seen) + memory_units(item, seen) for key, item in list(value.items()))
     if isinstance(value, list | tuple | set | frozenset) or type(value).__name__ == "deque":
-        return sum(1 + weigh(item, seen) for item in value)
+        return sum(1 + memory_units(item, seen) for item in value)
     if not type(value).__module__.startswith("node.overlay"):
         return 0
     names = [
         *getattr(value, "__dict__", ()),
         *(n for kind in type(value).__mro__ for n in getattr(kind, "__slots__", ())),
     ]
-    return sum(weigh(getattr(value, name, None), seen) for name in names)
+    return sum(memory_units(getattr(value, name, None), seen) for name in names)
 
 
 @pytest.mark.component
 @pytest.mark.parametrize("name", ["eclipse", "sybil-flood", "content-eclipse", "spam", "replay"])
 def test_20_percent_adversaries_cause_no_entry_loss_and_few_failed_lookups(name: str) -> None:
-    siege = besiege(name)
-    measures = siege.stage.measures
-    assert siege.stage.broken is None
-    assert (len(siege.intruders()), len(siege.peers())) == (NODES // 5, NODES - NODES // 5)
-    assert all(one.done > 20 for one in siege.intruders()), "the attack took place"
+    attack = run_attack(name)
+    measures = attack.stage.measures
+    assert attack.stage.broken is None
+    assert (len(attack.intruders()), len(attack.peers())) == (NODES // 5, NODES - NODES // 5)
+    assert all(one.done > 20 for one in attack.intruders()), "the attack took place"
     assert len(measures.sent) == 40 + (name == "sybil-flood")
     assert measures.missing() == []
-    assert set(measures.delivered.values()) == {len(siege.peers())}
+    assert set(measures.delivered.values()) == {len(attack.peers())}
     found = sum(one.found for one in measures.look_ups)
     assert len(measures.look_ups) == 100
     assert found >= 95
@@ -106,37 +106,37 @@ def test_20_percent_adversaries_cause_no_entry_loss_and_few_failed_lookups(name:
 @pytest.mark.parametrize("name", ["eclipse", "sybil-flood", "content-eclipse", "spam", "replay"])
 def test_honest_nodes_are_not_penalised_for_adversaries(name: str) -> None:
     """No honest node graylists another or forwards a message that another must reject."""
-    siege = besiege(name)
-    honest = {peer.me for peer in siege.peers()}
-    assert not honest & set(siege.graylisted)
-    assert not honest & set(siege.rejected)
+    attack = run_attack(name)
+    honest = {peer.me for peer in attack.peers()}
+    assert not honest & set(attack.graylisted)
+    assert not honest & set(attack.rejected)
 
 
 @pytest.mark.component
 def test_eclipse_fails_with_adversaries_in_every_routing_table() -> None:
-    siege = besiege("eclipse")
-    crew = [one.me for one in siege.intruders()]
-    assert all(sum(node in peer.dht.table for node in crew) >= len(crew) // 2 for peer in siege.peers())
-    everybody = {peer.me for peer in siege.peers()}
-    assert all(any(node in peer.dht.table for node in everybody - {peer.me}) for peer in siege.peers())
+    attack = run_attack("eclipse")
+    crew = [one.me for one in attack.intruders()]
+    assert all(sum(node in peer.dht.table for node in crew) >= len(crew) // 2 for peer in attack.peers())
+    everybody = {peer.me for peer in attack.peers()}
+    assert all(any(node in peer.dht.table for node in everybody - {peer.me}) for peer in attack.peers())
 
 
 @pytest.mark.component
 def test_node_hidden_from_lookups_is_still_in_every_directory() -> None:
-    siege = besiege("sybil-flood")
-    crew = siege.intruders()[0].crew
+    attack = run_attack("sybil-flood")
+    crew = attack.intruders()[0].crew
     aim = place(crew.target)
-    nearest = sorted((place(node.id) ^ aim, node.id) for node in siege.stage.world.nodes if node.id != crew.target)
+    nearest = sorted((place(node.id) ^ aim, node.id) for node in attack.stage.world.nodes if node.id != crew.target)
     assert sum(node in crew.members for _, node in nearest[: len(crew.members)]) >= len(crew.members) - 1
-    assert len(siege.stage.measures.sought) == 40  # the outcome is irrelevant: nothing critical depends on it
-    newest = [peer.logs.directory.chain(crew.target) for peer in siege.peers()]
-    assert len(newest) == len(siege.peers())
+    assert len(attack.stage.measures.sought) == 40  # the outcome is irrelevant: nothing critical depends on it
+    newest = [peer.logs.directory.chain(crew.target) for peer in attack.peers()]
+    assert len(newest) == len(attack.peers())
     assert all(chain and chain[0].digest == newest[0][0].digest for chain in newest)
 
 
 @pytest.mark.component
 def test_provider_lookup_fails_when_all_closest_nodes_are_sybils() -> None:
-    few = besiege("content-eclipse")  # five of the twenty nodes that store the key's provider records
+    few = run_attack("content-eclipse")  # five of the twenty nodes that store the key's provider records
     assert sum(one.found for one in few.stage.measures.sought) == 40
     settings = {"adversaries": "400", "join_s": "20", "look_ups": "20", "messages": "12"}
     many = stage(recipe(named("content-eclipse"), 60, 3, MINUTES, settings, Plan()))
@@ -148,40 +148,40 @@ def test_provider_lookup_fails_when_all_closest_nodes_are_sybils() -> None:
 
 @pytest.mark.component
 def test_spammers_are_blocked_within_minutes_and_return_only_briefly() -> None:
-    siege = besiege("spam")
-    crew = [one.me for one in siege.intruders()]
-    assert sum(isinstance(one, MeshSpam) and one.is_forger for one in siege.intruders()) == 2
-    assert len(siege.blocked) == len(siege.peers()) * len(crew), "each honest node has shut each of them out"
-    assert max(siege.blocked.values()) == 2, "in 14 minutes there is room for one block of 10 and one of 20"
-    assert max(siege.looks[:12]) > 0.5, "they were connected"
-    gone = siege.looks[18:60]  # from minute 3 to minute 10, when the first blocks expire
+    attack = run_attack("spam")
+    crew = [one.me for one in attack.intruders()]
+    assert sum(isinstance(one, MeshSpam) and one.is_forger for one in attack.intruders()) == 2
+    assert len(attack.blocked) == len(attack.peers()) * len(crew), "each honest node has shut each of them out"
+    assert max(attack.blocked.values()) == 2, "in 14 minutes there is room for one block of 10 and one of 20"
+    assert max(attack.looks[:12]) > 0.5, "they were connected"
+    gone = attack.looks[18:60]  # from minute 3 to minute 10, when the first blocks expire
     assert max(gone) == 0
-    assert sum(siege.looks[60:]) / len(siege.looks[60:]) < 0.1
-    for peer in siege.peers():
+    assert sum(attack.looks[60:]) / len(attack.looks[60:]) < 0.1
+    for peer in attack.peers():
         honest = [node for node in peer.gossip.mesh(DIRECTORY) if node not in crew]
         assert len(honest) >= peer.limits.gossip.degree_low
 
 
 @pytest.mark.component
 def test_spam_less_than_doubles_memory_use() -> None:
-    attacked, calm = besiege("spam"), besiege("spam", 0)
-    usual = max(weigh(peer, set()) for peer in calm.peers())
+    attacked, calm = run_attack("spam"), run_attack("spam", 0)
+    usual = max(memory_units(peer, set()) for peer in calm.peers())
     assert usual > 300
-    assert max(weigh(peer, set()) for peer in attacked.peers()) < 2 * usual
+    assert max(memory_units(peer, set()) for peer in attacked.peers()) < 2 * usual
 
 
 @pytest.mark.component
 def test_replayed_messages_are_processed_once() -> None:
-    siege = besiege("replay")
-    assert sum(one.done for one in siege.intruders()) > 1000
-    assert set(siege.learned.values()) == {1}
-    assert set(siege.delivered.values()) == {1}
+    attack = run_attack("replay")
+    assert sum(one.done for one in attack.intruders()) > 1000
+    assert set(attack.learned.values()) == {1}
+    assert set(attack.delivered.values()) == {1}
 
 
 @pytest.mark.component
 @pytest.mark.parametrize("name", ["eclipse", "spam", "replay"])
 def test_adversary_state_is_bounded(name: str) -> None:
-    for one in besiege(name).intruders():
+    for one in run_attack(name).intruders():
         assert 0 < len(one.known) <= KNOWN_MAX
         assert not isinstance(one, Replayer) or 0 < len(one.hoard) <= HOARD_MAX
 

@@ -23,7 +23,7 @@ WHAT = recipe(
 )
 
 
-def played() -> tuple[Animation, Any]:
+def run_animated() -> tuple[Animation, Any]:
     kind = KINDS["overlay"]
     made = kind.stage(WHAT, (), Instrumentation())
     assert kind.travels is not None
@@ -34,7 +34,7 @@ def played() -> tuple[Animation, Any]:
 
 
 def test_every_hop_comes_from_a_node_that_had_the_message(monkeypatch: pytest.MonkeyPatch) -> None:
-    seen, made = played()
+    seen, made = run_animated()
     assert len(seen.hops) == made.world.facts[Learned]
     had: dict[tuple[int, int], int] = {}
     for at, message, node, source, took in seen.hops:
@@ -54,7 +54,7 @@ def test_every_hop_comes_from_a_node_that_had_the_message(monkeypatch: pytest.Mo
     # Lower limits drop every other message, then every other node.
     monkeypatch.setattr(animation, "HOPS_MAX", 40)
     monkeypatch.setattr(animation, "CHANGES_MAX", 9)
-    fewer, again = played()
+    fewer, again = run_animated()
     assert again.world.digest() == made.world.digest()
     told = fewer.to_json()
     assert told["thinned"] == f"4 of 8 nodes are shown and {12 // fewer.each_message} of 12 directory entries are shown"

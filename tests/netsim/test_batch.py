@@ -22,12 +22,16 @@ from tests.netsim.test_cli import QUICK, ROOT
 WORDS = ["bootstrap", *QUICK]
 
 
-def plain(numbers: Any) -> Any:
+def without_host_metrics(numbers: Any) -> Any:
     """Strip the metrics that depend on the host."""
     if isinstance(numbers, dict):
-        left = {key: plain(value) for key, value in numbers.items() if key not in {*MACHINE, "command", "load"}}
+        left = {
+            key: without_host_metrics(value)
+            for key, value in numbers.items()
+            if key not in {*MACHINE, "command", "load"}
+        }
         return {key: value for key, value in left.items() if not key.startswith("load.")}
-    return [plain(one) for one in numbers] if isinstance(numbers, list | tuple) else numbers
+    return [without_host_metrics(one) for one in numbers] if isinstance(numbers, list | tuple) else numbers
 
 
 @pytest.mark.component
@@ -39,8 +43,10 @@ def test_parallel_seeds_match_individual_runs(tmp_path: Path, capsys: pytest.Cap
     for seed in (3, 4, 5):
         assert main(["run", *WORDS, "--seed", str(seed), "--json"]) == 0
         alone.append(json.loads(capsys.readouterr().out))
-        assert plain(json.loads((tmp_path / f"seed-{seed}" / "result.json").read_text())) == plain(alone[-1])
-    assert plain(together) == plain(merge_results(Batch(tuple(alone), partial=False)))
+        assert without_host_metrics(
+            json.loads((tmp_path / f"seed-{seed}" / "result.json").read_text())
+        ) == without_host_metrics(alone[-1])
+    assert without_host_metrics(together) == without_host_metrics(merge_results(Batch(tuple(alone), partial=False)))
     assert together["seeds"] == [3, 4, 5]
     assert together["figures"]["messages"]["mean"] == 10
     assert main(["run", *WORDS, "--seeds", "2", "--jobs", "1"]) == 0

@@ -24,7 +24,7 @@ from node.chain.execution.worker_protocol import encode_terms
 from node.secp256k1 import address_of
 from node.store.chainrows import open_rows
 from tests.consensus.worlds import named
-from tests.node.chain.test_paid import ACCOUNTS, KEY, LAW, ROOTS, SIZE, Town
+from tests.node.chain.test_paid import ACCOUNTS, KEY, LAW, ROOTS, SIZE, RewardChain
 
 pytestmark = pytest.mark.component
 
@@ -53,12 +53,12 @@ def calls_by_slot(sessions: int) -> dict[int, list[tuple[int, Order]]]:
     return found
 
 
-def written(folder: Path, sessions: int) -> tuple[int, int, int]:
+def measure_blocks(folder: Path, sessions: int) -> tuple[int, int, int]:
     """Return the row bytes, payload bytes and number of calls of the built blocks."""
     calls, payloads, before = calls_by_slot(sessions), 0, 0
     law = ChainLaw(LAW.chain_id, LAW.began_s, [*ACCOUNTS, *STRANGERS], LAW.slot_s)
     with open_rows(folder) as rows:
-        town = Town()
+        town = RewardChain()
         town.engine = Engine(Evm(rows, law), law)
         for slot in range(1, FIRST + BLOCKS):
             if slot == FIRST:
@@ -71,8 +71,8 @@ def written(folder: Path, sessions: int) -> tuple[int, int, int]:
 
 
 def test_block_and_call_sizes_match_estimates(tmp_path: Path) -> None:
-    idle_rows, idle_payloads, _ = written(tmp_path / "idle", 0)
-    rows, payloads, calls = written(tmp_path / "busy", SESSIONS)
+    idle_rows, idle_payloads, _ = measure_blocks(tmp_path / "idle", 0)
+    rows, payloads, calls = measure_blocks(tmp_path / "busy", SESSIONS)
     assert calls == SESSIONS * sum(calls_of(CHUNKS, 120).values())
     assert (idle_rows + idle_payloads) / BLOCKS == pytest.approx(BLOCK_BYTES, rel=0.15)
     assert (rows + payloads - idle_rows - idle_payloads) / calls == pytest.approx(CALL_BYTES, rel=0.2)

@@ -52,7 +52,7 @@ down_ms = 20_000
 
 
 @pytest.fixture
-def mine(tmp_path: Path) -> Path:
+def scenario_file(tmp_path: Path) -> Path:
     path = tmp_path / "mine.toml"
     path.write_text(CUT_OFF)
     return path
@@ -157,10 +157,10 @@ def test_unwritable_output_directory_fails_before_run(
 
 @pytest.mark.component
 def test_failure_is_shrunk_saved_and_replays_exactly(
-    mine: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    scenario_file: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     out = tmp_path / "report"
-    assert main(["run", str(mine), "--out", str(out), "--shrink", "10", "--json"]) == 1
+    assert main(["run", str(scenario_file), "--out", str(out), "--shrink", "10", "--json"]) == 1
     said, err = capsys.readouterr()
     numbers = json.loads(said.splitlines()[-1])
     assert not numbers["ok"]
@@ -180,10 +180,10 @@ def test_failure_is_shrunk_saved_and_replays_exactly(
 
 @pytest.mark.component
 def test_unshrunk_replay_file_reproduces_original_run(
-    mine: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    scenario_file: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    assert main(["run", str(mine), "--json"]) == 1
+    assert main(["run", str(scenario_file), "--json"]) == 1
     numbers = json.loads(capsys.readouterr().out.splitlines()[-1])
     assert main(["replay", "bootstrap-1.tape", "--json", "--out", "seen"]) == 1
     facts = json.loads(capsys.readouterr().out)

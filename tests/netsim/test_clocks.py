@@ -11,7 +11,7 @@ TURNS = st.lists(
 )
 
 
-def turned(turns: list[tuple[int, str, int]]) -> tuple[Clock, int, list[int]]:
+def apply_adjustments(turns: list[tuple[int, str, int]]) -> tuple[Clock, int, list[int]]:
     clock, now, shown = Clock(1_000_000), 1_000_000, []
     for wait, what, amount in turns:
         now += wait
@@ -28,13 +28,13 @@ def turned(turns: list[tuple[int, str, int]]) -> tuple[Clock, int, list[int]]:
 
 @given(TURNS)
 def test_clock_is_monotonic_under_any_adjustment(turns: list[tuple[int, str, int]]) -> None:
-    _, _, shown = turned(turns)
+    _, _, shown = apply_adjustments(turns)
     assert shown == sorted(shown)
 
 
 @given(TURNS, st.integers(0, 1_000_000))
 def test_when_returns_first_moment_clock_reaches_time(turns: list[tuple[int, str, int]], ahead: int) -> None:
-    clock, now, _ = turned(turns)
+    clock, now, _ = apply_adjustments(turns)
     at = clock.read(now) + ahead
     moment = clock.when(at)
     assert clock.read(moment) >= at > clock.read(moment - 1)

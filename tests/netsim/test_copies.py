@@ -27,7 +27,7 @@ NODES = 20
 MOST = tuple(range(NODES - 1))
 
 
-def ran(days: int, *faults: Fault, **options: int) -> DurabilityStage:
+def simulate(days: int, *faults: Fault, **options: int) -> DurabilityStage:
     """Simulate 20 storage nodes and 20 chunks. By default the given faults are the only departures or failures."""
     usual = {"departures": 0, "liars": 0, "chunks": 20, "target_ppm": 0, **options}
     what = recipe(
@@ -39,12 +39,12 @@ def ran(days: int, *faults: Fault, **options: int) -> DurabilityStage:
 
 
 @cache
-def kept_by_the_last() -> int:
+def chunks_on_last_node() -> int:
     """Return the number of chunks on the only node that remains when the others leave."""
-    return len(ran(3).measures.held[NODES - 1])
+    return len(simulate(3).measures.held[NODES - 1])
 
 
-def adds_up(census: Census) -> bool:
+def totals_match(census: Census) -> bool:
     numbers = census.numbers()
     ended = numbers["repaired"] + numbers["unplaced"] + numbers["repairs_unfinished"]
     made = sum(numbers["copies_made_for"].values())
@@ -62,30 +62,30 @@ def adds_up(census: Census) -> bool:
     ids=["gone", "crashed", "disks lost", "disks damaged"],
 )
 def test_chunks_without_readable_replica_are_lost(faults: tuple[Fault, ...]) -> None:
-    stays = kept_by_the_last()
+    stays = chunks_on_last_node()
     assert 0 < stays < 20
-    done = ran(3, *faults)
+    done = simulate(3, *faults)
     assert done.broken is None, done.broken
     numbers = done.measures.numbers()
     assert numbers["lost"] == 20 - stays
     assert sum(1 for held in done.measures.holders.values() if held) == stays
-    assert adds_up(done.measures)
+    assert totals_match(done.measures)
 
 
 def test_offline_nodes_keep_replicas_but_count_as_unavailable() -> None:
     away = [Crash(node, 4 * DAY_MS, 6 * HOUR_MS) for node in MOST[1:]]
-    done = ran(6, *away, Crash(0, 4 * DAY_MS), Restart(0, 4 * DAY_MS + 6 * HOUR_MS))
+    done = simulate(6, *away, Crash(0, 4 * DAY_MS), Restart(0, 4 * DAY_MS + 6 * HOUR_MS))
     numbers = done.measures.numbers()
     assert done.broken is None, done.broken
     assert (numbers["lost"], numbers["unreadable"], numbers["departed"]) == (0, 0, 0)
-    unread = (20 - kept_by_the_last()) * 6 * HOUR_MS / (20 * 5 * DAY_MS)
+    unread = (20 - chunks_on_last_node()) * 6 * HOUR_MS / (20 * 5 * DAY_MS)
     assert numbers["readable_share"] == pytest.approx(1 - unread, abs=1e-6)
 
 
 def test_node_that_departs_while_offline_does_not_return() -> None:
     away = [Churn(3 * DAY_MS, 5 * DAY_MS, HOUR_MS, HOUR_MS, (3,))]
-    assert ran(6, *away).population.world.nodes[3].up
-    done = ran(8, Gone((3,), 4 * DAY_MS), away=50, chunks=6)
+    assert simulate(6, *away).population.world.nodes[3].up
+    done = simulate(8, Gone((3,), 4 * DAY_MS), away=50, chunks=6)
     node = done.world.nodes[3]
     assert node.gone
     assert not node.up
@@ -123,19 +123,19 @@ def test_frozen_or_partitioned_replicas_are_temporarily_unreadable() -> None:
 
 @pytest.mark.component
 def test_lost_or_damaged_disk_is_detected_and_repaired() -> None:
-    done = ran(12, MissingDisk(2, 3 * DAY_MS), RottenDisk(5, 3 * DAY_MS, 1000))
+    done = simulate(12, MissingDisk(2, 3 * DAY_MS), RottenDisk(5, 3 * DAY_MS, 1000))
     assert done.broken is None, done.broken
     census, numbers = done.measures, done.measures.numbers()
     assert {census.readable(chunk) for chunk in census.holders} <= {3, 4}
     assert not census.held.get(2)
     assert numbers["repairs"] >= 3
-    assert adds_up(census)
+    assert totals_match(census)
     assert not census.losses
 
 
 @pytest.mark.component
 def test_downtime_and_disk_failures_reduce_replicas_without_data_loss() -> None:
-    done = ran(30, away=10, disks=99, rot=5000, departures=20)
+    done = simulate(30, away=10, disks=99, rot=5000, departures=20)
     assert done.broken is None, done.broken
     numbers = done.measures.numbers()
     assert 0.99 < numbers["readable_share"] < 1
@@ -145,7 +145,7 @@ def test_downtime_and_disk_failures_reduce_replicas_without_data_loss() -> None:
     assert absent / REPLICAS / sum(shares.values()) == pytest.approx(0.1, abs=0.05)
     assert done.world.counts["disks lost"] > 0
     assert done.world.counts["replicas damaged"] > 0
-    assert adds_up(done.measures)
+    assert totals_match(done.measures)
 
 
 def test_nodes_restarting_twice_a_day_still_replace_departed_node() -> None:
@@ -155,7 +155,7 @@ def test_nodes_restarting_twice_a_day_still_replace_departed_node() -> None:
         for node in range(NODES)
         if node != 3
     ]
-    done = ran(8, Gone((3,), 3 * DAY_MS), *restarts)
+    done = simulate(8, Gone((3,), 3 * DAY_MS), *restarts)
     assert done.broken is None, done.broken
     hours = done.measures.numbers()["repair_h"]
     assert hours is not None
@@ -174,7 +174,7 @@ def test_cli_reports_chunks_lost_with_their_storage_nodes(tmp_path: Path, capsys
     )
     assert main(["run", str(tmp_path / "gone.toml"), "--json", "--out", str(tmp_path / "out")]) == BROKE
     numbers = json.loads(capsys.readouterr().out)
-    assert (numbers["lost"], numbers["departed"]) == (20 - kept_by_the_last(), 19)
+    assert (numbers["lost"], numbers["departed"]) == (20 - chunks_on_last_node(), 19)
     assert numbers["broken"]["check"] == "Target"
 
 

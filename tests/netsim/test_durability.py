@@ -34,7 +34,7 @@ TRUE = {"liars": 0}
 QUIET = {"departures": 0, "chunks": 12, "challenge_h": 6, **TRUE}
 
 
-def made(nodes: int, days: int, seed: int = 1, **options: int) -> tuple[DurabilityStage, int]:
+def build_stage(nodes: int, days: int, seed: int = 1, **options: int) -> tuple[DurabilityStage, int]:
     """Return a stage and the time at which its run ends."""
     texts = {key: str(value) for key, value in options.items()}
     what = recipe(named("durability"), nodes, seed, days * 24 * 60, texts, Plan())
@@ -42,9 +42,9 @@ def made(nodes: int, days: int, seed: int = 1, **options: int) -> tuple[Durabili
     return built, built.world.now + what.duration_ms
 
 
-def ran(nodes: int, days: int, seed: int = 1, **options: int) -> DurabilityStage:
+def simulate(nodes: int, days: int, seed: int = 1, **options: int) -> DurabilityStage:
     """Run a stage with its checks and return it."""
-    built, end = made(nodes, days, seed, **options)
+    built, end = build_stage(nodes, days, seed, **options)
     built.broken = judge(built.world, end, built.checks)
     return built
 
@@ -55,7 +55,7 @@ def copies(census: Census) -> list[int]:
 
 @pytest.mark.component
 def test_chunks_keep_three_original_replicas_without_departures() -> None:
-    done = ran(20, 20, **QUIET)
+    done = simulate(20, 20, **QUIET)
     numbers = done.measures.numbers()
     assert done.broken is None
     assert copies(done.measures) == [3] * 12
@@ -66,7 +66,7 @@ def test_chunks_keep_three_original_replicas_without_departures() -> None:
 
 
 def test_chunks_are_repaired_after_two_of_three_nodes_depart() -> None:
-    built, _ = made(20, 8, **QUIET)
+    built, _ = build_stage(20, 8, **QUIET)
     world, census = built.world, built.measures
     left = []
 
@@ -88,7 +88,7 @@ def test_chunks_are_repaired_after_two_of_three_nodes_depart() -> None:
 def test_losing_all_replicas_loses_chunk_unless_owner_is_online() -> None:
     kept = {}
     for online in (0, 100):
-        built, _ = made(20, 8, **QUIET, owners_online=online)
+        built, _ = build_stage(20, 8, **QUIET, owners_online=online)
         world, census = built.world, built.measures
         world.run(census.begun + 3 * DAY_MS)
         chunk, held = next(iter(census.holders.items()))
@@ -100,7 +100,7 @@ def test_losing_all_replicas_loses_chunk_unless_owner_is_online() -> None:
 
 
 def test_storage_node_that_lost_its_data_is_detected_and_replaced() -> None:
-    built, _ = made(20, 8, **QUIET)
+    built, _ = build_stage(20, 8, **QUIET)
     world, census = built.world, built.measures
     world.run(census.begun + 3 * DAY_MS)
     liar = next(iter(next(iter(census.holders.values()))))
@@ -114,7 +114,7 @@ def test_storage_node_that_lost_its_data_is_detected_and_replaced() -> None:
 
 @pytest.mark.component
 def test_cheaters_are_detected_and_chunks_get_three_honest_replicas() -> None:
-    built, end = made(20, 12, **QUIET | {"liars": 30})
+    built, end = build_stage(20, 12, **QUIET | {"liars": 30})
     world, census = built.world, built.measures
     blamed = []
     world.on_fact(Rejected, lambda _now, _node, fact: blamed.append(world.by_id[fact.peer].index))
@@ -135,7 +135,7 @@ def test_cheaters_are_detected_and_chunks_get_three_honest_replicas() -> None:
 @pytest.mark.component
 def test_corrupt_replicas_are_served_but_never_signed_for(monkeypatch: pytest.MonkeyPatch) -> None:
     heavy = {"departures": 80, "liars": 0, "withholders": 40, "chunks": 12, "challenge_h": 6, "target_ppm": 0}
-    done = ran(20, 14, **heavy)
+    done = simulate(20, 14, **heavy)
     assert done.broken is None
     assert done.measures.numbers()["lies"][SERVED] > 0
     assert done.measures.rejections["a replica that does not match its owner's commitment"] > 0
@@ -147,7 +147,7 @@ def test_corrupt_replicas_are_served_but_never_signed_for(monkeypatch: pytest.Mo
         return real(data) if real(data) in roots else real(corrupt(data))
 
     monkeypatch.setattr(holder, "segment_root", blind)
-    broken = ran(20, 14, **heavy).broken
+    broken = simulate(20, 14, **heavy).broken
     assert broken is not None
     assert broken.check == "NothingFalseBelieved"
     assert broken.sentence.startswith("it signed for replica")
@@ -155,7 +155,7 @@ def test_corrupt_replicas_are_served_but_never_signed_for(monkeypatch: pytest.Mo
 
 def test_accepting_false_challenge_response_fails_run(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(challenges, "verify_segment", lambda *_: True)
-    broken = ran(20, 3, **QUIET | {"liars": 30}).broken
+    broken = simulate(20, 3, **QUIET | {"liars": 30}).broken
     assert broken is not None
     assert broken.check == "NothingFalseBelieved"
     assert broken.sentence.startswith("it accepted a false response")
@@ -168,7 +168,7 @@ def test_run_fails_if_cheaters_never_cheated(
     for kind in (Forgetful, Fickle):
         monkeypatch.setattr(kind, "keep", Disk.keep)
         monkeypatch.setattr(kind, "shown", Disk.shown)
-    broken = ran(20, 3, **QUIET | options).broken
+    broken = simulate(20, 3, **QUIET | options).broken
     assert broken is not None
     assert broken.check == "LiesTold"
     assert broken.sentence.endswith(f"there were no {lie}")
@@ -197,7 +197,7 @@ def test_any_consecutive_range_has_requested_share_of_cheaters(
 
 @pytest.mark.component
 def test_loss_rate_under_heavy_churn_matches_theory() -> None:
-    done = ran(30, 40, 2, departures=95, repair_h=48, challenge_h=24, chunks=60, target_ppm=0, **TRUE)
+    done = simulate(30, 40, 2, departures=95, repair_h=48, challenge_h=24, chunks=60, target_ppm=0, **TRUE)
     numbers = done.measures.numbers()
     expected, _ = done.measures.expected()
     low, high = poisson_bounds(numbers["lost"], 0.001)
@@ -216,13 +216,13 @@ def test_real_signatures_give_same_replica_counts() -> None:
 
 @pytest.mark.component
 def test_run_is_determined_by_seed() -> None:
-    first, again, other = (ran(12, 12, seed, departures=90, chunks=6, challenge_h=6) for seed in (5, 5, 6))
+    first, again, other = (simulate(12, 12, seed, departures=90, chunks=6, challenge_h=6) for seed in (5, 5, 6))
     assert first.world.digest() == again.world.digest() != other.world.digest()
     assert first.measures.numbers() == again.measures.numbers()
 
 
 def test_run_fails_if_chunk_cannot_get_three_storage_nodes() -> None:
-    built, end = made(8, 3, departures=0, chunks=2, **TRUE)
+    built, end = build_stage(8, 3, departures=0, chunks=2, **TRUE)
     for index in list(built.population.holders)[2:]:
         built.world.at(built.world.now, lambda index=index: built.population.depart(index))  # type: ignore[misc]
     broken = judge(built.world, end, built.checks)
@@ -246,13 +246,13 @@ def test_run_fails_if_chunk_cannot_get_three_storage_nodes() -> None:
 )
 def test_invalid_options_are_rejected(options: dict[str, int]) -> None:
     with pytest.raises(InvalidOptionsError):
-        made(20, 10, **options)
+        build_stage(20, 10, **options)
 
 
 def test_run_too_short_to_detect_cheaters_is_rejected() -> None:
-    made(20, 2, departures=0, **TRUE)
+    build_stage(20, 2, departures=0, **TRUE)
     with pytest.raises(InvalidOptionsError, match="50 hours"):
-        made(20, 2, departures=0, liars=10)
+        build_stage(20, 2, departures=0, liars=10)
 
 
 def test_lifetimes_are_exponential_with_requested_departure_rate() -> None:
@@ -281,7 +281,7 @@ def test_closed_form_is_half_the_design_estimate_for_exponential_repairs() -> No
         assert 2 * closed_form(mean, hours * HOUR_MS) == pytest.approx(rate, rel=0.1)
 
 
-def lines(out: str) -> dict[str, Any]:
+def parse_result(out: str) -> dict[str, Any]:
     numbers: dict[str, Any] = json.loads(out)
     return numbers
 
@@ -291,9 +291,9 @@ def test_run_writes_report_and_exit_code_reflects_target(tmp_path: Path, capsys:
     words = ["run", "durability", "--nodes", "12", "--seed", "2", "--minutes", str(20 * 24 * 60), "--json"]
     words += ["--option", "chunks=6", "--option", "challenge_h=6"]
     assert main([*words, "--option", "departures=50", "--out", str(tmp_path)]) == HELD
-    numbers = lines(capsys.readouterr().out)
+    numbers = parse_result(capsys.readouterr().out)
     assert numbers == json.loads((tmp_path / "result.json").read_text())
-    assert numbers["digest"] == ran(12, 20, 2, chunks=6, challenge_h=6, departures=50).world.digest()
+    assert numbers["digest"] == simulate(12, 20, 2, chunks=6, challenge_h=6, departures=50).world.digest()
     names = {path.name for path in tmp_path.iterdir()}
     assert {"report.md", "copies.csv", "copies.svg", "copies.png", "repairs.csv", "losses.csv"} <= names
     table = (tmp_path / "copies.csv").read_text().splitlines()
@@ -304,9 +304,9 @@ def test_run_writes_report_and_exit_code_reflects_target(tmp_path: Path, capsys:
     assert main([*words, *heavy, "--out", str(tmp_path)]) == USAGE
     assert "contains the report of another run" in capsys.readouterr().err
     assert main([*words, *heavy, "--out", str(tmp_path / "heavy")]) == BROKE
-    numbers = lines(capsys.readouterr().out)
+    numbers = parse_result(capsys.readouterr().out)
     assert numbers["broken"]["check"] == "Target"
     tape = next((tmp_path / "heavy").glob("*.tape"))
     assert main(["replay", str(tape), "--json"]) == BROKE
-    assert lines(capsys.readouterr().out)["digest"] == numbers["digest"]
+    assert parse_result(capsys.readouterr().out)["digest"] == numbers["digest"]
     assert main([*words, "--option", "departures=100"]) == USAGE

@@ -211,7 +211,7 @@ FAULT = st.one_of(
 )
 
 
-def possible(faults: list[Fault]) -> Plan:
+def valid_plan(faults: list[Fault]) -> Plan:
     """Build a plan from the faults that do not contradict earlier ones."""
     plan = Plan()
     for fault in faults:
@@ -223,5 +223,5 @@ def possible(faults: list[Fault]) -> Plan:
 @given(st.lists(FAULT, max_size=10), st.integers(0, 2**40))
 @settings(max_examples=examples(25))
 def test_any_valid_plan_runs_deterministically_without_error(faults: list[Fault], seed: int) -> None:
-    plan = possible(faults)
+    plan = valid_plan(faults)
     assert digest_of(seed, NODES, plan) == digest_of(seed, NODES, plan)

@@ -26,13 +26,13 @@ FLOODED: tuple[tuple[tuple[str], dict[str, Any]], ...] = (
 )
 
 
-def made(name: str, nodes: int = NODES, seed: int = 1, **options: Any) -> Recipe:
+def attack_recipe(name: str, nodes: int = NODES, seed: int = 1, **options: Any) -> Recipe:
     scenario = named(name)
     small = {"rate": "60", **{key: str(value) for key, value in options.items()}}
     return recipe(scenario, nodes, seed, None, small, Plan())
 
 
-def played(what: Recipe) -> GossipAttackStage:
+def simulate(what: Recipe) -> GossipAttackStage:
     from netsim.engine.checks import judge
 
     found = stage(what)
@@ -49,7 +49,7 @@ def test_all_twelve_attack_setups_are_scenarios() -> None:
 
 @pytest.mark.parametrize("name", ATTACKS)
 def test_no_message_is_lost_under_published_attacks(name: str) -> None:
-    found = played(made(name, sybils=0 if name == "gossip-calm" else 150))
+    found = simulate(attack_recipe(name, sybils=0 if name == "gossip-calm" else 150))
     ledger = found.measures
     assert found.broken is None
     assert ledger.lost == 0
@@ -62,13 +62,13 @@ def test_no_message_is_lost_under_published_attacks(name: str) -> None:
 
 def test_sybils_join_at_time_and_target_of_their_attack() -> None:
     for name, joined_by in (("gossip-cold-boot", 5), ("gossip-eclipse-net", 65)):
-        found = stage(made(name, sybils=50))
+        found = stage(attack_recipe(name, sybils=50))
         world, ledger = found.world, found.measures
         world.run(ledger.begun + 1_000 * joined_by - 4_000)
         before = ledger.watched[-1].sybils if ledger.watched else 0
         world.run(ledger.begun + 1_000 * joined_by + 10_000)
         assert (before, ledger.watched[-1].sybils > 0) == (0, True)
-    one = stage(made("gossip-eclipse-one", sybils=100, links=1))
+    one = stage(attack_recipe("gossip-eclipse-one", sybils=100, links=1))
     machines = [node.machine for node in one.world.nodes[NODES:]]
     one.world.run(one.measures.begun + 1)
     machines = [node.machine for node in one.world.nodes[NODES:]]
@@ -80,18 +80,18 @@ def test_sybils_join_at_time_and_target_of_their_attack() -> None:
 
 
 def test_censor_drops_only_victims_messages() -> None:
-    found = played(made("gossip-censor", sybils=50))
+    found = simulate(attack_recipe("gossip-censor", sybils=50))
     victims = sum(author == found.measures.victim for _, author in found.measures.sent.values())
     dropped = [node.machine.dropped for node in found.world.nodes if isinstance(node.machine, Sybil)]
     assert 0 < max(dropped) <= victims
-    degraded = played(made("gossip-degrade", sybils=50))
+    degraded = simulate(attack_recipe("gossip-degrade", sybils=50))
     dropped = [node.machine.dropped for node in degraded.world.nodes if isinstance(node.machine, Sybil)]
     heard = sum(dropped) / len(dropped) / len(degraded.measures.sent)
     assert 0.2 < heard < 0.7
 
 
 def test_covert_flash_sybils_drop_nothing_before_attack() -> None:
-    found = stage(made("gossip-covert-flash", sybils=50))
+    found = stage(attack_recipe("gossip-covert-flash", sybils=50))
     world, begun = found.world, found.measures.begun
     world.run(begun + 119_000)
     assert sum(node.machine.dropped for node in world.nodes if isinstance(node.machine, Sybil)) == 0
@@ -100,7 +100,7 @@ def test_covert_flash_sybils_drop_nothing_before_attack() -> None:
 
 
 def test_flooding_resists_sybils_but_costs_more_than_gossip() -> None:
-    calm, flood, besieged = (played(made(*what, nodes=20, **more)) for what, more in FLOODED)
+    calm, flood, besieged = (simulate(attack_recipe(*what, nodes=20, **more)) for what, more in FLOODED)
     assert [one.broken for one in (calm, flood, besieged)] == [None] * 3
     assert max(besieged.measures.latencies) <= max(
         flood.measures.latencies
@@ -111,14 +111,14 @@ def test_flooding_resists_sybils_but_costs_more_than_gossip() -> None:
 
 
 def test_trace_is_determined_by_recipe_and_seed() -> None:
-    digests = [played(made("gossip-dawn", sybils=30, seed=seed)).world.digest() for seed in (4, 4, 5)]
+    digests = [simulate(attack_recipe("gossip-dawn", sybils=30, seed=seed)).world.digest() for seed in (4, 4, 5)]
     assert digests[0] == digests[1] != digests[2]
 
 
 def test_run_fails_if_attack_never_happened(monkeypatch: pytest.MonkeyPatch) -> None:
     calm = replace(ATTACKS["gossip-eclipse-net"], drops=0)
     monkeypatch.setattr(gossip_attacks, "ATTACKS", {"gossip-eclipse-net": calm})
-    found = played(made("gossip-eclipse-net", sybils=50))
+    found = simulate(attack_recipe("gossip-eclipse-net", sybils=50))
     assert found.broken is not None
     assert found.broken.check == "AttackTook"
 
@@ -126,9 +126,9 @@ def test_run_fails_if_attack_never_happened(monkeypatch: pytest.MonkeyPatch) -> 
 def test_invalid_attack_options_are_rejected() -> None:
     for options, nodes, sentence in (({"rate": 0}, 20, "a rate of at least 1"), ({}, 5, "honest nodes")):
         with pytest.raises(UnknownScenarioError, match=sentence):
-            stage(made("gossip-calm", nodes=nodes, **options))
+            stage(attack_recipe("gossip-calm", nodes=nodes, **options))
     with pytest.raises(UnknownScenarioError, match="minutes: use --minutes"):
-        stage(replace(made("gossip-covert-flash"), duration_ms=180_000))
+        stage(replace(attack_recipe("gossip-covert-flash"), duration_ms=180_000))
 
 
 def test_attack_run_writes_report_and_replays(
@@ -160,8 +160,8 @@ def test_attack_run_writes_report_and_replays(
 
 
 def test_publishing_stops_in_time_for_delivery() -> None:
-    what = made("gossip-calm", 50, rate=10)  # five publishers, each every 50 s, which exceeds the cool-down
-    found = played(what)
+    what = attack_recipe("gossip-calm", 50, rate=10)  # five publishers, each every 50 s, which exceeds the cool-down
+    found = simulate(what)
     last = max(at for at, _ in found.measures.sent.values()) - found.measures.begun
     assert (
         what.duration_ms - gossip_attacks.COOL_DOWN_MS

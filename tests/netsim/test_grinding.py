@@ -27,11 +27,11 @@ def seed_of(slot: int) -> Digest:
     return Digest(derive(4, "beacon", slot).randbytes(32))
 
 
-def drawn(rng: Random) -> Digest:
+def random_digest(rng: Random) -> Digest:
     return Digest(rng.randbytes(32))
 
 
-def ground(rng: Random) -> NodeId:
+def grind_id(rng: Random) -> NodeId:
     """Return the best of fifty IDs for the seeds known at the time of generation."""
     keys = [placement_key(NETWORK, seed_of(slot), Digest(bytes(32)), 0) for slot in range(5)]
     tried = [NodeId(rng.randbytes(32)) for _ in range(50)]
@@ -43,7 +43,7 @@ def ground(rng: Random) -> NodeId:
 def network() -> tuple[list[Registrant], frozenset[NodeId]]:
     """Return all registrants and the owner's nodes, each of which is registered as a separate entity."""
     rng = derive(4, "nodes")
-    own = [ground(rng) for _ in range(OWN)]
+    own = [grind_id(rng) for _ in range(OWN)]
     nodes = [*own, *(NodeId(rng.randbytes(32)) for _ in range(NODES - OWN))]
     return [Registrant(node, node, SIZE) for node in nodes], frozenset(own)
 
@@ -51,7 +51,7 @@ def network() -> tuple[list[Registrant], frozenset[NodeId]]:
 REGISTRY, MINE = network()
 
 
-def mine(seed: Digest, chunk: Digest) -> int:
+def owner_replicas(seed: Digest, chunk: Digest) -> int:
     """Return how many of a chunk's initial storage nodes belong to the owner."""
     return sum(node in MINE for node in first_holders(NETWORK, seed, chunk, SIZE, OWNER, REGISTRY))
 
@@ -63,7 +63,7 @@ def share(won: Iterable[int]) -> float:
 
 def test_owner_gets_fair_share_if_chunk_and_slot_are_fixed_before_seed() -> None:
     rng = derive(4, "fixed")
-    got = share(mine(seed_of(1000 + at + REVEALED), drawn(rng)) for at in range(ATTEMPTS))
+    got = share(owner_replicas(seed_of(1000 + at + REVEALED), random_digest(rng)) for at in range(ATTEMPTS))
     fair = OWN / NODES
     assert abs(got - fair) < 3 * sqrt(fair * (1 - fair) / (REPLICAS * ATTEMPTS))
 
@@ -72,11 +72,14 @@ def test_owner_gets_fair_share_if_chunk_and_slot_are_fixed_before_seed() -> None
 def test_any_choice_after_seed_is_known_allows_grinding() -> None:
     rng = derive(4, "chosen")
     first, end = opening_range(1000, 30)
-    slots = [max(mine(seed_of(slot + REVEALED), drawn(rng)) for slot in range(first, end)) for _ in range(1)]
-    sealed_anew = [max(mine(seed_of(1002), drawn(rng)) for _ in range(500)) for _ in range(3)]
+    slots = [
+        max(owner_replicas(seed_of(slot + REVEALED), random_digest(rng)) for slot in range(first, end))
+        for _ in range(1)
+    ]
+    sealed_anew = [max(owner_replicas(seed_of(1002), random_digest(rng)) for _ in range(500)) for _ in range(3)]
     skipped = []
     for _ in range(20):
-        chunk, taken = drawn(rng), set[NodeId]()
+        chunk, taken = random_digest(rng), set[NodeId]()
         for j in range(REPLICAS):
             ranked = order(placement_key(NETWORK, seed_of(1002), chunk, j), REGISTRY, SIZE, ReplicateLimits().ranks_max)
             taken.update([node for node in ranked if node in MINE and node not in taken][:1])

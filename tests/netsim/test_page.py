@@ -66,7 +66,7 @@ return {
 """  # noqa: E501
 
 
-async def looked_at(path: Path) -> dict[str, Any]:
+async def inspect_report(path: Path) -> dict[str, Any]:
     async with browser() as shown:
         await shown.show(path)
         found: dict[str, Any] = await shown.run(LOOK)
@@ -76,7 +76,7 @@ async def looked_at(path: Path) -> dict[str, Any]:
 async def test_report_is_self_contained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "bootstrap", *QUICK, "--out", str(tmp_path), "--json"]) == 0
     numbers = json.loads(capsys.readouterr().out)
-    seen = await looked_at(tmp_path / NAME)
+    seen = await inspect_report(tmp_path / NAME)
     assert seen["title"] == "bootstrap: 8 nodes, seed 1"
     assert (seen["answer"], seen["broke"]) == ("Every invariant held.", False)
     assert seen["figures"] == seen["seen"] == len([*tmp_path.glob("*.svg")]) == 7
@@ -103,7 +103,7 @@ async def test_multi_seed_report_shows_confidence_intervals(tmp_path: Path, caps
         main(["run", "agree-steady", "--nodes", "4", "--minutes", "360", "--seeds", "2", "--out", str(tmp_path)]) == 0
     )
     assert str(tmp_path / NAME) in capsys.readouterr().out
-    seen = await looked_at(tmp_path / NAME)
+    seen = await inspect_report(tmp_path / NAME)
     assert seen["title"] == "agree-steady: 4 nodes, seeds 1 to 2"
     assert "95 % interval" in seen["text"]
     assert seen["text"].count("lucid-netsim run agree-steady") == 2
@@ -118,7 +118,7 @@ async def test_comparison_shows_two_runs_on_same_axes(tmp_path: Path, capsys: py
         assert main(["run", "agree-steady", "--nodes", nodes, "--minutes", "300", "--out", str(run)]) == 0
     assert main(["compare", *map(str, runs), "--out", str(tmp_path / "both")]) == 0
     assert str(tmp_path / "both" / NAME) in capsys.readouterr().out
-    seen = await looked_at(tmp_path / "both" / NAME)
+    seen = await inspect_report(tmp_path / "both" / NAME)
     assert (seen["title"], seen["figures"], seen["fits"]) == ("agree-steady, side by side", 4, True)
     assert "differs: nodes: 3 and 5" in seen["text"]
     mine, other = ({one.name: one for one in read(run)} for run in runs)

@@ -50,7 +50,7 @@ def test_hosts_converge_after_faults(seed: int) -> None:
 
 def test_missing_directory_reconciliation_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Reconciler, "_open", lambda *_: [])
-    assert any("different directories" in one for told in _some(4) for one in told.complaints)
+    assert any("different directories" in one for told in _rehearse_seeds(4) for one in told.complaints)
 
 
 def test_slow_shutdown_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -59,10 +59,10 @@ def test_slow_shutdown_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
             await trio.sleep(9)
 
     monkeypatch.setattr(Host, "_save", save)
-    assert any("to stop" in one for told in _some(1) for one in told.complaints)
+    assert any("to stop" in one for told in _rehearse_seeds(1) for one in told.complaints)
 
 
-def _some(count: int) -> list[RehearsalResult]:
+def _rehearse_seeds(count: int) -> list[RehearsalResult]:
     return [rehearse(seed, 6, 12) for seed in range(count)]
 
 

@@ -44,26 +44,30 @@ def rows(path: Path) -> list[dict[str, str]]:
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def report_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
     path = tmp_path_factory.mktemp("report")
     assert main([*WORDS, "--out", str(path)]) == 0
     return path
 
 
 @pytest.fixture
-def numbers(folder: Path) -> dict[str, Any]:
-    loaded: dict[str, Any] = json.loads((folder / "result.json").read_text())
+def numbers(report_dir: Path) -> dict[str, Any]:
+    loaded: dict[str, Any] = json.loads((report_dir / "result.json").read_text())
     return loaded
 
 
 @pytest.mark.component
-def test_output_directory_contains_only_report_files(folder: Path) -> None:
+def test_output_directory_contains_only_report_files(report_dir: Path) -> None:
     figures = {f"{name}.{kind}" for name in FIGURES for kind in ("svg", "png")}
     tables = {"samples.csv", "look_ups.csv", "latencies.csv", "nodes.csv"}
-    assert {path.name for path in folder.iterdir()} == figures | tables | {"report.html", "report.md", "result.json"}
+    assert {path.name for path in report_dir.iterdir()} == figures | tables | {
+        "report.html",
+        "report.md",
+        "result.json",
+    }
     for name in FIGURES:
-        assert (folder / f"{name}.png").read_bytes().startswith(b"\x89PNG\r\n\x1a\n")
-        assert ET.parse(folder / f"{name}.svg").getroot().tag == "{http://www.w3.org/2000/svg}svg"
+        assert (report_dir / f"{name}.png").read_bytes().startswith(b"\x89PNG\r\n\x1a\n")
+        assert ET.parse(report_dir / f"{name}.svg").getroot().tag == "{http://www.w3.org/2000/svg}svg"
 
 
 @pytest.mark.component
@@ -79,17 +83,17 @@ def test_result_json_has_expected_keys(numbers: dict[str, Any]) -> None:
 
 
 @pytest.mark.component
-def test_csv_tables_agree_with_result_json(folder: Path, numbers: dict[str, Any]) -> None:
-    looked = rows(folder / "look_ups.csv")
+def test_csv_tables_agree_with_result_json(report_dir: Path, numbers: dict[str, Any]) -> None:
+    looked = rows(report_dir / "look_ups.csv")
     assert len(looked) == numbers["look_ups"] == 200
     assert sum(row["found"] == "True" for row in looked) == numbers["look_ups_found"]
-    delivered = sum(int(row["deliveries"]) for row in rows(folder / "latencies.csv"))
+    delivered = sum(int(row["deliveries"]) for row in rows(report_dir / "latencies.csv"))
     assert delivered + numbers["messages"] == numbers["deliveries"]  # no delivery to the author
-    samples = rows(folder / "samples.csv")
+    samples = rows(report_dir / "samples.csv")
     assert float(samples[-1]["at_s"]) <= numbers["virtual_s"]
     assert int(samples[-1]["events"]) <= numbers["events"]
     assert int(samples[-1]["up"]) == 12
-    loads = rows(folder / "nodes.csv")
+    loads = rows(report_dir / "nodes.csv")
     assert sum(int(row["events"]) for row in loads) == numbers["events"]
     received = [float(row["bytes_in_per_s"]) for row in loads]
     assert numbers["load"]["bytes_in_per_s"]["max"] == pytest.approx(max(received), abs=0.1)
@@ -101,9 +105,9 @@ def test_csv_tables_agree_with_result_json(folder: Path, numbers: dict[str, Any]
 
 @pytest.mark.component
 def test_report_describes_run_and_command_to_reproduce_it(
-    folder: Path, numbers: dict[str, Any], capsys: pytest.CaptureFixture[str]
+    report_dir: Path, numbers: dict[str, Any], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    text = (folder / "report.md").read_text()
+    text = (report_dir / "report.md").read_text()
     assert text.startswith("# sybil-flood: 15 nodes, seed 6\n")
     assert "**Every invariant held.**" in text
     assert numbers["digest"] in text

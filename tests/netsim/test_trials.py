@@ -25,7 +25,7 @@ WORDS = [word for name, value in SHORT.items() for word in ("--option", f"{name}
 pytestmark = pytest.mark.component
 
 
-def played(scenario: str, nodes: int, hours: int = 9, seed: int = 1, **options: int) -> AgreementStage:
+def simulate(scenario: str, nodes: int, hours: int = 9, seed: int = 1, **options: int) -> AgreementStage:
     usual = {**named(scenario).options, **SHORT, **options}
     made = stage(Recipe(scenario, seed, nodes, hours * HOUR_MS, tuple(sorted(usual.items()))))
     made.broken = judge(made.world, made.world.now + hours * HOUR_MS, made.checks)
@@ -34,19 +34,19 @@ def played(scenario: str, nodes: int, hours: int = 9, seed: int = 1, **options: 
 
 @pytest.mark.parametrize("scenario", CONSENSUS_SCENARIOS)
 def test_every_scenario_passes(scenario: str) -> None:
-    made = played(scenario, 7, 12 if scenario == "agree-partition" else 9)
+    made = simulate(scenario, 7, 12 if scenario == "agree-partition" else 9)
     assert made.broken is None, made.broken
     assert made.measures.last is not None
 
 
 @pytest.mark.parametrize("nodes", [1, 3, 5])
 def test_small_network_finalises_with_20_percent_downtime(nodes: int) -> None:
-    made = played("agree-churn" if nodes > 1 else "agree-steady", nodes, **({"down": 20} if nodes > 1 else {}))
+    made = simulate("agree-churn" if nodes > 1 else "agree-steady", nodes, **({"down": 20} if nodes > 1 else {}))
     assert made.broken is None, made.broken
 
 
 def test_partitioned_halves_converge_without_conflict() -> None:
-    made = played("agree-partition", 8, 12, share=50)
+    made = simulate("agree-partition", 8, 12, share=50)
     assert made.broken is None, made.broken
     numbers = made.measures.numbers()
     assert numbers["forked"] > 0
@@ -91,7 +91,7 @@ def test_finality_resumes_after_voters_are_restored_without_journals(
 
 
 def test_only_equivocators_are_expelled() -> None:
-    made = played("agree-equivocate", 10, crooked=30)
+    made = simulate("agree-equivocate", 10, crooked=30)
     assert made.broken is None, made.broken
     assert made.measures.numbers()["expelled"] == [7, 8, 9]
 
@@ -111,7 +111,7 @@ def test_too_many_dead_nodes_stop_finality_and_fail_run(
 
 
 def test_zero_downtime_causes_no_crashes() -> None:
-    made = played("agree-churn", 4, 5, down=0)
+    made = simulate("agree-churn", 4, 5, down=0)
     assert made.broken is None, made.broken
     assert made.world.counts["crashes"] == 0
 

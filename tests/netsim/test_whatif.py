@@ -97,7 +97,7 @@ def test_stored_size_covers_sessions_within_retention() -> None:
     assert replace(network, kept_days=10).stored_gb == 720
 
 
-def shorter(network: NetworkDescription, *, whole: bool) -> list[Part]:
+def shortened_parts(network: NetworkDescription, *, whole: bool) -> list[Part]:
     """Return the parts, shortened to a month of durability, six hours of consensus and two days of credits."""
     minutes = {"durability": 30 * 24 * 60, "consensus": 6 * 60, "credits": 2 * 24 * 60}
     found = []
@@ -113,7 +113,7 @@ def shorter(network: NetworkDescription, *, whole: bool) -> list[Part]:
 def test_command_reports_intervals_and_shortfalls(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(whatif, "parts", shorter)
+    monkeypatch.setattr(whatif, "parts", shortened_parts)
     (tmp_path / "n.toml").write_text(
         SMALL + "replicas = 2\ndisk_gb = 1\nline_kb_s = 1\nkept_days = 30\nrepair_hours = 48\nchallenge_hours = 16\n"
     )

@@ -24,7 +24,7 @@ def attributes(slot: int, *grants: Grant) -> Attributes:
     return Attributes(LAW.began_s + 5 * slot, named(slot), Address(b"\x99" * 20), named(slot), grants)
 
 
-def extended(evm: Evm, parent: Digest, slot: int, *grants: Grant, calls: int = 0) -> Digest:
+def append_block(evm: Evm, parent: Digest, slot: int, *grants: Grant, calls: int = 0) -> Digest:
     sent = []
     for secret in SECRETS:
         nonce = evm.at(parent).nonce(address_of(secret))
@@ -37,12 +37,12 @@ def extended(evm: Evm, parent: Digest, slot: int, *grants: Grant, calls: int = 0
 
 
 @pytest.fixture(scope="module")
-def grown() -> tuple[MemoryRows, Evm, Digest, list[bytes]]:
+def snapshot() -> tuple[MemoryRows, Evm, Digest, list[bytes]]:
     rows = MemoryRows()
     evm = Evm(rows, LAW)
-    name = extended(evm, evm.genesis, 1, *(Grant(address_of(secret), 10**8) for secret in SECRETS))
+    name = append_block(evm, evm.genesis, 1, *(Grant(address_of(secret), 10**8) for secret in SECRETS))
     for slot in range(2, 5):
-        name = extended(evm, name, slot, calls=6)
+        name = append_block(evm, name, slot, calls=6)
     return rows, evm, name, [*values(header_of(evm, name), name, rows.get)]
 
 
@@ -51,9 +51,9 @@ def header_of(evm: Evm, name: Digest) -> bytes:
 
 
 def test_node_started_from_snapshot_reaches_same_state(
-    grown: tuple[MemoryRows, Evm, Digest, list[bytes]],
+    snapshot: tuple[MemoryRows, Evm, Digest, list[bytes]],
 ) -> None:
-    _, evm, name, found = grown
+    _, evm, name, found = snapshot
     rows = MemoryRows()
     assert adopt(rows, header_of(evm, name), name, found) == len(found) > 90
     other = Evm(rows, LAW)
@@ -64,7 +64,7 @@ def test_node_started_from_snapshot_reaches_same_state(
     following, payload = evm.build(name, attributes(9), [])
     assert other.build(name, attributes(9), [])[0] == following
     other.execute(name, attributes(9), payload)
-    last = extended(evm, name, 10, calls=3)
+    last = append_block(evm, name, 10, calls=3)
     kept = evm.payload(last)
     assert kept is not None
     assert other.execute(name, attributes(10), kept).name == last
@@ -73,8 +73,10 @@ def test_node_started_from_snapshot_reaches_same_state(
 
 
 @given(st.data())
-def test_tampered_snapshot_is_rejected(grown: tuple[MemoryRows, Evm, Digest, list[bytes]], data: st.DataObject) -> None:
-    _, evm, name, found = grown
+def test_tampered_snapshot_is_rejected(
+    snapshot: tuple[MemoryRows, Evm, Digest, list[bytes]], data: st.DataObject
+) -> None:
+    _, evm, name, found = snapshot
     given_ = [*found]
     at = data.draw(st.integers(0, len(found) - 1))
     match data.draw(st.sampled_from(["bit", "missing", "twice", "more", "order", "junk"])):
@@ -100,7 +102,7 @@ def test_tampered_snapshot_is_rejected(grown: tuple[MemoryRows, Evm, Digest, lis
     assert rows.rows == {}
 
 
-def test_header_with_wrong_hash_is_rejected(grown: tuple[MemoryRows, Evm, Digest, list[bytes]]) -> None:
-    _, evm, name, found = grown
+def test_header_with_wrong_hash_is_rejected(snapshot: tuple[MemoryRows, Evm, Digest, list[bytes]]) -> None:
+    _, evm, name, found = snapshot
     with pytest.raises(MalformedError, match="does not match its hash"):
         adopt(MemoryRows(), header_of(evm, evm.genesis), name, found)

@@ -97,7 +97,7 @@ MANIFEST = Manifest(
 
 
 @dataclass(frozen=True)
-class Told:
+class AnchoredSession:
     """A chain on which a session was opened, had heads anchored and was closed, together with its evidence."""
 
     trust: TrustPoint
@@ -126,7 +126,7 @@ CALLS = {
 
 
 @pytest.fixture(scope="module")
-def told() -> Told:
+def anchored() -> AnchoredSession:
     """Slots 1 to 27 of a single-node devnet, four of which contain an anchor."""
     executed = MemoryRows()
     village, evm = Village(1), Evm(executed, LAW)
@@ -177,12 +177,12 @@ def told() -> Told:
     newest = prove(trust, chain, state.final.block)
     assert newest is not None
     rows[PROOF, (NEWEST,)] = pack(newest)
-    told = AnchorEvidence(replace(whole, headers=headers), tuple(anchors))
-    return Told(trust, told, village, rows, executed)
+    anchored = AnchorEvidence(replace(whole, headers=headers), tuple(anchors))
+    return AnchoredSession(trust, anchored, village, rows, executed)
 
 
-def test_evidence_proves_times_of_opening_heads_and_close(told: Told) -> None:
-    found = told.judged(read_evidence(pack(told.evidence)))
+def test_evidence_proves_times_of_opening_heads_and_close(anchored: AnchoredSession) -> None:
+    found = anchored.judged(read_evidence(pack(anchored.evidence)))
     assert (found.trust, found.trust_hour) == ("server", 0)
     assert (found.opened.slot, found.opened.time_s) == (3, LAW.began_s + 15)
     assert {number: at.slot for number, at in found.heads.items()} == {0: 5, 2: 8}
@@ -194,16 +194,16 @@ def test_evidence_proves_times_of_opening_heads_and_close(told: Told) -> None:
 
 @pytest.mark.parametrize(("most", "headers"), [(4_096, 17), (16, 9)])
 def test_evidence_is_gathered_for_old_sessions_and_survives_pruning(
-    told: Told, most: int, headers: int, monkeypatch: pytest.MonkeyPatch
+    anchored: AnchoredSession, most: int, headers: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "HEADERS_MAX", most)
     monkeypatch.setattr(anchor_evidence, "LATER", 6)
-    found = anchor_evidence.gather(SESSION, CopiedRows(told.rows), told.executed.get, told.trust)
+    found = anchor_evidence.gather(SESSION, CopiedRows(anchored.rows), anchored.executed.get, anchored.trust)
     assert len(found.chain.headers) == headers
-    assert told.judged(found).closed == told.judged().closed
-    assert told.judged(found).heads == told.judged().heads
+    assert anchored.judged(found).closed == anchored.judged().closed
+    assert anchored.judged(found).heads == anchored.judged().heads
     left = {(anchor_evidence.EVIDENCE, (SESSION,)): anchor_evidence.encode_evidence(found)}
-    assert anchor_evidence.gather(SESSION, CopiedRows(left), MemoryRows().get, told.trust) == found
+    assert anchor_evidence.gather(SESSION, CopiedRows(left), MemoryRows().get, anchored.trust) == found
 
 
 @pytest.mark.parametrize(
@@ -215,22 +215,22 @@ def test_evidence_is_gathered_for_old_sessions_and_survives_pruning(
     ],
 )
 def test_proof_lagging_behind_finality_is_reported_with_fix(
-    told: Told, later: int, most: int, mend: str, monkeypatch: pytest.MonkeyPatch
+    anchored: AnchoredSession, later: int, most: int, mend: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "LATER", later)
     monkeypatch.setattr(anchor_evidence, "HAND_OVERS_MAX", most)
-    shown = read_proof(told.rows[PROOF, (NEWEST,)]).finality.point.block
-    rows = CopiedRows({**told.rows, ("heights", (shown,)): key_of(2)})
+    shown = read_proof(anchored.rows[PROOF, (NEWEST,)]).finality.point.block
+    rows = CopiedRows({**anchored.rows, ("heights", (shown,)): key_of(2)})
     with pytest.raises(anchor_evidence.NotAnchoredError, match=f"proven only up to block 2: .*{mend}"):
-        anchor_evidence.gather(SESSION, rows, told.executed.get, told.trust)
+        anchor_evidence.gather(SESSION, rows, anchored.executed.get, anchored.trust)
 
 
-def test_missing_close_is_reported_and_missing_opening_is_rejected(told: Told) -> None:
-    open_only = told.judged(replace(told.evidence, anchors=told.evidence.anchors[:3]))
+def test_missing_close_is_reported_and_missing_opening_is_rejected(anchored: AnchoredSession) -> None:
+    open_only = anchored.judged(replace(anchored.evidence, anchors=anchored.evidence.anchors[:3]))
     assert open_only.closed is None
     assert "that the session ended: its close is not anchored" in open_only.not_proven
     with pytest.raises(MalformedError, match="do not include this session's opening"):
-        told.judged(replace(told.evidence, anchors=told.evidence.anchors[1:]))
+        anchored.judged(replace(anchored.evidence, anchors=anchored.evidence.anchors[1:]))
 
 
 @pytest.mark.parametrize(
@@ -245,54 +245,56 @@ def test_missing_close_is_reported_and_missing_opening_is_rejected(told: Told) -
         ({"law": LAW._replace(slot_s=6)}, "timestamp does not match its slot"),
     ],
 )
-def test_records_that_differ_from_anchors_are_rejected(told: Told, changes: dict[str, Any], reason: str) -> None:
+def test_records_that_differ_from_anchors_are_rejected(
+    anchored: AnchoredSession, changes: dict[str, Any], reason: str
+) -> None:
     with pytest.raises(MalformedError, match=reason):
-        told.judged(**changes)
+        anchored.judged(**changes)
 
 
-def test_anchors_of_another_session_are_rejected(told: Told) -> None:
+def test_anchors_of_another_session_are_rejected(anchored: AnchoredSession) -> None:
     other = replace(OPENING, session=session_id(OWNER, b"v" * 16, EPHEMERAL.public), uuid=b"v" * 16)
     with pytest.raises(MalformedError, match="do not include this session's opening"):
-        told.judged(opening=other)
+        anchored.judged(opening=other)
 
 
-def test_block_not_covered_by_proof_is_rejected(told: Told) -> None:
-    chain = told.evidence.chain
+def test_block_not_covered_by_proof_is_rejected(anchored: AnchoredSession) -> None:
+    chain = anchored.evidence.chain
     with pytest.raises(MalformedError, match="does not cover"):
-        told.judged(replace(told.evidence, chain=replace(chain, headers=chain.headers[1:])))
+        anchored.judged(replace(anchored.evidence, chain=replace(chain, headers=chain.headers[1:])))
     with pytest.raises(InvalidProofError, match="does not start at the trust point"):
-        told.judged(trust=replace(told.trust, block=named(1)))
+        anchored.judged(trust=replace(anchored.trust, block=named(1)))
 
 
-def test_evidence_can_start_at_later_trust_point(told: Told) -> None:
-    finality = told.evidence.chain.finality
+def test_evidence_can_start_at_later_trust_point(anchored: AnchoredSession) -> None:
+    finality = anchored.evidence.chain.finality
     assert finality is not None
-    between = replace(told.trust, hour=finality.point.hour - 1, block=named(7))
-    begun = begun_at(told.evidence, between)
+    between = replace(anchored.trust, hour=finality.point.hour - 1, block=named(7))
+    begun = begun_at(anchored.evidence, between)
     assert (begun.chain.trust_hour, begun.chain.trust_block) == (between.hour, named(7))
     with pytest.raises(InvalidProofError, match="older than the checkpoint"):
-        begun_at(told.evidence, replace(told.trust, hour=finality.point.hour))
+        begun_at(anchored.evidence, replace(anchored.trust, hour=finality.point.hour))
 
 
 @given(st.data())
-def test_bit_flip_is_detected_or_has_no_effect(told: Told, data: st.DataObject) -> None:
-    whole = bytearray(pack(told.evidence))
+def test_bit_flip_is_detected_or_has_no_effect(anchored: AnchoredSession, data: st.DataObject) -> None:
+    whole = bytearray(pack(anchored.evidence))
     bit = data.draw(st.integers(0, 8 * len(whole) - 1))
     whole[bit // 8] ^= 1 << bit % 8
-    usual = told.judged()
+    usual = anchored.judged()
     try:
-        found = told.judged(read_evidence(bytes(whole)))
+        found = anchored.judged(read_evidence(bytes(whole)))
     except (MalformedError, InvalidProofError):
         return
     assert found == usual
 
 
-def test_evidence_of_weeks_long_session_round_trips(told: Told, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_evidence_of_weeks_long_session_round_trips(anchored: AnchoredSession, monkeypatch: pytest.MonkeyPatch) -> None:
     """5,000 filler blocks are inserted after the opening's block; only their number matters here."""
-    longer, filler = 5_000, told.rows["chain", (key_of(4),)]
-    rows = {name: row for name, row in told.rows.items() if name[0] not in {"chain", "heights"}}
+    longer, filler = 5_000, anchored.rows["chain", (key_of(4),)]
+    rows = {name: row for name, row in anchored.rows.items() if name[0] not in {"chain", "heights"}}
     for height in range(1, 28):
-        name, moved = told.rows["chain", (key_of(height),)], height + longer * (height > 3)
+        name, moved = anchored.rows["chain", (key_of(height),)], height + longer * (height > 3)
         rows["chain", (key_of(moved),)], rows["heights", (name,)] = name, key_of(moved)
     rows |= {("chain", (key_of(height),)): filler for height in range(4, 4 + longer)}
     places = anchor_evidence._find_transactions
@@ -301,31 +303,35 @@ def test_evidence_of_weeks_long_session_round_trips(told: Told, monkeypatch: pyt
         "_find_transactions",
         lambda *given: [one._replace(number=one.number + longer * (one.number > 3)) for one in places(*given)],
     )
-    found = anchor_evidence.gather(SESSION, CopiedRows(rows), told.executed.get, told.trust)
+    found = anchor_evidence.gather(SESSION, CopiedRows(rows), anchored.executed.get, anchored.trust)
     assert len(found.chain.headers) == longer + 17
-    assert found.anchors == told.evidence.anchors
+    assert found.anchors == anchored.evidence.anchors
     many = replace(found, anchors=(replace(found.anchors[0], nodes=(bytes(7_000),)),) * longer)
     assert len(packed := pack(many)) > 32 << 20
     assert read_evidence(packed) == many
 
 
-def test_session_too_long_for_proof_is_rejected_with_both_lengths(told: Told, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_session_too_long_for_proof_is_rejected_with_both_lengths(
+    anchored: AnchoredSession, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(anchor_evidence, "HEADERS_MAX", 8)
     with pytest.raises(anchor_evidence.NotAnchoredError, match="spans 8 blocks at most, and this session needs 9"):
-        anchor_evidence.gather(SESSION, CopiedRows(told.rows), told.executed.get, told.trust)
+        anchor_evidence.gather(SESSION, CopiedRows(anchored.rows), anchored.executed.get, anchored.trust)
 
 
-async def test_evidence_is_stored_in_parts_before_pruning(told: Told, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_evidence_is_stored_in_parts_before_pruning(
+    anchored: AnchoredSession, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(anchor_evidence, "PART_BYTES", 1_000)
-    monkeypatch.setattr("node.daemon.chain_retention.read_rows", lambda _folder: nullcontext(told.executed))
+    monkeypatch.setattr("node.daemon.chain_retention.read_rows", lambda _folder: nullcontext(anchored.executed))
     store, history = MemoryStore(), ChainRetention.__new__(ChainRetention)
-    vars(history).update(_store=store, _folder=None, _trust=told.trust, _blocks=20, _log=EventLog("error"))
-    calls = {key: unpack(WantedCall, row) for (table, key), row in told.rows.items() if table == OUTBOX}
+    vars(history).update(_store=store, _folder=None, _trust=anchored.trust, _blocks=20, _log=EventLog("error"))
+    calls = {key: unpack(WantedCall, row) for (table, key), row in anchored.rows.items() if table == OUTBOX}
     final = {(OUTBOX, key): pack(replace(call, name=named(0), block=call.number)) for key, call in calls.items()}
     later = {(OUTBOX, (name, "open", 0)): final[OUTBOX, (SESSION, "close", 9)] for name in (bytes(32), b"\xff" * 32)}
-    await store.commit([Put(*name, row) for name, row in (told.rows | final | later).items()])
+    await store.commit([Put(*name, row) for name, row in (anchored.rows | final | later).items()])
     assert await history._store_evidence(5)
     left = {(anchor_evidence.EVIDENCE, key): row async for key, row in store.scan(anchor_evidence.EVIDENCE)}
     assert (len(left) > 3, {key[0] for _, key in left}) == (True, {SESSION})
-    found = anchor_evidence.gather(SESSION, CopiedRows(left), MemoryRows().get, told.trust)
-    assert told.judged(found).closed == told.judged().closed
+    found = anchor_evidence.gather(SESSION, CopiedRows(left), MemoryRows().get, anchored.trust)
+    assert anchored.judged(found).closed == anchored.judged().closed

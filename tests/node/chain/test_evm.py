@@ -45,14 +45,14 @@ def opening(who: Account, nonce: int, number: int = 0) -> bytes:
     return signed(who, nonce, PLACES["LucidAnchors"], data)
 
 
-class Lax(Evm):
+class PermissiveEvm(Evm):
     """A builder that skips Lucid's transaction rules."""
 
     def _check(self, one: Any) -> None:
         del one
 
 
-class Counting(MemoryRows):
+class CountingRows(MemoryRows):
     """Rows that count their commits."""
 
     def __init__(self) -> None:
@@ -247,7 +247,7 @@ def test_failed_call_is_included_with_failed_receipt(evm: Evm) -> None:
     ids=["creates", "precompile", "last precompile"],
 )
 def test_block_with_creation_or_precompile_call_is_rejected(transaction: bytes) -> None:
-    lax, rows = Lax(MemoryRows(), LAW), Counting()
+    lax, rows = PermissiveEvm(MemoryRows(), LAW), CountingRows()
     _, payload = lax.build(lax.genesis, attributes(1), [transaction])
     assert len(lax.execute(lax.genesis, attributes(1), payload).receipts) == 1
     evm = Evm(rows, LAW)
@@ -282,7 +282,7 @@ CHANGES = {
 
 @pytest.mark.parametrize("field", CHANGES)
 def test_altered_header_is_rejected_without_side_effects(field: str) -> None:
-    rows = Counting()
+    rows = CountingRows()
     evm = Evm(rows, LAW)
     block = rlp.decode(first()[1], PragueBlock)
     other = block.copy(header=block.header.copy(**{field: CHANGES[field]}))
@@ -301,7 +301,7 @@ def test_grants_differing_from_consensus_are_rejected(evm: Evm) -> None:
 @given(st.data())
 def test_corrupt_payload_is_rejected_without_writes(data: st.DataObject) -> None:
     """Covers damaged payloads and arbitrary bytes."""
-    rows = Counting()
+    rows = CountingRows()
     evm, payload = Evm(rows, LAW), bytearray(first()[1])
     if data.draw(st.booleans()):
         for _ in range(data.draw(st.integers(1, 3))):

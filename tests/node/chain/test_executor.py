@@ -41,7 +41,7 @@ def opening(nonce: int, number: int = 0) -> bytes:
     return sign(SECRET, LAW.chain_id, nonce, order.to, order.data, order.gas)
 
 
-def served(folder: Path, work: Callable[[Executor], Awaitable[None]]) -> Executor:
+def run_with_executor(folder: Path, work: Callable[[Executor], Awaitable[None]]) -> Executor:
     """Start an executor, run `work` against it and shut it down."""
     made = Executor(folder, LAW)
 
@@ -55,7 +55,7 @@ def served(folder: Path, work: Callable[[Executor], Awaitable[None]]) -> Executo
     return made
 
 
-async def grown(on: Executor, transactions: int = 0) -> tuple[Digest, bytes]:
+async def build_second_payload(on: Executor, transactions: int = 0) -> tuple[Digest, bytes]:
     """Execute a first payload that grants coins, then build (but do not execute) a second one that opens sessions."""
     first, payload = await on.build(terms(GENESIS_PAYLOAD, 1, ME), [])
     await on.validate(terms(GENESIS_PAYLOAD, 1, ME), first, payload)
@@ -64,7 +64,7 @@ async def grown(on: Executor, transactions: int = 0) -> tuple[Digest, bytes]:
 
 def test_payload_is_built_validated_and_queried(tmp_path: Path) -> None:
     async def work(on: Executor) -> None:
-        name, payload = await grown(on, 2)
+        name, payload = await build_second_payload(on, 2)
         first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
         assert payload[:1] == BUSY
         await on.validate(terms(first, 2), name, payload)
@@ -82,12 +82,12 @@ def test_payload_is_built_validated_and_queried(tmp_path: Path) -> None:
         await on.follow(GENESIS_PAYLOAD)
         assert await on.places([hash_of(opening(1, 1))]) == [None]
 
-    served(tmp_path, work)
+    run_with_executor(tmp_path, work)
 
 
 def test_invalid_payload_is_distinguished_from_unknown_parent(tmp_path: Path) -> None:
     async def work(on: Executor) -> None:
-        name, payload = await grown(on, 1)
+        name, payload = await build_second_payload(on, 1)
         first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
         wrong: list[tuple[PayloadAttributes, Digest, bytes, str]] = [
             (terms(first, 3), name, payload, "timestamp differs"),
@@ -106,7 +106,7 @@ def test_invalid_payload_is_distinguished_from_unknown_parent(tmp_path: Path) ->
             await on.build(terms(named(77), 2), [])
         await on.validate(terms(first, 2), name, payload)
 
-    served(tmp_path, work)
+    run_with_executor(tmp_path, work)
 
 
 def test_repeated_kills_lose_no_results_or_requests(tmp_path: Path) -> None:
@@ -140,22 +140,22 @@ def test_repeated_kills_lose_no_results_or_requests(tmp_path: Path) -> None:
             over.set()
         assert (await on.account(name, ME)).nonce == 400
 
-    made = served(tmp_path, work)
+    made = run_with_executor(tmp_path, work)
     assert made.deaths >= 2
 
     async def again(on: Executor) -> None:
-        name, payload = await grown(on, 40)
+        name, payload = await build_second_payload(on, 40)
         await on.replay(payload)
         assert await on.knows(name)
 
-    served(tmp_path, again)
+    run_with_executor(tmp_path, again)
 
 
 def test_request_that_keeps_crashing_worker_fails_and_next_succeeds(
     tmp_path: Path,
 ) -> None:
     async def work(on: Executor) -> None:
-        name, payload = await grown(on, 100)
+        name, payload = await build_second_payload(on, 100)
         first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
 
         async def kill() -> None:
@@ -175,13 +175,13 @@ def test_request_that_keeps_crashing_worker_fails_and_next_succeeds(
         await on.validate(terms(first, 2), name, payload)
         assert await on.knows(name)
 
-    served(tmp_path, work)
+    run_with_executor(tmp_path, work)
 
 
 def test_worker_that_cannot_start_stops_daemon_with_message(tmp_path: Path) -> None:
     (tmp_path / "chain").write_text("in the way")
     with pytest.raises(ExceptionGroup) as caught:
-        served(tmp_path / "chain", lambda on: on.follow(GENESIS_PAYLOAD))
+        run_with_executor(tmp_path / "chain", lambda on: on.follow(GENESIS_PAYLOAD))
     assert caught.group_contains(UnavailableError, match="exited 3 times before it was ready")
 
 
@@ -193,7 +193,7 @@ def test_worker_exits_when_executor_stops(tmp_path: Path) -> None:
         assert on.worker is not None
         pids.append(on.worker.pid)
 
-    served(tmp_path, work)
+    run_with_executor(tmp_path, work)
     assert not Path(f"/proc/{pids[0]}").exists()
 
 
@@ -202,17 +202,17 @@ def test_worker_resumes_after_sigstop(tmp_path: Path, monkeypatch: pytest.Monkey
         await on.knows(GENESIS_PAYLOAD)
         assert on.worker is not None
         on.worker.signal(signal.SIGSTOP)
-        name, _ = await grown(on)
+        name, _ = await build_second_payload(on)
         assert not await on.knows(name)
         assert on.deaths == 0
 
     monkeypatch.setattr(worker_rpc, "STOPPED_S", 0.1)
-    served(tmp_path, work)
+    run_with_executor(tmp_path, work)
 
 
 def test_full_disk_raises_oserror_and_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def work(on: Executor) -> None:
-        name, payload = await grown(on, 3)
+        name, payload = await build_second_payload(on, 3)
         first = (await on.build(terms(GENESIS_PAYLOAD, 1, ME), []))[0]
         assert on.worker is not None
         usual = resource.prlimit(on.worker.pid, resource.RLIMIT_FSIZE, (4096, resource.RLIM_INFINITY))
@@ -223,4 +223,4 @@ def test_full_disk_raises_oserror_and_changes_nothing(tmp_path: Path, monkeypatc
         await on.validate(terms(first, 2), name, payload)
 
     monkeypatch.setattr(worker_rpc, "LIVES_MAX", 9)
-    served(tmp_path, work)
+    run_with_executor(tmp_path, work)

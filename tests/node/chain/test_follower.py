@@ -30,7 +30,7 @@ VILLAGE = Village(2)
 SECRET = b"\1" * 32
 
 
-class Scene:
+class FollowerHarness:
     """Two blocks and a fake that acts as executor, host and consensus participant and records the calls it gets."""
 
     def __init__(self) -> None:
@@ -92,63 +92,67 @@ def name_of(block: Block) -> Digest:
 
 
 @pytest.fixture
-def scene() -> Scene:
-    return Scene()
+def harness() -> FollowerHarness:
+    return FollowerHarness()
 
 
-async def test_payload_with_known_parent_is_accepted_or_rejected_at_once(scene: Scene) -> None:
-    scene.known = {b"parent"}
-    assert await scene.asked() == [PayloadJudged(7, True)]
-    scene.refuses = True
-    assert (await scene.asked())[1:] == [PayloadJudged(7, False)]
-    assert scene.replayed == []
+async def test_payload_with_known_parent_is_accepted_or_rejected_at_once(harness: FollowerHarness) -> None:
+    harness.known = {b"parent"}
+    assert await harness.asked() == [PayloadJudged(7, True)]
+    harness.refuses = True
+    assert (await harness.asked())[1:] == [PayloadJudged(7, False)]
+    assert harness.replayed == []
 
 
-async def test_lost_parent_is_reexecuted_from_stored_blocks(scene: Scene) -> None:
-    scene.kept = {name_of(scene.blocks[0]): pack(scene.blocks[0])}
-    assert await scene.asked() == [PayloadJudged(7, True)]
-    assert scene.replayed == [scene.blocks[0].body.payload]
+async def test_lost_parent_is_reexecuted_from_stored_blocks(harness: FollowerHarness) -> None:
+    harness.kept = {name_of(harness.blocks[0]): pack(harness.blocks[0])}
+    assert await harness.asked() == [PayloadJudged(7, True)]
+    assert harness.replayed == [harness.blocks[0].body.payload]
 
 
-async def test_unavailable_parent_leaves_request_open_without_crash(scene: Scene) -> None:
-    assert await scene.asked() == []
-    said = json.loads(scene.out.getvalue().splitlines()[-1])
+async def test_unavailable_parent_leaves_request_open_without_crash(harness: FollowerHarness) -> None:
+    assert await harness.asked() == []
+    said = json.loads(harness.out.getvalue().splitlines()[-1])
     assert (said["event"], said["slot"]) == ("payload.parent_unknown", 2)
     assert "restart" in said["mend"]
 
 
-def test_mempool_state_is_notified_only_on_change(scene: Scene) -> None:
-    sent = [sign(SECRET, scene.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1)]
+def test_mempool_state_is_notified_only_on_change(harness: FollowerHarness) -> None:
+    sent = [sign(SECRET, harness.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1)]
     for data in (*sent, sent[0]):
-        scene.chain._on_delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], data))
-    assert scene.told == [MempoolChanged(is_empty=False)]
-    scene.chain.mempool.settle({address_of(SECRET): (2, 0)})
+        harness.chain._on_delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], data))
+    assert harness.told == [MempoolChanged(is_empty=False)]
+    harness.chain.mempool.settle({address_of(SECRET): (2, 0)})
     for _ in range(2):
-        scene.chain._notify_mempool_state()
-    assert scene.told[1:] == [MempoolChanged(is_empty=True)]
+        harness.chain._notify_mempool_state()
+    assert harness.told[1:] == [MempoolChanged(is_empty=True)]
 
 
-async def test_minting_is_signed_by_registered_account(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_minting_is_signed_by_registered_account(
+    harness: FollowerHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def orders(*_: object) -> list[Order]:
         return [Order(address_of(SECRET), b"mint", 100_000)]
 
     monkeypatch.setattr(oracle_updates, "orders", orders)
     former = b"\2" * 32
-    scene.chain = Chain(scene, scene, scene, SECRET, EventLog(out=scene.out), [former])  # type: ignore[arg-type]
+    harness.chain = Chain(harness, harness, harness, SECRET, EventLog(out=harness.out), [former])  # type: ignore[arg-type]
     for recipient, payer in ((former, former), (SECRET, SECRET), (b"\3" * 32, SECRET)):
         terms = PayloadAttributes(named(1), 2, named(2), address_of(recipient), named(3), (), None, ())  # type: ignore[arg-type]
-        await scene.chain._build(BuildPayload(7, terms, None))  # type: ignore[arg-type]
-        assert [read(one, scene.law.chain_id).sender for one in scene.built] == [address_of(payer)]
+        await harness.chain._build(BuildPayload(7, terms, None))  # type: ignore[arg-type]
+        assert [read(one, harness.law.chain_id).sender for one in harness.built] == [address_of(payer)]
 
 
-async def test_local_transaction_is_rebroadcast_with_backoff_until_included(scene, autojump_clock, nursery):
-    ours, theirs = (sign(SECRET, scene.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1))
-    scene.chain.mempool.learn(address_of(SECRET), 0, 10**18)
-    scene.submit = lambda order: isinstance(order, Publish) and scene.told.append((trio.current_time() / 5, order.data))
-    await scene.chain.submit(ours)
-    scene.chain._on_delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], theirs))
-    nursery.start_soon(scene.chain._rebroadcast)
+async def test_local_transaction_is_rebroadcast_with_backoff_until_included(harness, autojump_clock, nursery):
+    ours, theirs = (sign(SECRET, harness.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1))
+    harness.chain.mempool.learn(address_of(SECRET), 0, 10**18)
+    harness.submit = lambda order: (
+        isinstance(order, Publish) and harness.told.append((trio.current_time() / 5, order.data))
+    )
+    await harness.chain.submit(ours)
+    harness.chain._on_delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], theirs))
+    nursery.start_soon(harness.chain._rebroadcast)
     await trio.sleep(500)
-    scene.chain.mempool.settle({address_of(SECRET): (1, 10**18)})
+    harness.chain.mempool.settle({address_of(SECRET): (1, 10**18)})
     await trio.sleep(500)
-    assert scene.told == [(slot, ours) for slot in (0, 2, 4, 8, 16, 32, 64, 96)]
+    assert harness.told == [(slot, ours) for slot in (0, 2, 4, 8, 16, 32, 64, 96)]

@@ -31,14 +31,14 @@ PAYEE = Address(b"\x44" * 20)
 POOR = Address(b"\x45" * 20)
 
 
-def said(block: Digest, payout: BlockReward | None) -> Facts:
+def facts_with_reward(block: Digest, payout: BlockReward | None) -> Facts:
     return Facts(block, payout or BlockReward(0, NOBODY, 0), EMPTY_LIST, EMPTY_LIST)
 
 
 def terms(
     parent: Digest, slot: int, payout: BlockReward | None = None, *grants: Address, recipient: Address = ME
 ) -> PayloadAttributes:
-    told = said(named(100 + slot), payout)
+    told = facts_with_reward(named(100 + slot), payout)
     siblings = () if payout is None else facts_proof(told, REWARD)
     return PayloadAttributes(parent, slot, named(slot), recipient, facts_root(told), grants, payout, siblings)
 
@@ -51,7 +51,7 @@ def minting(of: PayloadAttributes, nonce: int, **changes: Any) -> bytes:
 
 
 @dataclass
-class Minted:
+class FundedChain:
     """A chain on which the test account has coins."""
 
     engine: Engine
@@ -74,13 +74,13 @@ class Minted:
 
 
 @pytest.fixture
-def chain() -> Minted:
-    made = Minted(Engine(Evm(MemoryRows(), LAW), LAW), GENESIS_PAYLOAD)
+def chain() -> FundedChain:
+    made = FundedChain(Engine(Evm(MemoryRows(), LAW), LAW), GENESIS_PAYLOAD)
     made.judge(terms(GENESIS_PAYLOAD, 1, None, ME))
     return made
 
 
-def test_block_reward_is_minted_by_next_block(chain: Minted) -> None:
+def test_block_reward_is_minted_by_next_block(chain: FundedChain) -> None:
     of = terms(chain.head, 2, BlockReward(1, PAYEE, 2))
     name, payload = chain.engine.verbs["build"](encode_terms(of), [minting(of, 0)])
     assert payload[:1] == IDLE  # minting alone does not make a payload busy
@@ -99,7 +99,7 @@ def test_block_reward_is_minted_by_next_block(chain: Minted) -> None:
     assert chain.asked("LucidToken", "balanceOf", PAYEE) == 3 * 10**18
 
 
-def test_payload_not_starting_with_mint_is_rejected(chain: Minted) -> None:
+def test_payload_not_starting_with_mint_is_rejected(chain: FundedChain) -> None:
     before, of = chain.head, terms(chain.head, 2, BlockReward(1, PAYEE, 2))
     call = open_session(b"u" * 16, bytes(32), bytes(32))
     first, later = (sign(SECRET, LAW.chain_id, nonce, call.to, call.data, call.gas) for nonce in (0, 1))
@@ -115,10 +115,10 @@ def test_payload_not_starting_with_mint_is_rejected(chain: Minted) -> None:
     chain.judge(of, minting(of, 0), later)
 
 
-def test_reward_not_committed_by_consensus_cannot_be_minted(chain: Minted) -> None:
+def test_reward_not_committed_by_consensus_cannot_be_minted(chain: FundedChain) -> None:
     of = terms(chain.head, 2)
     lies = [
-        (BlockReward(1, ME, 50), facts_proof(said(named(5), BlockReward(1, ME, 50)), REWARD)),
+        (BlockReward(1, ME, 50), facts_proof(facts_with_reward(named(5), BlockReward(1, ME, 50)), REWARD)),
         (BlockReward(1, ME, 51), (bytes(32), bytes(32))),
         (BlockReward(1, Address(bytes(20)), 1), (bytes(32), bytes(32))),
         (BlockReward(1, ME, 0), (bytes(32), bytes(32))),
@@ -131,7 +131,7 @@ def test_reward_not_committed_by_consensus_cannot_be_minted(chain: Minted) -> No
     assert chain.asked("LucidToken", "totalSupply") == 0
 
 
-def test_missed_reward_can_be_minted_later_once_with_proof(chain: Minted) -> None:
+def test_missed_reward_can_be_minted_later_once_with_proof(chain: FundedChain) -> None:
     of = terms(chain.head, 2, BlockReward(1, PAYEE, 2), recipient=POOR)  # the publisher cannot pay for the mint call
     chain.judge(of)
     assert chain.asked("LucidToken", "totalSupply") == 0

@@ -18,15 +18,15 @@ from node.chain.contract_calls import Order, calldata
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.worker_protocol import number_of
 from tests.consensus.worlds import named
-from tests.node.chain.test_paid import ACCOUNTS, LAW, Town
+from tests.node.chain.test_paid import ACCOUNTS, LAW, RewardChain
 
 pytestmark = pytest.mark.component
 
 
-class Asked:
+class InProcessExecutor:
     """An executor that calls an engine in process."""
 
-    def __init__(self, town: Town) -> None:
+    def __init__(self, town: RewardChain) -> None:
         self._town, self.law = town, LAW
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
@@ -34,8 +34,8 @@ class Asked:
         return found
 
 
-class Hall(Town):
-    """A `Town` whose credits and voters are set by the test."""
+class OracleChain(RewardChain):
+    """A `RewardChain` whose credits and voters are set by the test."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -58,10 +58,10 @@ class Hall(Town):
         at = replace(at, recent=(*at.recent[:-1], self.state.checkpoint))
         entity = self.village.nodes[0]
         terms: PayloadAttributes = payload_attributes(at, slot, entity)
-        orders: list[Order] = trio.run(oracle_updates.orders, Asked(self), terms, at)
+        orders: list[Order] = trio.run(oracle_updates.orders, InProcessExecutor(self), terms, at)
         sent = [self.signed(1, order) for order in orders]
-        name, payload = self.engine.verbs["build"](showing_terms(terms), sent)
-        self.engine.verbs["judge"](showing_terms(terms), name, payload)
+        name, payload = self.engine.verbs["build"](encode_attributes(terms), sent)
+        self.engine.verbs["judge"](encode_attributes(terms), name, payload)
         self.state = replace(self.state, payload=Digest(name), payout=None, slot=slot)
         assert terms.root != bytes(32)
         assert facts_of(at).credits.number == self.hour
@@ -74,31 +74,31 @@ class Hall(Town):
         return number_of(found)
 
 
-def showing_terms(terms: PayloadAttributes) -> list[Any]:
+def encode_attributes(terms: PayloadAttributes) -> list[Any]:
     return list(terms)
 
 
-def named_by(orders: list[Order]) -> list[str]:
+def call_names(orders: list[Order]) -> list[str]:
     selectors = {calldata("WorkCreditsOracle", "commit", 0, bytes(32), 0, 0, [bytes(32)] * 2)[:4]: "commit"}
     return [selectors.get(one.data[:4], "enrol") for one in orders]
 
 
 def test_epoch_credits_are_committed_once() -> None:
-    hall = Hall()
-    assert named_by(hall.shown(1)) == ["commit"]
+    hall = OracleChain()
+    assert call_names(hall.shown(1)) == ["commit"]
     assert hall.asked("WorkCreditsOracle", "creditsRoot", 3) == number_of(facts_of(hall.knowing()).credits.root)
     assert hall.shown(2) == []
     hall.hour = 4
-    assert named_by(hall.shown(3)) == ["commit"]
+    assert call_names(hall.shown(3)) == ["commit"]
 
 
 def test_voters_are_enrolled_or_removed_once_per_era(monkeypatch: pytest.MonkeyPatch) -> None:
-    hall = Hall()
+    hall = OracleChain()
     hall.shown(1)
     hall.voters = dict.fromkeys(ACCOUNTS[:4], True) | {ACCOUNTS[5]: False}
     monkeypatch.setattr(oracle_updates, "ENROLLED_MOST", 3)
-    assert named_by(hall.shown(2)) == ["enrol"]
-    assert named_by(hall.shown(3)) == ["enrol"]
+    assert call_names(hall.shown(2)) == ["enrol"]
+    assert call_names(hall.shown(3)) == ["enrol"]
     assert hall.shown(4) == []
     assert [hall.asked("EligibilityManager", "getVotes", one) for one in ACCOUNTS] == [1, 1, 1, 1, 0, 0]
     hall.voters = {**hall.voters, ACCOUNTS[1]: False}
@@ -106,12 +106,12 @@ def test_voters_are_enrolled_or_removed_once_per_era(monkeypatch: pytest.MonkeyP
     registry = hall.state.checkpoint.registry
     later = registry_of(1, registry.members.values(), {})
     hall.state = replace(hall.state, recent=(replace(hall.state.checkpoint, registry=later),))
-    assert named_by(hall.shown(6)) == ["enrol"]
+    assert call_names(hall.shown(6)) == ["enrol"]
     assert [hall.asked("EligibilityManager", "getVotes", one) for one in ACCOUNTS] == [1, 0, 1, 1, 0, 0]
 
 
 def test_large_voter_list_is_spread_over_slots(monkeypatch: pytest.MonkeyPatch) -> None:
-    hall = Hall()
+    hall = OracleChain()
     hall.shown(1)
     hall.voters = {Address(named(number)[-20:]): True for number in range(1, 11)}
     monkeypatch.setattr(oracle_updates, "VOTERS_PER_SLOT_MAX", 4)

@@ -177,12 +177,12 @@ def session_of() -> bytes:
     return session_id(ME, UUID, KEY)
 
 
-async def settled(box: Outbox) -> None:
+async def settle(box: Outbox) -> None:
     """Process the current head as `run` does."""
     await box.settle()
 
 
-def tried(work: Callable[[Branches, MemoryStore, Outbox], Awaitable[None]], *, grant: bool = True) -> None:
+def run_with_outbox(work: Callable[[Branches, MemoryStore, Outbox], Awaitable[None]], *, grant: bool = True) -> None:
     async def main() -> None:
         chain, store = Branches(grant), MemoryStore()
         box = outbox(store, chain)
@@ -198,18 +198,18 @@ def test_call_is_sent_immediately_then_included_and_finalised() -> None:
         await box.want(("s", "open"), OPEN, Millis(6))
         assert (len(chain.mempool), box.wants(("s", "open")), box.wants(("s", "close"))) == (1, True, False)
         chain.block()
-        await settled(box)
+        await settle(box)
         status = box.status(("s", "open"))
         assert status is not None
         assert (status.state, status.block, status.time) == (CallState.INCLUDED, 2, LAW.began_s + 10)
         chain.finalise()
-        await settled(box)
+        await settle(box)
         assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.FINAL]
         again = outbox(store, chain)
         await again.load()
         assert [(one.state, one.block) for one in again.statuses_with_prefix(("s",))] == [(CallState.FINAL, 2)]
         assert again.subjects() == ("s",)
-        await settled(again)
+        await settle(again)
         assert len(chain.events()) == 1
         await again.delete_finished(("s", "close"))
         await again.delete_finished(("t",))
@@ -217,22 +217,22 @@ def test_call_is_sent_immediately_then_included_and_finalised() -> None:
         await again.delete_finished(("s", "open"))
         assert (again.subjects(), [row async for row in store.scan("outbox")]) == ((), [])
 
-    tried(work)
+    run_with_outbox(work)
 
 
 def test_call_waits_for_funds() -> None:
     async def work(chain: Branches, _store: MemoryStore, box: Outbox) -> None:
         await box.want(("s", "open"), OPEN, Millis(5))
         chain.block()
-        await settled(box)
+        await settle(box)
         assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.WAITING]
         assert box.wei == 0
         chain.grant(Grant(ME, 10**8))
-        await settled(box)
+        await settle(box)
         chain.block()
         assert len(chain.events()) == 1
 
-    tried(work, grant=False)
+    run_with_outbox(work, grant=False)
 
 
 def test_transfer_is_made_once_when_its_nonce_is_taken() -> None:
@@ -243,14 +243,14 @@ def test_transfer_is_made_once_when_its_nonce_is_taken() -> None:
         again = outbox(store, chain)  # restart before the outbox sees the block
         await again.load()
         for _ in range(3):
-            await settled(again)
+            await settle(again)
             chain.block()
         assert chain.evm.at(chain.head).balance(to) == 1_000
         status = again.status(("coins", b"1"))
         assert status is not None
         assert status.state is CallState.INCLUDED
 
-    tried(work)
+    run_with_outbox(work)
 
 
 PAYEE = Address(b"\x77" * 20)
@@ -356,13 +356,13 @@ def test_taken_nonce_shifts_later_calls_in_order() -> None:
         await box.want(("s", "open"), OPEN, Millis(1))
         await box.want(("s", "head", 0), anchor_head(session, 0, named(7)), Millis(2))  # type: ignore[arg-type]
         chain.mint()
-        await settled(box)
+        await settle(box)
         chain.block()
-        await settled(box)
+        await settle(box)
         assert [type(one) for one in chain.events()] == [SessionOpenedLog, HeadAnchoredLog]
         assert {one.state for one in box.statuses_with_prefix(("s",))} == {CallState.INCLUDED}
 
-    tried(work)
+    run_with_outbox(work)
 
 
 def test_reorged_call_ends_up_on_chain_once() -> None:
@@ -370,18 +370,18 @@ def test_reorged_call_ends_up_on_chain_once() -> None:
         fork = chain.head
         await box.want(("s", "open"), OPEN, Millis(1))
         chain.block()
-        await settled(box)
+        await settle(box)
         chain.move(fork)
-        await settled(box)
+        await settle(box)
         assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.SENT]
         chain.block()
-        await settled(box)
+        await settle(box)
         chain.block()
-        await settled(box)
+        await settle(box)
         assert [type(one) for one in chain.events()] == [SessionOpenedLog]
         assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.INCLUDED]
 
-    tried(work)
+    run_with_outbox(work)
 
 
 def test_reverted_call_is_retried_then_marked_failed() -> None:
@@ -389,14 +389,14 @@ def test_reverted_call_is_retried_then_marked_failed() -> None:
         await box.want(("s", "head", 0), anchor_head(session_of(), 0, named(7)), Millis(2))  # type: ignore[arg-type]
         for _ in range(TRIES + 3):
             chain.block()
-            await settled(box)
+            await settle(box)
         assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.FAILED]
         chain.finalise()
-        await settled(box)
+        await settle(box)
         assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.FAILED]
         assert (await chain.account_of(ME))[0] == TRIES
 
-    tried(work)
+    run_with_outbox(work)
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -425,14 +425,14 @@ def test_calls_are_included_once_and_in_order_under_random_faults(seed: int) -> 
                 case 5:
                     chain.block(empty=dice.random() < 0.3)
                 case _:
-                    await settled(box)
+                    await settle(box)
             forks = [*forks[-3:], chain.head]
         while calls:
             await box.want(*calls.pop(0), Millis(1))
         for _ in range(12):
-            await settled(box)
+            await settle(box)
             chain.block()
-        await settled(box)
+        await settle(box)
         assert {one.state for one in box.statuses_with_prefix(("s",))} == {CallState.INCLUDED}
         told = chain.events()
         assert [type(one) for one in (told[0], told[-1])] == [SessionOpenedLog, SessionClosedLog]
@@ -440,10 +440,10 @@ def test_calls_are_included_once_and_in_order_under_random_faults(seed: int) -> 
         assert len(heads) == len(told) - 2  # opened once, closed once
         assert [*dict.fromkeys(heads)] == [*range(5)]  # a head may be anchored twice; the first counts
         chain.finalise()
-        await settled(box)
+        await settle(box)
         assert {one.state for one in box.statuses_with_prefix(("s",))} == {CallState.FINAL}
 
-    tried(work)
+    run_with_outbox(work)
 
 
 def test_front_running_cannot_steal_session_id() -> None:
@@ -459,7 +459,7 @@ def test_front_running_cannot_steal_session_id() -> None:
         with pytest.raises(DuplicateTransactionError):
             chain.mempool.add(*await _twice(chain))
 
-    tried(work)
+    run_with_outbox(work)
 
 
 async def _twice(chain: Branches) -> tuple[Transaction, bytes]:

@@ -59,7 +59,7 @@ SESSIONS = [session_id(owner, UUID, KEY) for owner in ACCOUNTS[:2]]
 CLOSED = 6
 
 
-class Town:
+class RewardChain:
     """A chain with six founders registered with disk space and coins, using real execution and consensus state."""
 
     def __init__(self) -> None:
@@ -120,9 +120,9 @@ def closed(who: int) -> tuple[int, Order]:
     return who, close_session(SESSIONS[who], named(1), named(2), 1, 0)
 
 
-def grown() -> Town:
+def chain_with_closed_sessions() -> RewardChain:
     """Return a chain with two closed sessions, each stored by three other nodes and proven to one of them."""
-    town = Town()
+    town = RewardChain()
     town.block(1, opened(0), opened(1))
     town.block(2, committed(0, named(70)), committed(1, named(71), named(72)))
     holding = [(who, hold_chunks(one, 0, 1, who - 2)) for one in SESSIONS for who in (2, 3, 4)]
@@ -132,7 +132,7 @@ def grown() -> Town:
 
 
 def test_stored_and_proven_sessions_are_rewarded_in_payout_slot() -> None:
-    town = grown()
+    town = chain_with_closed_sessions()
     assert {one.passed for one in town.state.storage.sessions.values()} == {1}
     pays = CLOSED + paid_slots(town.village.law.params.hour_slots)
     earlier = town.block(pays - 1).payout
@@ -148,7 +148,7 @@ def test_stored_and_proven_sessions_are_rewarded_in_payout_slot() -> None:
 
 
 def test_payload_lists_contract_session_events_in_order() -> None:
-    town = Town()
+    town = RewardChain()
     town.block(1, opened(0))
     calls = [
         committed(0, named(70), named(71)),
@@ -176,7 +176,7 @@ def test_payload_lists_contract_session_events_in_order() -> None:
 
 
 def test_payload_with_wrong_session_events_is_rejected() -> None:
-    town = Town()
+    town = RewardChain()
     town.block(1, opened(0), opened(1))
     terms, name, payload, _ = town.built(2, committed(0, named(70)), closed(1))
     events, block = split(payload)
@@ -200,7 +200,7 @@ def test_payload_with_wrong_session_events_is_rejected() -> None:
 
 
 def test_oversized_payload_is_rebuilt_with_fewer_calls(monkeypatch: pytest.MonkeyPatch) -> None:
-    town = Town()
+    town = RewardChain()
     town.block(1, opened(0))
     calls: list[tuple[int, Order]] = [
         (0, commit_chunks(SESSIONS[0], at, [Commitment(named(at), 1, ROOTS)])) for at in range(8)

@@ -20,7 +20,7 @@ from node.chain.pruning import ChainPruner
 from node.chain.token_holders import accounts_in, blocks_between
 from node.secp256k1 import address_of
 from node.store.chainrows import LmdbRows, open_rows
-from tests.node.chain.test_accounts import LAW, SECRETS, attributes, extended
+from tests.node.chain.test_accounts import LAW, SECRETS, append_block, attributes
 from tests.node.chain.test_governance_api import Hall
 from tests.node.chain.test_outbox import ME
 
@@ -42,19 +42,19 @@ def rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LmdbRows]:
         yield opened
 
 
-def grown(evm: Evm, height: int) -> Digest:
-    name = extended(evm, evm.genesis, 1, *(Grant(address_of(secret), 10**8) for secret in SECRETS))
+def grow_chain(evm: Evm, height: int) -> Digest:
+    name = append_block(evm, evm.genesis, 1, *(Grant(address_of(secret), 10**8) for secret in SECRETS))
     for slot in range(2, height + 1):
-        name = extended(evm, name, slot, calls=1)
+        name = append_block(evm, name, slot, calls=1)
     evm.follow(name)
     return name
 
 
 def test_blocks_during_and_after_pruning_match_unpruned_chain(rows: LmdbRows, tmp_path: Path) -> None:
     evm, whole = Evm(rows, LAW), Evm(MemoryRows(), LAW)
-    head = grown(evm, 12)
-    assert grown(whole, 12) == head
-    side = extended(evm, evm.canonical_hash(11) or head, 20)  # a side branch that becomes the head during the copy
+    head = grow_chain(evm, 12)
+    assert grow_chain(whole, 12) == head
+    side = append_block(evm, evm.canonical_hash(11) or head, 20)  # a side branch that becomes the head during the copy
     pruned, before, slot = ChainPruner(evm, rows), rows.size(), 21
     assert pruned.pause_s is None
     assert pruned.request(FIRST, ACCOUNTS) == before
@@ -66,7 +66,7 @@ def test_blocks_during_and_after_pruning_match_unpruned_chain(rows: LmdbRows, tm
         while pruned.pause_s != pruning.READERS_S:  # the database is not replaced while a reader has it open
             pruned.work()
             if slot < 25:
-                parent, slot = extended(evm, parent, slot, calls=1), slot + 1
+                parent, slot = append_block(evm, parent, slot, calls=1), slot + 1
                 evm.follow(parent)
         assert evm.canonical_hash(1) is not None
         reader.stdin.close()
@@ -89,8 +89,8 @@ def test_blocks_during_and_after_pruning_match_unpruned_chain(rows: LmdbRows, tm
         whole.execute(*whole.attributes_of(payload), payload)
     again = Evm(rows, LAW)
     for slot_ in (30, 31):
-        following = extended(whole, parent, slot_, calls=2)
-        assert extended(again, parent, slot_, calls=2) == following
+        following = append_block(whole, parent, slot_, calls=2)
+        assert append_block(again, parent, slot_, calls=2) == following
         parent = following
     assert blocks_between(evm, 0, 2**40)[3] == FIRST
     rpc = EthereumMethods(evm, LAW.chain_id, "")
@@ -105,7 +105,7 @@ def test_blocks_during_and_after_pruning_match_unpruned_chain(rows: LmdbRows, tm
 
 def test_transaction_is_found_after_side_branch_with_it_is_pruned(rows: LmdbRows) -> None:
     evm = Evm(rows, LAW)
-    parent = grown(evm, 3)
+    parent = grow_chain(evm, 3)
     call = open_session(bytes(16), bytes(32), bytes(32))
     sent = sign(SECRETS[0], LAW.chain_id, evm.at(parent).nonce(address_of(SECRETS[0])), call.to, call.data, call.gas)
     names = []
@@ -144,7 +144,7 @@ def test_lucid_recipients_from_before_window_stay_known(rows: LmdbRows) -> None:
 
 def test_full_disk_leaves_chain_unchanged(rows: LmdbRows, monkeypatch: pytest.MonkeyPatch) -> None:
     evm = Evm(rows, LAW)
-    grown(evm, 3)
+    grow_chain(evm, 3)
     pruned = ChainPruner(evm, rows)
 
     def full(_rows: object) -> None:

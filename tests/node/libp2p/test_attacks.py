@@ -43,7 +43,7 @@ BULK: Final = "/lucid/give/1"
 BULK_A_PEER: Final = 4
 
 
-class Siege:
+class AttackTarget:
     """A node under attack, its honest peer and its port."""
 
     def __init__(self, node: Node, friend: Node) -> None:
@@ -71,15 +71,15 @@ class Siege:
         return [event for event in self.node.of(*kinds) if event.peer == peer]  # type: ignore[union-attr]
 
 
-async def attacker(siege: Siege) -> Attacker:
-    return await Attacker.reaching(await siege.tcp(), siege.node.id, keys_of(ATTACKER))
+async def attacker(victim: AttackTarget) -> Attacker:
+    return await Attacker.reaching(await victim.tcp(), victim.node.id, keys_of(ATTACKER))
 
 
 def open_files() -> int:
     return len(os.listdir("/proc/self/fd"))
 
 
-async def give(stream: PeerStream) -> None:
+async def serve_bulk(stream: PeerStream) -> None:
     """Handle a bulk protocol that sends the requested number of bytes."""
     left = int(await stream.read(100) or b"0")
     while left > 0:
@@ -89,74 +89,76 @@ async def give(stream: PeerStream) -> None:
 
 
 @pytest.fixture
-async def siege(nursery: trio.Nursery) -> AsyncIterator[Siege]:
+async def victim(nursery: trio.Nursery) -> AsyncIterator[AttackTarget]:
     rig = SocketRig(nursery)
     node, friend = await rig.node(1, LIMITS, start=False), await rig.node(2)
-    node.swarm.serve_streams(BULK, give, BULK_A_PEER)
+    node.swarm.serve_streams(BULK, serve_bulk, BULK_A_PEER)
     await rig.start(node)
     await friend.connected(node)
-    siege = Siege(node, friend)
-    await siege.serves()
+    victim = AttackTarget(node, friend)
+    await victim.serves()
     files = open_files()
-    yield siege
-    await siege.serves()
-    await until(lambda: set(siege.swarm.traffic()) == {friend.id}, "the attacker is gone")
-    assert not siege.swarm._proving
+    yield victim
+    await victim.serves()
+    await until(lambda: set(victim.swarm.traffic()) == {friend.id}, "the attacker is gone")
+    assert not victim.swarm._proving
     await until(lambda: open_files() <= files, "its files are closed")
-    assert len(siege.of_attacker(PeerUp)) == len(siege.of_attacker(PeerLost))
+    assert len(victim.of_attacker(PeerUp)) == len(victim.of_attacker(PeerLost))
     nursery.cancel_scope.cancel()
 
 
 # Peers that do not read
 
 
-async def test_peer_that_never_reads_costs_bounded_queue_and_is_dropped(siege: Siege, mock_clock: MockClock) -> None:
-    enemy = await attacker(siege)
-    await until(lambda: siege.of_attacker(PeerUp))
+async def test_peer_that_never_reads_costs_bounded_queue_and_is_dropped(
+    victim: AttackTarget, mock_clock: MockClock
+) -> None:
+    enemy = await attacker(victim)
+    await until(lambda: victim.of_attacker(PeerUp))
     peer = NodeId(keys_of(ATTACKER).public)
-    link = siege.swarm._links[peer]
+    link = victim.swarm._links[peer]
     for _ in range(100):
         for channel in (Channel.GOSSIP, Channel.LOGS):
-            siege.node.post(peer, bytes(100_000), 0, channel)
+            victim.node.post(peer, bytes(100_000), 0, channel)
         await trio.lowlevel.checkpoint()
     held = sum(stream.queued for stream in link.connection.mux.streams)
     assert held <= 2 * (LIMITS.queue_bytes + 100_000)
-    await siege.serves()
+    await victim.serves()
     for _ in range(12):
         mock_clock.jump(5)
-        await siege.serves()
-    await until(lambda: siege.of_attacker(PeerLost))
+        await victim.serves()
+    await until(lambda: victim.of_attacker(PeerLost))
     await enemy.raw.aclose()
 
 
-async def test_peer_that_never_reads_responses_is_dropped(siege: Siege, mock_clock: MockClock) -> None:
-    enemy = await attacker(siege)
+async def test_peer_that_never_reads_responses_is_dropped(victim: AttackTarget, mock_clock: MockClock) -> None:
+    enemy = await attacker(victim)
     answers = 0
 
     def answer(event: object) -> None:
         nonlocal answers
         if isinstance(event, Received) and event.exchange < 0 and event.frame == b"ask":
             answers += 1
-            siege.node.post(event.peer, bytes(60_000), event.exchange, event.channel)
+            victim.node.post(event.peer, bytes(60_000), event.exchange, event.channel)
 
-    siege.node.then = answer
+    victim.node.then = answer
     await enemy.open(1, "/lucid/kad/1.0.0", prefix_length(b"ask") * 5000)
     await until(lambda: answers >= 2)
-    link = siege.swarm._links[NodeId(keys_of(ATTACKER).public)]
+    link = victim.swarm._links[NodeId(keys_of(ATTACKER).public)]
     for _ in range(10):
         mock_clock.jump(5)
-        await siege.serves()
-        if not siege.of_attacker(PeerLost):
+        await victim.serves()
+        if not victim.of_attacker(PeerLost):
             assert sum(stream.queued for stream in link.connection.mux.streams) <= 60_004
             await enemy.send(PONG)
-    await until(lambda: siege.of_attacker(PeerLost))
+    await until(lambda: victim.of_attacker(PeerLost))
     assert answers <= 6, "its window holds four, the kernel some, and one waits"
     await enemy.raw.aclose()
 
 
-async def read_in_bulk(siege: Siege, size: int) -> None:
+async def read_in_bulk(victim: AttackTarget, size: int) -> None:
     """Make the friend read `size` bytes from the node."""
-    stream = await siege.friend.swarm.open_stream(siege.node.id, BULK)
+    stream = await victim.friend.swarm.open_stream(victim.node.id, BULK)
     await stream.write(b"%d" % size)
     await stream.close_writing()
     while more := await stream.read(PIECE_BYTES):
@@ -165,42 +167,42 @@ async def read_in_bulk(siege: Siege, size: int) -> None:
     await stream.aclose()
 
 
-async def test_unread_bulk_streams_are_bounded_and_reset(siege: Siege, mock_clock: MockClock) -> None:
-    enemy = await attacker(siege)
+async def test_unread_bulk_streams_are_bounded_and_reset(victim: AttackTarget, mock_clock: MockClock) -> None:
+    enemy = await attacker(victim)
     for number in range(1, 2 * BULK_A_PEER + 3, 2):
         await enemy.open(number, BULK, b"%d" % (1 << 30))
     await enemy.receives(frame(WINDOW, RST, 2 * BULK_A_PEER + 1, 0))  # one above the per-peer limit
-    link = siege.swarm._links[NodeId(keys_of(ATTACKER).public)]
+    link = victim.swarm._links[NodeId(keys_of(ATTACKER).public)]
     streams = [stream for stream in link.connection.mux.streams if stream.theirs]
     await enemy.takes(BULK_A_PEER * WINDOW_BYTES)
     assert all(stream.stalled for stream in streams)
     for turn in range(10):  # the attacker stays responsive and reads the socket, but never opens a window
         assert sum(stream.queued for stream in streams) <= BULK_A_PEER * (QUEUE_BYTES + PIECE_BYTES)
-        await read_in_bulk(siege, 1_000_000)
+        await read_in_bulk(victim, 1_000_000)
         mock_clock.jump(5)
         await enemy.send(frame(PING, SYN, 0, turn))
         await enemy.receives(frame(PING, ACK, 0, turn))
     for number in range(1, 2 * BULK_A_PEER + 1, 2):
         await enemy.receives(frame(WINDOW, RST, number, 0))
     await until(lambda: not link.serving[BULK], "nobody works for it any more")
-    assert not siege.of_attacker(PeerLost)
+    assert not victim.of_attacker(PeerLost)
     await enemy.raw.aclose()
 
 
-async def test_window_opened_byte_by_byte_delays_no_other_peer(siege: Siege, mock_clock: MockClock) -> None:
-    enemy = await attacker(siege)
+async def test_window_opened_byte_by_byte_delays_no_other_peer(victim: AttackTarget, mock_clock: MockClock) -> None:
+    enemy = await attacker(victim)
     await enemy.open(1, BULK, b"%d" % (1 << 30))
-    link = siege.swarm._links[NodeId(keys_of(ATTACKER).public)]
+    link = victim.swarm._links[NodeId(keys_of(ATTACKER).public)]
     await enemy.takes(WINDOW_BYTES)
     for _ in range(20):
         await enemy.send(frame(WINDOW, 0, 1, 1) * 500)
-        await read_in_bulk(siege, 300_000)
+        await read_in_bulk(victim, 300_000)
         assert sum(stream.queued for stream in link.connection.mux.streams) <= QUEUE_BYTES + PIECE_BYTES
     await enemy.raw.aclose()
 
 
-async def test_peer_that_pings_without_reading_is_dropped(siege: Siege, mock_clock: MockClock) -> None:
-    enemy = await attacker(siege)
+async def test_peer_that_pings_without_reading_is_dropped(victim: AttackTarget, mock_clock: MockClock) -> None:
+    enemy = await attacker(victim)
     with pytest.raises(trio.BrokenResourceError):
         while True:
             await enemy.send(frame(PING, SYN, 0, 7) * 5000)
@@ -210,12 +212,12 @@ async def test_peer_that_pings_without_reading_is_dropped(siege: Siege, mock_clo
 # Peers that send nothing
 
 
-async def test_idle_streams_are_limited_and_time_out(siege: Siege, mock_clock: MockClock) -> None:
-    enemy = await attacker(siege)
-    most = siege.swarm.limits.streams
+async def test_idle_streams_are_limited_and_time_out(victim: AttackTarget, mock_clock: MockClock) -> None:
+    enemy = await attacker(victim)
+    most = victim.swarm.limits.streams
     await enemy.send(b"".join(frame(WINDOW, SYN, 2 * n + 1, 0) for n in range(most + 1)))
     await enemy.receives(frame(WINDOW, RST, 2 * most + 1, 0))
-    await siege.serves()
+    await victim.serves()
     mock_clock.jump(20)
     await enemy.receives(frame(WINDOW, RST, 1, 0))
     await enemy.open(1, "/ipfs/ping/1.0.0", bytes(range(32)))
@@ -223,8 +225,8 @@ async def test_idle_streams_are_limited_and_time_out(siege: Siege, mock_clock: M
     await enemy.raw.aclose()
 
 
-async def test_streams_that_stall_after_negotiation_time_out(siege: Siege, mock_clock: MockClock) -> None:
-    enemy = await attacker(siege)
+async def test_streams_that_stall_after_negotiation_time_out(victim: AttackTarget, mock_clock: MockClock) -> None:
+    enemy = await attacker(victim)
     for place, name in enumerate(EXCHANGE_PROTOCOLS):
         await enemy.open(2 * place + 1, name, b"\x05hal")
     await enemy.receives(prefix_length(b"/lucid/kad/1.0.0\n"))
@@ -239,23 +241,23 @@ async def test_streams_that_stall_after_negotiation_time_out(siege: Siege, mock_
     await enemy.raw.aclose()
 
 
-async def test_1000_closed_connections_leak_nothing(siege: Siege, mock_clock: MockClock) -> None:
+async def test_1000_closed_connections_leak_nothing(victim: AttackTarget, mock_clock: MockClock) -> None:
     for _ in range(1000):
-        await (await siege.tcp()).aclose()
-    await siege.serves()
+        await (await victim.tcp()).aclose()
+    await victim.serves()
 
 
 async def test_idle_connections_cannot_lock_out_new_peer(
-    siege: Siege, mock_clock: MockClock, nursery: trio.Nursery
+    victim: AttackTarget, mock_clock: MockClock, nursery: trio.Nursery
 ) -> None:
-    idle = [await siege.tcp() for _ in range(200)]
+    idle = [await victim.tcp() for _ in range(200)]
     for stream in idle[::2]:
         await stream.send_all(proposal(NOISE))
-    await until(lambda: len(siege.swarm._proving) == siege.swarm.limits.handshakes)
-    enemy = await attacker(siege)
-    await until(lambda: siege.of_attacker(PeerUp))
+    await until(lambda: len(victim.swarm._proving) == victim.swarm.limits.handshakes)
+    enemy = await attacker(victim)
+    await until(lambda: victim.of_attacker(PeerUp))
     mock_clock.jump(30)
-    await until(lambda: not siege.swarm._proving)
+    await until(lambda: not victim.swarm._proving)
     for stream in (*idle, enemy.raw):
         await stream.aclose()
 
@@ -273,23 +275,23 @@ def limit_with_room(count: int) -> int:
 
 
 async def test_descriptor_exhaustion_only_pauses_new_connections(
-    siege: Siege, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
+    victim: AttackTarget, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.ExitStack() as raw:
         for _ in range(100):  # in the kernel's queue
-            raw.enter_context(socket.create_connection(("127.0.0.1", siege.port)))
+            raw.enter_context(socket.create_connection(("127.0.0.1", victim.port)))
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit_with_room(5), before[1]))
         raw.callback(resource.setrlimit, resource.RLIMIT_NOFILE, before)
-        await siege.serves()
+        await victim.serves()
         await until(lambda: "accept returned EMFILE" in caplog.text, "there is no file left for the next newcomer")
-        await siege.serves()
+        await victim.serves()
     mock_clock.jump(1)
     enemy = None
     while enemy is None:
         mock_clock.jump(1)
         try:
-            enemy = await attacker(siege)
+            enemy = await attacker(victim)
         except PeerUnreachableError:
             await trio.lowlevel.checkpoint()
     await enemy.raw.aclose()
@@ -313,8 +315,10 @@ GARBAGE: Final = {
 
 
 @pytest.mark.parametrize("name", GARBAGE)
-async def test_garbage_instead_of_handshake_closes_connection(siege: Siege, mock_clock: MockClock, name: str) -> None:
-    stream = await siege.tcp()
+async def test_garbage_instead_of_handshake_closes_connection(
+    victim: AttackTarget, mock_clock: MockClock, name: str
+) -> None:
+    stream = await victim.tcp()
     try:
         await stream.send_all(GARBAGE[name])
         await stream.send_eof()
@@ -323,13 +327,13 @@ async def test_garbage_instead_of_handshake_closes_connection(siege: Siege, mock
     except trio.BrokenResourceError:
         pass
     await stream.aclose()
-    assert not siege.of_attacker(PeerUp)
+    assert not victim.of_attacker(PeerUp)
 
 
-async def test_incomplete_handshake_times_out(siege: Siege, mock_clock: MockClock) -> None:
-    stream = await siege.tcp()
+async def test_incomplete_handshake_times_out(victim: AttackTarget, mock_clock: MockClock) -> None:
+    stream = await victim.tcp()
     await stream.send_all(proposal(NOISE) + b"\x00\x20half")
-    await until(lambda: siege.swarm._proving)
+    await until(lambda: victim.swarm._proving)
     mock_clock.jump(30)
     with pytest.raises(trio.BrokenResourceError):
         while await stream.receive_some(1000):
@@ -339,9 +343,9 @@ async def test_incomplete_handshake_times_out(siege: Siege, mock_clock: MockCloc
 
 
 @pytest.mark.parametrize("muxer", ["/mplex/6.7.0", MUXER])
-async def test_garbage_instead_of_muxer_is_refused(siege: Siege, mock_clock: MockClock, muxer: str) -> None:
-    stream = await siege.tcp()
-    secured = await Identity(keys_of(ATTACKER)).secure_outbound(stream, siege.node.id)
+async def test_garbage_instead_of_muxer_is_refused(victim: AttackTarget, mock_clock: MockClock, muxer: str) -> None:
+    stream = await victim.tcp()
+    secured = await Identity(keys_of(ATTACKER)).secure_outbound(stream, victim.node.id)
     sealed = NoiseStream(stream, secured)
     await sealed.send(proposal(muxer) + b"garbage that is no frame of any muxer" * 10)
     enemy = Attacker(stream, sealed, b"")
@@ -370,15 +374,15 @@ BAD_MESSAGES: Final[dict[str, Callable[[NoiseSession], bytes]]] = {
 
 
 @pytest.mark.parametrize("name", BAD_MESSAGES)
-async def test_tampered_message_closes_connection(siege: Siege, mock_clock: MockClock, name: str) -> None:
-    stream = await siege.tcp()
-    secured = await Identity(keys_of(ATTACKER)).secure_outbound(stream, siege.node.id)
+async def test_tampered_message_closes_connection(victim: AttackTarget, mock_clock: MockClock, name: str) -> None:
+    stream = await victim.tcp()
+    secured = await Identity(keys_of(ATTACKER)).secure_outbound(stream, victim.node.id)
     sealed = NoiseStream(stream, secured)
     enemy = Attacker(stream, sealed, await agree_on_yamux(sealed, dialled=True))
-    await until(lambda: siege.of_attacker(PeerUp))
+    await until(lambda: victim.of_attacker(PeerUp))
     await stream.send_all(BAD_MESSAGES[name](secured))
     await enemy.gone()
-    await until(lambda: siege.of_attacker(PeerLost))
+    await until(lambda: victim.of_attacker(PeerLost))
     await stream.aclose()
 
 
@@ -396,33 +400,33 @@ BAD_FRAMES: Final = {
 
 
 @pytest.mark.parametrize("name", BAD_FRAMES)
-async def test_invalid_yamux_frame_closes_connection(siege: Siege, mock_clock: MockClock, name: str) -> None:
-    enemy = await attacker(siege)
-    await until(lambda: siege.of_attacker(PeerUp))
+async def test_invalid_yamux_frame_closes_connection(victim: AttackTarget, mock_clock: MockClock, name: str) -> None:
+    enemy = await attacker(victim)
+    await until(lambda: victim.of_attacker(PeerUp))
     await enemy.send(BAD_FRAMES[name])
     await enemy.gone()
-    await until(lambda: siege.of_attacker(PeerLost))
-    assert all(event.frame == b"?" for event in siege.of_attacker(Received))  # type: ignore[attr-defined]
+    await until(lambda: victim.of_attacker(PeerLost))
+    assert all(event.frame == b"?" for event in victim.of_attacker(Received))  # type: ignore[attr-defined]
     await enemy.raw.aclose()
 
 
 @pytest.mark.parametrize("channel", list(Channel))
 @pytest.mark.parametrize("length", ["one too long", "endless"])
 async def test_frame_over_channel_limit_resets_stream_without_buffering(
-    siege: Siege, mock_clock: MockClock, channel: Channel, length: str
+    victim: AttackTarget, mock_clock: MockClock, channel: Channel, length: str
 ) -> None:
-    enemy = await attacker(siege)
+    enemy = await attacker(victim)
     most = FRAME_BYTES_MAX[channel]
     head = prefix_length(bytes(most + 1))[: -most - 1] if length == "one too long" else b"\xff\xff\xff\xff\xff"
     await enemy.open(1, channel.value, head)
     await enemy.receives(frame(WINDOW, RST, 1, 0))
     await enemy.open(3, channel.value, prefix_length(b"as it is"))
-    await siege.node.hears(b"as it is", channel)
+    await victim.node.hears(b"as it is", channel)
     await enemy.raw.aclose()
 
 
-async def test_garbage_in_stream_affects_only_that_stream(siege: Siege, mock_clock: MockClock) -> None:
-    enemy = await attacker(siege)
+async def test_garbage_in_stream_affects_only_that_stream(victim: AttackTarget, mock_clock: MockClock) -> None:
+    enemy = await attacker(victim)
     garbage = GARBAGE["http"]
     await enemy.send(frame(DATA, SYN, 1, len(garbage), garbage))
     await enemy.receives(frame(WINDOW, RST, 1, 0))
@@ -431,21 +435,21 @@ async def test_garbage_in_stream_affects_only_that_stream(siege: Siege, mock_clo
     await enemy.raw.aclose()
 
 
-async def test_partial_frame_is_discarded_on_disconnect(siege: Siege, mock_clock: MockClock) -> None:
+async def test_partial_frame_is_discarded_on_disconnect(victim: AttackTarget, mock_clock: MockClock) -> None:
     for cut in ("message", "frame", "varint"):
-        enemy = await attacker(siege)
+        enemy = await attacker(victim)
         body = proposal("/meshsub/1.1.0") + prefix_length(b"whole " + cut.encode()) + prefix_length(bytes(1000))
         await enemy.send(frame(DATA, SYN, 1, len(body), body)[: -500 if cut == "frame" else -1001])
         if cut == "message":
             await enemy.raw.send_all(b"\x03\xe8half")
-        await siege.node.hears(b"whole " + cut.encode(), Channel.GOSSIP)
+        await victim.node.hears(b"whole " + cut.encode(), Channel.GOSSIP)
         await enemy.raw.aclose()
-        await until(lambda: set(siege.swarm.traffic()) == {siege.friend.id})
-    assert len(siege.of_attacker(Received)) == 3
+        await until(lambda: set(victim.swarm.traffic()) == {victim.friend.id})
+    assert len(victim.of_attacker(Received)) == 3
 
 
-async def test_flood_of_fins_and_resets_leaks_nothing(siege: Siege, mock_clock: MockClock) -> None:
-    enemy = await attacker(siege)
+async def test_flood_of_fins_and_resets_leaks_nothing(victim: AttackTarget, mock_clock: MockClock) -> None:
+    enemy = await attacker(victim)
     for number in range(1, 2001, 2):
         body = proposal("/lucid/logs/1/ask") + prefix_length(b"?")
         await enemy.send(
@@ -455,7 +459,7 @@ async def test_flood_of_fins_and_resets_leaks_nothing(siege: Siege, mock_clock: 
         )
     await enemy.send(frame(PING, SYN, 0, 9))
     await enemy.receives(frame(PING, ACK, 0, 9))
-    link = siege.swarm._links[NodeId(keys_of(ATTACKER).public)]
+    link = victim.swarm._links[NodeId(keys_of(ATTACKER).public)]
     assert link.connection.mux.streams == ()
     assert not link.channels.busy
     await enemy.raw.aclose()
@@ -464,20 +468,20 @@ async def test_flood_of_fins_and_resets_leaks_nothing(siege: Siege, mock_clock: 
 # Impersonation
 
 
-async def test_identity_cannot_be_claimed_without_its_key(siege: Siege, mock_clock: MockClock) -> None:
+async def test_identity_cannot_be_claimed_without_its_key(victim: AttackTarget, mock_clock: MockClock) -> None:
     # Signs with its own key but presents another node's public key.
     impostor = Identity(KeyPair(keys_of(3).public, keys_of(ATTACKER).secret))
-    stream = await siege.tcp()
-    secured = await impostor.secure_outbound(stream, siege.node.id)  # the node's own proof is valid
+    stream = await victim.tcp()
+    secured = await impostor.secure_outbound(stream, victim.node.id)  # the node's own proof is valid
     enemy = Attacker(stream, NoiseStream(stream, secured), b"")
     await enemy.gone()
-    assert {event.peer for event in siege.node.of(PeerUp)} == {siege.friend.id}  # type: ignore[union-attr]
+    assert {event.peer for event in victim.node.of(PeerUp)} == {victim.friend.id}  # type: ignore[union-attr]
     await stream.aclose()
 
 
-async def test_peer_with_nodes_own_identity_is_disconnected(siege: Siege, mock_clock: MockClock) -> None:
-    stream = await siege.tcp()
-    secured = await Identity(siege.node.keys).secure_outbound(stream, siege.node.id)
+async def test_peer_with_nodes_own_identity_is_disconnected(victim: AttackTarget, mock_clock: MockClock) -> None:
+    stream = await victim.tcp()
+    secured = await Identity(victim.node.keys).secure_outbound(stream, victim.node.id)
     await Attacker(stream, NoiseStream(stream, secured), b"").gone()
     await stream.aclose()
 
@@ -501,7 +505,7 @@ NAMES: Final = {
 
 @pytest.mark.parametrize("name", NAMES)
 async def test_addresses_of_other_transports_are_never_resolved_or_dialled(
-    siege: Siege, mock_clock: MockClock, nursery: trio.Nursery, name: str, monkeypatch: pytest.MonkeyPatch
+    victim: AttackTarget, mock_clock: MockClock, nursery: trio.Nursery, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looked_up: list[object] = []
 
@@ -548,16 +552,16 @@ async def test_pings_keep_idle_connection_alive(
 
 
 @asynccontextmanager
-async def held(siege: Siege) -> AsyncIterator[Attacker]:
-    enemy = await attacker(siege)
-    await until(lambda: siege.of_attacker(PeerUp))
+async def connected_attacker(victim: AttackTarget) -> AsyncIterator[Attacker]:
+    enemy = await attacker(victim)
+    await until(lambda: victim.of_attacker(PeerUp))
     yield enemy
     await enemy.raw.aclose()
 
 
-async def test_second_connection_of_peer_replaces_first(siege: Siege, mock_clock: MockClock) -> None:
-    async with held(siege) as first:
-        second = await attacker(siege)
+async def test_second_connection_of_peer_replaces_first(victim: AttackTarget, mock_clock: MockClock) -> None:
+    async with connected_attacker(victim) as first:
+        second = await attacker(victim)
         await first.gone()
-        assert [type(event) for event in siege.of_attacker(PeerUp, PeerLost)] == [PeerUp, PeerLost, PeerUp]
+        assert [type(event) for event in victim.of_attacker(PeerUp, PeerLost)] == [PeerUp, PeerLost, PeerUp]
         await second.raw.aclose()

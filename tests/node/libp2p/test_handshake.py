@@ -25,7 +25,9 @@ def pair(one: KeyPair = ONE, other: KeyPair = OTHER) -> tuple[Handshake, Handsha
     return Handshake(one, SECRETS[0], dialled=True), Handshake(other, SECRETS[1], dialled=False)
 
 
-def meet(one: Handshake, other: Handshake, change: Callable[[int, bytes], bytes] = lambda _n, message: message) -> None:
+def run_handshake(
+    one: Handshake, other: Handshake, change: Callable[[int, bytes], bytes] = lambda _n, message: message
+) -> None:
     """Exchange the three handshake messages, passing each through `change`."""
     for number, (source, target) in enumerate(((one, other), (other, one), (one, other))):
         target.read(change(number, source.write()))
@@ -58,7 +60,7 @@ def test_handshake_authenticates_both_sides_and_enables_encryption(talk: list[tu
     one, other = pair()
     assert not one.finished
     assert not other.finished
-    meet(one, other)
+    run_handshake(one, other)
     assert (one.finished, one.peer) == (True, NodeId(OTHER.public))
     assert (other.finished, other.peer) == (True, NodeId(ONE.public))
     sides = (one.ciphers(), other.ciphers())
@@ -78,7 +80,7 @@ def test_handshake_authenticates_both_sides_and_enables_encryption(talk: list[tu
 def test_invalid_handshake_message_is_rejected(number: int, instead: bytes) -> None:
     one, other = pair()
     try:
-        meet(one, other, lambda n, message: instead if n == number else message)
+        run_handshake(one, other, lambda n, message: instead if n == number else message)
     except MalformedError:
         assert not (one.finished and other.finished)
     else:
@@ -96,20 +98,20 @@ def test_bit_flip_in_transit_aborts_handshake(number: int, place: int, bit: int)
 
     one, other = pair()
     with pytest.raises(MalformedError):
-        meet(one, other, change)
+        run_handshake(one, other, change)
 
 
 def test_proof_by_wrong_key_or_for_other_noise_key_is_rejected() -> None:
     with pytest.raises(MalformedError):
-        meet(*pair(one=KeyPair(keys_of(3).public, ONE.secret)))
+        run_handshake(*pair(one=KeyPair(keys_of(3).public, ONE.secret)))
     with pytest.raises(MalformedError):
-        meet(*pair(other=KeyPair(keys_of(3).public, OTHER.secret)))
+        run_handshake(*pair(other=KeyPair(keys_of(3).public, OTHER.secret)))
     thief = Handshake(OTHER, SECRETS[1], dialled=False)
     overheard = thief._proof  # a captured proof, replayed under the attacker's own Noise key
     one, other = Handshake(ONE, SECRETS[0], dialled=True), Handshake(keys_of(4), b"\x33" * 32, dialled=False)
     other._proof = overheard  # type: ignore[method-assign]
     with pytest.raises(MalformedError):
-        meet(one, other)
+        run_handshake(one, other)
     assert one.peer is None
 
 
@@ -127,5 +129,5 @@ def test_malformed_or_unsupported_proof_is_rejected(proof: bytes) -> None:
     one, other = pair()
     one._proof = lambda: proof  # type: ignore[method-assign]
     with pytest.raises(MalformedError):
-        meet(one, other)
+        run_handshake(one, other)
     assert other.peer is None

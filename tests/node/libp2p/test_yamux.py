@@ -20,7 +20,7 @@ def frame(kind: int, flags: int, number: int, value: int, body: bytes = b"", ver
     return struct.pack("!BBHII", version, kind, flags, number, value) + body
 
 
-class Ear:
+class RecordingListener:
     """A stream listener that records its callbacks; with `reads` it consumes data immediately."""
 
     def __init__(self, reads: bool = True) -> None:
@@ -56,7 +56,7 @@ class Session:
     def __init__(
         self, *, client: bool = False, reads: bool = True, most: int = 8, allowance: Allowance | None = None
     ) -> None:
-        self.ears: list[Ear] = []
+        self.ears: list[RecordingListener] = []
         self.reads = reads
         self.now = 0.0
         self.mux = Yamux(
@@ -69,13 +69,13 @@ class Session:
         )
 
     def opened(self, stream: YamuxStream) -> None:
-        ear = Ear(self.reads)
+        ear = RecordingListener(self.reads)
         ear.stream = stream
         stream.listener = ear
         self.ears.append(ear)
 
-    def open(self, first: bytes) -> Ear:
-        ear = Ear(self.reads)
+    def open(self, first: bytes) -> RecordingListener:
+        ear = RecordingListener(self.reads)
         ear.stream = self.mux.open(first, ear)
         return ear
 
@@ -127,7 +127,7 @@ def test_sender_respects_window_and_violation_ends_session() -> None:
         other.mux.receive(frame(DATA, 0, 1, 1, b"x"))
 
 
-def carried(allowance: Allowance, *, round_trip: float, rounds: int) -> tuple[Session, Session, list[int]]:
+def bulk_transfer(allowance: Allowance, *, round_trip: float, rounds: int) -> tuple[Session, Session, list[int]]:
     """Transfer bulk data to a fast reader over a fast link; return both sessions and the bytes per round trip."""
     one, other = Session(client=True), Session(allowance=allowance)
     ear = one.open(b"x")
@@ -146,7 +146,7 @@ def carried(allowance: Allowance, *, round_trip: float, rounds: int) -> tuple[Se
 
 def test_window_grows_on_high_latency_link_and_allowance_is_returned() -> None:
     allowance = Allowance(64 << 20)
-    _, other, came = carried(allowance, round_trip=0.6, rounds=20)
+    _, other, came = bulk_transfer(allowance, round_trip=0.6, rounds=20)
     assert came[0] == WINDOW_BYTES
     assert other.ears[0].stream.widened == WINDOW_BYTES_MAX - WINDOW_BYTES
     assert sum(came[-8:]) >= 8 * WINDOW_BYTES_MAX // 2, "half a window is granted at the latest when half was read"
@@ -156,10 +156,10 @@ def test_window_grows_on_high_latency_link_and_allowance_is_returned() -> None:
 
 
 def test_window_growth_is_limited_by_shared_allowance() -> None:
-    *_, came = carried(Allowance(), round_trip=0.6, rounds=20)
+    *_, came = bulk_transfer(Allowance(), round_trip=0.6, rounds=20)
     assert max(came) == WINDOW_BYTES
     allowance = Allowance(1 << 20)
-    *_, came = carried(allowance, round_trip=0.6, rounds=20)
+    *_, came = bulk_transfer(allowance, round_trip=0.6, rounds=20)
     assert WINDOW_BYTES < max(came) < WINDOW_BYTES + (1 << 20)
     assert allowance.left > 0
 

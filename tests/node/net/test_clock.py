@@ -6,7 +6,7 @@ from node.net.clock import SLEW, STEP_MS, SteadyClock
 HOUR = 3_600_000
 
 
-class Watch:
+class ManualClocks:
     """A host whose monotonic and wall clocks are advanced manually."""
 
     def __init__(self) -> None:
@@ -19,7 +19,7 @@ class Watch:
 
 
 def test_now_is_initial_wall_time_plus_elapsed_time() -> None:
-    watch = Watch()
+    watch = ManualClocks()
     watch.pass_ms(1234)
     assert watch.clock.now() == watch.wall
     assert watch.clock.detect_step() == 0
@@ -27,7 +27,7 @@ def test_now_is_initial_wall_time_plus_elapsed_time() -> None:
 
 def test_clock_step_is_reported_once_and_slewed() -> None:
     for delta in (HOUR, -HOUR):
-        watch = Watch()
+        watch = ManualClocks()
         watch.wall += delta
         before = watch.clock.now()
         assert watch.clock.detect_step() == delta
@@ -38,7 +38,7 @@ def test_clock_step_is_reported_once_and_slewed() -> None:
 
 
 def test_clock_matches_wall_clock_after_slew() -> None:
-    watch = Watch()
+    watch = ManualClocks()
     watch.wall += 2_000
     assert watch.clock.detect_step() == 2_000
     watch.pass_ms(2_000 * SLEW)
@@ -47,7 +47,7 @@ def test_clock_matches_wall_clock_after_slew() -> None:
 
 @given(st.lists(st.tuples(st.integers(0, 100_000), st.integers(-HOUR, HOUR), st.booleans()), max_size=40))
 def test_time_is_monotonic_and_small_steps_are_not_reported(moves: list[tuple[int, int, bool]]) -> None:
-    watch = Watch()
+    watch = ManualClocks()
     last = watch.clock.now()
     for passed, step, asked in moves:
         watch.pass_ms(passed)
@@ -61,7 +61,7 @@ def test_time_is_monotonic_and_small_steps_are_not_reported(moves: list[tuple[in
 
 
 def test_peer_correction_is_slewed_and_latest_one_wins() -> None:
-    watch = Watch()
+    watch = ManualClocks()
     for said in (9_000, 3_000):
         watch.clock.correct(said)
     assert watch.clock.detect_step() == 0

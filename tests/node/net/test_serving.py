@@ -12,7 +12,7 @@ from node.log import EventLog, ListenerLog
 from node.net.serving import ConnectionServer
 
 
-class Crowded(trio.abc.Listener[trio.SocketStream]):
+class ExhaustedListener(trio.abc.Listener[trio.SocketStream]):
     """A listener whose first accept fails because the process is out of file descriptors."""
 
     def __init__(self, listener: trio.SocketListener) -> None:
@@ -45,7 +45,7 @@ async def test_failure_in_one_connection_stops_neither_others_nor_server(
         await stream.send_all(data)
 
     async with trio.open_nursery() as nursery:
-        await nursery.start(serving.run, Crowded(trio.SocketListener(inner)), echo)
+        await nursery.start(serving.run, ExhaustedListener(trio.SocketListener(inner)), echo)
         said = []
         for word in (b"good", b"bad", b"again"):
             stream = await trio.open_tcp_stream("127.0.0.1", port)

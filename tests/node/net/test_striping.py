@@ -60,7 +60,7 @@ class Holder:
 
 
 @asynccontextmanager
-async def among(*holders: Holder) -> AsyncIterator[MemorySwarm]:
+async def swarm_with(*holders: Holder) -> AsyncIterator[MemorySwarm]:
     meeting, where = MemoryNetwork(), dict[NodeId, list[bytes]]()
 
     def locate(node: NodeId) -> list[bytes]:
@@ -77,9 +77,9 @@ async def among(*holders: Holder) -> AsyncIterator[MemorySwarm]:
         nursery.cancel_scope.cancel()
 
 
-async def gathered(holders: list[Holder], at_once: int = 3) -> tuple[bytearray | None, float]:
+async def download(holders: list[Holder], at_once: int = 3) -> tuple[bytearray | None, float]:
     """Return the downloaded data and the elapsed time."""
-    async with among(*holders) as swarm:
+    async with swarm_with(*holders) as swarm:
         began = trio.current_time()
         return await gather(swarm, len(DATA), [one.source for one in holders], at_once), trio.current_time() - began
 
@@ -90,9 +90,9 @@ def test_block_size_matches_cipher() -> None:
 
 
 async def test_three_nodes_send_a_third_each_in_a_third_of_the_time(autojump_clock: trio.testing.MockClock) -> None:
-    alone, alone_s = await gathered([Holder(HOLDERS[0])])
+    alone, alone_s = await download([Holder(HOLDERS[0])])
     holders = [Holder(node) for node in HOLDERS[:3]]
-    together, together_s = await gathered(holders)
+    together, together_s = await download(holders)
     assert bytes(alone or b"") == bytes(together or b"") == DATA
     assert together_s < 0.45 * alone_s
     assert sum(one.sent for one in holders) < 1.2 * len(DATA)
@@ -100,8 +100,8 @@ async def test_three_nodes_send_a_third_each_in_a_third_of_the_time(autojump_clo
 
 async def test_slow_node_does_not_slow_down_others(autojump_clock: trio.testing.MockClock) -> None:
     quick, slow = Holder(HOLDERS[0]), Holder(HOLDERS[1], pause_s=8)
-    _, alone_s = await gathered([Holder(HOLDERS[0])])
-    whole, spent_s = await gathered([slow, quick])
+    _, alone_s = await download([Holder(HOLDERS[0])])
+    whole, spent_s = await download([slow, quick])
     assert bytes(whole or b"") == DATA
     assert spent_s < 1.3 * alone_s
     assert 0 < slow.sent < quick.sent
@@ -110,15 +110,15 @@ async def test_slow_node_does_not_slow_down_others(autojump_clock: trio.testing.
 @pytest.mark.parametrize("mute", [False, True], ids=["breaks off", "falls silent"])
 async def test_other_nodes_take_over_range_of_failed_node(mute: bool, autojump_clock: trio.testing.MockClock) -> None:
     bad = [Holder(node, fails_at=3 * PIECE_BYTES, mute=mute) for node in HOLDERS[:2]]
-    whole, spent_s = await gathered([*bad, Holder(HOLDERS[2]), Holder(HOLDERS[3])], at_once=2)
+    whole, spent_s = await download([*bad, Holder(HOLDERS[2]), Holder(HOLDERS[3])], at_once=2)
     assert bytes(whole or b"") == DATA
     assert spent_s < len(DATA) / PIECE_BYTES + 4 * striping.IDLE_S
 
 
 async def test_gather_returns_none_if_all_nodes_fail(autojump_clock: trio.testing.MockClock) -> None:
-    whole, _ = await gathered([Holder(node, fails_at=0) for node in HOLDERS])
+    whole, _ = await download([Holder(node, fails_at=0) for node in HOLDERS])
     assert whole is None
-    async with among() as swarm:
+    async with swarm_with() as swarm:
         assert await gather(swarm, 10, [Holder(HOLDERS[0]).source], 3) is None
         assert await gather(swarm, 0, [], 3) == bytearray()
 

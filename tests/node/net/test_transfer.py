@@ -21,7 +21,7 @@ DATA = random.Random(5).randbytes(3 * PIECE_BYTES + 17)
 WHAT = Replica(CHUNK, ROOT, len(DATA))
 
 
-def shelf(data: bytes = DATA, reads: Callable[[int], None] = lambda _at: None) -> Find:
+def make_finder(data: bytes = DATA, reads: Callable[[int], None] = lambda _at: None) -> Find:
     async def read(offset: int, most: int) -> bytes:
         reads(offset)
         return data[offset : offset + most]
@@ -63,13 +63,13 @@ async def collect(swarm: MemorySwarm, have: int = 0) -> bytes:
 @pytest.mark.parametrize("have", [0, 1, PIECE_BYTES, len(DATA) - 1, len(DATA)])
 async def test_only_missing_range_is_fetched(have: int, autojump_clock: trio.testing.MockClock) -> None:
     read: list[int] = []
-    async with pair(shelf(reads=read.append)) as (_, asker):
+    async with pair(make_finder(reads=read.append)) as (_, asker):
         assert await collect(asker, have) == DATA
     assert all(at >= have for at in read)
 
 
 async def test_range_is_clamped_to_replica_size(autojump_clock: trio.testing.MockClock) -> None:
-    async with pair(shelf()) as (_, asker):
+    async with pair(make_finder()) as (_, asker):
         part = b"".join([piece async for piece in pieces(asker, HOLDER, WHAT, len(DATA) - 10, 1000)])
     assert part == DATA[-10:]
 
@@ -81,7 +81,7 @@ async def test_fetch_resumes_after_connection_loss(autojump_clock: trio.testing.
         if at and cuts:
             cuts.pop()()
 
-    async with pair(shelf(reads=reads)) as (meeting, asker):
+    async with pair(make_finder(reads=reads)) as (meeting, asker):
         cuts += 2 * [partial(meeting.cut, ASKER, HOLDER)]
         assert await collect(asker) == DATA
     assert not cuts
@@ -93,7 +93,7 @@ async def test_unavailable_or_wrong_size_replica_is_rejected_immediately(
     async with pair(lambda *_: None) as (_, asker):
         with pytest.raises(PeerRejectedError, match="nothing under that root"):
             await collect(asker)
-    async with pair(shelf(DATA[:-1])) as (_, asker):
+    async with pair(make_finder(DATA[:-1])) as (_, asker):
         with pytest.raises(PeerRejectedError, match="not 393233"):
             await collect(asker)
 
@@ -117,7 +117,7 @@ async def test_stalled_transfer_is_retried_after_idle_timeout(
 
 @pytest.mark.parametrize("junk", [b"\0", b"\0\0", b"\0\5hello", b"\xff\xff" + bytes(70_000)])
 async def test_garbage_closes_only_its_own_stream(junk: bytes, autojump_clock: trio.testing.MockClock) -> None:
-    async with pair(shelf()) as (_, asker):
+    async with pair(make_finder()) as (_, asker):
         stream = await asker.open_stream(HOLDER, PROTOCOL)
         await stream.write(junk)
         await stream.close_writing()

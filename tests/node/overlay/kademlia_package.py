@@ -25,7 +25,7 @@ class WideTable(RoutingTable):  # type: ignore[misc]
         return [node.long_id for node in self.find_neighbors(node_of(target), count)]
 
 
-class Crawled(NamedTuple):
+class CrawlResult(NamedTuple):
     """The result of a crawl: positions found, number of queries and rounds, and duration."""
 
     places: list[int]
@@ -51,7 +51,7 @@ def table_of(me: int, contacts: Iterable[int], k: int) -> WideTable:
     return table
 
 
-class _Answers:
+class _FakeProtocol:
     """A fake of the package's protocol that answers each query immediately from the queried node's table."""
 
     def __init__(self, tables: Mapping[int, WideTable], k: int) -> None:
@@ -61,7 +61,9 @@ class _Answers:
         return True, [tuple(node) for node in self.tables[peer.long_id].find_neighbors(target, self.k)]
 
 
-def crawl(tables: Mapping[int, WideTable], me: int, target: int, k: int, alpha: int, ms: Callable[[], int]) -> Crawled:
+def crawl(
+    tables: Mapping[int, WideTable], me: int, target: int, k: int, alpha: int, ms: Callable[[], int]
+) -> CrawlResult:
     """Look up a target with the package's crawl. `ms` samples a round trip; a round lasts as long as its slowest
     query.
     """
@@ -75,10 +77,10 @@ def crawl(tables: Mapping[int, WideTable], me: int, target: int, k: int, alpha: 
         return {peer: await answer for peer, answer in questions.items()}
 
     goal = node_of(target)
-    crawler = NodeSpiderCrawl(_Answers(tables, k), goal, tables[me].find_neighbors(goal, k), k, alpha)
+    crawler = NodeSpiderCrawl(_FakeProtocol(tables, k), goal, tables[me].find_neighbors(goal, k), k, alpha)
     with patch("kademlia.crawling.gather_dict", gather):
         try:
             crawler.find().send(None)
         except StopIteration as ended:
-            return Crawled([node.long_id for node in ended.value], queries, rounds, took)
+            return CrawlResult([node.long_id for node in ended.value], queries, rounds, took)
     raise AssertionError("the crawl waits for something that is not ours")

@@ -31,7 +31,7 @@ def seed_of(number: int) -> Digest:
     return Digest(blake3(b"seed" + number.to_bytes(8, "big")).digest())
 
 
-class Pen:
+class FakeSigner:
     """A fake signing key whose signatures are plain hashes. They are forgeable, but only the owner signs in the
     tests.
     """
@@ -79,7 +79,7 @@ class Site:
             NETWORK,
             random.Random(int.from_bytes(self.node[:4], "big")),
             self.world.limits,
-            Pen(self.node),
+            FakeSigner(self.node),
             verify,
             lambda slot: seed_of(slot) if slot < 1 << 40 else None,
             lambda: next(numbers),

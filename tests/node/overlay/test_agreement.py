@@ -41,7 +41,7 @@ A, B, C = (NodeId(key(number).public) for number in (60, 61, 62))
 TERMS = PayloadAttributes(GENESIS_PAYLOAD, 1, named(0), NOBODY, named(1), (), None, ())
 
 
-class Unwilling(StubExecution):
+class RejectingExecution(StubExecution):
     """An execution layer that rejects every payload."""
 
     def is_valid(self, block: Block, terms: PayloadAttributes) -> bool:
@@ -72,7 +72,7 @@ def answer(town: Town, first: int, last: int) -> bytes:
     return pack(BlockAnswer(blocks[first:last]))
 
 
-def asked(out: Iterable[Out]) -> list[tuple[NodeId, int]]:
+def block_requests(out: Iterable[Out]) -> list[tuple[NodeId, int]]:
     return [(one.peer, one.exchange) for one in out if isinstance(one, Send) and one.channel is Channel.BLOCKS]
 
 
@@ -107,7 +107,7 @@ def test_received_block_is_executed_and_persisted_first(town: Town) -> None:
     assert isinstance(out[2].fact, NewBlock)
     assert me.on_heard(town.now, "blocks", A, data) == (Acceptance.IGNORE, [])
     assert me.on_heard(town.now, "votes", A, data) == (Acceptance.REJECT, [])
-    other = member(town, execution=Unwilling())
+    other = member(town, execution=RejectingExecution())
     acceptance, out = other.on_heard(town.now, "blocks", A, data)
     assert [one.fact for one in out if isinstance(one, Noted)] == [
         RecordRefused(Topic.BLOCKS, "block has an invalid payload")
@@ -135,10 +135,10 @@ def test_lagging_node_syncs_with_one_request_at_a_time(town: Town) -> None:
     assert (question.peer, question.channel, question.exchange) == (A, Channel.BLOCKS, 1)
     assert me._translate(town.now, [FetchBlocks(A, b"more")]) == []
     out = me.on_frame(town.now, A, answer(town, 0, 3), 1)
-    assert asked(out) == [(A, 2)]  # new blocks, so sync continues
+    assert block_requests(out) == [(A, 2)]  # new blocks, so sync continues
     out = me.on_frame(town.now, A, answer(town, 3, 99), 2)
     assert me.participant.head() == town.up[0].participant.head()
-    assert asked(out) == [(A, 3)]
+    assert block_requests(out) == [(A, 3)]
     assert me.on_frame(town.now, A, pack(BlockAnswer(())), 3) == []
 
 
@@ -149,7 +149,7 @@ def test_unsolicited_responses_are_rejected_and_leave_requests_open(town: Town) 
     for exchange in (1, 2, 0, 1 << 40):
         assert me.on_frame(town.now, B, answer(town, 0, 3), exchange) == unasked
     assert len(me.participant.tree) == 1
-    assert asked(me.on_frame(town.now, A, answer(town, 0, 3), 1)) == [(A, 2)]
+    assert block_requests(me.on_frame(town.now, A, answer(town, 0, 3), 1)) == [(A, 2)]
     again = me.on_frame(town.now, A, answer(town, 0, 3), 1)
     assert again == [Noted(Rejected(A, "unsolicited blocks"))]
 
@@ -177,18 +177,18 @@ def test_valid_request_is_answered_and_malformed_one_rejected(town: Town) -> Non
 def test_fetch_from_unconnected_node_rotates_over_connected_peers(town: Town) -> None:
     me = member(town)
     me.on_peer_up(town.now, A)
-    assert asked(me._translate(town.now, [FetchBlocks(C, b"x")])) == []  # a request is pending
+    assert block_requests(me._translate(town.now, [FetchBlocks(C, b"x")])) == []  # a request is pending
     me.on_failed(1)
     me.on_peer_up(town.now, B)
     me.on_failed(2)
     turns = []
     for exchange in (3, 4, 5):
-        turns += asked(me._translate(town.now, [FetchBlocks(C, b"x"), FetchBlocks(C, b"x")]))
+        turns += block_requests(me._translate(town.now, [FetchBlocks(C, b"x"), FetchBlocks(C, b"x")]))
         me.on_failed(exchange)
     assert turns == [(A, 3), (B, 4), (A, 5)]
     me._translate(town.now, [FetchBlocks(C, b"x")])
     assert me.on_peer_lost(B) == []
-    assert asked(me.on_peer_up(town.now, B)) == [(B, 7)]
+    assert block_requests(me.on_peer_up(town.now, B)) == [(B, 7)]
     assert me.on_peer_lost(A) == me.on_peer_lost(B) == []
     assert me._asked == {}
     assert me.on_frame(town.now, B, answer(town, 0, 1), 7) == [Noted(Rejected(B, "unsolicited blocks"))]
@@ -203,18 +203,20 @@ def test_pruned_peers_are_skipped_and_missing_history_is_reported_once(
     late = answer(town, 3, 4)
     (header,) = (read_block(data).header for data in unpack(BlockAnswer, late).blocks)
     me.on_failed(2)
-    assert asked(me.on_frame(town.now, A, late, 1)) == [(B, 3)]
+    assert block_requests(me.on_frame(town.now, A, late, 1)) == [(B, 3)]
     assert me.on_frame(town.now, B, late, 3) == [Noted(BeginsLater(B, header.slot))]
-    assert asked(me._translate(town.now, [FetchBlocks(A, b"x")])) == [(A, 4)]
+    assert block_requests(me._translate(town.now, [FetchBlocks(A, b"x")])) == [(A, 4)]
     assert me.on_frame(town.now, A, late, 4) == []
-    assert asked(me.on_peer_up(town.now, C)) == [(C, 5)]
+    assert block_requests(me.on_peer_up(town.now, C)) == [(C, 5)]
     me.on_frame(town.now, C, answer(town, 0, 99), 5)
     assert len(me.participant.tree) > 4
 
 
 def test_open_requests_are_bounded(town: Town) -> None:
     me = member(town)
-    sent = [one for number in range(2 * ASKED_MAX) for one in asked(me.on_peer_up(town.now, NodeId(named(number))))]
+    sent = [
+        one for number in range(2 * ASKED_MAX) for one in block_requests(me.on_peer_up(town.now, NodeId(named(number))))
+    ]
     assert len(sent) == len(me._asked) == ASKED_MAX
 
 

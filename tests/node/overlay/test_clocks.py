@@ -38,7 +38,7 @@ def clocks(town: Town, me: int = 1) -> Clocks:
     return made
 
 
-def asked(out: list[Out]) -> dict[NodeId, int]:
+def clock_requests(out: list[Out]) -> dict[NodeId, int]:
     return {
         one.peer: one.exchange
         for one in out
@@ -46,11 +46,11 @@ def asked(out: list[Out]) -> dict[NodeId, int]:
     }
 
 
-def told(made: Clocks, offsets: dict[NodeId, int], rtt: int = 200) -> ClockOffset:
+def run_round(made: Clocks, offsets: dict[NodeId, int], rtt: int = 200) -> ClockOffset:
     """Run a round in which each peer responds with the given offset in ms."""
     for node in offsets:
         made.on_peer_up(NOW, node)
-    questions = asked(made.on_timer(NOW, ASK))
+    questions = clock_requests(made.on_timer(NOW, ASK))
     for node, exchange in questions.items():
         answer = NOW + rtt // 2 + offsets[node]
         assert made.on_frame(Millis(NOW + rtt), node, answer.to_bytes(8, "big"), exchange) == []
@@ -76,7 +76,7 @@ def test_request_is_answered_with_local_time(town: Town) -> None:
 def test_offset_is_median_of_peer_samples(town: Town) -> None:
     made = clocks(town)
     server, *others = (town.village.nodes[number] for number in (0, 2, 3, 4, 5))
-    assert told(made, {server: 9_999, others[0]: -70, others[1]: 40, others[2]: 10, others[3]: 60}) == (40, 5)
+    assert run_round(made, {server: 9_999, others[0]: -70, others[1]: 40, others[2]: 10, others[3]: 60}) == (40, 5)
     assert (made.offset, made.samples, made._participant.is_on_time) == (40, 5, True)
 
 
@@ -88,7 +88,7 @@ def test_node_more_than_five_seconds_off_signs_nothing(offset: int, is_on_time: 
     town.run(5, into=10)
     me = town.up[0].participant
     made = Clocks(STRANGER, Random(1), Agreement(me, StubExecution(), count(1).__next__), count(1).__next__)
-    assert told(made, {town.village.nodes[0]: offset}) == (offset, 1)
+    assert run_round(made, {town.village.nodes[0]: offset}) == (offset, 1)
     assert me.is_on_time is is_on_time
     slot = me.slot_at(town.now)
     doing = [*me.wake(town.now, ("propose", slot, SERVER_RANK)), *me.wake(town.now, ("vote", slot))]
@@ -98,30 +98,30 @@ def test_node_more_than_five_seconds_off_signs_nothing(offset: int, is_on_time: 
 def test_fewer_than_three_samples_use_fallback_proposers_clock_or_none(town: Town) -> None:
     made = clocks(town)
     assert not made._participant.is_on_time, "nothing is known at the start"
-    assert told(made, {town.village.nodes[2]: 30, town.village.nodes[3]: 40}) == (None, 0)
+    assert run_round(made, {town.village.nodes[2]: 30, town.village.nodes[3]: 40}) == (None, 0)
     assert not made._participant.is_on_time
     made = clocks(town)
-    assert told(made, {town.village.nodes[2]: 30, town.village.nodes[0]: -800}) == (-800, 1)
+    assert run_round(made, {town.village.nodes[2]: 30, town.village.nodes[0]: -800}) == (-800, 1)
     assert made._participant.is_on_time
     server = clocks(town, me=0)
     assert server._participant.is_on_time
-    assert told(server, {town.village.nodes[2]: 30}) == (None, 0)
+    assert run_round(server, {town.village.nodes[2]: 30}) == (None, 0)
     assert server._participant.is_on_time
 
 
 def test_slow_responses_are_ignored_and_each_round_starts_fresh(town: Town) -> None:
     made = clocks(town)
     peers = dict.fromkeys(town.village.nodes[2:6], 25)
-    assert told(made, peers, rtt=RTT_MS_MAX + 2) == (None, 0)
-    assert told(made, peers, rtt=RTT_MS_MAX) == (25, 4)
-    assert told(made, peers, rtt=RTT_MS_MAX + 2) == (None, 0)
+    assert run_round(made, peers, rtt=RTT_MS_MAX + 2) == (None, 0)
+    assert run_round(made, peers, rtt=RTT_MS_MAX) == (25, 4)
+    assert run_round(made, peers, rtt=RTT_MS_MAX + 2) == (None, 0)
     assert not made._participant.is_on_time
 
 
 def test_unsolicited_or_malformed_frames_are_rejected(town: Town) -> None:
     made = clocks(town)
     peer, other = town.village.nodes[2:4]
-    exchange = asked(made.on_peer_up(NOW, peer))[peer]
+    exchange = clock_requests(made.on_peer_up(NOW, peer))[peer]
     for sender, frame, of in (
         (other, bytes(8), exchange),
         (peer, bytes(8), exchange + 1),
@@ -143,9 +143,9 @@ def test_admitted_peers_are_queried_on_connect_until_enough_samples(town: Town) 
     peers = town.village.nodes[2 : 2 + ENOUGH]
     for peer in peers:
         out = made.on_peer_up(NOW, peer)
-        assert [*asked(out)] == [peer]
+        assert [*clock_requests(out)] == [peer]
         assert out[-1] == SetTimer(WEIGH, Millis(NOW + RTT_MS_MAX + 1))
-    told(made, dict.fromkeys(peers, 1))
+    run_round(made, dict.fromkeys(peers, 1))
     assert made.on_peer_up(NOW, town.village.nodes[9]) == []
 
 
@@ -156,7 +156,7 @@ def test_round_queries_sixteen_peers_including_fallback_proposer(town: Town) -> 
         made.on_peer_up(NOW, node)
     made.on_peer_lost(nodes[-1])
     for _ in range(20):
-        questions = asked(made.on_timer(NOW, ASK))
+        questions = clock_requests(made.on_timer(NOW, ASK))
         assert ASKED <= len(questions) <= ASKED + 1
         assert {*questions} <= {*nodes[:-1]}
         assert nodes[0] in questions
@@ -164,9 +164,9 @@ def test_round_queries_sixteen_peers_including_fallback_proposer(town: Town) -> 
 
 @given(st.lists(st.integers(-2_000, 2_000), min_size=4, max_size=9), st.lists(st.integers(0, 1 << 62), max_size=3))
 def test_lying_minority_cannot_move_offset_outside_honest_range(honest: list[int], lies: list[int]) -> None:
-    town = _crowd()
+    town = _shared_network()
     said = dict(zip(town.village.nodes[2:], [*honest, *lies], strict=False))
-    fact = told(clocks(town), said)
+    fact = run_round(clocks(town), said)
     assert fact.offset is not None
     assert min(honest) <= fact.offset <= max(honest)
 
@@ -174,7 +174,7 @@ def test_lying_minority_cannot_move_offset_outside_honest_range(honest: list[int
 _CROWD: list[Town] = []
 
 
-def _crowd() -> Town:
+def _shared_network() -> Town:
     if not _CROWD:
         _CROWD.append(Town(20))
     return _CROWD[0]

@@ -45,7 +45,7 @@ KEY = b"/t/key"
 LIMITS = DhtLimits()
 
 
-def part_of(
+def make_dht(
     limits: DhtLimits = LIMITS, kept: tuple[Persist, ...] = (), seeds: tuple[NodeId, ...] = (), contacts: int = 0
 ) -> Dht:
     numbers = count(1)
@@ -64,7 +64,9 @@ def part_of(
     return part
 
 
-def asked(kind: KadType, key: bytes = KEY, value: bytes | None = None, providers: tuple[KadPeer, ...] = ()) -> bytes:
+def kad_frame(
+    kind: KadType, key: bytes = KEY, value: bytes | None = None, providers: tuple[KadPeer, ...] = ()
+) -> bytes:
     return encode_kad(KadMessage(kind, key, None if value is None else KadRecord(key, value), (), providers))
 
 
@@ -103,9 +105,9 @@ def state(thing: object) -> object:
 
 
 def test_find_node_returns_k_nearest_with_addresses_except_requester() -> None:
-    part = part_of(contacts=100)
+    part = make_dht(contacts=100)
     key = peer_id(OTHERS[200])
-    actions = request(part, asked(KadType.FIND_NODE, key))
+    actions = request(part, kad_frame(KadType.FIND_NODE, key))
     contacts = [node for node in [PEER, *OTHERS] if node in part.table and node != PEER]
     expected = true_nearest(contacts, place(OTHERS[200]), 20)
     assert answer_of(actions) == KadMessage(
@@ -115,46 +117,46 @@ def test_find_node_returns_k_nearest_with_addresses_except_requester() -> None:
 
 
 def test_ping_is_answered() -> None:
-    assert request(part_of(contacts=1), asked(KadType.PING, b""))[0] == Send(
-        PEER, Channel.DHT, asked(KadType.PING, b""), -7
+    assert request(make_dht(contacts=1), kad_frame(KadType.PING, b""))[0] == Send(
+        PEER, Channel.DHT, kad_frame(KadType.PING, b""), -7
     )
 
 
 def test_put_value_is_echoed_and_retrievable() -> None:
-    part = part_of(contacts=1)
-    put = asked(KadType.PUT_VALUE, KEY, value_of(1, START + DAY))
+    part = make_dht(contacts=1)
+    put = kad_frame(KadType.PUT_VALUE, KEY, value_of(1, START + DAY))
     assert request(part, put) == [Send(PEER, Channel.DHT, put, -7)]
-    got = answer_of(request(part, asked(KadType.GET_VALUE)))
+    got = answer_of(request(part, kad_frame(KadType.GET_VALUE)))
     assert got.record == KadRecord(KEY, value_of(1, START + DAY))
-    assert request(part, asked(KadType.GET_VALUE), START + DAY)
-    assert answer_of(request(part, asked(KadType.GET_VALUE), START + DAY)).record is None  # it has expired
+    assert request(part, kad_frame(KadType.GET_VALUE), START + DAY)
+    assert answer_of(request(part, kad_frame(KadType.GET_VALUE), START + DAY)).record is None  # it has expired
 
 
 def test_put_of_older_value_keeps_and_returns_newer_one() -> None:
-    part = part_of(contacts=1)
+    part = make_dht(contacts=1)
     newer = value_of(2, START + DAY)
-    request(part, asked(KadType.PUT_VALUE, KEY, newer))
+    request(part, kad_frame(KadType.PUT_VALUE, KEY, newer))
     for old in (value_of(1, START + 2 * DAY), value_of(2, START + DAY - 1)):
-        assert answer_of(request(part, asked(KadType.PUT_VALUE, KEY, old))).record == KadRecord(KEY, newer)
-    assert answer_of(request(part, asked(KadType.GET_VALUE))).record == KadRecord(KEY, newer)
+        assert answer_of(request(part, kad_frame(KadType.PUT_VALUE, KEY, old))).record == KadRecord(KEY, newer)
+    assert answer_of(request(part, kad_frame(KadType.GET_VALUE))).record == KadRecord(KEY, newer)
 
 
 def test_equal_sequence_tie_break_is_independent_of_order() -> None:
     one, other = value_of(1, START + DAY, b"a"), value_of(1, START + DAY, b"b")
     for first, second in ((one, other), (other, one)):
-        part = part_of(contacts=1)
-        request(part, asked(KadType.PUT_VALUE, KEY, first))
-        request(part, asked(KadType.PUT_VALUE, KEY, second))
-        assert answer_of(request(part, asked(KadType.GET_VALUE))).record == KadRecord(KEY, other)
+        part = make_dht(contacts=1)
+        request(part, kad_frame(KadType.PUT_VALUE, KEY, first))
+        request(part, kad_frame(KadType.PUT_VALUE, KEY, second))
+        assert answer_of(request(part, kad_frame(KadType.GET_VALUE))).record == KadRecord(KEY, other)
 
 
 def test_provider_is_returned_until_it_expires() -> None:
-    part = part_of(contacts=1)
+    part = make_dht(contacts=1)
     own, other = KadPeer(peer_id(PEER), (b"a", b"b", b"c", b"d", b"e")), KadPeer(peer_id(OTHERS[0]))
-    assert part.on_frame(START, PEER, asked(KadType.ADD_PROVIDER, b"cid", None, (other, own)), 0) == []
+    assert part.on_frame(START, PEER, kad_frame(KadType.ADD_PROVIDER, b"cid", None, (other, own)), 0) == []
     expected = (KadPeer(peer_id(PEER), (b"a", b"b", b"c", b"d")),)
-    assert answer_of(request(part, asked(KadType.GET_PROVIDERS, b"cid"))).providers == expected
-    assert answer_of(request(part, asked(KadType.GET_PROVIDERS, b"cid"), START + DAY)).providers == ()
+    assert answer_of(request(part, kad_frame(KadType.GET_PROVIDERS, b"cid"))).providers == expected
+    assert answer_of(request(part, kad_frame(KadType.GET_PROVIDERS, b"cid"), START + DAY)).providers == ()
     assert part._provisions._total == 1
     part.on_timer(Millis(START + DAY), UPKEEP)
     assert (part._provisions._total, part._provisions._counts) == (0, {})
@@ -164,22 +166,22 @@ REFUSED = [
     (b"\xff\xff", "not protobuf"),
     (bytes(70_000), "70000 bytes exceed the limit of 65536"),
     (b"\x08\x09", "unknown DHT message type 9"),
-    (asked(KadType.FIND_NODE, b""), "a request without a key"),
-    (asked(KadType.GET_VALUE, b""), "a request without a key"),
-    (asked(KadType.PUT_VALUE), "a record whose key differs from the request's"),
+    (kad_frame(KadType.FIND_NODE, b""), "a request without a key"),
+    (kad_frame(KadType.GET_VALUE, b""), "a request without a key"),
+    (kad_frame(KadType.PUT_VALUE), "a record whose key differs from the request's"),
     (
         encode_kad(KadMessage(KadType.PUT_VALUE, KEY, KadRecord(b"/t/b", value_of(1, START + DAY)))),
         "a record whose key differs from the request's",
     ),
-    (asked(KadType.PUT_VALUE, b"plainkey", value_of(1, START + DAY)), "a value that no validator accepts"),
-    (asked(KadType.PUT_VALUE, b"/zz/k", value_of(1, START + DAY)), "a value that no validator accepts"),
-    (asked(KadType.PUT_VALUE, b"/\xff/k", value_of(1, START + DAY)), "a value that no validator accepts"),
-    (asked(KadType.PUT_VALUE, KEY, b"no" + value_of(1, START + DAY)), "a value that no validator accepts"),
-    (asked(KadType.PUT_VALUE, KEY, value_of(1, START)), "a value that no validator accepts"),
-    (asked(KadType.PUT_VALUE, KEY, value_of(1, START + DAY, bytes(16_384))), "a value that no validator accepts"),
-    (asked(KadType.ADD_PROVIDER), "a provider record that is not the sender's own"),
+    (kad_frame(KadType.PUT_VALUE, b"plainkey", value_of(1, START + DAY)), "a value that no validator accepts"),
+    (kad_frame(KadType.PUT_VALUE, b"/zz/k", value_of(1, START + DAY)), "a value that no validator accepts"),
+    (kad_frame(KadType.PUT_VALUE, b"/\xff/k", value_of(1, START + DAY)), "a value that no validator accepts"),
+    (kad_frame(KadType.PUT_VALUE, KEY, b"no" + value_of(1, START + DAY)), "a value that no validator accepts"),
+    (kad_frame(KadType.PUT_VALUE, KEY, value_of(1, START)), "a value that no validator accepts"),
+    (kad_frame(KadType.PUT_VALUE, KEY, value_of(1, START + DAY, bytes(16_384))), "a value that no validator accepts"),
+    (kad_frame(KadType.ADD_PROVIDER), "a provider record that is not the sender's own"),
     (
-        asked(KadType.ADD_PROVIDER, b"cid", None, (KadPeer(peer_id(OTHERS[0])),)),
+        kad_frame(KadType.ADD_PROVIDER, b"cid", None, (KadPeer(peer_id(OTHERS[0])),)),
         "a provider record that is not the sender's own",
     ),
 ]
@@ -187,14 +189,14 @@ REFUSED = [
 
 @pytest.mark.parametrize(("frame", "reason"), REFUSED)
 def test_invalid_request_is_rejected_once_without_state_change(frame: bytes, reason: str) -> None:
-    part = part_of(contacts=50)
+    part = make_dht(contacts=50)
     before = state(part)
     assert request(part, frame, peer=OTHERS[300]) == [Noted(Rejected(OTHERS[300], reason))]
     assert state(part) == before
 
 
 def test_a_request_outside_an_exchange_is_refused() -> None:
-    assert part_of().on_frame(START, PEER, asked(KadType.FIND_NODE), 0) == [
+    assert make_dht().on_frame(START, PEER, kad_frame(KadType.FIND_NODE), 0) == [
         Noted(Rejected(PEER, "a request on a one-way stream"))
     ]
 
@@ -203,8 +205,8 @@ def test_a_request_outside_an_exchange_is_refused() -> None:
 @given(st.data())
 @example(None)
 def test_any_frame_is_handled_or_rejected_without_state_change(data: st.DataObject | None) -> None:
-    part = part_of(contacts=12)
-    frames = [frame for frame, _ in REFUSED] + [asked(kind, KEY, value_of(1, START + DAY)) for kind in KadType]
+    part = make_dht(contacts=12)
+    frames = [frame for frame, _ in REFUSED] + [kad_frame(kind, KEY, value_of(1, START + DAY)) for kind in KadType]
     part.on_command(START, 1, GetValue(KEY))
     for _ in range(6):
         if data is None:
@@ -226,8 +228,8 @@ def test_any_frame_is_handled_or_rejected_without_state_change(data: st.DataObje
 
 
 def test_request_flood_is_limited_to_burst_then_rate() -> None:
-    part = part_of(contacts=1)
-    frame = asked(KadType.PING, b"")
+    part = make_dht(contacts=1)
+    frame = kad_frame(KadType.PING, b"")
     served = [len(sent(request(part, frame, START))) for _ in range(10_000)]
     assert sum(served) == 100
     refused = [Noted(Rejected(PEER, "request rate limit exceeded"))]
@@ -241,14 +243,14 @@ def test_request_flood_is_limited_to_burst_then_rate() -> None:
 
 
 def test_state_stays_bounded_under_flood_from_10_000_identities() -> None:
-    part = part_of()
+    part = make_dht()
     strangers = nodes_of(random.Random(5), 10_000)
     for number, node in enumerate(strangers):
         now = START + number
         part.on_peer_up(Millis(now), node, _dialled=False)
-        request(part, asked(KadType.PUT_VALUE, b"/t/%d" % number, value_of(1, now + DAY)), now, node)
+        request(part, kad_frame(KadType.PUT_VALUE, b"/t/%d" % number, value_of(1, now + DAY)), now, node)
         provider = (KadPeer(peer_id(node)),)
-        request(part, asked(KadType.ADD_PROVIDER, b"cid%d" % number, None, provider), now, node)
+        request(part, kad_frame(KadType.ADD_PROVIDER, b"cid%d" % number, None, provider), now, node)
         part.on_peer_lost(Millis(now), node)
     assert len(part.table) == 0  # none of them has responded to a query
     assert len(part._open) == LIMITS.routing.pinged
@@ -273,10 +275,10 @@ def test_quota_evicts_idle_peers_and_enforces_global_limit() -> None:
 
 
 def test_values_are_capped_per_peer_and_latest_expiry_is_evicted_first() -> None:
-    part = part_of(DhtLimits(stored=StoredLimits(values=4, values_per_peer=3)), contacts=2)
+    part = make_dht(DhtLimits(stored=StoredLimits(values=4, values_per_peer=3)), contacts=2)
 
     def put(name: bytes, expires: int, peer: NodeId = PEER) -> bool:
-        return bool(sent(request(part, asked(KadType.PUT_VALUE, b"/t/" + name, value_of(1, expires)), peer=peer)))
+        return bool(sent(request(part, kad_frame(KadType.PUT_VALUE, b"/t/" + name, value_of(1, expires)), peer=peer)))
 
     def names() -> set[bytes]:
         return {key[3:] for key in part._values._held}
@@ -295,9 +297,9 @@ def test_values_are_capped_per_peer_and_latest_expiry_is_evicted_first() -> None
 
 
 def test_value_expires_after_two_days_unless_republished() -> None:
-    part = part_of(contacts=1)
-    request(part, asked(KadType.PUT_VALUE, KEY, value_of(1, 2**63)))
-    request(part, asked(KadType.PUT_VALUE, KEY, value_of(1, 2**63)), START + DAY)
+    part = make_dht(contacts=1)
+    request(part, kad_frame(KadType.PUT_VALUE, KEY, value_of(1, 2**63)))
+    request(part, kad_frame(KadType.PUT_VALUE, KEY, value_of(1, 2**63)), START + DAY)
     part.on_timer(Millis(START + 3 * DAY - 1), UPKEEP)
     assert len(part._values) == 1
     part.on_timer(Millis(START + 3 * DAY), UPKEEP)
@@ -305,12 +307,12 @@ def test_value_expires_after_two_days_unless_republished() -> None:
 
 
 def test_provider_records_are_capped_but_can_be_renewed() -> None:
-    part = part_of(
+    part = make_dht(
         DhtLimits(stored=StoredLimits(provisions=4, provisions_per_key=2, provisions_per_peer=3)), contacts=1
     )
 
     def provide(key: bytes, node: NodeId) -> bool:
-        frame = asked(KadType.ADD_PROVIDER, key, None, (KadPeer(peer_id(node)),))
+        frame = kad_frame(KadType.ADD_PROVIDER, key, None, (KadPeer(peer_id(node)),))
         return not any(isinstance(a, Noted) for a in part.on_frame(START, node, frame, 0))
 
     assert [provide(key, PEER) for key in (b"a", b"b", b"c", b"d")] == [True, True, True, False]
@@ -323,24 +325,24 @@ def test_provider_records_are_capped_but_can_be_renewed() -> None:
 
 
 def test_unknown_requester_becomes_contact_only_after_answering_ping() -> None:
-    part = part_of()
+    part = make_dht()
     stranger = OTHERS[0]
-    actions = request(part, asked(KadType.FIND_NODE), peer=stranger)
+    actions = request(part, kad_frame(KadType.FIND_NODE), peer=stranger)
     assert actions[1:] == [
-        Send(stranger, Channel.DHT, asked(KadType.PING, b""), 1),
+        Send(stranger, Channel.DHT, kad_frame(KadType.PING, b""), 1),
         SetTimer(SWEEP, Millis(START + LIMITS.timeout_ms)),
     ]
-    assert len(request(part, asked(KadType.FIND_NODE), peer=stranger)) == 1  # no second ping
+    assert len(request(part, kad_frame(KadType.FIND_NODE), peer=stranger)) == 1  # no second ping
     assert stranger not in part.table
-    assert part.on_frame(START, PEER, asked(KadType.PING, b""), 1) == [
+    assert part.on_frame(START, PEER, kad_frame(KadType.PING, b""), 1) == [
         Noted(Rejected(PEER, "a response to no open exchange"))
     ]
-    assert part.on_frame(START, stranger, asked(KadType.PING, b""), 1) == []
+    assert part.on_frame(START, stranger, kad_frame(KadType.PING, b""), 1) == []
     assert stranger in part.table
 
 
 def test_unresponsive_peer_is_not_pinged_again_for_ten_minutes() -> None:
-    part = part_of()
+    part = make_dht()
     assert len(sent(part.on_peer_up(START, PEER, _dialled=True))) == 1
     assert part.on_failed(START, OTHERS[0], 1) == []  # another peer's exchange
     assert part.on_failed(START, PEER, 1) == []
@@ -350,7 +352,7 @@ def test_unresponsive_peer_is_not_pinged_again_for_ten_minutes() -> None:
 
 
 def test_single_timeout_timer_is_armed_only_while_exchanges_are_open() -> None:
-    part = part_of()
+    part = make_dht()
     part.on_peer_up(START, PEER, _dialled=True)
     assert [type(a) for a in part.on_peer_up(Millis(START + 5), OTHERS[0], _dialled=True)] == [Send]
     due = Millis(START + LIMITS.timeout_ms)
@@ -360,7 +362,7 @@ def test_single_timeout_timer_is_armed_only_while_exchanges_are_open() -> None:
 
 
 def test_no_contact_is_evicted_while_all_fail() -> None:
-    part = part_of(contacts=5)
+    part = make_dht(contacts=5)
     for number in range(1, 6):
         actions = part.on_command(START, number, FindNode(OTHERS[300]))
         for send in sent(actions).values():
@@ -369,12 +371,12 @@ def test_no_contact_is_evicted_while_all_fail() -> None:
 
 
 def test_contacts_that_fail_while_others_respond_are_evicted() -> None:
-    part = part_of(contacts=5)
+    part = make_dht(contacts=5)
     for number in range(1, 4):
         actions = part.on_command(Millis(START + number), number, FindNode(OTHERS[300]))
         for send in sent(actions).values():
             if send.peer == PEER:
-                empty = asked(KadType.FIND_NODE, peer_id(OTHERS[300]))
+                empty = kad_frame(KadType.FIND_NODE, peer_id(OTHERS[300]))
                 part.on_frame(Millis(START + number), PEER, empty, send.exchange)
         for send in sent(actions).values():
             if send.peer != PEER:
@@ -386,9 +388,9 @@ def test_contacts_that_fail_while_others_respond_are_evicted() -> None:
 
 
 def test_find_node_queries_nearest_contact_and_follows_response() -> None:
-    part = part_of(contacts=1)
+    part = make_dht(contacts=1)
     target = OTHERS[9]
-    question = asked(KadType.FIND_NODE, peer_id(target))
+    question = kad_frame(KadType.FIND_NODE, peer_id(target))
     assert part.on_command(START, 5, FindNode(target)) == [
         Send(PEER, Channel.DHT, question, 1),
         SetTimer(SWEEP, Millis(START + 4_000)),
@@ -398,7 +400,7 @@ def test_find_node_queries_nearest_contact_and_follows_response() -> None:
         Noted(Located(target, (b"onion",))),
         Send(target, Channel.DHT, question, 2),
     ]
-    assert part.on_frame(Millis(START + 2000), target, asked(KadType.FIND_NODE, peer_id(target)), 2) == [
+    assert part.on_frame(Millis(START + 2000), target, kad_frame(KadType.FIND_NODE, peer_id(target)), 2) == [
         Noted(LookedUp("find_node", peer_id(target), ok=True, hops=2, queries=2, ms=2000)),
         Finished(5, NodesFound((target, PEER), found=True, effort=Effort(2, 2, 2, 2000))),
     ]
@@ -406,11 +408,11 @@ def test_find_node_queries_nearest_contact_and_follows_response() -> None:
 
 
 def test_invalid_response_counts_as_no_response() -> None:
-    part = part_of(contacts=1)
+    part = make_dht(contacts=1)
     part.on_command(START, 5, FindNode(OTHERS[9]))
     before = state(part)
     too_many = KadMessage(KadType.FIND_NODE, b"k", closer=named(OTHERS[:21]))
-    for frame in (b"\xff", encode_kad(too_many), asked(KadType.GET_VALUE), b"\x08\x04" + b"\x42\x00" * 10_000):
+    for frame in (b"\xff", encode_kad(too_many), kad_frame(KadType.GET_VALUE), b"\x08\x04" + b"\x42\x00" * 10_000):
         actions = part.on_frame(START, PEER, frame, 1)
         assert [type(action) for action in actions] == [Noted]
         assert state(part) == before
@@ -419,50 +421,50 @@ def test_invalid_response_counts_as_no_response() -> None:
 
 
 def test_get_returns_newest_of_quorum_and_repairs_stale_nodes() -> None:
-    part = part_of(DhtLimits(quorum=3, repairs=1), contacts=5)
+    part = make_dht(DhtLimits(quorum=3, repairs=1), contacts=5)
     old, new = value_of(1, START + DAY), value_of(2, START + DAY)
     sends = list(sent(part.on_command(START, 1, GetValue(KEY))).values())
-    assert all(send.frame == asked(KadType.GET_VALUE) for send in sends)
+    assert all(send.frame == kad_frame(KadType.GET_VALUE) for send in sends)
     actions: list[Action] = []
     for send, value in zip(sends, (old, None, new, old), strict=False):
         assert actions == []
-        actions = part.on_frame(START, send.peer, asked(KadType.GET_VALUE, KEY, value), send.exchange)
+        actions = part.on_frame(START, send.peer, kad_frame(KadType.GET_VALUE, KEY, value), send.exchange)
     assert actions == [
         # only one of the two stale nodes, because repairs=1
-        Send(sends[0].peer, Channel.DHT, asked(KadType.PUT_VALUE, KEY, new), 6),
+        Send(sends[0].peer, Channel.DHT, kad_frame(KadType.PUT_VALUE, KEY, new), 6),
         Noted(LookedUp("get_value", KEY, ok=True, hops=1, queries=5, ms=0)),
         Finished(1, ValueFound(new, 2, found=3, repaired=1, effort=Effort(1, 5, 1, 0))),
     ]
     late = sends[4]
-    assert part.on_frame(START, late.peer, asked(KadType.GET_VALUE, KEY, new), late.exchange) == []
+    assert part.on_frame(START, late.peer, kad_frame(KadType.GET_VALUE, KEY, new), late.exchange) == []
 
 
 def test_get_rejects_forged_value_or_wrong_key() -> None:
-    part = part_of(contacts=1)
+    part = make_dht(contacts=1)
     part.on_command(START, 1, GetValue(KEY))
     rejected = [Noted(Rejected(PEER, "a response with a value that no validator accepts"))]
     other = encode_kad(KadMessage(KadType.GET_VALUE, KEY, KadRecord(b"/t/other", value_of(1, START + DAY))))
-    for frame in (asked(KadType.GET_VALUE, KEY, b"forged"), other):
+    for frame in (kad_frame(KadType.GET_VALUE, KEY, b"forged"), other):
         assert part.on_frame(START, PEER, frame, 1) == rejected
-    assert part.on_frame(START, PEER, asked(KadType.GET_VALUE), 1)[-1] == Finished(
+    assert part.on_frame(START, PEER, kad_frame(KadType.GET_VALUE), 1)[-1] == Finished(
         1, ValueFound(None, None, 0, 0, Effort(1, 1, 1, 0))
     )
 
 
 def test_put_is_persisted_sent_to_nearest_and_counts_echoes() -> None:
-    part = part_of(contacts=3)
+    part = make_dht(contacts=3)
     value = value_of(1, START + DAY)
     actions = part.on_command(START, 1, PutValue(KEY, value))
     assert actions[0] == Persist(TABLE, (VALUE, KEY), value)
     told: list[Action] = []
     for send in sent(actions).values():
-        told = part.on_frame(START, send.peer, asked(KadType.FIND_NODE), send.exchange)
+        told = part.on_frame(START, send.peer, kad_frame(KadType.FIND_NODE), send.exchange)
     sends = list(sent(told).values())
     assert {send.peer for send in sends} == {PEER, *OTHERS[:2]}
-    assert all(send.frame == asked(KadType.PUT_VALUE, KEY, value) for send in sends)
+    assert all(send.frame == kad_frame(KadType.PUT_VALUE, KEY, value) for send in sends)
     newer = value_of(2, START + DAY)
-    part.on_frame(START, sends[0].peer, asked(KadType.PUT_VALUE, KEY, value), sends[0].exchange)
-    part.on_frame(START, sends[1].peer, asked(KadType.PUT_VALUE, KEY, newer), sends[1].exchange)
+    part.on_frame(START, sends[0].peer, kad_frame(KadType.PUT_VALUE, KEY, value), sends[0].exchange)
+    part.on_frame(START, sends[1].peer, kad_frame(KadType.PUT_VALUE, KEY, newer), sends[1].exchange)
     done = part.on_failed(START, sends[2].peer, sends[2].exchange)
     assert done[-1] == Finished(1, ValuePut(stored=2, contacted=4, newer=newer, effort=Effort(1, 3, 1, 0)))
 
@@ -477,11 +479,11 @@ def test_put_is_persisted_sent_to_nearest_and_counts_echoes() -> None:
     ],
 )
 def test_impossible_command_is_declined_with_reason(order: Order, reason: str) -> None:
-    assert part_of(contacts=1).on_command(START, 3, order) == [Finished(3, Declined(reason))]
+    assert make_dht(contacts=1).on_command(START, 3, order) == [Finished(3, Declined(reason))]
 
 
 def test_commands_and_own_entries_are_bounded() -> None:
-    part = part_of(DhtLimits(calls=3, ours=PublishLimits(entries=1)), contacts=1)
+    part = make_dht(DhtLimits(calls=3, ours=PublishLimits(entries=1)), contacts=1)
     part.on_command(START, 1, Provide(b"a"))
     part.on_command(START, 2, PutValue(KEY, value_of(1, START + DAY)))
     full = "1 keys are already being republished: withdraw one"
@@ -495,7 +497,7 @@ def test_commands_and_own_entries_are_bounded() -> None:
 
 def test_withdrawn_entries_are_deleted_and_not_republished() -> None:
     kept = (Persist(TABLE, (VALUE, KEY), value_of(1, START + DAY)), Persist(TABLE, (PROVIDED, b"cid"), b""))
-    part = part_of(kept=kept, contacts=1)
+    part = make_dht(kept=kept, contacts=1)
     part.start(START)
     assert part.on_command(START, 1, Withdraw(KEY)) == [Persist(TABLE, (VALUE, KEY), None), Finished(1, None)]
     assert part.on_command(START, 2, Withdraw(b"cid")) == [Persist(TABLE, (PROVIDED, b"cid"), None), Finished(2, None)]
@@ -507,7 +509,7 @@ def test_withdrawn_entries_are_deleted_and_not_republished() -> None:
 def test_restart_republishes_stored_entries_and_drops_expired_ones() -> None:
     value = value_of(1, START + DAY)
     dead = Persist(TABLE, (VALUE, b"/t/dead"), value_of(1, START - 1))
-    part = part_of(kept=(dead, Persist(TABLE, (VALUE, KEY), value), Persist(TABLE, (PROVIDED, b"cid"), b"")))
+    part = make_dht(kept=(dead, Persist(TABLE, (VALUE, KEY), value), Persist(TABLE, (PROVIDED, b"cid"), b"")))
     part.start(START)
     actions = part.on_timer(Millis(START + 600_000), UPKEEP)  # no contacts, so each lookup ends immediately
     assert Persist(TABLE, (VALUE, b"/t/dead"), None) in actions
@@ -523,25 +525,25 @@ def test_restart_republishes_stored_entries_and_drops_expired_ones() -> None:
 
 
 def test_republishing_1000_entries_without_peers_does_not_recurse() -> None:
-    part = part_of(kept=tuple(Persist(TABLE, (PROVIDED, b"%d" % n), b"") for n in range(1_000)))
+    part = make_dht(kept=tuple(Persist(TABLE, (PROVIDED, b"%d" % n), b"") for n in range(1_000)))
     part.start(START)
     actions = part.on_timer(Millis(START + 600_000), UPKEEP)
     assert sum(isinstance(action, Noted) for action in actions) == 1_000
 
 
 def test_start_looks_up_own_id_through_seeds() -> None:
-    part = part_of(seeds=(PEER, OTHERS[0]))
+    part = make_dht(seeds=(PEER, OTHERS[0]))
     actions = part.start(START)
-    assert {send.frame for send in sent(actions).values()} == {asked(KadType.FIND_NODE, peer_id(ME))}
+    assert {send.frame for send in sent(actions).values()} == {kad_frame(KadType.FIND_NODE, peer_id(ME))}
     assert sent(actions).keys() == {PEER, OTHERS[0]}
     assert isinstance(actions[0], SetTimer)
-    assert part_of().start(START) == [SetTimer(UPKEEP, actions[0].at)]
+    assert make_dht().start(START) == [SetTimer(UPKEEP, actions[0].at)]
 
 
 # ---- simulations ----
 
 
-def joined(seed: int, size: int) -> KadWorld:
+def joined_network(seed: int, size: int) -> KadWorld:
     """Build a network whose nodes joined one by one through the first."""
     world = KadWorld(seed, size)
     for node in world.nodes:
@@ -553,7 +555,7 @@ def joined(seed: int, size: int) -> KadWorld:
 
 
 def test_nodes_joining_through_one_seed_find_each_other() -> None:
-    world = joined(1, 30)
+    world = joined_network(1, 30)
     assert [len(part.table) for part in world.parts.values()] == [29] * 30
     for node in world.nodes[::5]:
         found = world.command(node, FindNode(world.nodes[7]))
@@ -562,7 +564,7 @@ def test_nodes_joining_through_one_seed_find_each_other() -> None:
 
 
 def test_value_is_retrievable_and_updated_network_wide() -> None:
-    world = joined(2, 25)
+    world = joined_network(2, 25)
     one, two = (value_of(n, world.now + DAY) for n in (1, 2))
     put = world.command(world.nodes[3], PutValue(KEY, one))
     assert isinstance(put, ValuePut)
@@ -582,7 +584,7 @@ def test_value_is_retrievable_and_updated_network_wide() -> None:
 
 
 def test_all_providers_are_found() -> None:
-    world = joined(3, 25)
+    world = joined_network(3, 25)
     for node in world.nodes[:2]:
         assert isinstance(world.command(node, Provide(b"cid")), ProvisionTold)
     world.run(5_000)
@@ -592,7 +594,7 @@ def test_all_providers_are_found() -> None:
 
 
 def test_departed_nodes_are_evicted_within_hours_and_values_survive() -> None:
-    world = joined(4, 22)
+    world = joined_network(4, 22)
     value = value_of(1, world.now + 10 * DAY)
     world.command(world.nodes[0], PutValue(KEY, value))
     gone = [node for node in world.nodes[1:] if (place(node) ^ point(KEY)) < 2**255][:6]
@@ -607,7 +609,7 @@ def test_departed_nodes_are_evicted_within_hours_and_values_survive() -> None:
 
 
 def test_run_is_determined_by_seed() -> None:
-    one, other = (joined(6, 12) for _ in range(2))
+    one, other = (joined_network(6, 12) for _ in range(2))
     assert one.events == other.events
     assert one.facts == other.facts
     assert state(one.parts[one.nodes[3]]) == state(other.parts[other.nodes[3]])
@@ -636,7 +638,7 @@ def test_lookups_find_95_percent_with_20_percent_colluders() -> None:
     assert right / total >= 0.95
 
 
-def nonsense(_: NodeId, message: KadMessage) -> bytes:
+def malformed(_: NodeId, message: KadMessage) -> bytes:
     return encode_kad(KadMessage(message.type, message.key)) + b"\x42\x00" * 10_000
 
 
@@ -656,7 +658,7 @@ def silence(_: NodeId, __: KadMessage) -> None:
     return None
 
 
-@pytest.mark.parametrize("lie", [nonsense, forged, old, poison, silence])
+@pytest.mark.parametrize("lie", [malformed, forged, old, poison, silence])
 def test_value_is_found_with_20_percent_malicious_nodes(lie: object) -> None:
     world = KadWorld(8, 100)
     world.fill_tables()

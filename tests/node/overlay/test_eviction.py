@@ -7,13 +7,13 @@ from tests.node.overlay.replica_world import World
 from tests.node.overlay.test_replicate import DATA, OWNER, facts, settled
 
 
-def bound(world: World, node: NodeId, size: int, *, at_once: bool = False) -> None:
+def set_quota(world: World, node: NodeId, size: int, *, at_once: bool = False) -> None:
     site = world.sites[node]
     world.step(site, "on_command", 55, KeepAtMost(size, at_once))
     assert site.finished[-1] == Finished(55, None)
 
 
-def least(world: World, chunk: Digest, hours: int) -> int:
+def min_replicas(world: World, chunk: Digest, hours: int) -> int:
     """Run for some hours and return the chunk's lowest replica count."""
     counts = []
     for _ in range(12 * hours):
@@ -28,14 +28,14 @@ def test_leaving_node_is_replaced_before_it_deletes_replica() -> None:
         leaver = min(world.holders(chunk))
         if not owner_is_there:
             world.kill(OWNER)
-        bound(world, leaver, 0)
+        set_quota(world, leaver, 0)
         assert world.sites[leaver].machine.inventory.count_unplaceable() == 0
-        assert least(world, chunk, 6) == 3
+        assert min_replicas(world, chunk, 6) == 3
         assert leaver not in world.holders(chunk)
         assert world.sites[leaver].disk == {}
         assert len(world.holders(chunk)) == 3
         world.kill(leaver)
-        assert least(world, chunk, 60) == 3
+        assert min_replicas(world, chunk, 60) == 3
         assert facts(world, Lost) == world.rejections() == []
 
 
@@ -43,8 +43,8 @@ def test_all_storage_nodes_of_a_chunk_can_leave_at_once() -> None:
     world, chunk = settled()
     first = [*world.holders(chunk)]
     for leaver in first:
-        bound(world, leaver, 0)
-    assert least(world, chunk, 30) == 3
+        set_quota(world, leaver, 0)
+    assert min_replicas(world, chunk, 30) == 3
     assert not set(first) & set(world.holders(chunk))
 
 
@@ -57,11 +57,11 @@ def test_only_excess_is_evicted_and_raised_quota_stops_eviction() -> None:
     before = len(world.sites[holder].disk)
     assert before >= 3
     size = len(DATA) + 1
-    bound(world, holder, (before - 1) * size)
+    set_quota(world, holder, (before - 1) * size)
     world.run(8)
     assert len(world.sites[holder].disk) == before - 1
-    bound(world, holder, 0)
-    bound(world, holder, 1 << 40)
+    set_quota(world, holder, 0)
+    set_quota(world, holder, 1 << 40)
     world.run(8)
     assert len(world.sites[holder].disk) >= before - 1
     assert all(len(world.holders(chunk)) >= 3 for chunk in chunks)
@@ -73,14 +73,14 @@ def test_unplaceable_replica_stays_unless_disk_is_full() -> None:
     chunk = world.place(OWNER, DATA)
     world.run(4)
     leaver = min(world.holders(chunk))
-    bound(world, leaver, 0)
-    assert least(world, chunk, 12) == 3
+    set_quota(world, leaver, 0)
+    assert min_replicas(world, chunk, 12) == 3
     assert world.sites[leaver].machine.inventory.count_unplaceable() == 1, "and it is known that all have refused"
-    bound(world, leaver, 0, at_once=True)
+    set_quota(world, leaver, 0, at_once=True)
     world.run(1 / 12)
     assert len(world.holders(chunk)) == 2
     for node in [*world.holders(chunk)]:
-        bound(world, node, 0, at_once=True)
+        set_quota(world, node, 0, at_once=True)
     world.run(12)
     assert len(world.holders(chunk)) == 2, "the last two stay"
 
@@ -88,9 +88,9 @@ def test_unplaceable_replica_stays_unless_disk_is_full() -> None:
 def test_eviction_resumes_after_restart_once_quota_is_set_again() -> None:
     world, chunk = settled()
     leaver = min(world.holders(chunk))
-    bound(world, leaver, 0)
+    set_quota(world, leaver, 0)
     world.run(0.5)
     world.restart(leaver)
-    bound(world, leaver, 0)
-    assert least(world, chunk, 8) == 3
+    set_quota(world, leaver, 0)
+    assert min_replicas(world, chunk, 8) == 3
     assert world.sites[leaver].disk == {}

@@ -831,7 +831,7 @@ def test_memory_stays_bounded_under_100_000_hostile_frames() -> None:
 # ---------------------------------------------------------------------- simulations
 
 
-def talk(world: World, messages: int) -> list[bytes]:
+def publish_round_robin(world: World, messages: int) -> list[bytes]:
     """Publish two messages a second from the nodes in turn, then let the network settle."""
     ids = []
     for index in range(messages):
@@ -850,7 +850,7 @@ def test_every_message_is_delivered_once_with_20_percent_frame_loss(seed: int) -
     world = World(30, 14, seed)
     world.run(20_000)
     world.loss_percent = 20
-    ids = talk(world, 40)
+    ids = publish_round_robin(world, 40)
     assert world.lost > 500
     assert world.missing(ids) == 0
     assert not world.rejected
@@ -863,7 +863,7 @@ def test_no_honest_node_is_graylisted_with_up_to_30_percent_loss(seed: int, loss
     world = World(12, 8, seed)
     world.run(10_000)
     world.loss_percent = loss
-    talk(world, 40)
+    publish_round_robin(world, 40)
     assert world.lost > 10
     assert not world.graylisted
     lowest = min(router.score(world.now, peer) for router in world.nodes.values() for peer in world.nodes)
@@ -876,7 +876,7 @@ def test_ihave_and_iwant_repair_losses() -> None:
         world = World(30, 14, 0, GossipLimits(history_advertised=told))
         world.run(20_000)
         world.loss_percent = 60
-        missing.append(world.missing(talk(world, 60)))
+        missing.append(world.missing(publish_round_robin(world, 60)))
     assert missing[0] > 2 * missing[1]
 
 
@@ -892,7 +892,7 @@ def test_burst_of_500_reaches_all_nodes_through_tor_sized_outboxes() -> None:
 def test_idle_network_is_almost_silent() -> None:
     world = World(30, 14, 2)
     world.run(60_000)
-    talk(world, 3)
+    publish_round_robin(world, 3)
     before = world.events
     world.run(600_000)
     assert (world.events - before) / 30 <= 10 * 3  # a heartbeat every 30 s and a little opportunistic grafting
@@ -902,7 +902,7 @@ def test_run_is_determined_by_seed() -> None:
     def history(world: World) -> tuple[int, Sequence[tuple[NodeId, bytes]]]:
         world.run(10_000)
         world.loss_percent = 10
-        talk(world, 5)
+        publish_round_robin(world, 5)
         return world.events, list(world.delivered)
 
     assert history(World(12, 6, 4)) == history(World(12, 6, 4))

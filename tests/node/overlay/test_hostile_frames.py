@@ -95,7 +95,7 @@ def founder(_rows: object) -> ConsensusParticipant:
     return ConsensusParticipant(Rules(LAW, VERIFY), GENESIS, Millis(START - SLOT * DEVNET.slot_ms), own, {})
 
 
-def besieged() -> Peer:
+def target_peer() -> Peer:
     """Create a peer connected to the sender and two other nodes, in a network with replication and a chain.
 
     The peer has requested blocks from each, and has told the sender, a witness, which replicas it will answer for.
@@ -110,7 +110,7 @@ def besieged() -> Peer:
     return machine
 
 
-def asked(channel: Channel) -> int:
+def request_exchange(channel: Channel) -> int:
     """Return the ID of the exchange in which the peer asks the sender for blocks or for its time."""
     machine = peer(0, 1, {}, consensus=founder)
     machine.start(START)
@@ -121,7 +121,7 @@ def asked(channel: Channel) -> int:
     return next(one.exchange for one in out if isinstance(one, Send) and one.channel is channel)
 
 
-def answered(signer: KeyPair | None = None) -> bytes:
+def blocks_frame(signer: KeyPair | None = None) -> bytes:
     """Return a response with a block for slot 1 from the first leader other than the peer."""
     state = at_slot(LAW, GENESIS, 1)
     rank, entity = next((at, one) for at, one in enumerate(leaders(LAW, state, 1)) if one != IDS[0])
@@ -131,7 +131,7 @@ def answered(signer: KeyPair | None = None) -> bytes:
     return pack(BlockAnswer((pack(Block(sign_header(header, signer or keys, NO_NETWORK), BlockBody())),)))
 
 
-def stated(signer: KeyPair = THEIRS, uptime: int = 1_000, beside: int = 0) -> bytes:
+def statement_frame(signer: KeyPair = THEIRS, uptime: int = 1_000, beside: int = 0) -> bytes:
     """Return the sender's statement about the peer for epoch 0, with its witness position shifted by `beside`."""
     entities = dict(zip(FOUNDERS, FOUNDERS, strict=True))
     drawn = witnesses(NO_NETWORK, GENESIS.seed, 0, IDS[0], entities, GENESIS.checkpoint.registry.order)
@@ -152,19 +152,19 @@ def entry(signer: KeyPair = THEIRS, sequence: int = 1) -> bytes:
     )
 
 
-def gossiped(signer: KeyPair = THEIRS, data: bytes = b"") -> bytes:
+def gossip_frame(signer: KeyPair = THEIRS, data: bytes = b"") -> bytes:
     message = wire.sign_message(SENDER, START * 1_000_000, DIRECTORY, data or entry(), signer.sign_as_is)
     return wire.encode_publish([message])
 
 
-def valued(signer: KeyPair = THEIRS, sequence: int = 1) -> bytes:
+def put_value_frame(signer: KeyPair = THEIRS, sequence: int = 1) -> bytes:
     value = values.NamedValue(SENDER, b"name", sequence, Millis(START + 86_400_000), b"body")
     key = values.key_of(SENDER, b"name")
     record = kad_wire.KadRecord(key, values.write(signer, NO_NETWORK, value))
     return kad_wire.encode_kad(kad_wire.KadMessage(kad_wire.KadType.PUT_VALUE, key, record))
 
 
-def offered(signer: KeyPair = THEIRS) -> bytes:
+def offer_frame(signer: KeyPair = THEIRS) -> bytes:
     opened = HOUR * 30
     roots = (Digest(b"a" * 32), Digest(b"b" * 32), Digest(b"c" * 32))
     deposit = pack(Deposit(NO_NETWORK, Digest(b"d" * 32), 1000, SENDER, opened, seed_of(opened + 2), roots))
@@ -172,7 +172,7 @@ def offered(signer: KeyPair = THEIRS) -> bytes:
     return replica_frames.offer(ReplicaOffer(deposit, signature, 1, ()))
 
 
-class Speech(NamedTuple):
+class ChannelFrames(NamedTuple):
     """A valid frame and invalid variants for one channel."""
 
     right: bytes
@@ -187,19 +187,24 @@ class Speech(NamedTuple):
 
 
 ANSWER = kad_wire.encode_kad(kad_wire.KadMessage(kad_wire.KadType.FIND_NODE, b"key"))
-SPEECHES: Final = {
-    Channel.GOSSIP: Speech(
-        gossiped(),
+CHANNEL_FRAMES: Final = {
+    Channel.GOSSIP: ChannelFrames(
+        gossip_frame(),
         0,
         Delivered,
         wire.RPC_LIMITS.frame_bytes_max,
-        [gossiped(FORGER), gossiped(data=entry(FORGER))],
-        [(gossiped(), -9), (gossiped(), 9)],
+        [gossip_frame(FORGER), gossip_frame(data=entry(FORGER))],
+        [(gossip_frame(), -9), (gossip_frame(), 9)],
     ),
-    Channel.DHT: Speech(
-        valued(), -9, Peer, kad_wire.KAD_LIMITS.frame_bytes_max, [valued(FORGER)], [(ANSWER, 999), (valued(), 0)]
+    Channel.DHT: ChannelFrames(
+        put_value_frame(),
+        -9,
+        Peer,
+        kad_wire.KAD_LIMITS.frame_bytes_max,
+        [put_value_frame(FORGER)],
+        [(ANSWER, 999), (put_value_frame(), 0)],
     ),
-    Channel.LOGS: Speech(
+    Channel.LOGS: ChannelFrames(
         write_frame(PushEntries((entry(),))),
         -9,
         Learned,
@@ -211,50 +216,50 @@ SPEECHES: Final = {
             (write_frame(PushEntries((entry(),))), 0),
         ],
     ),
-    Channel.REPLICAS: Speech(
-        offered(),
+    Channel.REPLICAS: ChannelFrames(
+        offer_frame(),
         -9,
         Fetch,
         replica_frames.FRAME_BYTES_MAX,
-        [offered(FORGER)],
+        [offer_frame(FORGER)],
         [
             (replica_frames.reply(OfferAnswer.YES), 999),
-            (offered(), 0),
+            (offer_frame(), 0),
             (replica_frames.encode_transfer_failed(Digest(b"d" * 32), 1), 0),
             (replica_frames.encode_segments(HOUR, []), 0),
         ],
     ),
-    Channel.BLOCKS: Speech(
-        answered(),
-        asked(Channel.BLOCKS),
+    Channel.BLOCKS: ChannelFrames(
+        blocks_frame(),
+        request_exchange(Channel.BLOCKS),
         NewBlock,
         agreement.FRAME_BYTES_MAX,
-        [answered(FORGER)],
-        [(answered(), 999), (answered(), 0), (answered(), -9)],
+        [blocks_frame(FORGER)],
+        [(blocks_frame(), 999), (blocks_frame(), 0), (blocks_frame(), -9)],
     ),
-    Channel.WITNESS: Speech(
-        stated(),
+    Channel.WITNESS: ChannelFrames(
+        statement_frame(),
         -9,
         Peer,
         witness_frames.FRAME_BYTES_MAX,
-        [stated(FORGER)],
+        [statement_frame(FORGER)],
         [
             (write_witness(Taken()), 999),
             (write_witness(Taken()), -9),
             (write_witness(ClaimAsked(1)), -9),
             (write_witness(SampleAsked(0, (Digest(b"b" * 32), Digest(b"a" * 32)))), -9),
-            (stated(), 0),
-            (stated(uptime=1_001), -9),
-            (stated(beside=1), -9),
+            (statement_frame(), 0),
+            (statement_frame(uptime=1_001), -9),
+            (statement_frame(beside=1), -9),
         ],
     ),
-    Channel.CLOCK: Speech(
+    Channel.CLOCK: ChannelFrames(
         START.to_bytes(8, "big"),
-        asked(Channel.CLOCK),
+        request_exchange(Channel.CLOCK),
         Peer,
         clocks.FRAME_BYTES,
         [],
-        [(bytes(8), 999), (bytes(8), 0), (bytes(8), -9), (bytes(7), asked(Channel.CLOCK))],
+        [(bytes(8), 999), (bytes(8), 0), (bytes(8), -9), (bytes(7), request_exchange(Channel.CLOCK))],
     ),
 }
 
@@ -272,39 +277,39 @@ def facts(actions: Sequence[Action]) -> list[type]:
 
 def refused(channel: Channel, frame: bytes, exchange: int) -> str:
     """Assert that the peer rejects a frame without changing state, and return the reason."""
-    machine = besieged()
-    before = state(over(besieged(), channel, exchange))
-    (action,) = unheard(give(machine, channel, frame, exchange))
+    machine = target_peer()
+    before = state(close_request(target_peer(), channel, exchange))
+    (action,) = without_record_refused(give(machine, channel, frame, exchange))
     assert isinstance(action, Noted)
     fact = action.fact
     assert isinstance(fact, Rejected)
     assert fact.peer == SENDER
-    assert state(over(machine, channel, exchange)) == before
+    assert state(close_request(machine, channel, exchange)) == before
     return fact.reason
 
 
-def over(machine: Peer, channel: Channel, exchange: int) -> Peer:
+def close_request(machine: Peer, channel: Channel, exchange: int) -> Peer:
     """Close the peer's block request, regardless of the response, and return the peer."""
     if channel is Channel.BLOCKS and machine.agreement is not None:
         machine.agreement._asked.pop(exchange, None)
     return machine
 
 
-def unheard(actions: Sequence[Action]) -> list[Action]:
+def without_record_refused(actions: Sequence[Action]) -> list[Action]:
     """Return the actions without the chain's own RecordRefused events."""
     return [one for one in actions if not (isinstance(one, Noted) and isinstance(one.fact, RecordRefused))]
 
 
 @pytest.mark.parametrize("channel", Channel)
 def test_valid_frame_is_accepted_and_its_replay_is_not(channel: Channel) -> None:
-    speech, machine = SPEECHES[channel], besieged()
+    sample, machine = CHANNEL_FRAMES[channel], target_peer()
     fresh = state(machine)
-    first = give(machine, channel, speech.right, speech.exchange)
+    first = give(machine, channel, sample.right, sample.exchange)
     assert Rejected not in facts(first)
     before = state(machine)
     assert before != fresh
-    assert speech.taken in [Peer, *facts(first)]
-    again = give(machine, channel, speech.right, speech.exchange - 1 if speech.exchange else 0)
+    assert sample.taken in [Peer, *facts(first)]
+    again = give(machine, channel, sample.right, sample.exchange - 1 if sample.exchange else 0)
     assert facts(again) == ([Rejected] if channel in ANSWERED else [])  # a second response is unsolicited
     assert not [action for action in again if isinstance(action, Persist) and channel is not Channel.REPLICAS]
     assert state(machine) == before
@@ -312,23 +317,24 @@ def test_valid_frame_is_accepted_and_its_replay_is_not(channel: Channel) -> None
 
 @pytest.mark.parametrize("channel", Channel)
 def test_oversized_frame_is_rejected_without_parsing(channel: Channel) -> None:
-    speech = SPEECHES[channel]
-    reason = refused(channel, speech.right + bytes(speech.most + 1 - len(speech.right)), speech.exchange)
+    sample = CHANNEL_FRAMES[channel]
+    reason = refused(channel, sample.right + bytes(sample.most + 1 - len(sample.right)), sample.exchange)
     assert "the limit of" in reason or channel in ANSWERED  # the host checks the size on these channels
 
 
 @pytest.mark.parametrize(
-    ("channel", "at"), [(channel, at) for channel, speech in SPEECHES.items() for at in range(len(speech.unsigned))]
+    ("channel", "at"),
+    [(channel, at) for channel, sample in CHANNEL_FRAMES.items() for at in range(len(sample.unsigned))],
 )
 def test_frame_not_signed_by_author_is_rejected(channel: Channel, at: int) -> None:
-    refused(channel, SPEECHES[channel].unsigned[at], SPEECHES[channel].exchange)
+    refused(channel, CHANNEL_FRAMES[channel].unsigned[at], CHANNEL_FRAMES[channel].exchange)
 
 
 @pytest.mark.parametrize(
-    ("channel", "at"), [(channel, at) for channel, speech in SPEECHES.items() for at in range(len(speech.early))]
+    ("channel", "at"), [(channel, at) for channel, sample in CHANNEL_FRAMES.items() for at in range(len(sample.early))]
 )
 def test_out_of_order_frame_is_rejected(channel: Channel, at: int) -> None:
-    refused(channel, *SPEECHES[channel].early[at])
+    refused(channel, *CHANNEL_FRAMES[channel].early[at])
 
 
 @settings(max_examples=examples(150), deadline=None)
@@ -336,13 +342,13 @@ def test_out_of_order_frame_is_rejected(channel: Channel, at: int) -> None:
     st.sampled_from(Channel),
     st.floats(0, 1),
     st.binary(max_size=3),
-    st.sampled_from([0, -9, 999, SPEECHES[Channel.BLOCKS].exchange]),
+    st.sampled_from([0, -9, 999, CHANNEL_FRAMES[Channel.BLOCKS].exchange]),
 )
 def test_rejected_corrupt_frame_changes_no_state(channel: Channel, where: float, more: bytes, exchange: int) -> None:
-    frame, machine = SPEECHES[channel].right, besieged()
+    frame, machine = CHANNEL_FRAMES[channel].right, target_peer()
     at = int(where * len(frame))
-    before = state(over(besieged(), channel, exchange))
-    actions = unheard(give(machine, channel, frame[:at] + more + frame[at + 1 :], exchange))
+    before = state(close_request(target_peer(), channel, exchange))
+    actions = without_record_refused(give(machine, channel, frame[:at] + more + frame[at + 1 :], exchange))
     if Rejected in facts(actions):
         assert len(actions) == 1
-        assert state(over(machine, channel, exchange)) == before
+        assert state(close_request(machine, channel, exchange)) == before

@@ -18,7 +18,7 @@ LIMITS = GossipLimits()
 BLOCK = 300_000
 
 
-def refusals(actions: list[Action]) -> dict[NodeId, tuple[bytes, ...]]:
+def idontwants(actions: list[Action]) -> dict[NodeId, tuple[bytes, ...]]:
     """Return the IDONTWANT IDs sent to each peer."""
     return {peer: rpc.idontwant for peer, rpc in frames(actions) if rpc.idontwant}
 
@@ -30,7 +30,7 @@ def meshed(count: int) -> Rig:
     return rig
 
 
-def has(rig: Rig, peer: NodeId, one: Message) -> list[Action]:
+def send_idontwant(rig: Rig, peer: NodeId, one: Message) -> list[Action]:
     return rig.get(peer, Rpc(idontwant=(one.id,)))
 
 
@@ -47,8 +47,8 @@ def test_idontwant_is_sent_to_mesh_before_large_message() -> None:
         "or turns would last"
     )
     assert published(actions).keys() == {*others}
-    assert not refusals(rig.get(source, Rpc(publish=(came,))))
-    assert not refusals(rig.get(source, Rpc(publish=(message(bytes(LIMITS.long_bytes // 2), 2),))))
+    assert not idontwants(rig.get(source, Rpc(publish=(came,))))
+    assert not idontwants(rig.get(source, Rpc(publish=(message(bytes(LIMITS.long_bytes // 2), 2),))))
 
 
 def test_forged_message_triggers_no_idontwant() -> None:
@@ -57,17 +57,17 @@ def test_forged_message_triggers_no_idontwant() -> None:
     forged = message(bytes(LIMITS.long_bytes + 1))._replace(id=true.id)
     actions = rig.gossip.on_frame(rig.now, rig.peers[0], encode_publish([forged]).replace(forged.signature, bytes(64)))
     assert facts(actions) == [Rejected(rig.peers[0], "a message with an invalid signature")]
-    assert not refusals(actions)
+    assert not idontwants(actions)
 
 
 @pytest.mark.parametrize("size", [LIMITS.long_bytes, LIMITS.turns_bytes])
 def test_peer_that_sent_idontwant_gets_message_only_on_request(size: int) -> None:
     rig = meshed(4)
     came = message(bytes(size))
-    has(rig, rig.peers[1], came)
+    send_idontwant(rig, rig.peers[1], came)
     assert published(rig.get(rig.peers[0], Rpc(publish=(came,)))).keys() == {*rig.peers[2:]}
     for peer in rig.peers[2:]:
-        has(rig, peer, came)
+        send_idontwant(rig, peer, came)
     assert published(rig.get(rig.peers[1], Rpc(iwant=(came.id,)))).keys() == {rig.peers[1]}
 
 
@@ -76,12 +76,12 @@ def test_idontwant_cache_is_bounded() -> None:
     first, last = message(bytes(5_000)), message(bytes(5_000), 2)
     ids = tuple(b"%046d" % number for number in range(3 * LIMITS.unwanted_max))
     rig.get(rig.peers[1], Rpc(idontwant=(first.id, *ids)))
-    has(rig, rig.peers[1], last)
+    send_idontwant(rig, rig.peers[1], last)
     assert len(rig.gossip._lazy._shares[rig.peers[1]].unwanted) == LIMITS.unwanted_max
     sent = rig.get(rig.peers[0], Rpc(publish=(first, last)))
     assert [len(published(sent)[peer]) for peer in rig.peers[1:]] == [1, 2]
     rig.now = Millis(rig.now + LIMITS.unwanted_ms)
-    has(rig, rig.peers[1], message(b"", 3))
+    send_idontwant(rig, rig.peers[1], message(b"", 3))
     assert len(rig.gossip._lazy._shares[rig.peers[1]].unwanted) == 1
 
 
@@ -96,9 +96,9 @@ def test_parallel_sends_decrease_as_more_peers_have_message() -> None:
     assert len(sending) == LIMITS.turns - 1, "its source has it"
     assert SetTimer(TURN, Millis(rig.now + LIMITS.turn_ms + len(came.raw) // LIMITS.turn_bytes_ms)) in actions
     waiting = {*rig.peers[1:]} - {*sending}
-    assert not published(has(rig, sending[0], came)), "two are being sent it, and two have it"
-    assert not published(has(rig, waiting.pop(), came)), "it waited, and has it from elsewhere"
-    (fourth,) = published(has(rig, sending[1], came)) or published(has(rig, sending[2], came))
+    assert not published(send_idontwant(rig, sending[0], came)), "two are being sent it, and two have it"
+    assert not published(send_idontwant(rig, waiting.pop(), came)), "it waited, and has it from elsewhere"
+    (fourth,) = published(send_idontwant(rig, sending[1], came)) or published(send_idontwant(rig, sending[2], came))
     assert fourth in waiting
 
 
@@ -107,8 +107,8 @@ def test_remaining_peers_get_only_ihave_once_two_thirds_have_message() -> None:
     came = message(bytes(LIMITS.turns_bytes))
     sending = [*published(rig.get(rig.peers[0], Rpc(publish=(came,))))]
     waiting = [peer for peer in rig.peers[1:] if peer not in sending]
-    assert not any(published(has(rig, peer, came)) for peer in (*sending[1:], *waiting[:3]))
-    assert not published(has(rig, sending[0], came)), "seven of nine"
+    assert not any(published(send_idontwant(rig, peer, came)) for peer in (*sending[1:], *waiting[:3]))
+    assert not published(send_idontwant(rig, sending[0], came)), "seven of nine"
     assert not published(rig.gossip.on_timer(Millis(rig.now + 60_000), TURN))
     assert {peer for peer, rpc in frames(rig.beat()) if rpc.ihave} >= {*waiting[3:]}
 

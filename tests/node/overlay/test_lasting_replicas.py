@@ -37,7 +37,7 @@ def run(world, hours):
         world.run(1)
 
 
-def grown():
+def grown_network():
     """Place a chunk among four nodes, then grow the network until none of its storage nodes would be selected."""
     world, chunk = settled(4, limits=SHORT_ERAS)
     grow(world, 90)
@@ -50,7 +50,7 @@ def grown():
 
 @pytest.mark.parametrize("owner_is_online", [True, False])
 def test_chunk_with_one_live_replica_is_repaired_after_network_growth(owner_is_online):
-    world, chunk = grown()
+    world, chunk = grown_network()
     for node in [*sorted(world.holders(chunk))[:2], *([] if owner_is_online else [OWNER])]:
         world.kill(node)
     run(world, 36)
@@ -58,7 +58,7 @@ def test_chunk_with_one_live_replica_is_repaired_after_network_growth(owner_is_o
 
 
 def test_owner_cannot_choose_storage_nodes_of_old_chunk():
-    world, chunk = grown()
+    world, chunk = grown_network()
     holder = world.sites[min(world.holders(chunk))]
     known, register = custody(holder, chunk), holder.machine._register
     offer = ReplicaOffer(known.packed, known.signature, 0, (known.signed,))
@@ -74,7 +74,7 @@ def test_owner_cannot_choose_storage_nodes_of_old_chunk():
 
 
 def test_storage_node_of_old_chunk_cannot_add_accomplices():
-    world, chunk = grown()
+    world, chunk = grown_network()
     one, two, _ = (world.sites[node] for node in sorted(world.holders(chunk)))
     known = custody(two, chunk)
     accomplice = next(
@@ -98,7 +98,7 @@ def lose_disk(world):
 
 
 def test_owner_that_lost_disk_recovers_storage_nodes_from_their_lists():
-    world, chunk = grown()
+    world, chunk = grown_network()
     deposit = custody(world.sites[OWNER], chunk).deposit
     owner, holders = lose_disk(world), world.holders(chunk)
     order = Place(chunk, deposit.size, deposit.roots, deposit.opened, deposit.seed)

@@ -40,7 +40,7 @@ def near(target: int, count: int, seed: int = 0) -> list[NodeId]:
     return sorted(nodes_of(random.Random(seed), count), key=lambda node: place(node) ^ target)
 
 
-def begun(seeds: Sequence[NodeId], limits: LookupLimits = LIMITS, target: int = 0) -> Lookup:
+def start_lookup(seeds: Sequence[NodeId], limits: LookupLimits = LIMITS, target: int = 0) -> Lookup:
     return Lookup(T0, target, seeds, ME, limits)
 
 
@@ -135,14 +135,14 @@ def test_lookup_ends_within_bounds_with_lying_or_silent_peers(lies: list[str], s
 
 
 def test_lookup_without_seeds_finishes_immediately() -> None:
-    lookup = begun([])
+    lookup = start_lookup([])
     assert lookup.due(T0) == []
     assert (lookup.done, lookup.nearest(), lookup.hops(), lookup.rounds) == (True, [], 0, 0)
 
 
 def test_slow_peer_does_not_block_lookup() -> None:
     nodes = near(0, 6)
-    lookup = begun(nodes, LookupLimits(k=4, alpha=2, paths=1))
+    lookup = start_lookup(nodes, LookupLimits(k=4, alpha=2, paths=1))
     assert lookup.due(T0) == nodes[:2]
     lookup.on_response(nodes[1], [])
     assert lookup.due(T0) == [nodes[2]]  # does not wait for the first response
@@ -163,7 +163,7 @@ def test_slow_peer_does_not_block_lookup() -> None:
 
 def test_late_response_still_counts() -> None:
     nodes = near(0, 3)
-    lookup = begun(nodes[:2], LookupLimits(k=2, alpha=2, paths=1))
+    lookup = start_lookup(nodes[:2], LookupLimits(k=2, alpha=2, paths=1))
     lookup.due(T0)
     lookup.on_response(nodes[1], [])
     lookup.expire(Millis(4_000))
@@ -177,7 +177,7 @@ def test_late_response_still_counts() -> None:
 
 def test_fewer_than_k_results_are_accepted_after_double_timeout() -> None:
     nodes = near(0, 2)
-    lookup = begun(nodes)
+    lookup = start_lookup(nodes)
     lookup.due(T0)
     lookup.on_response(nodes[1], [])
     for at in (4_000, 8_000):
@@ -190,7 +190,7 @@ def test_fewer_than_k_results_are_accepted_after_double_timeout() -> None:
 
 
 def test_lookup_without_any_response_waits_until_deadline() -> None:
-    lookup = begun(near(0, 2))
+    lookup = start_lookup(near(0, 2))
     lookup.due(T0)
     for at in (4_000, 8_000):
         lookup.expire(Millis(at))
@@ -203,7 +203,7 @@ def test_lookup_without_any_response_waits_until_deadline() -> None:
 
 def test_peers_in_response_with_more_than_k_are_ignored() -> None:
     nodes = near(0, 30)
-    lookup = begun([nodes[29]])
+    lookup = start_lookup([nodes[29]])
     lookup.due(T0)
     lookup.on_response(nodes[29], nodes[:21])
     assert lookup.due(T0) == []
@@ -212,7 +212,7 @@ def test_peers_in_response_with_more_than_k_are_ignored() -> None:
 
 def test_self_references_and_duplicates_in_response_are_ignored() -> None:
     nodes = near(0, 3)
-    lookup = begun([nodes[2]])
+    lookup = start_lookup([nodes[2]])
     lookup.due(T0)
     lookup.on_response(nodes[2], [nodes[2], ME, nodes[0], nodes[0]])
     assert lookup.due(T0) == [nodes[0]]
@@ -224,7 +224,7 @@ def test_self_references_and_duplicates_in_response_are_ignored() -> None:
 
 def test_paths_are_disjoint_and_no_peer_is_queried_twice() -> None:
     nodes = near(0, 12)
-    lookup = begun([nodes[10], nodes[11]], LookupLimits(k=3, alpha=2, paths=2))
+    lookup = start_lookup([nodes[10], nodes[11]], LookupLimits(k=3, alpha=2, paths=2))
     assert lookup.due(T0) == [nodes[11], nodes[10]]
     lookup.on_response(nodes[10], nodes[:3])  # three fake nodes from an attacker, nearer than all others
     lookup.on_response(nodes[11], nodes[3:6])
@@ -237,7 +237,7 @@ def test_paths_are_disjoint_and_no_peer_is_queried_twice() -> None:
 
 def test_peer_is_distrusted_after_three_of_its_referrals_fail() -> None:
     nodes = near(0, 20)
-    lookup = begun([nodes[18], nodes[19]], LookupLimits(k=10, alpha=3, paths=1))
+    lookup = start_lookup([nodes[18], nodes[19]], LookupLimits(k=10, alpha=3, paths=1))
     lookup.due(T0)
     lookup.on_response(nodes[18], nodes[:8])
     lookup.on_response(nodes[19], nodes[7:10])
@@ -260,7 +260,7 @@ def test_peer_is_distrusted_after_three_of_its_referrals_fail() -> None:
 
 def test_peer_with_as_many_good_as_bad_referrals_stays_trusted() -> None:
     nodes = near(0, 9)
-    lookup = begun([nodes[8]], LookupLimits(k=8, alpha=6, paths=1))
+    lookup = start_lookup([nodes[8]], LookupLimits(k=8, alpha=6, paths=1))
     lookup.due(T0)
     lookup.on_response(nodes[8], nodes[:7])
     assert lookup.due(T0) == nodes[:6]
@@ -273,7 +273,7 @@ def test_peer_with_as_many_good_as_bad_referrals_stays_trusted() -> None:
 
 def test_lookup_ends_as_soon_as_target_responds() -> None:
     nodes = near(0, 5)
-    lookup = begun(nodes[1:], target=place(nodes[0]))
+    lookup = start_lookup(nodes[1:], target=place(nodes[0]))
     lookup.due(T0)
     lookup.on_response(nodes[1], [nodes[0]])
     assert lookup.due(T0) == [nodes[0]]
@@ -286,7 +286,7 @@ def test_lookup_ends_as_soon_as_target_responds() -> None:
     assert lookup.introducer(nodes[1]) is None
 
 
-def tor_world(limits: LookupLimits, seed: int) -> float:
+def median_lookup_ms(limits: LookupLimits, seed: int) -> float:
     """Return the median lookup time in a network of 300 nodes, 5 % of them dead."""
     nodes, tables = network(4, 300, 20)
     rng = random.Random(seed)
@@ -304,7 +304,7 @@ def tor_world(limits: LookupLimits, seed: int) -> float:
 
 
 def test_alpha_10_takes_under_two_thirds_the_time_of_alpha_3_over_tor() -> None:
-    assert tor_world(LIMITS, 1) < 0.67 * tor_world(LookupLimits(alpha=3), 1)
+    assert median_lookup_ms(LIMITS, 1) < 0.67 * median_lookup_ms(LookupLimits(alpha=3), 1)
 
 
 @pytest.mark.parametrize("lie", ["ring", "invents", "close"])

@@ -27,7 +27,7 @@ from node.overlay.replicas import replica_frames as frames
 from node.overlay.replicas.custody import HOUR_MS
 from node.overlay.replicas.host_messages import DepositRefused, Fetch, Fetched, Place, Serve, Unplaced, Untimely
 from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaOffer
-from tests.node.overlay.replica_world import FAST, NETWORK, Pen, Site, World, node_id, seed_of
+from tests.node.overlay.replica_world import FAST, NETWORK, FakeSigner, Site, World, node_id, seed_of
 from tests.node.overlay.test_replicate import (
     DATA,
     NOW,
@@ -46,7 +46,7 @@ HOUR_SLOTS = FAST.hour_slots
 FIRST, END = NOW - (PLACING_HOURS + SKEW_HOURS) * HOUR_SLOTS, NOW + (1 + SKEW_HOURS) * HOUR_SLOTS
 
 
-def refusal(site: Site, offer: ReplicaOffer, answer: OfferAnswer) -> None:
+def assert_refused(site: Site, offer: ReplicaOffer, answer: OfferAnswer) -> None:
     """Assert that an offer gets only this refusal, with no penalty and no state change."""
     before = state(site.machine._custodies), state(site.machine._taking), state(site.machine._placing)
     assert site.machine.on_frame(site.world.now, OWNER, frames.offer(offer), -5) == [
@@ -71,7 +71,7 @@ def refusal(site: Site, offer: ReplicaOffer, answer: OfferAnswer) -> None:
 def test_first_offer_is_accepted_or_refused_at_each_window_edge(opened: int, answer: OfferAnswer) -> None:
     site, offer = candidate(), offer_of(1, opened=opened)
     if answer is not OfferAnswer.YES:
-        refusal(site, offer, answer)
+        assert_refused(site, offer, answer)
         return
     deposit = read_deposit(offer.deposit, NETWORK)
     until = site.world.now + FAST.transfer_ms
@@ -86,11 +86,11 @@ def test_first_offer_is_accepted_or_refused_at_each_window_edge(opened: int, ans
 
 
 def test_wrong_seed_is_refused_and_unknown_seed_is_deferred() -> None:
-    refusal(candidate(), offer_of(1, seed=NOW + REVEALED + 1), OfferAnswer.OTHER_SEED)
-    refusal(candidate(), offer_of(1, opened=9, seed=1), OfferAnswer.OTHER_SEED)
+    assert_refused(candidate(), offer_of(1, seed=NOW + REVEALED + 1), OfferAnswer.OTHER_SEED)
+    assert_refused(candidate(), offer_of(1, opened=9, seed=1), OfferAnswer.OTHER_SEED)
     site = candidate()
     site.machine._taking._seed_at = lambda slot: seed_of(slot) if slot <= NOW else None
-    refusal(site, offer_of(1, opened=NOW - REVEALED + 1), OfferAnswer.UNKNOWN)
+    assert_refused(site, offer_of(1, opened=NOW - REVEALED + 1), OfferAnswer.UNKNOWN)
     assert reply_to(site, offer_of(1, opened=NOW - REVEALED)) is OfferAnswer.YES
 
 
@@ -102,7 +102,7 @@ def test_unselected_node_answers_not_placed_for_any_slot() -> None:
         key = placement_key(NETWORK, deposit.seed, deposit.chunk, 0)
         placed = order(key, site.world.registry, deposit.size, 1) == (site.node,)
         if not placed:
-            refusal(site, offer, OfferAnswer.NOT_PLACED)
+            assert_refused(site, offer, OfferAnswer.NOT_PLACED)
     late = [offer_of(number, opened=5) for number in range(40)]
     assert {reply_to(site, offer) for offer in late} == {OfferAnswer.NOT_PLACED, OfferAnswer.LATE}
 
@@ -274,7 +274,7 @@ def squatted(world: World) -> tuple[Digest, ReplicaOffer, NodeId]:
     chunk, thief = Digest(blake3(DATA).digest()), node_id(5)
     roots = tuple(segment_root(bytes([j]) * 1000) for j in range(3))
     deposit = Place(chunk, 1000, roots, NOW, seed_of(NOW + REVEALED)).deposit(NETWORK, thief)
-    return chunk, ReplicaOffer(pack(deposit), Pen(thief).sign("deposit", NETWORK, pack(deposit)), 0, ()), thief
+    return chunk, ReplicaOffer(pack(deposit), FakeSigner(thief).sign("deposit", NETWORK, pack(deposit)), 0, ()), thief
 
 
 def squat(site: Site, offer: ReplicaOffer, thief: NodeId, *, done: bool) -> None:

@@ -204,7 +204,7 @@ def machine(logs: Logs | None = None, **limits: int) -> Any:
     return Reconciler(logs or make_logs(0), Random(1), iter(range(1, 1 << 30)).__next__, ReconcileLimits(**limits))
 
 
-def opened(part: Reconciler, *peers: int) -> Send:
+def first_request(part: Reconciler, *peers: int) -> Send:
     """Connect the peers and return the first request, which goes to the first peer."""
     out = [one for peer in peers for one in part.on_peer_up(NOW, IDS[peer], True)]
     (send,) = [one for one in out if isinstance(one, Send)]
@@ -242,7 +242,7 @@ def test_responder_uses_same_exchange_and_keeps_no_repair_state() -> None:
 
 def test_rounds_visit_every_peer_before_repeating() -> None:
     part = machine()
-    opened(part, *range(1, 9))
+    first_request(part, *range(1, 9))
     part.on_frame(NOW, IDS[1], EQUAL, 1)
     for turn in range(3):
         visited = []
@@ -258,7 +258,7 @@ def test_rounds_visit_every_peer_before_repeating() -> None:
 
 def test_unresponsive_peer_costs_one_timeout_then_waits_its_turn() -> None:
     part = machine()
-    opened(part, 1, 2)
+    first_request(part, 1, 2)
     out = part.on_timer(Millis(NOW + 44_999), ROUND)
     assert [one.peer for one in out if isinstance(one, Send)] == [IDS[2]]
     part.on_frame(Millis(NOW + 45_000), IDS[2], EQUAL, 2)
@@ -273,7 +273,7 @@ def test_unresponsive_peer_costs_one_timeout_then_waits_its_turn() -> None:
 
 def test_failed_exchange_ends_only_its_own_repair() -> None:
     part = machine()
-    send = opened(part, 1, 2)
+    send = first_request(part, 1, 2)
     assert part.on_failed(NOW, IDS[2], send.exchange) == []
     assert part.on_failed(NOW, IDS[1], 99) == []
     out = part.on_failed(NOW, IDS[1], send.exchange)
@@ -321,7 +321,7 @@ def test_frame_is_rejected_unless_canonically_encoded(data: st.DataObject) -> No
     assert write_frame(message) == mutated
 
 
-def spelled(*fields: Any) -> bytes:
+def raw_frame(*fields: Any) -> bytes:
     return b"\x01" + encode(list(fields))
 
 
@@ -330,29 +330,29 @@ HOSTILE = {
     "empty": b"",
     "of version 2": b"\x02" + EQUAL[1:],
     "too long": b"\x01" + bytes(FRAME_BYTES_MAX),
-    "no kind": spelled(),
-    "an unknown kind": spelled(6, []),
-    "a negative kind": spelled(-1, []),
-    "a kind that is a truth": spelled(True, []),
+    "no kind": raw_frame(),
+    "an unknown kind": raw_frame(6, []),
+    "a negative kind": raw_frame(-1, []),
+    "a kind that is a truth": raw_frame(True, []),
     "an answer": write_frame(TookEntries(0)),
-    "a request without spans": spelled(0, []),
-    "33 ranges": spelled(0, [[1, bytes([at]), bytes([at + 1]), MARKS[0]] for at in range(33)]),
-    "ranges that overlap": spelled(0, [[1, b"", HIGH, MARKS[0]], [1, LOW, None, MARKS[0]]]),
-    "ranges after the last": spelled(0, [[1, b"", None, MARKS[0]], [1, LOW, HIGH, MARKS[0]]]),
-    "logs out of order": spelled(0, [[2, b"", None, MARKS[0]], [1, b"", None, MARKS[0]]]),
-    "a range turned round": spelled(0, [[1, HIGH, LOW, MARKS[0]]]),
-    "an empty range": spelled(0, [[1, LOW, LOW, MARKS[0]]]),
-    "a long bound": spelled(0, [[1, bytes(34), None, MARKS[0]]]),
-    "a long upper bound": spelled(0, [[1, b"", bytes(34), MARKS[0]]]),
-    "a log of no name": spelled(0, [[3, b"", None, MARKS[0]]]),
-    "a log that is a truth": spelled(0, [[True, b"", None, MARKS[0]]]),
-    "a short fingerprint": spelled(0, [[1, b"", None, b"short"]]),
-    "too many haves": spelled(2, [[1, b"", None, bytes(16 * 1025)]]),
-    "haves of odd size": spelled(2, [[1, b"", None, bytes(17)]]),
-    "65 entries": spelled(4, [b""] * 65),
-    "a huge entry": spelled(4, [bytes(ENTRY_BYTES_MAX + 1)]),
-    "no entry": spelled(4, [1]),
-    "a malformed entry": spelled(4, [b""]),
+    "a request without spans": raw_frame(0, []),
+    "33 ranges": raw_frame(0, [[1, bytes([at]), bytes([at + 1]), MARKS[0]] for at in range(33)]),
+    "ranges that overlap": raw_frame(0, [[1, b"", HIGH, MARKS[0]], [1, LOW, None, MARKS[0]]]),
+    "ranges after the last": raw_frame(0, [[1, b"", None, MARKS[0]], [1, LOW, HIGH, MARKS[0]]]),
+    "logs out of order": raw_frame(0, [[2, b"", None, MARKS[0]], [1, b"", None, MARKS[0]]]),
+    "a range turned round": raw_frame(0, [[1, HIGH, LOW, MARKS[0]]]),
+    "an empty range": raw_frame(0, [[1, LOW, LOW, MARKS[0]]]),
+    "a long bound": raw_frame(0, [[1, bytes(34), None, MARKS[0]]]),
+    "a long upper bound": raw_frame(0, [[1, b"", bytes(34), MARKS[0]]]),
+    "a log of no name": raw_frame(0, [[3, b"", None, MARKS[0]]]),
+    "a log that is a truth": raw_frame(0, [[True, b"", None, MARKS[0]]]),
+    "a short fingerprint": raw_frame(0, [[1, b"", None, b"short"]]),
+    "too many haves": raw_frame(2, [[1, b"", None, bytes(16 * 1025)]]),
+    "haves of odd size": raw_frame(2, [[1, b"", None, bytes(17)]]),
+    "65 entries": raw_frame(4, [b""] * 65),
+    "a huge entry": raw_frame(4, [bytes(ENTRY_BYTES_MAX + 1)]),
+    "no entry": raw_frame(4, [1]),
+    "a malformed entry": raw_frame(4, [b""]),
     "one bad of two": write_frame(PushEntries((entry(1, DIRECTORY, 0), entry(2, DIRECTORY, 0)[:-1] + b"\x00"))),
     "an absurd expiry": write_frame(PushEntries((entry(1, DIRECTORY, 0, expiry=NOW + 500 * DAY),))),
 }
@@ -374,7 +374,7 @@ def hold_sixty(part_of: Callable[[Logs], Any]) -> tuple[Any, Send]:
     logs = make_logs(0)
     give_all(logs, [entry(author, DIRECTORY, 0) for author in range(2, 62)])
     part = part_of(logs)
-    return part, opened(part, 1)
+    return part, first_request(part, 1)
 
 
 def marks_of(count: int) -> tuple[bytes, ...]:
@@ -385,14 +385,14 @@ ANSWERS = {
     "a question": write_frame(AskRanges(WHOLE, MARKS)),
     "another kind": write_frame(TookEntries(0)),
     "a third range": write_frame(RangeDifferences(((2, Cuts((), (), ())),))),
-    "a range twice": spelled(1, [[0, [], [], b""], [0, [], [], b""]]),
+    "a range twice": raw_frame(1, [[0, [], [], b""], [0, [], [], b""]]),
     "cuts out of order": write_frame(RangeDifferences(((0, Cuts((HIGH, LOW), (1, 1, 1), marks_of(3))),))),
     "17 cuts": write_frame(
         RangeDifferences(((0, Cuts(tuple(bytes([at]) for at in range(1, 17)), (1,) * 17, marks_of(17))),))
     ),
-    "bounds without cuts": spelled(1, [[0, [LOW], [], b""]]),
-    "a huge count": spelled(1, [[0, [], [1 << 40], bytes(16)]]),
-    "a negative count": spelled(1, [[0, [], [-1], bytes(16)]]),
+    "bounds without cuts": raw_frame(1, [[0, [LOW], [], b""]]),
+    "a huge count": raw_frame(1, [[0, [], [1 << 40], bytes(16)]]),
+    "a negative count": raw_frame(1, [[0, [], [-1], bytes(16)]]),
 }
 
 
@@ -409,7 +409,7 @@ def test_mismatched_response_is_rejected_once_without_state_change(frame: bytes)
     assert [type(one) for one in part.on_frame(NOW, IDS[1], EQUAL, send.exchange)] == []
 
 
-GIFTS: dict[str, Callable[[int], GiveEntries]] = {
+BAD_FETCH_RESPONSES: dict[str, Callable[[int], GiveEntries]] = {
     "for more ranges": lambda marks: GiveEntries((None, None), (bytes(-(-marks // 8)),) * 2, ()),
     "for none": lambda _marks: GiveEntries((), (), ()),
     "lacks of another size": lambda _marks: GiveEntries((None,), (b"",), ()),
@@ -423,7 +423,7 @@ GIFTS: dict[str, Callable[[int], GiveEntries]] = {
 }
 
 
-@pytest.mark.parametrize("gift", GIFTS.values(), ids=GIFTS)
+@pytest.mark.parametrize("gift", BAD_FETCH_RESPONSES.values(), ids=BAD_FETCH_RESPONSES)
 def test_response_not_matching_fetch_changes_nothing(gift: Callable[[int], GiveEntries]) -> None:
     part, send = hold_sixty(machine)
     cut = sorted(IDS[2:62])[30][:2]
@@ -435,7 +435,7 @@ def test_response_not_matching_fetch_changes_nothing(gift: Callable[[int], GiveE
     if len(question.spans) > 1:  # request a single range, which the responses above refer to
         part, send = hold_sixty(machine)
         told = RangeDifferences(
-            ((0, Cuts((cut, b"\xfe\xff"), (30, 30, 0), (_print_below(part, cut), b"?" * 16, NOTHING))),)
+            ((0, Cuts((cut, b"\xfe\xff"), (30, 30, 0), (_fingerprint_below(part, cut), b"?" * 16, NOTHING))),)
         )
         (fetch,) = part.on_frame(NOW, IDS[1], write_frame(told), send.exchange)
         assert isinstance(fetch, Send)
@@ -452,7 +452,7 @@ def test_response_not_matching_fetch_changes_nothing(gift: Callable[[int], GiveE
     assert facts(part.on_frame(NOW, IDS[1], write_frame(honest), fetch.exchange), Reconciled)
 
 
-def _print_below(part: Reconciler, cut: bytes) -> bytes:
+def _fingerprint_below(part: Reconciler, cut: bytes) -> bytes:
     shelf = part._logs.directory
     return shelf.fingerprint(*shelf.span(b"", cut))
 
@@ -460,7 +460,7 @@ def _print_below(part: Reconciler, cut: bytes) -> bytes:
 def test_peer_that_always_differs_wastes_bounded_number_of_exchanges() -> None:
     logs = filled(2_000)
     part = machine(logs, steps=40)
-    send = opened(part, 1)
+    send = first_request(part, 1)
     exchanges = 0
     out: list[Any] = [send]
     largest = 0

@@ -41,7 +41,7 @@ from node.overlay.replicas.register import ERAS_KEPT, PlacementRegistry
 from node.overlay.replicas.replica_frames import OfferAnswer, ReplicaFrame, ReplicaOffer, SegmentsAsked, SignedReceipt
 from node.overlay.replicas.replicate import ROUND
 from tests.examples import examples
-from tests.node.overlay.replica_world import FAST, NETWORK, Pen, Site, World, encoded, node_id, seed_of, verify
+from tests.node.overlay.replica_world import FAST, NETWORK, FakeSigner, Site, World, encoded, node_id, seed_of, verify
 
 OWNER = node_id(0)
 NOW = 1000 * FAST.hour_slots
@@ -135,7 +135,7 @@ def refused(site: Site, peer: NodeId, frame: bytes, exchange: int = 0) -> str:
             raise AssertionError(actions)
 
 
-def passed_over(site: Site, peer: NodeId, signed: SignedReceipt) -> str:
+def ignored_reason(site: Site, peer: NodeId, signed: SignedReceipt) -> str:
     """Assert that a receipt is ignored without a penalty, and return the reason."""
     receipt = read_receipt(signed.packed, NETWORK)
     known, spent = state(custody(site, receipt.chunk)), site.machine._frames.get(peer, 0)
@@ -487,7 +487,7 @@ def receipt_of(site: Site, chunk: Digest, **change: Any) -> SignedReceipt:
     own = custody(site, chunk).signed
     assert own is not None
     receipt = replace(read_receipt(own.packed, NETWORK), **change)
-    return SignedReceipt(pack(receipt), Pen(receipt.holder).sign("receipt", receipt.network, pack(receipt)))
+    return SignedReceipt(pack(receipt), FakeSigner(receipt.holder).sign("receipt", receipt.network, pack(receipt)))
 
 
 def next_round(site: Site) -> list[Action]:
@@ -510,7 +510,7 @@ def challenged(one: Site, chunk: Digest) -> tuple[NodeId, SegmentsAsked]:
     raise AssertionError("not drawn in twenty HOURs")
 
 
-def spelled(asked: SegmentsAsked) -> bytes:
+def challenge_frame(asked: SegmentsAsked) -> bytes:
     assert asked.nonce is not None
     return frames.encode_challenge(asked.hour, asked.nonce, list(asked.items))
 
@@ -518,7 +518,7 @@ def spelled(asked: SegmentsAsked) -> bytes:
 def answer(one: Site, peer: NodeId, asked: SegmentsAsked) -> bytes:
     """Return the correct response from the challenged site's own state machine."""
     site = one.world.sites[peer]
-    sent = site.machine.on_frame(one.world.now, one.node, spelled(asked))
+    sent = site.machine.on_frame(one.world.now, one.node, challenge_frame(asked))
     (order,) = [a.fact for a in sent if isinstance(a, Noted) and isinstance(a.fact, ReadSegments)]
     found = tuple(prove_segments(site.disk[want.root], want.indexes) for want in order.wants)
     (send,) = site.machine.on_command(one.world.now, 0, SegmentsRead(order.ref, found))
@@ -772,9 +772,9 @@ def test_second_replica_is_ignored_per_entity_and_rejected_per_node() -> None:
     held = world.holders(chunk)
     one, two = (world.sites[node] for node in list(held)[:2])
     twin = next(node for node in world.sites if node not in held and entities[node] == entities[two.node])
-    assert "one entity" in passed_over(one, twin, receipt_of(two, chunk, holder=twin))
+    assert "one entity" in ignored_reason(one, twin, receipt_of(two, chunk, holder=twin))
     own = next(node for node in world.sites if node not in held and entities[node] == entities[one.node])
-    assert "one entity" in passed_over(one, own, receipt_of(two, chunk, holder=own))
+    assert "one entity" in ignored_reason(one, own, receipt_of(two, chunk, holder=own))
     deposit = custody(one, chunk).deposit
     other = (held[two.node] + 1) % 3
     second = receipt_of(two, chunk, j=other, root=deposit.roots[other])
@@ -875,7 +875,7 @@ def test_receipt_of_unselected_node_is_ignored_from_any_sender() -> None:
     _, chunk, one, two, _ = fresh()
     stranger = node_id(77)
     for teller in (stranger, two.node, OWNER):
-        assert "not placed" in passed_over(one, teller, receipt_of(two, chunk, holder=stranger))
+        assert "not placed" in ignored_reason(one, teller, receipt_of(two, chunk, holder=stranger))
 
 
 def test_ignored_receipts_consume_senders_frame_quota() -> None:
@@ -1284,7 +1284,7 @@ def test_an_oversized_frame_is_not_decoded() -> None:
     assert "exceeds the limit" in refused(candidate(), OWNER, bytes(frames.FRAME_BYTES_MAX + 1))
 
 
-def seen(chunk: Digest) -> list[bytes]:
+def sample_frames(chunk: Digest) -> list[bytes]:
     """Return sample frames as exchanged by the members of the settled simulation."""
     held = SETTLED.holders(chunk)
     known = custody(SETTLED.sites[min(held)], chunk)
@@ -1308,7 +1308,7 @@ def seen(chunk: Digest) -> list[bytes]:
 def test_fuzzed_frames_never_raise_and_rejected_ones_change_nothing(data: st.DataObject) -> None:
     site = data.draw(st.sampled_from([SETTLED.sites[node_id(number)] for number in range(12)]))
     peer = data.draw(st.sampled_from([*list(SETTLED.sites), node_id(500)]))
-    frame = bytearray(data.draw(st.sampled_from(seen(CHUNK)) | st.binary(max_size=60)))
+    frame = bytearray(data.draw(st.sampled_from(sample_frames(CHUNK)) | st.binary(max_size=60)))
     for _ in range(data.draw(st.integers(0, 3))):
         if frame:
             at = data.draw(st.integers(0, len(frame) - 1))

@@ -35,7 +35,7 @@ def far_nodes(count: int) -> list[NodeId]:
 FAR = far_nodes(140)
 
 
-def everybody(table: Table) -> list[NodeId]:
+def all_contacts(table: Table) -> list[NodeId]:
     return table.closest(0, 10_000)
 
 
@@ -72,7 +72,7 @@ def test_closest_matches_kademlia_heap_and_is_no_worse_than_its_walk(
     table = Table(ME, LIMITS)
     for node in nodes_of(random.Random(seed), size):
         table.on_response(START, node)
-    contacts = [place(node) for node in everybody(table)]
+    contacts = [place(node) for node in all_contacts(table)]
     goal = place(ME) ^ (int.from_bytes(random_bits, "big") >> (256 - far))
     ours = [place(node) ^ goal for node in table.closest(goal, 20)]
     heap = NodeHeap(node_of(goal), 20)
@@ -104,7 +104,7 @@ def test_kademlia_package_returns_fewer_of_the_nearest_contacts() -> None:
         nodes = nodes_of(rng, size)
         table = Table(nodes[0], LIMITS)
         fill(table, nodes[0], sorted((place(node), node) for node in nodes), rng, 20)
-        contacts = [place(node) for node in everybody(table)]
+        contacts = [place(node) for node in all_contacts(table)]
         theirs = table_of(place(nodes[0]), contacts, 20)
         for _ in range(20):
             goal = place(nodes[0]) ^ rng.getrandbits(rng.randrange(240, 257))
@@ -128,7 +128,7 @@ def test_bucket_replacement_matches_kademlia_package(steps: list[tuple[bool, int
             head = theirs.head()
             theirs.remove_node(head)
             table.on_failure(next(node for node in FAR if place(node) == head.long_id))
-        assert {place(node) for node in everybody(table)} == {node.long_id for node in theirs.get_nodes()}
+        assert {place(node) for node in all_contacts(table)} == {node.long_id for node in theirs.get_nodes()}
 
 
 def test_stale_head_of_full_bucket_is_pinged_once() -> None:
@@ -145,7 +145,7 @@ def test_head_that_answers_ping_stays_and_new_node_waits() -> None:
     head = table.on_response(LATER, FAR[20])
     assert head == FAR[0]
     assert table.on_response(LATER, head) is None
-    assert everybody(table) == sorted(FAR[:20], key=place)
+    assert all_contacts(table) == sorted(FAR[:20], key=place)
     assert table.on_response(LATER, FAR[21]) == FAR[1]  # the next least recently seen
 
 
@@ -188,7 +188,7 @@ def test_empty_bucket_is_skipped() -> None:
     table = Table(ME, RoutingLimits(strikes=1))
     table.on_response(START, FAR[0])
     table.on_failure(FAR[0])
-    assert (everybody(table), table.stale(START)) == ([], [])
+    assert (all_contacts(table), table.stale(START)) == ([], [])
 
 
 def test_one_introducer_fills_at_most_half_a_bucket() -> None:
@@ -196,10 +196,10 @@ def test_one_introducer_fills_at_most_half_a_bucket() -> None:
     table = Table(ME, LIMITS)
     for node in FAR[:30]:
         table.on_response(START, node, liar)
-    assert everybody(table) == sorted(FAR[:10], key=place)
+    assert all_contacts(table) == sorted(FAR[:10], key=place)
     table.on_response(START, FAR[10], other)  # introduced by another peer
     table.on_response(START, FAR[11])  # no introducer
-    assert {FAR[10], FAR[11]} <= set(everybody(table))
+    assert {FAR[10], FAR[11]} <= set(all_contacts(table))
     for node in FAR[40:48]:
         table.on_response(START, node)
     assert len(table) == 20

@@ -55,7 +55,7 @@ def replica_of(number: int, turn: int) -> bytes:
     return derive(7, "replica", number, turn).randbytes(SIZE)
 
 
-class Shelf:
+class FakeInventory:
     """A fake inventory of the replicas that a node claims to store."""
 
     def __init__(self, society: SharedConsensusSetup, number: int, owner: int) -> None:
@@ -93,7 +93,7 @@ class Observer(ConsensusOnlyNode):
         self.asked = 0
         """Number of requests for the next claim, from all witnesses."""
         owner = number if lie == "owns them itself" else (number + 1) % NODES
-        shelf: Any = Shelf(society, number, owner)
+        shelf: Any = FakeInventory(society, number, owner)
         self.shelf = shelf
         self.witnessing = WitnessProtocol(self.me, Random(number), self.agreement, shelf, self._next_exchange, records)
         if lie == "claims one twice":
@@ -171,7 +171,7 @@ class Observer(ConsensusOnlyNode):
         return found
 
 
-class Seen(NamedTuple):
+class Outcome(NamedTuple):
     """The outcome of a simulation."""
 
     world: World
@@ -181,7 +181,7 @@ class Seen(NamedTuple):
     reports: list[ReportMade]
 
 
-def watched(lie: str = "", hours: float = 4) -> Seen:
+def simulate(lie: str = "", hours: float = 4) -> Outcome:
     """Run a simulation in which only node 4 lies."""
     society = SharedConsensusSetup(5, NODES, NODES, replace(MAINNET, voter_hours=0))
     number = {node: place for place, node in enumerate(society.ids)}
@@ -198,10 +198,10 @@ def watched(lie: str = "", hours: float = 4) -> Seen:
     for node in society.ids:
         world.add(node)
     world.run(world.now + int(hours * HOUR_MS))
-    return Seen(world, society, works, reports)
+    return Outcome(world, society, works, reports)
 
 
-def settled_work(seen: Seen, node: int, hour: int) -> Work | None:
+def settled_work(seen: Outcome, node: int, hour: int) -> Work | None:
     """Return the work proven by a report on the chain."""
     machine = seen.world.nodes[0].machine
     assert isinstance(machine, Observer)
@@ -214,12 +214,12 @@ def settled_work(seen: Seen, node: int, hour: int) -> Work | None:
 
 def test_damaged_row_is_treated_as_absent() -> None:
     society = SharedConsensusSetup(5, NODES, NODES, MAINNET)
-    shelf: Any = Shelf(society, 0, 1)
+    shelf: Any = FakeInventory(society, 0, 1)
     first = Claims(society.law.network, shelf, {})
     rows = [*first.fix(7), *first.take(6, 2, bytes(72)), *first.take(6, 2, bytes(71) + b"\1")]
     assert [(row.table, row.key) for row in rows] == [("claims", (7,)), ("statements", (6, 2))]
     kept = {(row.table, row.key): row.value or b"" for row in rows}
-    emptied: Any = Shelf(society, 0, 1)
+    emptied: Any = FakeInventory(society, 0, 1)
     emptied.rows = []
     again = Claims(society.law.network, emptied, kept)
     assert (again.of(7), again.root(7), again.get_statements(6)) == (first.of(7), first.root(7), {2: bytes(72)})
@@ -238,7 +238,7 @@ def test_damaged_row_is_treated_as_absent() -> None:
 
 
 def test_every_node_is_witnessed_by_all_and_credited_for_its_storage() -> None:
-    seen = watched()
+    seen = simulate()
     assert seen.reports
     assert all(report.statements == report.witnesses == NODES - 1 for report in seen.reports if report.hour > 0)
     megabytes = HELD * SIZE // 1_000_000
@@ -253,7 +253,7 @@ def test_restarted_node_reports_and_proves_previously_attested_claim() -> None:
     """The node stops after receiving all statements and has one more replica after the restart; the old claim
     applies.
     """
-    seen = watched(hours=2.9)
+    seen = simulate(hours=2.9)
     world, node = seen.world, seen.world.nodes[NODES - 1]
     before = node.machine
     assert isinstance(before, Observer)
@@ -291,7 +291,7 @@ def test_restarted_node_reports_and_proves_previously_attested_claim() -> None:
     ],
 )
 def test_unprovable_claim_earns_nothing_and_penalises_no_node(lie: str) -> None:
-    seen = watched(lie)
+    seen = simulate(lie)
     assert {work.storage for work in seen.works[NODES - 1]} <= {0}
     assert {work.uptime for work in seen.works[NODES - 1]} <= {333, 666, 1_000}
     if lie in {"answers what was not asked", "tells two roots"}:  # nothing that could be attested
@@ -300,18 +300,18 @@ def test_unprovable_claim_earns_nothing_and_penalises_no_node(lie: str) -> None:
 
 
 def test_answering_one_of_three_checks_gives_one_third_uptime() -> None:
-    seen = watched("is there at the last look only", hours=2)
+    seen = simulate("is there at the last look only", hours=2)
     assert seen.works[NODES - 1] == [Work(0, 0, 333)] * (NODES - 1)
 
 
 def test_missing_one_of_three_checks_gives_two_thirds_uptime() -> None:
-    seen = watched("is silent at first", hours=3)
+    seen = simulate("is silent at first", hours=3)
     assert {work.uptime for work in seen.works[NODES - 1]} == {666}
     assert {work.storage for work in seen.works[NODES - 1]} == {0}
 
 
 def test_non_witness_frames_and_unsolicited_responses_are_rejected() -> None:
-    seen = watched(hours=2)
+    seen = simulate(hours=2)
     one, now = seen.world.nodes[0].machine, Millis(seen.world.now)
     assert isinstance(one, Observer)
     hour = one.participant.slot_at(now) // MAINNET.hour_slots
@@ -330,7 +330,7 @@ def test_non_witness_frames_and_unsolicited_responses_are_rejected() -> None:
 
 
 def test_sample_requests_are_limited_to_claim_and_rate_limited() -> None:
-    one, now, hour = just_begun()
+    one, now, hour = at_epoch_start()
     asker = one.society.ids[1]
     unknown = write_witness(SampleAsked(hour, (Digest(b"x" * 32),)))
     assert one.witnessing.on_frame(now, asker, unknown, -1) == []
@@ -345,9 +345,9 @@ def test_sample_requests_are_limited_to_claim_and_rate_limited() -> None:
     assert one.witnessing.on_read(SegmentsRead(-999, ())) == []
 
 
-def just_begun() -> tuple[Observer, Millis, int]:
+def at_epoch_start() -> tuple[Observer, Millis, int]:
     """Return node 0 at the start of the third epoch, before any witness has checked it."""
-    seen = watched(hours=2.03)
+    seen = simulate(hours=2.03)
     one = seen.world.nodes[0].machine
     assert isinstance(one, Observer)
     return one, Millis(seen.world.now), 2
@@ -361,7 +361,7 @@ def rejection(out: Sequence[Out]) -> str | None:
 
 
 def test_statement_is_accepted_only_if_valid_in_a_report() -> None:
-    one, now, hour = just_begun()
+    one, now, hour = at_epoch_start()
     society, me = one.society, one.me
     registry = one.participant.next()[0].checkpoint.registry
     at = one.witnessing._checkpoint(hour)
@@ -391,7 +391,7 @@ def test_statement_is_accepted_only_if_valid_in_a_report() -> None:
 
 
 def test_response_must_match_request_kind_peer_and_epoch() -> None:
-    one, now, hour = just_begun()
+    one, now, hour = at_epoch_start()
     me, (peer, other) = one.witnessing, one.society.ids[1:3]
     (send,) = me._check(0, peer)
     assert isinstance(send, Send)
@@ -414,7 +414,7 @@ def test_response_must_match_request_kind_peer_and_epoch() -> None:
 
 
 def test_failed_last_check_still_sends_statement_of_observed_uptime() -> None:
-    one, now, _ = just_begun()
+    one, now, _ = at_epoch_start()
     me, peer = one.witnessing, one.society.ids[1]
     sends = [send for turn in (1, 2) for send in me._check(turn, peer)]
     first, last = (send.exchange for send in sends if isinstance(send, Send))
@@ -429,7 +429,7 @@ def test_failed_last_check_still_sends_statement_of_observed_uptime() -> None:
 @settings(max_examples=examples(60), deadline=None)
 @given(st.data())
 def test_sampling_eventually_covers_every_segment_for_any_size(data: st.DataObject) -> None:
-    one, _, hour = begun()
+    one, _, hour = cached_epoch_start()
     segments = data.draw(st.integers(1, 40))
     size = (segments - 1) * SEGMENT + 1
     seen: set[int] = set()
@@ -441,8 +441,8 @@ def test_sampling_eventually_covers_every_segment_for_any_size(data: st.DataObje
 
 
 @cache
-def begun() -> tuple[Observer, Millis, int]:
-    return just_begun()
+def cached_epoch_start() -> tuple[Observer, Millis, int]:
+    return at_epoch_start()
 
 
 RECORDS = (
@@ -483,7 +483,7 @@ def test_claim_must_list_each_replica_once_with_its_size(claim: Claim) -> None:
 
 
 def test_witness_request_opens_an_exchange() -> None:
-    one, _, _ = begun()
+    one, _, _ = cached_epoch_start()
     (sent,) = one.witnessing._ask(one.society.ids[1], 1, NextAsked(0))
     assert isinstance(sent, Send)
     assert sent.channel is Channel.WITNESS
