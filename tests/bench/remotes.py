@@ -27,6 +27,7 @@ from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, open_display, screen_size
 from tests.bench.desk import SIDE, SQUARES, decode_band
 from tests.reservations import free_port
+from tests.system.windows import FREERDP
 
 SIZE: Final = (1280, 720)
 LOOK_S: Final = 0.004
@@ -156,9 +157,10 @@ async def _server(
             yield Host(display, dial, [serving.pid], partial(_viewer, viewer, place / "viewer.log"))
 
 
+SHADOW_SERVER: Final = "freerdp-shadow-cli" if shutil.which("freerdp-shadow-cli") else "freerdp-shadow-cli3"
 # With "lan", xrdp uses RemoteFX. With any slower network type it sends plain bitmaps, and a keystroke takes seconds.
 XFREERDP: Final = (
-    "xfreerdp", "/v:127.0.0.1:PORT", "/cert-ignore", "/u:guest", "/p:guest", f"/size:{SIZE[0]}x{SIZE[1]}", "/bpp:32",
+    FREERDP, "/v:127.0.0.1:PORT", "/cert:ignore", "/u:guest", "/p:guest", f"/size:{SIZE[0]}x{SIZE[1]}", "/bpp:32",
     "/network:lan", "-grab-keyboard",
 )  # fmt: skip
 
@@ -177,7 +179,7 @@ async def _tigervnc(place: Path) -> AsyncIterator[Host]:
 async def _shadow(place: Path) -> AsyncIterator[Host]:
     port = free_port()
     async with virtual_display(*SIZE) as display:
-        command = ["env", f"DISPLAY={display}", f"HOME={place}", "freerdp-shadow-cli", f"/port:{port}"]
+        command = ["env", f"DISPLAY={display}", f"HOME={place}", SHADOW_SERVER, f"/port:{port}"]
         command += ["/bind-address:127.0.0.1", "-auth", "-sec-nla"]
         async with _server(command, [*XFREERDP, "/sec:tls", "/gfx:AVC420"], display, place, port) as host:
             yield host
@@ -295,8 +297,8 @@ def share_x_cookie(place: Path) -> None:
 
 
 PEERS: Final = (
-    Remote("xrdp", ("xrdp", "Xorg", "xfreerdp", "openssl"), _xrdp),
+    Remote("xrdp", ("xrdp", "Xorg", FREERDP, "openssl"), _xrdp),
     Remote("xpra", ("xpra",), _xpra),
     Remote("TigerVNC", ("X0tigervnc", "xtigervncviewer"), _tigervnc),
-    Remote("FreeRDP's shadow", ("freerdp-shadow-cli", "xfreerdp"), _shadow),
+    Remote("FreeRDP's shadow", (SHADOW_SERVER, FREERDP), _shadow),
 )

@@ -1066,7 +1066,8 @@ def test_report_is_relayed_once_and_never_outside_its_window() -> None:
 # ---------------------------------------------------------------------- omitted reports
 
 
-def test_head_that_omits_long_pending_report_gets_no_vote() -> None:
+@pytest.mark.parametrize("is_full", [False, True])
+def test_head_that_omits_long_pending_report_gets_a_vote_only_if_full(is_full: bool) -> None:
     """Protocol §4: applies after more than ten slots, unless the block was full."""
     town = Town(3, replace(LASTING, hour_slots=40, report_slots=80))
     town.run(43)
@@ -1091,27 +1092,17 @@ def test_head_that_omits_long_pending_report_gets_no_vote() -> None:
         assert head().slot == slot
         assert me.participant.pools.omits_report(me.participant.rules, head()) == (slot > before + OMISSION_SLOTS)
     tip, parent = head(), me.participant.tree.parent(head().id)
+    if is_full:
+        me.participant._full.add(tip.id)
     copied = deepcopy(me.participant.pools.reports)
     (signed,) = [
         read_vote(one.data)
         for one in me.participant.wake(town.now, ("vote", tip.slot))
         if isinstance(one, Spread) and one.topic is Topic.VOTES
     ]
-    assert signed.vote.head == parent.id
+    assert signed.vote.head == (tip if is_full else parent).id
     assert copied == me.participant.pools.reports
     assert me.participant.wake(town.now, ("vote", tip.slot)) == []  # votes only once
-
-
-def test_full_block_may_omit_reports() -> None:
-    town = Town(1, replace(LASTING, hour_slots=40, report_slots=80))
-    town.run(43)
-    me = town.up[0].participant
-    me._full.add(me.head().id)
-    me.pools.reports = {(0, town.village.nodes[0]): town.village.report(me.next()[0], 0, 0)}
-    me.pools.heard_at = {(0, town.village.nodes[0]): 1}
-    me.wake(Millis(BEGAN + 43 * SLOT), ("slot", 43))
-    votes = [one for one in me.wake(town.now, ("vote", 43)) if isinstance(one, Spread)]
-    assert not votes or read_vote(votes[0].data).vote.head == me.head().id
 
 
 # ---------------------------------------------------------------------- eras

@@ -142,7 +142,6 @@ def test_recent_proposer_is_excluded_during_cooldown() -> None:
     for slot in range(2, 2 + rest):
         assert not published & {*leaders(many.law, many.at(first, slot), slot)}
     free = replace(many.at(first, 2 + rest), seed=many.at(first, 2 + rest).seed)
-    assert 2 + rest - rest > 1
     assert any(
         published & {*leaders(many.law, replace(free, seed=named(turn)), 2 + rest)} for turn in range(40)
     )  # eligible again as soon as the cooldown ends

@@ -1,6 +1,4 @@
-"""With real daemons, a deleted session is removed from the storage nodes, even one that was offline, and stays
-provable.
-"""
+"""With real daemons, a deleted session is removed from the storage nodes and stays provable."""
 
 import os
 import tempfile

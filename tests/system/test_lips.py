@@ -82,7 +82,7 @@ async def test_audio_and_video_are_in_sync(tmp_path: Path, capsys: pytest.Captur
             env={**os.environ, "PULSE_SERVER": f"unix:{place}"},
         )
         await awaited("sound", lambda: recorder.poll() is not None or list(home.rglob("2-*.journal")))
-        assert recorder.poll() is None
+        assert recorder.poll() is None, recorder.communicate()[0]
         heard = len(beeps)
         await awaited("five beeps", lambda: len(beeps) >= heard + 5)
         await trio.sleep(1)

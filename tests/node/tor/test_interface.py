@@ -86,10 +86,12 @@ async def open_service(server: Tor, client: Tor, target: Path) -> None:
     assert (after.state, after.reason, after.progress, after.onions) == (TorState.UP, "", 100, (onion,))
     async with await client.dial(onion, 80, "a") as stream:
         assert await echoed(stream) == b"hello"
-        for port, code in ((81, 0x01), (82, 0x05)):
+        # For a port that it does not offer, tor both ends the stream (0x05) and closes the circuit (0x01).
+        # The client reports whichever it learns first.
+        for port, codes in ((81, {0x01}), (82, {0x01, 0x05})):
             with pytest.raises(DialFailedError) as failed:
                 await client.dial(onion, port, "a")
-            assert failed.value.code == code
+            assert failed.value.code in codes
         await server.withdraw(onion)
         await server.withdraw(onion)
         assert server.status().onions == ()
