@@ -22,8 +22,15 @@ from netsim import fuzz, network_rules, rehearsal, whatif, whatif_report
 from netsim.arguments import parser
 from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
 from netsim.engine import replay as tape
-from netsim.engine.checks import Broken
-from netsim.engine.faults import InvalidPlanError, Plan, format_fault
+from netsim.engine.checks import Broken, FaultsTook
+from netsim.engine.faults import (
+    InvalidPlanError,
+    Plan,
+    describe_late_fault,
+    format_fault,
+    late_faults,
+    without_empty_field,
+)
 from netsim.engine.replay import Recipe
 from netsim.replicas.durability import InvalidOptionsError
 from netsim.replicas.holder import Arrive, Enter, Strike
@@ -47,6 +54,10 @@ HELD = 0
 BROKE = 1
 COMMAND_TYPES: Final = (Append, FindNode, FindProviders, Provide, LogName, Place, Enter, Registrant, Strike, Arrive)
 """The command types that scenarios issue, and that a replay file may therefore contain."""
+INEFFECTIVE_FAULT: Final = (
+    "a planned fault had no effect: check its times, which are milliseconds from the start, "
+    "and that its nodes are running by then"
+)
 
 
 def perform(made: Any, what: Recipe, *, as_lines: bool = False) -> tuple[float, float, bool]:
@@ -79,6 +90,8 @@ def run(args: argparse.Namespace) -> int:
     seed = args.seed if args.seed is not None else int(table.get("seed", 1))
     minutes = args.minutes or table.get("minutes")
     what = recipe(base, nodes, seed, minutes, settings, more)
+    for fault in late_faults(more, what.duration_ms):
+        print(f"lucid-netsim: warning: {describe_late_fault(fault, what.duration_ms)}", file=sys.stderr)
     out = Path(args.out) if args.out else None
     command = _command(args.scenario, what, settings)
     if out is not None:
@@ -92,6 +105,8 @@ def run(args: argparse.Namespace) -> int:
     _print_result(numbers, lines_of(kind.report.summarize(numbers)), out, as_json=args.json)
     if interrupted:
         return UNAVAILABLE
+    if more.faults and numbers["broken"] and numbers["broken"]["check"] == FaultsTook.__name__:
+        print(INEFFECTIVE_FAULT, file=sys.stderr)
     if numbers["broken"] and kind.leaves_tape:
         _save_replay(what, made.broken, made.world.digest(), out or Path(), shrink=args.shrink)
     return BROKE if numbers["broken"] else HELD
@@ -211,7 +226,7 @@ def _save_replay(what: Recipe, broken: Broken, digest: str, folder: Path, *, shr
         faults = kept.recipe.plan.faults
         print(f"{len(faults)} of {len(what.plan.faults)} faults suffice ({runs} runs):", file=sys.stderr)
         for fault in faults:
-            print(f"  {format_fault(fault)}", file=sys.stderr)
+            print(f"  {without_empty_field(format_fault(fault))}", file=sys.stderr)
     path = _tape_in(folder, what.scenario, what.seed)
     tape.write(path, kept)
     print(f"{broken.check}: {broken.sentence}. To reproduce: lucid-netsim replay {path}", file=sys.stderr)
@@ -300,6 +315,8 @@ def list_scenarios(args: argparse.Namespace) -> int:
         print(f"{scenario.name:<{wide}}{scenario.shows}")
         options = ", ".join(f"{key}={value}" for key, value in scenario.options.items())
         print(f"{'':<{wide}}{scenario.minutes} min" + (f"; {options}" if options else ""))
+    print("\nEach scenario is shown with its default duration and options.")
+    print("To see what the options mean, run `lucid-netsim explain SCENARIO`.")
     return HELD
 
 

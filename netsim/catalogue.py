@@ -6,6 +6,7 @@ scenario is listed in netsim.scenario_kinds.
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from difflib import get_close_matches
 from random import Random
 from typing import Final
 
@@ -446,6 +447,10 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
 def named(name: str) -> Scenario:
     """Return the scenario with the given name, or raise UnknownScenarioError."""
     if name not in SCENARIOS:
+        if closest := get_close_matches(name.lower(), SCENARIOS, n=1):
+            raise UnknownScenarioError(
+                f"there is no scenario {name}: did you mean `{closest[0]}`? `lucid-netsim list` shows all scenarios"
+            )
         raise UnknownScenarioError(
             f"there is no scenario {name}: choose one of {', '.join(SCENARIOS)}, or a scenario file ending in .toml"
         )

@@ -14,6 +14,7 @@ from netsim.consensus import report as trials_report
 from netsim.consensus import scenarios
 from netsim.engine import fault_types
 from netsim.engine.checks import Check
+from netsim.engine.faults import possible_counters
 from netsim.engine.replay import InvalidReplayError, Recipe
 from netsim.engine.world import World
 from netsim.peers import gossip_attacks, gossip_attacks_report, report
@@ -65,6 +66,8 @@ class WorldKind:
     """Descriptions of the options that have a specific meaning in this kind."""
     faults: Mapping[str, type[fault_types.Fault]] = field(default_factory=dict)
     """The supported faults, by TOML table name."""
+    own_counters: Callable[[Recipe], set[str]] = lambda _recipe: set()
+    """Returns the fault counters that the simulation may increment through faults that are not in the recipe's plan."""
     travels: AnimatedItem | None = None
     """The items that the report's animation shows, or None if the simulation has no frames."""
     has_slots: bool = False
@@ -76,6 +79,11 @@ class WorldKind:
 def _intruders(stage: Any) -> list[int]:
     """Return the indexes of the nodes that do not use the simulation's default factory."""
     return [node.index for node in stage.world.nodes if node.make is not stage.world.make]
+
+
+def _downtime_counters(recipe: Recipe) -> set[str]:
+    """Return the fault counters that the `away` option of the durability scenario increments."""
+    return {"crashes", "restarts"} if dict(recipe.options)["away"] else set()
 
 
 _FAULTS: Final = {name: fault for name, fault in fault_types.KINDS.items() if fault not in fault_types.OF_CHUNKS}
@@ -161,6 +169,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         },
         means={"away": "percentage of the time that a storage node is offline, for two hours on average"},
         faults=fault_types.KINDS,
+        own_counters=_downtime_counters,
         travels=AnimatedItem(
             "chunk", "chunks", {Stored: lambda fact: bytes(fact.chunk)}, lambda made: made.measures.liars
         ),
@@ -197,6 +206,7 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             "spread_ms.p99": "99th percentile of the block propagation time",
         },
         faults=_FAULTS,
+        own_counters=lambda recipe: possible_counters(scenarios.own_faults(recipe)),
         travels=AnimatedItem(
             "block", "blocks", {NewBlock: lambda fact: bytes(fact.block)}, lambda made: made.measures.crooked
         ),

@@ -21,8 +21,17 @@ from pathlib import Path
 from typing import Any, Final
 
 from netsim.catalogue import MINUTE, SCENARIOS, Scenario, UnknownScenarioError, keys_of, named
-from netsim.engine.fault_types import OF_CHUNKS
-from netsim.engine.faults import InvalidPlanError, Plan, parse, validate_plan
+from netsim.engine.fault_types import EVIDENCE, OF_CHUNKS
+from netsim.engine.faults import (
+    InvalidPlanError,
+    Plan,
+    describe_late_fault,
+    expand,
+    late_faults,
+    parse,
+    possible_counters,
+    validate_plan,
+)
 from netsim.engine.replay import Recipe
 from netsim.network_rules import RULES, validate_options
 from netsim.scenario_kinds import KINDS
@@ -91,6 +100,7 @@ def recipe(
                     f"{', '.join(f'{k}={v}' for k, v in scenario.options.items())}"
                 )
                 + (f", and the consensus parameters {', '.join(RULES)}" if kind.has_slots else "")
+                + f"; `lucid-netsim explain {scenario.name}` describes them"
             )
         if not str(text).isdecimal():
             raise UnknownScenarioError(f"the option {key} must be a number, not {text}")
@@ -117,7 +127,24 @@ def recipe(
         raise InvalidPlanError(
             f"{scenario.name} does not simulate chunk disks: use disk faults with the durability scenario"
         )
-    return Recipe(scenario.name, seed, nodes, length, tuple(sorted(chosen.items())), plan)
+    built = Recipe(scenario.name, seed, nodes, length, tuple(sorted(chosen.items())), plan)
+    _check_late_faults(built)
+    return built
+
+
+def _check_late_faults(built: Recipe) -> None:
+    """Raise InvalidPlanError if a kind of fault is planned only for after the end of the run.
+
+    Such a run could only fail the FaultsTook check. Other plans with late faults can pass it and remain valid, so that
+    a long scenario file can be run with fewer minutes.
+    """
+    late = late_faults(built.plan, built.duration_ms)
+    if not late or not expand(built.plan, built.seed, built.nodes).faults:
+        return
+    possible = possible_counters(fault for fault in built.plan.faults if fault not in late)
+    possible |= KINDS[named(built.scenario).kind].own_counters(built)
+    if missing := [fault for fault in late if EVIDENCE[type(fault)] not in possible]:
+        raise InvalidPlanError("; ".join(describe_late_fault(fault, built.duration_ms) for fault in missing))
 
 
 # Names of earlier releases.

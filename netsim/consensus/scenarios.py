@@ -197,6 +197,12 @@ class AgreementStage:
         return float(hour - (chronicle.last.point.hour if chronicle.last else 0))
 
 
+def own_faults(recipe: Recipe) -> tuple[Fault, ...]:
+    """Return the faults that a consensus scenario adds to those in the recipe's plan."""
+    options = {key: int(value) for key, value in recipe.options}
+    return CONSENSUS_SCENARIOS[recipe.scenario].faults(recipe.nodes, recipe.duration_ms, options)
+
+
 def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     """Build the simulation for a recipe. Raise UnknownScenarioError for invalid options."""
     options = {key: int(value) for key, value in recipe.options}
@@ -225,8 +231,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
     chronicle = ConsensusObserver(world, society, crooked)
     for node in society.ids:
         world.add(node)
-    faults = sitting.faults(nodes, recipe.duration_ms, options)
-    plan = Plan((*faults, *recipe.plan.faults))
+    plan = Plan((*own_faults(recipe), *recipe.plan.faults))
     apply(world, plan)
     if sitting.kills_leaders:
         _kill_leaders(world, chronicle, recipe.duration_ms)

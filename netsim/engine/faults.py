@@ -13,6 +13,7 @@ one.
 """
 
 import tomllib
+from collections.abc import Iterable
 from dataclasses import MISSING, asdict, dataclass, fields
 from functools import partial
 from typing import Final
@@ -21,6 +22,7 @@ from consensus.errors import LucidError
 from netsim.engine import fault_injection
 from netsim.engine.clocks import DRIFT_PPM_MAX
 from netsim.engine.fault_types import (
+    EVIDENCE,
     KINDS,
     Churn,
     Crash,
@@ -118,6 +120,39 @@ def format_fault(fault: Fault) -> str:
         f"{name} = {list(value) if isinstance(value, tuple) else value}" for name, value in asdict(fault).items()
     )
     return f"{table_of(fault)}: {values}"
+
+
+def without_empty_field(line: str) -> str:
+    """Return a line from `format_fault` for display, without an empty `torn` field.
+
+    Results store the complete line, because `compare` matches it against the results of earlier releases.
+    """
+    return line.removesuffix(", torn = ")
+
+
+def possible_counters(faults: Iterable[Fault]) -> set[str]:
+    """Return the names of the fault counters in `World.counts` that these faults may increment."""
+    counters: set[str] = set()
+    for fault in faults:
+        counters.add(EVIDENCE[type(fault)])
+        if isinstance(fault, Crash | MassRestart | Churn) and fault.down_ms:
+            counters.add(EVIDENCE[Restart])
+        elif isinstance(fault, Cut) and fault.for_ms:
+            counters.add(EVIDENCE[Heal])
+    return counters
+
+
+def late_faults(plan: Plan, duration_ms: int) -> list[Fault]:
+    """Return the faults that start after the end of a run, and therefore never happen."""
+    return [fault for fault in plan.faults if fault.at > duration_ms]
+
+
+def describe_late_fault(fault: Fault, duration_ms: int) -> str:
+    """Return the message for a fault that starts after the end of a run."""
+    return (
+        f"{_name(fault)}: the run ends earlier, at {duration_ms} ms: "
+        "lower `at` (milliseconds from the start), or increase the minutes"
+    )
 
 
 def validate_plan(plan: Plan, nodes: int) -> list[str]:

@@ -6,6 +6,7 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from netsim.catalogue import named
+from netsim.engine.faults import without_empty_field
 from netsim.peers.adversaries import Intruder
 from netsim.peers.figures import overlay_figures
 from netsim.peers.metrics import LATENCY_STEP_MS, OverlayMetrics
@@ -175,7 +176,7 @@ def markdown(numbers: Mapping[str, Any], run: Run, figures: Sequence[str]) -> st
     lines += ["", "Network counters:", ""]
     lines += [f"- {name}: {count:,}" for name, count in numbers["network"].items()]
     if numbers["faults"]:
-        lines += ["", "Planned faults:", "", *(f"- {fault}" for fault in numbers["faults"])]
+        lines += ["", "Planned faults:", "", *(f"- {without_empty_field(fault)}" for fault in numbers["faults"])]
     options = ", ".join(f"{key} = {value}" for key, value in numbers["options"].items())
     lines += ["", f"Options: {options}. To reproduce this run:", "", f"    {numbers['command']}", ""]
     return "\n".join(lines)

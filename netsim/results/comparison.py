@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.errors import LucidError
 from netsim.catalogue import SCENARIOS, UnknownScenarioError
+from netsim.engine.faults import without_empty_field
 from netsim.results.lines import SummaryTable, format_with_table
 from node.input_files import read_input
 from node.value_parsers import decode_text
@@ -110,7 +111,7 @@ def faults_differ(a: Mapping[str, Any], b: Mapping[str, Any]) -> list[str]:
     mine = a.get("faults", [])
     other = b.get("faults", [])
     differences = [
-        f"fault only in {side}: {fault}"
+        f"fault only in {side}: {without_empty_field(fault)}"
         for side, first, second in (("A", mine, other), ("B", other, mine))
         for fault in _beyond(first, second)
     ]

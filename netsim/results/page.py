@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from netsim.catalogue import named
+from netsim.engine.faults import without_empty_field
 from netsim.explain import describe_option, describe_scenario
 from netsim.results.batch import FILE, folder
 from netsim.results.chart import STYLE, Figure, read, svg
@@ -41,7 +42,11 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
         *([f"<h2>Charts</h2>{render_chart_grid(render_charts(figures))}"] if figures else []),
         *([] if many else ["<h2>Summary</h2>", *_render_summary(kind.report.summarize(numbers)[1:])]),
         "<h2>Options</h2>" + render_table(("option", "value", "meaning"), options),
-        *([render_list("Planned faults", numbers["faults"])] if numbers.get("faults") else []),
+        *(
+            [render_list("Planned faults", list(map(without_empty_field, numbers["faults"])))]
+            if numbers.get("faults")
+            else []
+        ),
         "<h2>Invariants</h2>" + _invariants(data["checks"], numbers),
         render_details("All metrics", _estimates(numbers) if many else _figures_of(numbers), is_open=many),
         render_details(

@@ -13,7 +13,10 @@ import pytest
 from netsim.__main__ import COMMAND_TYPES, HANDLERS, main
 from netsim.arguments import parser
 from netsim.engine import replay
-from netsim.scenarios import from_file, named
+from netsim.engine.fault_types import Crash, Cut, Fault, Freeze, Heal, Restart
+from netsim.engine.faults import InvalidPlanError, Plan, format_fault
+from netsim.results.comparison import faults_differ
+from netsim.scenarios import from_file, named, recipe
 
 ROOT = Path(__file__).parent.parent.parent
 QUICK = [
@@ -66,6 +69,7 @@ def test_list_shows_every_scenario_with_options(capsys: pytest.CaptureFixture[st
     assert main(["list"]) == 0
     said = capsys.readouterr().out
     assert all(name in said for name in rows)
+    assert "lucid-netsim explain SCENARIO" in said
 
 
 @pytest.mark.component
@@ -80,7 +84,7 @@ def test_successful_run_prints_summary_and_no_progress_in_pipe(capsys: pytest.Ca
 @pytest.mark.parametrize(
     ("words", "code", "sentence"),
     [
-        (["run", "bootstrp"], 2, "there is no scenario bootstrp"),
+        (["run", "bootstrp"], 2, "there is no scenario bootstrp: did you mean `bootstrap`?"),
         (["run", "bootstrap", "--option", "speed=9"], 2, "has no option speed"),
         (["run", "bootstrap", "--option", "messages=many"], 2, "messages must be a number, not many"),
         (["run", "bootstrap", "--nodes", "1"], 2, "at least 2 nodes, not 1"),
@@ -138,6 +142,68 @@ def test_contradictory_fault_plan_is_rejected(tmp_path: Path, capsys: pytest.Cap
     )
     assert main(["run", str(path)]) == 2
     assert capsys.readouterr().err == "lucid-netsim: Heal at 5 ms: there is no cut x to heal at that time\n"
+
+
+def crash_file(directory: Path, *times: int) -> str:
+    """Write a scenario file in which node 5 crashes at each of the times, and return its path."""
+    path = directory / "crash.toml"
+    path.write_text("".join(f"[[faults.crash]]\nnode = 5\nat = {at}\ndown_ms = 20000\n" for at in times))
+    return str(path)
+
+
+def test_fault_after_end_of_run_is_invalid_plan(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["run", crash_file(tmp_path, 840_001), *QUICK]) == 2
+    out, err = capsys.readouterr()
+    assert out == ""
+    assert err.startswith("lucid-netsim: Crash at 840001 ms: the run ends earlier, at 840000 ms: lower `at`")
+
+
+def test_late_fault_only_warns_if_its_kind_also_happens_earlier(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["run", crash_file(tmp_path, 60_000, 24_000_000), *QUICK]) == 0
+    assert capsys.readouterr().err.startswith("lucid-netsim: warning: Crash at 24000000 ms: the run ends earlier")
+
+
+LATE = 10**12
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "faults", "is_valid"),
+    [
+        ("bootstrap", {}, (Crash(5, 3_600_000),), True),
+        ("bootstrap", {}, (Crash(5, 90_000), Freeze(4, LATE, 9)), False),
+        ("bootstrap", {}, (Crash(5, 90_000), Restart(5, LATE)), False),
+        ("bootstrap", {}, (Crash(4, 90_000, 9), Crash(5, 90_000), Restart(5, LATE)), True),
+        ("bootstrap", {}, (Cut("a", 9, (0,), (1,), 9), Cut("b", 9, (2,), (3,)), Heal("b", LATE)), True),
+        ("churn", {}, (Crash(5, LATE),), True),
+        ("agree-steady", {}, (Crash(5, LATE),), False),
+        ("agree-dead", {}, (Crash(5, LATE),), True),
+        ("durability", {}, (Crash(5, LATE),), False),
+        ("durability", {"away": "5"}, (Crash(5, LATE),), True),
+    ],
+)
+def test_late_fault_is_rejected_only_if_run_could_not_pass(
+    name: str, options: dict[str, str], faults: tuple[Fault, ...], *, is_valid: bool
+) -> None:
+    if is_valid:
+        assert set(faults) <= set(recipe(named(name), 20, 1, None, options, Plan(faults)).plan.faults)
+    else:
+        with pytest.raises(InvalidPlanError, match="the run ends earlier"):
+            recipe(named(name), 20, 1, None, options, Plan(faults))
+
+
+def test_crash_before_node_starts_prints_unit_of_times(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["run", crash_file(tmp_path, 240), *QUICK, "--out", str(tmp_path / "out")]) == 1
+    assert "a planned fault had no effect: check its times, which are milliseconds" in capsys.readouterr().err
+
+
+def test_comparison_omits_empty_torn_field() -> None:
+    faults = [format_fault(Crash(5, 7)), format_fault(Crash(6, 7, torn="half"))]
+    assert faults_differ({}, {"faults": faults}) == [
+        "fault only in B: crash: node = 5, at = 7, down_ms = 0",
+        "fault only in B: crash: node = 6, at = 7, down_ms = 0, torn = half",
+    ]
 
 
 def test_unwritable_output_directory_fails_before_run(

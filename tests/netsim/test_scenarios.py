@@ -223,7 +223,8 @@ def test_scenario_file_has_base_settings_and_faults(tmp_path: Path) -> None:
     ("text", "sentence"),
     [
         ("nodes = ", "is not TOML"),
-        ('base = "bootstrp"', "there is no scenario bootstrp: choose one of bootstrap, "),
+        ('base = "bootstrp"', "there is no scenario bootstrp: did you mean `bootstrap`"),
+        ('base = "xyz"', "there is no scenario xyz: choose one of bootstrap, "),
         ("node = 3", "node is unknown: the valid keys are base, "),
         ('nodes = "ten"', "nodes must be a whole number above 0"),
         ("minutes = 0", "minutes must be a whole number above 0"),
