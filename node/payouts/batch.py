@@ -88,7 +88,7 @@ class PayrollPayment:
 
 @dataclass(frozen=True, slots=True)
 class PayrollBatch:
-    """Payments that are signed together."""
+    """The payments of one payout period that the treasury's signers approve together."""
 
     VERSION: ClassVar = 1
     month: int
@@ -102,10 +102,10 @@ class PayrollBatch:
     fee: int
     """The fee in µUSDT that is deducted from each payment."""
     fee_limit: int
-    """The maximum cost of one payment, in sun."""
+    """The most that one payment may cost in TRON fees, in sun (millionths of a TRX)."""
     to_router: int
     to_kyc_router: int
-    """The µUSDT that the treasury first transfers to this router; likewise `to_router`."""
+    """The µUSDT that the treasury transfers to the KYC router before the payments; `to_router` funds the other one."""
     payments: Annotated[tuple[PayrollPayment, ...], Most(PAYMENTS_MAX)]
 
 
@@ -144,7 +144,7 @@ def is_ready(payment: PayrollPayment) -> bool:
 
 
 def net(batch: PayrollBatch, payment: PayrollPayment) -> int:
-    """Return the amount after the fee, in µUSDT."""
+    """Return the µUSDT that a payment's recipient receives after the batch's fee is deducted."""
     return settle(payment.gross, batch.fee, 0).net
 
 
@@ -185,7 +185,10 @@ def _payment(network: Network, batch: PayrollBatch, one: PayrollPayment) -> rout
 
 
 def check_payable(batch: PayrollBatch) -> None:
-    """Raise CheckFailedError for a batch that pays nobody yet, because a signature would prevent its attestation."""
+    """Raise CheckFailedError if every payment in a batch still needs a KYC attestation.
+
+    Such a batch must not be signed, because attestations cannot be added to a signed batch.
+    """
     if not any(map(is_ready, batch.payments)):
         raise CheckFailedError(
             "nobody in this batch can be paid yet, because all recipients are node operators without a KYC "
@@ -196,12 +199,12 @@ def check_payable(batch: PayrollBatch) -> None:
 def to_attest(
     network: Network, payouts: Payouts, batch: PayrollBatch, one: PayrollPayment, kyc: Digest, expires_s: int
 ) -> Digest:
-    """Return the digest that the compliance key signs for a payment."""
+    """Return the digest that the compliance key signs to attest that a payment's recipient has passed KYC."""
     return routers.attestation(payouts.tron, payouts.kyc_router, _payment(network, batch, one), kyc, expires_s)
 
 
 def with_attestations(batch: PayrollBatch, words: Mapping[Address, KycAttestation]) -> PayrollBatch:
-    """Return the batch with attestations added for the given accounts."""
+    """Return a copy of a payout batch with KYC attestations added; `words` maps accounts to their attestations."""
     payments = [
         replace(payment, attestation=words.get(payment.account, payment.attestation)) for payment in batch.payments
     ]
@@ -212,7 +215,8 @@ def check_approval(orders: Sequence[PayrollOrder], approval: Approval) -> None:
     """Raise MalformedError unless the signer has signed every transaction of the batch."""
     if len(approval.signatures) != len(orders):
         raise MalformedError(
-            f"{len(approval.signatures)} signatures for {len(orders)} transactions: they belong to another batch"
+            f"{len(approval.signatures)} signatures for {len(orders)} transactions: "
+            "the signatures belong to another batch"
         )
     for order, signature in zip(orders, approval.signatures, strict=True):
         if signer_of(order.raw, signature) != approval.signer:
@@ -241,7 +245,7 @@ def read_batch(data: bytes) -> BatchFile:
     file = unpack(BatchFile, data)
     accounts = [payment.account for payment in file.batch.payments]
     if accounts != sorted(set(accounts)):
-        raise MalformedError("the payments are unsorted or contain a duplicate")
+        raise MalformedError("the payments in the batch are unsorted or contain a duplicate")
     for payment in file.batch.payments:
         if payment.elsewhere is not None:
             if payment.elsewhere.account != payment.account:

@@ -48,7 +48,7 @@ ELSEWHERE_MAX: Final = 1_000
 
 
 class PayoutSetupApi:
-    """The handler that sets up payouts with the account of the network's author."""
+    """The daemon call that creates the treasury and the payout routers, using the account of the network's author."""
 
     def __init__(self, tron: Tron, outbox: TronOutbox, network: Network, secret: bytes) -> None:
         self._tron = tron
@@ -87,7 +87,7 @@ class PayoutSetupApi:
 
 
 class PayoutPauseApi:
-    """The handler that pauses and resumes the payout routers. Only their pauser, the network's author, may do so."""
+    """The daemon call that pauses and resumes the payout routers. Only the network's author may do so."""
 
     def __init__(self, payouts: Payouts, tron: Tron, outbox: TronOutbox, keys: Mapping[Address, bytes]) -> None:
         self._payouts = payouts
@@ -131,7 +131,9 @@ class PayoutPauseApi:
 
 
 class BatchApi:
-    """The handlers for the payout batches of one network. `signers` returns the current signers."""
+    """The daemon calls that prepare, review and send payout batches. `signers` returns the treasury's current
+    signers.
+    """
 
     def __init__(
         self,
@@ -161,13 +163,15 @@ class BatchApi:
                 "a batch requires the number of a payout period and the price of one TRX in millionths of a USDT"
             )
         if len(overrides) > ELSEWHERE_MAX:
-            raise UsageError(f"the argument elsewhere must be a list of at most {ELSEWHERE_MAX} records")
+            raise UsageError(
+                f"the argument elsewhere must be a list of at most {ELSEWHERE_MAX} payout address overrides"
+            )
         batch, later, too_large = await self._preparing.prepare(month, price, self._address_overrides(overrides))
         file = b64encode(pack(BatchFile(self._network, batch, ()))).decode()
         return {"batch": file, "later": later, "too_large": [one.account.hex() for one in too_large]}
 
     def _address_overrides(self, encoded: list[str]) -> dict[Address, PayoutAddress]:
-        """Return the latest payout address override of each account."""
+        """Decode signed requests to be paid at another address, and return the latest one of each account."""
         found = dict[Address, PayoutAddress]()
         try:
             for one in sorted((read_address(self._network, bytes.fromhex(text)) for text in encoded), key=_since):

@@ -15,7 +15,7 @@ class PayrollArguments(TypedDict):
 
 
 class PayrollTotals(TypedDict):
-    """A payroll without its rows."""
+    """The totals of a payout period's payroll, without the amounts of individual accounts."""
 
     network: Hex
     month: Annotated[int, "The payout period."]
@@ -74,7 +74,7 @@ CHECK_PAYROLL: Final = DaemonCall(
 
 
 class PayoutReceipt(TypedDict):
-    """The payment of an amount that is due. All fields are null until TRON shows it."""
+    """The payment that settled an amount due to an account. All fields are null until the payment appears on TRON."""
 
     paid: Annotated[int | None, "In µUSDT; null until TRON shows the payment."]
     fee: int | None
@@ -123,7 +123,7 @@ class FeeEstimate(TypedDict):
 
 
 class RecentOrder(TypedDict):
-    """A recent order and its outcome."""
+    """A TRON transaction that the owner recently requested, such as a withdrawal, and its outcome."""
 
     txid: Hex
     at: Time
@@ -133,7 +133,7 @@ class RecentOrder(TypedDict):
 
 
 class FormerTronAccount(TypedDict):
-    """The remaining balances of a former account."""
+    """The balances left in a TRON account that this node used before its key was rotated."""
 
     address: str
     usdt: int
@@ -334,7 +334,7 @@ class BatchDelivery(TypedDict):
 
 
 class StoredBatch(TypedDict):
-    """A batch in the node's inbox."""
+    """A payout batch that is stored on this node while it collects signatures."""
 
     file: str
     signers: Annotated[list[Hex], "The accounts that have signed it."]

@@ -60,7 +60,7 @@ async def _ignore_progress(_done: int, _of: int) -> None:
 
 
 class PayoutSender:
-    """Sends one node's batches. `signers` returns the current signers."""
+    """The service that sends signed payout batches to TRON. `signers` returns the treasury's current signers."""
 
     def __init__(
         self,
@@ -104,8 +104,8 @@ class PayoutSender:
         if lost := [one.sent for one in found if one.sent.state is not OutcomeState.SOLID]:
             place.unlink(missing_ok=True)
             raise UnavailableError(
-                f"funding the routers failed ({lost[0].reason or lost[0].state.name.lower()}), so nobody was paid: "
-                "prepare another batch"
+                f"funding the routers failed ({lost[0].reason or lost[0].state.name.lower()}), "
+                "so no payment was made: prepare another batch"
             )
         payments = {key: one for key, one in posted.items() if key not in funding}
         found += await self._send_and_wait(payments, len(found), len(posted), progress)

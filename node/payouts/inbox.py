@@ -25,7 +25,7 @@ from node.tron.transactions import EXPIRES_MS_MAX
 from pipeline import durable
 
 BATCHES_MAX: Final = 16
-"""The capacity of the inbox. A batch stays for at most a day."""
+"""The most batches that the inbox stores. A batch stays for at most a day."""
 AHEAD_MS: Final = 3_600_000
 """The tolerated clock skew. A batch from further in the future would count as the newest for days."""
 
@@ -40,7 +40,7 @@ class WaitingBatch(NamedTuple):
 
 
 def batch_id(file: BatchFile) -> str:
-    """Return a batch's ID, which does not depend on its signatures."""
+    """Return a payout batch's ID, which does not depend on its signatures."""
     return digest("batch", file.network, pack(file.batch)).hex()
 
 
@@ -62,10 +62,10 @@ def _read(folder: Path) -> Iterator[tuple[Path, BatchFile]]:
 
 
 class WaitingMonths(NamedTuple):
-    """The payout periods whose newest batch is unexpired and still incomplete."""
+    """The payout periods whose newest batch has not expired and still needs a KYC attestation or a signature."""
 
     unattested: list[int]
-    """Periods in which nobody can be paid without a KYC attestation."""
+    """Periods in which no payment can be made without a KYC attestation."""
     unsigned: list[int]
 
 
@@ -82,7 +82,7 @@ def incomplete_periods(folder: Path, now: Millis) -> WaitingMonths:
 
 
 class BatchInbox:
-    """One node's inbox. `signers` returns the current signers."""
+    """The payout batches that await signatures on this node. `signers` returns the treasury's current signers."""
 
     def __init__(
         self,
@@ -134,7 +134,10 @@ class BatchInbox:
         ours = kept.get(place)
         known = set() if ours is None else set(ours.approvals)
         if ours is None and len(kept) >= BATCHES_MAX:
-            raise CheckFailedError(f"the inbox already holds {BATCHES_MAX} batches: they expire within a day")
+            raise CheckFailedError(
+                f"the inbox already holds {BATCHES_MAX} batches, which is its limit: "
+                "try again when one has expired, within a day"
+            )
         try:
             orders = transactions(self._network, self._payouts, file.batch)
             for one in set(file.approvals) - known:

@@ -17,11 +17,14 @@ class TronLogs(Protocol):
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since_ms: int, until_ms: int
     ) -> list[TronLog]:
-        """Return all of a contract's solid events from `since_ms` to before `until_ms`. Raises UnavailableError."""
+        """Return a contract's events in final blocks from `since_ms` to before `until_ms`. Raises UnavailableError."""
 
 
 async def income(tron: TronLogs, payouts: Payouts, span: MonthSpan) -> int:
-    """Return the µUSDT paid into the treasury, except by itself or its routers. Raises UnavailableError."""
+    """Return the treasury's income in a payout period, in µUSDT. Raises UnavailableError.
+
+    Transfers from the treasury itself or from its routers do not count.
+    """
     wanted = [TRANSFER, None, _word(payouts.treasury)]
     found = await tron.logs(payouts.usdt, wanted, span.begins, span.ends)
     own = {*map(_word, (payouts.treasury, payouts.router, payouts.kyc_router))}

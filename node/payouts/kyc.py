@@ -14,11 +14,11 @@ from node.tron.addresses import parse
 from node.value_parsers import line
 
 HEADING_CHARS_MAX: Final = 20
-"""A longer first field is not a column heading but an address, possibly mistyped."""
+"""The length from which a line's first field is read as an address, possibly mistyped, and not a column heading."""
 
 
 def parse_approved(text: str, name: str) -> dict[Address, str]:
-    """Parse the list of approved people: one line each, with an address and a reference to the identity documents."""
+    """Parse the list of recipients who passed KYC: per line, an address and a reference to the identity documents."""
     found = dict[Address, str]()
     has_heading = False
     for number, row in enumerate(text.splitlines(), 1):

@@ -44,7 +44,7 @@ from pipeline import durable
 
 PAGE_BLOCKS: Final = 2_000
 PAGE_ACCOUNTS: Final = 2_000
-"""The query size, kept small so that new blocks are delayed only briefly."""
+"""The number of accounts per balance query, kept small so that new blocks are delayed only briefly."""
 CloseProgress = Callable[[str], Awaitable[None]]
 """A callback for progress messages."""
 
@@ -119,13 +119,16 @@ class PayrollCalculator:
             return await self._closed(month, progress)
 
     async def known(self, month: int, progress: CloseProgress = _ignore_progress) -> Payroll:
-        """Return a period's payroll, even one that was completed from another node's."""
+        """Return a period's payroll, even if some of its inputs were taken unverified from another node's payroll."""
         self._check(month)
         async with self._one:
             return await self._known(month, progress)
 
     async def catch_up(self) -> None:
-        """Close all finished periods, if this node takes part in payouts. Raises UsageError or UnavailableError."""
+        """Calculate the payroll of every finished payout period, if this node takes part in payouts.
+
+        Raises UsageError or UnavailableError.
+        """
         payouts = payouts_of(self._terms)
         if payouts is not None and self._tron is not None and self.last >= payouts.first_month:
             await self.known(self.last)
@@ -142,7 +145,7 @@ class PayrollCalculator:
             return await find_payments(tron, payouts, file, ours, first.ends, until)
 
     async def check(self, listed: Payroll, progress: CloseProgress = _ignore_progress) -> ListVerdict:
-        """Calculate the same period and compare it with the given payroll. Raises CommandError."""
+        """Recalculate the period of another node's payroll, `listed`, and compare the results. Raises CommandError."""
         if listed.network != self._terms.network:
             raise CheckFailedError("this is the payroll of another network")
         self._check(listed.month)
@@ -241,8 +244,9 @@ class PayrollCalculator:
     async def _balances(
         self, span: MonthSpan, block: int, accounts: Sequence[Address], progress: CloseProgress
     ) -> Mapping[Address, int]:
-        """Return the balances that share the income after a block. Raises UnavailableError if any supply is unaccounted
-        for.
+        """Return the LUCID balances after a block of the accounts that share the period's income.
+
+        Raises UnavailableError if the balances of `accounts` do not add up to the total supply.
         """
         found = dict[Address, int]()
         for at in range(0, len(accounts), PAGE_ACCOUNTS):

@@ -23,7 +23,7 @@ from consensus.signing import digest
 
 PAYROLL_BYTES_MAX: Final = (1 << 26) + 1_024
 NOTHING_BEFORE: Final = Digest(bytes(32))
-"""The hash of the previous payroll in the first payroll."""
+"""The value that the first payroll contains in place of its predecessor's hash."""
 _HOLDING: Final = Struct(">20s16sQ?")
 HOLDERS_MAX: Final = 1_000_000
 """Only this many of the largest holders share the income, so sending dust to many accounts cannot block payouts."""
@@ -56,7 +56,7 @@ class PayrollRow(NamedTuple):
 
     account: Address
     lucid: int
-    """In base units."""
+    """The account's LUCID balance, in base units."""
     due: int
     """In µUSDT, including any amount carried over. Less than 10 USDT is carried over again."""
     is_worker: bool
@@ -73,7 +73,7 @@ class Entitlement(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Payroll:
-    """A closed payout period. All amounts of money are in µUSDT."""
+    """The division of one payout period's income among the LUCID holders. All amounts of money are in µUSDT."""
 
     VERSION: ClassVar = 1
     network: Annotated[Network, Size(32)]
@@ -93,7 +93,7 @@ class Payroll:
     holdings: Annotated[bytes, Most(1 << 26)]
 
     def rows(self) -> list[PayrollRow]:
-        """Decode the holdings, sorted by account."""
+        """Return each account's LUCID balance and amount due, sorted by account."""
         return [
             PayrollRow(Address(account), int.from_bytes(lucid, "big"), due, is_worker)
             for account, lucid, due, is_worker in _HOLDING.iter_unpack(self.holdings)
@@ -104,7 +104,11 @@ class Payroll:
         return [Entitlement(one.account, one.due, one.is_worker) for one in self.rows() if one.due >= PAYABLE_MIN]
 
     def close(self) -> MonthClose:
-        """Reconstruct the result of `revenue.close_month`."""
+        """Rebuild the period's accounting from this payroll: the income split, the payments and the amounts carried
+        over.
+
+        The result is the one that `revenue.close_month` returned.
+        """
         due = {one.account: one.due for one in self.rows() if one.due}
         rolled = {account: gross for account, gross in due.items() if gross < PAYABLE_MIN}
         paid = {account: gross for account, gross in due.items() if gross >= PAYABLE_MIN}
@@ -113,7 +117,7 @@ class Payroll:
 
 
 def largest_holders(balances: Mapping[Address, int], most: int = HOLDERS_MAX) -> Mapping[Address, int]:
-    """Return the largest balances. Ties go to the lower account."""
+    """Return the `most` largest LUCID balances, by account. Ties go to the lower address."""
     if len(balances) <= most:
         return balances
     return dict(sorted(balances.items(), key=lambda one: (-one[1], one[0]))[:most])
@@ -156,7 +160,7 @@ def payment_id(network: Network, month: int, account: Address) -> Digest:
 
 
 def root_of(entitlements: Collection[Entitlement]) -> Digest:
-    """Return the Merkle root of entitlements in the given order."""
+    """Return the Merkle root of a payroll's payable amounts, in the given order."""
     return root([leaf(_LEAF.pack(*entitlement)) for entitlement in entitlements])
 
 
@@ -169,7 +173,7 @@ def read_payroll(data: bytes) -> Payroll:
     """Decode a payroll. Raises MalformedError for anything that is not in canonical form."""
     made = unpack(Payroll, data)
     if len(made.holdings) % _HOLDING.size:
-        raise MalformedError("the payroll ends in the middle of a holding")
+        raise MalformedError("the payroll ends in the middle of an account's entry")
     rows = made.rows()
     if any(one.account >= other.account for one, other in pairwise(rows)):
         raise MalformedError("the payroll's accounts are not sorted")
@@ -178,9 +182,9 @@ def read_payroll(data: bytes) -> Payroll:
         or b"".join([_HOLDING.pack(row.account, row.lucid.to_bytes(16, "big"), row.due, row.is_worker) for row in rows])
         != made.holdings
     ):
-        raise MalformedError("the payroll has a holding that is not in canonical form")
+        raise MalformedError("an account's entry in the payroll is empty or not in canonical form")
     if made.root != root_of(made.entitlements()):
-        raise MalformedError("the payroll's Merkle root does not match its entitlements")
+        raise MalformedError("the payroll's Merkle root does not match the payments that it lists")
     return made
 
 

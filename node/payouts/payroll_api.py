@@ -28,7 +28,7 @@ from node.payouts.received import SeenPayment
 
 
 class PayrollApi:
-    """The handlers for the payrolls of one network."""
+    """The daemon calls that calculate and check payrolls, and that list the payouts due to this node."""
 
     def __init__(self, closing: PayrollCalculator, accounts: Collection[Address]) -> None:
         self._closing = closing
@@ -41,7 +41,9 @@ class PayrollApi:
         control.register(calls.PAYOUTS, self._payouts)
 
     async def _payroll(self, request: Request[PayrollArguments]) -> PayrollResult:
-        """Close a payout period, by default the last one that has ended. The result names the payroll's file."""
+        """Calculate a payout period's payroll, by default the last finished one; return its totals and its file's
+        path.
+        """
         month = request.args.get("month")
         last = self._closing.last
         if month is None:

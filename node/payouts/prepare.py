@@ -29,9 +29,9 @@ from node.tron.responses import BlockAt, Prices, SimulationResult, TronAccount, 
 from node.tron.transactions import ContractCall, read, txid
 
 LASTS_MS: Final = 23 * 3_600_000
-"""A batch's validity. Signers may be in different time zones; TRON allows at most 24 hours."""
+"""How long a payout batch is valid. Signers may be in different time zones; TRON allows at most 24 hours."""
 FEE_MAX: Final = 10 * USDT
-"""More than a payment costs at any energy price, so a higher fee is the preparer's mistake."""
+"""The highest fee per payment. A payment costs less at any energy price, so a higher fee is the preparer's mistake."""
 MARGIN: Final = 2
 """The fee limit as a multiple of the estimate, because the token's energy factor changes every six hours."""
 PAYMENT_BYTES: Final = 640
@@ -44,13 +44,13 @@ class TronViews(Protocol):
     """The part of the TRON client that this module uses."""
 
     async def newest(self) -> BlockAt:
-        """Return the newest solid block."""
+        """Return TRON's newest solid (final) block."""
 
     async def account(self, address: Address) -> TronAccount:
-        """Return an account's state."""
+        """Return a TRON account's balance, resources and permissions."""
 
     async def prices(self) -> Prices:
-        """Return the prices of energy and bandwidth."""
+        """Return TRON's prices for energy (computation) and bandwidth (transaction size)."""
 
     async def view(self, contract: Address, data: bytes, caller: Address) -> SimulationResult:
         """Simulate a contract call."""
@@ -58,24 +58,24 @@ class TronViews(Protocol):
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since_ms: int, until_ms: int
     ) -> list[TronLog]:
-        """Return a contract's solid events."""
+        """Return a contract's events in final blocks between two times."""
 
 
 async def find_paid(tron: TronViews, payouts: Payouts, since: Millis, until: Millis) -> dict[Digest, Digest]:
-    """Return the transaction of each payment ID that either router paid between two times."""
+    """Return the payments that either router made between two times, as a map from payment ID to transaction ID."""
     logs = [log for router in (payouts.router, payouts.kyc_router) for log in await tron.logs(router, [], since, until)]
     return {one.id: log.txid for log in logs if (one := routers.parse_paid_event(log.topics, log.data)) is not None}
 
 
 async def balance(tron: TronViews, payouts: Payouts, account: Address) -> int:
-    """Return an account's balance in µUSDT."""
+    """Return a TRON account's USDT balance, in millionths."""
     return int.from_bytes(
         (await tron.view(payouts.usdt, routers.call("balanceOf(address)", account), account)).output, "big"
     )
 
 
 def _cost(prices: Prices, count: int, energy: int) -> int:
-    """Return the sun that `count` transactions burn if they must buy `energy` in total."""
+    """Return the TRON fees, in millionths of a TRX, of `count` payments that must buy `energy` units in total."""
     return prices.energy * energy + count * (prices.byte * PAYMENT_BYTES + prices.multisig)
 
 
@@ -87,7 +87,7 @@ class MonthLists(Protocol):
 
 
 class BatchReview(NamedTuple):
-    """A batch that this node has verified."""
+    """The transactions of a payout batch that matches this node's own payroll."""
 
     orders: list[PayrollOrder]
     waiting: list[PayrollPayment]
@@ -105,7 +105,7 @@ class PreparedBatch(NamedTuple):
 
 
 class BatchBuilder:
-    """Prepares and reviews the batches of one network."""
+    """The service that builds payout batches from this node's payrolls, and verifies batches built by other nodes."""
 
     def __init__(
         self, network: Network, payouts: Payouts, lists: MonthLists, tron: TronViews, now: Callable[[], Millis]
@@ -188,7 +188,7 @@ class BatchBuilder:
         return tuple(first), tuple(too_large)
 
     async def _number(self, router: Address, function: str) -> int:
-        """Call a router's view function and return the first word of the result."""
+        """Call a router's read-only function and return the first 32 bytes of the result as an integer."""
         arguments = [self._payouts.treasury] if function.endswith("(address)") else []
         return int.from_bytes(
             (await self._tron.view(router, routers.call(function, *arguments), self._payouts.treasury)).output[:32],
@@ -202,7 +202,10 @@ class BatchBuilder:
         return sample.energy + ROUTER_ENERGY
 
     async def _add_funding(self, batch: PayrollBatch, prices: Prices, energy: int) -> PayrollBatch:
-        """Add the funding that the routers need. Raises UnavailableError if the treasury cannot cover it."""
+        """Add to a batch the transfers that give each router enough USDT for its payments.
+
+        Raises UnavailableError if the treasury has too little USDT, or too little TRX for the fees.
+        """
         payouts = self._payouts
         shortfalls = []
         for router, is_worker in ((payouts.router, False), (payouts.kyc_router, True)):

@@ -48,10 +48,10 @@ class TronBlocks(TronLogs, Protocol):
     """The part of the TRON client that this module uses."""
 
     async def newest(self) -> BlockAt:
-        """Return the newest solid block."""
+        """Return TRON's newest solid (final) block."""
 
     async def block(self, number: int) -> BlockAt:
-        """Return the block with a number."""
+        """Return the TRON block at the given height."""
 
 
 async def find_payments(

@@ -44,7 +44,7 @@ FOUNDING: Final = "founding"
 
 
 class PayoutsWanted(NamedTuple):
-    """The founder's choices."""
+    """The settings that the founder chooses when setting up payouts."""
 
     usdt: Address
     signers: tuple[Address, Address, Address]
@@ -73,11 +73,14 @@ class PayoutSetup:
         self.treasury = address_of(self._first_key)
 
     async def costs(self) -> int:
-        """Return the maximum sun that the founder's account needs."""
+        """Return the most that the set-up can cost the founder's account, in sun (millionths of a TRX)."""
         return (await self._tron.prices()).permissions + TREASURY_SPARE + 2 * DEPLOY_MOST
 
     async def run(self, genesis: Digest, wanted: PayoutsWanted) -> Payouts:
-        """Carry out the steps that are not done yet. Raises UnavailableError or UsageError."""
+        """Run the set-up steps that are not done yet, and return the payout settings for the network file.
+
+        Raises UnavailableError or UsageError.
+        """
         if (
             len({*wanted.signers, Address(bytes(20))}) != 4
         ):  # TRON would reject them only in the last step, after the routers were paid for
@@ -85,8 +88,8 @@ class PayoutSetup:
         prices, author = await self._tron.prices(), await self._tron.account(self.author)
         if self._outbox.status((FOUNDING, "treasury")) is None and author.sun < (costs := await self.costs()):
             raise UnavailableError(
-                f"this costs up to {costs // TRX} TRX, but this node's account has {author.sun / TRX:.2f}: "
-                "send it the rest"
+                f"setting up payouts costs up to {costs // TRX} TRX, "
+                f"but this node's account has {author.sun / TRX:.2f}: send it the rest"
             )
         await self._progress("activating the treasury")
         given = TrxTransfer(self.author, self.treasury, prices.permissions + TREASURY_SPARE)

@@ -61,7 +61,7 @@ class BatchPassed(NamedTuple):
 
 
 class SignatureExchange:
-    """One node's side of the exchange.
+    """The service that exchanges payout batches and their signatures with the other signers' nodes.
 
     `registered` returns the network's nodes with their accounts, and `may` returns the accounts allowed to take part.
     """
@@ -127,7 +127,7 @@ class SignatureExchange:
     # ------------------------------------------------------------------ sending
 
     async def _distribute(self, kept: WaitingBatch, request: Request[WaitArguments] | None = None) -> list[BatchPassed]:
-        """Send a batch to every participating node that is behind, reporting progress to `request`."""
+        """Send a batch to every participating node that may be missing signatures, reporting progress to `request`."""
         may = await self._may()
         problems = dict[NodeId, str | None]()
         over = list[NodeId]()
@@ -220,7 +220,7 @@ def _signers(file: BatchFile) -> tuple[Address, ...]:
 
 
 def _proof(network: Network, passes: NodeId, takes: NodeId) -> Digest:
-    """Return the digest that an account signs so that its node is admitted by another node."""
+    """Return the digest that node `passes` signs with its account's key so that node `takes` accepts its batches."""
     return digest("payout node", network, passes + takes)
 
 

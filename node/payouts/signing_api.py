@@ -27,11 +27,14 @@ from node.tron.addresses import format_address
 from node.wallet.signers import VaultSigner, select_account, sign_all
 
 LASTS_S: Final = 30 * 86_400
-"""The validity period of an attestation."""
+"""How long a KYC attestation is valid."""
 
 
 class SigningApi:
-    """The signing handlers. `keys` has the current account first; `signers` returns the current signers."""
+    """The daemon calls that attest and sign payout batches.
+
+    `keys` has the node's current account first; `signers` returns the treasury's current signers.
+    """
 
     def __init__(
         self,

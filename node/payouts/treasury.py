@@ -47,7 +47,10 @@ def multisig_permissions(treasury: Address, signers: Collection[Address]) -> Upd
 
 
 async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) -> TreasuryChange:
-    """Prepare the change that makes the treasury follow the vote. Raises UnavailableError."""
+    """Build the TRON transaction, if one is needed, that makes the elected accounts the treasury's signers.
+
+    Raises UnavailableError.
+    """
     account = await tron.account(treasury)
     signers = tuple(voted)
     wanted = multisig_permissions(treasury, signers)
@@ -69,7 +72,7 @@ async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) 
 
 
 async def missing_signers(tron: Tron, signed: SignedTransaction) -> tuple[Address, ...]:
-    """Return the keys that could still sign; empty if the threshold is reached.
+    """Return the addresses that have not signed a multisig transaction yet; empty if it has enough signatures.
 
     Raises MalformedError or UnavailableError.
     """
@@ -79,7 +82,10 @@ async def missing_signers(tron: Tron, signed: SignedTransaction) -> tuple[Addres
     rules = [account.owner_permission or TronPermission("owner", 1, ((owner, 1),)), None, *account.actives]
     rule = rules[transaction.permission] if transaction.permission < len(rules) else None
     if rule is None:
-        raise MalformedError(f"the account {format_address(owner)} has no permission {transaction.permission}")
+        raise MalformedError(
+            f"the account {format_address(owner)} has no permission {transaction.permission}, "
+            "the set of keys that the transaction names for signing"
+        )
     signers = {signer_of(signed.raw, signature) for signature in signed.signatures}
     if sum(weight for key, weight in rule.keys if key in signers) >= rule.threshold:
         return ()

@@ -25,7 +25,9 @@ SIGNED: Final = "signed"
 
 
 class TreasuryApi:
-    """The handlers of the treasury calls. `signing` returns the accounts that should be the signers."""
+    """The daemon calls that change the treasury's signers. `signing` returns the accounts that should be the
+    signers.
+    """
 
     def __init__(
         self,

@@ -158,7 +158,7 @@ class TronAccountApi:
         }
 
     async def _remaining_balances(self) -> FormerTronAccount | None:
-        """Return the remaining balances of a former account, or None if it is empty."""
+        """Return the balances left in an account that this node used before a key rotation, or None if it is empty."""
         has, usdt = await run_concurrently(partial(self._parts()[0].account, self._me), partial(self._usdt, self._me))
         staked = sum((*has.staked, *has.lent, *(sun for sun, _ in has.unfreezing)))
         found: FormerTronAccount = {"address": format_address(self._me), "usdt": usdt, "sun": has.sun, "staked": staked}
@@ -167,7 +167,10 @@ class TronAccountApi:
     # ------------------------------------------------------------------ sending
 
     async def _order(self, request: Request[TronOrderArguments]) -> TronOrderResult:
-        """Carry out an order and wait until it is final. With `look`, only report the cost."""
+        """Execute a wallet operation, such as a withdrawal, and wait until it is final.
+
+        With the argument `look`, only report the cost.
+        """
         tron, outbox, _ = self._parts()
         if (account := request.args.get("from")) is not None and (chosen := parse(account)) != self._me:
             if chosen not in self._former:
@@ -211,7 +214,10 @@ class TronAccountApi:
             }
         most = request.args.get("most")
         if most is None or not name[1]:
-            raise UsageError("an order requires a name and a maximum fee in sun")
+            raise UsageError(
+                "an order requires a name and a maximum fee: pass an idempotency key as `name`, "
+                "and the fee in millionths of a TRX as `most`"
+            )
         if fee.sun > most:
             raise CheckFailedError(
                 f"the fee has risen to {_format_trx(fee.sun)} TRX, above the {_format_trx(most)} you agreed to: "
@@ -249,8 +255,9 @@ class TronAccountApi:
         shortfall = wanted.needs + fee.sun - has.sun
         if shortfall > 0:
             raise UnavailableError(
-                f"this requires {_format_trx(wanted.needs + fee.sun)} TRX, but the account has {_format_trx(has.sun)}: "
-                f"send {_format_trx(-(-shortfall // TRX) * TRX)} TRX to {format_address(self._me)} first"
+                f"this transaction requires {_format_trx(wanted.needs + fee.sun)} TRX, but the account has "
+                f"{_format_trx(has.sun)}: send {_format_trx(-(-shortfall // TRX) * TRX)} TRX to "
+                f"{format_address(self._me)} first"
             )
 
     # ------------------------------------------------------------------ orders
@@ -349,7 +356,7 @@ def _waiting(outbox: TronOutbox) -> list[str]:
 
 
 def _orders(outbox: TronOutbox, payouts: Payouts) -> list[RecentOrder]:
-    """Return the owner's latest orders with their outcomes, newest first."""
+    """Return the owner's latest wallet transactions with their outcomes, newest first."""
     rows = sorted(outbox.with_prefix((WALLET,)).items(), key=lambda one: -read(one[1].raw).expires_ms)
     return [
         {

@@ -26,7 +26,7 @@ FAUCET: Final = sha256(b"the faucet of a TRON sandbox")
 """The publicly known key of the account that holds all TRX at genesis."""
 FAUCET_ADDRESS: Final = address_of(FAUCET)
 SOLID_AFTER: Final = 19
-"""The number of blocks until a block is solid, as on the TRON mainnet."""
+"""The number of later blocks after which a block is solid (final), as on the TRON mainnet."""
 TRANSACTION_BYTES_MAX: Final = 500 << 10
 REFERRED_MAX: Final = 1 << 16
 """The maximum age of a transaction's reference block, in blocks."""
@@ -65,9 +65,9 @@ class Sandbox:
         """The state after the newest solid block and after each later block."""
         self._pool: dict[bytes, Any] = {}
         self._pending: SandboxWorld | None = None
-        """The head state with the pool applied; None if the pool is empty."""
+        """The latest state with the pending transactions applied; None if there are none."""
         self.is_held = False
-        """Whether new blocks ignore the pool."""
+        """Whether pending transactions are kept out of new blocks."""
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -80,7 +80,7 @@ class Sandbox:
             self._do("begin", now())
 
     def _do(self, what: str, *arguments: Any) -> None:
-        """Log an event and apply it. The file names the method that applies it."""
+        """Append an event to the chain's file, then apply it by calling the method `_<what>`."""
         size = os.fstat(self._file).st_size
         line = json.dumps([what, *arguments]).encode() + b"\n"
         if os.write(self._file, line) < len(line):
@@ -106,12 +106,12 @@ class Sandbox:
 
     @property
     def world(self) -> SandboxWorld:
-        """The state at the head."""
+        """The state of all accounts at the newest block."""
         return self._worlds[-1]
 
     @property
     def solid_world(self) -> SandboxWorld:
-        """The state at the solid block."""
+        """The state of all accounts at the newest solid (final) block."""
         return self._worlds[0]
 
     @property
@@ -127,7 +127,7 @@ class Sandbox:
     # ------------------------------------------------------------------ events
 
     def broadcast(self, transaction: Any) -> None:
-        """Add a transaction to the pool. Raises TransactionRefusedError."""
+        """Validate a transaction and queue it for the next block. Raises TransactionRefusedError."""
         name = txid(transaction)
         if name in self.places or name in self._pool:
             raise TransactionRefusedError("DUP_TRANSACTION_ERROR", "Dup transaction.")
@@ -192,7 +192,9 @@ class Sandbox:
         self.blocks.append(SandboxBlock(number, name, ms, parent, root, tuple(transactions), tuple(receipts)))
 
     def fork(self, blocks: int) -> None:
-        """Revert the last blocks and their transactions. Raises ValueError if one of them is solid."""
+        """Simulate a fork by reverting the last blocks and their transactions. Raises ValueError if one of them is
+        final.
+        """
         if not 0 < blocks <= (most := self.head.number - self.solid.number):
             raise ValueError(f"cannot revert {blocks} blocks: only {most} are not solid yet")
         self._do("undo", blocks)
@@ -214,7 +216,9 @@ class Sandbox:
         self._ahead_ms += ms
 
     def set_factor(self, contract: Address, factor: int) -> None:
-        """Set a contract's dynamic energy factor. USDT's is at most 34,000."""
+        """Set the surcharge on a heavily used contract's energy cost, in units of 1/10,000. USDT's is at most
+        34,000.
+        """
         self._do("factor", contract.hex(), factor)
 
     def _factor(self, contract: str, factor: int) -> None:

@@ -78,7 +78,7 @@ class EventApi:
     # ------------------------------------------------------------------ /v1
 
     def of_transaction(self, name: str) -> dict[str, Any]:
-        """Return the events of the transaction with an ID."""
+        """Return the decoded contract events of the transaction with the hexadecimal ID `name`."""
         number, _ = self._sandbox.places.get(bytes.fromhex(name), (0, 0))
         found = [one for one in self._decoded(self._sandbox.blocks[number]) if one["transaction_id"] == name]
         return {"data": found, "success": True, "meta": {"at": self._sandbox.ms, "page_size": len(found)}}

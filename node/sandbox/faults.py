@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 
 
 class AnswerFault(NamedTuple):
-    """A fault for the next responses under a path."""
+    """A fault to inject into the sandbox's next HTTP responses for a URL path."""
 
     path: str = ""
     """A path prefix such as "wallet/getaccount"; empty matches every path."""
@@ -35,7 +35,7 @@ class FaultList:
         self._waiting.clear()
 
     def take(self, path: str) -> AnswerFault:
-        """Return and consume the fault for the next response under a path."""
+        """Return and consume the next queued fault that matches a URL path; a fault with no effect if none does."""
         for at, fault in enumerate(self._waiting):
             if path.startswith(fault.path):
                 self._waiting[at : at + 1] = [fault._replace(times=fault.times - 1)] if fault.times > 1 else []

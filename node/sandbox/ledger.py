@@ -119,8 +119,9 @@ class SandboxWorld:
         return other
 
     def permission(self, address: bytes, number: int) -> Any:
-        """Return an account's permission by ID, or None. An account that does not exist yet has the two default
-        ones.
+        """Return an account's permission (its signing keys and threshold) by ID, or None.
+
+        An account that does not exist yet has the two default permissions.
         """
         holding = self.accounts.get(address) or SandboxAccount(0)
         own = [{"address": long(address), "weight": 1}]
@@ -133,11 +134,11 @@ class SandboxWorld:
         return next((active for active in holding.actives if active.id == number), None)
 
     def lent(self, address: bytes, kind: int, side: int = 0) -> int:
-        """Return the stake that an account has lent to others, or with `side` 1 the stake lent to it."""
+        """Return the staked sun whose bandwidth or energy an account has lent, or with `side` 1 has borrowed."""
         return sum(sun for loan, sun in self.loans.items() if (loan[side], loan[2]) == (address, kind))
 
     def limit(self, address: bytes, kind: int) -> int:
-        """Return an account's daily limit for a resource."""
+        """Return an account's daily allowance of a resource: staked bandwidth, energy or free bandwidth."""
         if kind == FREE:
             return PARAMETERS["getFreeNetLimit"]
         total = PARAMETERS[("getTotalNetLimit", "getTotalEnergyCurrentLimit")[kind]]
@@ -145,12 +146,12 @@ class SandboxWorld:
         return stake // TRX * total // (self.staked[kind] // TRX)
 
     def left(self, address: bytes, kind: int, ms: int) -> int:
-        """Return how much of a resource an account can still use."""
+        """Return how much of its bandwidth or energy allowance an account can still use at time `ms`."""
         return max(0, self.limit(address, kind) - used(self.accounts[address], kind, ms))
 
 
 def used(holding: SandboxAccount, kind: int, ms: int) -> int:
-    """Return the used amount of a resource that has not recovered yet."""
+    """Return an account's bandwidth or energy usage at time `ms`. Usage decays linearly to zero within a day."""
     amount, last = holding.used[kind]
     return amount * max(0, DAY_MS - (ms - last)) // DAY_MS
 
@@ -246,7 +247,9 @@ class _Execution:
             raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", f"Contract validate error : {otherwise}")
 
     def _pay(self, sun: int, code: str = "CONTRACT_VALIDATE_ERROR") -> None:
-        """Burn TRX."""
+        """Deduct a fee in sun from the sender's balance. Raises TransactionRefusedError with `code` if it is too
+        low.
+        """
         if self._evm.get_balance(self._owner) < sun:
             raise TransactionRefusedError(
                 code, f"{format_address(self._owner)} has fewer than the {sun} sun that this costs"
@@ -286,12 +289,21 @@ class _Execution:
 
     def _permit(self) -> None:
         asked = self._does
-        self._check(asked.HasField("owner") and 1 <= len(asked.actives) <= _ACTIVES_MAX, "an owner and 1 to 8 actives")
+        self._check(
+            asked.HasField("owner") and 1 <= len(asked.actives) <= _ACTIVES_MAX,
+            "a permission update needs an owner permission and 1 to 8 active permissions",
+        )
         for one in (asked.owner, *asked.actives):
-            self._check(1 <= len(one.keys) <= _PERMISSION_KEYS_MAX, "a permission has 1 to 5 keys")
+            self._check(1 <= len(one.keys) <= _PERMISSION_KEYS_MAX, "a permission must have 1 to 5 keys")
             self._check(len({key.address for key in one.keys}) == len(one.keys), "a key appears twice in a permission")
-            self._check(0 < one.threshold <= sum(key.weight for key in one.keys), "the keys do not reach the threshold")
-        self._check(all(len(active.operations) == 32 for active in asked.actives), "operations are 32 bytes")
+            self._check(
+                0 < one.threshold <= sum(key.weight for key in one.keys),
+                "the weights of a permission's keys do not reach its threshold, or the threshold is not positive",
+            )
+        self._check(
+            all(len(active.operations) == 32 for active in asked.actives),
+            "an active permission's mask of allowed operations must have 32 bytes",
+        )
         self._pay(PARAMETERS["getUpdateAccountPermissionFee"])
         for number, permission in enumerate(asked.actives, 2):
             permission.id = number
@@ -301,14 +313,16 @@ class _Execution:
     # ------------------------------------------------------------------ stakes
 
     def _stake(self, kind: int, sun: int) -> None:
-        """Add to a stake; `sun` may be negative."""
+        """Change the sender's stake for bandwidth or energy by `sun`, which may be negative."""
         self._change(staked=_with(self._holding.staked, kind, self._holding.staked[kind] + sun))
         self.world.staked = _with(self.world.staked, kind, self.world.staked[kind] + sun)
 
     def _freeze(self) -> None:
         kind = self._does.resource
         sun = self._does.frozen_balance
-        self._check(kind in {BANDWIDTH, ENERGY} and sun >= TRX, "a stake is 1 TRX or more, for bandwidth or energy")
+        self._check(
+            kind in {BANDWIDTH, ENERGY} and sun >= TRX, "a stake must be 1 TRX or more, for bandwidth or energy"
+        )
         self._check(self._evm.get_balance(self._owner) >= sun, "balance is not sufficient")
         self._evm.delta_balance(self._owner, -sun)
         self._stake(kind, sun)
@@ -316,8 +330,14 @@ class _Execution:
     def _unfreeze(self) -> None:
         kind = self._does.resource
         sun = self._does.unfreeze_balance
-        self._check(kind in {BANDWIDTH, ENERGY} and 0 < sun <= self._holding.staked[kind], "there is no such stake")
-        self._check(len(self._holding.unfreezing) < _UNFREEZING_MAX, "32 stakes are waiting already")
+        self._check(
+            kind in {BANDWIDTH, ENERGY} and 0 < sun <= self._holding.staked[kind],
+            "the account has no such stake to unstake",
+        )
+        self._check(
+            len(self._holding.unfreezing) < _UNFREEZING_MAX,
+            "the account already has 32 pending unstaking requests, which is the limit",
+        )
         self._collect()
         self._stake(kind, -sun)
         due = self._at.ms + PARAMETERS["getUnfreezeDelayDays"] * DAY_MS
@@ -335,10 +355,10 @@ class _Execution:
         return sun
 
     def _withdraw(self) -> None:
-        self._check(self._collect(), "no stake has waited long enough")
+        self._check(self._collect(), "no unstaked TRX has reached the end of its waiting period")
 
     def _cancel(self) -> None:
-        self._check(self._holding.unfreezing, "no stake is waiting")
+        self._check(self._holding.unfreezing, "the account has no pending unstaking request to cancel")
         self._collect()
         for kind, sun, _ in self._holding.unfreezing:
             self._stake(kind, sun)
@@ -349,12 +369,20 @@ class _Execution:
         sun = self._does.balance
         to = self._does.receiver_address[1:]
         loan = (self._owner, to, kind)
-        self._check(to in self.world.accounts and to not in self.world.contracts | {self._owner: 0}, "no such receiver")
+        self._check(
+            to in self.world.accounts and to not in self.world.contracts | {self._owner: 0},
+            "the receiver of the lent resource does not exist, is a contract or is the sender",
+        )
         if sign > 0:
-            self._check(kind in {BANDWIDTH, ENERGY} and sun >= TRX, "a loan is 1 TRX or more")
-            self._check(sun <= self._holding.staked[kind], "there is no such stake")
+            self._check(
+                kind in {BANDWIDTH, ENERGY} and sun >= TRX,
+                "the stake to lend must be 1 TRX or more, for bandwidth or energy",
+            )
+            self._check(sun <= self._holding.staked[kind], "the account has no such stake to lend")
         else:
-            self._check(0 < sun <= self.world.loans.get(loan, 0), "there is no such loan")
+            self._check(
+                0 < sun <= self.world.loans.get(loan, 0), "the account has not lent that amount to this receiver"
+            )
         self.world.loans[loan] = self.world.loans.get(loan, 0) + sign * sun
         self._change(staked=_with(self._holding.staked, kind, self._holding.staked[kind] - sign * sun))
 

@@ -61,7 +61,7 @@ class RunningSandbox(NamedTuple):
         await self.ask("sandbox/fork", blocks=blocks)
 
     async def hold(self, *, on: bool) -> None:
-        """While on, accept transactions but include none in a block."""
+        """While `on` is true, make the sandbox accept transactions but keep them out of blocks."""
         await self.ask("sandbox/hold", on=on)
 
     async def fault(self, path: str = "", **fault: Any) -> None:
@@ -71,9 +71,10 @@ class RunningSandbox(NamedTuple):
 
 @asynccontextmanager
 async def sandbox(folder: Path, block_ms: int = 0, lag: int = 19, port: int = 0) -> AsyncIterator[RunningSandbox]:
-    """Run a sandbox on a directory. Raises UnavailableError if it does not start.
+    """Run the TRON emulator as a child process, with its chain stored in a directory.
 
-    Without `block_ms` it mines a block for each transaction, and on request.
+    Without `block_ms` it mines a block for each transaction, and on request. Raises UnavailableError if it does not
+    start.
     """
     command = [sys.executable, "-P", "-m", "node.sandbox", str(folder), str(port), str(block_ms), str(lag)]
     async with child(command, stdout=subprocess.PIPE, stderr=2) as process:

@@ -118,7 +118,9 @@ class SandboxServer:
         return 404, {"Error": f"this sandbox has no /{path}"}
 
     def _control(self, name: str, asked: Mapping[str, Any]) -> dict[str, Any]:
-        """Handle a control request. Raises ValueError if it is invalid."""
+        """Handle a request to /sandbox/NAME, which controls mining, time or faults. Raises ValueError if it is
+        invalid.
+        """
         match name:
             case "mine":
                 for _ in range(int(asked.get("blocks", 1))):

@@ -37,7 +37,7 @@ STIPEND = 2_300
 STORE_NEW = 20_000
 STORE = 5_000
 FACTOR_UNIT: Final = 10_000
-"""The factor that doubles a contract's energy cost."""
+"""The surcharge factor at which a contract's energy cost doubles."""
 MEMORY_BYTES_MAX: Final = 3 << 20
 
 
@@ -48,7 +48,7 @@ class CodeRun(NamedTuple):
     """SUCCESS, or TRON's name for the failure."""
     energy: int
     penalty: int
-    """The part of `energy` that the factors added."""
+    """The part of `energy` that is a surcharge for heavily used contracts."""
     output: bytes
     logs: tuple[tuple[bytes, tuple[int, ...], bytes], ...]
 
@@ -131,7 +131,7 @@ class _Computation(CancunComputation):
         return int(penalty)
 
     def lend(self, amount: int) -> None:
-        """Forward energy to a call without a penalty; the callee's frame applies its own factor."""
+        """Forward energy to a nested call without this contract's surcharge; the callee applies its own."""
         super().consume_gas(amount, "a call")
 
     def extend_memory(self, start_position: int, size: int) -> None:
@@ -143,7 +143,7 @@ class _Computation(CancunComputation):
 
     @classmethod
     def consume_initcode_gas_cost(cls, computation: Any) -> None:
-        """Charge nothing, as on TRON."""
+        """Charge nothing for the size of deployment code: TRON has no such fee."""
 
 
 class _State(CancunState):
@@ -153,7 +153,7 @@ class _State(CancunState):
 
 
 def state_at(db: AtomicDB, root: bytes, number: int, ms: int, witness: bytes, chain: int, price: int) -> Any:
-    """Return the EVM state at a root, in the context of a block with the given number and time."""
+    """Return the EVM state with the given state root, in the context of a block with the given number and time."""
     context = ExecutionContext(
         coinbase=witness,  # type: ignore[arg-type]
         timestamp=ms // 1000,
@@ -172,7 +172,7 @@ def state_at(db: AtomicDB, root: bytes, number: int, ms: int, witness: bytes, ch
 def run(
     state: Any, sender: bytes, to: bytes, data: bytes, value: int, energy: int, code: bytes | None = None
 ) -> CodeRun:
-    """Call a contract, or deploy `code` at that address."""
+    """Call the contract at address `to`, or deploy `code` there, using at most `energy`."""
     context = CancunTransactionContext(gas_price=0, origin=sender)  # type: ignore[arg-type]
     state.penalty = 0
     try:

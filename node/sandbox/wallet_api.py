@@ -53,7 +53,7 @@ def _format_transaction(asked: RequestFields, raw: Any) -> dict[str, Any]:
 
 
 class WalletApi:
-    """The endpoints, serving either the head state or the solidified state."""
+    """The emulated java-tron wallet endpoints, serving the state at the newest block or at the newest final one."""
 
     def __init__(self, sandbox: Sandbox, *, is_solid: bool) -> None:
         self._sandbox = sandbox

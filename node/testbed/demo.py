@@ -154,7 +154,9 @@ async def _coins(stage: Demonstration) -> None:
                 if int(anchors["wei"] or 0):
                     return
             await trio.sleep(POLL_S)
-    raise UnavailableError(f"the node in {stage.home.path} was not registered within {TIMEOUT_S:.0f} s: see its log")
+    raise UnavailableError(
+        f"the node in {stage.home.path} was not registered on the chain within {TIMEOUT_S:.0f} s: see its log"
+    )
 
 
 async def _export_when_final(stage: Demonstration, session: str, bundle: Path) -> None:

@@ -47,7 +47,7 @@ from pipeline.child import Child, child
 
 NODES_MAX: Final = 50
 FOUNDER_PORTS: Final = range(10_100, 11_000)
-"""Below the kernel's ephemeral ports, one of which any outgoing connection could take before the founder listens."""
+"""The ports for the founder. They are below the ephemeral range, so no outgoing connection takes one first."""
 ENOUGH: Final = 3
 """The number of peers at which a node counts as connected; in a smaller network, all other nodes."""
 POLL_S: Final = 0.5
@@ -72,7 +72,7 @@ class Devnet:
         self.began = time.monotonic()
         self.said: dict[int, DaemonStatus] = {}
         self.connected_s: float | None = None
-        """The time until every node was connected and knew every other."""
+        """The seconds from the start until every node was connected and knew every other; None until then."""
 
     async def refresh(self) -> None:
         """Query every node's status. Raises UnavailableError if one has exited."""

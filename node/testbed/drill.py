@@ -70,7 +70,7 @@ done
 
 
 class UpkeepDrill:
-    """The steps of the drill, on one node in its container."""
+    """The steps of `./lucid drill`, which installs, updates, destroys and restores one node in a container."""
 
     def __init__(
         self,
@@ -145,8 +145,9 @@ class UpkeepDrill:
         return self.run_command("update", "status")
 
     def update_with_crash(self) -> tuple[dict[str, Any], bool]:
-        """Run the update check and kill the updater during the switch; return the status and whether the kill was in
-        time.
+        """Run the update check, and kill the updater while it switches versions.
+
+        Return the update status, and whether the updater was still running when it was to be killed.
         """
         known = self._state().history
         self._machine.run("systemctl", "--no-block", "start", _UPDATER)
@@ -181,7 +182,7 @@ class UpkeepDrill:
             "cat", f"/proc/{main}/cmdline"
         ):
             raise CheckFailedError(
-                f"{facts['running']} is running instead of {version}: {facts['history'] or facts['trouble']}"
+                f"version {facts['running']} is running instead of {version}: {facts['history'] or facts['trouble']}"
             )
 
     def wait_for_alerts(self, *names: str) -> None:
@@ -253,7 +254,7 @@ async def _onions(control: TorControl, *handlers: Callable[..., BaseHTTPRequestH
 
 
 def _releases(checkout: Path, place: Path) -> tuple[DrillPublisher, list[Path], Path]:
-    """Return the publisher, this checkout's wheels, and its Debian package."""
+    """Create a release repository, and return it with this checkout's wheels and Debian package."""
     wheels = place / "wheels"
     wheels.mkdir()
     publisher = DrillPublisher(place / "releases")

@@ -21,7 +21,7 @@ _CRASHES: Final = b'raise RuntimeError("this release is bad, for the drill")\n'
 
 
 def build_wheels(checkout: Path, into: Path) -> list[Path]:
-    """Build Lucid's wheel, followed by a wheel of each pin. Raises UnavailableError or UsageError."""
+    """Build Lucid's wheel, then one for each dependency in requirements.lock. Raises UnavailableError or UsageError."""
     made = [build.own_wheel(checkout, into)]
     for pin in build.pins(checkout / "requirements.lock"):
         name, _, version = pin.partition("==")

@@ -59,12 +59,12 @@ from pipeline.session import cause
 
 NODES: Final = 5
 TIMING: Final = Timing(slot_s=3, hour_slots=3, era_hours=3, month_hours=3, rank_ms=300, vote_ms=1_900, window_days=30)
-"""A payout period and an era of 27 seconds each. A node that registers in one era publishes in the next."""
+"""Chain timing with a payout period and an era of 27 seconds each. A node proposes blocks one era after registering."""
 LEAD_S: Final = 20
 """The delay before the first slot, during which the founder sets up the treasury."""
 BLOCK_MS = 500
 LAG = 2
-"""The sandbox's block time and solidity lag. On TRON they are three seconds and 19 blocks."""
+"""The number of sandbox blocks until a block is final. TRON needs 19, at one block every three seconds."""
 TRX: Final = 1_000_000
 INCOME: Final = 5_000 * USDT
 PRICE: Final = "0.30"
@@ -82,7 +82,7 @@ class Faucet:
         self._count = 0
 
     async def execute(self, operation: Operation, fee_limit: int = 1_000 * TRX) -> bytes:
-        """Send an operation, wait until it is solid, and return its raw data."""
+        """Send a TRON operation from the faucet account, wait until it is final, and return the raw transaction."""
         self._count += 1
         key: Key = ("faucet", self._count)
         newest = await self._tron.newest()
@@ -185,13 +185,13 @@ class Payday:
         return month
 
     async def _wait_for_rewards(self) -> None:
-        """Wait until each node has earned a reward for publishing a slot."""
+        """Wait until each node has earned LUCID for publishing a block."""
         until = trio.current_time() + TIMEOUT_S
         progress = self._console.progress("LUCID")
         for at, home in enumerate(self._homes):
             while not (await ask_in_thread(home.path, REWARDS, RewardsArguments(first=0)))["rewards"]:
                 if trio.current_time() > until:
-                    raise UnavailableError(f"node {at} has earned nothing: see {home.log}")
+                    raise UnavailableError(f"node {at} has earned no block reward: see {home.log}")
                 progress.show(f"{at} of {NODES} nodes have published a slot")
                 await trio.sleep(POLL_S)
         progress.end()

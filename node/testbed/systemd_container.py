@@ -85,7 +85,7 @@ class SystemdContainer:
         return output.splitlines()[-1]
 
     def show(self, unit: str) -> dict[str, str]:
-        """Return a unit's properties."""
+        """Return the properties of a systemd unit in the container, from `systemctl show`."""
         output = self.run("systemctl", "show", unit)
         return dict(line.partition("=")[::2] for line in output.splitlines())
 
@@ -94,7 +94,7 @@ class SystemdContainer:
         end = monotonic() + 3 * PATIENCE_S
         while not holds():
             if monotonic() > end:
-                raise UnavailableError(f"timed out waiting for a condition: {self.log()}")
+                raise UnavailableError(f"timed out waiting for a condition in the systemd container: {self.log()}")
             sleep(0.2)
 
     def log(self) -> str:

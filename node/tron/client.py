@@ -52,7 +52,10 @@ Found = TypeVar("Found")
 
 
 class TronNode:
-    """Queries one node. Every method raises UnavailableError, with the node's name, if it gets no valid response."""
+    """The HTTP client for one TRON node.
+
+    Every method raises UnavailableError, with the node's name, if it gets no valid response.
+    """
 
     def __init__(self, url: str, client: httpx.AsyncClient, obstacles: list[str]) -> None:
         self.url = url.rstrip("/")
@@ -94,7 +97,7 @@ class TronNode:
             async for piece in response.aiter_bytes(READ_BYTES):
                 data += piece
                 if len(data) > ANSWER_BYTES_MAX:
-                    raise BadTronResponseError(f"more than {ANSWER_BYTES_MAX} bytes")
+                    raise BadTronResponseError(f"the body has more than {ANSWER_BYTES_MAX} bytes")
         try:
             document = json.loads(data)
         except (ValueError, RecursionError) as error:
@@ -110,7 +113,7 @@ class TronNode:
         return await self._ask("walletsolidity/getblock", {"detail": False}, responses.block_in)
 
     async def block(self, number: int) -> BlockAt:
-        """Return the block with a number."""
+        """Return the TRON block at the given height."""
 
         def read(response: Any) -> BlockAt:
             found = responses.block_in(response)
@@ -121,10 +124,14 @@ class TronNode:
         return await self._ask("wallet/getblock", {"id_or_num": str(number), "detail": False}, read)
 
     async def first_since(self, time: Millis, solid: BlockAt) -> int:
-        """Return the number of the first block at or after a time, which must already be solid."""
+        """Return the number of the first block at or after a time.
+
+        Raises UnavailableError if the time is later than `solid`, the newest final block.
+        """
         if solid.time < time:
             raise UnavailableError(
-                f"TRON's blocks are solid up to {solid.time} ms, but {time} is needed: try again in a minute"
+                f"TRON's blocks are final only up to Unix time {solid.time} ms, but {time} is needed: "
+                "try again in a minute"
             )
         low = await self.block(0)
         high = solid
@@ -142,7 +149,7 @@ class TronNode:
     # ------------------------------------------------------------------ accounts and contracts
 
     async def account(self, address: Address) -> TronAccount:
-        """Return an account's state."""
+        """Return a TRON account's balance, resources and permissions."""
         body = {"address": _hex(address), "visible": False}
         found = await run_concurrently(
             partial(self._ask, "wallet/getaccount", body, as_object),
@@ -151,14 +158,14 @@ class TronNode:
         return responses.account_in(*found)
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:
-        """Simulate a call, or a deployment if there is no contract."""
+        """Simulate a contract call without sending a transaction, or a deployment if `contract` is None."""
         body = {"owner_address": _hex(caller), "data": data.hex(), "call_value": value, "visible": False}
         if contract is not None:
             body["contract_address"] = _hex(contract)
         return await self._ask("wallet/triggerconstantcontract", body, responses.view_in)
 
     async def prices(self) -> Prices:
-        """Return TRON's current prices."""
+        """Return TRON's current fee rates, such as the prices of energy and bandwidth."""
         return await self._ask("wallet/getchainparameters", {}, responses.prices_in)
 
     async def logs(self, contract: Address, topics: Sequence[bytes | None], first: int, last: int) -> list[TronLog]:
@@ -193,7 +200,7 @@ class TronNode:
                 return None
             logs = responses.logs_in(response.get("result"))
             if any(log.contract != contract or not first <= log.block <= last for log in logs):
-                raise BadTronResponseError("events that were not requested")
+                raise BadTronResponseError("it contains events that were not requested")
             return logs
 
         return await self._ask("jsonrpc", body, read)
@@ -214,7 +221,7 @@ class TronNode:
         return await self._ask("wallet/broadcasthex", {"transaction": signed.wire.hex()}, read)
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
-        """Return a transaction's outcome."""
+        """Return whether the transaction with the ID `name` is pending, has succeeded, has failed or has expired."""
         # query this first: a transaction that is absent afterwards and has expired can never appear
         solid = await self.solid()
         found = await self._ask(

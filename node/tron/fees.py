@@ -22,18 +22,20 @@ TRX: Final = 1_000_000
 
 
 class TronFee(NamedTuple):
-    """The resources that a transaction uses."""
+    """The estimated cost of a TRON transaction: energy (computation), bytes, and the fee in sun (millionths of a
+    TRX).
+    """
 
     energy: int
     bytes: int
     sun: int
     """The sun burned, after staked resources and the free allowance are used."""
     full: int
-    """The sun that would be burned without those."""
+    """The fee in sun if the account had no staked resources and no free allowance."""
 
 
 def limit_of(energy: int, prices: Prices) -> int:
-    """Return the fee limit for a call that uses the given energy."""
+    """Return the fee limit, in millionths of a TRX, for a contract call: the price of its energy plus a margin."""
     return energy * prices.energy * (100 + MARGIN_PERCENT) // 100
 
 

@@ -37,7 +37,7 @@ _SPECS: Final = {
     "AccountPermissionUpdateContract": "1 bytes owner, 2 Permission holder, 4* Permission actives",
 }
 message: Final = message_classes("lucid.tron", _SPECS, "proto3")
-"""Returns the message class with a name."""
+"""A function that returns the protobuf message class with the given name."""
 RAW = message("Raw")
 TRANSACTION = message("Transaction")
 UNREADABLE: Final = DecodeError

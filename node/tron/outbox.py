@@ -60,7 +60,7 @@ class TronOutboxEntry:
 
     @property
     def txid(self) -> Digest:
-        """The transaction ID."""
+        """The TRON transaction ID."""
         return txid(self.raw)
 
     @property
@@ -76,15 +76,18 @@ class TronPort(Protocol):
         """Broadcast a transaction. Raises BroadcastRefusedError or UnavailableError."""
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
-        """Return a transaction's outcome. Raises UnavailableError."""
+        """Return whether the transaction with the ID `name` is pending, has succeeded, has failed or has expired.
+
+        Raises UnavailableError.
+        """
 
 
 class AlreadySentError(LucidError):
-    """Another transaction under the same key has taken effect, or still can."""
+    """A transaction for the same purpose, that is, under the same outbox key, has taken effect or still can."""
 
 
 class TronOutbox:
-    """All transactions that this node has sent or is about to send."""
+    """The durable queue of the TRON transactions that this node has sent or is about to send."""
 
     def __init__(self, store: Store, tron: TronPort, log: EventLog, look_s: float = POLL_S) -> None:
         self._store = store
@@ -106,7 +109,7 @@ class TronOutbox:
             self._rows[key] = unpack(TronOutboxEntry, row)
 
     def status(self, key: Key) -> TronOutboxEntry | None:
-        """Return the transaction under a key, or None."""
+        """Return the stored transaction for a key, which identifies its purpose, or None."""
         return self._rows.get(key)
 
     def with_prefix(self, prefix: Key) -> dict[Key, TronOutboxEntry]:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 COMPARED: Final = 2
 TRIES: Final = 4
-"""The attempts for values that change, where one node may have seen a block before the other."""
+"""How often to query a changing value before reporting a disagreement. One node may be a block ahead."""
 AGAIN_S: Final = 1.0
 SPREAD_S: Final = 5.0
 """How long the other nodes get to accept a transaction after the first one has."""
@@ -84,7 +84,7 @@ class TronNodes:
             await trio.sleep(AGAIN_S)
 
     async def head(self) -> BlockAt:
-        """Return the newest block that both nodes consider solid."""
+        """Return the newest block that both TRON nodes consider solid (final)."""
         solid = [found for _, found in await self._collect(lambda node: node.solid())]
         if len(solid) == 1:
             return solid[0]
@@ -92,7 +92,7 @@ class TronNodes:
         return await self.block(number)
 
     async def block(self, number: int) -> BlockAt:
-        """Return the block with a number."""
+        """Return the TRON block at the given height, once two nodes agree on it."""
         return await self._require_agreement(f"block {number}", lambda node: node.block(number), tries=1)
 
     async def genesis(self) -> Digest:
@@ -108,17 +108,17 @@ class TronNodes:
         )
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:
-        """Simulate a call."""
+        """Simulate a contract call without sending a transaction, and return the result on which two nodes agree."""
         return await self._require_agreement("a contract", lambda node: node.view(contract, data, caller, value))
 
     async def prices(self) -> Prices:
-        """Return TRON's current prices."""
+        """Return TRON's current fee rates, such as the prices of energy and bandwidth."""
         return await self._require_agreement("prices", lambda node: node.prices())
 
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since: Millis, until: Millis
     ) -> list[TronLog]:
-        """Return all of a contract's solid events between two times."""
+        """Return all of a contract's events in final blocks between two times."""
 
         async def ask(node: "TronNode") -> list[TronLog]:
             solid = await node.solid()

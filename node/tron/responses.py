@@ -20,7 +20,7 @@ _ERROR: Final = bytes.fromhex("08c379a0")
 
 
 class BadTronResponseError(LucidError):
-    """A node's response does not have the expected shape."""
+    """A TRON node's response does not have the expected structure."""
 
 
 class BlockAt(NamedTuple):
@@ -83,19 +83,19 @@ class TronLog(NamedTuple):
 
 
 class Prices(NamedTuple):
-    """TRON's prices, in sun."""
+    """TRON's fee rates, in sun (millionths of a TRX)."""
 
     energy: int
-    """Per unit of energy."""
+    """The price of one unit of energy, TRON's measure of computation."""
     byte: int
-    """Per byte of bandwidth."""
+    """The price of one byte of bandwidth."""
     multisig: int
-    """For a transaction with more than one signature."""
+    """The extra fee for a transaction with more than one signature."""
     memo: int
     activation: int
-    """For activating an account."""
+    """The fee for activating a new account."""
     permissions: int
-    """For changing an account's permissions."""
+    """The fee for changing an account's permissions."""
     unfreeze_days: int
 
 
@@ -104,11 +104,11 @@ class OutcomeState(IntEnum):
 
     WAITING = 0
     SOLID = 1
-    """It succeeded and is final."""
+    """The transaction succeeded and is final."""
     FAILED = 2
-    """It is final and cost its fee, but changed nothing."""
+    """The transaction is final and cost its fee, but changed nothing."""
     EXPIRED = 3
-    """It was never included and never can be: a solid block is later than its expiry."""
+    """The transaction was never included and never can be: a final block is later than its expiry."""
 
 
 class Outcome(NamedTuple):
@@ -118,7 +118,7 @@ class Outcome(NamedTuple):
     block: int = 0
     energy: int = 0
     fee: int = 0
-    """The sun burned."""
+    """The fee paid, in sun (millionths of a TRX)."""
     output: bytes = b""
     logs: tuple[TronLog, ...] = ()
     reason: str = ""
@@ -127,7 +127,7 @@ class Outcome(NamedTuple):
 def as_object(response: Any) -> dict[str, Any]:
     """Validate that a value is a JSON object."""
     if not isinstance(response, dict):
-        raise BadTronResponseError(f"{str(response)[:40]!r} is not an object")
+        raise BadTronResponseError(f"{str(response)[:40]!r} is not a JSON object")
     return response
 
 
@@ -135,7 +135,7 @@ def number(response: Any, key: str) -> int:
     """Return a non-negative integer field; zero if it is missing."""
     found = as_object(response).get(key, 0)
     if type(found) is not int or not 0 <= found < _MOST:
-        raise BadTronResponseError(f"{key} is {str(found)[:40]!r}, not a number")
+        raise BadTronResponseError(f"the field {key} is {str(found)[:40]!r}, not a number")
     return found
 
 
@@ -148,7 +148,7 @@ def rows(response: Any, key: str) -> list[Any]:
     """Return a list field; empty if it is missing."""
     found = as_object(response).get(key, [])
     if not isinstance(found, list):
-        raise BadTronResponseError(f"{key} is not a list")
+        raise BadTronResponseError(f"the field {key} is not a list")
     return found
 
 
@@ -159,7 +159,7 @@ def octets(text: Any, size: int | None = None) -> bytes:
     except (AttributeError, ValueError) as error:
         raise BadTronResponseError(f"{str(text)[:40]!r} is not hexadecimal") from error
     if size is not None and len(found) != size:
-        raise BadTronResponseError(f"got {len(found)} bytes instead of {size}")
+        raise BadTronResponseError(f"a hexadecimal field has {len(found)} bytes instead of {size}")
     return found
 
 
@@ -250,7 +250,7 @@ def view_in(response: Any) -> SimulationResult:
 def outcome_in(response: Any, name: Digest) -> Outcome:
     """Parse the response of `gettransactioninfobyid` for a transaction that is in a block."""
     if octets(as_object(response).get("id"), 32) != name:
-        raise BadTronResponseError("it describes a different transaction than the one requested")
+        raise BadTronResponseError("the receipt describes a different transaction than the one requested")
     receipt = part(response, "receipt")
     block = number(response, "blockNumber")
     result = str(receipt.get("result", "SUCCESS"))
@@ -306,7 +306,7 @@ def reason_in(output: bytes) -> str:
 
 
 def permission_from(response: Sequence[Any] | None) -> TronPermission | None:
-    """Rebuild a permission that was received from the worker process."""
+    """Rebuild a TRON account permission (keys and threshold) from the list that the worker process sent."""
     if response is None:
         return None
     name, threshold, keys, operations = response

@@ -66,7 +66,10 @@ class Attestation(NamedTuple):
 
 
 def router(usdt: Address, disburser: Address, pauser: Address, caps: Caps, compliance: Address | None = None) -> bytes:
-    """Return a router's creation code: PayoutRouterKYC if there is a compliance key, else PayoutRouterV0."""
+    """Return a router's deployment bytecode: PayoutRouterKYC if there is a compliance key, else PayoutRouterV0.
+
+    `disburser` is the account that may make payments, and `pauser` the account that may suspend them.
+    """
     types = ["address", "address", "address", "uint64[3]"]
     arguments = [usdt, disburser, pauser, caps]
     if compliance is None:
@@ -88,7 +91,7 @@ def _creation(contract: str) -> bytes:
 
 
 def call(function: str, *arguments: Any) -> bytes:
-    """Encode a call. `function` is a signature such as transfer(address,uint256)."""
+    """ABI-encode a contract call. `function` is a signature such as transfer(address,uint256)."""
     return keccak256(function.encode())[:4] + encode(_types(function), arguments)
 
 
@@ -97,17 +100,17 @@ def _types(spelled: str) -> list[str]:
 
 
 PAUSE: Final = call("pause()")
-"""The call that pauses a router. Only its pauser may send it."""
+"""The call data that pauses a router. Only the account that was given this right at deployment may send it."""
 UNPAUSE: Final = call("unpause()")
 
 
 def disburse(payment: Disbursement) -> bytes:
-    """Encode a payment through PayoutRouterV0. Only its disburser may send it."""
+    """Encode the call that makes a payment through PayoutRouterV0. Only the disburser (the treasury) may send it."""
     return call("disburse(bytes32,address,uint256,uint16)", *payment)
 
 
 def disburse_kyc(payment: Disbursement, word: Attestation) -> bytes:
-    """Encode a payment through PayoutRouterKYC. Only its disburser may send it."""
+    """Encode the call that makes a payment through PayoutRouterKYC. Only the disburser (the treasury) may send it."""
     r = word.signature[:32]
     s = word.signature[32:64]
     v = 27 + word.signature[64]
@@ -116,7 +119,7 @@ def disburse_kyc(payment: Disbursement, word: Attestation) -> bytes:
 
 
 def reclaim(amount: int) -> bytes:
-    """Encode the call that returns a router's funds to its disburser, who alone may send it."""
+    """Encode the call that returns a router's USDT to its disburser (the treasury), which alone may send it."""
     return call("reclaim(uint256)", amount)
 
 

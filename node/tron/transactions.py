@@ -42,7 +42,7 @@ class BlockRef(NamedTuple):
 
 
 class TrxTransfer(NamedTuple):
-    """Transfers TRX to an account, which activates it."""
+    """The operation that transfers TRX. It also activates the recipient's account if that is new."""
 
     owner: Address
     to: Address
@@ -73,7 +73,7 @@ class Deploy(NamedTuple):
 
 
 class FreezeTrx(NamedTuple):
-    """Stakes TRX for a resource."""
+    """The operation that stakes TRX to obtain energy or bandwidth, the resources that pay for transactions."""
 
     owner: Address
     sun: int
@@ -81,7 +81,7 @@ class FreezeTrx(NamedTuple):
 
 
 class UnfreezeTrx(NamedTuple):
-    """Ends a stake. Its TRX can be withdrawn after 14 days."""
+    """The operation that unstakes TRX. They can be withdrawn after 14 days."""
 
     owner: Address
     sun: int
@@ -101,7 +101,7 @@ class CancelUnfreezes(NamedTuple):
 
 
 class Delegate(NamedTuple):
-    """Lends the resource of some staked TRX to an account."""
+    """The operation that lends another account the energy or bandwidth of some staked TRX."""
 
     owner: Address
     resource: Staked
@@ -110,7 +110,7 @@ class Delegate(NamedTuple):
 
 
 class Undelegate(NamedTuple):
-    """Ends the loan of a resource."""
+    """The operation that takes back energy or bandwidth lent to another account."""
 
     owner: Address
     resource: Staked
@@ -129,7 +129,7 @@ class TronPermission(NamedTuple):
 
 
 class UpdatePermissions(NamedTuple):
-    """Sets who may change an account (permission 0) and who may use it (2, 3, …)."""
+    """The operation that sets the keys that control an account (permission 0) and those that may use it (2, 3, …)."""
 
     owner: Address
     owner_permission: TronPermission
@@ -151,7 +151,7 @@ Operation = (
 
 
 class Draft(NamedTuple):
-    """The complete content of a transaction."""
+    """The decoded content of an unsigned TRON transaction."""
 
     operation: Operation
     ref: bytes
@@ -173,7 +173,7 @@ class SignedTransaction(NamedTuple):
 
     @property
     def wire(self) -> bytes:
-        """The encoding that is broadcast, and that counts for bandwidth."""
+        """The signed transaction as it is broadcast. Its size determines the bandwidth fee."""
         return bytes(TRANSACTION(raw=self.raw, signatures=self.signatures).SerializeToString())
 
 
@@ -201,7 +201,7 @@ def txid(raw: bytes) -> Digest:
 
 
 def signer_of(raw: bytes, signature: bytes) -> Address:
-    """Recover the signer. Raises MalformedError for a non-canonical signature."""
+    """Return the address that signed a transaction. Raises MalformedError for a non-canonical signature."""
     return signer_of_digest(txid(raw), signature)
 
 
@@ -211,7 +211,7 @@ def deployed_at(raw: bytes, owner: Address) -> Address:
 
 
 def operations_of(*kinds: type[Operation]) -> bytes:
-    """Return a permission's bit mask for the given kinds of operation."""
+    """Return the bit mask that lets a TRON account permission perform the given kinds of operation."""
     bits = sum(1 << _FORMS[kind].number for kind in kinds)
     return bits.to_bytes(32, "little")
 

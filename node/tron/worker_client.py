@@ -88,11 +88,11 @@ class Tron(WorkerClient):
                 raise UnavailableError(result)
 
     async def newest(self) -> BlockAt:
-        """Return the newest solid block and its time, from which expiries are counted."""
+        """Return TRON's newest solid (final) block and its time, from which transaction expiries are counted."""
         return _block(await self._ask("head"))
 
     async def block(self, number: int) -> BlockAt:
-        """Return the block with a number, and its time."""
+        """Return the TRON block at the given height, and its time."""
         return _block(await self._ask("block", number))
 
     async def fetch_context(self, address: Address) -> tuple[TronAccount, Prices, BlockAt]:
@@ -101,7 +101,7 @@ class Tron(WorkerClient):
         return account, prices, newest
 
     async def head(self) -> BlockRef:
-        """Return the newest solid block."""
+        """Return the number and ID of TRON's newest solid (final) block."""
         return (await self.newest()).ref
 
     async def genesis(self) -> Digest:
@@ -109,7 +109,7 @@ class Tron(WorkerClient):
         return Digest(await self._ask("genesis"))
 
     async def account(self, address: Address) -> TronAccount:
-        """Return an account's state."""
+        """Return a TRON account's balance, resources and permissions."""
         *plain, unfreezing, total, staked, owner, actives = await self._ask("account", address)
         exists, sun, energy, bandwidth, free, own, lent = plain
         return TronAccount(
@@ -128,17 +128,17 @@ class Tron(WorkerClient):
         )
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:
-        """Simulate a call, or a deployment if there is no contract."""
+        """Simulate a contract call without sending a transaction, or a deployment if `contract` is None."""
         return SimulationResult(*await self._ask("view", contract, data, caller, value))
 
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since_ms: int, until_ms: int
     ) -> list[TronLog]:
-        """Return all of a contract's solid events between two times."""
+        """Return all of a contract's events in final blocks between two times."""
         return list(map(_log, await self._ask("logs", contract, list(topics), since_ms, until_ms)))
 
     async def prices(self) -> Prices:
-        """Return TRON's current prices."""
+        """Return TRON's current fee rates, such as the prices of energy and bandwidth."""
         return Prices(*await self._ask("prices"))
 
     async def send(self, signed: SignedTransaction) -> None:
@@ -148,7 +148,7 @@ class Tron(WorkerClient):
         await self._ask("send", *signed)
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
-        """Return the outcome of a transaction with the given expiry."""
+        """Return whether the transaction with the ID `name` is pending, has succeeded, has failed or has expired."""
         state, block, energy, fee, output, logs, reason = await self._ask("outcome", name, expires_ms)
         return Outcome(OutcomeState(state), block, energy, fee, output, tuple(map(_log, logs)), reason)
 
@@ -181,7 +181,10 @@ def check_urls(endpoints: Sequence[str], may_be_plain: bool) -> None:
 def create_client(
     endpoints: Sequence[str], socks: Endpoint | None, may_be_plain: bool = False, genesis: Digest | None = None
 ) -> Tron:
-    """Create a client, not yet running, that accepts only nodes with the given genesis. Raises UsageError."""
+    """Create a TRON client, not yet running, that accepts only TRON nodes with the given genesis block.
+
+    Raises UsageError.
+    """
     check_urls(endpoints, may_be_plain)
     is_plain = all(_PLAIN.fullmatch(url) for url in endpoints)
     if not is_plain and socks is None:

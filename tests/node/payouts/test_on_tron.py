@@ -62,7 +62,7 @@ async def test_only_solid_blocks_count_for_income_and_payments(tmp_path: Path) -
         paid = await _call(box, router, routers.disburse(Disbursement(name, WORKER, 58 * USDT)))
         span = MonthSpan(0, begins, ends)
         assert await income(asked, payouts, span) == 123 * USDT
-        with pytest.raises(UnavailableError, match="TRON's blocks are solid up to"):
+        with pytest.raises(UnavailableError, match="TRON's blocks are final only up to"):
             await income(asked, payouts, span._replace(ends=Millis(ends + 60_000)))
 
         file = tmp_path / "received"

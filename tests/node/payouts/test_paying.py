@@ -158,7 +158,7 @@ async def test_expired_payments_are_made_by_the_next_batch(tmp_path: Path) -> No
         await stage.box.warp(60_000)
         late = replace(batch, expires=batch.made + 1)
         async with sending(stage.tron, stage.store, stage.payouts, tmp_path) as post, trio.open_nursery() as nursery:
-            with pytest.raises(UnavailableError, match="nobody was paid: prepare another batch"):
+            with pytest.raises(UnavailableError, match="no payment was made: prepare another batch"):
                 await post.send(stage.signed(late, *SIGNERS[:2]))
             nursery.start_soon(post.run)
             await cancel_waiting_caller(post, stage.signed(await stage.prepare(), *SIGNERS[:2]))

@@ -102,7 +102,7 @@ def test_stake_gives_energy_and_unstakes_after_fourteen_days(stage: Stage) -> No
     assert "no such stake" in stage.broadcast(stage.signed(UnfreezeTrx(PEOPLE[0], 301 * TRX, Staked.ENERGY), KEYS[0]))
     stage.done(Undelegate(PEOPLE[0], Staked.ENERGY, 200 * TRX, PEOPLE[1]), KEYS[0])
     stage.done(UnfreezeTrx(PEOPLE[0], 300 * TRX, Staked.ENERGY), KEYS[0])
-    assert "waited" in stage.broadcast(stage.signed(WithdrawUnfrozen(PEOPLE[0]), KEYS[0]))
+    assert "waiting period" in stage.broadcast(stage.signed(WithdrawUnfrozen(PEOPLE[0]), KEYS[0]))
     stage.ms += 14 * DAY_MS
     stage.box.mine()
     assert stage.done(WithdrawUnfrozen(PEOPLE[0]), KEYS[0])["withdraw_expire_amount"] == 300 * TRX

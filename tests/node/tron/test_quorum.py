@@ -157,7 +157,7 @@ async def test_events_are_complete_despite_result_limits(autojump_clock: Any) ->
         fake.logs += [log(7_000, place) for place in range(4)]
         with pytest.raises(UnavailableError, match="events of block 7000"):
             await nodes.logs(TOKEN, [], fake.time(100), fake.time(14_000))
-        with pytest.raises(UnavailableError, match="solid up to"):
+        with pytest.raises(UnavailableError, match="final only up to"):
             await nodes.logs(TOKEN, [], fake.time(100), fake.time(20_001))
 
 
