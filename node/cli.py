@@ -19,6 +19,7 @@ from node.commands.options import CommandParser
 from node.console import Console, shell_word
 from node.exits import UsageError
 from node.shutdown import quit_as_terminate
+from node.startup import permanent_imports
 
 COMMANDS: Final = {
     # By group, in the order of `--help`: the command, its summary, and its module in node/commands.
@@ -101,7 +102,9 @@ class _Version(argparse.Action):
 
 
 def _define(module: str, command: CommandParser) -> None:
-    getattr(import_module(f"node.commands.{module}"), f"define_{command.name}")(command)
+    with permanent_imports():
+        definitions = import_module(f"node.commands.{module}")
+    getattr(definitions, f"define_{command.name}")(command)
 
 
 def _lazy_parser() -> CommandParser:

@@ -13,12 +13,15 @@ from pathlib import Path
 from select import select
 from typing import Any
 
-from node.chain.engine import Engine
-from node.chain.execution.evm import Evm, InvalidPayloadError
-from node.chain.execution.genesis import ChainLaw
-from node.chain.pruning import ChainPruner
-from node.store.chainrows import open_rows
-from node.worker_rpc import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
+from node.startup import permanent_imports
+
+with permanent_imports():
+    from node.chain.engine import Engine
+    from node.chain.execution.evm import Evm, InvalidPayloadError
+    from node.chain.execution.genesis import ChainLaw
+    from node.chain.pruning import ChainPruner
+    from node.store.chainrows import open_rows
+    from node.worker_rpc import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
 
 
 def answer(engine: Engine, question: list[Any]) -> list[Any]:
