@@ -18,6 +18,7 @@ from node.chain.execution.accounts import adopt, values
 from node.chain.execution.index import HEAD
 from node.chain.execution.rows import ChainRows, MemoryRows
 from node.commands.epochs import epoch_formatter
+from node.commands.finality_text import describe_trust, plain_statement
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, shell_word, size
@@ -45,8 +46,9 @@ def save(args: argparse.Namespace, home: Home, console: Console) -> int:
         parts = sections(lambda table, key: reader.get(table, (key,)))
     if parts is None:
         raise UnavailableError(
-            "no finalised checkpoint is available yet: the first takes a few hours on mainnet, "
-            "and later ones follow about every six hours; `lucid-node status` shows how far the chain is final"
+            "no finalised checkpoint is available at the moment: try again in an epoch or two (an epoch is one hour on "
+            "mainnet). The node replaces its checkpoint every six epochs and cannot save the new one until it is "
+            "final; on a new network, the first takes longer. `lucid-node status` shows how far the chain is final"
         )
     offered = _verify(law, parts, "this node's stored checkpoint", is_whole=False)
     out = Path(args.file or f"{terms.genesis.name}-{offered.point.hour}.checkpoint")
@@ -123,13 +125,16 @@ def _restore_accounts(home: Home, offered: VerifiedCheckpoint) -> bool:
 
 
 def _initialise_accounts(home: Home, offered: VerifiedCheckpoint) -> None:
-    """Initialise the execution layer. This precedes the records, so that a crash in between is harmless."""
+    """Store the checkpoint's accounts. This precedes its consensus records, so that a crash in between is harmless."""
     with open_rows(home.chain) as rows:
         _check_accounts(offered, rows)
 
 
 def _accounts(home: Home, offered: VerifiedCheckpoint) -> Iterator[bytes]:
-    """Yield the execution layer's sections: the payload header, then the accounts. The genesis has none."""
+    """Yield the execution layer's sections: the header of the executed block, then the accounts.
+
+    A checkpoint at the genesis has none.
+    """
     name = offered.state.payload
     if name == GENESIS_PAYLOAD:
         return
@@ -213,11 +218,11 @@ def _show(offered: VerifiedCheckpoint, terms: NetworkTerms, console: Console, fi
         f"  nodes       {len(offered.state.checkpoint.registry.members)} registered, "
         f"{len(offered.state.checkpoint.voters)} voting"
     )
-    console.say(f"  trust       {verdict.trust}")
+    console.say(f"  trust       {describe_trust(verdict.trust)}")
     for line in verdict.proven:
-        console.say(f"  proven      {line}")
+        console.say(f"  proven      {plain_statement(line, 'this checkpoint')}")
     for line in verdict.not_proven:
-        console.say(f"  not proven  {line}")
+        console.say(f"  not proven  {plain_statement(line, 'this checkpoint')}")
     console.say(
         "Compare the block hash with a source that you trust: anyone with the keys of past voters could forge another."
     )

@@ -6,6 +6,7 @@ import sys
 from functools import partial
 
 from node import value_parsers
+from node.commands.bundle_files import warn_if_misnamed
 from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
 from node.console import Console, shell_word, size
@@ -24,7 +25,7 @@ from pipeline.proofs.manifest import Opening
 
 def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a session's proof bundle, and a verification page if requested."""
-    if args.in_page and not args.out.lower().endswith((".html", ".htm")):
+    if args.in_page and not _is_page_name(args.out):
         raise UsageError(f"browsers recognise a web page by its extension: use --out {args.out}.html")
     with open_for_reading(home) as reader:
         kept = closed_session(reader, resolve_session(reader, args.session))
@@ -63,6 +64,9 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     for incident in manifest.incidents:
         if incident.damaging:
             console.warn(f"the manifest records damage, which `verify` will report: {incident.what}")
+    if not args.in_page:
+        advice = "export it with --in-page to get a web page" if _is_page_name(args.out) else ""
+        warn_if_misnamed(console, args.out, "a tar archive", advice)
     what = "with its chunks" if with_chunks else "without its chunks (--with-chunks adds them)"
     if deletion is not None:
         what = "with the record of its deletion"
@@ -70,16 +74,15 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say("The bundle includes its anchors." if anchors is not None else f"It has no anchors: {missing}.")
     if any(kept.opening.policy):
         console.say("The bundle includes the guest policy; `verify` shows what it allowed.")
-    saved = "proof.tar" if args.in_page else args.out
     if args.in_page:
-        console.say(f"The page verifies itself offline in any browser, and can save its bundle as {saved}.")
-    console.say(f"To verify it: lucid-node verify {shell_word(saved)}")
+        console.say("The page verifies itself offline in any browser, and can save its bundle as proof.tar.")
+    console.say(f"To verify it: lucid-node verify {shell_word(args.out)}")
     if page is not None:
         console.say(f"Or open {page} in a browser and drop the bundle on it. The page works offline.")
     if is_playable:
         who = f"The owner of {' or '.join(args.to)}" if args.to else "Anyone with the bundle and its passphrase"
         console.say(f"{who} can watch this session and read its audit trail, but cannot decrypt any other session:")
-        console.say(f"  lucid-node extract {shell_word(saved)} --out video.mp4")
+        console.say(f"  lucid-node extract {shell_word(args.out)} --out video.mp4")
     console.result(
         {
             "session": manifest.session,
@@ -94,6 +97,10 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
         }
     )
     return DONE
+
+
+def _is_page_name(name: str) -> bool:
+    return name.lower().endswith((".html", ".htm"))
 
 
 def _handover(args: argparse.Namespace, home: Home, opening: Opening) -> bytes:

@@ -10,12 +10,12 @@ from functools import partial
 from typing import BinaryIO, Final
 
 from node import value_parsers
+from node.commands.bundle_files import check_bundle_exists, open_bundle_file, warn_if_misnamed
 from node.commands.options import CommandParser
 from node.commands.restore import fetch_session
 from node.config import Home
 from node.console import Console, clock, format_time, size
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
-from node.input_files import map_input
 from node.output_files import output
 from node.sessions.deletions.queries import deletion_of
 from node.sessions.playback import Recording
@@ -34,6 +34,8 @@ from pipeline.video.fmp4 import MalformedVideoError
 
 LONG_MS: Final = 600_000
 """The length above which seeking in a recording without an index is slow."""
+SHORTFALL_MS: Final = 250
+"""How much shorter than requested a clip can be before a warning is printed."""
 
 
 def extract(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -41,8 +43,10 @@ def extract(args: argparse.Namespace, home: Home, console: Console) -> int:
     if args.out == "-":
         console = replace(console, out=sys.stderr)
     with contextlib.ExitStack() as stack:
-        if args.from_network and not os.path.isfile(args.session):
-            fetch_session(args.session, home, console)
+        if not os.path.isfile(args.session):
+            check_bundle_exists(args.session, home)
+            if args.from_network:
+                fetch_session(args.session, home, console)
         return _extract(open_recording(args.session, home, args.passphrase_file, stack), args, console)
 
 
@@ -58,6 +62,7 @@ def _extract(recording: Recording, args: argparse.Namespace, console: Console) -
     progress = console.progress("extracted")
     written = 0
     read = 0
+    is_mp4 = False
 
     def watched(chunk: Chunk) -> bytes | memoryview:
         nonlocal read
@@ -73,7 +78,10 @@ def _extract(recording: Recording, args: argparse.Namespace, console: Console) -
                 stream is not Stream.AUDIT and not args.raw and bool(args.index or span or watching.needs_index(joined))
             )
             progress.total = sum(c.size for c in recording.chunks if c.stream in joined) * (2 if is_indexed else 1)
-            for part in watching.movie(joined, span).parts if is_indexed else watching.plain(stream):
+            movie = watching.movie(joined, span) if is_indexed else None
+            for part in watching.plain(stream) if movie is None else movie.parts:
+                if not written:
+                    is_mp4 = part[4:8] == b"ftyp"  # `record --input` can record any data
                 written += out.write(part)
         except MalformedVideoError as error:
             if span is not None:
@@ -87,6 +95,10 @@ def _extract(recording: Recording, args: argparse.Namespace, console: Console) -
             ) from error
     progress.end()
     console.say(f"Extracted session {session.hex()} to {args.out}, {size(written)}.")
+    if is_mp4 or stream is Stream.AUDIT:
+        warn_if_misnamed(console, args.out, "an MP4 file" if is_mp4 else "JSON Lines text")
+    if movie is not None and span is not None and args.until is not None:
+        _warn_if_short(console, movie.duration_ms, span[1] - span[0])
     lasted = 0 if recording.ended is None else recording.ended - recording.opening.started
     if stream is Stream.VIDEO and not is_indexed and not args.raw and lasted > LONG_MS:
         console.say(
@@ -96,6 +108,14 @@ def _extract(recording: Recording, args: argparse.Namespace, console: Console) -
         {"session": session, "out": args.out, "stream": args.stream, "bytes": written, "indexed": is_indexed}
     )
     return DONE
+
+
+def _warn_if_short(console: Console, actual_ms: int, requested_ms: int) -> None:
+    if actual_ms < requested_ms - SHORTFALL_MS:
+        console.warn(
+            f"the clip is {actual_ms / 1000:.1f} s long instead of {requested_ms / 1000:.1f} s: "
+            "the recording does not cover the whole time between --from and --to"
+        )
 
 
 def open_recording(name: str, home: Home, passphrase_file: str | None, stack: contextlib.ExitStack) -> Recording:
@@ -124,9 +144,12 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
 
 def _open_bundle(name: str, home: Home, passphrase_file: str | None, stack: contextlib.ExitStack) -> Recording:
     """Verify a bundle and open the session in it."""
-    view = stack.enter_context(map_input(name))
+    file = stack.enter_context(open_bundle_file(name))
+    view = file.data
     verdict = verify_bundle(view, check_in_parallel)
     if verdict.faults or verdict.opening is None or verdict.manifest is None:
+        if (problem := file.problem()) is not None:
+            raise CheckFailedError(f"{name} {problem}; nothing was written")
         first = verdict.faults[0]
         raise CheckFailedError(
             f"{name} was changed or damaged: {first.chunk or first.part}: {first.reason}; nothing was written"
@@ -210,7 +233,8 @@ def define_extract(parser: CommandParser) -> None:
     parser.describe(
         extract,
         "Reads a session, or a bundle that was exported with `--playable`, and writes a file for a video player.",
-        "`--from` and `--to` write a clip of exactly that length, which contains nothing from before or after it. The "
+        "`--from` and `--to` write a clip of exactly that span, which contains nothing from before or after it. If the "
+        "recording ends before `--to`, the clip is shorter and a warning is printed. The "
         "times refer to the file that the same command writes without them. Frames up to the next keyframe are "
         "re-encoded and the rest is copied. Up to 22 ms of sound at the start and 43 ms at the end are replaced by "
         "silence, and a clip that starts in a gap starts black. A clip has no audit trail and carries no proof.",

@@ -7,19 +7,20 @@ from typing import TYPE_CHECKING
 
 from consensus.ids import SessionId
 from node import value_parsers
+from node.commands.bundle_files import check_bundle_exists, open_bundle_file
+from node.commands.finality_text import describe_trust, plain_statement
 from node.commands.options import CommandParser
 from node.commands.restore import fetch_session
 from node.config import Home
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UnavailableError, UsageError
-from node.input_files import map_input, open_input
+from node.input_files import open_input
 from node.network_spec.membership import load
 from node.sessions.onchain.verdict import AnchorLevel
 from node.sessions.read_home import open_for_reading, resolve_session
 from node.sessions.verification import VerificationResult, verify_session_or_bundle
 from node.sharing.policy import describe_policy
 from node.sharing.view_receipts import count_guest_views
-from pipeline.proofs.archive import VERSION_NAME
 from pipeline.proofs.policy import is_policy_part
 
 if TYPE_CHECKING:
@@ -38,8 +39,8 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
         with open_input(args.checkpoint, "checkpoint"):
             pass
     with contextlib.ExitStack() as stack:
-        is_file = Path(args.what).is_file()
-        of = stack.enter_context(map_input(args.what)) if is_file else _session(args, home, console)
+        file = stack.enter_context(open_bundle_file(args.what)) if Path(args.what).is_file() else None
+        of = _session(args, home, console) if file is None else file.data
         progress = console.progress("verified")
         stack.callback(progress.end)
 
@@ -56,12 +57,24 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
             require=args.require,
             progress=show,
         )
-        is_unrecognised = isinstance(of, memoryview) and bytes(of[: len(VERSION_NAME)]) != VERSION_NAME.encode()
-    if is_unrecognised and not found.verdict.valid:
-        console.say(f"NOT VALID: {args.what} is not a proof bundle, or it was compressed, repacked or damaged.")
+        problem = None if file is None or found.verdict.valid else file.problem()
+    if file is not None and file.is_blank_page:
+        console.say(f"Nothing to verify: {args.what} {problem}.")
+    elif problem is not None:
+        console.say(f"NOT VALID: {args.what} {problem}.")
         console.say("  A bundle is the tar file that `lucid-node export SESSION --out FILE` writes.")
     else:
         _print_verdict(found, console, names_signer=args.signer is not None)
+    if file is not None and file.is_page and problem is None:
+        (console.warn if console.as_json else console.say)(
+            f"Only the bundle inside {args.what} was checked, not the page's code, "
+            "which could show something else in a browser."
+        )
+    if file is None and any(fault.chunk and fault.reason == "missing" for fault in found.verdict.faults):
+        console.say(
+            "Missing chunks can be restored from a backup that includes them (`lucid-node backup restore`), "
+            "or fetched from storage nodes while the node is running (--from-network)."
+        )
     if found.verdict.valid and not found.is_met:
         console.say(_unmet(found))
     policy = found.verdict.policy
@@ -101,6 +114,7 @@ def _session(args: argparse.Namespace, home: Home, console: Console) -> SessionI
         raise UnavailableError(f"{args.what} is a pipe or a device: save the bundle to a file first")
     if "/" in args.what or "." in args.what:
         raise UnavailableError(f"{args.what} does not exist: name a bundle file or a local session")
+    check_bundle_exists(args.what, home)
     if args.from_network:
         fetch_session(args.what, home, console)
     with open_for_reading(home) as reader:
@@ -165,10 +179,11 @@ def _print_verdict(found: VerificationResult, console: Console, *, names_signer:
         who = f"by the owner of {' or '.join(names)}" if names else "with the passphrase that was chosen for it"
         console.say(f"  can be played {who}")
     _print_anchors(found.anchored, console)
+    subject = "the session's anchors"
     for shown in found.proven:
-        console.say(f"  proven: {shown}")
+        console.say(f"  proven: {plain_statement(shown, subject)}")
     for missing in found.not_proven:
-        console.say(f"  not proven: {missing}")
+        console.say(f"  not proven: {plain_statement(missing, subject)}")
 
 
 def _print_anchors(found: AnchorLevel, console: Console) -> None:
@@ -181,10 +196,7 @@ def _print_anchors(found: AnchorLevel, console: Console) -> None:
         console.say(f"  heads    {len(at.heads)} anchored, the last in {_where(list(at.heads.values())[-1])}")
     console.say(f"  closed   in {_where(at.closed)}" if at.closed else f"  closed   not anchored: {found.why}")
     console.say(f"  longest time between anchors: {at.stretch_s} s")
-    console.say(
-        f"  trust    {at.trust}, starting at "
-        f"{f'the checkpoint of epoch {at.trust_hour}' if at.trust_hour else 'the genesis'}"
-    )
+    console.say(f"  trust    {describe_trust(at.trust, at.trust_hour)}")
 
 
 def _where(at: "AnchoredAt") -> str:
@@ -199,6 +211,7 @@ def define_verify(parser: CommandParser) -> None:
         "A forger can sign a whole recording with another key, so compare the signer with `--signer`. The owner gets "
         "that key from `lucid-node keys show`. With `--network`, the anchors on the chain are checked too, "
         "still offline.",
+        "BUNDLE can also be a page from `export --in-page`. Only the bundle inside it is checked, not the page's code.",
         examples=["lucid-node verify last", "lucid-node verify proof.tar --network club.network --require final"],
     )
     parser.add_argument(

@@ -62,6 +62,10 @@ NOTICE: Final = "The session is recorded. When you open it, your node signs that
 UNKNOWN: Final = (
     "this desktop's policy is not signed by its owner or does not match the session: ask the owner for a new invitation"
 )
+UNREACHABLE_ADVICE: Final = (
+    "Check that it is still being shared, and that your node has joined the same network as its owner's "
+    "(`lucid-node status`). The viewer keeps retrying."
+)
 PAGE: Final = files("node.sharing") / "page"
 KINDS: Final = {".html": b"text/html; charset=utf-8", ".js": b"text/javascript; charset=utf-8"}
 POLICY: Final = (
@@ -100,6 +104,8 @@ class Visit:
         self._token = secrets.token_urlsafe(16)
         self._port = 0
         self._network = ""
+        self._reports_failure = True
+        """Whether a failed connection is printed. Only the first is, and none after the guest was admitted."""
         self._sending = trio.Lock()
         self._page: Page | None = None
         self._files = GuestFiles(partial(open_tunnel, ask, tunnel_target(invitation)), self._send_to_page)
@@ -173,6 +179,9 @@ class Visit:
                 except CheckFailedError as error:
                     await self._leave(str(error), page)
                 except (CommandError, BadMessageError, OSError) as error:  # the page retries
+                    if self._reports_failure:
+                        self._reports_failure = False
+                        self._print(f"Cannot connect to the desktop: {error}. {UNREACHABLE_ADVICE}")
                     await page.aclose(TRY_AGAIN, str(error).encode()[:REASON_BYTES_MAX].decode(errors="ignore"))
                 nursery.cancel_scope.cancel()
 
@@ -271,6 +280,7 @@ class Visit:
                 return
             case SharingMessageKind.WELCOME:
                 self._network = json.loads(message.content)["network"]
+                self._reports_failure = False
                 self._print("Connected. The session is recorded, and your node has signed the notice.")
                 if self.name:
                     await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, self.name.encode()))

@@ -1,11 +1,17 @@
 """The messages for mistakes that new users make name the cause and the fix."""
 
 import gzip
+import json
+import re
 
 import pytest
 
 from node.cli import main
+from node.commands.finality_text import plain_statement
+from node.config import Home
 from tests.node.test_cli import home, passphrase, recorded, typed
+from tests.pipeline import films
+from tests.vectors.stored import FOLDER
 
 __all__ = ["home", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
@@ -51,6 +57,87 @@ def test_verify_recognises_a_file_that_is_not_a_bundle(recorded, typed, home, tm
         printed = capsys.readouterr().out
         assert printed.startswith("NOT VALID")
         assert ("is not a proof bundle" not in printed) == is_bundle
+
+
+def test_verify_and_extract_read_the_bundle_in_a_proof_page(recorded, typed, home, tmp_path, capsys):
+    page = tmp_path / "proof.html"
+    assert typed("export", recorded, "--with-chunks", "--in-page", "--out", page)[0] == 0
+    code, verdict, warning = typed("verify", page)
+    assert (code, verdict["session"]) == (0, recorded)
+    assert "not the page's code" in warning
+    assert main(["--home", str(home), "verify", str(page)]) == 0
+    assert "not the page's code" in capsys.readouterr().out
+    assert typed("extract", page, "--out", tmp_path / "copy")[0] == 0
+    assert (tmp_path / "copy").read_bytes() == (tmp_path / "input").read_bytes()
+    whole = page.read_bytes()
+    middle = whole.index(b"</template>") - 100_000
+    for damaged in (whole[:middle], whole[: middle + 1], whole[:middle] + b"A" * 40 + whole[middle + 40 :]):
+        page.write_bytes(damaged)
+        code, verdict, _ = typed("verify", page)
+        assert (code, verdict["valid"]) == (1, False)
+
+
+def test_page_without_a_bundle_is_not_reported_as_damaged(recorded, typed, home, tmp_path, capsys):
+    assert typed("export", recorded, "--page", "--out", tmp_path / "proof.tar")[0] == 0
+    page = tmp_path / "proof.tar.html"
+    assert main(["--home", str(home), "verify", str(page)]) == 1
+    assert capsys.readouterr().out.startswith("Nothing to verify")
+    code, _, error = typed("extract", page, "--out", tmp_path / "video.mp4")
+    assert code == 1
+    assert "contains no proof bundle" in error
+
+
+@pytest.mark.parametrize(("name", "advice"), [("a.html", "--in-page"), ("a.ZIP", "end in .tar"), ("a.tar", "")])
+def test_export_warns_of_a_misleading_extension(name, advice, recorded, typed, tmp_path):
+    code, _, warning = typed("export", recorded, "--out", tmp_path / name)
+    assert (code, bool(warning)) == (0, bool(advice))
+    assert advice in warning
+
+
+@pytest.mark.parametrize("words", ["extract gone.tar --out b.mp4", "extract gone --out b.mp4", "verify gone"])
+def test_missing_bundle_is_reported_without_a_data_directory(words, typed):
+    code, _, error = typed(*words.split())
+    assert code == 3
+    assert f"{words.split()[1]} does not exist" in error
+
+
+def test_extract_warns_of_a_misleading_extension_and_a_short_clip(home, typed, tmp_path):
+    frames = {120 * n: (b"K" if n % 8 == 0 else b"p") + bytes(200) for n in range(60)}
+    (tmp_path / "film").write_bytes(films.recorded(frames))
+    assert typed("record", "--input", tmp_path / "film")[0] == 0
+    for name, options, expected in [
+        ("a.webm", [], "is an MP4 file, although its name ends in .webm"),
+        ("b.mp4", ["--from", "2s", "--to", "40s"], "long instead of 38.0 s"),
+        ("c.mp4", ["--from", "2s", "--to", "4s"], ""),
+        ("d.mp4", ["--from", "2s"], ""),
+    ]:
+        code, _, warning = typed("extract", "last", "--out", tmp_path / name, *options)
+        assert (code, bool(warning)) == (0, bool(expected))
+        assert expected in warning
+
+
+def test_verify_explains_how_to_get_missing_chunks(recorded, home, capsys):
+    next(file for file in Home(home).chunks.rglob("*") if file.is_file()).unlink()
+    assert main(["--home", str(home), "verify", recorded]) == 1
+    assert "--from-network" in capsys.readouterr().out
+
+
+def test_finality_statements_are_reworded_with_their_numbers():
+    lists = re.findall(r'"(?:not_)?proven": (\[.*?\])', (FOLDER / "chain_proof_v1.json").read_text(), re.DOTALL)
+    statements = {statement for text in lists for statement in json.loads(text)}
+    assert len(statements) > 8
+    for statement in statements:
+        plain = plain_statement(statement, "this checkpoint")
+        assert plain != statement
+        assert sorted(re.findall(r"\d+", plain)) == sorted(re.findall(r"\d+", statement))
+
+
+def test_verify_prints_plain_statements_about_anchors(tmp_path, capsys):
+    bundle, network = (str(FOLDER / "anchored_v1" / name) for name in ("bundle.tar", "network"))
+    assert main(["--home", str(tmp_path), "verify", bundle, "--network", network]) == 0
+    printed = capsys.readouterr().out
+    assert "  trust    the founders in the network file" in printed
+    assert not re.search("HOUR|Server|hand-overs", printed)
 
 
 def test_doctor_reports_a_backup_as_ok_only_if_there_is_one(recorded, typed, home, tmp_path, capsys):

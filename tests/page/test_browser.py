@@ -53,6 +53,19 @@ async def test_page_shows_verdict_loads_no_resources_and_escapes_html(tmp_path: 
         text = await wait_for_result(page, "bundle.tar")
         assert text.startswith("Intact")
         assert "that the session was closed with this manifest in slot 21 and has not changed since" in text
+        await page.choose("#file", carrying)
+        text = await wait_for_result(page, "carrying.html")
+        assert text.startswith("Intact")
+        assert "That page's own code was not checked" in text
+        await page.run("document.getElementById('signer').focus()")
+        await page.type("ab" * 32)
+        assert (await wait_for_result(page, "key that you entered")).startswith("Signed with a different key")
+        assert await page.run("return document.activeElement.id") == "signer"
+        await page.show(PAGE)
+        await page.choose("#file", PAGE)
+        with trio.fail_after(90):
+            while "contains no proof bundle" not in await page.run("return document.getElementById('work').innerText"):
+                await trio.sleep(0.1)
         await page.choose("#file", noted)
         text = await wait_for_result(page, "noted.tar")
         assert text.startswith("Intact")

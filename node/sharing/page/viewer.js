@@ -29,6 +29,14 @@ function notify(message, stays = false) {
   if (!stays) noteTimer = setTimeout(() => { $("note").hidden = true }, NOTE_MS)
 }
 
+// Until the desktop first responds, the screen is empty and the status bar is too short for the reason.
+let hasResponded = false
+
+function explainFailure(reason) {
+  if (hasResponded || !reason) return
+  notify(`Cannot connect: ${reason}. Check that the desktop is still being shared, and that your node has joined the same network as its owner's. Retrying.`, true)
+}
+
 function describeRights() {
   if (suspended) return suspended
   if (watches) return "view only: you are an observer"
@@ -102,6 +110,7 @@ function connect() {
   socket.onmessage = event => {
     const data = new Uint8Array(event.data), kind = String.fromCharCode(data[0]), body = data.subarray(1)
     const parseBody = () => JSON.parse(new TextDecoder().decode(body))
+    if (!hasResponded) hasResponded = $("note").hidden = true
     if (kind === "E") startSegment(body)
     else if (kind === "F") decode(body)
     else if (kind === "s") decodeSound(body)
@@ -128,6 +137,7 @@ function connect() {
       return endVisit("this desktop is now shown in another tab")
     }
     setStatus(`${event.reason || "the connection was lost"}; reconnecting`)
+    explainFailure(event.reason)
     setTimeout(connect, Math.min(1000, 100 * 2 ** retries++))
   }
 }

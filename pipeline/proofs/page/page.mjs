@@ -9,6 +9,9 @@ import { verify } from "./signing.mjs"
 import { LANGUAGE, label, translate } from "./texts.mjs"
 
 const ITEMS_MAX = 50
+const DOCTYPE = "<!doctype html>"
+// Enough for a proof page with the largest bundle that `export --in-page` embeds.
+const PAGE_BYTES = 100_000_000
 const KEY = /^[0-9a-f]{64}$/
 
 /** The interface for scripts, such as those run by Node.js. */
@@ -71,7 +74,7 @@ function details({ opening, manifest, handover }, found) {
   return createElement("dl", "", {}, ...rows.flatMap(([name, value]) => [createElement("dt", label(name)), createElement("dd", value)]))
 }
 
-function showVerdict(name, verdict, expected) {
+function showVerdict({ name, isFromPage }, verdict, expected) {
   const found = verdictToJson(verdict)
   const result = document.getElementById("result")
   const isTrusted = found.signer === expected
@@ -79,7 +82,9 @@ function showVerdict(name, verdict, expected) {
   result.className = !found.valid || who === "otherSigner" ? "bad" : isTrusted ? "good" : "open"
   const isNotBundle = found.faults.some(({ reason }) => reason.startsWith("this is not a readable proof bundle"))
   const why = found.valid ? who : isNotBundle ? "notBundle" : "damagedWhy"
-  const title = [createElement("h2", label(found.valid ? "intact" : "damaged")), createElement("p", label(why)), createElement("p", name, { className: "dim" })]
+  const heading = !found.valid ? "damaged" : who === "otherSigner" ? "wrongSigner" : "intact"
+  const title = [createElement("h2", label(heading)), createElement("p", label(why)), createElement("p", name, { className: "dim" })]
+  if (isFromPage) title.push(createElement("p", label("pageOnly")))
   const faults = found.faults.map(({ chunk, part, reason }) => `${chunk ?? part}: ${reason}`)
   const open = found.not_proven.filter((sentence) => !(isTrusted && sentence.startsWith("who the signer is")))
   const rest = found.valid
@@ -87,21 +92,52 @@ function showVerdict(name, verdict, expected) {
     : list("faults", "bad", faults)
   result.replaceChildren(...title, ...rest)
   result.hidden = false
-  result.focus()
 }
 
-let [bundle, networkSpec, latest] = [null, null, null]
+let [bundle, networkSpec, latest, currentVerdict] = [null, null, null, null]
+
+/** Replaces the progress bar with a message. */
+function stop(sentence, isBad = true) {
+  const work = document.getElementById("work")
+  const [status, bar] = work.children
+  status.className = isBad ? "bad" : ""
+  status.textContent = sentence
+  bar.hidden = true
+  work.hidden = false
+}
+
+/** Shows the current verdict for the key in the signer field, without verifying the bundle again. */
+function showForSigner() {
+  if (!currentVerdict) return
+  const expected = document.getElementById("signer").value.replace(/\s/g, "").toLowerCase()
+  if (expected && !KEY.test(expected)) {
+    document.getElementById("result").hidden = true
+    return stop(label("badKey"))
+  }
+  document.getElementById("work").hidden = true
+  showVerdict(bundle, currentVerdict, expected)
+}
+
+/** Returns the base64 text of the bundle in a proof page, or null for any other file. The page's code is never run. */
+async function embeddedText(file) {
+  if ((await file.slice(0, DOCTYPE.length).text()).toLowerCase() !== DOCTYPE) return null
+  // The brackets keep this pattern from matching its own text in the page.
+  return /<template id=["]carried">([^<]*)/.exec(await file.slice(0, PAGE_BYTES).text())?.[1] ?? null
+}
+
+function decodeBundle(base64, name) {
+  let text = ""
+  try {
+    text = atob(base64)
+  } catch {} // invalid base64 leaves an empty bundle, which verification rejects
+  return new File([new Uint8Array(text.length).map((_, at) => text.charCodeAt(at))], name)
+}
 
 /** Accepts a bundle, a network file or both, and verifies the current bundle. */
 async function acceptFiles(chosen) {
   const [work, result] = ["work", "result"].map((name) => document.getElementById(name))
   const [status, bar] = work.children
   const request = (latest = {})
-  const stop = (sentence, isBad = true) => {
-    status.className = isBad ? "bad" : ""
-    status.textContent = sentence
-    bar.hidden = true
-  }
   const progress = async (done, total) => {
     if (total) {
       status.textContent = `${label("checking")}: ${size(done)} / ${size(total)}`
@@ -110,6 +146,7 @@ async function acceptFiles(chosen) {
     await new Promise((next) => setTimeout(next)) // lets the browser repaint and handle input
     if (latest !== request) throw new DOMException("another file was chosen", "AbortError")
   }
+  currentVerdict = null
   result.hidden = true
   work.hidden = bar.hidden = false
   bar.removeAttribute("value")
@@ -117,16 +154,22 @@ async function acceptFiles(chosen) {
   status.textContent = label("reading")
   try {
     for (const file of chosen) {
+      const embedded = await embeddedText(file)
+      if (embedded === "") {
+        if (chosen.length === 1) return stop(label("blankPage"), false)
+        continue
+      }
       const data = file.size <= FILE_BYTES_MAX ? await bytesOf(file) : null
-      if (data && isNetworkFile(data)) networkSpec = readNetwork(data)
+      if (embedded) bundle = Object.assign(decodeBundle(embedded, file.name), { isFromPage: true })
+      else if (data && isNetworkFile(data)) networkSpec = readNetwork(data)
       else bundle = file
     }
-    const expected = document.getElementById("signer").value.replace(/\s/g, "").toLowerCase()
-    if (expected && !KEY.test(expected)) return stop(label("badKey"))
     if (!bundle) return stop(label("isNetwork"), false)
     const verdict = await verifyBundle(bundle, networkSpec, progress)
-    work.hidden = true
-    showVerdict(bundle.name, verdict, expected)
+    if (latest !== request) return
+    currentVerdict = verdict
+    showForSigner()
+    if (document.activeElement.id !== "signer") result.focus()
   } catch (error) {
     if (latest !== request) return
     stop(error instanceof MalformedError ? `${label("badNetwork")} (${error.message})` : error instanceof DOMException ? label("unreadable") : String(error))
@@ -135,12 +178,7 @@ async function acceptFiles(chosen) {
 
 /** Verifies the bundle embedded in the page as base64, and offers it as a download for checking with other tools. */
 function openEmbedded(carried) {
-  let text = ""
-  try {
-    text = atob(carried)
-  } catch {} // invalid base64 leaves an empty bundle, which verification rejects
-  const data = new Uint8Array(text.length).map((_, at) => text.charCodeAt(at))
-  const [file, kept] = [new File([data], label("carried")), document.getElementById("kept")]
+  const [file, kept] = [decodeBundle(carried, label("carried")), document.getElementById("kept")]
   kept.firstChild.href = URL.createObjectURL(file)
   kept.hidden = false
   document.querySelector("#drop strong").textContent = label("chooseMore")
@@ -154,7 +192,7 @@ function init() {
   for (const one of document.querySelectorAll("[data-text]")) one.textContent = label(one.dataset.text)
   const [drop, file] = [document.getElementById("drop"), document.getElementById("file")]
   file.addEventListener("change", () => file.files.length && acceptFiles([...file.files]))
-  document.getElementById("signer").addEventListener("change", () => bundle && acceptFiles([]))
+  document.getElementById("signer").addEventListener("input", showForSigner)
   for (const kind of ["dragover", "dragleave", "drop"])
     document.addEventListener(kind, (event) => {
       event.preventDefault()

@@ -2,7 +2,7 @@
 
 import re
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -20,13 +20,15 @@ INVITATION = Invitation(NodeId(b"n" * 32), (b"address",), SessionId(b"s" * 32), 
 
 
 @asynccontextmanager
-async def visit(error: Exception | None = None) -> AsyncIterator[Visit]:
+async def visit(
+    error: Exception | None = None, print_line: Callable[..., None] = lambda *_: None
+) -> AsyncIterator[Visit]:
     def ask(_call: object, _args: dict[str, Any], _fd: int | None) -> dict[str, Any]:
         if error is not None:
             raise error
         return {}
 
-    one = Visit(ask, INVITATION, lambda *_: None, trio.sleep_forever)
+    one = Visit(ask, INVITATION, print_line, trio.sleep_forever)
     async with trio.open_nursery() as nursery:
         await nursery.start(one.run)
         yield one
@@ -89,6 +91,22 @@ async def test_viewer_receives_error_and_retries_only_if_temporary(error: Except
                     assert closed.value.reason is not None
                     assert (closed.value.reason.code, closed.value.reason.reason) == (1013, "nobody answers")
         assert one.refusal == ("your own desktop" if ends else "")
+
+
+async def test_unreachable_desktop_is_reported_once_in_the_terminal() -> None:
+    printed = list[str]()
+    async with visit(UnavailableError("the dial failed"), printed.append) as one:
+        _, _, address, path = one.url.split("/", 3)
+        for _ in range(2):
+            with trio.fail_after(PATIENCE_S):
+                stream = await trio.open_tcp_stream("127.0.0.1", int(address.partition(":")[2]))
+                async with stream, trio.open_nursery() as nursery:
+                    page = await wrap_client_stream(nursery, stream, address, f"/{path}desk")
+                    with pytest.raises(ConnectionClosed):
+                        await page.get_message()
+    (line,) = printed
+    assert "the dial failed" in line
+    assert "the same network" in line
 
 
 def test_invitation_survives_case_changes_wrapping_and_quoting() -> None:
