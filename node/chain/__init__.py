@@ -1,1 +1,1 @@
-"""The execution layer: runs block payloads on an EVM that is frozen at the Prague fork."""
+"""The execution layer: runs each block's payload (an Ethereum block) on an EVM that is frozen at the Prague fork."""

@@ -23,7 +23,7 @@ NAMES: Final = (
 
 
 def defer() -> None:
-    """Install the placeholders. Does nothing if py-evm has already been imported."""
+    """Install placeholders that load the BLS precompiles on first use. Does nothing if py-evm is already imported."""
     if "eth.precompiles" not in sys.modules and PACKAGE not in sys.modules:
         stand_ins = ModuleType(PACKAGE)
         vars(stand_ins).update({name: _stand_in(name) for name in NAMES})

@@ -48,7 +48,7 @@ def open_session(uuid: bytes, ephemeral: bytes, policy: bytes) -> Order:
 
 
 def anchor_head(session: SessionId, number: int, head: Digest) -> Order:
-    """Build a call that anchors a head of an open session."""
+    """Build a call that records an open session's head (its signature over all chunks so far) on the chain."""
     return _order("LucidAnchors", "head", 45_000, session, number, head)
 
 
@@ -63,7 +63,9 @@ def mint(payout: BlockReward, timestamp: int, siblings: Sequence[bytes]) -> Orde
 
 
 def commit_credits(credited: ListCommitment, timestamp: int, siblings: Sequence[bytes]) -> Order:
-    """Build a call that commits an epoch's credits. `timestamp` identifies the payload that was given them."""
+    """Build a call that records the Merkle root of the nodes' work credits for an epoch. `timestamp` identifies the
+    payload that was given them.
+    """
     return _order("WorkCreditsOracle", "commit", 90_000, *_list_fields(credited), timestamp, list(siblings))
 
 
@@ -150,7 +152,7 @@ def _format_abi_type(of: Mapping[str, Any]) -> str:
 
 
 class SessionOpenedLog(NamedTuple):
-    """LucidAnchors.SessionOpened."""
+    """The contract event `LucidAnchors.SessionOpened`: a session's opening has been recorded on the chain."""
 
     session: SessionId
     owner: Address
@@ -160,7 +162,7 @@ class SessionOpenedLog(NamedTuple):
 
 
 class HeadAnchoredLog(NamedTuple):
-    """LucidAnchors.HeadAnchored."""
+    """The contract event `LucidAnchors.HeadAnchored`: a session's head has been recorded on the chain."""
 
     session: SessionId
     number: int
@@ -168,7 +170,7 @@ class HeadAnchoredLog(NamedTuple):
 
 
 class SessionClosedLog(NamedTuple):
-    """LucidAnchors.SessionClosed."""
+    """The contract event `LucidAnchors.SessionClosed`: a session's manifest has been recorded on the chain."""
 
     session: SessionId
     manifest: Digest

@@ -47,7 +47,9 @@ _TRANSACTIONS: Final = 1
 
 
 def attributes_of(terms: PayloadAttributes, law: ChainLaw) -> Attributes:
-    """Return the block attributes that the consensus prescribes."""
+    """Convert the consensus's requirements for a payload (`terms`) to Ethereum block fields, using chain parameters
+    `law`.
+    """
     return Attributes(
         law.time_of(terms.slot),
         terms.seed,
@@ -80,12 +82,12 @@ def _split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
 
 
 def _starts_with_call(calls: Sequence[tuple[bytes, bytes]], wanted: Order | None) -> bool:
-    """Return whether the first call is `wanted`."""
+    """Return whether a block's first transaction is the contract call `wanted`."""
     return wanted is not None and calls[:1] == [(wanted.to, wanted.data)]
 
 
 class Engine:
-    """The worker's request handlers (`verbs`) for one block tree."""
+    """The execution worker's request handlers (`verbs`), which operate on one chain database."""
 
     def __init__(self, evm: Evm, law: ChainLaw) -> None:
         self._evm = evm
@@ -132,12 +134,12 @@ class Engine:
             transactions = transactions[: len(transactions) // 2]
 
     def _kind(self, terms: PayloadAttributes, calls: Sequence[tuple[bytes, bytes]], wanted: Order | None) -> bytes:
-        """Return BUSY if the block has grants or any transaction besides the mint, and IDLE otherwise."""
+        """Return BUSY if the block pays out coins or has any transaction besides minting the reward, otherwise IDLE."""
         waiting = len(calls) - _starts_with_call(calls, wanted)
         return BUSY if waiting or terms.grants else IDLE
 
     def _mint(self, terms: PayloadAttributes) -> Order | None:
-        """Return the mint call that the payload must start with, or None if there is nothing to mint."""
+        """Return the block reward call that the payload must start with, or None if there is no reward to mint."""
         return None if terms.payout is None else mint(terms.payout, self._law.time_of(terms.slot), terms.siblings)
 
     def _can_pay(self, terms: PayloadAttributes, wanted: Order) -> bool:

@@ -93,7 +93,7 @@ def read_evidence(data: bytes) -> AnchorEvidence:
 
 
 def begun_at(evidence: AnchorEvidence, trust: TrustPoint) -> AnchorEvidence:
-    """Rebase the evidence on a trusted checkpoint, dropping the voter hand-overs before it.
+    """Shorten an anchor proof to start at a trusted checkpoint, dropping the earlier changes of voters.
 
     Raises InvalidProofError if the evidence does not extend beyond that checkpoint.
     """

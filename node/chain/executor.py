@@ -49,7 +49,7 @@ class TransactionAt(NamedTuple):
 
 
 class PayloadAt(NamedTuple):
-    """The number and timestamp of a canonical payload."""
+    """The block number and timestamp of a payload on the current chain."""
 
     number: int
     time_s: int
@@ -133,20 +133,20 @@ class Executor(WorkerClient):
         await self.ask("replay", payload)
 
     async def knows(self, name: Digest) -> bool:
-        """Return whether a payload is in the worker's block tree."""
+        """Return whether the worker has stored the payload with this hash."""
         return bool(await self.ask("known", name))
 
     async def follow(self, name: Digest) -> None:
-        """Make a payload the canonical head."""
+        """Make the payload with this hash the head of the current chain."""
         await self.ask("follow", name)
 
     async def accounts(self, name: Digest, addresses: Sequence[Address]) -> list[ChainAccount]:
-        """Return the given accounts as of a payload, in order, using a single request."""
+        """Return the nonces and balances of accounts after the block with hash `name`, in order, in one request."""
         found = await self.ask("accounts", name, list(addresses))
         return [ChainAccount(nonce, number_of(wei)) for nonce, wei in found]
 
     async def account(self, name: Digest, address: Address) -> ChainAccount:
-        """Return an account as of a payload."""
+        """Return an account's nonce and balance after the block with hash `name`."""
         (found,) = await self.accounts(name, [address])
         return found
 

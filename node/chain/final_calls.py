@@ -1,4 +1,4 @@
-"""The outcomes of the sessions' final calls, packed into one byte string per session.
+"""The outcomes of each session's finalised contract calls, packed into one byte string per session.
 
 A node never forgets these calls, and ten years of a help desk are a million of them. As objects they would take 400
 bytes each; here they take 22.
@@ -19,7 +19,7 @@ _RECORD: Final = struct.Struct(">BQ?IQ")
 
 
 class FinalCall(NamedTuple):
-    """The outcome of a call that is in a final block."""
+    """The outcome of a contract call in a finalised block."""
 
     ok: bool
     block: int
@@ -33,13 +33,13 @@ def is_of_session(key: Key) -> bool:
 
 
 class FinalCalls:
-    """A map from the keys that `is_of_session` accepts to their outcomes."""
+    """A compact map from a session's finalised contract calls (by outbox key) to their outcomes."""
 
     def __init__(self) -> None:
         self._packed = dict[object, bytes]()
 
     def sessions(self) -> Iterable[object]:
-        """Return the sessions that have a final call."""
+        """Return the sessions that have at least one contract call in a finalised block."""
         return self._packed.keys()
 
     def add(self, key: Key, call: FinalCall) -> None:
@@ -59,7 +59,7 @@ class FinalCalls:
         return FinalCall(ok, block, time or None)
 
     def of(self, session: object) -> Iterator[tuple[tuple[str, int], FinalCall]]:
-        """Yield the kind, number and outcome of each final call of a session."""
+        """Yield the kind, number and outcome of each of a session's finalised contract calls."""
         for kind, number, ok, block, time in _RECORD.iter_unpack(self._packed.get(session, b"")):
             yield (_KINDS[kind], number), FinalCall(ok, block, time or None)
 

@@ -52,7 +52,7 @@ class AccountBalance(NamedTuple):
 
 
 class Chain:
-    """A node's execution layer. `host` runs the state machine that contains `participant`."""
+    """A node's execution layer. `participant` is its consensus state machine, which runs in `host`."""
 
     def __init__(
         self,
@@ -126,7 +126,9 @@ class Chain:
     # ------------------------------------------------------------------ payloads
 
     async def _answer(self) -> None:
-        """Handle the participant's requests one at a time, because the executor is single-threaded."""
+        """Handle the consensus's requests to build or validate payloads, one at a time: the executor is
+        single-threaded.
+        """
         async for asked in self._asks:
             if isinstance(asked, ExecutePayload):
                 await self._validate_payload(asked)
@@ -220,7 +222,7 @@ class Chain:
                 await self._stirred.wait()
 
     async def _settle(self) -> None:
-        """Move the executor to the participant's head, and drop included transactions from the mempool."""
+        """Move the executor to the head chosen by the consensus, and drop included transactions from the mempool."""
         head = self.participant.head()
         final = self._last_final()
         name = head.payload

@@ -195,7 +195,7 @@ def execution_of(one: Proposal) -> bytes:
 
 
 def _parts(one: Proposal) -> tuple[Address, bytes, Address, bytes]:
-    """Return the fields that identify a proposal."""
+    """Return the fields from which the governance contract computes a proposal's ID."""
     return one.target, one.data, one.proposer, keccak256(one.description)
 
 

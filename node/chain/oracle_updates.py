@@ -1,4 +1,4 @@
-"""The calls by which a proposer passes consensus results to the contracts: an epoch's credits and voter eligibility.
+"""Contract calls by which a block proposer records consensus results: the nodes' work credits and who may vote.
 
     parent block's facts ──┬─ credits not yet committed ──→ WorkCreditsOracle.commit
                            └─ voters whose contract state is outdated ──→ WorkCreditsOracle.enrol
@@ -38,7 +38,9 @@ class Views(Protocol):
 
 
 async def orders(executor: Views, terms: PayloadAttributes, state: State) -> list[Order]:
-    """Return the calls still missing after the payload's parent. `state` is the consensus state at the slot's start."""
+    """Return the calls needed to bring the contracts' work credits and voter list up to date with the consensus
+    `state`, as of the slot's start.
+    """
     facts = facts_of(state)
     time_s = executor.law.time_of(terms.slot)
     made = []
@@ -65,7 +67,7 @@ async def orders(executor: Views, terms: PayloadAttributes, state: State) -> lis
 async def _outdated_voters(
     executor: Views, terms: PayloadAttributes, facts: Facts, voters: Mapping[Address, bool]
 ) -> list[VoterEntry]:
-    """Return those of this slot's voters whose entry for this era is unapplied and would change the contract."""
+    """Return the voters, of the batch checked in this slot, whose right to vote must be updated for this era."""
     accounts = sorted(voters)
     first = terms.slot * VOTERS_PER_SLOT_MAX % len(accounts)
     places = sorted({(first + at) % len(accounts) for at in range(min(VOTERS_PER_SLOT_MAX, len(accounts)))})

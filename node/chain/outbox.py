@@ -37,7 +37,7 @@ TRIES: Final = 8
 
 
 class CallState(Enum):
-    """The progress of a call."""
+    """The progress of a queued contract call towards a finalised block."""
 
     WAITING = "waiting"
     """Waiting for funds."""
@@ -92,7 +92,7 @@ class ChainPort(Protocol):
 
 
 class Outbox:
-    """The outgoing calls of one account."""
+    """The durable queue of one account's outgoing transactions (calls), each identified by a key."""
 
     def __init__(self, store: Store, chain: ChainPort, secret: bytes, chain_id: int, log: EventLog) -> None:
         self._store = store
@@ -158,11 +158,15 @@ class Outbox:
                 await self._chain.moved()
 
     def subjects(self) -> tuple[object, ...]:
-        """Return the distinct first elements of all keys, except for sessions whose own calls are all final."""
+        """Return the subjects, such as sessions, that have calls: the first key elements, except fully finalised
+        sessions.
+        """
         return tuple(self._statuses)
 
     def all_subjects(self) -> tuple[object, ...]:
-        """Return `subjects` together with every session that was ever anchored."""
+        """Return the subjects of all calls (their first key elements), including every session that was ever
+        anchored.
+        """
         return tuple(dict.fromkeys([*self._final.sessions(), *self._statuses]))
 
     def statuses_with_prefix(self, prefix: Key) -> list[CallStatus]:
@@ -278,8 +282,8 @@ class Outbox:
                 await self._send_next(key)
 
     async def _find_superseded_transfers(self) -> dict[bytes, bool]:
-        """Map each transfer whose nonce is used in a final block to whether all blocks that could hold it are
-        stored.
+        """Find the coin transfers whose nonce is used in a final block; map each to whether we store all blocks that
+        could contain it.
         """
         used = await self._chain.final_nonce(self.address) if self._transfers else 0
         calls = [self._calls[key] for key, nonce in self._transfers.items() if nonce < used]

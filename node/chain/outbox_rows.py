@@ -23,7 +23,7 @@ BYTES_MAX: Final = 120_000
 
 @dataclass(frozen=True, slots=True)
 class WantedCall:
-    """A stored outgoing call."""
+    """A contract call or coin transfer as stored in this node's queue of outgoing transactions."""
 
     VERSION: ClassVar = 2
     number: int

@@ -38,7 +38,7 @@ SIZE: Final = b"size"
 
 
 class _RetainedWindow(NamedTuple):
-    """The start of the retained window."""
+    """The oldest blocks whose payload and account state survive pruning."""
 
     first: int
     """The first payload to keep."""
@@ -59,7 +59,9 @@ class ChainPruner:
 
     @property
     def pause_s(self) -> float | None:
-        """How long to wait for a request before the next slice, or None if no pruning is in progress."""
+        """How long to wait for a request before copying the next batch of rows, or None if no pruning is in
+        progress.
+        """
         return None if self._left is None else self._pause_s
 
     def request(self, first: int, accounts: int) -> int:
@@ -80,7 +82,7 @@ class ChainPruner:
         return size
 
     def work(self) -> None:
-        """Copy one slice. After the last slice, the copy replaces the database."""
+        """Copy one batch of retained rows to the new database, which replaces the old one after the last batch."""
         assert self._left is not None
         ends = time.monotonic() + SLICE_S
         slice_ = dict[bytes, bytes]()
@@ -135,9 +137,7 @@ class ChainPruner:
             self._pause_s = READERS_S
 
     def _recipient_rows(self) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the row of accounts that received LUCID before the window and may still hold some. The last one
-        wins.
-        """
+        """Yield growing versions of the row of accounts given LUCID in pruned blocks. The last one is complete."""
         found = set[bytes]()
         for number in range(0, self._window.first, GIVEN_BLOCKS):
             given, _ = accounts_in(self._evm, number, min(number + GIVEN_BLOCKS, self._window.first) - 1)

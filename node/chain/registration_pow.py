@@ -26,7 +26,7 @@ LOWEST: Final = 19
 
 
 class RegistrationProver:
-    """Handles the `Prove` requests of a node's consensus."""
+    """Finds the proof of work that the consensus needs to register this node."""
 
     def __init__(self, host: Host, network: Network, me: NodeId, log: EventLog) -> None:
         self._host = host

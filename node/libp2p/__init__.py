@@ -1,1 +1,1 @@
-"""A swarm that uses libp2p's wire protocols (Noise, yamux and multistream-select) over any transport."""
+"""Peer connections that use libp2p's wire protocols (Noise, yamux and multistream-select) over any transport."""

@@ -1,4 +1,5 @@
-"""The overlay's channels on one connection: one-way frames on long-lived streams, and request-response exchanges.
+"""The peer protocols (channels) on one connection: one-way frames on long-lived streams, and request-response
+exchanges.
 
     post(frame)    ──→ our stream for the channel, opened by its first frame ──→ delivered to the peer in order
     post(request)  ──→ an idle stream from the pool, or a new one ──→ response ──→ stream returns to the pool
@@ -32,12 +33,12 @@ CONCURRENT: Final = 24
 
 
 def frames_protocol(channel: Channel) -> str | None:
-    """Return the protocol for a channel's one-way frames, or None for the DHT, which has no such stream."""
+    """Return the libp2p protocol ID for a channel's one-way messages, or None for the DHT, which has no such stream."""
     return None if channel is Channel.DHT else channel.value
 
 
 def exchange_protocol(channel: Channel) -> str | None:
-    """Return the protocol for a channel's exchanges, or None for gossip, which has none."""
+    """Return the libp2p protocol ID for a channel's requests and responses, or None for gossip, which has none."""
     if channel is Channel.GOSSIP:
         return None
     return channel.value if channel is Channel.DHT else channel.value + ASKING
@@ -63,7 +64,7 @@ class Switchboard(NamedTuple):
 
 
 class Channels:
-    """The channels of one connection."""
+    """The streams that carry the peer protocols (channels) on one connection."""
 
     def __init__(self, mux: Yamux, peer: NodeId, board: Switchboard, lost: Callable[[], None]) -> None:
         self.mux = mux
@@ -81,7 +82,7 @@ class Channels:
 
     @property
     def busy(self) -> bool:
-        """Whether any exchange is in progress, in either direction."""
+        """Whether any request is awaiting its response, in either direction."""
         return any(self.asked.values()) or any(self._asking.values())
 
     def post(self, send: Send) -> None:
@@ -150,7 +151,9 @@ class Channels:
             asker.ask(exchange, frame)
 
     def finish_exchange(self, asker: "_OutboundExchanges", exchange: int, answer: bytes | None) -> None:
-        """Finish an outbound exchange, which failed if `answer` is None. A stream that is still open is pooled."""
+        """Finish one of our requests, which failed if `answer` is None. A stream that is still open is kept for
+        reuse.
+        """
         channel = asker.channel
         del self._asking[channel][exchange]
         idle = self._idle[channel]
@@ -268,7 +271,7 @@ class _OneShotFrame(DiscardingListener):
 
 
 class _OutboundExchanges(DiscardingListener):
-    """A stream for outbound exchanges, one at a time."""
+    """A stream that carries our requests and the peer's responses, one at a time."""
 
     def __init__(self, channels: Channels, channel: Channel) -> None:
         protocol = exchange_protocol(channel)
@@ -349,7 +352,7 @@ class _OutboundExchanges(DiscardingListener):
 
 
 class InboundExchanges(DiscardingListener):
-    """A stream of inbound exchanges. The next request is read only after the previous response has been sent.
+    """A stream of requests from the peer. The next is read only after the previous response has been sent.
 
     Until then, further data counts against the window. Otherwise small requests could pile up large responses.
     """

@@ -62,7 +62,7 @@ class Handshake:
         try:
             return bytes(self._state.write_message(proof))
         except ValueError as error:
-            raise MalformedError("the peer's Noise key is of low order") from error
+            raise MalformedError("the peer's Noise key is unsafe: it is a curve point of low order") from error
 
     def read(self, message: bytes) -> None:
         """Process the peer's next message. Raises MalformedError, after which the handshake must be discarded."""
@@ -105,7 +105,7 @@ def _verify_proof(payload: bytes, noise_public: bytes) -> NodeId:
     try:
         proof = _PROOF.FromString(payload)
     except DecodeError as error:
-        raise MalformedError("not protobuf") from error
+        raise MalformedError("the peer's identity proof in the Noise handshake is not valid protobuf") from error
     head = proof.key[: len(_KEY_HEAD)]
     node = NodeId(proof.key[len(_KEY_HEAD) :])
     if head != _KEY_HEAD or not verify_as_is(node, proof.signature, _SIGNED_PREFIX + noise_public):

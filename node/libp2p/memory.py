@@ -144,7 +144,7 @@ class MemorySwarm:
     # The Swarm interface
 
     async def run(self, deliver: Deliver, *, task_status: "trio.TaskStatus[tuple[bytes, ...]]") -> None:
-        """Implement `Swarm.run`."""
+        """Accept links and pass network events to `deliver` until cancelled."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self._host_events.run, deliver)
             self._nursery = nursery
@@ -160,7 +160,7 @@ class MemorySwarm:
                     self.hang_up(end)
 
     def post(self, send: Send) -> None:
-        """Implement `Swarm.post`."""
+        """Send a message to a peer without waiting, dialling it if necessary."""
         if self._nursery is None:
             return
         with self._host_events:
@@ -172,7 +172,7 @@ class MemorySwarm:
                     self._fail(refused)
 
     def drop(self, peer: NodeId, reason: str) -> None:
-        """Implement `Swarm.drop`."""
+        """Close the link to a peer, if there is one."""
         del reason
         with self._host_events:
             unheard = self._host_events.discard_peer(peer)
@@ -181,10 +181,10 @@ class MemorySwarm:
                 self.hang_up(end)
 
     async def open_stream(self, peer: NodeId, protocol: str) -> PeerStream:
-        """Implement `Swarm.open_stream`."""
+        """Open a stream to a peer, dialling if necessary. Raises PeerUnreachableError or PeerRejectedError."""
         await trio.lowlevel.checkpoint()
         if self._nursery is None:
-            raise PeerUnreachableError("the swarm is not running")
+            raise PeerUnreachableError("this node's peer networking is not running")
         if peer not in self.links:
             dial = self._dial(peer, self._locate(peer))
             if dial is None:
@@ -196,13 +196,13 @@ class MemorySwarm:
         return end.other.swarm.serve(end.other, protocol)
 
     def serve_streams(self, protocol: str, handler: Handler, most_a_peer: int) -> None:
-        """Implement `Swarm.serve_streams`."""
+        """Register the handler for a protocol's inbound streams. Call this before `run`."""
         if self._nursery is not None:
             raise RuntimeError(f"{protocol} must be registered before the swarm runs")
         self._handlers[protocol] = handler, most_a_peer
 
     def traffic(self) -> dict[NodeId, tuple[int, int]]:
-        """Implement `Swarm.traffic`."""
+        """Return the bytes received and sent so far on the link to each peer."""
         return {peer: (end.received, end.sent) for peer, end in self.links.items()}
 
     # Links

@@ -49,7 +49,7 @@ class MemoryStream:
         return self._in.broken or (self._in.unread and self._out.unread)
 
     async def read(self, most: int) -> bytes:
-        """Implement `PeerStream.read`."""
+        """Read 1 to `most` bytes, or b"" at end of stream. Raises PeerUnreachableError if the stream was reset."""
         if most < 1:
             raise ValueError("a read must request at least one byte")
         await trio.lowlevel.checkpoint()
@@ -66,7 +66,7 @@ class MemoryStream:
         return data
 
     async def write(self, data: bytes) -> None:
-        """Implement `PeerStream.write`."""
+        """Send all of `data`, with backpressure. Raises PeerUnreachableError if the stream was reset."""
         await trio.lowlevel.checkpoint()
         pipe = self._out
         at = 0

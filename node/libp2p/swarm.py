@@ -81,7 +81,7 @@ class Libp2pSwarm:
     # ------------------------------------------------------------------ the Swarm interface
 
     async def run(self, deliver: Deliver, *, task_status: "trio.TaskStatus[tuple[bytes, ...]]") -> None:
-        """Implement `Swarm.run`."""
+        """Listen for peers and pass network events to `deliver` until cancelled, then close all connections."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self._host_events.run, deliver)
             self._nursery = nursery
@@ -96,7 +96,7 @@ class Libp2pSwarm:
                 self._nursery = None
 
     def post(self, send: Send) -> None:
-        """Implement `Swarm.post`."""
+        """Send a message to a peer without waiting, dialling it if necessary."""
         if self._nursery is None:
             return
         with self._host_events:
@@ -109,7 +109,7 @@ class Libp2pSwarm:
                     self._fail(refused)
 
     def drop(self, peer: NodeId, reason: str) -> None:
-        """Implement `Swarm.drop`."""
+        """Close the connection to a peer, if there is one."""
         del reason
         with self._host_events:
             unheard = self._host_events.discard_peer(peer)
@@ -118,7 +118,7 @@ class Libp2pSwarm:
                 link.connection.close()
 
     async def open_stream(self, peer: NodeId, protocol: str) -> PeerStream:
-        """Implement `Swarm.open_stream`."""
+        """Open a stream to a peer, dialling if necessary. Raises PeerUnreachableError or PeerRejectedError."""
         link = await self._ensure_link(peer)
         bulk = BulkStream.outbound(link.connection.mux, peer, protocol, self.limits.linger_ms / 1000)
         try:
@@ -133,13 +133,13 @@ class Libp2pSwarm:
         return bulk
 
     def serve_streams(self, protocol: str, handler: Handler, most_a_peer: int) -> None:
-        """Implement `Swarm.serve_streams`."""
+        """Register the handler for a protocol's inbound streams. Call this before `run`."""
         if self._nursery is not None:
             raise RuntimeError(f"{protocol} must be registered before the swarm runs")
         self._handlers[protocol] = handler, most_a_peer
 
     def traffic(self) -> dict[NodeId, tuple[int, int]]:
-        """Implement `Swarm.traffic`."""
+        """Return the bytes received and sent so far on the connection to each peer."""
         return {peer: link.connection.traffic for peer, link in self._links.items()}
 
     # ------------------------------------------------------------------ connections
@@ -154,7 +154,7 @@ class Libp2pSwarm:
 
     async def _ensure_link(self, peer: NodeId) -> _Link:
         if self._nursery is None:
-            raise PeerUnreachableError("the swarm is not running")
+            raise PeerUnreachableError("this node's peer networking is not running")
         await trio.lowlevel.checkpoint()
         if peer not in self._links:
             with self._host_events:

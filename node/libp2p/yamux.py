@@ -181,7 +181,7 @@ class YamuxStream:
         self._window += count
         self.grants += 1
         if self._window >= 1 << 32:
-            raise MalformedError("the window is over 32 bits")
+            raise MalformedError("the peer increased a stream's flow-control window to over 32 bits")
         if self.queued:
             self._session.ready(self)
 

@@ -1,1 +1,1 @@
-"""Networking: the host that runs a state machine, the swarm interface for its frames, and transports."""
+"""Networking: the runtime (host) of the protocol state machines, the interface to peer connections, and transports."""

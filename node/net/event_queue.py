@@ -1,4 +1,4 @@
-"""Ordered, non-reentrant delivery of events from the swarm to the host.
+"""Ordered, non-reentrant delivery of events from the peer connections (the swarm) to the state machine's host.
 
 An event from a swarm task is delivered immediately. While the host is inside `post`, `drop` or another delivery, events
 are queued for the swarm's own task instead. No event overtakes a queued one.
@@ -58,7 +58,7 @@ class HostEventQueue:
             self._later.clear()
 
     def discard_peer(self, peer: NodeId) -> bool:
-        """Discard a peer's queued frames and PeerUp, keeping Failed. Return whether the host never saw it come up."""
+        """Discard a peer's queued messages and PeerUp, keeping Failed. Return whether the host never saw it connect."""
         kept: deque[Event] = deque()
         up = False
         for event in self._later:

@@ -102,7 +102,9 @@ class Host:
         """The event being handled. After a failure, this is the event that caused it."""
 
     def on_fact(self, kind: type, hear: FactHandler) -> None:
-        """Register a handler for noted events of exactly this type. It runs once the step's writes are durable."""
+        """Register a handler for the state machine's events of exactly this type. It runs once related writes are
+        durable.
+        """
         self._handlers[kind] = (*self._handlers.get(kind, ()), hear)
 
     async def run(self, *, task_status: trio.TaskStatus[tuple[bytes, ...]] = trio.TASK_STATUS_IGNORED) -> None:
@@ -126,11 +128,11 @@ class Host:
 
     @property
     def waiting(self) -> int:
-        """The number of actions waiting for a commit."""
+        """The number of the state machine's actions that are waiting for a database commit."""
         return len(self._queue)
 
     async def wait_for_backlog(self) -> None:
-        """Wait until the backlog is small. This is backpressure for tasks that submit thousands of commands."""
+        """Wait until few actions await a database commit. This is backpressure for tasks that submit many commands."""
         await trio.lowlevel.checkpoint()
         while len(self._queue) > BACKLOG:  # noqa: ASYNC110 - it is rare, and a commit takes about this long
             await trio.sleep(0.01)
@@ -157,7 +159,7 @@ class Host:
     async def request(self, order: object) -> Any:
         """Submit a command and return its result once that is durable."""
         if not self.running:
-            raise trio.ClosedResourceError("the host is not running")
+            raise trio.ClosedResourceError("cannot submit a command: the peer protocol is not running")
         self._call += 1
         call = self._call
         found: list[object] = []
@@ -210,7 +212,10 @@ class Host:
                 if take is not None:
                     take(result)
             case Persist() | SetTimer() | CancelTimer():
-                raise AssertionError(f"{action!r} should have been handled before release")
+                raise AssertionError(
+                    f"internal error: the action {action!r} must run immediately, "
+                    "but was queued behind a database commit"
+                )
 
     # Releasing actions, after their writes
 
@@ -233,7 +238,7 @@ class Host:
             self._drain(count)
 
     def _drain(self, count: int) -> None:
-        """Release the first `count` actions. Any actions that their handlers cause are queued behind them."""
+        """Perform the first `count` queued actions. Any actions that their handlers cause are queued behind them."""
         self._busy = True
         try:
             for _ in range(count):

@@ -1,4 +1,4 @@
-"""All resource limits and timeouts of a swarm.
+"""All resource limits and timeouts for a node's peer connections (its swarm).
 
 The defaults suit Tor, where a dial takes seconds and a lost connection often goes unreported.
 """
@@ -27,7 +27,7 @@ FRAME_BYTES_MAX: Final = {
 
 @dataclass(frozen=True, slots=True)
 class SwarmLimits:
-    """Limits for a swarm. Times are in milliseconds."""
+    """Limits for a node's peer connections. Times are in milliseconds."""
 
     connections: int = 192
     """A node keeps 64 peers but always answers a new one first. Connections beyond this limit are closed

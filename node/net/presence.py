@@ -58,24 +58,24 @@ class Presence:
             self._note(chain)
 
     def advertise(self, advert: Advert) -> None:
-        """Set the advert to publish for this node."""
+        """Set the addresses and storage offer that this node publishes in the peer directory."""
         self._advert = advert
         self._book.set_own(advert.addresses)
         self._changed.set()
 
     def set_addresses(self, addresses: tuple[bytes, ...]) -> None:
-        """Update the addresses in the current advert."""
+        """Update the addresses in this node's peer directory entry."""
         if self._advert is not None:
             self.advertise(replace(self._advert, addresses=addresses))
 
     def adverts(self) -> list[tuple[NodeId, Advert]]:
-        """Return all unexpired adverts, sorted by node ID."""
+        """Return the addresses and storage offers of all unexpired peer directory entries, sorted by node ID."""
         now = self._host.clock.now()
         self._listed = {node: listed for node, listed in self._listed.items() if listed[0] > now}
         return sorted(((node, advert) for node, (_, advert) in self._listed.items()), key=lambda pair: pair[0])
 
     def is_current(self, node: NodeId) -> bool:
-        """Return whether a node advertises storage protocol 2."""
+        """Return whether a node advertises storage protocol 2, which can list an owner's replicas."""
         return node in self._listed and self._listed[node][1].is_current
 
     def holder_versions(self) -> tuple[list[NodeId], list[NodeId]]:
@@ -99,7 +99,9 @@ class Presence:
             self._stirred.set()
 
     def _on_outrun(self, _fact: Outrun) -> None:
-        """Handle an unknown entry under our key, which predates a disk rollback or comes from another process."""
+        """Handle a log entry signed with our key that we did not write: it predates a disk rollback or is another
+        process's.
+        """
         found = self._peer.logs.directory.chain(self._peer.me)
         self.has_twin |= bool(found) and found[-1].expiry > self._began + LIFE_MS + TWIN_MS
         self._changed.set()
@@ -128,7 +130,7 @@ class Presence:
             self._changed.set()
 
     async def _keep_time(self) -> None:
-        """Supply the seed at the start of each epoch and the registry at the start of each era, beginning now.
+        """Supply each epoch's random seed and each era's list of storage nodes as they start, beginning now.
 
         Receipts are validated against the registry of their own era. Without it, no node accepts a chunk for repair.
         """

@@ -1,4 +1,4 @@
-"""A machine's view of the store: the committed rows, overlaid with its own writes that are not durable yet."""
+"""A state machine's view of the store: the committed rows, overlaid with its own writes that are not durable yet."""
 
 from collections.abc import Iterable
 
@@ -8,19 +8,19 @@ from node.store import Delete, Put, Store
 
 
 class StagedRows:
-    """A `RowAccess` on a store. The host passes every `Persist` to `commit`."""
+    """Row access that includes uncommitted writes. The host passes every `Persist` action to `commit`."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._staged: dict[str, dict[RowKey, Persist]] = {}
 
     def get(self, table: str, key: RowKey) -> bytes | None:
-        """As `RowAccess.get`."""
+        """Return the value of a row, including uncommitted changes, or None."""
         staged = self._staged.get(table, {}).get(key)
         return self._store.peek(table, key) if staged is None else staged.value
 
     def page(self, table: str, prefix: RowKey, after: RowKey | None, limit: int) -> list[tuple[RowKey, bytes]]:
-        """As `RowAccess.page`."""
+        """Return up to `limit` rows under a prefix that follow the key `after`, including uncommitted changes."""
         while True:
             stored = self._store.peek_rows(table, prefix, after, limit)
             last = stored[-1][0] if stored else None
@@ -34,7 +34,7 @@ class StagedRows:
             after = last  # every row of this page is about to be removed
 
     def put(self, table: str, key: RowKey, value: bytes | None) -> list[Persist]:
-        """As `RowAccess.put`."""
+        """Set or remove a row. Reads see the change at once; the returned actions make it durable."""
         write = self._staged.setdefault(table, {})[key] = Persist(table, key, value)
         return [write]
 

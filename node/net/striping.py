@@ -81,7 +81,7 @@ class Stripes:
         return stripe
 
     def duplicate(self) -> Stripe | None:
-        """Duplicate the longest remaining stripe. Return None if all stripes are already duplicated."""
+        """Assign the longest unfinished range to a second node too. Return None if all ranges already have two."""
         longest = max((one for one in self._taken if one.rival is None), key=_left, default=None)
         if longest is None:
             return None
@@ -91,7 +91,9 @@ class Stripes:
         return stripe
 
     def release(self, stripe: Stripe) -> None:
-        """Release a stripe. Its missing bytes become free again unless a duplicate covers them."""
+        """End a node's assignment to a byte range. Its missing bytes become free unless another node is sending
+        them.
+        """
         self._taken = [one for one in self._taken if one is not stripe]
         rival = stripe.rival
         if rival is not None:
@@ -148,7 +150,7 @@ async def gather(swarm: Swarm, size: int, sources: Iterable[Source], at_once: in
 
 
 async def _fill(swarm: Swarm, source: Source, stripe: Stripe, stripes: Stripes, whole: bytearray) -> bool:
-    """Download a stripe from a source and return whether it is complete."""
+    """Download an assigned byte range from a storage node, and return whether it is complete."""
     try:
         with trio.move_on_after(QUIET_S) as patience:
             async with aclosing(pieces(swarm, source.node, source.what, stripe.at, stripe.end - stripe.at)) as coming:

@@ -51,7 +51,9 @@ class Transport(Protocol):
         """Return whether this transport can dial a binary multiaddr. Other addresses are never dialled or resolved."""
 
     async def dial(self, address: bytes, isolation: bytes) -> "trio.abc.Stream":
-        """Open a stream that shares no circuit with other isolations. Raises PeerUnreachableError, in bounded time."""
+        """Open a stream that shares no Tor circuit with other `isolation` labels. Raises PeerUnreachableError, in
+        bounded time.
+        """
 
     async def listen(
         self,
@@ -89,7 +91,7 @@ class Swarm(Protocol):
         """Listen and carry traffic until cancelled, then close everything. Pass our addresses to `task_status`."""
 
     def post(self, send: Send) -> None:
-        """Send a frame as specified by `machine.Send`. Does nothing unless `run` is active."""
+        """Send a message to a peer without waiting. Does nothing unless `run` is active."""
 
     def drop(self, peer: NodeId, reason: str) -> None:
         """Close the connection to a peer, if there is one."""

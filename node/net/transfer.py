@@ -105,11 +105,11 @@ async def _read(stream: PeerStream, kind: type[_Record]) -> _Record | None:
     length = int.from_bytes(head, "big")
     data = await read_exactly(stream, length)
     if len(head) < 2 or len(data) < length:
-        raise TransferProtocolError("the stream ended inside a record")
+        raise TransferProtocolError("the replica transfer ended in the middle of a request or response header")
     try:
         return unpack(kind, data)
     except MalformedError as error:
-        raise TransferProtocolError(f"invalid transfer record: {error}") from error
+        raise TransferProtocolError(f"invalid request or response header in a replica transfer: {error}") from error
 
 
 async def serve(stream: PeerStream, find: Find) -> None:
@@ -140,7 +140,7 @@ async def serve(stream: PeerStream, find: Find) -> None:
 
 
 async def pieces(swarm: Swarm, peer: NodeId, what: Replica, offset: int, most: int) -> AsyncGenerator[bytes, None]:
-    """Yield the bytes of a range as they arrive.
+    """Download a byte range of a replica from a peer, yielding the bytes as they arrive.
 
     Raises PeerUnreachableError if the transfer stops early, and PeerRejectedError if the peer does not have the replica
     or reports a size other than `what.size`.
@@ -156,7 +156,7 @@ async def pieces(swarm: Swarm, peer: NodeId, what: Replica, offset: int, most: i
             raise PeerUnreachableError("the peer closed the stream before responding")
         if given.refusal or given.size != what.size:
             raise PeerRejectedError(
-                given.refusal or f"the peer has {given.size} bytes under that root, not {what.size}"
+                given.refusal or f"the peer's copy of the replica has {given.size} bytes, not {what.size}"
             )
         left = min(most, what.size - offset)
         while left:

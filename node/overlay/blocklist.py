@@ -1,4 +1,4 @@
-"""Temporary bans for peers whose gossip score has fallen below the graylist threshold.
+"""Temporary bans for peers whose gossip score is so low that their messages are ignored (graylisted).
 
     first ban: first_ms · each further ban: twice as long · at most longest_ms · forgotten forget_ms after it ends
 

@@ -11,11 +11,11 @@ from consensus.encoding import MalformedError
 def parse_protobuf(kind: Any, data: bytes, most: int) -> Any:
     """Parse a protobuf message of at most `most` bytes."""
     if len(data) > most:
-        raise MalformedError(f"{len(data)} bytes exceed the limit of {most}")
+        raise MalformedError(f"a protobuf message of {len(data)} bytes exceeds the limit of {most}")
     try:
         return kind.FromString(data)
     except DecodeError as error:
-        raise MalformedError("not protobuf") from error
+        raise MalformedError("the data is not a valid protobuf message") from error
 
 
 def check_size(what: str, value: bytes, most: int) -> bytes:

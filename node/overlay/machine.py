@@ -50,7 +50,7 @@ class Received(NamedTuple):
 
 
 class Failed(NamedTuple):
-    """One of our exchanges has failed: the peer disconnected, rejected the protocol or reset the stream."""
+    """One of our requests has failed: the peer disconnected, rejected the protocol or reset the stream."""
 
     peer: NodeId
     channel: Channel
@@ -83,7 +83,9 @@ class ClockStepped(NamedTuple):
 
 
 class Command(NamedTuple):
-    """A request from the host, answered by `Finished` with the same `call`. `order` is a component's command."""
+    """A request from the host to the state machine, answered by `Finished` with the same `call`. `order` is its
+    body.
+    """
 
     call: int
     order: object
@@ -93,7 +95,7 @@ Event: TypeAlias = Received | Failed | TimerFired | PeerUp | PeerLost | ClockSte
 
 
 class Send(NamedTuple):
-    """Send a frame. If the peer is unreachable it is silently lost, unless it opens an exchange."""
+    """Send a message to a peer. If the peer is unreachable, a request yields `Failed` and anything else is lost."""
 
     peer: NodeId
     channel: Channel

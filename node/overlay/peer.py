@@ -399,7 +399,7 @@ class Peer:
         return acceptance
 
     def _validate_record(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
-        """Validate a gossiped consensus message, and add the participant's resulting actions to this step."""
+        """Validate a gossiped consensus message, and add the consensus's resulting actions to this step."""
         if self._announcing or self.agreement is None:
             return Acceptance.ACCEPT  # our own message, which the participant already has
         acceptance, heard = self.agreement.on_heard(self._now, topic, author, data)
@@ -407,7 +407,9 @@ class Peer:
         return acceptance
 
     def _complete_gossip_actions(self, now: Millis, out: list[Action]) -> list[Action]:
-        """Complete gossip's actions with those from its validators, and handle referrals and graylisting."""
+        """Add the validators' actions to gossip's own, and handle newly suggested peers and peers with too low a
+        score.
+        """
         if self._heard:
             heard = self._heard
             self._heard = []
@@ -426,12 +428,12 @@ class Peer:
         return out
 
     def _ban(self, now: Millis, of: Graylisted) -> list[Action]:
-        """Disconnect a graylisted peer and ban it for a while."""
+        """Disconnect a peer whose gossip score is too low, and ban it for a while."""
         blocked = Blocked(of.peer, of.score, self._blocklist.block(now, of.peer))
         return [Noted(blocked), Drop(of.peer, "its gossip score is below the graylist threshold")]
 
     def _to_actions(self, now: Millis, out: Iterable[Out]) -> list[Action]:
-        """Convert a component's output to actions, publishing each Announce."""
+        """Convert a component's output to actions for the host, spreading each newly announced log entry."""
         done: list[Action] = []
         for action in out:
             if type(action) is not Announce:
@@ -466,11 +468,11 @@ class Peer:
         return [] if self.clocks is None else self._to_actions(now, self.clocks.on_timer(now, key))
 
     def on_registry(self, now: Millis, era: int, registry: Sequence[Registrant]) -> Sequence[Action]:
-        """Supply an era's registry of nodes."""
+        """Supply the list of nodes among which replicas are placed in an era."""
         return self.replicate.on_registry(now, era, registry)
 
     def on_seed(self, now: Millis, hour: int, seed: Digest) -> Sequence[Action]:
-        """Supply an epoch's seed."""
+        """Supply an epoch's random seed, which schedules storage challenges and repairs."""
         return self.replicate.on_seed(now, hour, seed)
 
     # ------------------------------------------------------------------ connections
@@ -487,7 +489,7 @@ class Peer:
                 del self._known[next(iter(self._known))]
 
     def _evict_connection(self, newcomer: NodeId) -> list[Action]:
-        """Drop the oldest connection that no mesh uses, so that even a full node can answer a new peer."""
+        """Drop the oldest connection that no gossip mesh uses, so that a node at its limit can answer a new peer."""
         older = [peer for peer in self._up if peer != newcomer]
         needed = self.gossip.meshed
         victim = next((peer for peer in older if peer not in needed), older[0])

@@ -17,7 +17,7 @@ PAGE_ROWS: Final = 256
 
 
 class RowAccess(Protocol):
-    """The tables of one state machine."""
+    """Read and write access to the database tables of one state machine."""
 
     def get(self, table: str, key: RowKey) -> bytes | None:
         """Return the value of a row, or None."""
@@ -66,17 +66,17 @@ class TransientRows:
             self.put(table, key, value)
 
     def get(self, table: str, key: RowKey) -> bytes | None:
-        """As `RowAccess.get`."""
+        """Return the value of a row, or None."""
         return self._values.get((table, key))
 
     def page(self, table: str, prefix: RowKey, after: RowKey | None, limit: int) -> list[tuple[RowKey, bytes]]:
-        """As `RowAccess.page`."""
+        """Return up to `limit` rows under a prefix that follow the key `after`, in key order."""
         keys = self._keys.get((table, prefix[0]), [])
         first = bisect_left(keys, prefix) if after is None else bisect_right(keys, after)
         return [(key, self._values[table, key]) for key in keys[first : first + limit] if key[: len(prefix)] == prefix]
 
     def put(self, table: str, key: RowKey, value: bytes | None) -> list[Persist]:
-        """As `RowAccess.put`."""
+        """Set or remove a row, and return the actions that persist the change."""
         keys = self._keys.setdefault((table, key[0]), [])
         if value is not None:
             if (table, key) not in self._values:

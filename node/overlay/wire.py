@@ -51,7 +51,7 @@ RPC_LIMITS: Final = RpcLimits()
 
 
 class Message(NamedTuple):
-    """A published message in StrictSign form. Its signature has not been verified."""
+    """A published gossip message with its author and signature. The signature has not been verified."""
 
     id: bytes
     """The author's peer ID ‖ seqno, 46 bytes."""
@@ -71,7 +71,7 @@ class Subscription(NamedTuple):
 
 
 class Ihave(NamedTuple):
-    """The messages that the sender can provide."""
+    """An IHAVE notice: the IDs of gossip messages that the sender can provide on request."""
 
     topic: str
     ids: tuple[bytes, ...]
@@ -121,11 +121,11 @@ _NOTHING: Final[tuple[Any, ...]] = ()
 
 def _topic(raw: bytes, most: int) -> str:
     if not 0 < len(raw) <= most:
-        raise MalformedError(f"a topic of {len(raw)} bytes, 1 to {most} are allowed")
+        raise MalformedError(f"a gossip topic name has {len(raw)} bytes, but must have 1 to {most}")
     try:
         return raw.decode()
     except UnicodeDecodeError as error:
-        raise MalformedError("a topic that is not UTF-8") from error
+        raise MalformedError("a gossip topic name is not UTF-8") from error
 
 
 def decode_message(raw: bytes, limits: RpcLimits = RPC_LIMITS) -> Message:
@@ -141,9 +141,9 @@ def decode_message(raw: bytes, limits: RpcLimits = RPC_LIMITS) -> Message:
     key = parsed.key
     author = node_id(sender)
     if len(seqno) != SEQNO_BYTES or len(signature) != SIGNATURE_BYTES:
-        raise MalformedError("a message needs a seqno of 8 bytes and a signature of 64")
+        raise MalformedError("a gossip message needs a sequence number of 8 bytes and a signature of 64")
     if key and key != _KEY_HEAD + author:
-        raise MalformedError("a message with a key that is not its author's")
+        raise MalformedError("a gossip message contains a public key that is not its author's")
     data = check_size("data", parsed.data, limits.data_bytes_max)
     return Message(sender + seqno, author, _topic(parsed.topic, limits.topic_bytes_max), data, signature, raw)
 
@@ -256,10 +256,10 @@ def _decode_control(
 
 def _ids(ids: Any, room: int, limits: RpcLimits) -> list[bytes]:
     if len(ids) > room:
-        raise MalformedError(f"more than {limits.ids_max} message ids")
+        raise MalformedError(f"a gossip frame has more than {limits.ids_max} message ids")
     found: list[bytes] = ids[:]
     if found and max(map(len, found)) > limits.id_bytes_max:
-        raise MalformedError(f"a message id longer than {limits.id_bytes_max} bytes")
+        raise MalformedError(f"a gossip message id is longer than {limits.id_bytes_max} bytes")
     return found
 
 

@@ -37,7 +37,7 @@ class OnionDialer:
         self._dialled: OrderedDict[Onion, None] = OrderedDict()
 
     async def dial(self, onion: Onion, port: int, isolation: str) -> trio.SocketStream:
-        """Implement `Tor.dial`."""
+        """Open a stream to an onion service, refreshing its descriptor if it may be stale. Raises DialFailedError."""
         began = trio.current_time()
         if onion in self._dialled:
             await self._renew(onion)

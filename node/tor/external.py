@@ -35,11 +35,11 @@ class ExternalTor:
         """Set to probe the onion service immediately."""
 
     async def dial(self, onion: Onion, port: int, isolation: str) -> trio.abc.Stream:
-        """Implement `Tor.dial`."""
+        """Open a stream to an onion service through the configured SOCKS port. Raises DialFailedError."""
         return await self._dials.dial(onion, port, isolation)
 
     async def serve(self, service: OnionService) -> Onion:
-        """Implement `Tor.serve`, ignoring the seed and returning the configured address.
+        """Return the onion address configured in the torrc, ignoring the service's key seed.
 
         Raises NoControlPortError if the ports differ from the configuration or client authorisation is requested.
         """
@@ -60,7 +60,7 @@ class ExternalTor:
         return mode.onion
 
     async def withdraw(self, onion: Onion) -> None:
-        """Implement `Tor.withdraw`. tor itself keeps forwarding to the local endpoint."""
+        """Stop using the onion service. tor itself keeps forwarding to the local endpoint."""
         await trio.lowlevel.checkpoint()
         if onion == self._mode.onion and self._served:
             self._served = False
@@ -77,11 +77,11 @@ class ExternalTor:
         )
 
     def status(self) -> TorStatus:
-        """Implement `Tor.status`. The version is unknown."""
+        """Return tor's current status. Its version is unknown without a control port."""
         return self._status.now
 
     async def changed(self, since: TorStatus) -> TorStatus:
-        """Implement `Tor.changed`."""
+        """Wait until tor's status differs from `since`, and return it."""
         return await self._status.wait_for_change(since)
 
     async def supervise(self) -> None:

@@ -43,9 +43,9 @@ class LoopbackTor:
         self._status = LatestStatus(TorStatus(TorState.UP, "", 100, VERSION))
 
     async def dial(self, onion: Onion, port: int, isolation: str) -> trio.abc.Stream:
-        """Implement `Tor.dial`. `isolation` is validated but has no effect."""
+        """Connect directly to a simulated onion service. `isolation` is validated but has no effect."""
         if not 0 < len(isolation.encode()) < 200:
-            raise ValueError("an isolation label must be 1 to 199 bytes long")
+            raise ValueError("a Tor circuit isolation label must be 1 to 199 bytes long")
         await trio.lowlevel.checkpoint()
         known = self._onions.known.get(onion)
         if known is None:
@@ -65,7 +65,7 @@ class LoopbackTor:
             raise _dial_error(onion, BACKEND_REFUSED) from error
 
     async def serve(self, service: OnionService) -> Onion:
-        """Implement `Tor.serve`, without any publication delay."""
+        """Register a simulated onion service and return its address, without any publication delay."""
         await trio.lowlevel.checkpoint()
         onion = onion_of(service.seed)
         self._onions.known[onion] = _HostedService(service, self)
@@ -73,7 +73,7 @@ class LoopbackTor:
         return onion
 
     async def withdraw(self, onion: Onion) -> None:
-        """Implement `Tor.withdraw`."""
+        """Stop accepting connections on a simulated onion service."""
         await trio.lowlevel.checkpoint()
         known = self._onions.known.get(onion)
         if known is not None and known.owner is self:
@@ -81,7 +81,7 @@ class LoopbackTor:
             self._update_status()
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
-        """Implement `Tor.add_reader`."""
+        """Set the 32-byte client authorisation secret for a simulated onion service."""
         if len(secret) != 32:
             raise ValueError("a client authorisation secret must be 32 bytes")
         await trio.lowlevel.checkpoint()
@@ -92,7 +92,7 @@ class LoopbackTor:
         return self._status.now
 
     async def changed(self, since: TorStatus) -> TorStatus:
-        """Implement `Tor.changed`."""
+        """Wait until the status differs from `since`, and return it."""
         return await self._status.wait_for_change(since)
 
     def _update_status(self) -> None:

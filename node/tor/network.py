@@ -344,7 +344,8 @@ async def tor_network(folder: Path, *, relays: int = 4, lead_s: float = LEAD_S) 
                 return
         _reset_state(folder)
     raise NoTorNetworkError(
-        f"a relay missed the first vote {_ATTEMPTS} times because the machine is too busy: try again later"
+        f"a relay of the private Tor network missed the directory authority's first vote {_ATTEMPTS} times because "
+        "the machine is too busy: try again later"
     )
 
 
@@ -357,7 +358,7 @@ async def _try_start(net: TorNetwork) -> bool:
 
 
 def _is_reusable(folder: Path) -> bool:
-    """Return whether the stored consensus is usable. Clients reject one that was made with other intervals."""
+    """Return whether the stored Tor consensus is usable. Clients reject one that was made with other intervals."""
     made = folder / "authority" / "torrc"
     return not made.exists() or f"{_PERIOD}\n" in made.read_text()
 

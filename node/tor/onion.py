@@ -138,7 +138,8 @@ def sign_rotation(
     wanted = (rotation.identity, None, None) if rotation.emergency else (rotation.identity, rotation.old, rotation.new)
     if wanted != (identity.public, old and old.public, new and new.public):
         raise ValueError(
-            "a rotation must be signed by the keys it names, and an emergency rotation by the identity alone"
+            "an onion address rotation must be signed by the keys it names, "
+            "and an emergency rotation by the identity alone"
         )
     body = pack(rotation)
     by_old, by_new = (key.sign(_ROTATION, network, body) if key else None for key in (old, new))

@@ -208,7 +208,7 @@ class RotatingOnion:
 def _rotate_keys(
     keys: OnionKeys, seed: bytes, identity: KeyPair, network: Network, now: Millis, overlap_ms: int, emergency: bool
 ) -> OnionKeys:
-    """Return the state after rotating to `seed`."""
+    """Return the stored onion keys as they will be after switching to the key derived from `seed`."""
     old = KeyPair.from_seed(keys.current)
     new = KeyPair.from_seed(seed)
     until = Millis(now + overlap_ms)

@@ -73,7 +73,7 @@ async def dial(
     circuit.
     """
     if not 0 < len(isolation.encode()) < 256:
-        raise ValueError("an isolation label must be 1 to 255 bytes long")
+        raise ValueError("a Tor circuit isolation label must be 1 to 255 bytes long")
     with trio.move_on_after(deadline_s):
         try:
             stream = await connect(socks)

@@ -93,11 +93,11 @@ class SupervisedTor:
     # --- The Tor interface
 
     async def dial(self, onion: Onion, port: int, isolation: str) -> trio.abc.Stream:
-        """Implement `Tor.dial`."""
+        """Open a stream to an onion service on circuits isolated by `isolation`. Raises DialFailedError."""
         return await self._dials.dial(onion, port, isolation)
 
     async def serve(self, service: OnionService) -> Onion:
-        """Implement `Tor.serve`."""
+        """Publish an onion service and return its address. It stays published across tor restarts until withdrawn."""
         onion = onion_of(service.seed)
         await self.withdraw(onion)
         served = self._ours.add(service)
@@ -109,14 +109,14 @@ class SupervisedTor:
         return onion
 
     async def withdraw(self, onion: Onion) -> None:
-        """Implement `Tor.withdraw`."""
+        """Stop accepting connections on an onion service, if we host it."""
         if self._ours.remove(onion) and self._session is not None:
             # The service is not published yet, or tor has exited. Either way there is nothing to remove.
             with suppress(TorCommandError, TorClosedError, TorUnresponsiveError):
                 await self._session[0].del_onion(onion)
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
-        """Implement `Tor.add_reader`."""
+        """Set the 32-byte client authorisation secret for an onion service, replacing any previous one."""
         if len(secret) != 32:
             raise ValueError("a client authorisation secret must be 32 bytes")
         self._secrets[onion] = secret
@@ -125,11 +125,11 @@ class SupervisedTor:
                 await self._session[0].add_reader(onion, secret)
 
     def status(self) -> TorStatus:
-        """Implement `Tor.status`."""
+        """Return tor's current status."""
         return self._status.now
 
     async def changed(self, since: TorStatus) -> TorStatus:
-        """Implement `Tor.changed`."""
+        """Wait until tor's status differs from `since`, and return it."""
         return await self._status.wait_for_change(since)
 
     async def _find(self, deadline_s: float, onion: Onion) -> bool | None:
@@ -142,7 +142,9 @@ class SupervisedTor:
     # --- Sessions
 
     async def supervise(self) -> None:
-        """Run sessions until cancelled. Raises TorOutdatedError, which a new session cannot resolve."""
+        """Keep a control connection to tor until cancelled. Raises TorOutdatedError, which reconnecting cannot
+        resolve.
+        """
         pause = self._limits.retry_first_s
         while True:
             self._progress = -1

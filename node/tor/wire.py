@@ -147,7 +147,9 @@ class ReplyParser:
         kind = raw[3:4]
         text = raw[4:].decode("utf-8", "replace")
         if self._lines and code != self._code:
-            raise ControlProtocolError(f"a reply started with code {self._code} and continued with {code}")
+            raise ControlProtocolError(
+                f"a reply on tor's control connection started with status code {self._code} and continued with {code}"
+            )
         self._code = code
         self._lines.append(text)
         if kind == b"+":

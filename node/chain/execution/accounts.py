@@ -85,7 +85,7 @@ def _of_leaf(value: Any) -> Iterator[tuple[bytes, bool | None]]:
 
 
 def adopt(rows: ChainRows, header: bytes, name: Digest, found: Iterable[bytes]) -> int:
-    """Start a chain at a payload from the snapshot values `found`, and return their number.
+    """Start a chain database at a block, from the trie nodes and code in its state snapshot. Return their number.
 
     Raises MalformedError, changing nothing, unless the values are exactly those of the header's state, in walk order.
     """

@@ -77,7 +77,7 @@ class Attributes(NamedTuple):
 
 
 class Executed(NamedTuple):
-    """The result of executing a block."""
+    """The result of executing a block's transactions."""
 
     name: Digest
     number: int
@@ -105,7 +105,7 @@ class _Vm(PragueVM):
 
 
 class Evm:
-    """The block tree above one genesis. Payloads may be added in any order, as long as parents come first."""
+    """The EVM with all stored blocks, including forks. Payloads may be added in any order if parents come first."""
 
     def __init__(self, rows: ChainRows, law: ChainLaw) -> None:
         self._rows = rows
@@ -211,7 +211,7 @@ class Evm:
         block = self._read(payload)
         name = Digest(block.header.hash)
         if named not in (None, name):
-            raise InvalidPayloadError("the payload's hash differs from the one in its block")
+            raise InvalidPayloadError("the payload's hash differs from the one in its consensus block header")
         self._check_header(block, parent, attributes)
         known = self._built.pop(name) if name in self._built else self._import(block, parent, attributes)
         executed, layer = known
@@ -276,7 +276,7 @@ class Evm:
             self._rows.commit(index.numbers_to(name, header.block_number, parents, self._rows.get))
 
     def canonical_hash(self, number: int) -> Digest | None:
-        """Return the hash of the canonical payload with this number, or None."""
+        """Return the hash of the block at this height on the current chain, or None."""
         found = self.genesis if number == 0 else self._rows.get(index.number_key(number))
         return None if found is None else Digest(found)
 
@@ -306,7 +306,7 @@ class Evm:
         return self._rows.get(index.anchors_key(name)) is not None
 
     def place(self, transaction: bytes) -> TransactionPlace | None:
-        """Return a transaction's position on the canonical branch, or None."""
+        """Return the block and index of a transaction on the current chain, or None."""
         return next((one for one, _ in on_branch(transaction, self._rows.get)), None)
 
     def payload(self, name: Digest) -> bytes | None:
@@ -343,7 +343,7 @@ class Evm:
             if getattr(header, field) != value:
                 raise InvalidPayloadError(f"the payload's {field} differs from the consensus")
         if tuple(block.withdrawals) != _withdrawals(attributes):
-            raise InvalidPayloadError("the payload's grants differ from the consensus")
+            raise InvalidPayloadError("the payload's coin grants differ from the consensus")
         for transaction in block.transactions:
             self._check(transaction)
             self._check_possible(transaction)

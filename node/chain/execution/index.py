@@ -66,32 +66,32 @@ def read_receipts(row: bytes) -> tuple[TransactionReceipt, ...]:
 
 
 def receipts_key(name: Digest) -> bytes:
-    """Return the key of a payload's receipts."""
+    """Return the database key for the transaction receipts of the block with hash `name`."""
     return b"receipts" + name
 
 
 def places_key(transaction: bytes) -> bytes:
-    """Return the key of a transaction's positions."""
+    """Return the database key that lists the blocks containing a transaction, with its index in each."""
     return b"tx" + transaction
 
 
 def payload_key(name: Digest) -> bytes:
-    """Return the key of a payload's bytes. Its header is stored under the bare hash."""
+    """Return the database key for the bytes of the block with hash `name`. Its header is stored under the bare hash."""
     return b"payload" + name
 
 
 def anchors_key(name: Digest) -> bytes:
-    """Return the key that marks a payload as containing anchors."""
+    """Return the database key that marks a block as containing session anchors."""
     return b"anchors" + name
 
 
 def number_key(number: int) -> bytes:
-    """Return the key of the canonical payload with this number."""
+    """Return the database key that maps a block height to the block's hash on the current chain."""
     return b"number" + number.to_bytes(8, "big")
 
 
 def places(row: bytes | None) -> list[TransactionPlace]:
-    """Decode a transaction's positions on all branches."""
+    """Decode the list of blocks, on any fork, that contain a transaction, with its index in each."""
     kept = row or b""
     parts = [kept[at : at + _PLACE_BYTES] for at in range(0, len(kept), _PLACE_BYTES)]
     return [TransactionPlace(Digest(part[:32]), int.from_bytes(part[32:], "big")) for part in parts]

@@ -31,7 +31,7 @@ def check_depth(data: bytes) -> None:
             at, size = _span(data, at, head - 0xC0)
             ends.append(at + size)
             if len(ends) > DEPTH_MAX:
-                raise MalformedError(f"lists are nested deeper than {DEPTH_MAX}")
+                raise MalformedError(f"RLP lists are nested deeper than {DEPTH_MAX}")
 
 
 def _span(data: bytes, at: int, size: int) -> tuple[int, int]:

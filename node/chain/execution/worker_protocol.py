@@ -9,12 +9,12 @@ from consensus.rewards.facts import BlockReward
 
 
 def encode_terms(terms: PayloadAttributes) -> list[Any]:
-    """Convert payload terms to a message value."""
+    """Convert the attributes that the consensus prescribes for a payload to plain values for the worker."""
     return list(terms)
 
 
 def decode_terms(value: Sequence[Any]) -> PayloadAttributes:
-    """Convert a message value to payload terms."""
+    """Convert plain values back to the attributes that the consensus prescribes for a payload."""
     parent, slot, seed, recipient, root, grants, payout, siblings = value
     return PayloadAttributes(
         Digest(parent),

@@ -1,1 +1,1 @@
-"""The overlay's consensus components: the participant's adapter, witnessing and clock comparison."""
+"""The consensus parts of the peer protocol: block and vote exchange, witness checks and clock comparison."""

@@ -1,4 +1,4 @@
-"""The adapter between the consensus participant and the overlay, including block sync for peers that are behind.
+"""The adapter between the consensus state machine (the participant) and the peer protocol, including block sync.
 
     gossip topics blocks · votes · beacons · admissions ──→ the participant              Spread ──→ Announce
     Channel.BLOCKS: request ↔ response                                              FetchBlocks ──→ Send
@@ -47,10 +47,10 @@ class Execution(Protocol):
     """The interface that the consensus needs from the execution layer."""
 
     def build(self, terms: PayloadAttributes) -> tuple[Digest, bytes]:
-        """Build a payload that satisfies `terms`, and return its hash and bytes."""
+        """Build a block payload with the attributes that the consensus prescribes; return its hash and bytes."""
 
     def is_valid(self, block: Block, terms: PayloadAttributes) -> bool:
-        """Return whether a block's payload satisfies `terms`."""
+        """Return whether a block's payload has the attributes that the consensus prescribes (`terms`)."""
 
 
 class StubExecution:
@@ -68,14 +68,14 @@ class StubExecution:
 
 
 class PayloadJudged(NamedTuple):
-    """Command without a result: whether the payload of an `ExecutePayload` was valid and has been stored."""
+    """Notice from the host: whether a payload that the consensus asked to execute was valid and has been stored."""
 
     call: int
     valid: bool
 
 
 class PayloadBuilt(NamedTuple):
-    """Command without a result: the payload requested by a `BuildPayload`."""
+    """Notice from the host: the block payload that the consensus asked it to build."""
 
     call: int
     name: Digest
@@ -83,27 +83,27 @@ class PayloadBuilt(NamedTuple):
 
 
 class MempoolChanged(NamedTuple):
-    """Command without a result: the mempool has become empty or non-empty."""
+    """Notice from the host: the mempool has become empty or non-empty."""
 
     is_empty: bool
 
 
 class ProofFound(NamedTuple):
-    """Command without a result: the proof-of-work nonce requested by a `Prove`."""
+    """Notice from the host: the proof-of-work nonce that the consensus needs to register this node."""
 
     call: int
     nonce: bytes
 
 
 class TwinSeen(NamedTuple):
-    """Command without a result: another process is running with this node's keys."""
+    """Notice from the host: another process is running with this node's keys."""
 
 
 Order: TypeAlias = PayloadJudged | PayloadBuilt | MempoolChanged | ProofFound | TwinSeen
 
 
 class Agreement:
-    """Connects one node's consensus participant to the other components of its peer."""
+    """Connects one node's consensus state machine (the participant) to the rest of the peer protocol."""
 
     def __init__(
         self,
@@ -185,11 +185,11 @@ class Agreement:
         return []
 
     def submit(self, now: Millis, signed: SignedReport) -> list[Out]:
-        """Broadcast this node's own report."""
+        """Broadcast this node's signed report of its work in an epoch."""
         return self._translate(now, self.participant.submit(signed))
 
     def _translate(self, now: Millis, doing: Iterable[ConsensusAction]) -> list[Out]:
-        """Carry out the participant's actions or translate them to overlay actions, in order."""
+        """Carry out the consensus state machine's actions, or translate them to peer protocol actions, in order."""
         out: list[Out] = []
         waiting = [*doing]
         while waiting:
@@ -217,7 +217,7 @@ class Agreement:
         return out
 
     def _try_other_peer(self, fact: BeginsLater) -> list[Out]:
-        """Try another peer that may keep more history. If there is none, notify the host, once per peer."""
+        """Request blocks from a peer that may keep older ones. If there is none, notify the host, once per peer."""
         is_known = fact.peer in self._begin_later
         self._begin_later.add(fact.peer)
         other = next((peer for peer in self._up if peer not in self._begin_later), None)
@@ -241,5 +241,5 @@ class Agreement:
 
 
 def participant_rows(rows: Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes]) -> dict[Any, bytes]:
-    """Return the participant's share of a peer's stored rows."""
+    """Return those of a node's stored rows that belong to the consensus state machine."""
     return {key: value for key, value in rows.items() if key[0] in READ_AT_START}

@@ -21,7 +21,7 @@ Rows = Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes]
 
 
 class Claims:
-    """One node's claims and the statements about them."""
+    """The replicas that one node claims to store in each epoch, and its witnesses' statements about them."""
 
     def __init__(self, network: Network, inventory: Inventory, rows: Rows) -> None:
         self._network = network
@@ -48,7 +48,7 @@ class Claims:
             pass
 
     def fix(self, hour: int) -> list[Persist]:
-        """Fix an epoch's claim from the replicas held now, unless it already exists. Return the writes needed."""
+        """Record the replicas held now as an epoch's storage claim, unless it has one. Return the writes needed."""
         if hour in self._claims:
             return []
         held = self._inventory.held_replicas(ENTRIES_MAX)
@@ -56,11 +56,11 @@ class Claims:
         return [Persist(CLAIMS, (hour,), write_witness(self._claims[hour]))]
 
     def of(self, hour: int) -> Claim | None:
-        """Return an epoch's claim, or None if it has not been fixed."""
+        """Return the list of replicas that this node claims for an epoch, or None if it has not been recorded."""
         return self._claims.get(hour)
 
     def root(self, hour: int) -> Digest:
-        """Return the digest that identifies an epoch's claim in a report. Raises KeyError if it has not been fixed."""
+        """Return the digest of an epoch's storage claim, for the work report. Raises KeyError if there is no claim."""
         if hour not in self._roots:
             self._roots[hour] = claim_root(self._claims[hour], self._network)
         return self._roots[hour]
@@ -80,11 +80,11 @@ class Claims:
         return [Persist(STATEMENTS, (hour, place), write_witness(Stated(hour, place, statement)))]
 
     def get_statements(self, hour: int) -> Mapping[int, bytes]:
-        """Return an epoch's statements, by witness index."""
+        """Return the witnesses' signed statements about this node's work in an epoch, by witness index."""
         return self._stated.get(hour, {})
 
     def delete_statements(self, hour: int) -> list[Persist]:
-        """Delete an epoch's statements, which have been reported or never will be."""
+        """Delete an epoch's witness statements, which have been reported or never will be."""
         return [Persist(STATEMENTS, (hour, place), None) for place in self._stated.pop(hour, {})]
 
     def forget(self, hour: int) -> list[Persist]:

@@ -81,7 +81,7 @@ class Clocks:
         self._asked.pop(exchange, None)
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Out]:
-        """Start a round, or evaluate its responses."""
+        """Start a round of asking peers for their time, or evaluate its responses."""
         return self._round(now) if key == ASK else self._weigh()
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int) -> list[Out]:
@@ -103,7 +103,9 @@ class Clocks:
         return [SetTimer(ASK, Millis(now + max(3 * RTT_MS_MAX, min(ROUND_MS, params.slot_ms * params.hour_slots))))]
 
     def _round(self, now: Millis) -> list[Out]:
-        """Start a round. Earlier samples are discarded because our clock has been adjusted since."""
+        """Start asking peers for their time. Earlier samples are discarded because our clock has been adjusted
+        since.
+        """
         self._samples = {}
         self._asked = {}
         admitted = self._admitted()
@@ -121,7 +123,7 @@ class Clocks:
         return self._participant.next()[0].checkpoint.registry.members
 
     def _weigh(self) -> list[Out]:
-        """Compute the offset from this round's responses."""
+        """Compute our clock offset from the times that peers reported in this round."""
         offsets = self._samples
         server = self._participant.law.server
         if len(offsets) < ENOUGH:
@@ -132,7 +134,7 @@ class Clocks:
         return [Noted(ClockOffset(self.offset, self.samples))]
 
     def _update_participant(self) -> None:
-        """Notify the participant whether the clock is accurate enough to propose and vote."""
+        """Notify the consensus whether the clock is accurate enough to propose and vote."""
         is_server = self._me == self._participant.law.server
         is_on_time = is_server if self.offset is None else abs(self.offset) <= OFFSET_MS_MAX
         self._participant.set_clock_status(is_on_time=is_on_time)

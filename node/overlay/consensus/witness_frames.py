@@ -35,7 +35,7 @@ FRAME_BYTES_MAX: Final = (1 << 20) - 1
 
 @dataclass(frozen=True, slots=True)
 class ClaimAsked:
-    """A request for the node's claim for an epoch."""
+    """A witness's request for the list of replicas that the node claims to store in an epoch."""
 
     VERSION: ClassVar = 1
     hour: int
@@ -54,7 +54,7 @@ class Claim:
 
     @property
     def entries(self) -> list[Digest]:
-        """The replica roots."""
+        """The Merkle roots of the claimed replicas."""
         return [Digest(self.names[at : at + 32]) for at in range(0, len(self.names), 32)]
 
 
@@ -69,7 +69,7 @@ class SampleAsked:
 
 @dataclass(frozen=True, slots=True)
 class ShownSegment:
-    """A segment and its Merkle proof."""
+    """A 16 KiB segment of a replica, and its Merkle proof."""
 
     VERSION: ClassVar = 1
     number: int
@@ -79,7 +79,7 @@ class ShownSegment:
 
 @dataclass(frozen=True, slots=True)
 class ShownReplica:
-    """The proof for one replica: its receipt, the owner's deposit, and segments."""
+    """Proof that a replica is stored: the storage node's receipt, the owner's signed deposit, and sample segments."""
 
     VERSION: ClassVar = 1
     receipt: Annotated[bytes, Most(RECEIPT_BYTES_MAX)]
@@ -99,7 +99,7 @@ class WitnessSample:
 
 @dataclass(frozen=True, slots=True)
 class NextAsked:
-    """A request for the root of the node's claim for the next epoch."""
+    """A witness's request for the digest of the replicas that the node will claim in the next epoch."""
 
     VERSION: ClassVar = 1
     hour: int
@@ -107,7 +107,7 @@ class NextAsked:
 
 @dataclass(frozen=True, slots=True)
 class Next:
-    """The root of the next epoch's claim."""
+    """The digest of the replicas that the node will claim in the next epoch."""
 
     VERSION: ClassVar = 1
     root: Annotated[Digest, Size(32)]
@@ -115,7 +115,7 @@ class Next:
 
 @dataclass(frozen=True, slots=True)
 class Stated:
-    """A witness's statement about the node's epoch, and the witness's index."""
+    """A witness's signed statement about the node's work in an epoch, and the witness's index."""
 
     VERSION: ClassVar = 1
     hour: int
@@ -125,7 +125,7 @@ class Stated:
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """An acknowledgement that the statement was valid and has been stored."""
+    """An acknowledgement that a witness's statement was valid and has been stored."""
 
     VERSION: ClassVar = 1
 
@@ -134,7 +134,7 @@ KINDS: Final = (ClaimAsked, Claim, SampleAsked, WitnessSample, NextAsked, Next, 
 
 
 def write_witness(record: Any) -> bytes:
-    """Encode a record as a frame."""
+    """Encode a witness's request, or the checked node's response, as a network frame."""
     return bytes((KINDS.index(type(record)),)) + pack(record)
 
 
@@ -146,9 +146,9 @@ def read_witness(frame: bytes) -> Any:
         raise MalformedError("not a witness frame")
     record: Any = unpack(KINDS[frame[0]], frame[1:])
     if isinstance(record, Claim) and not (len(record.names) == 32 * len(record.sizes) and _ascend(record.entries)):
-        raise MalformedError("a claim's replicas must be ascending, with one size each")
+        raise MalformedError("a storage claim must list its replicas in ascending order, with one size each")
     if isinstance(record, SampleAsked) and not _ascend(record.names):
-        raise MalformedError("a request's replicas must be ascending")
+        raise MalformedError("a witness's request must list its replicas in ascending order")
     return record
 
 
@@ -157,5 +157,5 @@ def _ascend(names: Sequence[Digest]) -> bool:
 
 
 def claim_root(claim: Claim, network: Network) -> Digest:
-    """Return the digest that identifies a claim in a report."""
+    """Return the digest that identifies a list of claimed replicas in a node's work report."""
     return digest("claim", network, pack(claim))

@@ -110,7 +110,7 @@ class WitnessObservation(NamedTuple):
 
 
 class WitnessRequest(NamedTuple):
-    """An open request: its target, epoch, check number and content."""
+    """An open request to a node that we are witnessing: the node, epoch, check number and content."""
 
     node: NodeId
     hour: int
@@ -119,7 +119,7 @@ class WitnessRequest(NamedTuple):
 
 
 class ReportMade(NamedTuple):
-    """Event: this node has reported on an epoch."""
+    """Event: this node has submitted its work report for an epoch."""
 
     hour: int
     statements: int
@@ -127,7 +127,7 @@ class ReportMade(NamedTuple):
 
 
 class Witnessed(NamedTuple):
-    """Event: this node has issued a statement about another node."""
+    """Event: as a witness, this node has signed a statement about another node's work."""
 
     node: NodeId
     hour: int
@@ -263,7 +263,7 @@ class WitnessProtocol:
                 return []
 
     def _on_claim(self, peer: NodeId, claim: Claim) -> list[Out]:
-        """Record a claim, and request samples if the previous epoch's witnesses attested it."""
+        """Record the replicas that a node claims, and request samples if last epoch's witnesses attested that list."""
         seen = self._targets[peer]
         self._targets[peer] = seen._replace(answered=seen.answered + 1, claim=claim)
         before = self._participant.pools.reports.get((self._hour - 1, peer))
@@ -320,7 +320,9 @@ class WitnessProtocol:
         )
 
     def _segments_of(self, hour: int, root: Digest, size: int) -> tuple[int, ...]:
-        """Return the segments that an epoch's seed selects from a replica, or () if the seed is unknown."""
+        """Return which segments of a replica must be proven in an epoch, or () if the epoch's random seed is
+        unknown.
+        """
         at = self._checkpoint(hour)
         if at is None:
             return ()
@@ -329,7 +331,9 @@ class WitnessProtocol:
         return drawn[(at.seed[0] + root[0]) % step :: step]
 
     def _on_next_root(self, peer: NodeId, turn: int, root: Digest) -> list[Out]:
-        """Record the root of the next claim. A node that gives two different roots gets no statement."""
+        """Record the digest of a node's next storage claim. A node that gives two different digests gets no
+        statement.
+        """
         seen = self._targets[peer]
         if seen.following not in {None, root}:
             del self._targets[peer]
@@ -338,7 +342,9 @@ class WitnessProtocol:
         return self._issue_statement(peer) if turn == LAST else []
 
     def _issue_statement(self, peer: NodeId) -> list[Out]:
-        """Issue our statement after the last check. A node that never gave a root gets none."""
+        """Sign our witness statement after the last check, unless the node never committed to its next storage
+        claim.
+        """
         seen = self._targets.pop(peer)
         key = self._key_of(self._hour)
         if seen.following is None or key is None:
@@ -384,12 +390,12 @@ class WitnessProtocol:
         return witnesses(network, at.seed, at.hour, self.me, registry.entities, registry.order)
 
     def _answer(self, peer: NodeId, hour: int, exchange: int, build_response: Callable[[int], object]) -> list[Out]:
-        """Respond about an epoch's claim, after fixing and storing it."""
+        """Respond to a witness about an epoch's storage claim, after recording the claim on disk."""
         kept = self.claims.fix(hour)
         return [*kept, Send(peer, Channel.WITNESS, write_witness(build_response(hour)), exchange)]
 
     def _show(self, peer: NodeId, hour: int, names: tuple[Digest, ...], exchange: int) -> list[Out]:
-        """Request the segments from the host. If a replica is gone, the witness gets no response."""
+        """Have the host read the replica segments that a witness asked for. If a replica is gone, do not respond."""
         wanted = self.claims.find_replicas(hour, names)
         if not wanted or len(wanted) != len(names) or len(self._reading) >= READS_MAX:
             return []
@@ -399,7 +405,7 @@ class WitnessProtocol:
         return [Noted(ReadSegments(self._ref, wants))]
 
     def on_read(self, order: SegmentsRead) -> list[Out]:
-        """Send a sample once the host has read its segments."""
+        """Send a witness its sample once the host has read the replica segments from disk."""
         waiting = self._reading.pop(order.ref, None)
         if waiting is None or any(found is None for found in order.found):
             return []
@@ -442,7 +448,7 @@ class WitnessProtocol:
         return [*out, *self._agreement.submit(now, signed)]
 
     def _key_of(self, hour: int) -> KeyPair | None:
-        """Return our era key in an epoch's registry, or None."""
+        """Return the signing key that this node registered for the era of an epoch, or None."""
         own = self._participant.own
         at = self._checkpoint(hour)
         if own is None or at is None or self.me not in at.registry.members:

@@ -37,7 +37,7 @@ class Advert:
 
     @property
     def is_current(self) -> bool:
-        """Whether the node has storage protocol 2."""
+        """Whether the node has storage protocol 2: listing an owner's replicas, repairing old chunks, revocations."""
         return STORAGE_2 in self.program.split()
 
 
@@ -55,5 +55,5 @@ def read_advert(body: bytes) -> Advert | None:
 
 
 def registry(adverts: Iterable[tuple[NodeId, Advert]]) -> list[Registrant]:
-    """Return the nodes that may hold replicas. While listing is the only requirement, each node is its own entity."""
+    """Return the nodes that offer storage. While that is the only requirement, none counts as part of a pool."""
     return [Registrant(node, node, advert.capacity) for node, advert in adverts if advert.capacity]

@@ -58,7 +58,7 @@ _COUNT_MAX: Final = (1 << 62) - 1
 
 
 class LogName(IntEnum):
-    """The logs that each author has."""
+    """The kinds of signed log that each node writes: its peer directory entry and its session index."""
 
     DIRECTORY = 1
     """The node's advert. Only the latest entry matters, and every node stores it."""
@@ -68,7 +68,7 @@ class LogName(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class LogEntry:
-    """An entry in one of an author's logs. The module docstring explains the fields."""
+    """An entry in one of a node's signed logs. The module docstring explains the fields."""
 
     VERSION: ClassVar = 1
     author: Annotated[NodeId, Size(32)]
@@ -109,7 +109,7 @@ class LogItem(NamedTuple):
 
 
 class LogBodies(NamedTuple):
-    """A log's complete bodies in order, snapshot first. `gapless` is true if no entry is missing or expired."""
+    """The reassembled contents of a log in order, snapshot first. `gapless` means no entry is missing or expired."""
 
     bodies: tuple[bytes, ...]
     gapless: bool
@@ -127,12 +127,12 @@ The peer directory stores a one-item chain per author. If many nodes in one proc
 
 
 def entry_parser(network: Network) -> EntryParser:
-    """Return the entry parser for a network."""
+    """Return a function that parses the signed log entries of a network."""
     prefix = domain(DOMAIN, network)
 
     def open_entry(data: bytes) -> Chain:
         if len(data) > ENTRY_BYTES_MAX:
-            raise MalformedError(f"an entry of {len(data)} bytes exceeds the limit of {ENTRY_BYTES_MAX}")
+            raise MalformedError(f"a log entry of {len(data)} bytes exceeds the limit of {ENTRY_BYTES_MAX}")
         entry = unpack(LogEntry, unpack(SignedEntry, data).entry)
         check_form(entry)
         digest = Digest(blake3(prefix + data).digest())
@@ -155,11 +155,11 @@ def check_form(entry: LogEntry) -> None:
     """Raise MalformedError if an entry breaks the stateless rules of its log."""
     if entry.log is LogName.DIRECTORY:
         if entry.base != entry.seq or entry.part or entry.rest:
-            raise MalformedError("a directory entry must replace all earlier ones and have no parts")
+            raise MalformedError("a peer directory entry must replace all earlier ones and cannot be split into parts")
         if len(entry.body) > DIRECTORY_BODY_MAX:
-            raise MalformedError(f"a directory entry's body is limited to {DIRECTORY_BODY_MAX} bytes")
+            raise MalformedError(f"a peer directory entry's body is limited to {DIRECTORY_BODY_MAX} bytes")
     elif not entry.base <= entry.seq < entry.base + WINDOW:
-        raise MalformedError(f"the entry is outside its log's window of {WINDOW}")
+        raise MalformedError(f"a log entry's number must be among the {WINDOW} that start at the log's last snapshot")
 
 
 def sign_entry(entry: LogEntry, keys: KeyPair, network: Network) -> bytes:
@@ -170,7 +170,7 @@ def sign_entry(entry: LogEntry, keys: KeyPair, network: Network) -> bytes:
 
 
 def signed_parts(item: LogItem) -> tuple[bytes, bytes]:
-    """Return an item's signature and the signed bytes, without the domain prefix.
+    """Return a log entry's signature and the signed bytes, without the domain prefix.
 
     Slicing by position costs a tenth of decoding again. It is safe because the encoding is canonical: map of 3 ‖ "v" 1
     ‖ "entry" head bytes ‖ "signature" head bytes, where the entry is over 100 bytes and so has a 2- or 3-byte head.
@@ -180,23 +180,23 @@ def signed_parts(item: LogItem) -> tuple[bytes, bytes]:
 
 
 def decode_item(item: LogItem) -> LogEntry:
-    """Decode an item's full entry, including its body."""
+    """Decode all fields of a log entry, including its body."""
     return unpack(LogEntry, unpack(SignedEntry, item.raw).entry)
 
 
 def floor(chain: Chain) -> int:
-    """Return the highest base in a non-empty chain, which is the seq from which the log is self-contained."""
+    """Return the sequence number from which a non-empty log is self-contained. Earlier entries are obsolete."""
     return chain[0].base if len(chain) == 1 else max(item.base for item in chain)
 
 
 def find(chain: Chain, seq: int) -> LogItem | None:
-    """Return the item with this seq, or None."""
+    """Return the log entry with this sequence number, or None."""
     at = bisect_left(chain, seq, key=_seq)
     return chain[at] if at < len(chain) and chain[at].seq == seq else None
 
 
 def merge(chain: Chain, alone: Chain) -> Chain:
-    """Merge a one-item chain into a chain. Return the same object if nothing changes."""
+    """Merge one entry (`alone`) into an author's stored entries. Return the same object if nothing changes."""
     item = alone[0]
     if not chain or item.epoch > chain[0].epoch:
         return alone
@@ -215,7 +215,7 @@ def merge(chain: Chain, alone: Chain) -> Chain:
 
 
 def fork(chain: Chain, item: LogItem) -> LogItem | None:
-    """Return a stored item that, together with `item`, proves that the author forked the log, or None."""
+    """Return a stored entry that conflicts with `item`, proving that the author forked the log, or None."""
     if not chain or item.epoch != chain[0].epoch:
         return None
     rival = find(chain, item.seq)
@@ -231,7 +231,7 @@ def fork(chain: Chain, item: LogItem) -> LogItem | None:
 
 
 def bodies(chain: Chain, now: Millis) -> LogBodies:
-    """Reassemble the bodies in a chain that have not expired at `now`."""
+    """Reassemble a log's contents, which may be split over several entries, omitting those expired at `now`."""
     whole: list[bytes] = []
     parts: list[bytes] = []
     gapless = True

@@ -25,7 +25,7 @@ NOTHING: Final = blake3(b"").digest()[:MARK]
 
 
 class LogSet:
-    """The chains of one kind of log. The caller limits the number of authors."""
+    """The stored logs of one kind, each a sequence of entries by one author. The caller limits the authors."""
 
     __slots__ = ("_chains", "_marks", "_root", "_whole", "authors", "size")
 
@@ -39,12 +39,12 @@ class LogSet:
         self._root: tuple[Millis, Digest] | None = None
 
     def chain(self, author: NodeId) -> Chain:
-        """Return an author's chain, which is empty if nothing is stored."""
+        """Return the stored entries of an author's log, which may be none."""
         at = bisect_left(self.authors, author)
         return self._chains[at] if at < len(self.authors) and self.authors[at] == author else ()
 
     def put(self, chain: Chain, author: NodeId) -> None:
-        """Replace an author's chain. An empty chain removes the author."""
+        """Replace the stored entries of an author's log. An empty sequence removes the author."""
         at = bisect_left(self.authors, author)
         known = at < len(self.authors) and self.authors[at] == author
         place = slice(at * MARK, (at + known) * MARK)
@@ -69,7 +69,7 @@ class LogSet:
         return start, len(self.authors) if high is None else bisect_left(self.authors, high, lo=start)
 
     def fingerprint(self, start: int, end: int) -> bytes:
-        """Return a 16-byte fingerprint that is equal on two nodes exactly if they store the same in this range."""
+        """Return a 16-byte hash of a range of authors' logs, equal on two nodes exactly if they store the same."""
         if start == 0 and end == len(self.authors):
             if self._whole is None:
                 self._whole = blake3(self._marks).digest()[:MARK]
@@ -82,11 +82,11 @@ class LogSet:
             yield from self._chains[at]
 
     def chains(self) -> Iterator[tuple[NodeId, Chain]]:
-        """Iterate over all authors and their chains. Do not modify the logs while iterating."""
+        """Iterate over all authors and their log entries. Do not modify the logs while iterating."""
         return zip(self.authors, self._chains, strict=True)
 
     def earliest_expiries(self) -> list[Millis]:
-        """Return each author's earliest expiry, in author order."""
+        """Return the time at which each author's first log entry expires, in author order."""
         return [chain[0].expiry if len(chain) == 1 else min([item.expiry for item in chain]) for chain in self._chains]
 
     def page(self, after: bytes, most: int) -> list[NodeId]:

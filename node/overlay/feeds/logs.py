@@ -103,20 +103,20 @@ class ReadLog(NamedTuple):
 
 
 class Announce(NamedTuple):
-    """Asks the parent to spread a new entry: "directory" goes to that gossip topic, "index" to Reconcile.nudge."""
+    """Request to spread a new log entry: by gossip for the peer directory, by a sync for a session index."""
 
     topic: str
     data: bytes
 
 
 class Learned(NamedTuple):
-    """Event: a new entry has been stored."""
+    """Event: a new log entry has been stored."""
 
     item: LogItem
 
 
 class Forked(NamedTuple):
-    """Event, once per author and log: two signed entries that prove a fork."""
+    """Event, once per author and log: two conflicting signed entries prove that the author forked the log."""
 
     author: NodeId
     log: LogName
@@ -125,7 +125,7 @@ class Forked(NamedTuple):
 
 
 class Unadmitted(NamedTuple):
-    """Event, once per entry: it was declined because its author is not admitted."""
+    """Event, once per log entry: it was declined because this node does not accept its author."""
 
     peer: NodeId
     author: NodeId
@@ -146,7 +146,7 @@ class SnapshotDue(NamedTuple):
 
 
 class EntryCheck(NamedTuple):
-    """The result of `check`, with the reason if it is not ACCEPT."""
+    """The result of validating a log entry, with the reason if it is not ACCEPT."""
 
     acceptance: Acceptance
     chain: Chain = ()
@@ -164,7 +164,7 @@ def _nobody(_author: NodeId) -> bool:
 
 
 class Logs:
-    """One node's logs. `records` are the keys and values that it has persisted, in any order."""
+    """The signed logs that one node stores, its own and others'. `records` are its persisted rows, in any order."""
 
     def __init__(
         self,
@@ -183,7 +183,7 @@ class Logs:
         rows: RowAccess | None = None,
         has_room: Callable[[int], bool] = lambda _size: True,
     ) -> None:
-        """Load the logs. With `rows`, records are read from there, and indexes stay on disk until they are needed."""
+        """Load the logs. With `rows`, records are read from there, and session indexes stay on disk until needed."""
         self.me = me
         self._rows = rows
         self._has_room = has_room
@@ -227,7 +227,7 @@ class Logs:
 
     @property
     def keeps_others(self) -> bool:
-        """Whether this node stores any other owner's index."""
+        """Whether this node stores any other owner's session index."""
         return self._keeps is not _nobody
 
     def fork_proof(self, log: LogName, author: NodeId) -> tuple[bytes, bytes] | None:
@@ -235,7 +235,7 @@ class Logs:
         return self._forks.get((log, author))
 
     def declined_marks(self, log: LogName, low: bytes, high: bytes | None) -> list[bytes]:
-        """Return the marks of the declined entries in a range of authors, forgetting any whose author is now
+        """Return the short hashes of declined entries in a range of authors, forgetting those of authors now
         admitted.
         """
         marks: list[bytes] = []
@@ -477,7 +477,7 @@ class Logs:
 
 
 def _key(item: LogItem) -> tuple[str | int | bytes, ...]:
-    """Return an entry's row key: one per author for the directory, and one per seq for a single-generation index."""
+    """Return an entry's row key: one per author for the peer directory, one per entry for a session index."""
     return ("entry", int(item.log), item.author, item.seq if item.log is LogName.INDEX else 0)
 
 
@@ -486,4 +486,4 @@ def _pair(value: bytes) -> tuple[bytes, bytes]:
         case [bytes(first), bytes(second)]:
             return first, second
         case _:
-            raise MalformedError("not two entries")
+            raise MalformedError("the stored proof of a forked log does not consist of two entries")

@@ -48,7 +48,7 @@ class AppendRefused(NamedTuple):
 
 
 class Position(NamedTuple):
-    """The position of our next entry. `expiry` is the highest that we have ever used."""
+    """The generation and number of our next log entry. `expiry` is the highest that we have ever used."""
 
     epoch: int
     seq: int
@@ -74,12 +74,12 @@ class OwnLogWriter:
         self._next = dict.fromkeys(LogName, START._replace(epoch=first_epoch))
 
     def load(self, log: LogName, value: bytes) -> None:
-        """Restore a stored position. Raises MalformedError."""
+        """Restore the stored position of our next entry in a log. Raises MalformedError."""
         match decode(value):
             case [int(epoch), int(seq), bytes(previous), int(expiry)]:
                 self._next[log] = Position(epoch, seq, Digest(previous), Millis(expiry))
             case _:
-                raise MalformedError("not a position")
+                raise MalformedError("the stored position of this node's next log entry is invalid")
 
     def resume(self, log: LogName, chain: Chain, *, restored: bool) -> list[Persist]:
         """Continue after our stored entries, in a new generation if they were restored and may be incomplete."""
@@ -100,7 +100,7 @@ class OwnLogWriter:
         return self.move(item.log, Position(epoch, 0, item.digest, max(own.expiry, item.expiry)))
 
     def epoch(self, log: LogName) -> int:
-        """Return the generation of our next entry."""
+        """Return the generation of our next log entry. A new generation replaces all earlier entries."""
         return self._next[log].epoch
 
     def refusal(self, now: Millis, chain: Chain, order: Append) -> str:
@@ -140,7 +140,7 @@ class OwnLogWriter:
         return entries, own
 
     def move(self, log: LogName, position: Position) -> Persist:
-        """Set the next position. Commit the result together with the entry before it."""
+        """Set the position of our next log entry. Commit the returned write together with the entry before it."""
         self._next[log] = position
         return Persist(self._table, ("own", int(log)), encode(list(position)))
 

@@ -32,22 +32,22 @@ WHOLE = (Span(LogName.DIRECTORY, b"", None), Span(LogName.INDEX, b"", None))
 
 
 def point(author: NodeId) -> Span:
-    """Return the span that contains only one author's index."""
+    """Return the range of authors that covers only one author's session index."""
     return Span(LogName.INDEX, author, author + b"\x00")
 
 
 def order(span: Span) -> tuple[int, bytes]:
-    """Return a span's sort key: by log, then by author."""
+    """Return the sort key of a range of authors: by kind of log, then by first author."""
     return span.log, span.low
 
 
 def covers(span: Span, item: LogItem) -> bool:
-    """Return whether an entry falls within a span."""
+    """Return whether a log entry's kind and author fall within a range."""
     return item.log is span.log and span.low <= item.author and (span.high is None or item.author < span.high)
 
 
 def build_range_request(logs: Logs, spans: list[Span]) -> AskRanges:
-    """Build a request with our fingerprints for the sorted `spans`."""
+    """Build a log sync request with a hash of our entries for each of the sorted author ranges."""
     marks: list[bytes] = []
     for span in spans:
         shelf = logs.shelf(span.log)
@@ -56,7 +56,7 @@ def build_range_request(logs: Logs, spans: list[Span]) -> AskRanges:
 
 
 def compare_ranges(logs: Logs, spans: tuple[Span, ...], marks: tuple[bytes, ...], leaf: int) -> RangeDifferences:
-    """Build the response listing the spans that differ, splitting directory spans with more than `leaf` authors.
+    """List the author ranges whose hashes differ from ours, splitting peer directory ranges over `leaf` authors.
 
     Indexes are compared individually, because nodes store different ones. An index not stored here is not a difference.
     """
@@ -80,13 +80,11 @@ def compare_ranges(logs: Logs, spans: tuple[Span, ...], marks: tuple[bytes, ...]
 
 
 def pieces(spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> list[tuple[Span, int, bytes]]:
-    """Return each sub-span of a RangeDifferences with its count and fingerprint, which are 0 and b"" for an unsplit
-    span.
-    """
+    """Return each author range that a peer reports as different, with its author count and hash (0, b"" if unsplit)."""
     found: list[tuple[Span, int, bytes]] = []
     for at, cuts in parts:
         if at >= len(spans):
-            raise MalformedError("the response covers a range that was not requested")
+            raise MalformedError("a peer's log sync response covers a range of authors that was not requested")
         log, low, high = spans[at]
         if not cuts.counts:
             found.append((spans[at], 0, b""))
@@ -94,14 +92,14 @@ def pieces(spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> list
         below = low
         for bound, count, mark in zip((*cuts.bounds, high), cuts.counts, cuts.marks, strict=True):
             if bound is not high and not (bound is not None and below < bound and (high is None or bound < high)):
-                raise MalformedError("the response splits outside the requested range")
+                raise MalformedError("a peer's log sync response splits a range of authors at an invalid point")
             found.append((Span(log, below, bound), count, mark))
             below = bound or b""
     return found
 
 
 def split_span(shelf: LogSet, span: Span, start: int, end: int) -> list[Span]:
-    """Split a span, which covers indexes `start` to `end`, into at most 16 parts with equal numbers of authors."""
+    """Split an author range, at positions `start` to `end`, into at most 16 parts with equal numbers of authors."""
     places = _places(start, end)
     bounds = [_between(shelf.authors[place - 1], shelf.authors[place]) for place in places[1:-1]]
     edges = zip([span.low, *bounds], [*bounds, span.high], strict=True)
@@ -134,26 +132,28 @@ def select_entries(logs: Logs, spans: tuple[Span, ...], haves: tuple[bytes, ...]
 
 
 def remaining_spans(fetch: FetchEntries, given: GiveEntries) -> tuple[list[Span], bool]:
-    """Return the spans still to fetch after a response, and whether the response made progress."""
+    """Return the author ranges still to fetch after a log sync response, and whether the response made progress."""
     if len(given.reached) != len(fetch.spans):
-        raise MalformedError("the response is for other ranges")
+        raise MalformedError("a peer's log sync response has a different number of author ranges than the request")
     rest: list[Span] = []
     advanced = False
     for span, reached, haves, bits in zip(fetch.spans, given.reached, fetch.haves, given.missing, strict=True):
         marks = len(haves) // MARK
         if len(bits) != (marks + 7) // 8 or int.from_bytes(bits, "little") >> marks:
-            raise MalformedError("the response's bitmap does not match the entries we listed")
+            raise MalformedError(
+                "a peer's bitmap of missing log entries does not match the entries listed in the request"
+            )
         if reached is None:
             continue
         if reached < span.low or (span.high is not None and reached >= span.high):
-            raise MalformedError("the response extends beyond its range")
+            raise MalformedError("a peer's log sync response continues outside the requested range of authors")
         advanced |= reached > span.low
         rest.append(Span(span.log, reached, span.high))
     return rest, advanced
 
 
 def owners(logs: Logs, after: bytes, most: int) -> tuple[list[NodeId], bytes]:
-    """Return the next owners whose index this node should store, and the cursor to continue from (b"" to restart)."""
+    """Return the next owners whose session index this node should store, and the next cursor (b"" to restart)."""
     pages = [logs.index.page(after, _SCAN)]
     if logs.keeps_others:
         pages.append(logs.directory.page(after, _SCAN))

@@ -109,7 +109,7 @@ class ReconcileLimits:
 
 
 class Reconciled(NamedTuple):
-    """Event: a sync found a difference or did not complete."""
+    """Event: a log sync with a peer found a difference or did not complete."""
 
     peer: NodeId
     complete: bool
@@ -199,7 +199,7 @@ class Reconciler:
         return [*self._close(peer, partner, complete=False), self._arm(now)]
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Out]:
-        """Run a round: abort timed-out syncs and start one with the peer that has waited longest."""
+        """Abort timed-out log syncs, and start one with the peer that has waited longest."""
         if key != ROUND or not self._partners:
             return []
         out: list[Out] = []
@@ -224,7 +224,7 @@ class Reconciler:
         return out
 
     def nudge(self, now: Millis, author: NodeId, peers: int = 3) -> list[Out]:
-        """Sync one owner's index with a few peers now. The parent calls this for a new "index" entry."""
+        """Sync one owner's session index with a few peers now, because it has a new entry."""
         idle = [peer for peer, partner in self._partners.items() if partner.repair is None]
         out: list[Out] = []
         for peer in self._rng.sample(idle, min(peers, len(idle), self._limits.repairs - self._running)):
@@ -258,7 +258,7 @@ class Reconciler:
         return SetTimer(ROUND, Millis(now + delay * 3 // 4 + self._rng.randrange(delay // 2 + 1)))
 
     def _open(self, now: Millis, peer: NodeId, partner: _Partner, owner: NodeId | None) -> list[Out]:
-        """Start a sync of everything, or of one owner's index."""
+        """Start syncing all logs with a peer, or only one owner's session index."""
         if owner is None:
             frame = self._opening_frame()
             partner.visited = self._round
@@ -303,7 +303,7 @@ class Reconciler:
                 case PushEntries(entries), TookEntries(taken) if taken <= len(entries):
                     repair.pushed += taken
                 case _:
-                    raise MalformedError("the response does not match the request")
+                    raise MalformedError("a peer's log sync response does not match the request")
         question = self._next_request(repair)
         if question is None or repair.steps >= self._limits.steps:
             complete = question is None and not repair.cut_short
@@ -337,7 +337,7 @@ class Reconciler:
         return [point(owner) for owner in page]
 
     def _refine(self, repair: _Repair, spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> None:
-        """Queue the ranges that differ. Nothing changes unless the whole response matches the request."""
+        """Queue the author ranges in which a peer's logs differ, unless any part of its response is invalid."""
         for span, count, mark in pieces(spans, parts):
             if span == WHOLE[1]:
                 repair.indexes = True
@@ -387,7 +387,7 @@ class Reconciler:
         checked = self._check_all(now, given.entries)
         for one in checked:
             if not any(covers(span, one.chain[0]) for span in fetch.spans):
-                raise MalformedError("an entry that was not requested")
+                raise MalformedError("a peer sent a log entry that was not requested")
         out = self._admit_all(peer, checked)
         learned = _count_learned(out)
         repair.learned += learned
@@ -412,7 +412,7 @@ class Reconciler:
         minute = now // _MINUTE
         requests, size = (partner.requests, partner.bytes) if minute == partner.minute else (0, 0)
         if requests >= self._limits.requests:
-            raise MalformedError(f"more than {self._limits.requests} requests in a minute")
+            raise MalformedError(f"a peer sent more than {self._limits.requests} log sync requests in a minute")
         out: list[Out] = []
         answer = EQUAL
         if frame != self._opening_frame():
@@ -426,11 +426,13 @@ class Reconciler:
                 case PushEntries(entries):
                     size += sum(map(len, entries))
                     if size > self._limits.bytes:
-                        raise MalformedError(f"more than {self._limits.bytes} bytes of entries in a minute")
+                        raise MalformedError(
+                            f"a peer exchanged more than {self._limits.bytes} bytes of log entries in a minute"
+                        )
                     out = self._admit_all(peer, self._check_all(now, entries))
                     answer = write_frame(TookEntries(_count_learned(out)))
                 case _:
-                    raise MalformedError("a response where a request was expected")
+                    raise MalformedError("a peer sent a log sync response where a request was expected")
         partner.minute = minute
         partner.requests = requests + 1
         partner.bytes = size

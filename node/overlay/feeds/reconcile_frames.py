@@ -1,4 +1,4 @@
-"""The wire format of anti-entropy, by which two nodes find and transfer missing entries.
+"""The wire format of log sync (anti-entropy), by which two nodes find and transfer missing log entries.
 
 A frame is a version byte and a canonical CBOR array whose first item is the kind. There are three kinds of exchange:
 
@@ -47,14 +47,14 @@ class Span(NamedTuple):
 
 
 class AskRanges(NamedTuple):
-    """Up to 32 spans, each with the requester's fingerprint."""
+    """A request to compare up to 32 ranges of log authors, each with the hash of the requester's entries."""
 
     spans: tuple[Span, ...]
     marks: tuple[bytes, ...]
 
 
 class Cuts(NamedTuple):
-    """A span split into at most 16 parts: the bounds, and each part's author count and fingerprint. May be empty."""
+    """An author range split into at most 16 parts: the bounds, and each part's author count and hash. May be empty."""
 
     bounds: tuple[bytes, ...]
     counts: tuple[int, ...]
@@ -62,13 +62,13 @@ class Cuts(NamedTuple):
 
 
 class RangeDifferences(NamedTuple):
-    """The spans that differ: their indexes in the request, and their splits."""
+    """The response listing the author ranges that differ: their indexes in the request, and their splits."""
 
     parts: tuple[tuple[int, Cuts], ...]
 
 
 class FetchEntries(NamedTuple):
-    """Up to 32 spans, each with the ordered marks of the requester's entries, at most 1,024 in all."""
+    """A request for the entries in up to 32 author ranges, with ordered short hashes of up to 1,024 already held."""
 
     spans: tuple[Span, ...]
     haves: tuple[bytes, ...]
@@ -76,7 +76,7 @@ class FetchEntries(NamedTuple):
 
 
 class GiveEntries(NamedTuple):
-    """Entries, plus for each span the bound to continue from (None if done) and a bitmap of missing marks."""
+    """Log entries, plus for each range where to continue (None if done) and a bitmap of the entries wanted back."""
 
     reached: tuple[bytes | None, ...]
     missing: tuple[bytes, ...]
@@ -84,13 +84,13 @@ class GiveEntries(NamedTuple):
 
 
 class PushEntries(NamedTuple):
-    """Up to 64 signed entries."""
+    """Up to 64 signed log entries that the recipient is missing."""
 
     entries: tuple[bytes, ...]
 
 
 class TookEntries(NamedTuple):
-    """How many of the pushed entries were new."""
+    """The response to PushEntries: how many of the log entries were new."""
 
     taken: int
 
@@ -120,16 +120,16 @@ def write_frame(message: Message) -> bytes:
 def read_frame(frame: bytes) -> Message:
     """Decode a frame. Raises MalformedError."""
     if len(frame) > FRAME_BYTES_MAX:
-        raise MalformedError(f"a frame of {len(frame)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
+        raise MalformedError(f"a log sync message of {len(frame)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
     if not frame or frame[0] != VERSION:
         raise MalformedError(
-            f"a frame of version {frame[0] if frame else 'none'}; this program reads version {VERSION}"
+            f"a log sync message has version {frame[0] if frame else 'none'}; this program reads version {VERSION}"
         )
     match decode(frame[1:]):
         case [int(kind), *fields] if type(kind) is int and 0 <= kind < len(_READERS):
             return _READERS[kind](fields)
         case _:
-            raise MalformedError("not an anti-entropy message")
+            raise MalformedError("the data is not a known kind of log sync message")
 
 
 def _read_spans(value: Value) -> tuple[tuple[Span, ...], tuple[bytes, ...]]:
@@ -141,21 +141,21 @@ def _read_spans(value: Value) -> tuple[tuple[Span, ...], tuple[bytes, ...]]:
                 spans.append(Span(_LOGS[log], low, high))
                 held.append(marks)
             case _:
-                raise MalformedError("invalid span")
+                raise MalformedError("a log sync request has an invalid range of authors")
         if len(low) > BOUND_MAX or (high is not None and (len(high) > BOUND_MAX or high <= low)):
-            raise MalformedError("bounds out of order or too long")
+            raise MalformedError("a log sync request has a range whose bounds are out of order or too long")
     for before, after in pairwise(spans):
         if (before.log, before.high or b"\xff" * 34) > (after.log, after.low):
-            raise MalformedError("spans out of order")
+            raise MalformedError("a log sync request has ranges of authors that overlap or are out of order")
     if not spans:
-        raise MalformedError("a request without spans")
+        raise MalformedError("a log sync request has no ranges of authors")
     return tuple(spans), tuple(held)
 
 
 def _read_ask(fields: list[Value]) -> Message:
     spans, marks = _read_spans(_only(fields))
     if any(len(mark) != MARK for mark in marks):
-        raise MalformedError("a fingerprint has the wrong size")
+        raise MalformedError("a log sync request has a range hash of the wrong size")
     return AskRanges(spans, marks)
 
 
@@ -166,16 +166,16 @@ def _read_differences(fields: list[Value]) -> Message:
             case [int(at), list(bounds), list(counts), bytes(marks)]:
                 parts.append((_number(at, RANGES_MAX - 1), _read_cuts(bounds, counts, marks)))
             case _:
-                raise MalformedError("invalid split of a span")
+                raise MalformedError("a log sync response has an invalid split of a range of authors")
     if any(before[0] >= after[0] for before, after in pairwise(parts)):
-        raise MalformedError("parts out of order")
+        raise MalformedError("a log sync response lists its ranges of authors out of order")
     return RangeDifferences(tuple(parts))
 
 
 def _read_cuts(bounds: list[Value], counts: list[Value], marks: bytes) -> Cuts:
     pieces = len(counts)
     if pieces > CUTS_MAX or len(marks) != pieces * MARK or len(bounds) != max(0, pieces - 1):
-        raise MalformedError("a split has inconsistent lengths")
+        raise MalformedError("a log sync response splits a range into too many parts or inconsistent ones")
     return Cuts(
         tuple(_bytes(bound, BOUND_MAX) for bound in bounds),
         tuple(_number(count, _COUNT_MAX) for count in counts),
@@ -186,7 +186,7 @@ def _read_cuts(bounds: list[Value], counts: list[Value], marks: bytes) -> Cuts:
 def _read_fetch(fields: list[Value]) -> Message:
     spans, haves = _read_spans(_only(fields))
     if any(len(held) % MARK for held in haves) or sum(map(len, haves)) > HAVES_MAX * MARK:
-        raise MalformedError("marks have the wrong size, or there are too many")
+        raise MalformedError("a log sync request has entry hashes of the wrong size, or too many")
     return FetchEntries(spans, haves)
 
 
@@ -195,7 +195,7 @@ def _read_give(fields: list[Value]) -> Message:
         case [list(parts), list(entries)]:
             pass
         case _:
-            raise MalformedError("invalid GiveEntries message")
+            raise MalformedError("a log sync response does not consist of a list of ranges and a list of entries")
     reached: list[bytes | None] = []
     missing: list[bytes] = []
     for item in _items(parts, RANGES_MAX):
@@ -204,7 +204,7 @@ def _read_give(fields: list[Value]) -> Message:
                 reached.append(None if bound is None else _bytes(bound, BOUND_MAX))
                 missing.append(_bytes(bits, HAVES_MAX // 8))
             case _:
-                raise MalformedError("invalid response for a span")
+                raise MalformedError("a log sync response has an invalid result for a range of authors")
     return GiveEntries(tuple(reached), tuple(missing), _read_entries(entries))
 
 
@@ -222,25 +222,25 @@ def _read_entries(value: Value) -> tuple[bytes, ...]:
 
 def _only(fields: list[Value]) -> Value:
     if len(fields) != 1:
-        raise MalformedError("wrong number of fields")
+        raise MalformedError("a log sync message has the wrong number of fields")
     return fields[0]
 
 
 def _items(value: Value, most: int) -> list[Value]:
     if not isinstance(value, list) or len(value) > most:
-        raise MalformedError(f"expected a list of at most {most} items")
+        raise MalformedError(f"a log sync message field must be a list of at most {most} items")
     return value
 
 
 def _bytes(value: Value, most: int) -> bytes:
     if not isinstance(value, bytes) or len(value) > most:
-        raise MalformedError(f"expected at most {most} bytes")
+        raise MalformedError(f"a log sync message field must be at most {most} bytes")
     return value
 
 
 def _number(value: Value, most: int) -> int:
     if type(value) is not int or not 0 <= value <= most:
-        raise MalformedError(f"expected a number from 0 to {most}")
+        raise MalformedError(f"a log sync message field must be a number from 0 to {most}")
     return value
 
 

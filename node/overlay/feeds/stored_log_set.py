@@ -1,4 +1,4 @@
-"""Other owners' index logs, stored on disk. Memory holds a summary of each, and the most recently used logs."""
+"""Other owners' session index logs, on disk. Memory holds a summary of each, and the most recently used logs."""
 
 from bisect import bisect_left
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ class _Summary(NamedTuple):
 
 
 class StoredLogSet(LogSet):
-    """Index logs whose entries are stored as rows. The caller of `put` must write the rows in the same step."""
+    """Session index logs whose entries are stored as rows. The caller of `put` must write the rows in the same step."""
 
     __slots__ = ("_cache", "_open", "_rows", "_summaries", "_table")
 
@@ -45,7 +45,7 @@ class StoredLogSet(LogSet):
                 self._summarise(first.author, whole[:MARK], _Summary(sum(map(len, entries)), first.expiry))
 
     def chain(self, author: NodeId) -> Chain:
-        """As `Shelf.chain`."""
+        """Return the stored entries of an author's log, which may be none."""
         chain = self._cache.get(author)
         if chain is None:
             if not self._position(author)[1]:
@@ -56,7 +56,7 @@ class StoredLogSet(LogSet):
         return chain
 
     def put(self, chain: Chain, author: NodeId) -> None:
-        """As `Shelf.put`."""
+        """Replace the stored entries of an author's log. An empty sequence removes the author."""
         self._remember(author, chain)
         if not chain:
             self._summarise(author, b"", None)
@@ -65,16 +65,16 @@ class StoredLogSet(LogSet):
         self._summarise(author, mark(chain), summary)
 
     def items(self, start: int, end: int) -> Iterator[LogItem]:
-        """As `Shelf.items`."""
+        """Yield the log entries of the authors at positions `start` to `end`, by author and sequence number."""
         for author in self.authors[start:end]:
             yield from self.chain(author)
 
     def chains(self) -> Iterator[tuple[NodeId, Chain]]:
-        """As `Shelf.chains`."""
+        """Iterate over all authors and their log entries."""
         return ((author, self.chain(author)) for author in self.authors)
 
     def earliest_expiries(self) -> list[Millis]:
-        """As `Shelf.earliest_expiries`."""
+        """Return the time at which each author's first log entry expires, in author order."""
         return [summary.soonest for summary in self._summaries]
 
     def _parse(self, raw: bytes) -> Chain:

@@ -139,7 +139,7 @@ class DhtServer:
         return encode_kad(message) + self._closer(peer, asked.key)
 
     def _provide(self, now: Millis, peer: NodeId, asked: KadMessage) -> str | None:
-        """Store the sender's provider record. Any other peers that it names are ignored, as the specification
+        """Record that the sender provides a key. Other peers that it names are ignored, as the specification
         requires.
         """
         itself = next((each for each in asked.providers if each.id == peer_id(peer)), None)

@@ -92,7 +92,7 @@ class DhtLimits:
 
 
 class _Question(NamedTuple):
-    """An outbound exchange awaiting its response. `call` is None for a ping or a correction."""
+    """A DHT request awaiting its response. `call` is None for a ping, or for an update of a peer's stale value."""
 
     peer: NodeId
     kind: KadType
@@ -359,7 +359,7 @@ class Dht:
         return actions
 
     def _ask(self, now: Millis, call: DhtCall, actions: list[Action]) -> None:
-        """Send the requests that are due, or continue to the next stage if the lookup has finished."""
+        """Send a lookup's due requests, or start the command's next stage if the lookup has finished."""
         lookup = call.lookup
         asked = KadMessage(call.request, call.key)
         for node in lookup.due(now):
@@ -373,7 +373,7 @@ class Dht:
             self._arm(lookup.wake(), actions)
 
     def _on_lookup_done(self, now: Millis, call: DhtCall, actions: list[Action]) -> None:
-        """Complete a call using the peers that its lookup found."""
+        """Complete a DHT command using the nearest peers that its lookup found."""
         nearest = call.lookup.nearest()
         effort = call.effort(now)
         match call.order:

@@ -76,7 +76,7 @@ class LookupLimits:
 
 
 class _Candidate:
-    """A referred peer and the state of our query to it."""
+    """A peer that a lookup may query, and the state of our query to it."""
 
     __slots__ = ("broken", "depth", "distance", "introducers", "kept", "listed", "node", "path", "state")
 
@@ -93,7 +93,7 @@ class _Candidate:
 
 
 class _Path:
-    """One path's candidates, nearest first, with their distances in a parallel list for fast bisection."""
+    """The peers to query on one path of a lookup, nearest first, with their distances in a list for fast bisection."""
 
     __slots__ = ("bit", "candidates", "distances")
 
@@ -284,7 +284,7 @@ class Lookup:
         return min(answered, key=_distance).depth if answered else 0
 
     def introducer(self, node: NodeId) -> NodeId | None:
-        """Return the peer that first referred us to `node`, or None for a seed."""
+        """Return the peer that first referred us to `node`, or None if the lookup started with it."""
         candidate = self._candidates.get(node)
         return candidate.introducers[0].node if candidate is not None and candidate.introducers else None
 

@@ -1,4 +1,4 @@
-"""The DHT's commands and results, and the state of a call in progress.
+"""The DHT's commands and results, and the state of a command in progress (a call).
 
 A call is a lookup with one request type, and for some commands a second stage that writes to the peers found. GET
 returns the newest value from a quorum of responses instead of the first, because one dishonest peer could return an old
@@ -76,7 +76,7 @@ Order: TypeAlias = FindNode | PutValue | GetValue | Provide | Withdraw | FindPro
 
 
 class Effort(NamedTuple):
-    """The cost of a call."""
+    """The cost of running one DHT command."""
 
     hops: int
     """The queries on the path to the nearest peer, or 0 if none responded."""
@@ -132,7 +132,7 @@ class ProvidersFound(NamedTuple):
 
 
 class TableFilled(NamedTuple):
-    """The number of contacts after joining. Bucket refreshes follow."""
+    """The number of routing table contacts after joining the DHT. Bucket refreshes follow."""
 
     contacts: int
     effort: Effort
@@ -145,7 +145,7 @@ class Declined(NamedTuple):
 
 
 class LookedUp(NamedTuple):
-    """Event: a call has finished, either for the host or for maintenance (kinds join, refresh and republish)."""
+    """Event: a DHT lookup has finished, either for the host or for maintenance (join, refresh or republish)."""
 
     kind: str
     target: bytes
@@ -165,7 +165,7 @@ class Located(NamedTuple):
 
 
 class DhtCall:
-    """A call in progress: its lookup and the results collected so far."""
+    """A DHT command in progress: its lookup and the results collected so far."""
 
     __slots__ = (
         *(
@@ -207,7 +207,7 @@ class DhtCall:
         self.contacted = 0
 
     def effort(self, now: Millis) -> Effort:
-        """Return the cost so far."""
+        """Return the cost of this DHT command so far."""
         return Effort(self.lookup.hops(), self.lookup.queries, self.lookup.rounds, now - self.started)
 
     def learn(self, peers: Sequence[KadPeer]) -> list[NodeId]:

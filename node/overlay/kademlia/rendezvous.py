@@ -47,7 +47,7 @@ def publish_command(
 
 
 def is_due(announced: tuple[Sequence[bytes], Millis] | None, addresses: Sequence[bytes], now: Millis) -> bool:
-    """Return whether to republish, given the previously published addresses and time in `announced`."""
+    """Return whether to republish a shared session's addresses. `announced` holds the last ones and their time."""
     return announced is None or announced[0] != addresses or now - announced[1] >= LIFE_MS // 2
 
 

@@ -112,7 +112,9 @@ class Table:
         return at not in bucket.spare and len(bucket.spare) < self._limits.spare
 
     def on_response(self, now: Millis, node: NodeId, introducer: NodeId | None = None) -> NodeId | None:
-        """Record a response from a peer. Return the head of its full bucket if that should now be pinged."""
+        """Record a peer's response. If its bucket is full, return the least recently seen contact if it is due a
+        ping.
+        """
         at = place(node)
         if at == self._me:
             return None
@@ -147,7 +149,8 @@ class Table:
         return live[head].node
 
     def on_failure(self, node: NodeId, *, is_blamed: bool = True) -> None:
-        """Record that a peer did not respond. A pinged head is replaced immediately, others after repeated failures.
+        """Record that a peer did not respond. A contact pinged for eviction goes at once, others after repeated
+        failures.
 
         If `is_blamed` is false because no peer is responding, the contact stays and can be pinged again.
         """

@@ -137,7 +137,7 @@ def _decode_record(record: Any, limits: KadLimits) -> KadRecord:
     try:
         time = check_size("a time", record.time, limits.time_bytes_max).decode()
     except UnicodeDecodeError as error:
-        raise MalformedError("a time that is not UTF-8") from error
+        raise MalformedError("a DHT record's timestamp is not UTF-8") from error
     key = check_size("a record's key", record.key, limits.key_bytes_max)
     return KadRecord(key, check_size("a value", record.value, limits.value_bytes_max), time)
 
@@ -151,10 +151,10 @@ def _decode_peers(peers: Sequence[Any], limits: KadLimits) -> tuple[KadPeer, ...
 def _decode_peer(peer: Any, limits: KadLimits) -> KadPeer:
     addresses = tuple(check_count("addresses", peer.addresses, limits.addresses_max))
     if addresses and max(map(len, addresses)) > limits.address_bytes_max:
-        raise MalformedError(f"an address longer than {limits.address_bytes_max} bytes")
+        raise MalformedError(f"a peer address in a DHT message is longer than {limits.address_bytes_max} bytes")
     connection = peer.connection
     if not 0 <= connection <= 3:
-        raise MalformedError(f"unknown connection type {connection}")
+        raise MalformedError(f"a peer in a DHT message has the unknown connection type {connection}")
     return KadPeer(check_size("a peer id", peer.id, limits.id_bytes_max), addresses, connection)
 
 

@@ -1,4 +1,4 @@
-"""The gossipsub 1.2 router, with StrictSign.
+"""The gossipsub 1.2 router, which accepts only signed messages (the StrictSign policy).
 
 A node keeps a mesh of about D peers for each subscribed topic (meshes) and forwards every new message to them
 immediately. On each heartbeat it advertises recent messages to some other peers, which request any they have missed
@@ -424,7 +424,7 @@ class Gossip:
         return out
 
     def _newly_graylisted(self, now: Millis) -> list[tuple[NodeId, float]]:
-        """Return the peers that have dropped below the graylist threshold without a frame, through broken promises."""
+        """Return the peers whose score fell too low because they never delivered messages that they had advertised."""
         scores = [(peer, self._scores.value(now, peer)) for peer in list(self._scores.tainted)]
         low = [each for each in scores if each[1] < self._thresholds.graylist and each[0] not in self._shunned]
         self._shunned.update(dict.fromkeys(peer for peer, _ in low))

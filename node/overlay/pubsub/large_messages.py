@@ -22,7 +22,7 @@ from node.overlay.wire import Message, encode_publish
 
 
 class Turn(NamedTuple):
-    """A frame and the peers to send it to now."""
+    """An encoded large gossip message, and the peers to send it to now."""
 
     frame: bytes
     peers: Sequence[NodeId]
@@ -67,11 +67,11 @@ class StaggeredSender:
         return [turn for message_id in list(self._queues) for turn in self.has(now, peer, message_id)]
 
     def due(self) -> Millis | None:
-        """Return when the next turn times out, or None if nothing is being sent."""
+        """Return when the next transfer to a peer times out, or None if nothing is being sent."""
         return min((until for queue in self._queues.values() for until in queue.sending.values()), default=None)
 
     def late(self, now: Millis) -> list[Turn]:
-        """End the turns that have timed out."""
+        """End the transfers that have timed out, so that the next peers are served."""
         out = []
         for queue in list(self._queues.values()):
             for peer in [peer for peer, until in queue.sending.items() if until <= now]:

@@ -44,7 +44,7 @@ class _Share:
 
 
 class LazyPush:
-    """The state for IHAVE and IWANT."""
+    """The state for advertising gossip messages by ID (IHAVE) and requesting missed ones (IWANT)."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class LazyPush:
 
     @property
     def waiting(self) -> bool:
-        """Whether any promise is outstanding."""
+        """Whether any message that a peer advertised and we requested has yet to arrive."""
         return bool(self._due)
 
     def enter(self, peer: NodeId) -> None:
@@ -81,7 +81,7 @@ class LazyPush:
         del self._shares[peer]
 
     def on_message(self, now: Millis, message_id: bytes) -> None:
-        """Credit the peers that promised a message, which has now arrived."""
+        """Credit the peers from which we requested an advertised message, now that it has arrived."""
         for peer in self._promises.pop(message_id, ()):
             self._scores.on_promise_kept(now, peer)
 
@@ -163,7 +163,7 @@ class LazyPush:
         return message_id not in self._shares[peer].unwanted
 
     def penalise_broken_promises(self, now: Millis) -> None:
-        """Penalise the peers whose promises have expired."""
+        """Penalise the peers that advertised a message but did not deliver it in time when asked."""
         broken: dict[NodeId, None] = {}
         while self._due and self._due[0][0] <= now:
             _, message_id, peer = self._due.popleft()

@@ -37,7 +37,7 @@ _COUNTER_MAX = 1e3  # its square is far beyond every threshold
 
 @dataclass(frozen=True, slots=True)
 class ScoreLimits:
-    """Weights and thresholds on gossipsub's usual scale, where −10 stops gossip and −80 stops everything."""
+    """Weights and thresholds for gossip peer scores. At −10 a peer gets no gossip, and at −80 it is ignored."""
 
     decay_ms: int = 10_000  # length of one decay step
     decay: float = 0.9  # share of credit kept per step: half after 66 s, a tenth after 220 s
@@ -125,7 +125,9 @@ class Scores:
         return score
 
     def merit(self, now: Millis, peer: NodeId) -> float:
-        """Return P2 alone, the peer's recent first deliveries. Time in the mesh is worthless if it delivers nothing."""
+        """Return the part of a peer's score earned by delivering messages first (P2). Time in the mesh does not
+        count.
+        """
         stats = self._peers.get(peer)
         if stats is None:
             return 0.0
@@ -163,7 +165,9 @@ class Scores:
         self.tainted[peer] = None
 
     def on_offence(self, now: Millis, peer: NodeId, count: int = 1) -> None:
-        """Penalise something that honest peers rarely do (P7): a broken promise, or a GRAFT during backoff."""
+        """Penalise something that honest peers rarely do (P7): not delivering an advertised message, or an early
+        GRAFT.
+        """
         stats = self._peers.get(peer)
         if stats is not None:
             self._decay(now, peer, stats)
@@ -171,7 +175,7 @@ class Scores:
             self.tainted[peer] = None
 
     def on_promise_kept(self, now: Millis, peer: NodeId) -> None:
-        """Cancel one offence for a kept promise, because honest peers' links lose frames too."""
+        """Cancel one offence when a peer delivers a message it advertised, because honest peers lose messages too."""
         stats = self._peers.get(peer)
         if stats is not None and stats.offences:
             self._decay(now, peer, stats)
@@ -249,14 +253,16 @@ class Budget:
 
 
 class Authors:
-    """The budgets and floors of the most recently active authors."""
+    """The rate limits and replay protection of the most recently active message authors."""
 
     def __init__(self, limits: AuthorLimits) -> None:
         self._limits = limits
         self._authors: OrderedDict[NodeId, Budget] = OrderedDict()
 
     def admits(self, now: Millis, author: NodeId, seqno: bytes, size: int) -> bool:
-        """Return whether a message is above its author's floor and within its budget, without charging it."""
+        """Return whether a message is not old or replayed and is within its author's rate limit, without charging
+        it.
+        """
         budget = self._authors.get(author)
         if budget is None:
             return True
@@ -281,7 +287,9 @@ class Authors:
         budget.charge(now, size, self._limits)
 
     def raise_floor(self, author: NodeId, seqno: bytes) -> None:
-        """Raise an author's floor, because this message has left the seen cache."""
+        """Reject an author's sequence numbers up to `seqno` as replays, because that message has left the seen
+        cache.
+        """
         budget = self._authors.get(author)
         if budget is not None and seqno > budget.floor:
             budget.floor = seqno

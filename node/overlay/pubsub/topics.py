@@ -58,7 +58,9 @@ class Delivered(NamedTuple):
 
 
 class Introduced(NamedTuple):
-    """Event: a peer that pruned us has named other subscribers. They are unverified and must be looked up."""
+    """Event: a peer that removed us from its mesh named other subscribers. They are unverified and must be looked
+    up.
+    """
 
     topic: str
     by: NodeId

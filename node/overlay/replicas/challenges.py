@@ -39,12 +39,12 @@ _GROUP: Final = 8
 
 
 def is_turn(chunk: Digest, hour: int, every: int) -> bool:
-    """Return whether a chunk's regular challenges fall in this epoch."""
+    """Return whether the storage nodes of a chunk are due to prove that they still have it in this epoch."""
     return (hour + int.from_bytes(chunk[:4], "big")) % every == 0
 
 
 class _Ask:
-    """One of our open challenges."""
+    """A storage challenge that we have sent and that awaits its response."""
 
     __slots__ = ("deadline", "hour", "left", "weight")
 
@@ -56,7 +56,7 @@ class _Ask:
 
 
 class _Read(NamedTuple):
-    """The challenger and chunks for a read that the host is performing."""
+    """A disk read that the host is performing to answer a storage challenge: the challenger and the chunks."""
 
     peer: NodeId
     hour: int
@@ -64,7 +64,7 @@ class _Read(NamedTuple):
 
 
 class ChallengeScheduler:
-    """One node's challenges. `custodies` and `seeds` are shared with its parent, and are never replaced."""
+    """Sends and answers one node's storage challenges. `custodies` and `seeds` are shared and must not be replaced."""
 
     def __init__(
         self,
@@ -164,7 +164,9 @@ class ChallengeScheduler:
         return digest("challenge nonce", self._network, self._secret + self._nonces.to_bytes(8, "big"))
 
     def _ask(self, now: Millis, node: NodeId, chunk: Digest, nonce: Digest) -> tuple[Digest, Digest] | None:
-        """Open a challenge and return its frame item, unless the holder is gone or already has one open."""
+        """Start a challenge and return its message item, unless the storage node is gone or is already being
+        challenged.
+        """
         custody = self._custodies.watched.get(chunk)
         holding = custody.holders.get(node) if custody is not None else None
         if custody is None or holding is None or (node, chunk) in self._asks:
@@ -176,7 +178,7 @@ class ChallengeScheduler:
         return chunk, holding.name
 
     def on_shown(self, now: Millis, peer: NodeId, frame: SegmentsShown) -> list[Action]:
-        """Verify the segments in a response. One invalid segment invalidates the whole frame."""
+        """Verify the replica segments that answer our challenge. One invalid segment invalidates the whole message."""
         for chunk, segments in frame.items:
             fault = self._fault(now, peer, frame.hour, chunk, segments)
             if fault is not None:
@@ -272,7 +274,9 @@ class ChallengeScheduler:
             self._asked_bytes -= self._asks.pop(key).weight
 
     def on_asked(self, peer: NodeId, frame: SegmentsAsked) -> list[Action]:
-        """Request the challenged segments from the host. Report replicas that we no longer hold or have renewed."""
+        """Answer a challenge by having the host read the segments. Report replicas that we no longer hold or
+        renewed.
+        """
         spent = self._items.get(peer, 0) + len(frame.items)
         fault = self._refusal(peer, frame, spent)
         if fault is not None:

@@ -36,14 +36,14 @@ class Signs(Protocol):
 
 
 def _name(receipt: Receipt, signed: SignedReceipt) -> Digest:
-    """Return `receipt_id(receipt)` without packing the receipt again, which would double the cost of reading a
-    custody.
+    """Return `receipt_id(receipt)` without encoding the receipt again, which would double the cost of loading a
+    chunk.
     """
     return digest("receipt", receipt.network, signed.packed)
 
 
 class HolderState:
-    """One member's view of another holder of a chunk."""
+    """The local view of another storage node that holds a replica of a chunk."""
 
     __slots__ = ("j", "judged", "live", "misses", "name", "passed", "recall", "signed", "silent", "until", "watched")
 
@@ -66,7 +66,9 @@ class HolderState:
         """Whether its placement has been checked. False while the required registry is unknown."""
 
     def has_passed_since(self, moment: int) -> bool:
-        """Return whether it is live and has passed our challenge since `moment`. A restart's grace does not count."""
+        """Return whether the node counts as a holder and passed our challenge since `moment`, ignoring restart
+        grace.
+        """
         return self.live and self.passed > self.watched and self.passed >= moment
 
     def recall_silence(self, passed: Millis, silent: Millis) -> None:
@@ -81,7 +83,9 @@ class HolderState:
 
 
 class Custody:
-    """Everything that one member, owner or holder, knows about a chunk."""
+    """One node's record of a chunk that it owns or stores: the owner's deposit, the storage nodes and their
+    receipts.
+    """
 
     __slots__ = (
         "asked",
@@ -136,30 +140,30 @@ class Custody:
         self.watched_since = Millis(0)
 
     def pass_over(self, node: NodeId, most: int) -> None:
-        """Ask a node last from now on, remembering at most `most` such nodes."""
+        """Move a node to the end of the candidates for storing this chunk, remembering at most `most` such nodes."""
         self.left[node] = None
         while len(self.left) > most:
             del self.left[next(iter(self.left))]
 
     def reopens(self, order: Place) -> bool:
-        """Return whether `order` is a later deposit for one of our chunks that has no holder."""
+        """Return whether `order` is a newer request to place this chunk of ours, which no node stores yet."""
         deposit = self.deposit
         same = (order.size, order.roots) == (self.deposit.size, self.deposit.roots)
         return self.owned and not self.ring and same and order.opened > deposit.opened
 
     def commit(self, deposit: Deposit, packed: bytes, signature: bytes) -> None:
-        """Replace a deposit that no node accepted with a later one for the same replicas."""
+        """Replace a signed storage request (deposit) that no node accepted with a later one for the same replicas."""
         self.deposit = deposit
         self.packed = packed
         self.signature = signature
 
     def take_receipt(self, receipt: Receipt, signed: SignedReceipt) -> None:
-        """Set our own receipt."""
+        """Set the receipt that this node signed for its own replica of the chunk."""
         self.before = self.name or _name(receipt, signed)
         self.mine, self.name, self.until, self.signed = receipt.j, _name(receipt, signed), receipt.until, signed
 
     def update_ring(self, me: NodeId) -> None:
-        """Recompute `ring` after any change to the live holders."""
+        """Recompute `ring`, the sorted IDs of the chunk's live storage nodes, after any change to them."""
         live = [node for node, holding in self.holders.items() if holding.live]
         if self.mine >= 0:
             live.append(me)
@@ -171,13 +175,13 @@ class Custody:
         return [j for j in range(REPLICAS) if j not in held]
 
     def members(self) -> Iterable[NodeId]:
-        """Yield the chunk's other members, starting with the owner."""
+        """Yield the other nodes that own or store the chunk, starting with the owner."""
         if not self.owned:
             yield self.deposit.owner
         yield from self.holders
 
     def persist(self) -> Persist:
-        """Return the action that stores this custody."""
+        """Return the action that saves this chunk record."""
         return Persist(TABLE, ("at", self.deposit.chunk), self._row())
 
     def _row(self) -> bytes:
@@ -191,7 +195,7 @@ class Custody:
 
 
 class CustodyRow(NamedTuple):
-    """A decoded custody row."""
+    """A node's stored record of one chunk, decoded."""
 
     deposit: Deposit
     packed: bytes
@@ -203,7 +207,7 @@ class CustodyRow(NamedTuple):
     copying: tuple[tuple[int, NodeId], ...]
 
     def restore(self, me: NodeId, now: Millis) -> Custody:
-        """Rebuild the custody from this row."""
+        """Rebuild the in-memory chunk record from this row."""
         custody = Custody(self.deposit, self.packed, self.signature, owned=self.owned)
         if self.own is not None:
             custody.take_receipt(*self.own)
@@ -217,12 +221,12 @@ class CustodyRow(NamedTuple):
 
 
 def read_row(data: bytes, network: Network) -> CustodyRow:
-    """Decode a custody row. Raises MalformedError if it is damaged."""
+    """Decode the stored record of a chunk that this node owns or holds. Raises MalformedError if it is damaged."""
     match decode(data):
         case [1, bytes(packed), bytes(signature), bool(owned), own, list(holders), list(copying)]:
             pass
         case _:
-            raise MalformedError("invalid custody row")
+            raise MalformedError("a chunk's stored replication record is invalid")
     mine = None
     match own:
         case [bytes(receipt), bytes(signed)]:
@@ -230,7 +234,7 @@ def read_row(data: bytes, network: Network) -> CustodyRow:
         case None:
             pass
         case _:
-            raise MalformedError("invalid own receipt in a custody row")
+            raise MalformedError("this node's receipt in a chunk's stored replication record is invalid")
     others: list[tuple[Receipt, SignedReceipt, bool, tuple[Millis, Millis] | None]] = []
     for item in holders:
         match item:
@@ -240,30 +244,30 @@ def read_row(data: bytes, network: Network) -> CustodyRow:
                 silence = Millis(passed), Millis(silent)
                 others.append((read_receipt(receipt, network), SignedReceipt(receipt, signed), live, silence))
             case _:
-                raise MalformedError("invalid holder in a custody row")
+                raise MalformedError("a storage node's entry in a chunk's stored replication record is invalid")
     fetching = []
     for item in copying:
         match item:
             case [int(j), bytes(node)]:
                 fetching.append((j, NodeId(node)))
             case _:
-                raise MalformedError("invalid outgoing transfer in a custody row")
+                raise MalformedError("an outgoing transfer in a chunk's stored replication record is invalid")
     deposit = read_deposit(packed, network)
     return CustodyRow(deposit, packed, signature, owned, mine, tuple(others), tuple(fetching))
 
 
 def live_holders(data: bytes) -> int:
-    """Count the live holders in a custody row, including this node. Raises MalformedError."""
+    """Count the live storage nodes in a chunk's stored record, including this node. Raises MalformedError."""
     match decode(data):
         case [1, bytes(), bytes(), bool(), own, list(holders), list()]:
             live = [item for item in holders if isinstance(item, list) and item[2:3] == [True]]
             return len(live) + (own is not None)
         case _:
-            raise MalformedError("invalid custody row")
+            raise MalformedError("a chunk's stored replication record is invalid")
 
 
 def incoming_row(packed: bytes, signature: bytes, j: int, leader: NodeId) -> bytes:
-    """Encode the row for an incoming transfer."""
+    """Encode the stored record of an incoming replica transfer."""
     return encode([1, packed, signature, j, leader])
 
 
@@ -273,4 +277,4 @@ def read_incoming(data: bytes, network: Network) -> tuple[Deposit, bytes, bytes,
         case [1, bytes(packed), bytes(signature), int(j), bytes(leader)]:
             return read_deposit(packed, network), packed, signature, j, NodeId(leader)
         case _:
-            raise MalformedError("invalid incoming transfer row")
+            raise MalformedError("the stored record of an incoming replica transfer is invalid")

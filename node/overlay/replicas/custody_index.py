@@ -1,4 +1,4 @@
-"""Indexes derived from the custodies, so that aggregate queries need not read every custody.
+"""Indexes over a node's per-chunk replication records (custodies), so that aggregate queries need not read them all.
 
     table      key                  value
     holdings   "totals"             Totals
@@ -28,7 +28,7 @@ TOTALS: Final[RowKey] = ("totals",)
 
 
 class Totals(NamedTuple):
-    """Counts over all custodies, or one custody's share of them."""
+    """Counts of the chunks that a node owns or stores, or one chunk's contribution to them."""
 
     chunks: int = 0
     owned: int = 0
@@ -45,13 +45,11 @@ class Totals(NamedTuple):
     """Chunks, owned or held, that are under-replicated."""
 
     def replacing(self, old: "Totals", new: "Totals") -> "Totals":
-        """Return the totals after one custody's share has changed."""
+        """Return the totals after one chunk's contribution has changed from `old` to `new`."""
         return Totals(*(max(0, total - before + after) for total, before, after in zip(self, old, new, strict=True)))
 
     def holding_json(self) -> dict[str, int]:
-        """Return the `status` fields for the data held for others, with recordings and index pages counted
-        separately.
-        """
+        """Return the `status` fields for data stored for others, counting recordings and session indexes separately."""
         return {
             "replicas_held": self.held - self.held_pages,
             "replica_bytes": self.held_bytes - self.held_page_bytes,
@@ -70,7 +68,7 @@ class HeldReplica(NamedTuple):
 
 
 class Footprint(NamedTuple):
-    """What one custody contributes to the derived rows."""
+    """One chunk's contribution to the totals and the index rows."""
 
     totals: Totals = Totals()
     rows: tuple[tuple[RowKey, bytes], ...] = ()
@@ -83,7 +81,7 @@ def is_short(custody: Custody) -> bool:
 
 
 def footprint(custody: Custody) -> Footprint:
-    """Return the custody's share of the totals and its index rows."""
+    """Return a chunk record's contribution to the totals, and its index rows."""
     deposit = custody.deposit
     copies = len(custody.ring)
     short = is_short(custody)
@@ -104,14 +102,14 @@ def footprint(custody: Custody) -> Footprint:
 
 
 def read_totals(row: bytes | None) -> Totals | None:
-    """Parse the totals; None if the row is missing or damaged."""
+    """Parse the stored chunk and replica counts; None if the row is missing or damaged."""
     fields = read_fields(row)
     numbers = [field for field in fields if isinstance(field, int)]
     return Totals(*numbers) if len(numbers) == len(fields) == len(Totals._fields) else None
 
 
 def read_held(key: RowKey, row: bytes | None) -> HeldReplica | None:
-    """Parse a "held" row; None if it is missing or damaged."""
+    """Parse the index row of a replica held for another node; None if it is missing or damaged."""
     match key, read_fields(row):
         case (_, bytes(root)), [bytes(chunk), int(size), bytes(owner)]:
             return HeldReplica(Digest(root), Digest(chunk), size, NodeId(owner))
@@ -129,12 +127,12 @@ def read_fields(row: bytes | None) -> list[object]:
 
 
 def is_owned(row: bytes) -> bool:
-    """Return whether a custody's row is for a chunk of this node's own."""
+    """Return whether a stored chunk record is for a chunk that this node owns."""
     return read_fields(row)[3:4] == [True]
 
 
 def load_custody(row: bytes | None, me: NodeId, network: Network, now: Millis) -> Custody | None:
-    """Parse a custody's row; None if it is missing or damaged, in which case the other members repair the chunk."""
+    """Parse a stored chunk record; None if it is missing or damaged, in which case other nodes repair the chunk."""
     try:
         return None if row is None else read_row(row, network).restore(me, now)
     except MalformedError:
@@ -142,9 +140,7 @@ def load_custody(row: bytes | None, me: NodeId, network: Network, now: Millis) -
 
 
 def rebuild(rows: RowAccess, me: NodeId, network: Network) -> Iterator[list[Persist]]:
-    """Correct the derived rows, yielding the writes for one row at a time. The totals come last, and mark
-    completion.
-    """
+    """Rebuild the indexes from the chunk records, yielding one row's writes at a time. The totals mark completion."""
 
     def correct(key: RowKey, value: bytes | None) -> list[Persist]:
         return [] if rows.get(HOLDINGS, key) == value else rows.put(HOLDINGS, key, value)
@@ -170,7 +166,7 @@ def rebuild(rows: RowAccess, me: NodeId, network: Network) -> Iterator[list[Pers
 
 
 def _orphans(rows: RowAccess, kind: str, me: NodeId, network: Network) -> Iterator[RowKey]:
-    """Find the index rows of a kind that no custody accounts for."""
+    """Find the index rows of a kind that no chunk record accounts for."""
     for key, row in walk(rows, HOLDINGS, (kind,)):
         held = read_held(key, row)
         stored = rows.get(TABLE, ("at", key[1] if held is None else held.chunk))

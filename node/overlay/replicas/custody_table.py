@@ -1,4 +1,4 @@
-"""All custodies of one node: stored in rows, with a bounded number of them in memory.
+"""A node's records of the chunks that it owns or holds (custodies): on disk, with a bounded number in memory.
 
 A *watched* custody is in memory together with its challenge state. All are watched while there are at most
 `watched_max`, and beyond that they are rotated (sweep.py). Any other custody is loaded on demand and dropped after the
@@ -36,7 +36,7 @@ class CopiesChanged(NamedTuple):
 
 
 class CustodyTable(Mapping[Digest, Custody]):
-    """The custodies by chunk. Every change to a custody must be followed by `save`."""
+    """A node's replication records, by chunk. Every change to a record must be followed by `save`."""
 
     def __init__(self, me: NodeId, network: Network, limits: ReplicateLimits, rows: RowAccess) -> None:
         self._me = me
@@ -54,7 +54,7 @@ class CustodyTable(Mapping[Digest, Custody]):
         """The time used when loading unwatched custodies. It is accurate to an epoch."""
 
     def start(self, now: Millis) -> list[Action]:
-        """Read the totals, and watch all custodies if they fit."""
+        """Read the totals, and keep all chunk records in memory for challenges if they fit."""
         self.now = now
         actions: list[Action] = []
         if read_totals(self.rows.get(HOLDINGS, TOTALS)) is None:
@@ -95,13 +95,13 @@ class CustodyTable(Mapping[Digest, Custody]):
         return self.totals.chunks
 
     def peek(self, chunk: Digest) -> Custody | None:
-        """Return a custody for reading only, without keeping it in memory."""
+        """Return a chunk's record for reading only, without keeping it in memory."""
         custody = self.watched.get(chunk) or self._cached.get(chunk)
         return custody or load_custody(self.rows.get(TABLE, ("at", chunk)), self._me, self._network, self.now)
 
     @property
     def is_partial(self) -> bool:
-        """Whether some custodies are not watched."""
+        """Whether some chunk records are only on disk, so that their storage nodes are not being challenged."""
         return self.totals.chunks > len(self.watched)
 
     def is_barred(self, chunk: Digest, node: NodeId) -> bool:
@@ -115,18 +115,18 @@ class CustodyTable(Mapping[Digest, Custody]):
     # Writing
 
     def add(self, custody: Custody, now: Millis) -> None:
-        """Add a new custody, and watch it if there is space."""
+        """Add a new chunk record, and keep it in memory for challenges if there is space."""
         chunk = custody.deposit.chunk
         custody.watched_since = now
         (self.watched if len(self.watched) < self._limits.watched_max else self._cached)[chunk] = custody
         self._footprints[chunk] = Footprint()
 
     def save(self, custody: Custody) -> list[Action]:
-        """Store a custody as it is now."""
+        """Save a chunk record as it is now."""
         return [*self.rows.put(*custody.persist()), *self._index(custody, footprint(custody))]
 
     def remove(self, custody: Custody) -> list[Action]:
-        """Forget a custody, in memory and on disk."""
+        """Delete a chunk record, in memory and on disk."""
         chunk = custody.deposit.chunk
         actions: list[Action] = [*self.rows.put(TABLE, ("at", chunk), None), *self._index(custody, Footprint())]
         for node in self.barred(chunk):
@@ -143,7 +143,7 @@ class CustodyTable(Mapping[Digest, Custody]):
         return [*self.rows.put(TABLE, ("barred", chunk, node), b"" if barred else None)]
 
     def _index(self, custody: Custody, new: Footprint) -> list[Action]:
-        """Update the derived rows."""
+        """Update the totals and index rows for a changed chunk record."""
         chunk = custody.deposit.chunk
         owner = custody.deposit.owner
         old = self._footprints[chunk]
@@ -170,7 +170,9 @@ class CustodyTable(Mapping[Digest, Custody]):
     # The in-memory set
 
     def watch(self, custody: Custody, now: Millis) -> bool:
-        """Start watching a custody, with its holders due for a challenge; return False if there is no space."""
+        """Keep a chunk record in memory, with its storage nodes due for a challenge; return False if there is no
+        space.
+        """
         chunk = custody.deposit.chunk
         if chunk in self.watched:
             return True
@@ -186,11 +188,11 @@ class CustodyTable(Mapping[Digest, Custody]):
         return True
 
     def unwatch(self, custody: Custody) -> None:
-        """Stop watching a custody."""
+        """Stop keeping a chunk record in memory for challenges."""
         self._cached[custody.deposit.chunk] = self.watched.pop(custody.deposit.chunk)
 
     def trim(self, in_use: Callable[[], set[Digest]]) -> list[Digest]:
-        """Drop unwatched custodies from memory, except those in use; return the dropped ones. Call it between steps."""
+        """Unload and return the chunk records that are neither being challenged nor in use. Call it between steps."""
         if len(self._cached) <= CACHED:
             return []
         needed = in_use()

@@ -45,14 +45,14 @@ class Evictor:
         self._next = RowCursor(custodies.rows, HOLDINGS, ("held",))
 
     def on_bound(self, now: Millis, order: KeepAtMost) -> list[Action]:
-        """Apply a new limit."""
+        """Apply a new limit on the bytes stored for other nodes."""
         self._taking.most = min(order.size, self._limits.quota_bytes)
         self._watch_more(now)
         needed = self._release_surplus(lambda custody: _live(custody) >= ENOUGH) if order.at_once else []
         return [*needed, *self.on_hour(now)]
 
     def on_hour(self, now: Millis) -> list[Action]:
-        """Release the replicas that others now hold, and look for holders for the remaining excess."""
+        """Delete the replicas that other nodes have taken over, and look for storage nodes for the remaining excess."""
         fresh = now - self._limits.seen_ms
         actions = self._release_surplus(
             lambda custody: sum(holder.has_passed_since(fresh) for holder in custody.holders.values()) >= REPLICAS
@@ -67,7 +67,9 @@ class Evictor:
         return actions
 
     def _watch_more(self, now: Millis) -> None:
-        """Watch enough replicas to cover the excess: only a watched one can be shown to be safe elsewhere."""
+        """Start challenges for enough chunks to cover the excess: only they can show that a replica is safe
+        elsewhere.
+        """
         custodies = self._custodies
         excess = self._taking.excess()
         if excess <= 0 or not custodies.is_partial:

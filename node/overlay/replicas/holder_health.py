@@ -1,4 +1,4 @@
-"""Inferring the state of a holder's unwatched replicas from challenges on its watched ones (sweep.py)."""
+"""Inferring the state of all of a storage node's replicas from challenges on a sample of them (sweep.py)."""
 
 from enum import Enum
 
@@ -7,7 +7,7 @@ from node.overlay.replicas.limits import ReplicateLimits
 
 
 class Presumption(Enum):
-    """An assumption about all replicas of a holder."""
+    """An assumption about all replicas on a storage node, drawn from those that were challenged."""
 
     GONE = 1
     """It was given up for one chunk, and has passed no challenge for any other."""

@@ -18,7 +18,7 @@ from node.overlay.replicas.replica_frames import OfferAnswer, SignedReceipt
 
 
 class Place(NamedTuple):
-    """Owner's command: store a chunk on R holders, retrying indefinitely. The result is `Placed`.
+    """Owner's command: store all replicas of a chunk on other nodes, retrying indefinitely. The result is `Placed`.
 
     If the chunk has to wait its turn on disk, the result is None, and it is still placed. For a known chunk only a
     later slot and seed have any effect, and only while no node holds or is fetching it.
@@ -31,7 +31,7 @@ class Place(NamedTuple):
     seed: Digest
 
     def deposit(self, network: Network, me: NodeId) -> Deposit:
-        """Return the deposit that the owner commits to with this command."""
+        """Return the deposit for this command: the owner's storage request, with the Merkle root of each replica."""
         return Deposit(network, self.chunk, self.size, me, self.opened, self.seed, self.roots)
 
 
@@ -76,7 +76,7 @@ class KeepAtMost(NamedTuple):
 
 
 class Placed(NamedTuple):
-    """The holders of replicas 0 to R − 1, each with its signed receipt."""
+    """The storage nodes of a chunk in replica order, each with its signed receipt."""
 
     chunk: Digest
     holders: tuple[NodeId, ...]
@@ -96,7 +96,7 @@ class Fetch(NamedTuple):
 
 
 class Fetched(NamedTuple):
-    """The root and size of the data now on the host's disk. The root is None if nothing arrived."""
+    """The Merkle root and size of a fetched replica on the host's disk. The root is None if nothing arrived."""
 
     ref: int
     root: Digest | None
@@ -130,7 +130,7 @@ class ReadSegments(NamedTuple):
 
 
 class SegmentsRead(NamedTuple):
-    """The segments read for each Want, or None if that replica is damaged."""
+    """The replica segments that the host has read for each request, or None if that replica is damaged."""
 
     ref: int
     found: tuple[tuple[Segment, ...] | None, ...]
@@ -169,7 +169,7 @@ class RepairStarted(NamedTuple):
 
 
 class Repaired(NamedTuple):
-    """Event: a replacement holder has signed for encoding `j`, which is a duplicate if the owner was offline."""
+    """Event: a replacement storage node has signed for replica `j`, a duplicate of another if the owner was offline."""
 
     chunk: Digest
     j: int
@@ -185,7 +185,7 @@ class Unplaced(NamedTuple):
 
 
 class DepositRefused(NamedTuple):
-    """Event: a candidate rejected our deposit's seed, because its clock or its view of the chain differs from ours."""
+    """Event: a node refused a replica over the seed that selected it, because its clock or chain differs from ours."""
 
     chunk: Digest
     j: int
@@ -194,7 +194,7 @@ class DepositRefused(NamedTuple):
 
 
 class Untimely(NamedTuple):
-    """Event on the owner: the chunk has no holder, and its deposit is one that every node with our clock would reject.
+    """Event on the owner: no node stores the chunk, and any node with our clock would reject its placement seed.
 
     The host should place it again with a current slot and seed if it has the chunk. Until then the old deposit is
     retried in each epoch.
@@ -204,7 +204,7 @@ class Untimely(NamedTuple):
 
 
 class Uncounted(NamedTuple):
-    """Event: a receipt was ignored without blaming its sender, because registries and views may differ."""
+    """Event: a storage receipt was ignored without blaming its sender, whose list of nodes may differ from ours."""
 
     chunk: Digest
     holder: NodeId

@@ -16,15 +16,15 @@ _HALF: Final = 16
 
 
 def page_prefix(owner: NodeId) -> bytes:
-    """Return the bytes with which the names of all pages of an owner start."""
+    """Return the common prefix of the chunk IDs of all pages (parts) of an owner's session index."""
     return blake3(b"lucid/index-page/v1" + owner).digest(length=_HALF)
 
 
 def page_name(owner: NodeId, page: bytes | bytearray) -> Digest:
-    """Return the name under which an owner deposits a page."""
+    """Return the chunk ID under which a page (part) of an owner's session index is replicated."""
     return Digest(page_prefix(owner) + blake3(page).digest(length=_HALF))
 
 
 def is_page(owner: NodeId, chunk: Digest) -> bool:
-    """Return whether a chunk of an owner is an index page."""
+    """Return whether a chunk holds part of its owner's session index instead of a recording."""
     return chunk[:_HALF] == page_prefix(owner)

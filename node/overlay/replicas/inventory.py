@@ -46,7 +46,7 @@ class ReplicaEvidence(NamedTuple):
 
 
 class Inventory:
-    """A view of one node's custodies, transfers and registry."""
+    """A read-only view of one node's chunk records, replica transfers and known storage nodes."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class Inventory:
         self._register = register
 
     def deposit(self, chunk: Digest) -> Deposit | None:
-        """Return a chunk's deposit, or None if this node neither owns nor holds it."""
+        """Return the owner's storage request (deposit) for a chunk, or None if this node neither owns nor holds it."""
         custody = self._custodies.peek(chunk)
         return None if custody is None else custody.deposit
 
@@ -111,13 +111,13 @@ class Inventory:
         return list(dict.fromkeys([*self.recorded_holders(order.chunk), *turns]))
 
     def owned_after(self, after: Digest | None, limit: int) -> tuple[list[Digest], Digest | None]:
-        """Return our own chunks among the next `limit` custodies, and where to continue; None at the end."""
+        """Return our own chunks among the next `limit` chunk records, and where to continue; None at the end."""
         rows = self._custodies.rows.page(TABLE, ("at",), None if after is None else ("at", after), limit)
         chunks = [(Digest(bytes(key[1])), row) for key, row in rows]  # type: ignore[arg-type]
         return [chunk for chunk, row in chunks if is_owned(row)], chunks[-1][0] if chunks else None
 
     def pages(self, owner: NodeId) -> list[Deposit]:
-        """Return the deposits of an owner's index pages that this node owns or holds."""
+        """Return the storage requests (deposits) for the parts of an owner's session index that we own or hold."""
         prefix = page_prefix(owner)
         found = list[Deposit]()
         after = ("at", prefix)
@@ -129,7 +129,7 @@ class Inventory:
 
     @property
     def totals(self) -> Totals:
-        """The counts over all custodies."""
+        """The counts of all chunks that this node owns or stores."""
         return self._custodies.totals
 
     def held(self) -> tuple[int, int]:
@@ -137,11 +137,11 @@ class Inventory:
         return self.totals.held, self.totals.held_bytes
 
     def count_scarce(self) -> tuple[int, int]:
-        """Return how many held replicas are the only copy, and how many others have fewer than R copies in all."""
+        """Return how many replicas held here are the only copy, and how many others are under-replicated."""
         return self.totals.last_copies, self.totals.scarce_copies
 
     def count_unplaceable(self) -> int:
-        """Count the replicas that have fewer than R other holders and no placement in progress.
+        """Count the replicas held here that have too few other storage nodes and no placement in progress.
 
         If that is true of every watched replica, it is assumed to be true of the rest.
         """
@@ -165,7 +165,9 @@ class Inventory:
         return list(islice(filter(None, (read_held(key, row) for key, row in rows)), most))
 
     def get_evidence(self, root: Digest) -> ReplicaEvidence | None:
-        """Return the evidence for a replica that this node holds, or None."""
+        """Return the signed receipt and deposit of the replica with this Merkle root, or None if it is not held
+        here.
+        """
         held = read_held(("held", root), self._custodies.rows.get(HOLDINGS, ("held", root)))
         listed = None if held is None else self._signed(held.chunk)
         if held is None or listed is None:

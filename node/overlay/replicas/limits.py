@@ -72,7 +72,7 @@ class ReplicateLimits:
 
     @property
     def seen_ms(self) -> int:
-        """The maximum age of a holder's last pass for which we still vouch.
+        """How long after a storage node last passed a challenge we still vouch for it, in ms.
 
         A holder is overdue after half the repair time, and is challenged in the next round. Two more epochs cover that
         round with its jitter, and one that we missed while offline.

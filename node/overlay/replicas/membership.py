@@ -24,9 +24,7 @@ from node.overlay.replicas.withdrawal import Withdrawals
 
 
 class Membership:
-    """Adds holders to a node's custodies. `on_admitted` is called for each, with whether it completes one of our
-    jobs.
-    """
+    """Records which nodes store each chunk. `on_admitted` is called for each, with whether we placed that replica."""
 
     def __init__(
         self,
@@ -58,7 +56,7 @@ class Membership:
         return self._verify(receipt.holder, signed.signature, domain("receipt", self._network) + signed.packed)
 
     def on_receipts(self, now: Millis, peer: NodeId, frame: ReceiptsNotice) -> list[Action]:
-        """Handle receipts, new or renewed."""
+        """Handle new or renewed receipts, in which other nodes confirm that they store a replica."""
         us = (self._me, self._network)
         slot = self._placing.slot
         try:
@@ -90,7 +88,7 @@ class Membership:
     def _admit(
         self, now: Millis, peer: NodeId, custody: Custody, receipt: Receipt, signed: SignedReceipt
     ) -> list[Action]:
-        """Add a new holder from a valid receipt, which may complete one of our jobs."""
+        """Add a chunk's new storage node from a valid receipt, which may complete one of our placements."""
         node = receipt.holder
         key = (receipt.chunk, receipt.j)
         register = self._register
@@ -127,7 +125,7 @@ class Membership:
         return holding
 
     def _complete_job(self, now: Millis, custody: Custody, key: tuple[Digest, int], node: NodeId) -> list[Action]:
-        """Complete one of our jobs, and introduce the chunk's members to each other."""
+        """Complete a replica's placement, and introduce the chunk's owner and storage nodes to each other."""
         old = self._placing.old(key)
         actions = self._placing.finish(now, key)
         if old in custody.vacant:
@@ -170,7 +168,7 @@ class Membership:
         return actions, adopted
 
     def _check(self, holder: NodeId, listed: SignedCustody) -> tuple[Deposit, Receipt]:
-        """Verify and return our deposit and the holder's receipt for it. Raises MalformedError."""
+        """Verify and return our signed storage request and a node's receipt for it. Raises MalformedError."""
         receipt = read_receipt(listed.receipt.packed, self._network)
         known = self._custodies.get(receipt.chunk)
         if known is not None and known.owned and (known.packed, known.signature) == (listed.deposit, listed.signature):
@@ -179,15 +177,17 @@ class Membership:
             deposit = read_deposit(listed.deposit, self._network)
             signable = domain("deposit", self._network) + listed.deposit
             if deposit.owner != self._me or not self._verify(self._me, listed.signature, signable):
-                raise MalformedError("a listed deposit that is not ours")
+                raise MalformedError(
+                    "a storage node listed a replica whose storage request was not signed by this node"
+                )
         # A receipt of any age is enough: it shows where to look, and the holder renews it.
         fault = discrepancy(receipt, deposit, receipt.since, receipt_rules.span(self._limits, receipt, 0)[1])
         if fault is not None or receipt.holder != holder or not self._is_signed(receipt, listed.receipt):
-            raise MalformedError(fault or "a listed receipt with an invalid signature")
+            raise MalformedError(fault or "a storage node listed a replica without a valid receipt of its own")
         return deposit, receipt
 
     def _adopt_one(self, now: Millis, deposit: Deposit, receipt: Receipt, listed: SignedCustody) -> list[Action]:
-        """Record one holder; no actions if there is nothing to record."""
+        """Record that a node stores a replica of our chunk. Return no actions if there is nothing to record."""
         chunk = deposit.chunk
         custody = self._custodies.get(deposit.chunk)
         if custody is None:

@@ -45,8 +45,8 @@ class Transfer(NamedTuple):
     until: Millis
 
     def custody(self, late: Millis) -> Custody:
-        """Return the custody for the finished transfer. The other holders are unverified, with `late` as their last
-        pass.
+        """Return the chunk record for the finished transfer. Other holders are unverified, as if last seen at
+        `late`.
         """
         custody = Custody(self.deposit, self.packed, self.signature, owned=False)
         for receipt, signed in self.holders[: MEMBERS_MAX - 1]:
@@ -96,7 +96,7 @@ class OfferHandler:
         return allowance(self.most, self._limits.owner_bytes, owner, others, promised)
 
     def excess(self) -> int:
-        """Return how many bytes the commitments exceed the limit by."""
+        """Return the bytes by which the stored and incoming replicas exceed this node's storage limit."""
         return self._bytes - self.most
 
     def deadline(self) -> Millis | None:
@@ -130,7 +130,7 @@ class OfferHandler:
         return Noted(Fetch(self._ref, leader, deposit.chunk, frame.j, root, deposit.size, until))
 
     def on_offer(self, now: Millis, peer: NodeId, frame: ReplicaOffer, exchange: int, slot: int) -> list[Action]:
-        """Accept an offer, or refuse it with a reason. An invalid offer gets no reply."""
+        """Accept a request to store a replica, or refuse it with a reason. An invalid request gets no reply."""
         try:
             deposit, holders = self._read(peer, frame, slot)
         except MalformedError as fault:
@@ -154,9 +154,9 @@ class OfferHandler:
         """Validate an offer and return its deposit and other holders. Raises MalformedError."""
         deposit = read_deposit(frame.deposit, self._network)
         if deposit.owner == self._me:
-            raise MalformedError("an offer of our own chunk")
+            raise MalformedError("a peer asked this node to store a replica of this node's own chunk")
         if not self._verify(deposit.owner, frame.signature, signable(deposit)):
-            raise MalformedError("a deposit with an invalid signature")
+            raise MalformedError("a replica offer has an invalid signature from the chunk's owner")
         holders = []
         names: dict[NodeId, None] = {}
         for signed in frame.holders:
@@ -165,13 +165,13 @@ class OfferHandler:
             if fault is not None:
                 raise MalformedError(fault)
             if receipt.holder in names or receipt.holder == self._me:
-                raise MalformedError("an offer that lists a holder twice, or lists this node")
+                raise MalformedError("a replica offer lists a storage node twice, or lists this node")
             if not self._verify(receipt.holder, signed.signature, signable(receipt)):
-                raise MalformedError("a receipt with an invalid signature")
+                raise MalformedError("a replica offer contains a storage node's receipt with an invalid signature")
             names[receipt.holder] = None
             holders.append((receipt, signed))
         if peer != deposit.owner and peer not in names:
-            raise MalformedError("an offer from a node that neither owns nor holds the chunk")
+            raise MalformedError("a replica offer came from a node that neither owns nor holds the chunk")
         return deposit, tuple(holders)
 
     def _answer(
@@ -207,7 +207,7 @@ class OfferHandler:
     def _untimely(
         self, deposit: Deposit, holders: tuple[tuple[Receipt, SignedReceipt], ...], slot: int
     ) -> OfferAnswer | None:
-        """Return why a deposit's seed is not one that its owner had to use, or None if it appears valid.
+        """Return why an offer's placement seed is not one that the owner had to use, or None if it appears valid.
 
         A deposit with a validly placed holder was on time when that holder accepted it, however long ago. For an aged
         deposit any listed holder is enough. Either way we are among the first `ranks_max`, so the owner did not pick

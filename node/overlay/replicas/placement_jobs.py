@@ -77,7 +77,7 @@ class _Job:
 
 
 class PlacementJobs:
-    """One node's placement jobs, as an owner or as a repairing holder."""
+    """One node's searches for storage nodes, one job per replica, for its own chunks or for repairs."""
 
     def __init__(
         self,
@@ -137,7 +137,7 @@ class PlacementJobs:
         return {chunk for chunk, _ in self._jobs}
 
     def on_candidate(self, now: Millis) -> None:
-        """Schedule a retry because a new candidate has appeared, which running jobs may not know."""
+        """Schedule a retry because a new storage node has appeared, which running placements may not know."""
         self._retry_ms = self._limits.retry_ms
         self._has_new_candidate = True
         for job in self._jobs.values():
@@ -146,20 +146,20 @@ class PlacementJobs:
             self._retry_at = Millis(min(self._retry_at, now + self._retry_ms))
 
     def take_retry(self, now: Millis) -> bool:
-        """Return True once when a retry is due."""
+        """Return whether failed placements are due to be retried. Each retry is reported only once."""
         if now < self._retry_at:
             return False
         self._retry_at, self._retry_ms = NEVER, 2 * self._retry_ms
         return True
 
     def take_unplaced(self) -> list[Digest]:
-        """Return the watched chunks for which a job has found no holder since the last call."""
+        """Return the in-memory chunks for which no storage node was found since the last call."""
         unplaced = [*self._unplaced]
         self._unplaced = {}
         return unplaced
 
     def take_new_candidate(self) -> bool:
-        """Return whether a candidate has appeared since the last call."""
+        """Return whether a new candidate storage node has appeared since the last call."""
         appeared = self._has_new_candidate
         self._has_new_candidate = False
         return appeared
@@ -258,7 +258,7 @@ class PlacementJobs:
         return not custody.ring and (claimed is None or now - claimed >= self._limits.repair_ms)
 
     def _untimely(self, deposit: Deposit) -> bool:
-        """Return whether every node with our clock and chain would refuse to be this deposit's first holder."""
+        """Return whether every node with our clock and chain would refuse to store the first replica of this chunk."""
         first, end = opening_range(self.slot // self._limits.hour_slots, self._limits.hour_slots)
         known = self._seed_at(deposit.opened + REVEALED)
         return not first <= deposit.opened < end or (known is not None and known != deposit.seed)
@@ -285,7 +285,7 @@ class PlacementJobs:
         return forgotten + self._offer(now, key, job)
 
     def on_reply(self, now: Millis, peer: NodeId, exchange: int, answer: OfferAnswer) -> list[Action]:
-        """Handle a candidate's reply to our offer, or the owner's reply to our notice."""
+        """Handle a node's reply to our replica offer, or the owner's reply to our report of a missing storage node."""
         key = self._exchanges.get(exchange)
         if key is None or self._jobs[key].candidate != peer:
             return [Noted(Rejected(peer, "an unsolicited reply"))]
@@ -309,7 +309,7 @@ class PlacementJobs:
         return [*self._custodies.save(custody), self._serve(now, key, job)]
 
     def resume(self, now: Millis, key: JobKey, candidate: NodeId) -> list[Action]:
-        """Resume a job whose candidate was fetching when this node stopped."""
+        """Resume a placement whose storage node was fetching the replica when this node stopped."""
         job = self._jobs[key] = _Job(None)
         job.candidate = candidate
         return [self._serve(now, key, job)]
@@ -359,7 +359,7 @@ class PlacementJobs:
         return actions
 
     def expects(self, key: JobKey, holder: NodeId) -> bool:
-        """Return whether this holder's receipt would complete the job."""
+        """Return whether a receipt from this storage node would complete a replica's placement."""
         job = self._jobs.get(key)
         return job is not None and job.stage is not _Stage.ASKING and job.candidate == holder
 
@@ -378,7 +378,7 @@ class PlacementJobs:
             self._custodies[key[0]].copying.pop(key[1], None)
 
     def finish(self, now: Millis, key: JobKey) -> list[Action]:
-        """Complete a job whose candidate has signed."""
+        """Complete a placement whose storage node has signed a receipt for the replica."""
         self._retry_ms = self._limits.retry_ms
         return self.drop(now, key)
 

@@ -1,4 +1,4 @@
-"""The rules for receipts: which count, which surplus holder releases its replica, and which members are notified.
+"""The rules for storage receipts: which count, which surplus node deletes its replica, and which nodes are notified.
 
 Each member applies them independently, using only its own knowledge. Source: docs/protocol.md §4.
 """
@@ -17,7 +17,7 @@ from node.overlay.replicas.replica_frames import ITEMS_MAX, SignedReceipt, encod
 
 
 def span(limits: ReplicateLimits, receipt: Receipt, slot: int) -> tuple[int, int]:
-    """Return the slot at which to validate a receipt, and the maximum term in slots.
+    """Return the slot at which to validate a storage receipt, and its maximum validity period in slots.
 
     The signer's or forwarder's clock may be SKEW_HOURS ahead of ours or behind.
     """
@@ -28,7 +28,7 @@ def span(limits: ReplicateLimits, receipt: Receipt, slot: int) -> tuple[int, int
 
 
 def is_second(known: HolderState, receipt: Receipt) -> bool:
-    """Return whether a holder has signed for two replicas in one term.
+    """Return whether a storage node has signed for two different replicas of a chunk in one validity period.
 
     A different term is allowed, because the holder may have lost its disk and been chosen again.
     """
@@ -64,7 +64,7 @@ def select_new_receipts(
     sender: NodeId,
     receipts: Iterable[SignedReceipt],
 ) -> list[tuple[Custody, Receipt, SignedReceipt]]:
-    """Return the receipts that add information about our custodies. Their signatures are not checked yet.
+    """Return the storage receipts that add information about our chunks. Their signatures are not checked yet.
 
     Raises MalformedError for a receipt that no honest node would send.
     """
@@ -86,7 +86,7 @@ def select_new_receipts(
 
 
 def is_veteran(register: PlacementRegistry, custody: Custody, sender: NodeId, receipt: Receipt) -> bool:
-    """Return whether to accept a holder of an aged deposit whatever its rank is today.
+    """Return whether to accept a node as a holder of a chunk that was placed too long ago to check its selection.
 
     Holders accept that from the owner only. Otherwise one of them could copy its replica to accomplices and displace
     the rest.
@@ -123,7 +123,8 @@ def find_misplaced(register: PlacementRegistry, custody: Custody, me: NodeId, ne
 
 
 def surplus(register: PlacementRegistry, limits: ReplicateLimits, custody: Custody, me: NodeId, now: Millis) -> bool:
-    """Return whether R other recently verified holders rank above us: one per encoding first, then by placement order.
+    """Return whether our replica is surplus: enough recently verified nodes rank above us, by distinct replica first
+    and then by placement order.
 
     The first R never release, so members with different views cannot all do so.
     """
@@ -142,7 +143,7 @@ def surplus(register: PlacementRegistry, limits: ReplicateLimits, custody: Custo
 
 
 def settlement(custody: Custody) -> Placed | None:
-    """Return the holders of replicas 0 to R − 1, or None if any has no holder."""
+    """Return the storage node of each of a chunk's replicas in order, or None if any replica has none."""
     held = {holding.j: node for node, holding in custody.holders.items() if holding.live}
     if len(held) < REPLICAS:
         return None
@@ -151,7 +152,7 @@ def settlement(custody: Custody) -> Placed | None:
 
 
 def introductions(custody: Custody, me: NodeId, slot: int) -> list[Action]:
-    """Send each member the receipts of all other live holders."""
+    """Send a chunk's owner and each of its storage nodes the receipts of all other live storage nodes."""
     receipts = {
         node: holding.signed for node, holding in custody.holders.items() if holding.live and holding.until > slot
     }

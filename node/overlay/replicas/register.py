@@ -14,7 +14,7 @@ ERAS_KEPT: Final = 3
 
 
 class PlacementRegistry:
-    """The registries of recent eras, and placement queries on them.
+    """The lists of storage nodes (registries) of recent eras, and queries on which nodes may hold a replica.
 
     Nodes adopt a new registry at different times, and a receipt outlives its era. Placement is therefore checked
     against the receipt's own era and the one before, which gives the same result at any time on every node that has
@@ -50,7 +50,7 @@ class PlacementRegistry:
         return any(member.capacity > offered.get(member.node, 0) for member in registries[self._era])
 
     def entity(self, node: NodeId) -> bytes:
-        """Return the entity that a node belongs to, or last belonged to. An unregistered node is its own entity."""
+        """Return the pool that a node belongs or last belonged to, or the node's own ID if it has none."""
         return self.entities.get(node) or self._earlier.get(node, node)
 
     def ranks(self, deposit: Deposit, j: int) -> tuple[NodeId, ...]:
@@ -66,7 +66,7 @@ class PlacementRegistry:
         return any(node in self._ranks(era, deposit, j) for era in (self._era, self._era - 1))
 
     def was_placed(self, deposit: Deposit, receipt: Receipt) -> bool | None:
-        """Return whether a receipt's holder was placed in the era in which its term began, or in the one before.
+        """Return whether a receipt's signer was eligible for the replica in the receipt's first era or the one before.
 
         Returns None if that depends on an unknown registry. It computes at most two placement orders.
         """
@@ -77,7 +77,7 @@ class PlacementRegistry:
         return False if all(era in self._registries for era in eras) else None
 
     def is_aged(self, deposit: Deposit) -> bool:
-        """Return whether a deposit is older than every registry that nodes keep.
+        """Return whether a chunk's storage request (deposit) is older than every list of storage nodes that is kept.
 
         The selection of its holders can then no longer be checked: the network may have grown until none ranks among
         the first.
@@ -85,12 +85,12 @@ class PlacementRegistry:
         return deposit.opened // (self._limits.era_hours * self._limits.hour_slots) <= self._era - ERAS_KEPT
 
     def may_be_veteran(self, deposit: Deposit, node: NodeId) -> bool:
-        """Return whether a node may have been selected for a deposit by a registry that is no longer kept."""
+        """Return whether a node may have been selected to store a chunk from a list of nodes that is no longer kept."""
         return self.is_aged(deposit) and (node in self.entities or node in self._earlier)
 
     def preferred(self, deposit: Deposit, j: int) -> tuple[NodeId, ...]:
-        """Return `ranks` in the order to try them. Unreliable nodes go last, as do, for a page, those that cannot list
-        it.
+        """Return the nodes to offer replica `j` to, in order. Unreliable nodes go last, as do, for part of a session
+        index, nodes too old to list it.
         """
         wants_listing = is_page(deposit.owner, deposit.chunk)
 

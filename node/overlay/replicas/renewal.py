@@ -15,7 +15,7 @@ from node.overlay.replicas.replica_frames import SignedReceipt
 
 
 class Renewals:
-    """The receipts that one node signs."""
+    """Signs and renews the receipts in which one node confirms that it stores a replica."""
 
     def __init__(
         self,
@@ -36,7 +36,7 @@ class Renewals:
         """The current epoch."""
 
     def sign(self, custody: Custody, j: int) -> None:
-        """Sign for replica j, for the current term; the caller saves the custody."""
+        """Sign a receipt for replica `j` of a chunk, for the current period. The caller saves the chunk's record."""
         custody.take_receipt(*self._receipt(custody, j))
 
     def current(self, custody: Custody) -> SignedReceipt | None:
@@ -47,7 +47,7 @@ class Renewals:
         return self._receipt(custody, custody.mine)[1] if is_lapsed else custody.signed
 
     def renew(self, now: Millis, custodies: Iterable[Custody]) -> list[Action]:
-        """Renew the receipts that are due and send them to the members. A surplus replica is released instead."""
+        """Renew the due storage receipts and send them to each chunk's owner and holders. Delete surplus replicas."""
         slot, (_, until) = self.hour * self._limits.hour_slots, self._term()
         unsent: dict[NodeId, list[SignedReceipt]] = {}
         actions: list[Action] = []
@@ -67,7 +67,7 @@ class Renewals:
         return actions + receipt_rules.notices(unsent)
 
     def is_surplus(self, now: Millis, custody: Custody) -> bool:
-        """Return whether our replica is unnecessary, because R better-placed holders have passed our challenges."""
+        """Return whether our replica is unnecessary, because enough better-ranked nodes have passed our challenges."""
         return custody.mine >= 0 and receipt_rules.surplus(self._register, self._limits, custody, self._me, now)
 
     def _term(self) -> tuple[int, int]:

@@ -1,4 +1,4 @@
-"""Repairing under-replicated chunks, removing holders, and ending this node's membership of a chunk.
+"""Repairing under-replicated chunks, removing failed storage nodes, and giving up this node's own replicas.
 
 The owner repairs a chunk if it has it. Otherwise each epoch's seed selects one live holder, which asks the owner first.
 `release` is the only way in which a held replica is deleted.
@@ -23,7 +23,7 @@ from node.overlay.replicas.replica_frames import OfferAnswer
 
 
 class Repairs:
-    """One node's repairs. `seeds` is shared with its state machine and ends with the current epoch."""
+    """Replaces the lost replicas of one node's chunks. `seeds` is shared and ends with the current epoch's seed."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class Repairs:
         self._is_here = is_here
 
     def repair_watched(self, now: Millis) -> list[Action]:
-        """Start the repairs that watched chunks need."""
+        """Start the repairs needed by the chunks that are in memory and being challenged."""
         self._placing.take_unplaced()
         if not self._custodies.totals.short:
             return []
@@ -86,7 +86,7 @@ class Repairs:
     # Holders that stop counting
 
     def give_up(self, now: Millis, custody: Custody, node: NodeId) -> list[Action]:
-        """Stop counting a holder; it may still come back and pass."""
+        """Stop counting a storage node's replica of a chunk. It counts again if the node later passes a challenge."""
         holding = custody.holders[node]
         holding.live = False
         holding.recall = False
@@ -97,13 +97,13 @@ class Repairs:
         return [*self._custodies.save(custody), *lost, *self.repair(now, custody)]
 
     def strike_off(self, now: Millis, custody: Custody, node: NodeId) -> list[Action]:
-        """Remove a holder permanently."""
+        """Remove a node permanently from a chunk's storage nodes."""
         actions = self.give_up(now, custody, node) if custody.holders[node].live else []
         self.forget_holder(custody, node)
         return [*actions, *self._custodies.save(custody)]
 
     def forget_holder(self, custody: Custody, node: NodeId) -> None:
-        """Remove a holder from a custody; the caller saves it."""
+        """Remove a storage node from a chunk's record. The caller saves the record."""
         self._watch.forget(custody.deposit.chunk, node)
         del custody.holders[node]
         custody.asked.pop(node, None)
@@ -121,7 +121,7 @@ class Repairs:
         return self.strike_off(now, custody, peer)
 
     def on_missing(self, now: Millis, peer: NodeId, chunk: Digest, holder: NodeId, exchange: int) -> list[Action]:
-        """Handle a holder's notice to the owner: repair, unless we have seen the missing holder pass ourselves."""
+        """Handle a report that a storage node of our chunk is gone: repair, unless we saw it pass a challenge."""
         custody = self._custodies.get(chunk)
         sender = None if custody is None else custody.holders.get(peer)
         if custody is None or not custody.owned or sender is None or not sender.live:
@@ -184,14 +184,14 @@ class Repairs:
     # Our own membership
 
     def release(self, custody: Custody) -> list[Action]:
-        """Delete the replica that we hold, and notify the other members."""
+        """Delete the replica that we hold, and notify the chunk's owner and other storage nodes."""
         deposit = custody.deposit
         frame = frames.encode_released(deposit.chunk)
         sends = [Send(node, Channel.REPLICAS, frame) for node in custody.members()]
         return [*self.forget(custody), *sends, Noted(Discard(deposit.chunk, deposit.roots[custody.mine]))]
 
     def forget(self, custody: Custody) -> list[Action]:
-        """End our membership of a chunk."""
+        """Stop tracking a chunk that this node owned or stored."""
         chunk = custody.deposit.chunk
         self._watch.forget(chunk)
         for j in range(REPLICAS):

@@ -61,7 +61,7 @@ class SignedReceipt(NamedTuple):
 
 
 class ReplicaOffer(NamedTuple):
-    """An offer of replica `j`, with the owner's signed deposit and the other holders' receipts."""
+    """A request to store replica `j` of a chunk, with the owner's signed deposit and the other holders' receipts."""
 
     deposit: bytes
     signature: bytes
@@ -76,7 +76,7 @@ class ReplicaReply(NamedTuple):
 
 
 class ReceiptsNotice(NamedTuple):
-    """A notice of new or renewed receipts."""
+    """A notice of new or renewed receipts, in which nodes confirm that they store a replica."""
 
     receipts: tuple[SignedReceipt, ...]
 
@@ -99,7 +99,7 @@ class SegmentsAsked(NamedTuple):
 
 
 class SegmentsShown(NamedTuple):
-    """Some of the segments challenged in an epoch, by chunk."""
+    """A response to a storage challenge: some or all of the requested replica segments, by chunk."""
 
     hour: int
     items: tuple[tuple[Digest, tuple[Segment, ...]], ...]
@@ -141,28 +141,28 @@ ReplicaFrame: TypeAlias = (
 def read(data: bytes) -> ReplicaFrame:
     """Decode a frame. Raises MalformedError."""
     if len(data) > FRAME_BYTES_MAX:
-        raise MalformedError(f"a frame of {len(data)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
+        raise MalformedError(f"a replication message of {len(data)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
     value = decode(data)
     if not isinstance(value, list) or len(value) < 2 or type(value[0]) is not int or type(value[1]) is not int:
         raise MalformedError("a peer sent a replica frame without a version")
     version, kind, *fields = value
     if version != VERSION:
-        raise MalformedError("unsupported frame version")
+        raise MalformedError("a replication message has an unsupported version")
     if kind not in _READERS:
-        raise MalformedError("unknown frame kind")
+        raise MalformedError("a replication message is of an unknown kind")
     count, reader = _READERS[kind]
     if len(fields) != count:
-        raise MalformedError("wrong number of fields for the frame's kind")
+        raise MalformedError("a replication message has the wrong number of fields for its kind")
     return reader(fields)
 
 
 def offer(frame: ReplicaOffer) -> bytes:
-    """Encode an offer."""
+    """Encode a request to store a replica."""
     return encode([VERSION, 1, frame.deposit, frame.signature, frame.j, [list(holder) for holder in frame.holders]])
 
 
 def reply(answer: OfferAnswer) -> bytes:
-    """Encode a reply."""
+    """Encode the reply to a replica offer or to a report of a missing storage node."""
     return _REPLIES[answer]
 
 
@@ -218,30 +218,30 @@ def encode_revoked(chunk: Digest, holder: NodeId) -> bytes:
 
 def _bytes(value: Value, size: int) -> bytes:
     if type(value) is not bytes or len(value) != size:
-        raise MalformedError(f"not {size} bytes")
+        raise MalformedError(f"a replication message field must be exactly {size} bytes")
     return value
 
 
 def _at_most(value: Value, most: int) -> bytes:
     if type(value) is not bytes or len(value) > most:
-        raise MalformedError(f"not at most {most} bytes")
+        raise MalformedError(f"a replication message field must be at most {most} bytes")
     return value
 
 
 def _number(value: Value, most: int) -> int:
     if type(value) is not int or not 0 <= value <= most:
-        raise MalformedError(f"not a number from 0 to {most}")
+        raise MalformedError(f"a replication message field must be a number from 0 to {most}")
     return value
 
 
 def _items(value: Value, most: int, width: int) -> list[list[Value]]:
     """Validate a list of at most `most` arrays with `width` items each."""
     if not isinstance(value, list) or len(value) > most:
-        raise MalformedError(f"not an array of at most {most}")
+        raise MalformedError(f"a replication message field must be an array of at most {most} items")
     items: list[list[Value]] = []
     for item in value:
         if not isinstance(item, list) or len(item) != width:
-            raise MalformedError(f"not an array of {width}")
+            raise MalformedError(f"an item in a replication message must be an array of {width} fields")
         items.append(item)
     return items
 
@@ -270,7 +270,7 @@ def _read_reply(fields: list[Value]) -> ReplicaFrame:
 def _read_receipts_notice(fields: list[Value]) -> ReplicaFrame:
     receipts = _receipts(fields[0], ITEMS_MAX)
     if not receipts:
-        raise MalformedError("a notice without receipts")
+        raise MalformedError("a notice of storage receipts is empty")
     return ReceiptsNotice(receipts)
 
 
@@ -293,7 +293,7 @@ def _asked(hour: Value, listed: Value, nonce: Digest | None) -> ReplicaFrame:
         (Digest(_bytes(chunk, 32)), Digest(_bytes(receipt, 32))) for chunk, receipt in _items(listed, ITEMS_MAX, 2)
     )
     if not items or len({chunk for chunk, _ in items}) != len(items):
-        raise MalformedError("a challenge that is empty or repeats a chunk")
+        raise MalformedError("a storage challenge is empty or repeats a chunk")
     return SegmentsAsked(_number(hour, (1 << 64) - 1), items, nonce)
 
 
@@ -303,14 +303,14 @@ def _read_shown(fields: list[Value]) -> ReplicaFrame:
         parts = []
         for index, data, proof in _items(segments, CHALLENGED, 3):
             if not isinstance(proof, list) or len(proof) > _PROOF_MAX:
-                raise MalformedError("not a proof")
+                raise MalformedError("a response to a storage challenge has a malformed Merkle proof")
             siblings = tuple(_bytes(sibling, 32) for sibling in proof)
             parts.append(Segment(_number(index, (1 << 32) - 1), _at_most(data, SEGMENT), siblings))
         if not parts:
-            raise MalformedError("a response without segments")
+            raise MalformedError("a response to a storage challenge has no segments for a chunk")
         items.append((Digest(_bytes(chunk, 32)), tuple(parts)))
     if not items or len({chunk for chunk, _ in items}) != len(items):
-        raise MalformedError("a response that is empty or repeats a chunk")
+        raise MalformedError("a response to a storage challenge is empty or repeats a chunk")
     return SegmentsShown(_number(fields[0], (1 << 64) - 1), tuple(items))
 
 

@@ -1,5 +1,4 @@
-"""Replication: stores a sealed chunk on R storage nodes of distinct entities and keeps it there, even without its
-owner.
+"""Replication: stores a sealed chunk on three independent storage nodes and keeps it there, even without its owner.
 
     owner ── Place ──→ placement_jobs ──→ offers (on the holder) ── receipt ──→ all members of the chunk
     each epoch: challenges ──→ a holder that fails for 24 h is given up ──→ placement_jobs: the next in its order
@@ -135,7 +134,7 @@ class Replicator:
         self._armed: Millis | None = None
 
     def start(self, now: Millis) -> list[Action]:
-        """Load the stored custodies, and restart interrupted transfers."""
+        """Load the stored chunk records, and restart interrupted replica transfers."""
         actions = self._custodies.start(now)
         self._sweep.start(now)
         for _, data in walk(self._custodies.rows, TABLE, ("in",)):
@@ -149,7 +148,9 @@ class Replicator:
         return self._end_step(now, actions)
 
     def on_registry(self, now: Millis, era: int, registry: Sequence[Registrant]) -> list[Action]:
-        """Add an era's registry, which determines placement. After `start`, supply the last three, oldest first."""
+        """Add an era's list of storage nodes, used for placement. After `start`, supply the last three, oldest
+        first.
+        """
         if self._register.enter(era, registry):
             self._placing.on_candidate(now)
         actions: list[Action] = []
@@ -193,7 +194,9 @@ class Replicator:
         return self._end_step(now, self._placing.on_failed(now, exchange))
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Action]:
-        """Handle a round of challenges, a step of the sweep, or a deadline of challenges, jobs and transfers."""
+        """Handle a round of challenges, a step of background maintenance, or a challenge, placement or transfer
+        timeout.
+        """
         if key == ROUND:
             return self._end_step(now, self._round(now))
         if key == SWEEP:
@@ -269,7 +272,7 @@ class Replicator:
                 return self._repairs.on_revoked(now, peer, chunk, holder)
 
     def on_command(self, now: Millis, call: int, order: object) -> list[Action]:
-        """Handle one of ORDERS."""
+        """Handle a replication command from the host (one of the types in ORDERS)."""
         match order:
             case Place():
                 return self._end_step(now, self._place(now, call, order))
@@ -297,7 +300,7 @@ class Replicator:
         return self._hour * self._limits.hour_slots
 
     def _end_step(self, now: Millis, actions: list[Action]) -> list[Action]:
-        """Bring forward any timers that are now due earlier, and unload the custodies that the step has read."""
+        """Bring forward any timers that are now due earlier, and unload the chunk records that this step has read."""
         dropped = self._custodies.trim(self._placing.chunks)
         actions += [Finished(self._calls.pop(chunk), None) for chunk in dropped if chunk in self._calls]
         actions += self._sweep.arm(now)
@@ -343,7 +346,7 @@ class Replicator:
         return self._finish_if_placed(custody)
 
     def _finish_if_placed(self, custody: Custody) -> list[Action]:
-        """Return the result of Place once all R replicas have holders."""
+        """Return the result of the Place command once every replica of the chunk has a storage node."""
         chunk = custody.deposit.chunk
         placed = receipt_rules.settlement(custody) if chunk in self._calls else None
         return [] if placed is None else [Finished(self._calls.pop(chunk), placed)]

@@ -1,4 +1,4 @@
-"""Maintenance of the custodies that are not watched, at a cost per epoch that does not depend on their number.
+"""Maintenance of the chunk records that do not fit in memory, at a cost per epoch independent of their number.
 
 Three cursors move through the rows:
 
@@ -38,7 +38,7 @@ SAMPLED_SHARE: Final = 12
 
 
 class Sweep:
-    """The cursors of one node."""
+    """Cycles through the chunk records on disk to challenge their storage nodes, renew receipts and start repairs."""
 
     def __init__(
         self,
@@ -72,7 +72,7 @@ class Sweep:
         self._armed: Millis | None = None
 
     def start(self, now: Millis) -> None:
-        """Resume at the stored cursors, and watch again the chunks whose holders were missing challenges."""
+        """Resume at the stored cursors, and reload the chunks whose storage nodes were missing challenges."""
         match read_fields(self._custodies.rows.get(HOLDINGS, ("sweep",))):
             case [bytes(sample), bytes(review), *unsettled] if self._custodies.is_partial:
                 self._sample.after = ("at", sample)
@@ -81,7 +81,7 @@ class Sweep:
                     self._custodies.watch(custody, now)
 
     def try_backlog(self, count: int) -> None:
-        """Try `count` more under-replicated chunks."""
+        """Schedule repair attempts for `count` more under-replicated chunks."""
         self._backlog_due = min(self._backlog_due + count, self._custodies.totals.short)
 
     def arm(self, now: Millis) -> list[Action]:
@@ -97,7 +97,7 @@ class Sweep:
         return [SetTimer(SWEEP, at)]
 
     def on_timer(self, now: Millis) -> list[Action]:
-        """Take one step."""
+        """Process the next batch of chunk records on disk."""
         self._armed = None
         actions: list[Action] = []
         if self._hurried or now >= self._review_at:
@@ -114,7 +114,7 @@ class Sweep:
         return actions
 
     def _load(self, keys: Iterable[RowKey]) -> list[Custody]:
-        """Return the custodies of those rows that are readable and not watched."""
+        """Return the chunk records with these keys that are readable and not already being challenged."""
         chunks = [Digest(key[1]) for key in keys if isinstance(key[1], bytes)]
         found = [self._custodies.get(chunk) for chunk in chunks if chunk not in self._custodies.watched]
         return [custody for custody in found if custody is not None]
@@ -144,7 +144,7 @@ class Sweep:
         return actions
 
     def _is_suspect(self, now: Millis, custody: Custody) -> bool:
-        """Return whether a chunk should not wait for its turn as a sample."""
+        """Return whether a chunk may have a lost or surplus replica, and so should be challenged out of turn."""
         if custody.mine >= 0 and len(custody.ring) > REPLICAS:
             return True
         live = [(node, holding) for node, holding in custody.holders.items() if holding.live]
@@ -188,7 +188,9 @@ class Sweep:
     # Samples
 
     def on_round(self, now: Millis, *, is_yielding: bool) -> list[Action]:
-        """Replace the watched chunks that have settled with the next ones. Call it before the round's challenges."""
+        """Replace the in-memory chunks whose check is complete with the next ones. Call it before a round of
+        challenges.
+        """
         custodies = self._custodies
         limits = self._limits
         if not custodies.is_partial:

@@ -25,7 +25,7 @@ REMINDED: Final = 1024
 
 
 class Withdrawals:
-    """One owner's withdrawn chunks. ("out", chunk) lists unconfirmed holders, and ("gone", chunk) has none left."""
+    """One owner's chunk deletions. The row ("out", chunk) lists unconfirmed holders; ("gone", chunk) has none left."""
 
     def __init__(self, me: NodeId, network: Network, rows: RowAccess) -> None:
         self._me = me
@@ -37,19 +37,19 @@ class Withdrawals:
         return any(self._rows.get(TABLE, (kind, chunk)) is not None for kind in ("out", "gone"))
 
     def begin(self, chunk: Digest, custody: Custody | None) -> list[Action]:
-        """Notify every node that is known to hold the chunk or to be fetching it."""
+        """Ask every node that is known to hold the chunk, or to be fetching it, to delete its replica."""
         nodes = () if custody is None or not custody.owned else (*custody.holders, *custody.copying.values())
         known = dict.fromkeys((*self._pending(chunk), *nodes))
         return [*self._save(chunk, known), *(self._notice(node, chunk) for node in known)]
 
     def revoke(self, chunk: Digest) -> list[Action]:
-        """Forget the withdrawal of a chunk that the owner places again."""
+        """Cancel the deletion of a chunk that the owner is replicating again."""
         if chunk not in self:
             return []
         return [*self._save(chunk, ()), *self._rows.put(TABLE, ("gone", chunk), None)]
 
     def remind(self) -> list[Action]:
-        """Repeat the notice to holders that have not confirmed."""
+        """Repeat the deletion request to storage nodes that have not confirmed it."""
         actions: list[Action] = []
         for key, _ in self._next.take(REMINDED):
             chunk = Digest(bytes(key[1]))  # type: ignore[arg-type]
@@ -57,12 +57,12 @@ class Withdrawals:
         return actions
 
     def on_released(self, peer: NodeId, chunk: Digest) -> list[Action]:
-        """Record a holder's confirmation."""
+        """Record a storage node's confirmation that it has deleted its replica."""
         nodes = self._pending(chunk)
         return self._save(chunk, [node for node in nodes if node != peer]) if peer in nodes else []
 
     def on_missing(self, peer: NodeId, chunk: Digest, exchange: int) -> list[Action]:
-        """Handle a repair request: accept it so that no other node repairs the chunk, and notify the sender."""
+        """Accept a repair request for a deleted chunk, so that no other node repairs it, and notify the sender."""
         return [Send(peer, Channel.REPLICAS, reply(OfferAnswer.YES), exchange), self._notice(peer, chunk)]
 
     def on_receipts(self, receipts: Iterable[SignedReceipt]) -> list[Action]:

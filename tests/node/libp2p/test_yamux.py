@@ -236,7 +236,11 @@ UNREAD = "the peer sends requests but does not read the replies"
         (True, frame(DATA, SYN, 1, 0), TAKEN),
         (True, frame(DATA, SYN, 0, 0), TAKEN),
         (False, frame(DATA, SYN, 1, 0) * 2, TAKEN),
-        (False, frame(DATA, SYN, 1, 0) + frame(WINDOW, 0, 1, 0xFFFFFFFF), "the window is over 32 bits"),
+        (
+            False,
+            frame(DATA, SYN, 1, 0) + frame(WINDOW, 0, 1, 0xFFFFFFFF),
+            "the peer increased a stream's flow-control window to over 32 bits",
+        ),
         (
             False,
             frame(DATA, SYN, 1, WINDOW_BYTES + 1, bytes(WINDOW_BYTES + 1)),
@@ -252,7 +256,7 @@ UNREAD = "the peer sends requests but does not read the replies"
         "a client's number to a client",
         "number 0",
         "a number twice",
-        "the window is over 32 bits",
+        "the peer increased a stream's flow-control window to over 32 bits",
         "more than the window",
         "pings that it does not let be answered",
         "streams that it does not let be refused",

@@ -163,8 +163,8 @@ def test_provider_is_returned_until_it_expires() -> None:
 
 
 REFUSED = [
-    (b"\xff\xff", "not protobuf"),
-    (bytes(70_000), "70000 bytes exceed the limit of 65536"),
+    (b"\xff\xff", "the data is not a valid protobuf message"),
+    (bytes(70_000), "a protobuf message of 70000 bytes exceeds the limit of 65536"),
     (b"\x08\x09", "unknown DHT message type 9"),
     (kad_frame(KadType.FIND_NODE, b""), "a request without a key"),
     (kad_frame(KadType.GET_VALUE, b""), "a request without a key"),

@@ -1023,7 +1023,7 @@ def test_offer_not_authorised_by_owner_is_rejected_without_reply() -> None:
     good = offer_of(1)
     assert "invalid signature" in refused(site, OWNER, frames.offer(good._replace(signature=bytes(64))), -1)
     assert "neither owns nor holds" in refused(site, node_id(4), frames.offer(good), -1)
-    assert "our own" in refused(site, node_id(3), frames.offer(offer_of(1, owner=node_id(3))), -1)
+    assert "this node's own chunk" in refused(site, node_id(3), frames.offer(offer_of(1, owner=node_id(3))), -1)
     for exchange in (0, 5):
         assert "kind of stream" in refused(site, OWNER, frames.offer(good), exchange)
     forged = SignedReceipt(b"", bytes(64))

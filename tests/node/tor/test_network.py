@@ -171,7 +171,7 @@ async def test_missed_vote_restarts_with_only_keys_and_longer_lead_time(monkeypa
     leads.clear()
     monkeypatch.setattr(network, "_ATTEMPTS", 2)
     with tempfile.TemporaryDirectory(prefix="tn") as place:
-        with pytest.raises(NoTorNetworkError, match=r"a relay missed the first vote 2 times.*too busy"):
+        with pytest.raises(NoTorNetworkError, match=r"a relay .* missed .* first vote 2 times.*too busy"):
             async with tor_network(Path(place), lead_s=4.0):
                 pass
 
