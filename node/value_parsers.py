@@ -47,6 +47,8 @@ def decode_text(data: bytes) -> str:
         text = data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
         wide = _decode_utf16(data)
+        if wide is None and _CONTROL.search(data.decode("ascii", "ignore")):
+            raise ValueError("it contains binary data, not text") from error
         if wide is None:
             raise ValueError(f"it is neither UTF-8 nor UTF-16 (byte {error.start}): save it as UTF-8") from error
         return wide

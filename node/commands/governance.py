@@ -27,8 +27,8 @@ _DESCRIPTIONS: Final = {
 DIGITS_MAX: Final = 78
 """The number of decimal digits of the largest uint256."""
 _NO_EFFECT: Final = (
-    "This release does not use these parameters: the network follows its genesis, "
-    "so a vote records a value but has no effect."
+    "This release does not use these parameters: a vote records a value but has no effect. "
+    "The values in force are fixed in the network file: `lucid-node network show` prints its timing."
 )
 _TREASURY: Final = (
     "The treasury's signers change only after two of them sign the change: "
@@ -115,11 +115,12 @@ def _format_overview(facts: GovernanceOverview) -> Iterator[str]:
     if not facts["proposals"]:
         yield "There are no proposals."
     yield ""
-    yield f"{'parameter':<18}{'value':>11}{'default':>11}{'minimum':>11}{'maximum':>11}  description"
+    yield _NO_EFFECT
+    yield f"{'parameter':<18}{'recorded':>11}{'default':>11}{'minimum':>11}{'maximum':>11}  description"
     for row in facts["parameters"]:
         numbers = "".join([f"{row[name]:>11}" for name in ("value", "usual", "low", "high")])
         yield f"{row['name']:<18}{numbers}  {_DESCRIPTIONS.get(row['name'], '')}".rstrip()
-    yield _NO_EFFECT
+    yield ""
     signers = (
         ", ".join([f"0x{signer}" for signer in facts["signers"]])
         or "those in the network file, because no vote has replaced them"
@@ -189,7 +190,9 @@ def _define_list(parser: CommandParser) -> None:
 
 
 def _define_propose(parser: CommandParser) -> None:
-    parser.describe(propose, examples=['lucid-node governance propose cooldownSlots 24 --why "spread the rewards"'])
+    parser.describe(
+        propose, _NO_EFFECT, examples=['lucid-node governance propose cooldownSlots 24 --why "spread the rewards"']
+    )
     parser.add_argument(
         "change", metavar="CHANGE", nargs="+", help="`PARAMETER N`, or `signers ACCOUNT ACCOUNT ACCOUNT`"
     )

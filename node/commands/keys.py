@@ -141,7 +141,7 @@ def _update_keys(args: argparse.Namespace, home: Home, console: Console, data: b
         raise UnavailableError(f"the node in {home.path} is running: stop it, then import the keys")
     exported = open_data(data, args.passphrase_file, args.file)
     option = args.vault_passphrase_file or args.passphrase_file
-    phrase = passphrase_of(vault_bytes(home), option, str(home.vault), home.tpm)
+    phrase = passphrase_of(vault_bytes(home), option, str(home.vault), home.tpm, flag="--vault-passphrase-file")
     before = open_vault(vault_bytes(home), phrase)
     secrets = update(home.vault, phrase, exported)
     masters = len(secrets.masters) - len(before.masters)
@@ -269,7 +269,9 @@ def check_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     held = unlock(home, args.passphrase_file)
     option = args.export_passphrase_file or args.passphrase_file
-    exported = open_data(read_input(args.file, EXPORT_BYTES_MAX, "key export"), option, args.file)
+    exported = open_data(
+        read_input(args.file, EXPORT_BYTES_MAX, "key export"), option, args.file, flag="--export-passphrase-file"
+    )
     name = os.path.abspath(args.file)
     if has_store(home.store) or home.redo.exists():
         with open_for_reading(home) as reader:
@@ -354,6 +356,7 @@ def _define_import(parser: CommandParser) -> None:
 def _define_check(parser: CommandParser) -> None:
     parser.describe(
         check_keys,
+        "Needs the vault's passphrase as well as the export's, because it compares the two sets of keys. "
         "Also reports an export that is too old to restore the voting keys, as those of the first release are. "
         "`doctor` reminds you to run this check. Exits with 1 if the export would not restore everything.",
         examples=["lucid-node keys check --from keys.backup"],

@@ -69,7 +69,11 @@ def _progress(facts: Mapping[str, Any]) -> str:
 
 def _summary(found: RestoreResult, *, with_chunks: bool) -> str:
     if not found["known"]:
-        return "No node in this network holds a recording for these keys."
+        return (
+            "No node in this network holds a recording for these keys. `lucid-node sessions --chain` may still list "
+            "your sessions: the chain stores their hashes, not their contents. A session that was never replicated "
+            f"can only come from a backup: {_BACKUP}."
+        )
     rest = "with all their chunks" if with_chunks else "and `lucid-node restore --all` fetches their chunks"
     return f"This node has {format_count(found['known'], 'session')}, {rest}."
 

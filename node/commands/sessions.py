@@ -193,10 +193,10 @@ def _format_storage(storage: ChainStorage) -> str:
     """Format the chain's storage record of a session."""
     parts = [
         f"{storage['held']} of {format_count(storage['chunks'], 'chunk')} on three storage nodes",
-        "shown to a storage node" if storage["shown"] else "not shown to any storage node yet",
+        "storage challenge passed" if storage["shown"] else "no storage challenge passed yet",
     ]
     if storage["paid_slot"] is not None:
-        parts.append(f"slot {storage['paid_slot']} pays for it")
+        parts.append(f"reward calculated in slot {storage['paid_slot']}")
     return ", ".join(parts)
 
 
@@ -233,6 +233,9 @@ def define_sessions(parser: CommandParser) -> None:
         "Shows each session's state, its number of replicas and its state on the chain. A terminal shows the newest "
         "20 sessions; a pipe and `--json` get all of them. A session must match every filter that you give. "
         "Dates are in UTC.",
+        "The `chain` column, such as `final 18–49–53`, shows the anchoring state and the numbers of the blocks that "
+        "contain the session's opening, latest head and closing. `verify` prints slot numbers instead, which are "
+        "higher if some slots had no block.",
         examples=[
             "lucid-node sessions",
             "lucid-node sessions --since yesterday --longer-than 5m",

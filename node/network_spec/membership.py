@@ -30,7 +30,8 @@ def parse_network_file(data: bytes, file: str) -> tuple[Signed, NetworkTerms]:
         return signed, open_terms(signed)
     except (MalformedError, ValueError) as error:
         raise UsageError(
-            f"{file} is not a valid network file ({error}): get a new copy from the network's author"
+            f"{file} is not a valid network file ({error}): check that it is the right file, "
+            "or get a new copy from the network's author"
         ) from error
 
 

@@ -21,6 +21,7 @@ from node.input_files import read_input
 from node.wallet.vault import MEMORY_BYTES, Secrets, WrongPassphraseError, memory_of, needs_passphrase, open_vault
 
 PASSPHRASE_BYTES_MIN = 8
+_OPTION: Final = "--passphrase-file"
 _PIPED: Final[dict[str, bytes]] = {}
 
 
@@ -145,21 +146,28 @@ def vault_bytes(home: Home) -> bytes:
         ) from error
 
 
-def open_data(data: bytes, option: str | None, what: str) -> Secrets:
-    """Return the secrets in a vault's bytes, and disable core dumps for this process."""
-    return _unlock(data, option, what)[1]
+def open_data(data: bytes, option: str | None, what: str, *, flag: str = _OPTION) -> Secrets:
+    """Decrypt the contents of a vault or key export, and disable core dumps for this process.
+
+    `option` is the passphrase file, if any. Errors call the data `what`, and name `flag` as the option to correct.
+    """
+    return _unlock(data, option, what, flag=flag)[1]
 
 
-def passphrase_of(data: bytes, option: str | None, what: str, sealed: Path | None = None) -> bytes | None:
+def passphrase_of(
+    data: bytes, option: str | None, what: str, sealed: Path | None = None, *, flag: str = _OPTION
+) -> bytes | None:
     """Return the passphrase that unlocks a vault, or None for an unencrypted one, and disable core dumps.
 
     `sealed` is the file with the TPM-sealed passphrase, which is used if it exists. Raises UsageError if no passphrase
-    is available, and UnavailableError for a wrong one.
+    is available, and UnavailableError for a wrong one. The other arguments are those of `open_data`.
     """
-    return _unlock(data, option, what, sealed)[0]
+    return _unlock(data, option, what, sealed, flag=flag)[0]
 
 
-def _unlock(data: bytes, option: str | None, what: str, sealed: Path | None = None) -> tuple[bytes | None, Secrets]:
+def _unlock(
+    data: bytes, option: str | None, what: str, sealed: Path | None = None, *, flag: str = _OPTION
+) -> tuple[bytes | None, Secrets]:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     try:
         if not needs_passphrase(data):
@@ -168,15 +176,22 @@ def _unlock(data: bytes, option: str | None, what: str, sealed: Path | None = No
         raise UsageError(f"{what}: {error}") from error
     if name := passphrase_file(option):
         phrases = _in_file(name)
+        tried = f"the passphrase in {name}"
+        fix = f"give the right one with {flag} FILE"
     elif sealed is not None and sealed.exists():
         phrases = _by_tpm(sealed, what)
+        tried = "the passphrase"
+        fix = f"give the right one with {flag} FILE, and run `lucid-node keys seal-tpm` to store it in the TPM"
     elif sys.stdin.isatty():
         phrases = _prompt(f"Passphrase of {what}: ")
+        tried = "the passphrase that you typed"
+        fix = "try again"
     else:
-        raise UsageError(
-            f"{what} is locked: give its passphrase in a file with --passphrase-file or LUCID_PASSPHRASE_FILE"
-        )
-    return _first_to_open(data, phrases)
+        raise UsageError(f"{what} is locked: give its passphrase in a file with {flag} or LUCID_PASSPHRASE_FILE")
+    try:
+        return _first_to_open(data, phrases)
+    except WrongPassphraseError:
+        raise WrongPassphraseError(f"{tried} is wrong for {what} (or that key file is damaged): {fix}") from None
 
 
 def open_typed(data: bytes, typed: str) -> tuple[bytes | None, Secrets]:

@@ -239,7 +239,7 @@ def open_vault(data: bytes, passphrase: bytes | None) -> Secrets:
                 vault.sealed, vault.associated(), vault.nonce, _key(vault, passphrase)
             )
         except CryptoError:
-            raise WrongPassphraseError("the passphrase is wrong, or the key vault was changed; try again") from None
+            raise WrongPassphraseError("the passphrase is wrong, or the key file is damaged: try again") from None
     try:
         return _read(plain)
     except MalformedError as error:

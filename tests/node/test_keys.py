@@ -9,6 +9,7 @@ import trio
 
 from consensus.ids import NO_NETWORK
 from node.cli import main
+from node.config import Home
 from node.control.server import ControlServer
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.records import load
@@ -159,6 +160,32 @@ def test_import_update_adds_keys_from_newer_export(machine: Machine, tmp_path: P
     assert outdated.run("keys", "import", "--update", machine.home.vault).facts["added"] == 2
     assert outdated.run("keys", "import", "--update", before).facts["added"] == 0
     assert outdated.secrets == machine.secrets
+
+
+def test_wrong_passphrase_error_names_the_file_and_its_option(typed: Typed, tmp_path: Path, passphrase: Path) -> None:
+    locked = Home(tmp_path / "locked")
+    at = ("--home", locked.path)
+    other = tmp_path / "other"
+    other.write_text("another passphrase\n")
+    export = tmp_path / "export"
+    assert typed("init", *at, "--passphrase-file", passphrase)[0] == 0
+    both = ("--passphrase-file", passphrase, "--export-passphrase-file", other)
+    assert typed("keys", "export", "--out", export, *at, *both)[0] == 0
+    for command, tried, file, option in (
+        (("check", "--from"), passphrase, export, "--export-passphrase-file"),
+        (("check", "--from"), other, locked.vault, "--passphrase-file"),
+        (("import", "--update"), other, locked.vault, "--vault-passphrase-file"),
+        (("import", "--update"), passphrase, export, "--passphrase-file"),
+    ):
+        code, _, stderr = typed("keys", *command, export, *at, "--passphrase-file", tried)
+        assert code == 3
+        assert f"the passphrase in {tried} is wrong for {file} " in stderr
+        assert f"with {option} FILE" in stderr
+
+
+def test_key_export_given_as_network_file_is_reported_as_the_wrong_file(machine: Machine) -> None:
+    code, _, stderr = machine.run("network", "join", machine.home.vault)
+    assert (code, "check that it is the right file" in stderr, "UTF-8" in stderr) == (2, True, False)
 
 
 def test_import_update_never_replaces_or_drops_a_key(machine: Machine) -> None:

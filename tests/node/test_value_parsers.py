@@ -65,6 +65,11 @@ def test_undecodable_bytes_are_rejected() -> None:
         decode_text(bytes(range(0x80, 0xC0)))
 
 
+def test_binary_data_is_not_mistaken_for_another_encoding() -> None:
+    with pytest.raises(ValueError, match=r"^it contains binary data, not text$"):
+        decode_text(b"\xa7av\x01ckdfhargon2id")
+
+
 def test_line_normalises_unicode_and_whitespace() -> None:
     for typed in (
         "Grüße an Zoë",

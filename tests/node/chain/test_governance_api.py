@@ -215,7 +215,8 @@ def test_overview_shows_proposals_and_notes_unused_parameters() -> None:
         "          voting is open until block 2164, 2027-01-15 08:00:00 UTC at the earliest; currently passing",
         "          1 for, 0 against, 0 abstain, of 2; you may vote",
     ]
-    assert any("This release does not use these parameters" in line for line in lines)
+    assert "This release does not use these parameters" in lines[8]
+    assert lines[9].split()[:2] == ["parameter", "recorded"]
     assert "There are no proposals." in [*_format_overview({**facts, "proposals": []})]
 
 

@@ -194,7 +194,7 @@ def test_session_storage_shows_replication_progress_and_payment_slot() -> None:
         assert session_storage(participant, SessionId(named(8))) is None  # type: ignore[arg-type]
         assert facts is not None
         assert _format_storage(facts) == (
-            "2 of 3 chunks on three storage nodes, shown to a storage node, slot 72 pays for it"
+            "2 of 3 chunks on three storage nodes, storage challenge passed, reward calculated in slot 72"
             if closed
-            else "2 of 3 chunks on three storage nodes, not shown to any storage node yet"
+            else "2 of 3 chunks on three storage nodes, no storage challenge passed yet"
         )
