@@ -43,7 +43,7 @@ class Home:
     tpm = _HomePath("vault.tpm")
     """The vault's passphrase, sealed by this machine's TPM, if that is enabled (node/wallet/tpm)."""
     eras = _HomePath("eras")
-    """Directory of the era keys, with which this node signs on its network's chain."""
+    """Directory of the keys with which this node signs blocks and votes. They change with each era."""
     drill = _HomePath("drill")
     """The result of the last `keys check` (node/sessions/key_restore_test)."""
     network = _HomePath("network")
@@ -65,9 +65,9 @@ class Home:
     tier_instance = _HomePath("moved/instance")
     """Distinguishes this data directory from copies of it at `store.chunks_to` (node/sessions/tier_marker)."""
     tier_marker = _HomePath("moved/destination")
-    """The marker that this node wrote at `store.chunks_to`."""
+    """A copy of the ownership marker that this node wrote to its external chunk storage (`store.chunks_to`)."""
     tier_position = _HomePath("moved/position")
-    """The position of the scan for chunks to offload (node/sessions/offload)."""
+    """The progress of the scan for chunks to move to external storage (node/sessions/offload)."""
     replicas = _HomePath("replicas")
     """Directory of the chunks stored for other nodes."""
     agreements = _HomePath("agreements")

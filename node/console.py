@@ -24,7 +24,7 @@ class Console:
     out: TextIO = field(default_factory=lambda: sys.stdout)
     err: TextIO = field(default_factory=lambda: sys.stderr)
     has_suggested: bool = field(default=False, init=False)
-    """Whether a command without --home was suggested to the user."""
+    """Whether the output has suggested a `lucid-node` command line that does not include --home."""
     _on_failure: Callable[[OSError], None] | None = field(default=None, init=False, repr=False)
 
     @contextmanager
@@ -152,7 +152,7 @@ class Progress:
     shown: float = 0.0
 
     def update(self, done: int, note: str = "") -> None:
-        """Show the amount that is done."""
+        """Redraw the progress line with the amount completed so far."""
         now = time.monotonic()
         if self.out is None or now - self.shown < 0.2:
             return

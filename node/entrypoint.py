@@ -40,9 +40,7 @@ def run(work: Callable[[], int], report: ErrorReporter, folders: Sequence[Path] 
 
 
 def explain(error: BaseException, folders: Sequence[Path] = ()) -> tuple[str, int]:
-    """Return the message and the exit code for an exception. A closed pipe has no message: its reader has seen
-    enough.
-    """
+    """Return the message and the exit code for an exception. A closed pipe, as after `| head`, gets no message."""
     if isinstance(error, BaseExceptionGroup):
         error = error.subgroup(KeyboardInterrupt) or error
     while isinstance(error, BaseExceptionGroup):

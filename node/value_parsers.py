@@ -251,7 +251,7 @@ def words_of(*known: str) -> Callable[[str], list[str]]:
 
 
 def setting(text: str) -> tuple[str, int]:
-    """Parse NAME=N."""
+    """Parse an argument of the form NAME=N, where N is an integer."""
     name, _, number = text.partition("=")
     return line(name), integer(number, -(10**15), 10**15, "a valid value in NAME=N")
 

@@ -32,13 +32,13 @@ READ_BYTES: Final = 1 << 16
 
 
 class VerbFault(IntEnum):
-    """The reason why a call has no result."""
+    """The reason why a call to a worker process failed."""
 
     NONE = 0
     INVALID = 1
-    """The request breaks a rule."""
+    """The worker rejected the request as invalid."""
     UNKNOWN = 2
-    """The request refers to something unknown."""
+    """The request refers to an object that the worker does not have."""
     DISK = 3
     """A write to the disk failed."""
     UNAVAILABLE = 4
@@ -55,7 +55,7 @@ def length_of(head: bytes) -> int:
     """Decode a length prefix. Raise MalformedError if it exceeds the limit."""
     size = int.from_bytes(head, "big")
     if size > FRAME_BYTES_MAX:
-        raise MalformedError("the message is too long")
+        raise MalformedError("a message between the daemon and its worker process exceeds the size limit")
     return size
 
 
@@ -63,7 +63,7 @@ def read(data: bytes) -> list[Any]:
     """Decode the body of a message."""
     found = decode(data)
     if not isinstance(found, list) or len(found) < 2:
-        raise MalformedError("the message has no verb")
+        raise MalformedError("a message between the daemon and its worker process does not name an operation")
     return found
 
 

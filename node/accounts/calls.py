@@ -6,13 +6,13 @@ from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, Time
 
 
 class RewardsArguments(TypedDict):
-    """The arguments of `rewards`."""
+    """The arguments of the daemon call `rewards`, which lists the LUCID that the node has earned."""
 
     first: NotRequired[Annotated[int, "The first block to search (default: 0)."]]
 
 
 class MintedReward(TypedDict):
-    """One reward."""
+    """One LUCID reward that was minted to an account of this node."""
 
     slot: int
     time: Time
@@ -23,7 +23,7 @@ class MintedReward(TypedDict):
 
 
 class RewardPage(TypedDict):
-    """The result of `rewards`."""
+    """One page of earned rewards: the result of the daemon call `rewards`."""
 
     rewards: list[MintedReward]
     next: Annotated[int | None, "The value of `first` for the next page; null on the last page."]
@@ -42,7 +42,7 @@ REWARDS: Final = DaemonCall(
 
 
 class HoldingsArguments(TypedDict):
-    """The arguments of `holdings`."""
+    """The arguments of the daemon call `holdings`, which reports LUCID balances at past times."""
 
     times: list[Time]
 
@@ -57,7 +57,7 @@ class HoldingRow(TypedDict):
 
 
 class HoldingList(TypedDict):
-    """The result of `holdings`."""
+    """LUCID balances at the requested times: the result of the daemon call `holdings`."""
 
     holdings: Annotated[list[HoldingRow], "One for each given time."]
 
@@ -68,7 +68,7 @@ HOLDINGS: Final = DaemonCall(
 
 
 class SendCoinsArguments(TypedDict):
-    """The arguments of `send_coins`."""
+    """The arguments of the daemon call `send_coins`, which transfers coins or LUCID from the node's account."""
 
     name: Annotated[
         Hex, "An idempotency key of 1 to 32 bytes. Repeating a request with the same name sends nothing new."
@@ -99,13 +99,13 @@ SEND_COINS: Final = DaemonCall(
 
 
 class CollectArguments(TypedDict):
-    """The arguments of `collect`."""
+    """The arguments of the daemon call `collect`, which moves funds from rotated-out accounts to the current one."""
 
     look: NotRequired[Annotated[bool | None, "Only report the balances."]]
 
 
 class FormerBalance(TypedDict):
-    """The balances of a former account, in base units."""
+    """The balances, in base units, of an account that this node used before a key rotation."""
 
     account: Hex
     wei: Amount
@@ -113,7 +113,7 @@ class FormerBalance(TypedDict):
 
 
 class CollectResult(TypedDict):
-    """The result of `collect`."""
+    """The result of the daemon call `collect`, which moves funds from rotated-out accounts to the current one."""
 
     to: Annotated[Hex, "The current account."]
     accounts: Annotated[list[FormerBalance], "The balances before the sweep."]

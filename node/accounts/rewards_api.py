@@ -36,12 +36,12 @@ EARNED: Final = "earned"
 DAY_MS: Final = 86_400_000
 PPM: Final = 1_000_000
 _OTHERS: Final = Address(bytes(20))
-"""A placeholder for all other token holders."""
+"""A placeholder address that stands for all other token holders when this node's share is calculated."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeptReward:
-    """A reward whose block has been pruned."""
+    """A stored copy of a LUCID reward whose block has been pruned from the local chain."""
 
     VERSION: ClassVar = 1
     slot: int
@@ -61,7 +61,7 @@ class RewardsApi:
         self._store = store
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
+        """Register the `rewards` and `holdings` calls with the control socket."""
         control.register(calls.REWARDS, self._rewards)
         control.register(calls.HOLDINGS, self._holdings)
 
@@ -100,7 +100,9 @@ class RewardsApi:
         return [] if first > last else [*map(_reward_from_event, await self._rpc("eth_getLogs", wanted))]
 
     def _known_from(self, begins: int) -> int:
-        """Return the first block from which all rewards are known."""
+        """Return the first block from which all rewards are known: the start of the archive, or `begins` if there is
+        none.
+        """
         row = self._store.peek(EARNED, ("begins",))
         return begins if row is None else int.from_bytes(row, "big")
 

@@ -21,13 +21,16 @@ from node.control.server import ControlServer, Request
 from node.exits import UnavailableError
 
 COLLECT: Final = "collect"
-"""The prefix of the outbox keys of these transfers."""
+"""The key prefix of these transfers in the outbox, the durable queue of an account's transactions."""
 RESERVE_WEI: Final = 10**12
 """One millionth of a coin, enough for a few hundred transactions."""
 
 
 class SweepApi:
-    """The handler of `collect`. `outboxes` holds the outboxes of all accounts, by address."""
+    """The handler of the `collect` call, which moves funds from rotated-out accounts to the current one.
+
+    `outboxes` holds each account's durable transaction queue, by address.
+    """
 
     def __init__(
         self, chain: Chain, outboxes: Mapping[Address, Outbox], present: Outbox, now: Callable[[], Millis]
@@ -38,7 +41,7 @@ class SweepApi:
         self._former = [one for one in outboxes.values() if one is not present]
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
+        """Register the `collect` call with the control socket."""
         control.register(calls.COLLECT, self._collect)
 
     async def _collect(self, request: Request[CollectArguments]) -> CollectResult:
@@ -63,7 +66,9 @@ class SweepApi:
         return account, wei, await self._chain.executor.lucid(self._chain.head, account)
 
     async def _sweep(self, former: Outbox) -> int | None:
-        """Sweep one account. Return the block of the last transfer, or None if there was nothing to transfer."""
+        """Move a former account's funds to the current one. Return the last transfer's block, or None if there was
+        none.
+        """
         to = self._present.address
         block = None
         _, wei, lucid = await self._balances(former.address)

@@ -18,7 +18,7 @@ from node.control.server import ControlServer, Request
 from node.exits import UnavailableError, UsageError
 
 COINS: Final = "coins"
-"""The prefix of the outbox keys of transfers. The rest of the key is the name chosen by the caller."""
+"""The key prefix of transfers in the outbox, the account's durable transaction queue. The caller chooses the rest."""
 
 
 class TransferApi:
@@ -30,7 +30,7 @@ class TransferApi:
         self._now = now
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
+        """Register the `send_coins` call with the control socket."""
         control.register(calls.SEND_COINS, self._send)
 
     async def _send(self, request: Request[SendCoinsArguments]) -> SendCoinsResult:

@@ -40,7 +40,7 @@ class Severity(StrEnum):
 
 
 class AlertState(StrEnum):
-    """Whether the condition still holds."""
+    """Whether the problem that an alert reports is still present (firing) or has ended (resolved)."""
 
     FIRING = "firing"
     RESOLVED = "resolved"

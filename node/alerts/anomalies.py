@@ -17,10 +17,10 @@ from node.alerts.rules import DAY_MS, HOUR_MS
 from node.console import format_count, span
 
 KNOWN_LEAST: Final = 20
-"""The minimum number of sessions needed to know what is usual."""
+"""The minimum number of earlier sessions needed before a duration can count as unusual."""
 KNOWN: Final = 200
 FAR: Final = 5.0
-"""The threshold, in deviations from the median."""
+"""The distance from the median duration, in median absolute deviations, beyond which a session is unusual."""
 TIMES: Final = 3
 """A session of a day or more is also unusual at this multiple of the 95th percentile, which matters when both short and
 long sessions are common.
@@ -35,7 +35,7 @@ REFUSED: Final = 10
 
 
 class PastSession(NamedTuple):
-    """The properties of a finished session that are compared."""
+    """The properties of a finished session that anomaly detection uses."""
 
     began: Millis
     ended: Millis

@@ -34,7 +34,7 @@ class AlertChannel(Protocol):
 
 
 class AlertFile:
-    """Appends one line of JSON per alert to a file."""
+    """An alert channel that appends one line of JSON per alert to a file."""
 
     def __init__(self, file: str) -> None:
         self._file = file
@@ -58,7 +58,7 @@ class AlertFile:
 
 
 class AlertWebhook:
-    """Posts all pending alerts in one request."""
+    """An alert channel that posts all pending alerts to a webhook in one HTTP request."""
 
     def __init__(self, url: str, socks: Callable[[], Endpoint]) -> None:
         self._url = url
@@ -89,7 +89,7 @@ class AlertWebhook:
 
 
 def alert_to_json(alert: Alert, node: str) -> dict[str, Any]:
-    """Return an alert's JSON object for the file."""
+    """Return the JSON object that represents an alert in the alert log file."""
     ended = {"until": alert.until} if alert.state is AlertState.RESOLVED else {}
     return {
         "alert": alert.alert,

@@ -17,14 +17,14 @@ MINUTE_MS: Final = 60_000
 HOUR_MS: Final = 60 * MINUTE_MS
 DAY_MS: Final = 24 * HOUR_MS
 GONE_MS: Final = 15 * MINUTE_MS
-"""How long a finding must be absent to resolve its alert, so that a flapping condition is one alert."""
+"""How long a problem must be absent before its alert resolves, so that a flapping condition raises only one alert."""
 BLIND_MS: Final = HOUR_MS
-"""After this long without a check the node is assumed to have been off, and pending durations restart."""
+"""After this long without a health check the node is assumed to have been off, and the rules' timers restart."""
 
 
 @dataclass(frozen=True, slots=True)
 class AlertRule:
-    """The condition under which findings raise an alert."""
+    """A rule that raises an alert when a health check keeps reporting certain problems (findings)."""
 
     alert: str
     severity: Severity
@@ -103,7 +103,7 @@ OF_DAEMON: Final = frozenset(
 
 
 class HeldAlert(NamedTuple):
-    """The state of a rule whose findings are present, or were recently."""
+    """The state of an alert rule whose problem is present, or was recently."""
 
     since: Millis
     seen: Millis

@@ -21,7 +21,7 @@ class NodeWeek:
 
     since: int
     until: int
-    """Like `since`, in Unix ms."""
+    """The end of the period, in Unix ms."""
     sessions: Sequence[PastSession]
     """The sessions that started and ended in the period."""
     session_bytes: int
@@ -41,7 +41,7 @@ class NodeWeek:
 
 
 def report(week: NodeWeek) -> str:
-    """Return the report, or an empty string if nothing happened."""
+    """Return the text of the weekly activity report, or an empty string if nothing happened."""
     did = [*_describe_sessions(week), *_describe_storage(week), *_describe_alerts(week)]
     if not did and not week.wanted:
         return ""

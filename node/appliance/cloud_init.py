@@ -29,7 +29,7 @@ PASSPHRASE: Final = range(8, 64)
 
 @dataclass(frozen=True, slots=True)
 class Seed:
-    """The settings of a machine's first boot."""
+    """The settings from which cloud-init sets up a node at a machine's first boot."""
 
     package: str
     """The file name of the Debian package."""
@@ -46,12 +46,12 @@ class Seed:
     """The pre-shared key, in hexadecimal."""
     country: str | None = None
     releases: str | None = None
-    """The update source."""
+    """The location of the release repository for automatic updates."""
     root: bytes = b""
     """The TUF root that releases must be signed under."""
 
     def files(self) -> Mapping[str, str]:
-        """Return the text of each file, by name."""
+        """Return the text of each cloud-init file, by file name."""
         user = self._user_data()
         # A different seed gets a different instance ID, so cloud-init also applies it to a machine that has booted
         # before.

@@ -165,7 +165,9 @@ WantedBy=multi-user.target
 
 
 def script(package: str, quota_gb: int | None, releases: str | None) -> str:
-    """Return the script for a seed with this Debian package's file name, disk quota and source of releases."""
+    """Return the first-boot shell script, given the Debian package's file name, the disk quota and the update
+    source.
+    """
     follow = ""
     if releases:
         follow = f"lucid-node update follow {quote(releases)} --root {NETWORK}.root.json --home {HOME}\n"

@@ -45,7 +45,7 @@ Version = Annotated[str, Most(40)]
 
 @dataclass(frozen=True, slots=True)
 class Switch:
-    """A completed change of version."""
+    """A completed switch from one installed version of Lucid to another, as recorded in the update history."""
 
     VERSION: ClassVar = 1
     at: Millis
@@ -59,7 +59,7 @@ class Switch:
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """A change of version that is in progress."""
+    """A switch to another version of Lucid that has not passed its health check yet."""
 
     VERSION: ClassVar = 1
     since: Millis
@@ -101,7 +101,7 @@ class UpdateState:
 
 
 class Versions:
-    """The directory of installed versions."""
+    """The directory in which versions of Lucid are installed side by side."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -125,7 +125,9 @@ class Versions:
         return os.readlink(self.current).rpartition("/")[2] if self.current.is_symlink() else ""
 
     def state(self) -> UpdateState:
-        """Load the state; the default if none is stored. If both copies are damaged, the result reports that."""
+        """Load the updater's state, or the default if none is stored. If both copies are damaged, the result reports
+        that.
+        """
         is_damaged = False
         for file in (self._state, self._copy):
             try:
@@ -145,7 +147,7 @@ class Versions:
         return UpdateState(proven=proven, trouble=SOURCE_LOST)
 
     def store_state(self, state: UpdateState) -> None:
-        """Store both copies of the state durably."""
+        """Write the updater's state and its backup copy durably."""
         for file in (self._state, self._copy):
             durable.replace(file, pack(state), 0o644)
 
@@ -158,7 +160,7 @@ class Versions:
         return self._all / version / "bin" / "lucid-node"
 
     def point(self, link: Path, version: str) -> None:
-        """Point one of the links at a version, atomically and durably."""
+        """Point the `current` or `proven` symbolic link at an installed version, atomically and durably."""
         made = link.with_name(f".{link.name}.new")
         made.unlink(missing_ok=True)
         made.symlink_to(f"versions/{version}")

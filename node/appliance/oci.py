@@ -203,7 +203,7 @@ def _blob(blobs: Path, kind: str, data: bytes) -> dict[str, Any]:
 
 
 def _store_by_digest(blobs: Path, kind: str, file: Path) -> dict[str, Any]:
-    """Rename a file to its digest and return its descriptor."""
+    """Rename a file to its digest, as OCI stores blobs, and return its OCI descriptor."""
     with file.open("rb") as data:
         digest = file_digest(data, "sha256").hexdigest()
         size = file.stat().st_size

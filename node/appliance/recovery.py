@@ -1,7 +1,7 @@
-"""The passphrase that a seeded machine generates at its first boot, and whether its owner has a copy elsewhere.
+"""The vault passphrase that a Raspberry Pi image generates at first boot, and whether its owner has a copy elsewhere.
 
 The vault, the backups and by default the key exports are all encrypted with it. While it exists only on the machine's
-card, losing the card loses them all. The first-boot script (node/appliance/firstboot) hands it over and then creates
+SD card, losing the card loses them all. The first-boot script (node/appliance/firstboot) hands it over and then creates
 SAVED.
 """
 
@@ -22,5 +22,5 @@ def is_only_here(file: str | Path) -> bool:
 
 
 def remedy() -> str:
-    """Return what the owner of such a machine has to do."""
+    """Return the instructions for saving a copy of the generated passphrase away from this machine."""
     return f"copy {GENERATED} to a safe place on another device, then run `sudo touch {SAVED}`"

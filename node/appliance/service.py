@@ -90,7 +90,10 @@ def _of_tor(config: Config) -> tuple[Reach, Path | None]:
 
 
 def describe_service(home: Home, user: str | None, *, closed: bool, versions: Versions | None = None) -> Service:
-    """Describe the service for a data directory. `closed` is whether its vault has a passphrase. Raises UsageError."""
+    """Return the parameters of the systemd unit for a data directory. Raises UsageError.
+
+    `closed` is whether its vault has a passphrase.
+    """
     place = Home(home.path.resolve())
     who = account(place, user)
     needed, control = reach(place)
@@ -163,7 +166,7 @@ def install(service: Service, passphrase: bytes | None) -> None:
 
 
 def served_home() -> Path | None:
-    """Return the data directory of the installed unit, or None."""
+    """Return the data directory that the installed systemd service uses, or None."""
     try:
         found = _HOME.search(UNIT.read_text())
     except OSError:

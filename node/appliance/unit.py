@@ -62,7 +62,7 @@ class Reach(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """The parameters of a unit. All paths are absolute, and `home` contains no symbolic link."""
+    """The parameters of a node's systemd unit. All paths are absolute, and `home` contains no symbolic link."""
 
     home: Path
     user: str

@@ -32,7 +32,7 @@ def make_environment(
     """
     interpreter = at / "bin" / "python"
     if " " in str(at) or len(f"#!{interpreter} -P".encode()) > _SHEBANG_BYTES_MAX:
-        raise UsageError(f"programs cannot be installed in {at}: choose a shorter path without spaces")
+        raise UsageError(f"cannot create a Python environment in {at}: choose a shorter path without spaces")
     packages = folder / "lib" / f"python{minor}" / "site-packages"
     programs = folder / "bin"
     packages.mkdir(parents=True)

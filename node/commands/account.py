@@ -46,7 +46,7 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Move the balances of former accounts to the current account."""
+    """Move the balances of accounts that `keys rotate --account` replaced to the current account."""
     home.check()
 
     def show_progress(facts: Mapping[str, Any]) -> None:

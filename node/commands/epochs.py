@@ -14,7 +14,7 @@ EpochFormatter = Callable[[int], str]
 
 
 def epoch_number(epoch: int) -> str:
-    """Format an epoch whose time is unknown."""
+    """Format an epoch as its number, for use when its start time is unknown."""
     return f"epoch {epoch}"
 
 
@@ -25,7 +25,10 @@ def epoch_formatter(terms: NetworkTerms) -> EpochFormatter:
 
 
 def joined_epoch_formatter(home: Home) -> EpochFormatter:
-    """Return the formatter for this node's network, or `epoch_number` if its network file cannot be read."""
+    """Return a function that formats an epoch of this node's network as its start time.
+
+    It formats the epoch's number instead if the network file cannot be read.
+    """
     with suppress(CommandError):
         if (terms := joined_network(home)) is not None:
             return epoch_formatter(terms)

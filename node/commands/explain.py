@@ -1,4 +1,4 @@
-"""The `explain` command: how a node's credits and its weight in leader election are calculated."""
+"""The `explain` command: how a node's credits (its witnessed work) and its weight in leader election are calculated."""
 
 import argparse
 from collections.abc import Iterator, Sequence
@@ -13,7 +13,7 @@ from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
 
 
 def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Print the daemon's explanation for a node. Exit with 1 if the node is not registered."""
+    """Print how a node's weight in leader election was calculated. Exit with 1 if the node is not registered."""
     home.check()
     facts = ask(home.path, EXPLAIN, None if args.node is None else ExplainArguments(node=args.node))
     for line in _format_explanation(facts, joined_epoch_formatter(home)):

@@ -59,7 +59,9 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
             proposal["value"] = int(value)
             remark = _NO_EFFECT
         case _:
-            raise UsageError("a proposal is PARAMETER N with a whole number, or signers ACCOUNT ACCOUNT ACCOUNT")
+            raise UsageError(
+                "invalid proposal: write `PARAMETER N` with a whole number, or `signers ACCOUNT ACCOUNT ACCOUNT`"
+            )
     return _submit(args, home, console, proposal, remark)
 
 

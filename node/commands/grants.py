@@ -1,4 +1,7 @@
-"""The `grants` command and the guest's side of `connect --grant`: create, list, use and revoke reconnect grants."""
+"""The `grants` command and the guest's side of `connect --grant`: create, list, use and revoke reconnect grants.
+
+A reconnect grant lets a guest return to a host's desktop without being sent a new invitation.
+"""
 
 import argparse
 import os
@@ -26,7 +29,7 @@ from pipeline.proofs.manifest import Role
 
 
 def grants(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """List this node's reconnect grants, or revoke one."""
+    """List this node's reconnect grants (standing permissions to return to a shared desktop), or revoke one."""
     home.check()
     kept = _list_grants(home)
     if args.end is not None:
@@ -93,7 +96,7 @@ async def _sign(ask: DaemonCaller, agreement: GuestAgreement) -> bytes:
 
 
 def grant_acceptor(home: Home, ask: DaemonCaller, invitation: Invitation) -> Agree:
-    """Return the callback with which the guest accepts a host's offer of a grant."""
+    """Return the callback with which a guest accepts a reconnect grant, the host's permission to return later."""
 
     async def agreed() -> str:
         key = os.urandom(32)
@@ -112,12 +115,12 @@ def grant_acceptor(home: Home, ask: DaemonCaller, invitation: Invitation) -> Agr
 
 
 def agreement_to_use(args: argparse.Namespace, home: Home) -> SignedAgreement:
-    """Return the grant that `connect --grant` selects. Raise UsageError unless exactly one matches."""
+    """Return the reconnect grant that `connect --grant` selects. Raise UsageError unless exactly one matches."""
     return _select_grant([one for one in _list_grants(home) if one.key], args.again)
 
 
 async def wait_until_ended(home: Home, agreement: GuestAgreement) -> str:
-    """Wait until a grant is revoked on this node or expires, and return the reason for the guest."""
+    """Wait until a reconnect grant is revoked on this node or expires, and return the reason to show to the guest."""
     agreements = Agreements(home.agreements)
     while agreements.is_valid(agreement.name, now()):  # noqa: ASYNC110 - another process removes the file
         await trio.sleep(CHECK_INTERVAL_S)
@@ -129,7 +132,9 @@ async def wait_until_ended(home: Home, agreement: GuestAgreement) -> str:
 def redeem_grant(
     args: argparse.Namespace, home: Home, ask: DaemonCaller, kept: SignedAgreement | None = None
 ) -> Invitation:
-    """Exchange a grant and its phrase for a new invitation. Raise CommandError if that fails."""
+    """Get a new invitation from the host, using a reconnect grant and its secret phrase. Raise CommandError on
+    failure.
+    """
     kept = kept or agreement_to_use(args, home)
     of = kept.agreement
     phrase = passphrase_from_others(args.passphrase_file, f"your grant from {of.host.hex()[:12]}")

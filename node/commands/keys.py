@@ -74,8 +74,9 @@ def export_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _export_passphrase(args: argparse.Namespace, console: Console) -> bytes:
-    """Return the passphrase for an export. The vault's passphrase file is lost with the machine, so it is never used
-    silently.
+    """Return the passphrase with which to encrypt a key export.
+
+    The vault's passphrase file would be lost with the machine, so it is never used without a warning.
     """
     vault_file = passphrase_file(args.passphrase_file)
     if args.export_passphrase_file or vault_file is None:

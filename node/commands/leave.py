@@ -20,7 +20,7 @@ STUCK_S: Final = 60.0
 
 
 def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Start or cancel leaving. Exit with 0 once the node can be switched off, and with 1 before that."""
+    """Start or cancel this node's departure from the network. Exit with 0 once it can be switched off, else with 1."""
     home.check()
     facts = ask(home.path, LEAVE, LeaveArguments(for_good=not args.stay))
     if args.stay:

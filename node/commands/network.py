@@ -45,7 +45,7 @@ _BOOTSTRAP_HELP: Final = (
 )
 
 QUOTA_GB_MAX: Final = 50
-"""The upper limit of the default quota, which is otherwise a fifth of the free space."""
+"""The upper limit of the disk space offered to other nodes by default, which is otherwise a fifth of the free space."""
 
 
 def create(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -113,7 +113,7 @@ def _timing(usual: Timing, changes: Sequence[tuple[str, int]]) -> Timing:
     names = [field.name for field in fields(Timing)]
     for name, _ in changes:
         if name not in names:
-            raise UsageError(f"{name} is not a parameter; the parameters are {', '.join(names)}")
+            raise UsageError(f"{name} is not a network parameter: use one of {', '.join(names)}")
     return replace(usual, **dict(changes))
 
 

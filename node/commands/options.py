@@ -172,7 +172,7 @@ class CommandParser(argparse.ArgumentParser):
         raise argparse.ArgumentError(action, f"{value!r} is not one of {', '.join(choices)}{suggestion}")
 
     def error(self, message: str) -> NoReturn:
-        """Raise UsageError with a pointer to this command's help."""
+        """Raise UsageError for an invalid command line, with a pointer to this command's help."""
         raise UsageError(f"{message.removeprefix('argument ')} (see `{self.prog} --help`)")
 
     def synopsis(self) -> str:

@@ -39,7 +39,7 @@ from pipeline.proofs.manifest import Signed
 
 
 def offer(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Write a pairing offer and print its code."""
+    """Write a pairing offer, an encrypted file with the master keys for a second device, and print its code."""
     home.check()
     name = _name(args.name)
     with output(args.out) as out:
@@ -70,7 +70,7 @@ def _draw(text: str, console: Console) -> None:
 
 
 def devices(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """List the paired devices. Exit with 1 if two used the same offer."""
+    """List the paired devices. Exit with 1 if two of them were set up from the same pairing offer."""
     found = ask_or_run_locally(home, DEVICES, NoFields(), args.passphrase_file)["devices"]
     for row in found:
         mark = "  PAIRED WITH AN OFFER THAT WAS USED TWICE" if row["reused"] else ""
@@ -88,7 +88,7 @@ def devices(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 @dataclass(frozen=True, slots=True)
 class OpenedOffer:
-    """The decrypted offer that was passed to `init --pair`."""
+    """The decrypted pairing offer (the first device's master keys and network) that was passed to `init --pair`."""
 
     file: Path | None
     number: bytes
@@ -120,7 +120,7 @@ class OpenedOffer:
             raise UnavailableError(f"{home.store} cannot be written: {error.strerror or error}") from error
 
     def end(self, console: Console) -> None:
-        """Delete the offer's file, because an offer is for one device."""
+        """Delete the pairing offer's file, so that no second device uses it."""
         console.say(f"  owner     the same as on {self.offer.name}; labels, notes and holds appear on both devices")
         if self.file is None:
             return
@@ -131,7 +131,7 @@ class OpenedOffer:
 
 
 def open_offer(args: argparse.Namespace) -> OpenedOffer:
-    """Decrypt the offer that --pair names with its code. Raise CommandError, without changing anything, on failure."""
+    """Decrypt the pairing offer that --pair names. Raise CommandError, without changing anything, on failure."""
     file = None if pairing.is_text(args.pair) else Path(args.pair)
     try:
         text = args.pair if file is None else decode_text(read_input(file, 4 * TEXT_CHARACTERS_MAX, "offer"))
@@ -145,7 +145,7 @@ def open_offer(args: argparse.Namespace) -> OpenedOffer:
     sealed = pairing.read(text)
     found = pairing.unseal(sealed, _code(args.code_file), _now())
     if found.network and args.network:
-        raise UsageError("the offer already names a network: remove --network; nothing was changed")
+        raise UsageError("the pairing offer already names a network: remove --network; nothing was changed")
     return OpenedOffer(file, sealed.offer, found, name, _network(found.network))
 
 
@@ -156,7 +156,7 @@ def _network(record: bytes) -> tuple[str, NetworkTerms] | None:
         signed = unpack(Signed, record)
         terms = open_terms(signed)
     except MalformedError as error:
-        raise UsageError(f"the offer's network file is invalid ({error}); nothing was changed") from error
+        raise UsageError(f"the network file in the pairing offer is invalid ({error}); nothing was changed") from error
     return text_of(signed, terms), terms
 
 
@@ -165,7 +165,10 @@ def _code(file: str | None) -> str:
         return from_file(file).decode("utf-8", "replace")
     if sys.stdin.isatty():
         return getpass.getpass("Pairing code: ")
-    raise UsageError("the offer needs its code: put it in a file and pass that with --code-file")
+    raise UsageError(
+        "the pairing offer needs its code, which the first device showed: "
+        "put it in a file and pass that with --code-file"
+    )
 
 
 def _name(chosen: str | None) -> str:

@@ -95,7 +95,7 @@ def setup(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Write a payout period's payments to a batch file."""
+    """Write a payout period's payments to a batch file, which the treasury's signers then sign."""
     home.check()
     wishes = [read_input(one, 1_000, "payout address override").hex() for one in args.elsewhere or ()]
     asked = PrepareBatchArguments(month=args.month, trx_price=args.trx_price, elsewhere=wishes)
@@ -129,7 +129,7 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Attest the KYC status of a batch's recipients with the compliance key."""
+    """Sign, with the compliance key, that the recipients in a payment batch have passed the identity check (KYC)."""
     name = _next(args.file, home)
     file, payouts = _read_batch_file(name, home)
     try:
@@ -163,7 +163,7 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Recalculate a batch on this node, show its payments, and sign it after confirmation."""
+    """Recalculate a payment batch on this node, show its payments, and sign it after confirmation."""
     name = _next(args.file, home)
     file, payouts = _read_batch_file(name, home)
     with memory_file(pack(file)) as fd:  # review the bytes that will be signed, because the file could change
@@ -187,7 +187,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     with signer(home, args.by, args.passphrase_file, signing) as key:
         if key.address not in signing:
             raise CheckFailedError(
-                f"{format_address(key.address)} is not one of the three signers: "
+                f"{format_address(key.address)} is not one of the three signers of the treasury: "
                 f"{', '.join(map(format_address, signing))}"
             )
         progress = console.progress("Signing", "", len(orders))
@@ -206,7 +206,9 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def distribute(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Send a batch to the nodes that attest and sign it. Exit with 1 if it reached none."""
+    """Send a payment batch to the nodes that approve its recipients (KYC) and sign it. Exit with 1 if it reached
+    none.
+    """
     found = _distribute_batch(_read_batch_file(args.file, home)[0], home, console)
     has_gone = any(node["problem"] is None for node in found["nodes"])
     if has_gone:
@@ -216,7 +218,9 @@ def distribute(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def send(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Broadcast a signed batch and wait until it is final. Exit with 1 if some payments were not made."""
+    """Broadcast a signed payment batch on TRON and wait until it is final. Exit with 1 if some payments were not
+    made.
+    """
     home.check()
     try:
         whole = merge_batches([_read_batch_file(one, home)[0] for one in args.file or [_next(None, home)]])
@@ -271,7 +275,7 @@ def pause(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _read_batch_file(name: str, home: Home) -> tuple[BatchFile, Payouts]:
-    """Read a batch of this node's network, and return it with the network's payout configuration."""
+    """Read a payment batch of this node's network, and return it with the network's payout configuration."""
     home.check()
     terms = joined_network(home)
     payouts = None if terms is None else payouts_of(terms)
@@ -293,7 +297,7 @@ def _read_batch_file(name: str, home: Home) -> tuple[BatchFile, Payouts]:
 
 
 def _next(name: str | None, home: Home) -> str:
-    """Return the named file, or else the next batch that other nodes distributed to this one."""
+    """Return the named file, or else the next payment batch that other nodes distributed to this one."""
     home.check()
     if name is not None:
         return name
@@ -307,7 +311,7 @@ def _next(name: str | None, home: Home) -> str:
 
 
 def _save_batch(name: str | None, file: BatchFile, home: Home, console: Console) -> str:
-    """Save a batch to the named file, or distribute it to the signers if none was named. Return its path."""
+    """Save a payment batch to the named file, or distribute it to the signers if none was named. Return its path."""
     if name is None:
         return str(_distribute_batch(file, home, console)["file"])
     with suppress(MalformedError, CommandError):  # another signer may have signed the same file in the meantime
@@ -317,7 +321,7 @@ def _save_batch(name: str | None, file: BatchFile, home: Home, console: Console)
 
 
 def _distribute_batch(file: BatchFile, home: Home, console: Console) -> StoredBatch:
-    """Distribute a batch to the signers' nodes through the daemon, and print which of them received it."""
+    """Distribute a payment batch to the signers' nodes through the daemon, and print which of them received it."""
     progress = console.progress("Distributing")
     with memory_file(pack(file)) as fd:
         show_progress = lambda update: progress.show(f"Sent to {update['done']} of {update['of']} nodes")  # noqa: E731

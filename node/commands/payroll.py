@@ -79,7 +79,7 @@ def check(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _close_period(args: argparse.Namespace, home: Home, console: Console) -> tuple[PayrollResult, Payroll]:
-    """Ask the daemon to close a payout period, and return its summary and the stored payroll."""
+    """Ask the daemon to calculate a payout period's payroll, and return its summary and the stored payroll."""
     home.check()
     progress = console.progress("Payroll")
     facts = ask(

@@ -49,9 +49,11 @@ def policy_from_options(args: argparse.Namespace, console: Console | None = None
     if len(guests) > ENTRIES_MAX:
         raise UsageError(f"--for names {len(guests)} nodes, and the limit is {ENTRIES_MAX}: name fewer")
     if policy.guests and (others := [guest.hex() for guest in guests if guest not in policy.guests]):
-        raise UsageError(f"{args.policy} does not admit {', '.join(others)}: add them to the policy, or remove --for")
+        raise UsageError(
+            f"the policy {args.policy} does not admit {', '.join(others)}: add them to the policy, or remove --for"
+        )
     if beyond := [right for right in args.allow or () if right not in policy.rights]:
-        raise UsageError(f"{args.policy} never allows {', '.join(beyond)}: leave it out of --allow")
+        raise UsageError(f"the policy {args.policy} never allows {', '.join(beyond)}: leave it out of --allow")
     return replace(policy, guests=guests or policy.guests, visit_s=_visit_seconds(args, policy))
 
 
@@ -63,7 +65,8 @@ def _visit_seconds(args: argparse.Namespace, policy: Policy) -> int:
         raise UsageError("--visit-lasts is less than a second: give a longer time, such as 30m")
     if 0 < policy.visit_s < seconds:
         raise UsageError(
-            f"{args.policy} ends a visit after {clock(policy.visit_s)}: shorten --visit-lasts, or leave it out"
+            f"the policy {args.policy} ends a visit after {clock(policy.visit_s)}: shorten --visit-lasts, "
+            "or leave it out"
         )
     return seconds
 

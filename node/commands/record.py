@@ -50,7 +50,7 @@ def _refuse_screen_options(args: argparse.Namespace) -> None:
 
 
 async def record_with(args: argparse.Namespace, home: Home, console: Console, beside: Beside | None = None) -> int:
-    """Record a session until it ends, and run `beside` concurrently."""
+    """Record a session until it ends. `beside` is an optional task that runs during the recording, as for `share`."""
     home.check()
     config = home.config()
     secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)

@@ -85,7 +85,7 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def print_recovered(console: Console, opened: OpenHome, back: Sequence[SessionId], left: Sequence[OrphanFile]) -> None:
-    """Print which records were recovered, and how many files have no record."""
+    """Print which session records were recovered, and how many chunk files belong to no known session."""
     if opened.restored:
         sessions = opened.restored.get("sessions", 0)
         rows = sum(opened.restored.values())
@@ -118,7 +118,7 @@ async def apply_retention(console: Console, opened: OpenHome) -> RetentionResult
 
 
 def print_closed(console: Console, manifest: Manifest) -> None:
-    """Print that an interrupted session was closed, with its incidents."""
+    """Print that an interrupted session was closed, and the problems that its manifest records."""
     console.say(
         f"Session {manifest.session.hex()} had been interrupted: "
         f"closed as incomplete with {format_count(manifest.chunk_count, 'chunk')}."

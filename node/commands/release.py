@@ -1,4 +1,7 @@
-"""The `release` commands for publishers. Each change to the repository takes effect once enough keys have signed it."""
+"""The `release` commands, with which publishers maintain a signed (TUF) repository of Lucid releases.
+
+Each change to the repository takes effect once enough keys have signed it.
+"""
 
 import argparse
 import time

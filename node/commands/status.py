@@ -174,8 +174,9 @@ def _sessions(facts: NodeStatus) -> Iterator[str]:
 
 
 def _index(facts: RunningStatus) -> Iterator[str]:
-    """Describe the session index's replication, and warn if too few storage nodes run a version that keeps it
-    findable.
+    """Describe the session index's replication.
+
+    Warn if too few storage nodes run a version that can list the index's pages for a restore.
     """
     index: IndexSummary | None = facts.get("index")
     if index is None:  # a daemon that was started before an update

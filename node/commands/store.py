@@ -1,4 +1,4 @@
-"""The `store` commands: show where the records are stored, and move them to or from MongoDB."""
+"""The `store` commands: show where the node's session records are stored, and move them to or from MongoDB."""
 
 import argparse
 import shlex
@@ -23,7 +23,10 @@ _URL_HELP = "a replica set or a mongos, such as mongodb://127.0.0.1:27017/DATABA
 
 
 def status(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Print where the records are. Exit with 1 if a move is unfinished, or the cluster is unreachable or incomplete."""
+    """Print where the session records are stored.
+
+    Exit with 1 if a move is unfinished, or the MongoDB cluster is unreachable or incomplete.
+    """
     del args
     home.check()
     config = home.config()
@@ -85,7 +88,9 @@ def move(args: argparse.Namespace, home: Home, console: Console) -> int:
     is_back = args.back or (not args.to and begun is not None and begun.is_back)
     url = args.to or (begun.url if begun is not None else home.config().store_at)
     if not is_back and not url:
-        raise UsageError("no destination was given: use --to URL for a cluster, or --back for the data directory")
+        raise UsageError(
+            "no destination was given: use --to URL for a MongoDB cluster, or --back for the data directory"
+        )
     if args.from_copy and not is_back:
         raise UsageError("--from-copy requires --back")
     password_file = args.password_file or (
@@ -131,7 +136,9 @@ def adopt(args: argparse.Namespace, home: Home, console: Console) -> int:
     config = home.config()
     url = args.url or config.store_at
     if not url:
-        raise UsageError("no cluster was given: name one, such as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME")
+        raise UsageError(
+            "no MongoDB cluster was given: name one, such as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME"
+        )
 
     async def main() -> int:
         password_file = args.password_file or config.store_password_file
@@ -165,7 +172,7 @@ def drop(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def cluster(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Print the commands that shard the records, and with --apply run them."""
+    """Print the MongoDB commands that shard the record store, and with --apply run them."""
     del home
     orders = trio.run(partial(store_location.shard, args.url, args.password_file or "", apply=args.apply))
     for order in orders:

@@ -1,4 +1,4 @@
-"""The `store claim-chunks` command: take over the recordings at `store.chunks_to`."""
+"""The `store claim-chunks` command: take over the chunks that were moved to external storage (`store.chunks_to`)."""
 
 import argparse
 
@@ -12,7 +12,7 @@ from node.wallet.passphrases import unlock
 
 
 def claim_chunks(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Register this data directory as the only user of its offloaded recordings."""
+    """Register this data directory as the only user of the chunks in its external storage (`store.chunks_to`)."""
     home.check()
     if not (destination := home.config().store_chunks_to):
         raise UsageError(

@@ -66,14 +66,14 @@ def now(_args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def pin(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Pin a version. Exit with 1 if it is not running afterwards."""
+    """Switch to a given version and stay on it. Exit with 1 if that version is not running afterwards."""
     home = _service_home(home)
     version = args.version or _installed_versions().running
     return _request_update(home, console, replace(load_preferences(home.updates), pinned=version, now=_now()))
 
 
 def unpin(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Remove the pin, so that the next release is installed when it is due."""
+    """Stop holding the node at one version, so that the next release is installed when it is due."""
     home = _service_home(home)
     home.check()
     store_preferences(home.updates, replace(load_preferences(home.updates), pinned=""))
@@ -134,7 +134,7 @@ def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _request_update(home: Home, console: Console, wanted: UpdatePreferences) -> int:
-    """Save the owner's request, then carry it out directly if permitted, or else wait for root's update service."""
+    """Save the owner's update request, then carry it out if permitted, or else wait for root's update service."""
     versions = _installed_versions()
     store_preferences(home.updates, wanted)
     if os.access(versions.path, os.W_OK):

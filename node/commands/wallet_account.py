@@ -82,7 +82,7 @@ def withdraw(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def stake(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Stake TRX for energy."""
+    """Stake TRX to obtain energy, the TRON resource that pays for contract calls such as USDT transfers."""
     gives = "Staking {amount} TRX gives {energy_a_day} energy per day, which saves up to {saves} TRX per day."
     return _confirm_and_send(
         args, home, console, "stake", f"{gives} The TRX can be claimed {{unfreeze_days}} days after `wallet unstake`."
@@ -90,19 +90,19 @@ def stake(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def unstake(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Unstake TRX."""
+    """Start to release staked TRX, which can be claimed after TRON's waiting period."""
     summary = "{amount} TRX will stop giving energy, and can be claimed in {unfreeze_days} days."
     return _confirm_and_send(args, home, console, "unstake", summary)
 
 
 def claim(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Claim unstaked TRX."""
+    """Return unstaked TRX to the spendable balance once its waiting period has ended."""
     args.amount = None
     return _confirm_and_send(args, home, console, "claim", "{amount} TRX will return to the balance.")
 
 
 def lend(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Delegate energy to another account, or end the delegation."""
+    """Delegate energy (TRON's resource for contract calls) to another account, or end the delegation."""
     to = format_address(parse(args.to))
     action, summary = ("take_back", "will be taken back from") if args.back else ("lend", "will be lent to")
     return _confirm_and_send(args, home, console, action, f"The energy of {{amount}} TRX {summary} {to}.", to=to)

@@ -41,7 +41,7 @@ def _signers(home: Home, kind: str, passphrase_file: str | None) -> Iterator[tup
         found = pkcs11_token.accounts(home.config())
         if not found:
             raise UnavailableError(
-                "no token has a key that is visible without its PIN: "
+                "no PKCS#11 token has a key that is visible without its PIN: "
                 "`lucid-node wallet keys new --in pkcs11:TOKEN` creates one"
             )
         for name, public in found.items():
@@ -64,7 +64,7 @@ def new(args: argparse.Namespace, home: Home, console: Console) -> int:
     kind, name = parse_signer(args.place)
     place, _, label = name.partition("/")
     if kind != "pkcs11" or not place:
-        raise UsageError(f"{args.place} does not name a token: write pkcs11:TOKEN or pkcs11:TOKEN/KEY")
+        raise UsageError(f"{args.place} does not name a PKCS#11 token: write pkcs11:TOKEN or pkcs11:TOKEN/KEY")
     with pkcs11_token.token(home.config(), place, writes=True) as session:
         made = pkcs11_token.generate_key(session, label or pkcs11_token.LABEL)
     address = DeviceSigner(made.public, bytes).address

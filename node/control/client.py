@@ -121,7 +121,7 @@ def ask(  # noqa: D418
     fd: int | None = None,
     patience_s: float | None = None,
 ) -> _Result:
-    """Call by declaration, with a typed result."""
+    """Send a daemon call that is given by its declaration, and return its typed result."""
 
 
 @overload
@@ -134,7 +134,7 @@ def ask(  # noqa: D418
     fd: int | None = None,
     patience_s: float | None = None,
 ) -> dict[str, Any]:
-    """Call by name."""
+    """Send a daemon call that is given by its name, and return its untyped result."""
 
 
 def ask(

@@ -22,7 +22,7 @@ _Result = TypeVar("_Result", bound=Mapping[str, object])
 
 
 class ValueFormat(Enum):
-    """`Annotated` metadata that says how a string or integer is to be read."""
+    """`Annotated` metadata that gives the format of a string or integer, such as hex or a timestamp."""
 
     HEX = "hex"
     TIME = "time"
@@ -41,7 +41,7 @@ SOCKET_ONLY: Final = object()
 
 
 class NoFields(TypedDict):
-    """The arguments or the result of a call that has none."""
+    """An empty JSON object, for a daemon call that has no arguments or no result."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ class HttpRoute:
 
 @dataclass(frozen=True, slots=True)
 class DaemonCall(Generic[_Arguments, _Result]):
-    """One call of the daemon."""
+    """The declaration of one request that the daemon serves: its name, argument and result types, and access rules."""
 
     name: str
     arguments: type[_Arguments]

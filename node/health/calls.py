@@ -41,7 +41,7 @@ class OwnBalances(TypedDict):
 
 
 class ServiceAddresses(TypedDict):
-    """The addresses of a service of the node."""
+    """The addresses at which one of the node's services, such as the web UI, is reachable."""
 
     address: str | None
     onion: str | None
@@ -106,7 +106,7 @@ class QueueLengths(TypedDict):
 
 
 class LogOffset(TypedDict):
-    """The local progress of a replicated log."""
+    """The local size and position of a log that is replicated between nodes, such as the peer directory."""
 
     authors: int
     bytes: int
@@ -115,7 +115,7 @@ class LogOffset(TypedDict):
 
 
 class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
-    """The result of `status`."""
+    """The state of a running node: the result of the daemon call `status`."""
 
     node: Hex
     network: Annotated[str, "The network's name."]
@@ -165,7 +165,7 @@ class LeakFinding(TypedDict):
 
 
 class LeakList(TypedDict):
-    """The result of `leaks`."""
+    """The daemon's sockets that bypass tor: the result of the daemon call `leaks`."""
 
     findings: list[LeakFinding]
 

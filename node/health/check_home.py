@@ -28,8 +28,8 @@ from node.wallet.vault import needs_passphrase
 from pipeline.proofs.manifest import Signed, open_opening
 
 RECENT_SESSIONS: Final = 10
-"""The number of recent sessions whose key generation is checked. Later sessions have later keys unless the clock was
-wrong.
+"""The number of recent sessions for which the vault is checked to have the master key. Later sessions have later keys
+unless the clock was wrong.
 """
 
 

@@ -18,7 +18,7 @@ from node.store.reading import has_store
 SESSIONS: Final = 1_000
 """The number of newest sessions checked for anomalies, in addition to those that were open at the last check."""
 _OPEN: Final = "open "
-"""The prefix, before a session ID, of the measurement that marks the session as open."""
+"""The key prefix, followed by a session ID, with which the stored health state remembers that a session was open."""
 
 
 def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[list[Alert], dict[str, int]]:

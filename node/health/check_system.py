@@ -26,7 +26,9 @@ PYTHON_MIN: Final = (3, 11)
 DISK_LOW_BYTES: Final = 1_000_000_000
 DISK_FULL_BYTES: Final = 100_000_000
 CLOCK_S: Final = 3600
-"""How far in our future a Tor consensus may start. Onion services are unreachable with a clock that is hours off."""
+"""How far ahead of the local clock a Tor consensus may start. Onion services are unreachable with a clock that is hours
+off.
+"""
 
 _NEEDED: Final = re.compile(r"([A-Za-z0-9._-]+)>=([0-9.]+)")
 _CONSENSUS: Final = re.compile(r"^valid-after (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)$", re.MULTILINE)
@@ -143,7 +145,7 @@ def clock(home: Home) -> Iterator[Finding]:
 
 
 def _signed_times(home: Home) -> Iterator[tuple[str, float]]:
-    """Yield documents that others signed, each with its time in Unix seconds."""
+    """Yield each document on this disk whose timestamp was signed elsewhere, with that time in Unix seconds."""
     try:
         terms = joined_network(home)
     except CommandError:

@@ -131,7 +131,7 @@ def check_once(home: Home, now: Millis) -> HealthState:
 
 
 def _measurements(status: NodeStatus) -> dict[str, int]:
-    """Return the measurements that the next check compares against."""
+    """Return the values from the node's status that are saved for the next health check to compare with."""
     backup = status["backup"]
     figures = {"backup_made": 0 if backup is None else backup["made"]}
     if status["running"]:
@@ -189,7 +189,7 @@ def _daemon(status: NodeStatus, before: Mapping[str, int], now: Millis, home: Ho
 
 
 def check_uncredited(held: int) -> Iterator[Finding]:
-    """Report replicas that do not fit into a claim, and so earn no storage credit."""
+    """Warn if this node stores more replicas than the protocol credits, since the excess earns nothing."""
     if held > ENTRIES_MAX:
         yield Finding(
             "replicas.uncredited",

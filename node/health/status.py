@@ -154,7 +154,7 @@ def _count_files(held: ReplicaFiles) -> custody_index.Totals:
 
 
 def _payouts(home: Home) -> _WaitingPayouts:
-    """Return the payout periods whose batches are waiting for attestation or for signatures."""
+    """Return the payout periods whose payment batches are waiting for KYC approval or for signatures."""
     if not any(home.inbox.glob("*")):
         return {"payouts_unattested": [], "payouts_unsigned": []}
     from node.payouts.inbox import (

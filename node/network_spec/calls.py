@@ -6,13 +6,13 @@ from node.control.declaration import DaemonCall, Hex, HttpRoute, Time
 
 
 class ExplainArguments(TypedDict):
-    """The arguments of `explain`."""
+    """The arguments of the daemon call `explain`, which shows how a node's weight in leader election is calculated."""
 
     node: NotRequired[Annotated[Hex, "A node ID (default: this node)."]]
 
 
 class EpochCredit(TypedDict):
-    """A node's credits for one epoch."""
+    """The credits (units of work that count in leader election) that a node earned in one epoch."""
 
     hour: Annotated[int, "The epoch."]
     work: Annotated[int, "Credited work, in MB."]
@@ -23,7 +23,7 @@ class EpochCredit(TypedDict):
 
 
 class UnsettledWork(TypedDict):
-    """The work that witnesses reported for an epoch that is not settled yet."""
+    """The work that other nodes witnessed in an epoch whose credits have not been calculated yet."""
 
     hour: Annotated[int, "The epoch."]
     storage: Annotated[int, "In MB."]
@@ -32,7 +32,7 @@ class UnsettledWork(TypedDict):
 
 
 class CreditBreakdown(TypedDict):
-    """The result of `explain`."""
+    """The calculation of a node's weight in leader election: the result of the daemon call `explain`."""
 
     node: Hex
     entity: Hex
@@ -66,13 +66,13 @@ EXPLAIN: Final = DaemonCall(
 
 
 class OnionRotateArguments(TypedDict):
-    """The arguments of `onion_rotate`."""
+    """The arguments of the daemon call `onion_rotate`, which replaces the node's onion address."""
 
     emergency: NotRequired[Annotated[bool, "Retire the old address immediately, because its key is compromised."]]
 
 
 class OnionRotateResult(TypedDict):
-    """The result of `onion_rotate`."""
+    """The result of the daemon call `onion_rotate`, which replaces the node's onion address."""
 
     named: Annotated[bool, "Whether the network file lists this node, and so needs a revision."]
 
@@ -87,7 +87,7 @@ ONION_ROTATE: Final = DaemonCall(
 
 
 class LeaveArguments(TypedDict):
-    """The arguments of `leave`."""
+    """The arguments of the daemon call `leave`, which hands the stored replicas over to other nodes."""
 
     for_good: NotRequired[
         Annotated[bool | None, "True to start leaving, false to cancel. Omit it to only report the progress."]
@@ -108,7 +108,7 @@ class DepartureProgress(TypedDict):
 
 
 class LeaveResult(DepartureProgress):
-    """The result of `leave`."""
+    """The state of the node's departure from the network: the result of the daemon call `leave`."""
 
     chunks_owed: Annotated[int, "The owner's under-replicated chunks."]
     replicas_owed: int

@@ -43,7 +43,7 @@ def parameter_problem(genesis: Genesis) -> str | None:
 
 
 def law_of(terms: NetworkTerms) -> ConsensusConfig:
-    """Return the constants that determine the validity of a network's blocks."""
+    """Return a network's consensus configuration: its ID, parameters, founders and initial admission difficulty."""
     genesis = terms.genesis
     difficulty = 1 << genesis.admission_bits
     return ConsensusConfig(terms.network, params_of(genesis), genesis.founders, difficulty)
@@ -60,5 +60,8 @@ def chain_law_of(terms: NetworkTerms) -> ChainLaw:
 
 
 def rules_of(law: ConsensusConfig) -> tuple[Rules, State]:
-    """Return the consensus rules, with libsodium's signature verification, and the genesis state."""
+    """Return the block validation rules and the genesis state for a consensus configuration (`law`).
+
+    Signatures are verified with libsodium.
+    """
     return Rules(law, verify_as_is), genesis_state(law, genesis_registry(law.founders, {}))

@@ -60,7 +60,9 @@ class Carrier(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The network's time constants (docs/protocol.md §1) and its credit window."""
+    """The network's time constants (docs/protocol.md §1), and the number of days for which work counts in leader
+    election.
+    """
 
     VERSION: ClassVar = 1
     slot_s: Annotated[int, Between(1, 3600)]
@@ -71,7 +73,7 @@ class Timing:
     month_hours: Annotated[int, Between(1, 100_000)]
     """Epochs per payout period."""
     rank_ms: Annotated[int, Between(100, 10_000)]
-    """The rank delay T: rank r may propose from r·T after the start of the slot."""
+    """The delay T between a slot's leaders: the one with rank r may propose a block r·T after the slot starts."""
     vote_ms: Annotated[int, Between(1, 3_600_000)]
     """The time after the start of a slot at which voters vote."""
     window_days: Annotated[int, Between(1, 365)]
@@ -93,8 +95,8 @@ class Genesis:
     founders: Annotated[tuple[Annotated[NodeId, Size(32)], ...], Most(64)]
     """The initial voters. The first is the fallback proposer."""
     admission_bits: Annotated[int, Between(0, 32)]
-    """The initial admission difficulty: 2^bits Argon2id hashes of 64 MiB on average, until the first retarget
-    (docs/protocol.md §3).
+    """The initial proof of work for joining: 2^bits Argon2id hashes of 64 MiB on average, until the difficulty is first
+    adjusted (docs/protocol.md §3).
     """
     carrier: Carrier
 
@@ -138,10 +140,12 @@ TIMINGS: Final = {Mode.MAINNET: _USUAL, Mode.SANDBOX: _USUAL, Mode.DEVNET: Timin
 """The default timing of each mode (docs/protocol.md §1)."""
 
 ADMISSION_BITS: Final = {Mode.MAINNET: 10, Mode.SANDBOX: 6, Mode.DEVNET: 0}
-"""The initial difficulty of each mode. Admission takes minutes, seconds and no work respectively."""
+"""The initial proof of work for joining, by mode. It takes minutes, seconds and no work respectively."""
 
 RANK_MS_MIN: Final = 3_000
-"""The minimum rank delay outside devnets. Below it, ranks overlap at Tor's latency (docs/protocol.md §1)."""
+"""The minimum delay between a slot's leaders outside devnets. Below it, Tor's latency makes their turns overlap
+(docs/protocol.md §1).
+"""
 
 
 def network_id(genesis: Genesis) -> Network:
@@ -229,7 +233,7 @@ def check_genesis(genesis: Genesis) -> None:
 
 
 def check_address(address: str, carrier: Carrier) -> None:
-    """Raise MalformedError if an address does not belong to the transport, since it could bypass Tor."""
+    """Raise MalformedError if a node's address does not match the network's transport, since it could bypass Tor."""
     if carrier is Carrier.LOOPBACK:
         found = _LOOPBACK.fullmatch(address)
         if found is None or int(found[1]) > 65_535:

@@ -71,10 +71,14 @@ def check_payouts(payouts: Payouts) -> None:
     }
     for name, place in places.items():
         if not any(place):
-            raise MalformedError(f"payouts have no {name}")
+            raise MalformedError(f"the payout configuration has no {name} address")
     if len(set(places.values())) != len(places):
-        raise MalformedError("two of the token, the treasury and the routers are the same account")
+        raise MalformedError(
+            "the payout configuration uses the same account for two of the token, the treasury and the routers"
+        )
     if not any(payouts.compliance):
-        raise MalformedError("payouts have no compliance key")
+        raise MalformedError(
+            "the payout configuration has no compliance key, which approves recipients after their identity check"
+        )
     if len(payouts.signers) != 3 or len({*payouts.signers, Address(bytes(20))}) != 4:
         raise MalformedError("payouts need three distinct signers")

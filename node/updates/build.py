@@ -57,7 +57,7 @@ def own_wheel(checkout: Path, into: Path) -> Path:
 def wheelhouse(
     lock: Path, python: str, machine: str, folder: Path, progress: Callable[[int, int], None] = lambda _done, _all: None
 ) -> list[Path]:
-    """Return the wheels of all pins for a platform, cached in `folder`. Raises UnavailableError."""
+    """Return the wheels of all locked dependencies for a platform, cached in `folder`. Raises UnavailableError."""
     folder.mkdir(parents=True, exist_ok=True)
     wanted = pins(lock)
     known = {_digest(file): file for file in folder.glob("*.whl")}
@@ -86,7 +86,7 @@ def to_wheelhouses(houses: Mapping[str, Sequence[Path]]) -> tuple[Wheelhouse, ..
 
 
 def _fetch(pin: str, hashes: frozenset[str], python: str, machine: str, folder: Path) -> tuple[Path | None, str]:
-    """Return the wheel of one pin, or None and the reason."""
+    """Download or build the wheel of one locked dependency. Return it, or None and the reason."""
     own = folder / f".{pin}"
     own.mkdir(exist_ok=True)
     lock = own / "pin"

@@ -44,7 +44,7 @@ class ServedNode(ProgramCheck):
         service.run("systemctl", "--no-block", "start", NAME)
 
     def check_health(self, version: str) -> str:
-        """Check the program on its own, then the running node. Return the problem, or an empty string."""
+        """Check that the new version starts, then watch the running node. Return the problem, or an empty string."""
         return super().check_health(version) or watch_service(
             service.state, self._answer, self._well_s, self._tor_s, time.monotonic, time.sleep
         )

@@ -19,7 +19,7 @@ OFFLINE_TRIES: Final = 3
 
 
 class CheckedNode(Protocol):
-    """The local node, which runs the version that `current` links to."""
+    """The local node as the updater sees it: something to restart and to check after a version switch."""
 
     def restart(self) -> None:
         """Restart the node with the current version."""
@@ -38,7 +38,7 @@ def switch(versions: Versions, node: CheckedNode, wanted: str, number: int, now:
 
 
 def settle(versions: Versions, node: CheckedNode, now: Millis) -> None:
-    """Complete the switch that is in progress, if there is one."""
+    """Complete an unfinished version switch, if there is one, and roll back if the new version is unhealthy."""
     while (trial := (state := versions.state()).trial) is not None:
         known = [trial.wanted, *(one for one in state.proven if one != trial.wanted)]
         left = [one for one in known if one not in trial.failed and versions.has(one)]

@@ -70,7 +70,7 @@ def parse_source(text: str) -> str:
 
 
 class _FolderFetcher(FetcherInterface):
-    """Fetches from a local directory."""
+    """A TUF fetcher that reads a release repository in a local directory."""
 
     def _fetch(self, url: str) -> Iterator[bytes]:
         try:
@@ -84,7 +84,7 @@ class _FolderFetcher(FetcherInterface):
 
 
 class _OnionFetcher(FetcherInterface):
-    """Fetches from an onion service through tor's SOCKS port, which also resolves the name."""
+    """A TUF fetcher that downloads from an onion service through tor's SOCKS port, which also resolves the name."""
 
     def __init__(self, socks: Endpoint) -> None:
         self._socks = socks
@@ -152,7 +152,9 @@ class ReleaseSource:
                 bootstrap=root,
             )
         except RepositoryError as error:
-            raise UsageError(f"this is not a valid, self-signed TUF root: {error}") from error
+            raise UsageError(
+                f"the trusted root file of the release repository is not a valid, self-signed TUF root: {error}"
+            ) from error
         except OSError as error:
             raise UnavailableError(f"cannot write {error.filename}: {reason(error)}") from error
 
@@ -182,7 +184,7 @@ class ReleaseSource:
     def _file(self, name: str) -> Path:
         target = self._updater.get_targetinfo(name)
         if target is None or not re.fullmatch(r"[\w.+-]+", name):
-            raise RepositoryError(f"it does not list {name}")
+            raise RepositoryError(f"its signed metadata does not list the file {name}")
         return Path(self._updater.find_cached_target(target) or self._updater.download_target(target))
 
     def _translate_errors(self, take: Callable[[], Found]) -> Found:

@@ -29,7 +29,9 @@ from node.exits import UnavailableError, UsageError, reason
 from pipeline import durable
 
 DAYS: Final[Mapping[str, int]] = {Root.type: 730, Targets.type: 365, Snapshot.type: 60, Timestamp.type: 30}
-"""The validity of each role: long enough for offline keys, short enough that a node notices stale metadata."""
+"""How long each TUF role's metadata is valid: long enough for offline keys, short enough that a node notices stale
+metadata.
+"""
 KEYS: Final[Mapping[str, tuple[int, int]]] = {Root.type: (3, 2), Targets.type: (3, 2)}
 """The number of keys and the signature threshold of each offline role."""
 SIGNED: Final = (Root.type, Targets.type)
@@ -81,7 +83,7 @@ class ReleaseRepository:
 
     @property
     def root(self) -> Root:
-        """The published root, or the first staged one if none is published yet."""
+        """The published TUF root, which lists the signing keys, or the first staged one if none is published yet."""
         found: Root = (self._newest(Root.type) or self._next(Root.type)).signed
         return found
 
@@ -113,7 +115,9 @@ class ReleaseRepository:
         self._stage(made)
 
     def replace_key(self, old: str, new: SSlibKey) -> list[str]:
-        """Stage a root that replaces the key with an ID prefix, and return the affected roles."""
+        """Stage a new TUF root in which `new` replaces the key whose ID starts with `old`. Return the affected
+        roles.
+        """
         made = self._next(Root.type)
         ids = [one for one in made.signed.keys if old and one.startswith(old)]
         if len(ids) != 1:
@@ -128,7 +132,7 @@ class ReleaseRepository:
         return roles
 
     def renew(self) -> None:
-        """Stage the unchanged root and list of releases with a new expiry."""
+        """Stage the TUF root and the list of releases for signing again, unchanged except for a later expiry."""
         for role in SIGNED:
             self._stage(self._next(role))
 
@@ -161,7 +165,7 @@ class ReleaseRepository:
         return found
 
     def expires(self) -> dict[str, datetime]:
-        """Return the expiry of each role."""
+        """Return when the metadata of each TUF role expires."""
         parts = {role: self._newest(role) for role in DAYS}
         return {role: made.signed.expires for role, made in parts.items() if made is not None}
 
@@ -184,7 +188,9 @@ class ReleaseRepository:
                 self._stage(listed)  # one of its signatures is no longer valid
 
     def _deciding_roots(self, made: "Metadata[Any]", role: str) -> list[Root]:
-        """Return the roots whose thresholds apply. A new root must satisfy both its own and the previous root's."""
+        """Return the TUF roots whose signature thresholds apply. A new root must satisfy its own and the previous
+        root's.
+        """
         before = self._newest(Root.type)
         return [one for one in (before and before.signed, made.signed if role == Root.type else None) if one] or [
             self.root
@@ -260,6 +266,6 @@ def _read(file: Path) -> "Metadata[Any]":
 
 
 def _count_missing(made: "Metadata[Any]", root: Root, role: str) -> int:
-    """Return how many more signatures the metadata needs under a root."""
+    """Return how many more signatures a role's metadata needs to reach the threshold in a TUF root."""
     found = root.get_verification_result(role, made.signed_bytes, made.signatures)
     return max(0, found.threshold - len(found.signed))

@@ -48,7 +48,7 @@ def choose(state: UpdateState, wish: UpdatePreferences, releases: Sequence[Relea
 
 
 def _since(history: Sequence[Switch], known: Sequence[Switch]) -> list[Switch]:
-    """Return the switches that happened after the known ones, most recent first."""
+    """Return the version switches in `history` that happened after those in `known`, most recent first."""
     return list(takewhile(lambda one: one not in known[:1], history))
 
 
@@ -148,7 +148,7 @@ class NodeUpdater:
             self.versions.install(wanted.version, wheels)
 
     def _reason_to_wait(self, wanted: str, now: Millis, *, at_once: bool) -> str:
-        """Return why the switch must wait, or an empty string."""
+        """Return why the switch to a new version must wait, or an empty string."""
         state = self.versions.state()
         last = state.history[0] if state.history else None
         is_again = last is not None and (wanted in last.failed or not last.failed)

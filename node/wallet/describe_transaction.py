@@ -81,7 +81,7 @@ class _Formatter:
         return f"{amount:,} units of the token {self.who(contract)}"
 
     def permission(self, one: TronPermission) -> str:
-        """Format the threshold and the keys of a permission."""
+        """Format a TRON account permission: its keys, and the signature threshold that they must reach."""
         keys = ", ".join(self.who(key) + (f" (weight {weight})" if weight != 1 else "") for key, weight in one.keys)
         return f"{one.threshold} of {keys}"
 
@@ -153,7 +153,7 @@ _OPERATION_NAMES: Final[Mapping[type[Operation], str]] = {
 
 
 def _allowed(use: TronPermission) -> str:
-    """List the operations that a permission allows."""
+    """List the kinds of transaction that a TRON account permission allows."""
     bits = int.from_bytes(use.operations, "little")
     known = {name: int.from_bytes(operations_of(kind), "little") for kind, name in _OPERATION_NAMES.items()}
     found = [name for name, bit in known.items() if bits & bit]

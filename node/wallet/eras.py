@@ -43,7 +43,7 @@ _NONCE: Final = 24
 
 
 class EraKeyFiles:
-    """The era keys of one node on one network. `era` is the current era."""
+    """The keys with which one node signs blocks and votes, a separate set for each era. `era` is the current era."""
 
     def __init__(self, folder: Path, identity: KeyPair, network: Network, era: int = 0) -> None:
         self._folder = folder
@@ -55,7 +55,7 @@ class EraKeyFiles:
         self._keys = {identity.public: EraKeys(identity, identity.secret[:32])}
         self._era_of: dict[bytes, int] = {}
         self._lost: set[bytes] = set()
-        """Public keys for which a search has failed."""
+        """Public keys that `keys_of` could not derive, cached so that the search is not repeated."""
         drawn = tuple(DrawnKeys(int(file.name), self._open(file, "era keys", network)) for file in self._drawn_files())
         self.is_new = not self._file.exists()
         """Whether the seed was generated just now, so that no export holds it."""
@@ -117,7 +117,7 @@ class EraKeyFiles:
             _erase(old)
 
     def is_restorable_from(self, exported: EraSecrets | None) -> bool:
-        """Return whether these keys can be derived from an export's era secrets."""
+        """Return whether this node's voting keys can be derived from the seed in a key export."""
         if exported is None or exported.era > self.secrets.era or not {*self.secrets.drawn} <= {*exported.drawn}:
             return False
         *_, last = _seeds(exported, self.secrets.era)
@@ -128,7 +128,7 @@ class EraKeyFiles:
         return EraKeys(KeyPair.from_seed(both[:32]), both[32:])
 
     def _save(self) -> None:
-        """Write the secrets if they are unsaved. On a full disk they are kept in memory only."""
+        """Write the seed of the voting keys if it is unsaved. On a full disk it is kept in memory only."""
         if self._is_saved:
             return
         try:
@@ -186,7 +186,7 @@ def _seeds(secrets: EraSecrets, last: int) -> Iterator[tuple[int, bytes]]:
 
 
 def write(folder: Path, identity: KeyPair, secrets: EraSecrets) -> None:
-    """Store era secrets in a directory, encrypted under the node's identity. Raises OSError."""
+    """Store the seed of the node's voting keys in a directory, encrypted under its identity. Raises OSError."""
     label, key = _file_key("era secrets", identity, NO_NETWORK)
     nonce = os.urandom(_NONCE)
     sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(pack(secrets), label, nonce, key)
@@ -199,7 +199,7 @@ def write(folder: Path, identity: KeyPair, secrets: EraSecrets) -> None:
 
 
 def reset_for_new_network(folder: Path, identity: KeyPair) -> None:
-    """Mark the keys as not having signed, because this node is founding a new network. Raises UnavailableError."""
+    """Mark the voting keys as never used, because this node is founding a new network. Raises UnavailableError."""
     eras = EraKeyFiles(folder, identity, NO_NETWORK)
     try:
         write(folder, identity, replace(eras.secrets, has_signed=False))

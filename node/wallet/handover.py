@@ -40,7 +40,7 @@ def to_passphrase(
     cost: Cost = USUAL,
     random: Callable[[int], bytes] = os.urandom,
 ) -> Recipient:
-    """Encrypt the secret under a passphrase. This costs as much as one guess: 128 MiB and about 0.3 s."""
+    """Encrypt a session's secret under a passphrase. The key derivation takes 128 MiB and about 0.3 s."""
     salt = random(16)
     nonce = random(_NONCE)
     blank = Recipient(b"", *cost, salt, b"")
@@ -49,7 +49,7 @@ def to_passphrase(
 
 
 def to_identity(secret: bytes, public: bytes) -> Recipient:
-    """Encrypt the secret for a node's public key. Raises UsageError for an invalid key."""
+    """Encrypt a session's secret for a node's public key. Raises UsageError for an invalid key."""
     try:
         box = crypto_sign_ed25519_pk_to_curve25519(public)
     except CryptoError as error:

@@ -86,8 +86,8 @@ class LedgerDevice:
         for field in [RAW(**{kind.name: value}).SerializeToString() for kind, value in decoded.ListFields()]:
             if len(field) > DATA_BYTES_MAX:
                 raise UnavailableError(
-                    f"a Ledger accepts at most {DATA_BYTES_MAX} bytes of a call, and this one has {len(field)}: "
-                    "let other signers sign it, or review it here and use `--by ledger-blind`"
+                    f"a Ledger accepts at most {DATA_BYTES_MAX} bytes of a contract call, and this one has "
+                    f"{len(field)}: let other signers sign it, or review it here and use `--by ledger-blind`"
                 )
             if len(parts[-1]) + len(field) > DATA_BYTES_MAX:
                 parts.append(b"")

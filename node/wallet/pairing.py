@@ -42,7 +42,7 @@ TEXT_CHARACTERS_MAX: Final = 1 << 20
 
 
 class Cost(NamedTuple):
-    """The cost of one guess at the code: argon2id's passes and bytes of memory."""
+    """The Argon2id parameters (passes and bytes of memory) that set the cost of guessing a pairing code."""
 
     ops: int
     memory: int
@@ -53,7 +53,7 @@ USUAL: Final = Cost(OPS, MEMORY_BYTES)
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """The data that the second device receives."""
+    """The contents of a pairing offer: the keys and the network that an owner's second device receives."""
 
     VERSION: ClassVar = 1
     origin: Annotated[NodeId, Size(32)]
@@ -80,11 +80,11 @@ class SealedOffer:
     sealed: Annotated[bytes, Most(1 << 18)]
 
     def associated(self) -> bytes:
-        """Return the associated data of the encryption."""
+        """Return the unencrypted fields, encoded as the associated data that the encryption authenticates."""
         return encode(["lucid/pair/v1", self.offer, self.expires, self.ops, self.memory, self.salt, self.nonce])
 
     def key(self, code: str) -> bytes:
-        """Derive the key from a normalised code."""
+        """Derive the offer's encryption key from a normalised pairing code."""
         algorithm = crypto_pwhash_ALG_ARGON2ID13
         return bytes(crypto_pwhash_alg(32, code.encode(), self.salt, self.ops, self.memory, algorithm))
 
@@ -106,7 +106,7 @@ def normalise_code(code: str) -> str:
 def seal(
     offer: Offer, code: str, expires: Millis, cost: Cost = USUAL, random: Callable[[int], bytes] = os.urandom
 ) -> tuple[bytes, str]:
-    """Encrypt an offer, and return its ID and text. This costs as much as one guess: 128 MiB and about 0.3 s."""
+    """Encrypt a pairing offer under its code, and return its ID and text. Takes 128 MiB and about 0.3 s."""
     blank = SealedOffer(random(16), expires, *cost, random(16), random(24), b"")
     key = blank.key(normalise_code(code))
     sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(pack(offer), blank.associated(), blank.nonce, key)
@@ -146,7 +146,9 @@ def unseal(sealed: SealedOffer, code: str, now: Millis) -> Offer:
     try:
         offer = unpack(Offer, plain)
     except MalformedError as error:
-        raise UsageError(f"the offer was created by a newer lucid-node ({error}): update this program") from error
+        raise UsageError(
+            f"the pairing offer was created by a newer lucid-node ({error}): update this program"
+        ) from error
     if not offer.masters:
-        raise UsageError("the offer holds no keys: create another with `lucid-node pair offer --out FILE`")
+        raise UsageError("the pairing offer holds no keys: create another with `lucid-node pair offer --out FILE`")
     return offer

@@ -31,8 +31,9 @@ def from_file(name: str) -> bytes:
 
 
 def pin(file: str, what: str) -> str:
-    """Return a device's PIN from the first line of a file, or else from the terminal. It is tried once. Raises
-    UsageError.
+    """Return a device's PIN from the first line of a file, or else from the terminal. Raises UsageError.
+
+    Only one spelling is returned, so the device sees a single attempt.
     """
     if file:
         return _in_file(file, "PIN")[0].decode()
@@ -201,7 +202,10 @@ def open_typed(data: bytes, typed: str) -> tuple[bytes | None, Secrets]:
     than any that Lucid writes.
     """
     if (wanted := memory_of(data)) > 4 * MEMORY_BYTES:
-        raise UsageError(f"opening this would need {wanted >> 20} MB of memory: it is not a key export of lucid-node")
+        raise UsageError(
+            f"decrypting this file would need {wanted >> 20} MB of memory, so it is not a key export of lucid-node: "
+            "choose another file"
+        )
     if not needs_passphrase(data):
         return None, open_vault(data, None)
     return _first_to_open(data, list(dict.fromkeys([value_parsers.line(typed).encode(), typed.encode()])))

@@ -30,7 +30,7 @@ _WORD: Final = "".join(f"[{letters}]" for _, letters in _PLACES)
 
 
 def words(data: bytes) -> str:
-    """Encode bytes as words, two bytes per word."""
+    """Encode bytes as pronounceable five-letter words (proquints), two bytes per word."""
     numbers = [int.from_bytes(data[at : at + 2], "big") for at in range(0, len(data), 2)]
     return " ".join(["".join([of[number >> bits & len(of) - 1] for bits, of in _PLACES]) for number in numbers])
 
@@ -49,7 +49,10 @@ def normalise_phrase(text: str) -> str:
 
 
 def pair(kept: bytes, phrase: str) -> KeyPair:
-    """Derive the key pair from the stored key and the phrase. Raises UsageError for an invalid phrase."""
+    """Derive a guest's key pair for reconnecting from the key stored on their node (`kept`) and their phrase.
+
+    Raises UsageError for an invalid phrase.
+    """
     stretched = crypto_pwhash_alg(
         32, normalise_phrase(phrase).encode(), kept[:16], OPS, MEMORY_BYTES, crypto_pwhash_ALG_ARGON2ID13
     )

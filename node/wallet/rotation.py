@@ -19,7 +19,7 @@ from node.wallet.vault import Secrets, open_vault, seal_vault
 from pipeline import durable
 
 GENERATIONS_MAX: Final = 1000
-"""The number of generations that the vault format can hold."""
+"""The most master keys, and the most former accounts, that the vault format can hold."""
 
 
 def rotate(file: Path, phrase: bytes | None, *, account: bool = False) -> Secrets:

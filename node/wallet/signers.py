@@ -97,14 +97,14 @@ def sign_all(key: TronSigner, raws: Sequence[bytes], progress: Callable[[int], N
 def select_account(held: Iterable[Address], wanted: Collection[Address]) -> Address:
     """Return the vault's account that is in `wanted`, or else the current one.
 
-    A role stays with its account after a rotation, so a former account may be needed.
+    After a key rotation, the treasury may still list a former account as a signer, so that account may be needed.
     """
     first, *former = held
     return next((one for one in (first, *former) if one in wanted), first)
 
 
 def parse_signer(spec: str) -> tuple[str, str]:
-    """Split a signer specifier into its kind and name."""
+    """Split a signer name such as `pkcs11:TOKEN/KEY` into its kind (`pkcs11`) and the rest."""
     kind, _, name = line(spec).partition(":")
     return kind.strip().lower(), name.strip()
 

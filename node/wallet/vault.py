@@ -38,7 +38,7 @@ ARGON2ID: Final = "argon2id"
 
 @dataclass(frozen=True, slots=True)
 class DrawnKeys:
-    """An era's keys as earlier releases generated them: random, and not derivable from a seed."""
+    """One era's voting keys as earlier releases generated them: random, and not derivable from a seed."""
 
     VERSION: ClassVar = 1
     era: int
@@ -48,7 +48,7 @@ class DrawnKeys:
 
 @dataclass(frozen=True, slots=True)
 class EraSecrets:
-    """The secrets from which a node's era keys are derived (node/wallet/eras)."""
+    """The secrets from which a node's voting keys for each era are derived (node/wallet/eras)."""
 
     VERSION: ClassVar = 1
     era: int
@@ -71,7 +71,9 @@ class Secrets:
     former: Annotated[tuple[Annotated[bytes, Size(32)], ...], Most(1000)] = field(default=(), repr=False)
     """The keys of former accounts, oldest first. They still close the sessions that they opened on the chain."""
     eras: EraSecrets | None = field(default=None, repr=False)
-    """The era secrets, in an export only. A node stores them beside its vault, since they change while it is locked."""
+    """The seed of the voting keys, in an export only. A node stores it beside its vault, since it changes while the
+    vault is locked.
+    """
 
     @classmethod
     def generate(cls) -> "Secrets":
@@ -97,7 +99,8 @@ class Secrets:
         """Derive a session's 32-byte secret. Raises UnavailableError if that master key generation is missing."""
         if generation >= len(self.masters):
             raise UnavailableError(
-                f"the vault has no master key of generation {generation}: import a newer export of it"
+                f"the vault has no master key of generation {generation}: "
+                "add it from a newer key export with `lucid-node keys import --update FILE`"
             )
         return expand(extract(session, self.masters[generation]), b"lucid/session/v1", 32)
 

@@ -74,7 +74,7 @@ class Accounts:
         self._nobody = ""
 
     def add(self, name: str, role: str, passphrase: bytes) -> str:
-        """Create an account and return its TOTP secret. Raises UsageError."""
+        """Create a web UI account and return its TOTP secret. Raises UsageError."""
         name = _validate_name(name)
         secret = base64.b32encode(secrets.token_bytes(20)).decode()
         facts = {"role": role, "passphrase": _hash_passphrase(passphrase), "secret": secret}
@@ -102,7 +102,7 @@ class Accounts:
         return self._issue("links", {"role": role, "until": self._now() + LINK_S})
 
     def redeem_link(self, link: str) -> str:
-        """Exchange the secret of a link for a login. Raises CheckFailedError."""
+        """Use up a one-time sign-in link, and return the new login's secret. Raises CheckFailedError."""
         facts = self._read("links", _digest(link))
         with suppress(FileNotFoundError):
             (self._folder / "links" / _digest(link)).unlink()
@@ -156,7 +156,8 @@ class Accounts:
         facts = self._read("accounts", visitor.name) if visitor.name else None
         if facts is None:
             raise CheckFailedError(
-                "this requires a TOTP code, and therefore an account: create one with `lucid-node web account add NAME`"
+                "this action requires a TOTP code, and therefore an account: "
+                "create one with `lucid-node web account add NAME`"
             )
         if not self._consume_code(visitor.name, facts["secret"], code):
             raise CheckFailedError(
@@ -200,7 +201,7 @@ class Accounts:
         return [facts for _, facts in self._entries("tokens")]
 
     def program(self, token: str) -> Visitor | None:
-        """Return the program that an API token identifies, or None if the token is invalid."""
+        """Return the API client that a token identifies, or None if the token is invalid."""
         facts = self._read("tokens", _digest(token))
         return None if facts is None else Visitor(facts["name"], frozenset(map(Scope, facts["scopes"])))
 

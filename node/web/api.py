@@ -153,7 +153,9 @@ async def proof(
 
 
 def _is_unknown(home: Home, prefix: str) -> bool:
-    """Return whether no session has this ID prefix. A lost store says nothing about that."""
+    """Return whether no session has this ID prefix. If the record store is lost, the session is not reported as
+    unknown.
+    """
     if not has_store(home.store):
         return not home.redo.exists()
     with open_for_reading(home) as reader:
@@ -186,6 +188,6 @@ async def events(
     last = request.headers.get("last-event-id") or since
     kinds = frozenset(only.split(",")) if only else KINDS
     if not kinds <= KINDS:
-        raise UsageError(f"the parameter only accepts these kinds of events: {', '.join(sorted(KINDS))}")
+        raise UsageError(f"the parameter `only` accepts these kinds of events: {', '.join(sorted(KINDS))}")
     stream = changes.stream(last, lambda: still_has_scope(request, Scope.READ_SESSIONS), kinds)
     return EventStream(stream, changes.watching, rate_limit_key(who))

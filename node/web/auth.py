@@ -159,7 +159,7 @@ def needs(scope: Scope) -> Any:
 
 async def _check_totp(request: Request, who: Authenticated, sent: Form) -> None:
     if not who.csrf:  # a token may have the same name as an account, and must not pass for it
-        raise CheckFailedError("this requires an account and its code, not a token: sign in to the web UI")
+        raise CheckFailedError("this requires an account and its TOTP code, not an API token: sign in to the web UI")
     request.app.state.attempts.take(who.name)
     await trio.to_thread.run_sync(accounts(request).confirm, who, sent["code"])
 

@@ -45,7 +45,7 @@ class DaemonClient:
         return await trio.to_thread.run_sync(send, abandon_on_cancel=True, limiter=self._limit)
 
     async def run_in_thread(self, facts: Callable[..., _Found], *arguments: Any) -> _Found:
-        """Run a blocking function of the data directory in a thread, and return its result."""
+        """Run a blocking function in a thread, passing it the data directory, and return its result."""
         return await trio.to_thread.run_sync(partial(facts, self.home, *arguments), abandon_on_cancel=True)
 
 

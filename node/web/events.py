@@ -34,7 +34,9 @@ REST: Final = 9
 PAGE: Final = 100
 """The number of sessions in one request to the daemon."""
 ROTATION_REST: Final = 199
-"""Like REST, for the older sessions. It limits their polling to half a percent of a CPU core."""
+"""The pause after polling older sessions, as a multiple of the poll's duration. It limits that polling to half a
+percent of a CPU core.
+"""
 CHANGES_KEPT: Final = 4_096
 """The number of sessions whose last change is kept in memory."""
 STREAMS_MAX: Final = 16
@@ -51,7 +53,9 @@ class _PollThrottle:
         self._one = trio.Lock()
 
     async def run(self, look: Callable[[], Awaitable[None]], rest_s: float, rest: int = 0) -> None:
-        """Poll unless the last result is fresh: younger than `rest_s`, or than `rest` times the poll's duration."""
+        """Poll unless the last result is fresh: newer than `rest_s` seconds, or than `rest` times the poll's
+        duration.
+        """
         async with self._one:
             began = trio.current_time()
             if began >= self._rests_until:
@@ -61,7 +65,7 @@ class _PollThrottle:
 
 
 class ChangeFeed:
-    """The change feed of one node.
+    """The source of server-sent events for one node: it polls the daemon and numbers each change.
 
     `look_s` is the polling interval. Shared desktops are polled twice as often, because guests wait for a response.
     """
@@ -130,7 +134,7 @@ class ChangeFeed:
         return f"id: {self._life}-{number}\nevent: {kind}\ndata: {json.dumps(facts, ensure_ascii=False)}\n\n"
 
     async def _unchanged(self, may: Callable[[], bool]) -> AsyncIterator[SessionRow]:
-        """Yield the sessions that have no change in `_latest`, newest first."""
+        """Yield the sessions that have no entry in the cache of recent changes, newest first."""
         page: SessionsArguments = {"limit": PAGE}
         while self._oldest_new is not None and may():
             rows = (await self._ask(SESSIONS, page))["sessions"]

@@ -34,7 +34,7 @@ async def sign_in(request: Request, sent: Form) -> Response:
 
 @router.get("/link/{secret}")
 async def show_link(request: Request, secret: str) -> Response:
-    """Show a page with a button, so that programs that preview links do not use them up."""
+    """Show the page of a one-time sign-in link. It needs a click, so that link previews do not use the link up."""
     return page(request, "login.html", link=secret)
 
 

@@ -162,7 +162,7 @@ def test_join_prompts_for_capacity_on_terminal_or_uses_default(
         ),
         (("--mode", "sandbox", "--bootstrap", "/dns4/example.org/tcp/1"), "invalid network specification"),
         (("--mode", "sandbox", "--bootstrap", "abc@/onion3/x:1"), "64 hex digits"),
-        (("--mode", "sandbox", "--set", "weather=7"), "not a parameter"),
+        (("--mode", "sandbox", "--set", "weather=7"), "not a network parameter"),
     ],
 )
 def test_invalid_network_is_not_created(words: tuple[str, ...], why: str, typed: Typed, tmp_path: Path) -> None:

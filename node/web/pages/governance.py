@@ -17,7 +17,9 @@ def governance(home: Home) -> dict[str, Any]:
 
 
 class _InBlockError(LucidError):
-    """Stops waiting for a vote: once in a block, it becomes final an epoch or two later without further action."""
+    """An exception that ends the wait for a vote once it is in a block. The vote becomes final an epoch or two
+    later.
+    """
 
 
 def vote(home: Home, proposal: str, support: str) -> None:

@@ -30,7 +30,9 @@ router: Final = APIRouter()
 
 
 def keys(home: Home) -> dict[str, Any]:
-    """Return the public keys and the findings about them, without opening the vault. Blocks."""
+    """Return the node's public keys and any problems that `doctor` finds with them, without opening the vault.
+    Blocks.
+    """
     status = ask(home.path, STATUS)
     return {
         "node": status["node"],

@@ -55,7 +55,7 @@ PAYS: Final = [needs(Scope.PAY), requires_totp]
 
 
 def payouts(home: Home) -> dict[str, Any]:
-    """Return the pending batches and the account's balance. Blocks."""
+    """Return the pending payment batches and the account's balance. Blocks."""
     terms = joined_network(home)
     paying = None if terms is None else payouts_of(terms)
     facts: dict[str, Any] = {
@@ -83,7 +83,7 @@ def payouts(home: Home) -> dict[str, Any]:
 
 
 def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) -> dict[str, Any]:
-    """Describe a batch, including whether this node calculates the same payments."""
+    """Describe a payment batch, including whether this node calculates the same payments."""
     batch = file.batch
     signed = {approval.signer.hex() for approval in file.approvals}
     ready = [payment for payment in batch.payments if is_ready(payment)]
@@ -113,7 +113,7 @@ def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) ->
 
 
 def _find_batch(home: Home, wanted: str) -> bytes:
-    """Return exactly the batch that was shown, with any signatures that have arrived since. Blocks."""
+    """Return the payment batch that the page showed, with any signatures that have arrived since. Blocks."""
     for one in list_batches(home.inbox):
         if batch_id(one.file) == wanted:
             return pack(one.file)
@@ -149,7 +149,7 @@ async def attest(ask: DaemonClientDep, sent: Form) -> Response:
 
 @router.post("/sign", dependencies=PAYS)
 async def sign(ask: DaemonClientDep, sent: Form) -> Response:
-    """Sign the batch that was shown."""
+    """Sign the payment batch that the page showed."""
     await ask.with_file(await ask.run_in_thread(_find_batch, sent["batch"]), SIGN_BATCH)
     return see_other("/payouts")
 
@@ -193,7 +193,9 @@ async def withdraw(ask: DaemonClientDep, sent: Form) -> Response:
 
 
 class _SubmittedError(LucidError):
-    """Stops waiting for a submitted transaction: the daemon completes it, and the page shows its state."""
+    """An exception that ends the wait for a submitted transaction. The daemon completes it, and the page shows its
+    state.
+    """
 
 
 def _submit_order(home: Home, order: TronOrderArguments) -> None:

@@ -44,7 +44,10 @@ async def stream_preview(request: Request, ask: DaemonClientDep, session: str) -
 
 @router.post("/remote", dependencies=[needs(Scope.OPERATE)])
 async def order(request: Request, ask: DaemonClientDep, sent: Form) -> Response:
-    """Carry out a button's action. An invitation or confirmation appears only in the response to this request."""
+    """Carry out the owner's command for a shared desktop, sent by a button on the page.
+
+    An invitation or confirmation appears only in the response to this request.
+    """
     invitation = ""
     wrong = ""
     confirmation = None

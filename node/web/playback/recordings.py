@@ -125,11 +125,11 @@ class Recordings:
 
 
 def _current_part(kept: SessionRecords) -> str:
-    """Encode the current number of chunks in each stream as a `part` value."""
+    """Return the `part` URL parameter for a session: the current number of chunks in each stream, joined by dots."""
     return ".".join(str(sum(row.chunk.stream is stream for row in kept.rows)) for stream in kept.opening.streams)
 
 
 def _counts(part: str) -> list[int]:
     if not re.fullmatch(r"\d{1,6}(\.\d{1,6}){0,7}", part, re.ASCII):
-        raise UsageError("invalid part of a session: reload the player")
+        raise UsageError("the `part` parameter in the video's URL is invalid: reload the player")
     return [int(count) for count in part.split(".")]

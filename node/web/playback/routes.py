@@ -62,7 +62,9 @@ async def video(request: Request, session: str, part: str = "") -> Response:
 
 
 async def stream_while_allowed(parts: Iterator[bytes], may: Callable[[], bool]) -> AsyncIterator[bytes]:
-    """Yield the parts, each produced in a thread because it may decrypt a chunk. Stop when the viewer loses access."""
+    """Yield the pieces of a response body until the viewer loses access. Each is produced in a thread, as it may
+    decrypt a chunk.
+    """
 
     def piece() -> bytes:
         made = bytearray()

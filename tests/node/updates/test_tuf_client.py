@@ -60,7 +60,7 @@ def test_releases_and_wheels_are_fetched_as_signed(publishers: Publishers, node:
     name, data = wheel("1.1")
     (file,) = source.wheels([name])
     assert file.read_bytes() == data
-    with pytest.raises(CheckFailedError, match="does not list other"):
+    with pytest.raises(CheckFailedError, match="does not list the file other"):
         source.wheels(["other.whl"])
     source.forget(frozenset({name}))
     assert [one.name for one in file.parent.iterdir()] == [name]
