@@ -72,7 +72,7 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     if file is None and any(fault.chunk and fault.reason == "missing" for fault in found.verdict.faults):
         console.say(
-            "Missing chunks can be restored from a backup that includes them (`lucid-node backup restore`), "
+            "Missing chunks can be restored from a backup that includes them (`lucid-node backup restore DIR`), "
             "or fetched from storage nodes while the node is running (--from-network)."
         )
     if found.verdict.valid and not found.is_met:

@@ -1,4 +1,4 @@
-"""The auditor's page in a real browser, opened as a file, as auditors do."""
+"""The auditor's page (opened as a file, as auditors do) and the viewer's error note in a real browser."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -7,9 +7,11 @@ import pytest
 import trio
 
 from consensus.ids import Millis
+from node.exits import UnavailableError
 from node.sessions.proof_page import page_with
 from pipeline.proofs.manifest import Incident
 from tests.browser import Browser, browser
+from tests.node.sharing.test_viewer import visit
 from tests.page.build import PAGE
 from tests.pipeline.sessions import archived, retold, small
 from tests.system.waiting import awaited
@@ -78,3 +80,14 @@ async def test_page_shows_verdict_loads_no_resources_and_escapes_html(tmp_path: 
             0,
             0,
         ]
+
+
+async def test_viewer_shows_the_whole_reason_if_the_desktop_is_unreachable(tmp_path: Path) -> None:
+    note = "const note = document.getElementById('note'); return note.hidden ? '' : note.innerText"
+    async with visit(UnavailableError("the dial failed")) as guest, browser("chromium", tmp_path) as page:
+        await page.show(guest.url)
+        with trio.fail_after(90):
+            while not (text := await page.run(note)):
+                await trio.sleep(0.1)
+    assert "the dial failed" in text
+    assert "the same network" in text
