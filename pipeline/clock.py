@@ -27,7 +27,7 @@ _TRIES: Final = 3
 
 
 class Suspended(NamedTuple):
-    """A suspend that occurred between two session times at which the machine was awake."""
+    """A period of system sleep, bounded by two readings of the session clock."""
 
     first: Millis
     last: Millis
@@ -58,7 +58,7 @@ class SessionClock:
         return Millis(self._opened + (self._read(time.CLOCK_BOOTTIME) - self._begun) // _MS)
 
     def poll(self) -> tuple[Suspended | ClockSet, ...]:
-        """Return the clock events since the last poll, in the order in which to report them."""
+        """Return the system suspends and wall-clock changes since the last poll, in reporting order."""
         found: list[Suspended | ClockSet] = []
         asleep = self._difference(time.CLOCK_MONOTONIC)
         now = self.now()

@@ -120,7 +120,9 @@ def _check_space(fd: int, size: int) -> None:
 
 
 def _link_into_place(hidden: Path, file: Path) -> None:
-    """Name a hidden file. Unlike a plain rename, this never overwrites. Raises FileExistsError or another OSError."""
+    """Give a temporary file its final name. Unlike a plain rename, this never overwrites. Raises FileExistsError or
+    another OSError.
+    """
     try:
         os.link(hidden, file)
     except FileExistsError:

@@ -80,7 +80,7 @@ class PauseController:
                     await line.report_suspend()
 
     def poll(self) -> Sequence[Suspended]:
-        """Poll the clock and return all suspends so far."""
+        """Poll the session clock, and return all periods of system sleep so far."""
         for found in self._clock.poll():
             match found:
                 case Suspended():
@@ -155,7 +155,7 @@ class PauseController:
 
 
 class _GapInserter:
-    """Forwards the pieces of one stream and inserts the gaps caused by pauses and suspends."""
+    """Forwards the captured data of one stream, and inserts gap markers for pauses and system suspends."""
 
     def __init__(
         self,
@@ -176,11 +176,11 @@ class _GapInserter:
         self.capturing = False
 
     def start_gap(self, reason: str) -> None:
-        """Start a gap that lasts until the source's next piece."""
+        """Start a gap in the recording that lasts until the source next sends anything."""
         self._away = self._away or Gap(self._now(), self._now(), reason)
 
     async def forward(self, piece: Piece) -> None:
-        """Send a piece, preceded by any pending gap."""
+        """Send a source's data fragment or gap marker to the writer, preceded by any pending gap."""
         async with self._lock:
             match piece:
                 case Fragment():
@@ -208,7 +208,7 @@ class _GapInserter:
             await self._send_gap(self._now(), None)
 
     async def _send_gap(self, until: Millis, other: Gap | None) -> None:
-        """Send one gap for everything missing since the last piece. `other` is a gap reported by the source."""
+        """Send one gap marker for all the time since the last output. `other` is a gap reported by the source."""
         slept = self._look()[self._reported :]
         self._reported += len(slept)
         missing = [Gap(max(self._last, one.first), one.last, SUSPENDED) for one in slept]

@@ -71,13 +71,13 @@ class RecordingParams:
 
     @property
     def bounds(self) -> Bounds:
-        """The chunk bounds specified in the opening."""
+        """The size and age limits of chunks, as stated in the session's opening record."""
         return Bounds(self.opening.chunk_low, self.opening.chunk_high, self.opening.chunk_age_ms)
 
 
 @dataclass(frozen=True, slots=True)
 class SessionStorage:
-    """The storage of a session: the chunk store, the ledger for its records, and the directory for its journals."""
+    """The storage of a session: one store for its chunks, one for its signed records, and a journal directory."""
 
     sink: ChunkKeeper
     ledger: Ledger
@@ -86,7 +86,7 @@ class SessionStorage:
 
 @dataclass(slots=True)
 class _Heads:
-    """The state of a session's chain of heads."""
+    """The state of a session's hash chain of heads, the signed records of its progress."""
 
     opening: Opening
     key: KeyPair
@@ -104,7 +104,7 @@ class _Heads:
         return sign(head, self.key, network), identity(head, network)
 
     def advance(self, digest: Digest, leaves: int) -> None:
-        """Advance the chain after a head has been stored in the ledger."""
+        """Make a head the predecessor of the next one, after it has been stored."""
         self.number = self.number + 1
         self.previous = digest
         del self.leaves[:leaves]
@@ -124,7 +124,7 @@ async def record(
     participants: Sequence[Participant] = (),
     begun: Callable[[], None] = lambda: None,
 ) -> Manifest:
-    """Record until the sources end or `stop` is set, then store the manifest in the ledger and return it.
+    """Record until the sources end or `stop` is set, then store and return the session's manifest.
 
     A source may also be the descriptor of a regular file. When one source ends or fails, `stop` is set for the others.
     `exact` means that the video stream is unstructured data. The caller may append to `notes` and `participants` until

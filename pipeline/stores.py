@@ -53,13 +53,13 @@ class Ledger(Protocol):
     """Stores a session's records. Each call is durable when it returns, and may raise NoSpaceError or OSError."""
 
     async def opened(self, opening: Signed) -> None:
-        """Store the opening. Called once, before the first frame."""
+        """Store the session's signed opening record. Called once, before the first frame."""
 
     async def sealed(self, chunk: Chunk, gaps: Sequence[GapNote]) -> None:
-        """Store the entry and the gaps of a chunk whose file is durable. Called in order for each stream."""
+        """Store the metadata and the gaps of a chunk whose file is durable. Called in order for each stream."""
 
     async def headed(self, head: Signed) -> None:
-        """Store a head."""
+        """Store a head, the signed record of the session's progress so far."""
 
     async def closed(self, manifest: Signed) -> None:
         """Store the manifest, which closes the session."""
@@ -67,7 +67,7 @@ class Ledger(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Interrupted:
-    """The ledger's records of a session that has no manifest."""
+    """The stored records of a session that was interrupted before its manifest was written."""
 
     opening: Opening
     chunks: Sequence[Chunk]

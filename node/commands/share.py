@@ -162,7 +162,7 @@ async def _host(
     folder: Path,
     rdp: RdpServer | None = None,
 ) -> None:
-    """Serve guests and the owner's controls until cancelled."""
+    """Accept guest connections and the owner's commands for a shared desktop, until cancelled."""
     hands = await trio.to_thread.run_sync(open_input_injector, args.display, recorder.monitor)
     clipboard = await trio.to_thread.run_sync(open_clipboard, args.display)
     report_event = partial(_report_event, recorder, console)
@@ -245,7 +245,7 @@ def _report_event(recorder: Recorder, console: Console, kind: str, **fields: Any
 
 
 async def _sign_grant(home: Home, agreement: GuestAgreement) -> bytes:
-    """Ask the daemon to sign a reconnect grant with this node's identity."""
+    """Ask the daemon to sign a grant that lets a guest join later sessions without an invitation."""
     facts = await trio.to_thread.run_sync(
         lambda: ask(home.path, AGREE, AgreeArguments(agreement=pack(agreement).hex()))
     )

@@ -25,7 +25,7 @@ class _Entry:
 
 
 class Invitations:
-    """The invitations to one session."""
+    """The invitations to one shared session. Each is a secret that admits the first node to present it."""
 
     def __init__(self) -> None:
         self._entries = dict[bytes, _Entry]()
@@ -41,7 +41,7 @@ class Invitations:
         self._entries[secret].node = node
 
     def redeem(self, secret: bytes, node: NodeId, now: Millis, objection: str) -> bool:
-        """Bind an invitation to a node, and return whether it is for an observer. Raises GuestRefusedError.
+        """Bind an invitation to a node, and return whether it is for a view-only observer. Raises GuestRefusedError.
 
         `objection` is the policy's reason to refuse this node, if any. It is disclosed only if the secret is valid.
         """

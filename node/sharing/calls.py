@@ -17,7 +17,7 @@ class GuestRow(TypedDict):
 
 
 class RightRequest(TypedDict):
-    """A guest's pending request for a right."""
+    """A guest's pending request for a right, such as use of the keyboard."""
 
     node: Hex
     right: str
@@ -54,7 +54,7 @@ class DesktopRow(TypedDict):
 
 
 class DesktopList(TypedDict):
-    """The result of `desks`."""
+    """The result of `desks`, the call that lists the shared desktops."""
 
     desks: Annotated[list[DesktopRow], "Newest first."]
 
@@ -70,7 +70,7 @@ DESKS: Final = DaemonCall(
 
 
 class DeskArguments(TypedDict):
-    """The arguments of `desk`."""
+    """The arguments of `desk`, the call that sends an owner's command to a shared desktop."""
 
     session: Annotated[str, "The session's ID or ID prefix."]
     do: Annotated[str, "`allow`, `deny`, `invite`, `end`, `again`, `stop`, `confirm` or `cancel`."]
@@ -91,7 +91,7 @@ class GrantConfirmation(TypedDict):
 
 
 class DeskResult(TypedDict):
-    """The result of `desk`."""
+    """The result of `desk`, the call that sends an owner's command to a shared desktop."""
 
     invitation: NotRequired[str]
     confirmation: NotRequired[GrantConfirmation]
@@ -108,13 +108,13 @@ DESK: Final = DaemonCall(
 
 
 class MeetArguments(TypedDict):
-    """The arguments of `meet`."""
+    """The arguments of `meet`, the call that publishes a shared session's addresses in the DHT."""
 
     session: Hex
 
 
 class MeetResult(TypedDict):
-    """The result of `meet`."""
+    """The result of `meet`, the call that publishes a shared session's addresses in the DHT."""
 
     kept: Annotated[int | None, "The number of nodes that stored the record; null if the last record is still current."]
 
@@ -123,7 +123,7 @@ MEET: Final = DaemonCall("meet", MeetArguments, MeetResult, "Publish the address
 
 
 class VisitArguments(TypedDict):
-    """The arguments of `visit`."""
+    """The arguments of `visit`, the call that opens a tunnel to another node's shared desktop."""
 
     node: Annotated[Hex, "The host's node ID."]
     session: Annotated[Hex, "The session ID, or 32 zero bytes for the newest shared session."]
@@ -147,7 +147,7 @@ class NodeSignature(TypedDict):
 
 
 class ConsentArguments(TypedDict):
-    """The arguments of `consent`."""
+    """The arguments of `consent`, the call that signs a guest's consent to being recorded."""
 
     session: Hex
     network: Hex
@@ -161,7 +161,7 @@ CONSENT: Final = DaemonCall(
 
 
 class SeenArguments(TypedDict):
-    """The arguments of `seen`."""
+    """The arguments of `seen`, the call that signs a receipt for frames that a guest's viewer displayed."""
 
     session: Hex
     network: Hex
@@ -177,7 +177,7 @@ SEEN: Final = DaemonCall(
 
 
 class AgreeArguments(TypedDict):
-    """The arguments of `agree`."""
+    """The arguments of `agree`, the call that signs a grant to join later sessions without an invitation."""
 
     agreement: Annotated[Hex, "A packed `GuestAgreement` in which this node is the host or the guest."]
 

@@ -21,7 +21,7 @@ CODE_DIGITS: Final = 4
 
 
 class Confirmation(NamedTuple):
-    """An open question."""
+    """A prompt that asks the owner to confirm a command, and has not been answered yet."""
 
     number: int
     text: str
@@ -29,7 +29,7 @@ class Confirmation(NamedTuple):
 
 
 class Confirmations(Generic[T]):
-    """Holds at most one open question per desktop, about a command of type T."""
+    """Holds a desktop's pending confirmation prompt, if any, and the command of type T that awaits it."""
 
     def __init__(self, desktop: SharedDesktop) -> None:
         self._desktop = desktop
@@ -40,7 +40,7 @@ class Confirmations(Generic[T]):
         self._deadline = 0.0
 
     async def open(self, order: T, text: str) -> Confirmation:
-        """Suspend guests' input and ask. An earlier question counts as declined."""
+        """Suspend guests' input and ask the owner to confirm a command. An earlier prompt counts as declined."""
         async with self._lock:
             self.pending = None
             self._desktop.suspend(is_confirming=True)
@@ -56,7 +56,7 @@ class Confirmations(Generic[T]):
             return self.pending
 
     def answer(self, code: str) -> T | None:
-        """Close the open question, and return its command if the code is right."""
+        """Close the pending prompt, and return its command if the owner gave the right confirmation code."""
         pending = self.pending
         self.pending = None
         if pending is None:
@@ -68,7 +68,7 @@ class Confirmations(Generic[T]):
         return self._order
 
     async def expire(self, say: Callable[[str], None]) -> None:
-        """Decline questions that time out, until cancelled."""
+        """Decline confirmation prompts that the owner does not answer in time, until cancelled."""
         while True:
             await trio.sleep(1)
             if self.pending is not None and trio.current_time() >= self._deadline:

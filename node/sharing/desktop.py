@@ -77,7 +77,7 @@ class SharedDesktop:
         signed: bytes = b"",
         breach: Callable[[str], None] = lambda _what: None,
     ) -> None:
-        """Create the desktop of one session.
+        """Create the state of one shared session, with no guests yet.
 
         `audit` is called with the kind and the fields of each audit event. Admitted guests are appended to
         `participants`. `signed` is the signed policy, as sent to guests. `breach` is called to end the session if the
@@ -131,7 +131,7 @@ class SharedDesktop:
             self._send_status()
 
     def suspend(self, *, is_confirming: bool) -> None:
-        """Drop guests' input while the owner answers a question, or stop doing so."""
+        """Start or stop dropping guests' input while the owner answers a confirmation prompt."""
         self.grants.is_confirming = is_confirming
         self._send_status()
 
@@ -166,7 +166,7 @@ class SharedDesktop:
         return self.invitations.is_guest(node)
 
     def refusal(self, node: NodeId, right: str) -> str:
-        """Return why a node may not use a right now, or an empty string if it may."""
+        """Return why a guest's node may not use a right, such as upload, now; an empty string if it may."""
         if not self.is_guest(node):
             return "only a current guest of this desktop may do that, and not an observer"
         if right not in self.allowed:
@@ -186,7 +186,7 @@ class SharedDesktop:
             self.used_up(right)
 
     def process_audit(self, trail: bytes) -> None:
-        """Process audit lines. The session may end if a forbidden application gets the focus."""
+        """Inspect new audit trail lines. The session may end if an application that the policy forbids gets focus."""
         for self._front in focused_classes(trail):
             self._check_focused_application()
 
@@ -318,7 +318,7 @@ class SharedDesktop:
                         await serve(node, TransferStream(stream, reader), first)
                         return
                     if first.kind is not SharingMessageKind.HELLO:
-                        raise BadMessageError("expected a hello message")
+                        raise BadMessageError("the guest's connection did not start with a hello message")
                     with trio.fail_after(READ_S if self._signed else HELLO_S):
                         guest = await self._enter(node, stream, reader, first.content)
                 except (GuestRefusedError, trio.TooSlowError) as error:
@@ -379,7 +379,7 @@ class SharedDesktop:
         return guest
 
     def _check_entry(self, secret: bytes, node: NodeId) -> None:
-        """Check again after each wait: the owner may have ended the visit while the guest read the policy."""
+        """Check that a guest can still be admitted: the owner may have ended the visit while it was pending."""
         self.invitations.redeem(secret, node, self._now(), self._policy_refusal(node))
         if sum(guest.node != node for guest in self.guests) >= GUESTS_MAX:
             raise GuestRefusedError(f"the limit of {GUESTS_MAX} guests has been reached: try again later")
@@ -492,7 +492,7 @@ class SharedDesktop:
     def _note(self, guest: Guest, kind: str, **fields: object) -> None:
         """Write a guest's action to the audit trail. Raises BadMessageError if the guest exceeds the rate limit."""
         if not guest.may_be_noted():
-            raise BadMessageError("too many audit events from one guest")
+            raise BadMessageError("this guest's actions exceed the rate limit of the audit trail")
         self._audit(kind, node=guest.node.hex(), **fields)
 
     async def release(self) -> None:

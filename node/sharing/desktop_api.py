@@ -39,7 +39,7 @@ class DesktopApi:
         self._home = home
 
     def register(self, control: ControlServer) -> None:
-        """Register the handlers."""
+        """Register the daemon calls that list and control shared desktops."""
         control.register(calls.DESKS, self._all)
         control.register(calls.DESK, self._forward)
 

@@ -50,7 +50,7 @@ class TransferSource(Protocol):
         """Note that the peer has received everything before `end`."""
 
     def digest(self) -> str:
-        """Return the hex BLAKE3 of everything read."""
+        """Return the BLAKE3 hash of all file data read so far, in hex."""
 
 
 class SendWindow:
@@ -117,7 +117,7 @@ def parse_fields(message: SharingMessage, **kinds: type) -> dict[str, Any]:
 
 
 class TransferStream:
-    """The stream of one transfer. Either side can end it at any time, with a reason."""
+    """The connection that carries one file transfer. Either side can end it at any time, with a reason."""
 
     def __init__(self, stream: trio.abc.Stream, reader: SharingMessageReader) -> None:
         self._stream = stream
@@ -173,7 +173,7 @@ class TransferStream:
 
 
 async def send_file(line: TransferStream, what: TransferSource, at: int) -> dict[str, Any]:
-    """Send everything from offset `at`, and return the receiver's final message.
+    """Send a file's content from offset `at` to its end, and return the receiver's final message.
 
     Raises FileRefusedError, ConnectionLostError or BadMessageError.
     """
@@ -212,7 +212,7 @@ async def send_file(line: TransferStream, what: TransferSource, at: int) -> dict
 
 
 async def receive_file(line: TransferStream, put: Callable[[bytes], Awaitable[None]], at: int) -> str:
-    """Pass each received piece to `put` in order, and return the BLAKE3 that the sender states.
+    """Pass each received block of a file to `put` in order, and return the BLAKE3 hash that the sender states.
 
     Raises FileRefusedError, ConnectionLostError or BadMessageError.
     """

@@ -1,4 +1,4 @@
-"""The rights granted to guests, their open requests, and the conditions that suspend those rights."""
+"""The guests' rights (keyboard, mouse and so on), their pending requests, and the conditions that suspend them."""
 
 from collections.abc import Callable
 from typing import Final

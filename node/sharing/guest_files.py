@@ -77,7 +77,7 @@ class _BrowserUpload:
 
 
 class _BrowserDownload:
-    """A download to the browser. The last piece is withheld until the whole file has been verified."""
+    """A download to the browser. The last block is withheld until the whole file has been verified."""
 
     def __init__(self, connection: HttpConnection, name: str) -> None:
         self._connection = connection
@@ -102,13 +102,13 @@ class _BrowserDownload:
             await self._connection.begin(200, headers)
 
     async def put(self, piece: bytes) -> None:
-        """Add a received piece. Raises FileRefusedError if the guest cancels the download."""
+        """Add a block of the file from the desktop. Raises FileRefusedError if the guest cancels the download."""
         await self._pass_on(piece)
         self._digest.update(piece)
         self.at, self.moved = self.at + len(piece), trio.current_time()
 
     async def end(self) -> bool:
-        """Send the last piece, and return whether the connection can be reused."""
+        """Send the file's last block to the browser, and return whether the HTTP connection can be reused."""
         await self._pass_on(b"")
         return await self._connection.end()
 

@@ -36,7 +36,7 @@ def display_name(text: str) -> str:
 
 
 class Guest:
-    """A connected guest or observer."""
+    """A connected guest, or an observer (a guest who can only watch)."""
 
     def __init__(self, node: NodeId, since: Millis, send: Callable[[bytes], Any], *, watches: bool) -> None:
         self.node = node
@@ -93,21 +93,21 @@ class Guest:
         self._more.set()
 
     def expect(self, epoch: bytes) -> None:
-        """Send the current segment header before the first frame, so that the viewer knows that video is pending."""
+        """Send the video's MP4 header before the first frame, so that the viewer knows that video is pending."""
         if epoch and self.gets_frames:
             self._outgoing.append(SharingMessage(SharingMessageKind.EPOCH, epoch))
 
     def hang_up(self) -> None:
-        """End the connection after the queued messages, without ending the visit."""
+        """Close the connection after the queued messages. The guest stays admitted and can reconnect."""
         self._is_ending = True
         self._more.set()
 
     def new_segment(self) -> None:
-        """Note that the encoder has restarted."""
+        """Note that the video encoder has restarted, which makes this guest's queued frames obsolete."""
         self._pacer.new_segment()
 
     def offer(self, epoch: bytes, number: int, frame: bytes, *, is_key: bool) -> None:
-        """Queue a recorded frame."""
+        """Queue a recorded video frame for this guest's viewer."""
         self._pacer.offer(trio.current_time(), epoch, number, frame, is_key=is_key)
         self._more.set()
 

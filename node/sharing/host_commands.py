@@ -106,7 +106,7 @@ class HostCommandHandler:
             case "confirm":
                 if (confirmed := self.confirmations.answer(order.code)) is None:
                     raise CheckFailedError(
-                        "the code was wrong or the question has expired, so nothing was granted: ask again"
+                        "the code was wrong or the question has expired, so nothing was granted: repeat the command"
                     )
                 return await self.execute(confirmed)
             case "cancel":
@@ -127,7 +127,9 @@ class HostCommandHandler:
         return {}
 
     def _question(self, order: HostCommand) -> str:
-        """Return the confirmation question for a grant. Raises CheckFailedError or UsageError if it is invalid."""
+        """Return the prompt with which the owner confirms a grant. Raises CheckFailedError or UsageError if it is
+        invalid.
+        """
         if order.do == "invite":
             seen = " Everyone who is connected can read and use it if it appears on the shared screen."
             return (

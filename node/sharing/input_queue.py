@@ -109,19 +109,19 @@ class InputQueue(ABC):
             self._sync()
 
     def release(self) -> None:
-        """Release the buttons that are down, and drop the mouse input that waits."""
+        """Release the pressed mouse buttons, and drop the queued mouse input."""
         with self._lock:
             self._waiting = deque(event for event in self._waiting if event.right == KEYBOARD)
             self._release_buttons()
             self._sync()
 
     def discard(self) -> None:
-        """Drop all input that waits."""
+        """Drop all queued guest input."""
         with self._lock:
             self._lose_all(NOT_ALLOWED)
 
     def _deliver(self) -> None:
-        """Deliver events until one has to wait."""
+        """Inject queued events in order, stopping at the first that cannot be injected yet."""
         while self._waiting:
             event = self._waiting[0]
             if not event.allowed(event.right):
@@ -170,7 +170,7 @@ class InputQueue(ABC):
                     return
 
     def _make_room(self, event: _Event) -> bool:
-        """Map a keysym to a spare key, or give up on it. Return False if it has to wait."""
+        """Map a keysym that the layout is missing to an unused key, or drop it. Return False to retry later."""
         self._busy_since = self._busy_since or time.monotonic()
         waited = time.monotonic() - self._busy_since
         keysym, modifiers = event.values
@@ -220,7 +220,7 @@ class InputQueue(ABC):
 
     @abstractmethod
     def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
-        """Put a keysym, and as many coming ones as fit, on spare keys. Return False if none is available yet."""
+        """Map a keysym, and as many queued ones as fit, to unused keys. Return False if no key is free yet."""
 
     @abstractmethod
     def _give_up(self) -> None:
@@ -232,11 +232,11 @@ class InputQueue(ABC):
 
     @abstractmethod
     def _point(self, x: int, y: int) -> None:
-        """Move the pointer within what the guest sees."""
+        """Move the pointer to a position within the shared area of the screen."""
 
     @abstractmethod
     def _roll(self, down: int, right: int) -> None:
-        """Turn the wheel."""
+        """Scroll with the mouse wheel."""
 
     @abstractmethod
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
@@ -248,7 +248,7 @@ class InputQueue(ABC):
 
 
 def _parse(done: Sequence[Any]) -> Iterator[tuple[str, tuple[Any, ...]]]:
-    """Yield single events; text becomes strokes."""
+    """Yield the single input events in a guest's message. Text is split into keystrokes."""
     for action in done:
         match action:
             case ["m", int(x), int(y)]:

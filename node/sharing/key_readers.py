@@ -37,7 +37,7 @@ class _Reader:
 
 
 class KeyReaders:
-    """The programs that were sent a spare key and may not have processed it yet."""
+    """The programs that were sent a spare (temporarily remapped) key and may not have processed it yet."""
 
     def __init__(self, connection: Any) -> None:
         self._display = connection
@@ -54,12 +54,12 @@ class KeyReaders:
         return int(getattr(window, "id", 0))
 
     def note(self) -> None:
-        """Remember that the focused program is being sent a spare key."""
+        """Remember that the focused program is being sent a temporarily remapped key."""
         if window := self.focus():
             self._readers[window] = _Reader(self._display.create_resource_object("window", window), time.monotonic())
 
     def caught_up(self) -> bool:
-        """Return whether every noted program has processed its keys. Does not wait."""
+        """Return whether every program that was sent a remapped key has processed it. Does not block."""
         if not self._readers:
             return True
         answers = set[int]()

@@ -52,11 +52,11 @@ class OwnerActivity:
 
     @property
     def is_active(self) -> bool:
-        """Whether the owner has priority now. Does not block."""
+        """Whether the owner's recent mouse or keyboard use overrides guest input. Does not block."""
         return time.monotonic() < self._until
 
     def close(self) -> None:
-        """Stop watching."""
+        """Stop watching the input devices."""
         with suppress(OSError):
             self._display.display.socket.shutdown(socket.SHUT_RDWR)
         if self._thread.is_alive():

@@ -29,7 +29,7 @@ class OwnerView:
         self._desktop = OwnerDesktop(display, stop, revoke, self._answer, warn)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Follow the session until cancelled."""
+        """Keep the owner's on-screen controls in step with the session until cancelled."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self._desktop.run)
             if self._desktop.hotkey:
@@ -41,7 +41,7 @@ class OwnerView:
                 await self._shared.changed.wait()
 
     def view(self) -> DesktopView:
-        """Describe the session as it is now."""
+        """Return the session's current state, as the on-screen indicator shows it."""
         grants = self._shared.grants
         rights = grants.labels()
         guests = tuple(

@@ -23,7 +23,7 @@ RATE: Final = 125_000
 
 
 class OutgoingFrame(NamedTuple):
-    """A frame, and the segment header that must precede it, if any."""
+    """A video frame for a guest, and the MP4 header that must precede it after an encoder restart."""
 
     epoch: bytes
     number: int
@@ -54,7 +54,7 @@ class FramePacer:
         return round(1000 * self._best) if self._mean else 0
 
     def new_segment(self) -> None:
-        """Note that the encoder has restarted, so the frames that still wait are obsolete."""
+        """Note that the encoder has restarted, so the queued frames are obsolete."""
         self._waiting.clear()
         self._needs_key = self._needs_epoch = True
 
@@ -89,7 +89,7 @@ class FramePacer:
         self._in_flight = {later: sent for later, sent in self._in_flight.items() if later > number}
 
     def wants_keyframe(self, now: float) -> bool:
-        """Return whether a keyframe would be sent at once. During a stall it would only grow old in the queue."""
+        """Return whether a keyframe would be sent at once. During a stall it would only go stale in the queue."""
         self._drop_late(now)
         return self._needs_key and not self._is_blocked(now)
 

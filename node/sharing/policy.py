@@ -43,7 +43,7 @@ def file_refusal(policy: Policy, name: str, length: int) -> str:
 
 
 def is_open(policy: Policy, now: Millis) -> bool:
-    """Return whether `now` is within the visiting hours."""
+    """Return whether `now` is within the hours in which the policy admits guests."""
     at = datetime.fromtimestamp(now / 1000, ZoneInfo(policy.clock) if policy.clock != "UTC" else UTC)
     minute = 60 * at.hour + at.minute
     today = at.weekday()
@@ -118,7 +118,7 @@ def _quote_all(patterns: tuple[str, ...]) -> str:
 
 
 def hours_text(hours: Hours) -> str:
-    """Format one entry of the visiting hours, always with its days."""
+    """Format one time window in which a policy admits guests, always with its days of the week."""
     days = [day for bit, day in enumerate(DAYS) if hours.days >> bit & 1]
     overnight = " the next day" if 0 < hours.end <= hours.first else ""
     return f"{'every day' if len(days) == 7 else ' '.join(days)} {_minute(hours.first)}–{_minute(hours.end)}{overnight}"

@@ -33,11 +33,11 @@ _OPEN_WHEN_EMPTY: Final = {
 
 
 def _ignore(_warning: str) -> None:
-    """Drop a warning."""
+    """Discard a warning about a policy file, for callers that do not report them."""
 
 
 def read_policy(name: str, warn: Warn = _ignore) -> Policy:
-    """Read a policy file, passing each doubtful entry to `warn`. Raises UsageError with every error and its line."""
+    """Read a policy file, passing each suspicious entry to `warn`. Raises UsageError with every error and its line."""
     return parse_policy(read_input(name, TEXT_BYTES_MAX, "policy"), name, warn)
 
 
@@ -139,7 +139,7 @@ def _plain(word: str) -> str:
 
 
 def _line(text: str, word: str, heading: str = "") -> tuple[str, str]:
-    """Find a name below a heading; return a prefix for messages, and the line."""
+    """Locate a setting in a section of the policy file. Return a prefix for messages, and the line."""
     inside = not heading
     for number, row in enumerate(text.splitlines(), 1):
         section = re.match(r"\s*\[\s*(.+?)\s*\]", row)
@@ -154,7 +154,7 @@ def _line(text: str, word: str, heading: str = "") -> tuple[str, str]:
 
 def _one(value: object) -> str:
     if isinstance(value, dict | list | bool):
-        raise PolicyValueError("write a single value")
+        raise PolicyValueError("this setting cannot be a list, a table or a boolean: write a single value")
     return line(str(value))
 
 

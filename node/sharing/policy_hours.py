@@ -27,7 +27,7 @@ _TOKEN: Final = re.compile(rf"(?:{_TIME}-{_TIME}|([a-z]+)(?:-([a-z]+))?(?![a-z])
 
 
 class _Span(NamedTuple):
-    """Minutes since midnight."""
+    """A time range within a day, in minutes since midnight."""
 
     first: int
     end: int
@@ -46,7 +46,7 @@ def read_hours(value: object) -> tuple[Hours, ...]:
 
 
 def _row(row: str) -> Iterator[tuple[int, _Span]]:
-    """Yield each span of a line with its days, which are 0 where none are named."""
+    """Yield each time range in a line with its days of the week, which are 0 if none are named."""
     days = 0
     waiting = ""
     for entry in split(row):
@@ -76,7 +76,7 @@ def _row(row: str) -> Iterator[tuple[int, _Span]]:
 
 
 def _tokens(entry: str) -> list[int | _Span]:
-    """Return the sets of days and the spans of an entry, in order."""
+    """Split an entry such as `Mon-Fri 08:00-18:00` into its sets of days and time ranges, in order."""
     text = " ".join(entry.lower().split())
     for pattern, replacement in _SYNONYMS:
         text = re.sub(pattern, replacement, text)

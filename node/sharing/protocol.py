@@ -122,7 +122,7 @@ class SharingMessageReader:
         return self
 
     async def next(self) -> SharingMessage:
-        """Return the next message, or an empty NO message at the end of the stream."""
+        """Return the next message, or an empty refusal (type NO) at the end of the stream."""
         async for message in self:
             return message
         return SharingMessage(SharingMessageKind.NO, b"")

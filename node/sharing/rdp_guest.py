@@ -34,7 +34,7 @@ class RdpVisit(Visit):
     _state = ""
 
     def announce(self) -> None:
-        """Print how to connect."""
+        """Print the instructions for connecting with an RDP client."""
         place = f"127.0.0.1:{self._port}"
         self._print(
             f"The desktop is at {place} for RDP clients on this machine, with any user name and password:", place
@@ -45,7 +45,7 @@ class RdpVisit(Visit):
         self._print(NOTICE)
 
     def _rights(self, facts: dict[str, Any]) -> None:
-        """Report each change at the terminal, since an RDP client cannot show it."""
+        """Print each change of the guest's rights, since an RDP client cannot show it."""
         self._is_paused = bool(facts.get("paused"))
         state = f"You may use: {', '.join(facts['allowed']) or 'nothing'}."
         if self._is_paused:

@@ -98,7 +98,7 @@ EnableFuseMount=false
 
 
 class _MoveDevice(rq.Request):  # type: ignore[misc]
-    """XIChangeHierarchy with one change."""
+    """The X request XIChangeHierarchy, which attaches or detaches one input device."""
 
     _request = rq.Struct(
         rq.Card8("opcode"),
@@ -302,7 +302,7 @@ async def rdp_server() -> AsyncIterator[RdpServer]:
 
 
 def _layouts() -> str:
-    """Return xrdp's table of layouts with a Latin one behind the Russian: programs need it to recognise Ctrl+C."""
+    """Return xrdp's keyboard layouts with a Latin one added to Russian, so that programs recognise Ctrl+C."""
     return Path(LAYOUTS).read_text(errors="replace").replace("=ru\n", "=ru,us\n")
 
 

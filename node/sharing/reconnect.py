@@ -1,4 +1,4 @@
-"""Reconnect agreements: how a guest and a desktop create one, and how the guest later connects with it.
+"""Creating and using reconnect agreements (grants), which let a guest join later sessions without an invitation.
 
 Both exchanges use a separate socket next to the desktop's:
 
@@ -85,7 +85,7 @@ class ReconnectEndpoint:
         """The guest of each agreement that was used to enter this session."""
 
     def offer(self, guest: NodeId, role: Role, days: int) -> Millis:
-        """Offer a guest one agreement, and return its expiry time."""
+        """Offer a guest an agreement to join later sessions without an invitation. Return its expiry time."""
         until = Millis(self._now() + days * DAY_MS)
         self._offers[guest] = role, until
         return until
@@ -167,7 +167,7 @@ class ReconnectEndpoint:
 
 
 async def agree(stream: trio.abc.Stream, host: NodeId, entry: bytes, key: bytes, sign: Sign) -> SignedAgreement:
-    """Create an agreement as the guest, and return it with both signatures.
+    """Accept the owner's offer of a reconnect agreement, and return it with both nodes' signatures.
 
     Raises CheckFailedError with the host's reason for refusing, or UnavailableError.
     """
@@ -186,7 +186,7 @@ async def agree(stream: trio.abc.Stream, host: NodeId, entry: bytes, key: bytes,
 
 
 async def redeem_agreement(stream: trio.abc.Stream, agreement: GuestAgreement, pair: KeyPair) -> Invitation:
-    """Use an agreement to obtain an invitation to the current session.
+    """Present a stored reconnect agreement to a desktop, and obtain an invitation to its current session.
 
     Raises CheckFailedError with the host's reason for refusing, or UnavailableError.
     """

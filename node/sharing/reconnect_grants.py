@@ -80,8 +80,9 @@ def count_join(before: Sequence[JoinedSession], session: SessionId, now: Millis)
 
 @dataclass(frozen=True, slots=True)
 class SignedAgreement:
-    """An agreement with both signatures. The guest also stores its half of the key, and the host the recent
-    sessions.
+    """A reconnect agreement signed by both nodes.
+
+    The guest also stores the key that complements its phrase, and the host the recently joined sessions.
     """
 
     VERSION: ClassVar = 1
@@ -93,7 +94,7 @@ class SignedAgreement:
 
 
 class Agreements:
-    """The agreements in a data directory, each in a file named after its ID."""
+    """The reconnect agreements in a data directory, each in a file named after its ID."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -131,7 +132,7 @@ class Agreements:
             return True
 
     def end(self, one: SignedAgreement) -> None:
-        """Delete an agreement, which ends it."""
+        """Delete a reconnect agreement, so that the guest needs an invitation again."""
         with self._locked():
             (self._folder / one.agreement.name.hex()).unlink(missing_ok=True)
 

@@ -22,7 +22,7 @@ SESSIONS_MAX: Final = 256
 
 
 class Rendezvous:
-    """The publisher and resolver of rendezvous records."""
+    """Publishes and looks up the DHT records that map a shared session to its host's current addresses."""
 
     def __init__(self, host: Host, keys: KeyPair, network: Network, book: AddressBook) -> None:
         self._host = host
@@ -33,7 +33,7 @@ class Rendezvous:
         self._sought = dict[SessionId, Millis]()
 
     def register(self, control: ControlServer) -> None:
-        """Register the handler."""
+        """Register the daemon call that publishes a shared session's addresses."""
         control.register(calls.MEET, self.meet)
 
     async def meet(self, request: Request[MeetArguments]) -> MeetResult:

@@ -60,7 +60,7 @@ class ListedFile(NamedTuple):
 
 
 def build_file_list(listing: list[ListedFile]) -> list[dict[str, object]]:
-    """Build the list for guests. If it is truncated, `more` in its last entry counts the omitted files."""
+    """Build the list of downloadable files. If it is truncated, `more` in its last entry counts the omitted files."""
     entries: list[dict[str, object]] = [file._asdict() for file in listing[:LISTED_MAX]]
     if len(listing) > LISTED_MAX:
         entries[-1]["more"] = len(listing) - LISTED_MAX

@@ -1,4 +1,4 @@
-"""Assign characters that a layout does not have to keys that it does not use."""
+"""Spare keys: unused key codes that are temporarily mapped to characters missing from the keyboard layout."""
 
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
@@ -8,14 +8,14 @@ LEARN_S: Final = 0.1
 
 
 class Slot(NamedTuple):
-    """One level of one spare key."""
+    """A place for one character: an unused key code and a shift level."""
 
     code: int
     level: int
 
 
 class SpareKeys:
-    """The meanings of spare keys. A meaning is replaced only after all programs have processed its strokes."""
+    """The characters mapped to unused keys. A mapping is replaced only after all programs have read its keystrokes."""
 
     def __init__(self, caught_up: Callable[[], bool]) -> None:
         self._caught_up = caught_up
@@ -24,23 +24,23 @@ class SpareKeys:
         self._unread = set[Slot]()
 
     def find(self, keysym: int, *, level: int | None = None) -> Slot | None:
-        """Return a slot that has a keysym, at one level or at any."""
+        """Return the unused key and shift level to which a keysym is mapped, searching one level or all."""
         slots = (slot for slot, meaning in self.meanings.items() if meaning == keysym and level in {None, slot.level})
         return next(slots, None)
 
     def use(self, slot: Slot) -> None:
-        """Note a stroke."""
+        """Record that a remapped key was typed, so that its mapping is not replaced too early."""
         self.meanings[slot] = self.meanings.pop(slot)
         self._unread.add(slot)
 
     def settle(self) -> bool:
-        """Make all slots available if the programs have caught up, and return whether they have."""
+        """Free all remapped keys for reuse if the programs have processed them, and return whether they have."""
         if self._unread and self._caught_up():
             self._unread.clear()
         return not self._unread
 
     def assign(self, keysyms: Iterable[int], *, level: int | None = None) -> list[Slot]:
-        """Give slots to as many of the coming keysyms as possible, and return the slots that changed.
+        """Map as many queued keysyms as possible to unused keys, and return the mappings that changed.
 
         `level` is the level that the first keysym requires.
         """

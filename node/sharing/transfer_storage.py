@@ -45,7 +45,7 @@ class PartialUpload:
         self._file: BinaryIO = self._stack.enter_context(durable.new(self.place, mode, size, instead))
 
     def write(self, piece: bytes) -> None:
-        """Append a piece. Raises OSError or BadMessageError."""
+        """Append a received block to the file. Raises OSError or BadMessageError."""
         self.at += len(piece)
         if self.at > self.size:
             raise BadMessageError("the upload is larger than announced")

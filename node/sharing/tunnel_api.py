@@ -49,7 +49,7 @@ OVER: Final = {
 
 
 class TunnelApi:
-    """The tunnel's outgoing and incoming ends."""
+    """The daemon's relay for desktop sharing: outgoing for `connect`, and incoming for this node's guests."""
 
     def __init__(self, home: Home, keys: KeyPair, swarm: Swarm, book: AddressBook, rendezvous: Rendezvous) -> None:
         self._home = home
@@ -112,7 +112,7 @@ class TunnelApi:
         return {"signature": self._keys.sign("consent", Network(network), signable).hex()}
 
     async def sign_receipt(self, request: Request[SeenArguments]) -> NodeSignature:
-        """Sign a receipt for frames that this node's owner has seen."""
+        """Sign a receipt for the frames of a remote desktop that this node's viewer displayed."""
         session, network, digest = (_id(request, name) for name in ("session", "network", "digest"))
         first = request.args["first"]
         last = request.args["last"]

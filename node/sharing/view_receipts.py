@@ -72,7 +72,7 @@ class ShownFrames:
         return ended
 
     def end(self) -> SeenFrames | None:
-        """Return the frames shown since the last receipt, if any, and start a new run."""
+        """Return the frames shown since the last view receipt, if any, and start collecting for the next."""
         if not self._frames:
             return None
         seen = SeenFrames(self._session, self._first, self._last, self._frames, Digest(self._digest.digest()))
@@ -81,7 +81,7 @@ class ShownFrames:
 
 
 class ReceiptBudget:
-    """Limits the receipts for interrupted runs, since a desktop disconnects a guest who fills its audit trail."""
+    """Limits the extra view receipts sent after skipped frames: a desktop disconnects a guest who sends too many."""
 
     def __init__(self) -> None:
         self._left = float(RECEIPTS_BURST)
@@ -143,7 +143,7 @@ class ViewCount(NamedTuple):
 
 
 def receipts(trail: Iterable[bytes], session: SessionId) -> Iterator[GuestReceipt]:
-    """Yield the receipts in an audit trail, which may be split into parts anywhere."""
+    """Yield the guests' view receipts in an audit trail, which may be split into parts anywhere."""
     rest = b""
     for portion in trail:
         *lines, rest = (rest + portion).split(b"\n")
@@ -173,7 +173,7 @@ def compare_receipts(
 
 
 def count_guest_views(recording: Recording) -> dict[NodeId, ViewCount]:
-    """Compare the receipts and frames of a decryptable recording. Raises DamagedChunkError."""
+    """Count how many frames each guest signed for, and how many match the recording. Raises DamagedChunkError."""
     opening = recording.opening
     if Stream.AUDIT not in opening.streams:
         return {}

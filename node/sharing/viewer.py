@@ -200,7 +200,7 @@ class Visit:
     async def _from_page(
         self, data: bytes, page: Page, desktop: trio.SocketStream, run: ShownFrames
     ) -> SeenFrames | None:
-        """Handle a message of the page; return a run of visible frames that it has ended."""
+        """Handle a message from the viewer. If it ends a sequence of displayed frames, return them for signing."""
         kind = data[0]
         content = data[1:]
         if kind == SharingMessageKind.CONSENT:
@@ -297,7 +297,7 @@ class Visit:
         """Handle a change of rights. This does nothing here, because the page shows them itself."""
 
     async def _accept_reconnect_offer(self, page: Page) -> None:
-        """Handle the owner's offer of a reconnect agreement."""
+        """Accept the owner's offer to let this guest join later sessions without an invitation."""
         try:
             sentence = await self._agree()
         except (CommandError, OSError) as error:
@@ -338,7 +338,7 @@ class Visit:
             await desktop.send_all(message.pack())
 
     async def _sign(self, seen: SeenFrames, desktop: trio.SocketStream) -> None:
-        """Sign a view receipt and send it to the desktop."""
+        """Sign a receipt for frames that the viewer displayed, and send it to the desktop."""
         arguments = SeenArguments(
             session=seen.session.hex(),
             network=self._network,

@@ -295,7 +295,7 @@ def open_input_injector(display: str, monitor: str = "") -> InputInjector:
 
 
 def _level(modifiers: str) -> int | None:
-    """Return the level that a shortcut requires of a spare key, since any other would add modifiers to it."""
+    """Return the shift level that a remapped key must use in a shortcut. Any other would add modifiers."""
     return int("s" in modifiers) if modifiers else None
 
 

@@ -81,7 +81,7 @@ class Clipboard:
         await self._in_thread(lambda: self._own(what))
 
     async def wait_until_pasted(self) -> None:
-        """Wait until a program has fetched the offer. GTK pastes asynchronously, so later keys could overtake it."""
+        """Wait until a program has read the clipboard. GTK pastes asynchronously, so later keys could overtake it."""
         with trio.move_on_after(PASTE_WAIT_S):
             while self._is_unfetched:  # noqa: ASYNC110 - another thread clears it
                 await trio.sleep(0.01)
@@ -188,7 +188,7 @@ class Clipboard:
         return [(kind, data if len(data) <= size_limit(kind) and not reply.bytes_after else None)]
 
     def _continue_transfer(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
-        """Continue an incoming or outgoing INCR transfer."""
+        """Continue an incoming or outgoing INCR transfer, X11's way to pass large clipboard data in parts."""
         if happened.window.id != self._window.id:
             if happened.state == X.PropertyDelete:
                 self._send_piece((happened.window.id, happened.atom))
@@ -237,7 +237,7 @@ class Clipboard:
             self._is_unfetched = False
 
     def _send_piece(self, where: tuple[int, int]) -> None:
-        """Send the next piece of an INCR transfer, or an empty one at the end."""
+        """Send the next part of large clipboard data (X11's INCR protocol), or an empty part at the end."""
         if where not in self._going:
             return
         to, kind, data = self._going.pop(where)

@@ -78,7 +78,7 @@ class XKeyboard:
             yield
 
     def close(self) -> None:
-        """Unmap the spare keys."""
+        """Remove the characters that were temporarily mapped to unused keys."""
         self._read()
         for code in self._written:
             self._display.change_keyboard_mapping(code, [[X.NoSymbol]])
@@ -103,7 +103,7 @@ class XKeyboard:
         return keymap, self._xkb.state(), held
 
     def _update_spare(self, keymap: Keymap) -> None:
-        """Forget the meanings that a change of layout has removed, and add the keys that it has freed."""
+        """After a layout change, forget the temporary key mappings that it removed, and note newly unused keys."""
         self._keymap = keymap
         self._written = {
             code: levels
@@ -114,7 +114,7 @@ class XKeyboard:
         self.spare.meanings = {Slot(code, level): 0 for level in (0, 1) for code in keymap.unused} | kept
 
     def borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
-        """Put a keysym, and as many coming ones as fit, on spare keys. Return False if none is available yet."""
+        """Map a keysym, and as many queued ones as fit, to unused keys. Return False if no key is free yet."""
         keymap, state, _ = self._read()
         missing = (later for later in coming if self.spare.find(later) or _find(keymap, state, later, "") is None)
         level = int("s" in modifiers) if modifiers or keysym in FUNCTION_KEYS else None
@@ -135,7 +135,7 @@ class XKeyboard:
     def _only(
         self, modifiers: int, keymap: Keymap, before: LockState, during: LockState, held: list[int]
     ) -> Iterator[None]:
-        """Put the keyboard into exactly one state for the block."""
+        """Set exactly the given layout group and modifiers while the context is active."""
         codes = list[int]()
         pressed = 0
         for keysym in _MODIFIERS:

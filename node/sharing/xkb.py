@@ -59,7 +59,7 @@ class _Key(NamedTuple):
 
 
 class Keymap:
-    """What each key produces in each group and with each combination of modifiers."""
+    """The keysym of each key, for each layout group and combination of modifiers."""
 
     def __init__(self, reply: bytes) -> None:
         """Parse a GetMap reply without its first eight bytes."""
@@ -88,7 +88,7 @@ class Keymap:
                 self._codes.setdefault(keysym, []).append(code)
 
     def keysym(self, code: int, group: int, modifiers: int) -> int:
-        """Return what a key produces in a state, or 0."""
+        """Return the keysym that a key produces with this layout group and these modifiers, or 0."""
         key = self._keys.get(code)
         if key is None or not key.types:
             return 0
@@ -132,7 +132,7 @@ class Xkb:
         return LockState(locked=reply[3], group=reply[5], latched=reply[2])
 
     def lock(self, state: LockState) -> None:
-        """Set the locks. The request is sent with the connection's next flush."""
+        """Set the keyboard's lock state, such as Caps Lock. The request is sent with the connection's next flush."""
         body = struct.pack("=H6B4x", CORE_KEYBOARD, 0xFF, state.locked, True, state.group, 0xFF, state.latched)
         _Command(**self._to, minor=_LATCH_LOCK_STATE, body=body)
 

@@ -35,13 +35,13 @@ _END: Final = bytes(2 * _BLOCK)
 
 
 def layout(added: Sequence[str]) -> bytes:
-    """Return the content of `lucid-bundle` for a bundle with the given optional files."""
+    """Return the content of `lucid-bundle`, the version file that declares a bundle's optional files."""
     plain = {(): VERSION, (ANCHORS,): VERSION_ANCHORED}
     return plain.get(tuple(added)) or (_VERSION_LISTED + "".join([f"{name}\n" for name in added])).encode()
 
 
 def optional_files(version: bytes) -> tuple[str, ...] | None:
-    """Return the optional files that a `lucid-bundle` file declares, or None for an unknown layout."""
+    """Return the optional files that a bundle's version file declares, or None for an unknown version."""
     lines = version.decode("ascii", "replace").split("\n")
     added = (ANCHORS,) if version == VERSION_ANCHORED else tuple(name for name in OPTIONAL_FILES if name in lines)
     return added if layout(added) == version else None

@@ -183,7 +183,7 @@ class _Findings:
 
 
 def in_turn(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> Iterator[Fault | None]:
-    """Check chunks sequentially. This is the default `spread`."""
+    """Check chunks one after another. `verify` uses this unless it is given a parallel strategy."""
     return map(check, chunks)
 
 

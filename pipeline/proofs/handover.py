@@ -42,7 +42,7 @@ class Handover:
 
 
 def sign_handover(handover: Handover, identity: KeyPair, opening: Opening) -> bytes:
-    """Sign a handover and return the content of `handover.cbor`."""
+    """Sign the record that lets recipients play a session, and return it as the bundle's `handover.cbor`."""
     body = pack(handover)
     return pack(Signed(body, identity.sign("handover", opening.network, body)))
 

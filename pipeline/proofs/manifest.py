@@ -38,7 +38,7 @@ Long = Annotated[str, Most(1000)]
 
 @dataclass(frozen=True, slots=True)
 class Signed:
-    """An encoded record with an Ed25519 signature in the domain of its record type."""
+    """An encoded record and its Ed25519 signature, which is domain-separated by record type."""
 
     VERSION: ClassVar = 1
     body: bytes
@@ -72,7 +72,10 @@ class Opening:
 
 @dataclass(frozen=True, slots=True)
 class Tail:
-    """The durably journalled prefix of an open chunk: its size, and its BLAKE3 keyed with the commitment key."""
+    """The part of an unfinished chunk that is already in the journal: its size and keyed BLAKE3 hash.
+
+    The hash is keyed with the chunk's commitment key.
+    """
 
     VERSION: ClassVar = 1
     stream: Stream
@@ -83,7 +86,7 @@ class Tail:
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """A periodic commitment to everything sealed so far. Head 0 follows the opening."""
+    """A signed progress record that commits to all chunks sealed so far. Head 0 follows the opening."""
 
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]
@@ -97,7 +100,7 @@ class Head:
 
 @dataclass(frozen=True, slots=True)
 class Chunk:
-    """The listing's entry for one sealed chunk."""
+    """The metadata of one sealed chunk, as stored in the session's list of chunks."""
 
     VERSION: ClassVar = 1
     stream: Stream
@@ -240,7 +243,9 @@ def unpack_heads(value: Value) -> tuple[Signed, ...]:
 
 
 def render(opening: Opening, manifest: Manifest) -> str:
-    """Render both records as deterministic, readable JSON, with bytes in lowercase hex and enumerations as numbers."""
+    """Render opening and manifest as deterministic, readable JSON, with bytes in lowercase hex and enumerations as
+    numbers.
+    """
 
     def plain(value: Value) -> object:
         match value:
@@ -258,7 +263,7 @@ def render(opening: Opening, manifest: Manifest) -> str:
 
 
 def open_opening(signed: Signed) -> Opening:
-    """Decode a signed opening without verifying its signature. Raises MalformedError."""
+    """Decode a session's first record, the opening, without verifying its signature. Raises MalformedError."""
     return unpack(Opening, signed.body)
 
 

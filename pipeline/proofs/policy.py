@@ -86,7 +86,7 @@ class Policy:
 
 
 def policy_digest(policy: Policy, network: Network) -> Digest:
-    """Return the digest by which the opening refers to a policy."""
+    """Return the hash of a guest policy, which the session's opening record contains."""
     return digest(NAME, network, pack(policy))
 
 
@@ -107,20 +107,22 @@ def verify_policy(signed: bytes, named: bytes, signer: NodeId, network: Network)
 
 
 def policy_incidents(signed: bytes, at: Millis) -> list[Incident]:
-    """Encode a signed policy as manifest incidents."""
+    """Split a signed guest policy into entries for the manifest's incident list, where it is stored."""
     text = b64encode(signed).decode()
     parts = [text[start : start + _PART] for start in range(0, len(text), _PART)]
     return [Incident(at, False, f"{NAME} {number}/{len(parts)} {part}") for number, part in enumerate(parts, 1)]
 
 
 def is_policy_part(incident: Incident) -> bool:
-    """Return whether an incident encodes a part of the policy rather than an event."""
+    """Return whether an entry in a manifest's incident list holds part of the guest policy, not an event."""
     first, _, rest = incident.what.partition(" ")
     return first == NAME and rest[:1].isdigit()
 
 
 def extract_policy(incidents: Iterable[Incident]) -> bytes | None:
-    """Reassemble the signed policy from incidents, or return None. Raises MalformedError if a part is missing."""
+    """Reassemble the signed policy from a manifest's incident list, or return None. Raises MalformedError if a part is
+    missing.
+    """
     parts = [incident.what.split(" ", 2) for incident in incidents if is_policy_part(incident)]
     if not parts:
         return None

@@ -51,7 +51,7 @@ class Bounds:
 
 @dataclass(slots=True)
 class Cutter:
-    """Decides how much of each fragment belongs to the open chunk. It tracks sizes only and stores no data."""
+    """Decides where to split a stream into chunks. It tracks sizes only and stores no data."""
 
     bounds: Bounds
     seed: bytes
@@ -61,11 +61,11 @@ class Cutter:
 
     @property
     def target(self) -> int:
-        """The open chunk's target size."""
+        """The target size of the chunk that is being filled."""
         return self.bounds.target(self.seed, self.stream, self.index)
 
     def take(self, fragment: int) -> tuple[int, bool]:
-        """Return how many bytes of a fragment go into the open chunk, and whether to cut after them.
+        """Return how many incoming bytes go into the current chunk, and whether the chunk ends after them.
 
         The caller calls `cut` if required, and offers the remainder again until nothing is left.
         """
@@ -96,7 +96,7 @@ def in_memory(plain: memoryview) -> Plaintext:
 
 
 def compress(plain: memoryview, *, always: bool) -> bytes | None:
-    """Compress a buffer like `pack`."""
+    """Compress a buffer to one Zstandard frame, or return None if it is better stored raw."""
     return pack(in_memory(plain), always=always)
 
 

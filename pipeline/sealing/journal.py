@@ -56,12 +56,12 @@ class Kind(IntEnum):
 
 
 def path(folder: Path, stream: Stream, index: int) -> Path:
-    """Return the path of an open chunk's journal."""
+    """Return the path of the journal file for a chunk that is not sealed yet."""
     return folder / f"{stream.value}-{index:012d}.journal"
 
 
 def _nonce(head: bytes) -> bytes:
-    """Return the 24-byte nonce: mark ‖ number."""
+    """Return a journal record's 24-byte nonce from its header: the keyed hash (mark), then the record number."""
     return head[_RECORD.size : _MARKED] + head[4:12]
 
 
@@ -110,7 +110,7 @@ class Journal:
         self._append(Kind.BYTES, _SPAN.pack(first, last) + bytes(data))
 
     def append_gap(self, gap: GapNote) -> None:
-        """Append a gap marker."""
+        """Append a record that marks a period in which nothing was captured."""
         self._append(Kind.GAP, pack(gap))
 
     def _append(self, kind: Kind, plain: bytes) -> None:

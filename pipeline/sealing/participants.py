@@ -26,14 +26,14 @@ def load_participants(folder: Path, opening: Opening) -> tuple[Participant, ...]
     except FileNotFoundError:
         return ()
     if not isinstance(found, list):
-        raise MalformedError("the participants are not an array")
+        raise MalformedError("the participants file does not contain a list")
     signable = consent(opening.session, opening.policy, opening.started)
     participants = [from_value(Participant, one) for one in found]
     if not all(
         verify(participant.key, participant.signature, "consent", opening.network, signable)
         for participant in participants
     ):
-        raise MalformedError("a participant did not sign")
+        raise MalformedError("a consent signature in the participants file is invalid")
     return tuple(participants)
 
 

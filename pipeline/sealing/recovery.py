@@ -67,7 +67,7 @@ async def close(
     now: Callable[[], Millis],
     sealed: SealedFiles = MappingProxyType({}),
 ) -> Manifest:
-    """Seal the journals, sign the manifest as incomplete, store it in the ledger and return it.
+    """Close an interrupted session: seal its journals, then sign, store and return an incomplete manifest.
 
     `sealed` lists the files that have no ledger record. Damage in a journal becomes a damaging incident, which every
     later verification reports. Raises NoSpaceError or OSError, after which recovery can be retried.
@@ -130,7 +130,7 @@ async def close(
 
 
 def _policy(folder: Path, opening: Opening) -> list[Incident]:
-    """Return the policy file next to the journals as incidents, if it matches the opening."""
+    """Return the saved guest policy as manifest entries, if it matches the hash in the session's opening."""
     with suppress(OSError, MalformedError):
         signed = (folder / POLICY_FILE).read_bytes()
         verify_policy(signed, opening.policy, opening.identity, opening.network)
@@ -147,7 +147,7 @@ async def _adopt_files(
     places: SessionStorage,
     rest: _RecoveryState,
 ) -> list[str]:
-    """Adopt the sealed files that continue a stream's recorded chunks. Return their contradictions with the heads."""
+    """Add the chunks that were sealed but not yet listed at the crash. Return any conflicts with signed heads."""
     wrong: list[str] = []
     while True:
         line = [chunk for chunk in rest.chunks if chunk.stream is stream]
@@ -189,7 +189,7 @@ def _inspect_file(
     book: journal.Recovered | None,
     noted: int,
 ) -> tuple[Chunk, bytes] | None:
-    """Return a sealed file's listing entry and plaintext.
+    """Return the metadata and the plaintext of a sealed chunk's file.
 
     Return None unless the file is intact, is the expected chunk of this session, and contains everything in its
     journal.

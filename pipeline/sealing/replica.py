@@ -36,5 +36,8 @@ def encode(data: bytes | memoryview, key: bytes, offset: int = 0) -> bytes:
 
 
 def roots(sealed: bytes | memoryview, secret: bytes, chunk: Digest) -> tuple[Digest, ...]:
-    """Compute root_0 to root_(R−1) of a sealed chunk. R passes of ChaCha20 and BLAKE3 take about 40 ms for 16 MB."""
+    """Compute the Merkle root of each replica of a sealed chunk.
+
+    Each replica needs a pass of ChaCha20 and BLAKE3. Together they take about 40 ms for 16 MB.
+    """
     return tuple(segment_root(encode(sealed, replica_key(secret, chunk, j))) for j in range(REPLICAS))

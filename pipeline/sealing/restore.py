@@ -66,7 +66,7 @@ def read_chunk(
 
 
 def holds(tail: Tail, plain: bytes, keys: SessionKeys) -> bool:
-    """Return whether a chunk's plaintext starts with the bytes that a head committed to while the chunk was open."""
+    """Return whether a chunk's plaintext starts with the bytes whose hash was signed while it was being filled."""
     if len(plain) < tail.size:
         return False
     key = keys.chunk(tail.stream, tail.index).commitment

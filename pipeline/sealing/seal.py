@@ -66,7 +66,7 @@ def expand(prk: bytes, info: bytes, size: int) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class ChunkKey:
-    """The keys of one chunk. Sharing them discloses only that chunk."""
+    """The encryption key and the commitment key of one chunk. Sharing them discloses only that chunk."""
 
     key: bytes = field(repr=False)
     commitment: bytes = field(repr=False)
@@ -222,7 +222,7 @@ def seal_pieces(
 
 
 def _pieces(payload: Plaintext) -> Iterator[memoryview]:
-    """Split a payload at multiples of PIECE_BYTES in the sealed file, so that BLAKE3 receives whole subtrees."""
+    """Split a payload into blocks that are aligned in the sealed file, so that BLAKE3 hashes whole subtrees."""
     at = 0
     end = PIECE_BYTES - HEADER_BYTES
     while at < payload.size:

@@ -64,7 +64,7 @@ class Header:
     version: int = VERSION
 
     def spell(self, nonce: bytes) -> bytes:
-        """Encode the 116 bytes that precede the ciphertext."""
+        """Encode the 116-byte header that precedes a chunk's ciphertext."""
         return _HEADER.pack(
             MAGIC,
             self.version,
@@ -85,7 +85,7 @@ class Header:
         return b"lucid/chunk/v%d" % self.version + self.network + self.session + counts
 
     def segments(self, sealed: memoryview | bytes) -> Digest:
-        """Return the segment root for the listing entry. It is all zeros except for version 1."""
+        """Return the Merkle root over a version 1 chunk's bytes, for its metadata. Later versions use zeros."""
         return segment_root(sealed) if self.version == 1 else Digest(bytes(32))
 
 

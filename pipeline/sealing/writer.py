@@ -47,7 +47,7 @@ class TooManyGapsError(LucidError):
 
 
 def listing_entry(file: Digest, key: ChunkKey, header: Header, sealed: memoryview | bytes) -> Chunk:
-    """Build the listing entry of a sealed chunk, with its timestamps set to 0."""
+    """Build a sealed chunk's entry for the session's list of chunks, with its timestamps set to 0."""
     segments = header.segments(sealed)
     size = len(sealed)
     flags = int(header.flags)
@@ -96,7 +96,7 @@ def sealing_buffer(plain_bytes: int) -> memoryview:
 
 
 class SealingPool:
-    """A pool of sealing workers with reusable buffers. Acquiring `places` applies back-pressure to all sources."""
+    """A pool of sealing workers with reusable buffers. Its limit, `places`, blocks all sources when it is reached."""
 
     def __init__(self, bounds: Bounds, workers: int) -> None:
         self.places = trio.Semaphore(workers)
@@ -185,11 +185,11 @@ class Writer:
 
     @property
     def index(self) -> int:
-        """The index of the open chunk."""
+        """The index of the chunk that is being filled."""
         return self.cutter.index
 
     async def run(self, pieces: trio.MemoryReceiveChannel[Piece]) -> None:
-        """Write pieces until the channel closes. The open chunk is left for `finish`."""
+        """Write incoming data and gap markers until the channel closes. `finish` seals the last chunk."""
         async with pieces:
             while True:
                 piece: Piece | None = None
@@ -228,7 +228,7 @@ class Writer:
         return False
 
     async def finish(self) -> None:
-        """Seal the open chunk as the last one, even if it is empty, and wait until all chunks are in the ledger."""
+        """Seal the current chunk as the last one, even if empty, and wait until all chunks' records are stored."""
         await self._submit(last=True, plain=self._rest)
         await self._before.wait()
 

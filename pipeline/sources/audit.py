@@ -77,7 +77,7 @@ async def audit(
     patient: bool = False,
     task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Watch a display until `stop` is set, and send its events after each time window.
+    """Watch user activity on a display until `stop` is set, and send it in batches as audit trail lines.
 
     If the X server restarts, stalls or drops a connection, a Gap reports the period and the reason. The task counts as
     started once all available events are subscribed. A server without the RECORD extension produces a `gap` line for
@@ -131,7 +131,7 @@ class _AuditSender:
         self._beat = time.monotonic(), now()
 
     def note_response(self) -> None:
-        """Note that the server has just responded. Called from a thread."""
+        """Note that the X server has just responded. Called from a thread."""
         self._beat = time.monotonic(), self._now()
 
     async def begin(self) -> None:
@@ -146,12 +146,12 @@ class _AuditSender:
             self._started = None
 
     def lose(self, reason: str, since: Millis | None = None) -> None:
-        """Start a gap. If one is already open, only its reason is replaced."""
+        """Start a gap in the audit trail. If one is already open, only its reason is replaced."""
         first = self._now() if since is None else since
         self._lost = (self._lost[0] if self._lost else first), reason
 
     async def check_server(self) -> None:
-        """Start a gap if the server has stalled, or send the open gap if it responds again."""
+        """Start a gap if the X server has stalled, or send the open gap if it responds again."""
         at, when = self._beat
         if time.monotonic() - at > SILENT_S:
             self.lose("the X server did not answer", when)
@@ -159,7 +159,7 @@ class _AuditSender:
             await self._send_gap(when)
 
     async def flush(self, *, everything: bool) -> None:
-        """Send the lines of all finished windows."""
+        """Send the audit lines of all batching intervals that have ended."""
         if (fragment := self.log.take(everything=everything)) is not None:
             await self._send.send(fragment)
 

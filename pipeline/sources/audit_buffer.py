@@ -65,7 +65,7 @@ class AuditBuffer:
                 with_modifier[what] += 1
 
     def add(self, kind: str, **fields: object) -> None:
-        """Add a separate line with the current time."""
+        """Add an event as its own audit line, stamped with the current time."""
         with self._lock:
             if len(self._lines) >= LINES_MAX:
                 self._dropped += 1
@@ -74,11 +74,11 @@ class AuditBuffer:
             self._lines.append((t, line(kind, t, **fields)))
 
     def left_s(self) -> float:
-        """Return the seconds until the current time window ends."""
+        """Return the seconds until the current batching interval ends."""
         return (self._window - self._now() % self._window) / 1000
 
     def take(self, *, everything: bool = False) -> Fragment | None:
-        """Remove and return the lines of all finished windows in time order. `everything` adds the current window."""
+        """Remove and return the audit lines of finished intervals in order. `everything` adds the current one."""
         with self._lock:
             now = self._now()
             over = sorted(slot for slot in self._counts if everything or slot[0] + self._window <= now)

@@ -138,7 +138,7 @@ async def screen_size(display: str, view: CaptureView | None = None) -> tuple[in
 
 
 async def resolve(display: str, view: CaptureView) -> CaptureView:
-    """Check that a view can be recorded, and bind it to the window or monitor that it names now.
+    """Check that the selected part of a display can be recorded, and pin it to its current window or monitor.
 
     Raises the same errors as `screen_size`.
     """
@@ -271,7 +271,7 @@ class _FrameSender:
             self._view.missing(reason)
 
     async def handle(self, message: ScreenMessage) -> None:
-        """Handle a message from the screen process."""
+        """Handle a message from the child process that captures the screen."""
         match message.kind:
             case MessageKind.EPOCH:
                 self._beginning = message.body
@@ -312,7 +312,7 @@ async def _run(
     bounds: Limits,
     on_start: Callable[[int], None],
 ) -> str:
-    """Run one screen process and return why it exited, or an empty string if it stopped cleanly after `stop`."""
+    """Run one capture process and return why it exited, or an empty string if it stopped cleanly after `stop`."""
     inbox = ScreenMessageParser()
     tail = bytearray()
     silenced = trio.Event()

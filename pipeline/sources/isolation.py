@@ -24,7 +24,9 @@ REPAINT_S: Final = 0.3
 
 
 class IsolatedWindow:
-    """A window redirected to its own buffer, on a separate X connection. All methods may raise NoDisplayError."""
+    """A window that X renders off screen, so that no other window overlaps it. It uses a separate X connection. All
+    methods may raise NoDisplayError.
+    """
 
     def __init__(self, display: str, window: int) -> None:
         self._name = display

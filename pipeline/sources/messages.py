@@ -1,4 +1,4 @@
-"""The protocol between the screen process and its parent, on two pipes.
+"""The protocol between the recorder and the screen process (its child that captures frames), on two pipes.
 
 to the parent   kind u8, flags u8, BOOTTIME in ms u64, length u32 (all big-endian), then the body
 to the child    one byte: 0 requests a keyframe, any other value sets the frame rate; EOF requests exit
@@ -30,7 +30,7 @@ class MessageKind(IntEnum):
 
 
 class Flag(IntFlag):
-    """The flags of a frame or of a LOST message."""
+    """The flags of a frame, or of a message that reports an interrupted capture (LOST)."""
 
     KEY = 1
     CHANGED = 2

@@ -1,4 +1,4 @@
-"""Decide which windows are covered: those that a policy names, and everything that belongs to them.
+"""Decides which windows are covered (redacted): those that a policy names, and their menus and dialogs.
 
 Menus, lists, tooltips, dialogs and drag images are windows of their own, with another title and often another class or
 none. Such a secondary window is covered if the owner that it names is covered. If it names no reliable owner, it is
@@ -30,12 +30,12 @@ class RedactionRules:
 
     @classmethod
     def read(cls, text: str) -> "RedactionRules":
-        """Decode the output of `text`."""
+        """Decode redaction rules that `text` encoded for the capture process."""
         fields = json.loads(text) if text else {"windows": (), "applications": (), "zones": ()}
         return cls(tuple(fields["windows"]), tuple(fields["applications"]), tuple(map(tuple, fields["zones"])))
 
     def names(self, names: Iterable[str]) -> bool:
-        """Check whether one of these classes or titles is listed as covered."""
+        """Check whether the rules list one of these window classes or titles for redaction."""
         return any(_fits(name, self.windows) for name in names)
 
     def hides(self, kinds: Iterable[str], titles: Iterable[str]) -> bool:
@@ -98,7 +98,7 @@ def is_named(hidden: RedactionRules, window: WindowProperties) -> bool:
 def covered_windows(
     hidden: RedactionRules, windows: Mapping[int, WindowProperties], already: Collection[int] = ()
 ) -> set[int]:
-    """Find the covered ones among all top-level windows; `already` are known to be covered."""
+    """Find the top-level windows that must be redacted. Those in `already` are known to need it."""
     covered = {*already, *(number for number, window in windows.items() if is_named(hidden, window))}
     secondary = [number for number, window in windows.items() if window.in_use and window.role is not WindowRole.MAIN]
     while more := {n for n in secondary if n not in covered and _inherits(hidden, n, windows, covered)}:
@@ -107,7 +107,7 @@ def covered_windows(
 
 
 def _inherits(hidden: RedactionRules, number: int, windows: Mapping[int, WindowProperties], covered: set[int]) -> bool:
-    """Check whether a secondary window belongs, or may belong, to a covered one."""
+    """Check whether a menu, dialog or other secondary window belongs, or may belong, to a redacted one."""
     window = windows[number]
     if window.owner in covered:
         return True
@@ -127,7 +127,7 @@ def _inherits(hidden: RedactionRules, number: int, windows: Mapping[int, WindowP
 
 
 def _has_main_owner(window: WindowProperties, windows: Mapping[int, WindowProperties]) -> bool:
-    """Check whether the chain of owners leads to a main window that is in use."""
+    """Check whether a window's chain of owner windows leads to a main window that is in use."""
     seen = set[int]()
     while window.owner is not None and window.owner in windows and window.owner not in seen:
         seen.add(window.owner)

@@ -120,7 +120,7 @@ def _load() -> Any:
 
 
 def _pipe(stream: _RecordStream, command: list[str]) -> None:
-    """Feed a command until either side ends. The command dies with this process."""
+    """Pipe the captured sound into a command until either ends. The command dies with this process."""
     encoder = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", "--", *command], stdin=subprocess.PIPE, bufsize=0)
     with encoder, suppress(BrokenPipeError):
         assert encoder.stdin is not None

@@ -119,7 +119,7 @@ class LibraryEncoder:
 
 
 class SegmentEncoder:
-    """Grabs and encodes one segment: the frames of an area of constant size."""
+    """Grabs and encodes one video segment: a run of frames of an area whose size does not change."""
 
     def __init__(self, screen: XScreen | WaylandScreen, chosen: Encoder, fps: int) -> None:
         self.area = area = screen.area()
@@ -302,7 +302,7 @@ class ScreenCapture:
         return True
 
     def _wait_for_light(self, view: XScreen | WaylandScreen, reel: SegmentEncoder) -> None:
-        """Report a gap instead of sending frames while the screen is black."""
+        """Report a gap in the recording, instead of sending frames, while the screen is black."""
         while (
             not self._wishes.stopped and view.area() == reel.area and not (reel.grab() and not view.is_dark(reel.area))
         ):
@@ -316,7 +316,7 @@ class ScreenCapture:
 
     @contextmanager
     def _during(self, reason: str) -> Iterator[None]:
-        """Time a block. The `reason` of the slowest block is reported if frames turn out to be missing."""
+        """Time a capture step. If frames turn out to be missing, the slowest step's `reason` explains the gap."""
         begun = clock()
         yield
         self._slowest = max(self._slowest, (clock() - begun, reason))

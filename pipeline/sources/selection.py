@@ -44,7 +44,7 @@ def find_window(connection: Any, wanted: str, display: str) -> Any:
 
 
 def identify(connection: Any, window: Any) -> str:
-    """Mark a window, unless it has a mark, and return its identity."""
+    """Tag a window with a random property, unless it has one, and return ID:MARK, which identifies it."""
     if not _mark_of(connection, window):
         # Appending lets two recorders that start together agree on the first mark.
         mark = secrets.token_bytes(_MARK_BYTES)
@@ -53,12 +53,12 @@ def identify(connection: Any, window: Any) -> str:
 
 
 def window_id(identity: str) -> int:
-    """Return the X ID in an identity."""
+    """Return the X window ID from an ID:MARK string that `identify` returned."""
     return int(identity.partition(":")[0])
 
 
 def has_identity(connection: Any, window: Any, identity: str) -> bool:
-    """Check whether a window exists and is the one that was marked."""
+    """Check whether a window exists and is the one that `identify` tagged, not a new one with its ID."""
     try:
         return f"{window.id}:{_mark_of(connection, window)}" == identity
     except error.XError:

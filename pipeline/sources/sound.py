@@ -104,7 +104,7 @@ def frames(pending: bytearray) -> Iterator[bytes]:
 
 
 class SoundClock:
-    """Places frames on the session clock, in samples since the session's start, based on their arrival times."""
+    """Places AAC frames on the session clock, in samples since the session's start, based on their arrival times."""
 
     def __init__(self, end: int, count: int = FRAMES) -> None:
         """Start at sample `end`, with `count` frames per fragment."""
@@ -191,7 +191,7 @@ class _SoundSender:
         return (self._now() - self._since) * RATE // 1000
 
     async def take(self, timeline: SoundClock, number: int, ready: Sequence[bytes]) -> None:
-        """Send frames as fragment `number`."""
+        """Send AAC frames as the MP4 fragment with sequence number `number`."""
         start, missing = timeline.place(len(ready))
         first = self._moment(start)
         if not self.lost and number > 1 and missing > LEAP:
@@ -224,7 +224,7 @@ async def listen(
     stop: trio.Event,
     count: int = FRAMES,
 ) -> None:
-    """Send a source's sound until `stop` is set.
+    """Capture sound from a device and send it as MP4 fragments until `stop` is set.
 
     `place` is the sound server's socket, and `since` is the start of the session. `source` is the device returned by
     `check`, or a key of SOURCES. `count` is the number of frames per fragment. If the server exits, stalls or is not

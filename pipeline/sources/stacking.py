@@ -56,7 +56,7 @@ class _Window:
 
 
 class Stack:
-    """The windows of a screen from bottom to top, from which the areas to cover are computed."""
+    """The windows of a screen from bottom to top, from which the areas to redact are computed."""
 
     def __init__(self, *, alone: bool) -> None:
         """Create an empty stack. With `alone`, areas outside all windows are covered too."""
@@ -77,7 +77,7 @@ class Stack:
         self.windows = dict([*order[:at], (window, one), *order[at:]])
 
     def covers(self, screen: Rect) -> Iterator[Rect]:
-        """Yield the areas in which covered windows are visible."""
+        """Yield the screen areas in which windows that must be redacted are visible."""
         rest = [screen]
         shown = [window for window in self.windows.values() if window.is_shown]
         while shown and (self._alone or any(one.is_hidden for one in shown)):
@@ -92,7 +92,7 @@ class Stack:
 
 
 class WindowTracker:
-    """The stack of a screen, kept current by the events of a connection that the caller reads."""
+    """The stacking order of a screen's windows, updated from the X events that the caller passes in."""
 
     def __init__(self, connection: Any, hidden: RedactionRules, root_events: int = 0) -> None:
         """Query the current windows. `root_events` is the mask of further root window events that the caller needs."""

@@ -31,8 +31,8 @@ _PUT_BYTES: Final = 200_000  # below X11's largest request, 256 KiB
 
 
 def clock_bits(ms: Millis) -> tuple[bool, ...]:
-    """Return the clock's 56 bits in reading order: 48 of time and 8 of CRC. Raises ValueError if `ms` is out of
-    range.
+    """Encode a time as the 56 squares of the test card's clock: 48 bits of time and 8 of CRC. Raises ValueError if `ms`
+    is out of range.
     """
     whole = ms.to_bytes(TIME_BITS // 8, "big") if 0 <= ms < 1 << TIME_BITS else b""
     if not whole:
@@ -53,7 +53,7 @@ def squares(width: int) -> list[tuple[int, int, int, int]]:
 
 
 def read_clock(gray: bytes, width: int, height: int) -> Millis | None:
-    """Read the clock from a row-major 8-bit greyscale frame. Return None if it is unreadable."""
+    """Read the test card's clock from a row-major 8-bit greyscale frame. Return None if it is unreadable."""
     if width < 128 or height < width // 16 or len(gray) < width * height:
         return None
     value = 0

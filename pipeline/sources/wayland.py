@@ -207,21 +207,21 @@ class Compositor(WaylandSession):
         return Area(0, 0, *((height, width) if turned else (width, height)))
 
     def changed(self) -> bool:
-        """Return whether the compositor has made a new copy."""
+        """Return whether the compositor has delivered a new frame."""
         self._process_events(wait=False)
         return self._ready
 
     def change_fd(self) -> int | None:
-        """Return a descriptor that becomes readable with the next copy, or None if one is ready."""
+        """Return a descriptor that becomes readable with the next frame, or None if one is ready."""
         return None if self._ready else self._socket.fileno()
 
     def wait(self) -> None:
-        """Wait until a copy is ready."""
+        """Wait until the compositor has delivered a frame."""
         while not self._ready:
             self._process_events(wait=True)
 
     def pixels(self) -> Pixels:
-        """Return the current copy. It is valid until the next one is requested."""
+        """Return the current frame's pixels. The buffer is valid until the next one is requested."""
         assert self._memory is not None
         form, width, height, stride = self._shape
         transform = self._outputs[self._output][1]
@@ -230,7 +230,7 @@ class Compositor(WaylandSession):
         return Pixels(memoryview(self._memory), width, height, stride, FORMATS[form], ",".join(filters))
 
     def request_frame(self) -> None:
-        """Request another copy as soon as something changes."""
+        """Ask the compositor for another frame as soon as the screen changes."""
         self._request_copy()
 
     def _bind(self) -> None:
@@ -290,12 +290,12 @@ class Compositor(WaylandSession):
 
 
 def pack_string(text: str) -> bytes:
-    """Encode a string argument."""
+    """Encode a string in the Wayland wire format."""
     data = text.encode() + b"\0"
     return struct.pack("=I", len(data)) + data + bytes(-len(data) % 4)
 
 
 def unpack_string(body: bytes, at: int = 0) -> str:
-    """Decode the string argument at offset `at`."""
+    """Decode the string at offset `at` of a Wayland message."""
     length = struct.unpack_from("=I", body, at)[0]
     return body[at + 4 : at + 3 + length].decode(errors="replace")

@@ -34,7 +34,7 @@ _BEFORE_DATA: Final = 108  # bytes of a fragment before the frame data
 
 
 def box(name: bytes, *parts: bytes | int) -> bytes:
-    """Encode a box. An integer part is written as a big-endian u32."""
+    """Encode an MP4 box. An integer part is written as a big-endian u32."""
     body = b"".join(part if isinstance(part, bytes) else struct.pack(">I", part) for part in parts)
     return struct.pack(">I4s", 8 + len(body), name) + body
 
@@ -83,7 +83,7 @@ def time_of(frame: bytes) -> int:
 
 
 def with_time(frame: bytes, ms: int) -> bytes:
-    """Return a copy of a frame with another time."""
+    """Return a copy of a frame's MP4 fragment with a different timestamp."""
     return frame[:60] + ms.to_bytes(8, "big") + frame[68:]
 
 

@@ -120,11 +120,11 @@ def _stream_movie(head: bytes, tracks: "Sequence[_Track]", order: Sequence[int],
 
 
 def _tracks(takes: Sequence[RecordedStream], span: tuple[int, int] | None) -> "list[_Track]":
-    """Index the streams that have samples, and cut them to a span."""
+    """Build an MP4 track for each stream that has samples, cut to the time span if one is given."""
     indexed = [(read(take.parts(), take.starts, span), take) for take in takes]
     held = [(samples, take) for samples, take in indexed if samples.sizes]
     if not held:
-        raise MalformedVideoError("it contains no complete frame")
+        raise MalformedVideoError("the recording contains no complete frame")
     for samples, take in held:
         samples.lengthen(take.ends)
     if span is not None:
@@ -216,15 +216,15 @@ class _Track:
         return rescale(ticks, self.samples.scale, MS)
 
     def _bounds(self) -> Iterator[tuple[int, int]]:
-        """Yield the first sample number of each chunk and of its successor."""
+        """Yield the sample range of each MP4 chunk (a run of samples, unrelated to a sealed chunk)."""
         return itertools.pairwise([*self.samples.chunks, len(self.samples.sizes)])
 
     def chunk_sizes(self) -> Iterator[int]:
-        """Yield the size of each chunk."""
+        """Yield the size of each MP4 chunk (a run of this track's samples)."""
         return (sum(self.samples.sizes[first:after]) for first, after in self._bounds())
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the bytes of each chunk, reading the recording sequentially."""
+        """Yield the bytes of each MP4 chunk (a run of samples), reading the recording sequentially."""
         parts = iter(self._take.parts())
         part = memoryview(b"")
         begins = 0
@@ -256,7 +256,7 @@ class _Track:
         return piece
 
     def chunk(self, number: int, piece: Callable[[int, int], memoryview]) -> bytes:
-        """Return the bytes of one chunk, using a reader from `source`."""
+        """Return the bytes of one MP4 chunk (a run of samples), using a reader from `source`."""
         chunks = self.samples.chunks
         after = chunks[number + 1] if number + 1 < len(chunks) else len(self.samples.sizes)
         return self._read_samples(chunks[number], after, piece)
@@ -316,7 +316,7 @@ class _Track:
         return box(b"trak", shape, box(b"edts", box(b"elst", 1 << 24, len(edits), *edits)), media)
 
     def _table(self, before: int) -> bytes:
-        """Encode the `stbl` box."""
+        """Encode the track's sample table as an MP4 `stbl` box."""
         samples = self.samples
         runs = [(len(list(group)), duration) for duration, group in itertools.groupby(samples.durations)]
         of_chunks = list[int]()

@@ -42,7 +42,7 @@ _SAME: Final = EMPTY_FRAME[:20], EMPTY_FRAME[24:60], EMPTY_FRAME[68:88], EMPTY_F
 
 
 class _PartReadError(LucidError):
-    """Stops reading: the table is full and already contains the whole requested part."""
+    """A signal to stop indexing: the sample table is full and already covers the requested time span."""
 
 
 class Samples:
@@ -80,7 +80,9 @@ class Samples:
         return self._last + self.durations[-1] if self.durations else 0
 
     def begin(self, handler: bytes, epoch: VideoSegment, start_ms: int | None) -> None:
-        """Start a segment. `start_ms` is the time of its clock's zero, or None to continue from the previous one."""
+        """Start a segment (one run of the encoder). `start_ms` is the time of its clock's zero, or None to continue
+        from the previous one.
+        """
         if not self.epochs:
             self.handler = handler
             self.scale = epoch.scale

@@ -22,7 +22,7 @@ RETRY_S: Final = 2.0
 
 
 class DisplayCallbacks(NamedTuple):
-    """The callbacks of the loop, which are called in its thread."""
+    """The callbacks through which the on-screen indicator reports to the session. They run in its thread."""
 
     view: Callable[[], DesktopView]
     on_action: Callable[[Action, Question | None], None]
@@ -32,7 +32,7 @@ class DisplayCallbacks(NamedTuple):
 
 
 class DisplayLoop:
-    """The thread's event loop. A byte on `wakeups` announces a new view, and closing the other end stops the loop."""
+    """The indicator's event loop. A byte on `wakeups` announces new content; closing the other end stops the loop."""
 
     def __init__(self, display: str, wakeups: socket.socket, callbacks: DisplayCallbacks) -> None:
         self._display = display

@@ -18,7 +18,7 @@ _STATES: Final = [_REQUIRED | sum(locks) for count in range(len(_LOCKS) + 1) for
 
 
 class Hotkey:
-    """The grab on one connection. `name` is empty if there is none, and `problem` then gives the cause."""
+    """The global hotkey on one X connection. `name` is empty if none was grabbed; `problem` then gives the cause."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection

@@ -23,7 +23,7 @@ CLEANUP_S: Final = 2.0
 
 
 class _BusCallError(LucidError):
-    """The bus or the server answered a call with an error."""
+    """D-Bus or the notification server answered a call with an error."""
 
 
 _FAILURES: Final = (_BusCallError, OSError, ValueError, trio.TooSlowError, trio.BrokenResourceError, trio.EndOfChannel)
@@ -48,7 +48,7 @@ async def notify(question: Question, on_decision: Callable[[Decision], None]) ->
 
 
 async def _ask(bus: Any, question: Question, capabilities: list[str]) -> Decision | None:
-    """Show one notification. Return None for a grant that came too early; the click has closed the notification."""
+    """Show one notification. Return None if the owner's approval came too early to count, which also closes it."""
     with trio.CancelScope(shield=True):  # a cancellation before the reply would leave the notification open
         reply = await _call(bus, _notification(question, capabilities))
     (number,), server = reply.body, reply.header.fields[HeaderFields.sender]

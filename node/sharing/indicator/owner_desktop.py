@@ -44,7 +44,7 @@ class OwnerDesktop:
         """The key combination that revokes all rights, or empty if there is none. Valid once `run` has started."""
 
     def show(self, view: DesktopView) -> None:
-        """Set what is shown. This never blocks, and may be called before `run`."""
+        """Set the content of the indicator and the notifications. This never blocks, and may be called before `run`."""
         previous = self._view
         self._view = view
         if view.question != previous.question:
@@ -54,7 +54,7 @@ class OwnerDesktop:
                 self._waker.send(b"\0")
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Keep the desktop up to date until cancelled. A missing desktop feature causes one warning."""
+        """Update the indicator and notifications until cancelled. A missing desktop feature causes one warning."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run_display)
             nursery.start_soon(self._run_notifications)

@@ -33,7 +33,7 @@ class PanelPlace(NamedTuple):
 
 
 class PanelLayout(NamedTuple):
-    """A finished layout. `box` is in screen coordinates; shapes and buttons are relative to it."""
+    """The computed layout of the indicator. `box` is in screen coordinates; shapes and buttons are relative to it."""
 
     box: Box
     shapes: tuple[Shape, ...]
@@ -41,7 +41,7 @@ class PanelLayout(NamedTuple):
 
 
 def lay_out(canvas: Canvas, view: DesktopView, placement: PanelPlace, *, is_armed: bool) -> PanelLayout:
-    """Lay a view out. The header is at the screen edge, so that Stop stays in place when the rest changes."""
+    """Lay out the indicator. Its header is at the screen edge, so that the Stop button never moves."""
     monitor = placement.monitor
     builder = _PanelBuilder(canvas, placement)
     if placement.is_at_top:
@@ -61,7 +61,7 @@ def lay_out(canvas: Canvas, view: DesktopView, placement: PanelPlace, *, is_arme
 
 
 class _PanelBuilder:
-    """Adds rows from the top down."""
+    """Builds the indicator's layout row by row, from the top down."""
 
     def __init__(self, canvas: Canvas, placement: PanelPlace) -> None:
         self._canvas = canvas
@@ -84,7 +84,7 @@ class _PanelBuilder:
         self.y += self._button + self._gap
 
     def add_guests(self, guests: tuple[GuestView, ...]) -> None:
-        """Name as many guests as fit on half of the monitor, those with the most rights first."""
+        """List as many guests as fit on half of the monitor, those with the most rights first."""
         end = self.y + self._placement.monitor.height // 2
         for index, guest in enumerate(sorted(guests, key=lambda guest: -len(guest.rights))):
             if index and self.y + 2 * self._row > end:

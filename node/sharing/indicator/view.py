@@ -36,7 +36,7 @@ class Question(NamedTuple):
 
 
 class DesktopView(NamedTuple):
-    """Everything to show. `note` is a short state such as "paused", or empty."""
+    """The content of the owner's on-screen indicator. `note` is a short state such as "paused", or empty."""
 
     guests: tuple[GuestView, ...]
     question: Question | None

@@ -25,7 +25,7 @@ _REQUEST_BYTES: Final = 200_000
 
 
 class IndicatorWindow:
-    """Shows a view on one connection, and reports each click with the question that was visible.
+    """The owner's on-screen indicator. It reports each click together with the request that was shown then.
 
     Raises CannotDrawError.
     """
@@ -107,7 +107,10 @@ class IndicatorWindow:
         return rules.ARMING_S * 1000 <= (event_ms - self._appeared_ms) % 2**32 < 2**31  # the clock wraps around
 
     def _restart_arming(self) -> None:
-        """Read the server's clock by changing a property, and cancel a grant whose button is already down."""
+        """Restart the delay before approval buttons accept clicks, and cancel an approval click in progress.
+
+        The delay uses the X server's clock, which is read by changing a property.
+        """
         self._window.set_wm_icon_name("Lucid")
         self._stamps_pending += 1
         self._appeared_ms = None
