@@ -14,7 +14,7 @@ from netsim.__main__ import COMMAND_TYPES, HANDLERS, main
 from netsim.arguments import parser
 from netsim.engine import replay
 from netsim.engine.fault_types import Crash, Cut, Fault, Freeze, Heal, Restart
-from netsim.engine.faults import InvalidPlanError, Plan, format_fault
+from netsim.engine.faults import InvalidPlanError, Plan, format_fault, without_empty_field
 from netsim.results.comparison import faults_differ
 from netsim.scenarios import from_file, named, recipe
 
@@ -233,7 +233,7 @@ def test_failure_is_shrunk_saved_and_replays_exactly(
     assert numbers["broken"]["check"] == "Directories"
     assert "1 of 3 faults suffice" in err
     assert "\n  cut: name = forever, at = " in err
-    assert all(one in (out / "report.md").read_text() for one in numbers["faults"])
+    assert all(without_empty_field(line) in (out / "report.md").read_text() for line in numbers["faults"])
     path = out / "bootstrap-1.tape"
     assert f"lucid-netsim replay {path}" in err
     kept = replay.read(path, COMMAND_TYPES)
