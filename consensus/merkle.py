@@ -50,7 +50,7 @@ def root(leaves: Sequence[bytes]) -> Digest:
 def prove(leaves: Sequence[bytes], index: int) -> tuple[Digest, ...]:
     """Return the siblings from a leaf to the top, at most ⌈log2 count⌉ hashes. Raise IndexError for a bad index."""
     if not 0 <= index < len(leaves):
-        raise IndexError(f"no leaf {index} among {len(leaves)}")
+        raise IndexError(f"leaf index {index} is out of range: the Merkle tree has {len(leaves)} leaves")
     return _climb(_levels(leaves), index)
 
 

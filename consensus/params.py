@@ -9,12 +9,12 @@ from enum import IntEnum
 from typing import Annotated, Final, NamedTuple, get_type_hints
 
 RANKS: Final = 6
-"""The number of ranked leaders per slot (§5). The fallback proposer follows them at rank 6."""
+"""The number of leaders per slot, which may publish in turn (§5). The fallback proposer follows them at rank 6."""
 
 SERVER_RANK: Final = RANKS
 
 WITNESSES: Final = 9
-"""The maximum number of witnesses per node and epoch (§4)."""
+"""The maximum number of witnesses, the nodes that check another node's work, per node and epoch (§4)."""
 
 UNCLE_SLOTS: Final = 8
 """A skipped leader is not charged a miss if its header is included within this many slots (§6)."""
@@ -75,7 +75,7 @@ class Params:
     """At least three, so that a registration in an era's first epoch is in the state that the next era starts from."""
     month_hours: Annotated[int, ParamBounds("epochs", 1, 100_000, "§1")]
     rank_ms: Annotated[int, ParamBounds("ms", 100, 10_000, "§1")]
-    """Rank r may propose from r × `rank_ms` after the start of the slot."""
+    """The delay between a slot's leaders: the leader at rank r may propose from r × `rank_ms` after the slot starts."""
     vote_ms: Annotated[int, ParamBounds("ms", 601, 2_400_000, "§1")]
     """The time within its slot at which a voter votes."""
     window_hours: Annotated[int, ParamBounds("epochs", 24, 8_760, "§4")]
@@ -89,7 +89,7 @@ class Params:
     voter_hours: Annotated[int, ParamBounds("epochs", 0, 8_760, "§7")]
     """How long a node must be registered before it may vote."""
     miss_hours: Annotated[int, ParamBounds("epochs", 1, 8_760, "§4")]
-    """How long a missed slot counts against an entity."""
+    """The number of epochs for which a missed slot lowers the election weight of a node or pool."""
     leader_rule: Annotated[LeaderRule, ParamBounds("rule", 1, 3, "§5")]
 
 
@@ -158,5 +158,7 @@ def settled_hours(params: Params) -> int:
 
 
 def usual_hours(params: Params) -> int:
-    """Return the number of epochs whose median is a node's usual work: 24, or one era if that is shorter."""
+    """Return over how many epochs a node's median work is taken to cap its credit: 24, or one era if that is
+    shorter.
+    """
     return min(USUAL_HOURS, params.era_hours)

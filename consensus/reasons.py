@@ -53,4 +53,7 @@ class Reason(StrEnum):
 
 
 BLAMED: Final = frozenset({Reason.VOTE_UNSIGNED, Reason.NO_VRF_KEY, Reason.REGISTRATION_UNSIGNED, Reason.LITTLE_WORK})
-"""The reasons that hold on every branch and at any time. Report keys and an era's difficulty depend on the branch."""
+"""The reasons for which the sender is penalised, because they hold on every branch and at any time.
+
+Report keys and an era's difficulty depend on the branch.
+"""

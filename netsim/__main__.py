@@ -115,7 +115,10 @@ def run(args: argparse.Namespace) -> int:
 def _run_and_report(
     what: Recipe, command: str, out: Path | None, scrutiny: Instrumentation, *, as_lines: bool = False
 ) -> tuple[Any, dict[str, Any], bool]:
-    """Run a recipe and write its report if `out` is given. Return the stage, the results and the interruption flag."""
+    """Run the simulation that `what` defines, and write its report if `out` is given.
+
+    Return the finished simulation, its results and whether it was interrupted.
+    """
     kind = kind_of(what.scenario)
     made = kind.stage(what, (), scrutiny)
     seen = Animation(made, kind.travels, what.duration_ms) if out is not None and kind.travels is not None else None

@@ -21,13 +21,15 @@ CALL_BYTES: Final = 3_600
 PAYLOAD_BYTES: Final = 360
 """The size of one call on the wire."""
 HEAD_SLOTS: Final = 5
-"""The number of slots between the on-chain heads of a session that is being recorded."""
+"""The number of slots between the anchors of a session's signed heads while it is being recorded."""
 CHUNK_S: Final = 300
 """The maximum duration of a chunk, whatever its size."""
 
 
 def calls_of(chunks: int, slot_s: float) -> dict[str, int]:
-    """Count the calls that a session's owner and storage nodes make, keyed by the names in gas.json."""
+    """Count the contract calls that a session's owner and storage nodes make, keyed by the names in
+    contracts/gas.json.
+    """
     return {
         "LucidAnchors.open": 1,
         "LucidAnchors.head": int(chunks * CHUNK_S / slot_s) // HEAD_SLOTS,

@@ -58,7 +58,7 @@ class Scenario:
     adversary: Recruit | None = None
     """The adversary type. The option `adversaries` sets their number per 1,000 nodes. None is a bootstrap node."""
     is_aimed: bool = False
-    """Whether the adversaries' IDs are ground to be close to one honest node or key."""
+    """Whether the adversaries search for keys whose IDs are close to one honest node or content key."""
     links: Callable[[Options], LinkModel] = lambda _options: TOR
     """Returns the link model for the given options."""
 
@@ -77,7 +77,7 @@ def _no_work(_measures: OverlayMetrics, _until: int, _options: Options) -> None:
 
 
 def _steady(measures: OverlayMetrics, until: int, options: Options) -> None:
-    """Schedule messages and lookups from the time all nodes have joined until the quiet period."""
+    """Schedule the default workload of messages and lookups, from when all nodes have joined until `until`."""
     start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
     measures.messages(options["messages"], start, max(1, until - start))
     measures.look_ups_between(options["look_ups"], start, max(1, until - start))
@@ -90,7 +90,10 @@ def _burst(measures: OverlayMetrics, _until: int, options: Options) -> None:
 
 
 def _churn(nodes: int, options: Options) -> tuple[Fault, ...]:
-    """Return churn for all but the bootstrap nodes: a mean uptime of 1 h · 100 / `rate`, then ten minutes offline."""
+    """Return a fault that repeatedly takes all but the bootstrap nodes offline.
+
+    A node is online for a mean of 100 / `rate` hours, then offline for ten minutes.
+    """
     if not options["rate"]:
         return ()
     begin = options["join_s"] * 1000 + 3 * MINUTE

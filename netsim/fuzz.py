@@ -56,7 +56,10 @@ class FuzzTarget(NamedTuple):
     quiet_ms: tuple[int, int] = (3 * MINUTE, 18 * MINUTE)
     """The fault-free periods after the last node joins and before the end."""
     torn: tuple[str, ...] = ("", "lost", "half")
-    """The torn writes to inject. The overlay must tolerate them, but the signing journal relies on an intact store."""
+    """The kinds of incomplete last write that a crash may leave.
+
+    The overlay must tolerate them, but the signing journal relies on an intact store.
+    """
 
 
 FUZZ_TARGETS: Final = (
@@ -116,7 +119,7 @@ class FuzzResult(NamedTuple):
 
 
 def random_recipe(seed: int, number: int) -> Recipe:
-    """Generate the recipe of simulation `number`: scenario, size, options and faults."""
+    """Generate the random settings of simulation `number`: scenario, size, options and faults."""
     rng = derive(seed, "hunt", number)
     ground = rng.choice(FUZZ_TARGETS)
     nodes = rng.randint(*ground.nodes)
@@ -187,7 +190,9 @@ def hunt(
 
 
 def save_failure(prey: FuzzResult, build: Build, folder: Path) -> tuple[Path, int, int]:
-    """Shrink a failure and write its replay file. Return the path and the remaining and original numbers of faults."""
+    """Minimise a failed run's fault plan and write its replay file. Return the path and the new and old fault
+    counts.
+    """
     what = prey.recipe
     assert prey.broken is not None, "only a failed run can be saved"
     made, _ = replay.capture_minimal(what, build, prey.broken, prey.digest, SHRINK_RUNS)

@@ -47,7 +47,7 @@ NETWORK: Final = Network(bytes(32))
 
 
 class RehearsalResult(NamedTuple):
-    """The result of a rehearsal."""
+    """The result of a rehearsal, a test of the daemon's real network hosts on virtual time."""
 
     digest: str
     """The digest of every reported event with its time and node. Equal seeds give equal digests."""
@@ -97,7 +97,7 @@ class Actor:
 
 
 class Rehearsal:
-    """The state and workload of one rehearsal."""
+    """A test of the daemon's real network hosts on virtual time: its nodes, workload and faults."""
 
     def __init__(self, seed: int, nodes: int, minutes: int) -> None:
         self.seed = seed
@@ -251,7 +251,7 @@ class Rehearsal:
             self.complaints.append(f"{len(roots)} different directories at the end: {sorted(roots.values())}")
 
     def result(self, virtual_s: float) -> RehearsalResult:
-        """Return the result."""
+        """Return the counters, trace digest and violations of the finished run."""
         return RehearsalResult(
             self._trace.hexdigest(),
             virtual_s,
@@ -268,11 +268,16 @@ class Rehearsal:
 
 
 def rehearse(seed: int, nodes: int, minutes: int) -> RehearsalResult:
-    """Run one deterministic rehearsal. Raise UnknownScenarioError for an invalid size or duration."""
+    """Test the daemon's real network hosts on virtual time, with faults determined by the seed.
+
+    Raise UnknownScenarioError for an invalid size or duration.
+    """
     if not NODES[0] <= nodes <= NODES[1]:
         raise UnknownScenarioError(f"a rehearsal requires {NODES[0]} to {NODES[1]} nodes, not {nodes}")
     if minutes <= SETTLE_MIN:
-        raise UnknownScenarioError(f"a rehearsal must be longer than its {SETTLE_MIN} minutes of settling time")
+        raise UnknownScenarioError(
+            f"a rehearsal must be longer than its {SETTLE_MIN} minutes of settling time: increase --minutes"
+        )
     made = Rehearsal(seed, nodes, minutes)
 
     async def main() -> float:

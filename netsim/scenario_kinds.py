@@ -55,7 +55,7 @@ class WorldKind:
     """A kind of simulation."""
 
     stage: Callable[[Recipe, Iterable[int], Instrumentation], Any]
-    """Builds the simulation for a recipe, given the indexes of the nodes to record."""
+    """Builds the simulation from a run's settings, given the indexes of the nodes whose steps are recorded."""
     play: Callable[[Any, int, bool], None]
     """Runs it for a duration in ms and shows the progress, as plain lines if requested."""
     report: Report
@@ -298,7 +298,7 @@ def kind_of(scenario: str) -> WorldKind:
 
 
 def build(recipe: Recipe, recorded: Iterable[int]) -> tuple[World, Sequence[Check]]:
-    """Return the simulation and checks for a recipe. Raise InvalidReplayError for a kind without replay files."""
+    """Return the simulation and its checks for a run's settings. Raise InvalidReplayError if it has no replay files."""
     kind = kind_of(recipe.scenario)
     if not kind.leaves_tape:
         raise InvalidReplayError(f"{recipe.scenario} has no replay files: repeat its command to reproduce a run")

@@ -88,7 +88,10 @@ def _toml(kind: str, entry: Mapping[str, Any]) -> str:
 def recipe(
     scenario: Scenario, nodes: int, seed: int, minutes: int | None, options: Mapping[str, str], more: Plan
 ) -> Recipe:
-    """Build the recipe for a run. Raise UnknownScenarioError or InvalidPlanError for invalid input."""
+    """Combine a scenario with the user's settings and extra faults into a Recipe, which fully determines a run.
+
+    Raise UnknownScenarioError or InvalidPlanError for invalid input.
+    """
     chosen = dict(scenario.options)
     kind = KINDS[scenario.kind]
     for name, text in options.items():
@@ -111,7 +114,7 @@ def recipe(
         raise UnknownScenarioError(f"a network requires at least 2 nodes, not {nodes}")
     length = (minutes or scenario.minutes) * MINUTE
     if chosen.get("adversaries", 0) > ADVERSARIES_MAX:
-        raise UnknownScenarioError(f"adversaries is per 1,000 nodes and must be at most {ADVERSARIES_MAX}")
+        raise UnknownScenarioError(f"the option adversaries is per 1,000 nodes and must be at most {ADVERSARIES_MAX}")
     if wrong := scenario.links(chosen).validate() + (validate_options(chosen) if kind.has_slots else []):
         raise UnknownScenarioError("; ".join(wrong))
     own = Plan(scenario.faults(nodes, chosen))

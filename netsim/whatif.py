@@ -34,7 +34,7 @@ DURABLE: Final = 1e-3
 """The acceptable number of lost chunks per chunk-year."""
 ANSWER_S: Final = ReplicateLimits().answer_ms / 1_000
 HOUR_LEAST_MS: Final = HOUR_MS // 4
-"""The shortest epoch that the durability part simulates. For shorter ones it uses mainnet's."""
+"""The shortest epoch that the forecast's durability simulation supports. For shorter ones it uses mainnet's."""
 RULES: Final = {rule.name.lower(): rule for rule in LeaderRule}
 
 
@@ -109,13 +109,13 @@ class Answer(NamedTuple):
     unit: str
     value: Estimate
     source: str
-    """The part that measured it, or how it was calculated."""
+    """The simulation that measured the value, or how it was calculated."""
     verdict: str = ""
     """A warning, if the value is not acceptable."""
 
 
 WHOLE: Final = {"durability": 100, "consensus": 40, "overlay": 150, "credits": 2_000}
-"""The maximum number of nodes in each part, unless --whole is given."""
+"""The maximum number of nodes in each of the forecast's simulations, unless --whole is given."""
 EXAMPLE_HEAD: Final = (
     "# A network description for `lucid-netsim what-if`. Every line is optional and shows the default.\n"
 )
@@ -423,7 +423,9 @@ def _challenged(run: Mapping[str, Any]) -> float:
 
 
 def _lucid_a_year(run: Mapping[str, Any], row: str, of: int) -> float:
-    """Return the yearly LUCID per node for a row of `of` nodes, extrapolated from the counted part of the run."""
+    """Return the LUCID per node and year for a group of `of` nodes, extrapolated from the measured period of the
+    run.
+    """
     earned = next(one["lucid"] for one in run["table"] if one["strategy"] == row)
     counted_s = run["virtual_s"] * run["counted_slots"] / run["slots"]
     return float(earned / of * YEAR_S / counted_s)

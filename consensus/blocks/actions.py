@@ -43,14 +43,19 @@ class Keep(NamedTuple):
 
 
 class FetchBlocks(NamedTuple):
-    """Action: request from a peer the blocks that follow those listed in `question`."""
+    """Action: request blocks from a peer. `question` is a block locator, which lists IDs of blocks that this node
+    has.
+    """
 
     peer: NodeId
     question: bytes
 
 
 class ExecutePayload(NamedTuple):
-    """Action: have the execution layer validate a payload on top of its parent. The result is passed to `executed`."""
+    """Action: have the execution layer (the EVM) validate a block's transactions on top of the parent block's.
+
+    The host passes the result to `ConsensusParticipant.on_payload_executed`.
+    """
 
     call: int
     block: Block
@@ -58,7 +63,10 @@ class ExecutePayload(NamedTuple):
 
 
 class BuildPayload(NamedTuple):
-    """Action: have the execution layer build a payload. The result is passed to `built`."""
+    """Action: have the execution layer (the EVM) build the payload, the transactions of a new block.
+
+    The host passes the result to `ConsensusParticipant.on_payload_built`.
+    """
 
     call: int
     terms: PayloadAttributes
@@ -67,7 +75,10 @@ class BuildPayload(NamedTuple):
 
 
 class Prove(NamedTuple):
-    """Action: compute a proof of work over a checkpoint. The result is passed to `proven`."""
+    """Action: compute the proof of work that this node needs to register for the next era.
+
+    The work is bound to a checkpoint. The host passes the result to `ConsensusParticipant.on_work_proven`.
+    """
 
     call: int
     checkpoint: Digest

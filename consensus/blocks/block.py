@@ -80,7 +80,7 @@ class DoubleProposal:
 
 @dataclass(frozen=True, slots=True)
 class BlockBody:
-    """The records and the payload of a block."""
+    """The content of a block: consensus records such as votes and reports, and the payload with its transactions."""
 
     VERSION: ClassVar = 1
     votes: Annotated[tuple[SignedVote, ...], Most(VOTES_MAX)] = ()
@@ -94,7 +94,9 @@ class BlockBody:
 
     @property
     def is_busy(self) -> bool:
-        """Whether the block has real content, in which case the leaders that were skipped should have published it."""
+        """Whether the block has records or transactions. If so, any leader of an earlier rank should have published
+        it.
+        """
         evidence = self.double_votes or self.double_proposals
         return any((self.votes, self.reports, evidence, self.registrations, self.pools, is_busy(self.payload)))
 
@@ -141,17 +143,19 @@ def vrf_input(network: Network, seed: Digest, slot: int) -> bytes:
 
 
 def next_seed(network: Network, seed: Digest, output: bytes) -> Digest:
-    """Return the seed after a slot with a block, derived from the previous seed and the VRF output."""
+    """Return the random seed for leader election after a slot with a block, from the previous seed and the VRF
+    output.
+    """
     return digest("seed", network, seed + output)
 
 
 def skipped_seed(network: Network, seed: Digest, slot: int) -> Digest:
-    """Return the seed after an empty slot."""
+    """Return the random seed for leader election after a slot without a block."""
     return digest("skip", network, seed + slot.to_bytes(8, "big"))
 
 
 def headers_conflict(one: BlockHeader, other: BlockHeader) -> bool:
-    """Return whether two headers are an equivocation: the same slot, rank and entity, but different content."""
+    """Return whether two different headers have the same slot, rank and proposer, which is an equivocation."""
     return (one.slot, one.rank, one.entity) == (other.slot, other.rank, other.entity) and one != other
 
 
@@ -161,7 +165,7 @@ def read_block(data: bytes) -> Block:
     invalid.
     """
     if len(data) > BLOCK_BYTES_MAX:
-        raise MalformedError("block is too long")
+        raise MalformedError(f"block is too long: the limit is {BLOCK_BYTES_MAX} bytes")
     block = unpack(Block, data)
     if body_digest(block.body) != block.header.body:
         raise MalformedError("block body does not match the digest in its header")

@@ -46,7 +46,9 @@ _VOTED: Final = (1 << ACTIVE_HOURS) - 1
 
 
 class IncludedReport(NamedTuple):
-    """An included report: the work that it proves and the entity that included it."""
+    """A node's epoch report that is in a block: the work that it proves, and the node or pool that proposed the
+    block.
+    """
 
     work: Work
     includer: bytes
@@ -274,9 +276,9 @@ def votes_per_mille(duties: Mapping[NodeId, Duty], node: NodeId) -> int:
 def _settle(
     law: ConsensusConfig, seen: Mapping[NodeId, IncludedReport], duties: Mapping[NodeId, Duty], tally: Tally, hour: int
 ) -> EpochCredits:
-    """Compute the credits of an epoch that accepts no more reports, including the includers' rewards.
+    """Compute each node's credit (its accepted work in MB) for an epoch whose reports can no longer be included.
 
-    `tally` covers the preceding epochs.
+    The proposer that included a report earns a share of its credit. `tally` holds the credits of the preceding epochs.
     """
     earned: list[tuple[bytes, Credit]] = []
     used_to = usual_work(tally, usual_hours(law.params)) if seen else {}
@@ -291,7 +293,9 @@ def _settle(
 def _append_epochs(
     known: Mapping[bytes, tuple[int, ...]], more: Mapping[bytes, int], hour: int, first: int
 ) -> dict[bytes, tuple[int, ...]]:
-    """Add the counts in `more` to each entity's list of epochs, and drop the epochs before `first`."""
+    """Append epoch `hour` to each node's or pool's list as often as `more` specifies, and drop epochs before
+    `first`.
+    """
     made = {entity: tuple(at for at in hours if at >= first) for entity, hours in known.items()}
     for entity, count in more.items():
         made[entity] = made.get(entity, ()) + (hour,) * count
@@ -299,8 +303,9 @@ def _append_epochs(
 
 
 def compute_weights(made: Checkpoint) -> dict[bytes, int]:
-    """Return the weight of each registered entity, ordered by ID. Credits earned by a pool itself count for the
-    pool.
+    """Return the leader election weight of each registered pool and each node outside a pool, ordered by ID.
+
+    Credits (accepted work) earned by a pool itself count for the pool.
     """
     out = made.expelled
     entity_of = {
@@ -356,22 +361,27 @@ def candidates(at: Checkpoint, hour: int) -> list[Candidate]:
 
 
 def credits_digest(law: ConsensusConfig, made: EpochCredits) -> Digest:
-    """Return the digest of an epoch's credits."""
+    """Return the hash by which checkpoints refer to an epoch's credits, the work in MB accepted for each node."""
     return encoded_credits_digest(law, encode_credits(made))
 
 
 def encoded_credits_digest(law: ConsensusConfig, encoded: bytes) -> Digest:
-    """Return the digest of credits that are already encoded."""
+    """Return the hash by which checkpoints refer to an epoch's credits, the work in MB accepted for each node.
+
+    `encoded` is the output of `encode_credits`. `law`, the consensus configuration, supplies the network ID.
+    """
     return digest("credits", law.network, encoded)
 
 
 def checkpoint_digest(law: ConsensusConfig, at: Checkpoint) -> Digest:
-    """Return the digest of a checkpoint, which is the digest of its part digests."""
+    """Return the hash of a checkpoint's state. Its ten parts are hashed separately, so that each can be proven
+    alone.
+    """
     return digest_of_parts(law, part_digests(law, at))
 
 
 def digest_of_parts(law: ConsensusConfig, parts: Iterable[Digest]) -> Digest:
-    """Return the checkpoint digest for the given part digests."""
+    """Combine the hashes of a checkpoint's parts, as `part_digests` returns them, into the hash of the checkpoint."""
     return digest("checkpoint", law.network, b"".join(parts))
 
 
@@ -424,7 +434,7 @@ change between those epochs, and comparing a part is twenty times faster than en
 
 
 def part_digest(network: Network, place: int, part: Value) -> Digest:
-    """Return the digest of the state part at index `place`."""
+    """Return the hash of one part of the consensus state, such as the registry. `place` is its index in the cache."""
     latest = _LATEST.get(place)
     if latest is None or latest[0] != network or latest[1] != part:
         latest = _LATEST[place] = network, part, digest("part", network, encode(part))

@@ -40,7 +40,7 @@ class Point(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """A voter's vote for one epoch."""
+    """A finality vote, cast once per epoch: it links a justified checkpoint (source) to a later one (target)."""
 
     VERSION: ClassVar = 1
     voter: Annotated[NodeId, Size(32)]
@@ -49,14 +49,14 @@ class Vote:
     target_hour: int
     target: Annotated[Digest, Size(32)]
     successors: Annotated[Digest, Size(32)]
-    """The root of the next voter set according to the target. A quorum thereby signs the handover to the next era."""
+    """The hash of the next voter set according to the target. A quorum thereby signs the handover to the next era."""
     head: Annotated[Digest, Size(32)]
     """The block that the voter builds on, used by the fork choice."""
 
 
 @dataclass(frozen=True, slots=True)
 class SignedVote:
-    """A vote signed with the voter's era key."""
+    """A vote signed with the voter's era key, a signing key that is replaced in every era."""
 
     VERSION: ClassVar = 1
     vote: Vote
@@ -110,7 +110,7 @@ def read_vote(data: bytes) -> SignedVote:
         raise MalformedError("vote is too long")
     signed = unpack(SignedVote, data)
     if signed.vote.source_hour >= signed.vote.target_hour:
-        raise MalformedError("vote's source epoch is not before its target")
+        raise MalformedError("vote is invalid: its source epoch is not before its target")
     return signed
 
 
@@ -129,7 +129,9 @@ def vote_slot(params: Params, seed: Digest, hour: int, voter: NodeId) -> int:
 
 
 def votes_conflict(one: Vote, other: Vote) -> bool:
-    """Return whether two votes conflict: they have the same target epoch, or one surrounds the other."""
+    """Return whether two votes conflict: they have the same target epoch, or one's span of epochs surrounds the
+    other's.
+    """
     if one.voter != other.voter or one == other:
         return False
     if one.target_hour == other.target_hour:
@@ -172,7 +174,7 @@ def eligible_voters(candidates: Sequence[Candidate], founders: Collection[NodeId
 def next_electors(
     electors: Sequence[Voter], able: Sequence[NodeId], keys: Mapping[NodeId, bytes], expelled: Collection[bytes]
 ) -> tuple[Voter, ...]:
-    """Return the electors of the next era, sorted by node ID.
+    """Return the next era's electors, the nodes from which its voters are selected, sorted by node ID.
 
     At most one eighth may join and one eighth may leave, but expelled nodes leave immediately. `keys` holds the era
     keys of the nodes that registered for that era. An elector that did not register keeps its old key.
@@ -188,7 +190,9 @@ def next_electors(
 
 
 def select_era_voters(electors: Sequence[Voter], network: Network, seed: Digest) -> tuple[Voter, ...]:
-    """Return the voters of an era, sorted by node ID: all electors, or a random sample of 512."""
+    """Return the voters of an era, sorted by node ID: all electors (nodes admitted to vote), or a random 512 of
+    them.
+    """
     if len(electors) <= ERA_LOT:
         return tuple(sorted(electors))
     drawn = sorted(electors, key=lambda voter: digest("lot", network, seed + voter.node))

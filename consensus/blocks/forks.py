@@ -24,7 +24,7 @@ class BlockTreeNode:
     state: State
     parent: Digest
     is_late: bool
-    """Whether the block arrived so long after its rank's time that it ranks last."""
+    """Whether the block arrived so long after its proposer's turn in the slot that the fork choice ranks it last."""
     block: Block | None = None
     """The header and votes, kept for finality proofs. None for the root that the tree was created with."""
     children: list[Digest] = field(default_factory=list)
@@ -65,7 +65,9 @@ class BlockTree:
         self._leaves[parent].children.append(state.id)
 
     def justify(self) -> Point:
-        """Move the start of the fork choice to the highest justified checkpoint of any branch. Call once per epoch."""
+        """Start the fork choice at the highest justified (quorum-approved) checkpoint of any branch. Call once per
+        epoch.
+        """
         for leaf in self._leaves.values():
             found = leaf.state.justified
             if found.block in self._leaves and (found.hour, self.justified.block) > (self.justified.hour, found.block):

@@ -93,9 +93,9 @@ def check_vote(rules: Rules, state: State, signed: SignedVote) -> Reason | None:
 
 
 def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) -> IncludedReport | Reason:
-    """Return the work that a report proves, with an empty includer, or why it cannot be included in `slot`.
+    """Return the work that a node's epoch report proves, or the reason why a block in `slot` cannot include it.
 
-    Costs at most ten signature checks.
+    The result's `includer` field is left empty. Costs at most ten signature checks.
     """
     report = signed.report
     law = rules.law
@@ -172,7 +172,10 @@ def check_pool(rules: Rules, state: State, signed: SignedPool) -> Reason | None:
 
 
 def check_double_vote(rules: Rules, state: State, found: DoubleVote) -> NodeId | Reason:
-    """Return the voter that the evidence convicts, or why it is invalid. Costs two signature checks per era key."""
+    """Return the voter that signed two conflicting votes, or the reason why this evidence is invalid.
+
+    Costs two signature checks per era key.
+    """
     first = found.first
     second = found.second
     if not votes_conflict(first.vote, second.vote):
@@ -190,8 +193,9 @@ def check_double_vote(rules: Rules, state: State, found: DoubleVote) -> NodeId |
 
 
 def check_double_proposal(rules: Rules, state: State, found: DoubleProposal) -> bytes | Reason:
-    """Return the entity that the evidence convicts, or why it is invalid. Costs at most 16 signature checks per
-    header.
+    """Return the node or pool that signed two conflicting headers, or the reason why this evidence is invalid.
+
+    Costs at most 16 signature checks per header.
     """
     first = found.first
     second = found.second
@@ -212,14 +216,17 @@ def _is_expelled(state: State, entity: bytes) -> bool:
 
 
 def era_keys(state: State, node: NodeId) -> list[bytes]:
-    """Return the distinct era keys that a node had as a voter in the retained checkpoints."""
+    """Return the distinct signing keys (one per era) that a node had as a voter in the checkpoints that `state`
+    retains.
+    """
     return [*dict.fromkeys(key for at in (state.at_final, *state.recent) for voter, key in at.voters if voter == node)]
 
 
 def check_uncle(rules: Rules, state: State, signed: SignedHeader) -> Reason | None:
-    """Return why a header is not a valid uncle, or None if it proves that a skipped rank did publish.
+    """Return why a header is not a valid uncle, or None if it is.
 
-    `state` is the state at the slot of the including block.
+    An uncle is the header of a block that is not on this branch. It proves that a leader that appears to have missed
+    its slot did publish. `state` is the state at the slot of the including block.
     """
     header = signed.header
     at = next((entry for entry in state.published if entry.slot == header.slot), None)

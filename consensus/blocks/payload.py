@@ -37,17 +37,17 @@ EMPTY_LIST: Final = ListCommitment(0, Digest(bytes(32)), 0)
 
 
 class PayloadAttributes(NamedTuple):
-    """The attributes that a payload must have."""
+    """The values that the consensus prescribes for a block's execution payload (its transactions and their context)."""
 
     parent: Digest
-    """The hash of the parent payload, or FIRST."""
+    """The hash of the parent block's payload, or a placeholder if the parent is the genesis."""
     slot: int
     seed: Digest
     """The seed of the previous slot."""
     recipient: Address
     """The proposer's registered address, or NOBODY for a founder that has not registered yet."""
     root: Digest
-    """The facts root of the parent consensus block, which contracts can look up (EIP-4788)."""
+    """The Merkle root of the data that contracts can verify about the parent block, which they look up by EIP-4788."""
     grants: tuple[Address, ...]
     """The addresses that each receive GRANT_GWEI. An address may appear more than once."""
     payout: BlockReward | None
@@ -57,7 +57,10 @@ class PayloadAttributes(NamedTuple):
 
 
 def payload_attributes(state: State, slot: int, entity: bytes) -> PayloadAttributes:
-    """Return the attributes of an entity's payload for a slot, given the state at the start of that slot."""
+    """Return the values prescribed for the execution payload of a block that `entity` (a node or pool) proposes.
+
+    `state` is the state at the start of `slot`.
+    """
     facts = facts_of(state)
     siblings = () if state.payout is None else facts_proof(facts, REWARD)
     return PayloadAttributes(
@@ -82,9 +85,9 @@ def facts_of(state: State) -> Facts:
 
 
 def credits_list(checkpoint: Checkpoint) -> tuple[int, dict[Address, int]]:
-    """Return the last settled epoch and each registered account's credit in it, in MB.
+    """Return the last epoch whose work accounting is complete, and the MB credited to each registered account in it.
 
-    Return -1 and an empty mapping if no epoch is settled yet.
+    Return -1 and an empty mapping if there is no such epoch yet.
     """
     hours = checkpoint.tally.hours
     registry = checkpoint.registry
@@ -123,7 +126,9 @@ def _lists(at: _CheckpointKey) -> tuple[ListCommitment, ListCommitment]:
 
 
 def recipient_of(state: State, entity: bytes) -> Address:
-    """Return an entity's reward address, or NOBODY for a founder that has not registered yet."""
+    """Return the reward address of a node or pool, or the placeholder NOBODY for a founder that has not registered
+    yet.
+    """
     registry = state.checkpoint.registry
     known = registry.pools.get(entity) or registry.members.get(NodeId(entity))
     return NOBODY if known is None else known.address
@@ -132,7 +137,7 @@ def recipient_of(state: State, entity: bytes) -> Address:
 def payout_of(
     state: State, slot: int, entity: bytes, server: NodeId, sessions: Sequence[ClosedSession]
 ) -> BlockReward | None:
-    """Return an entity's reward for a block that pays for `sessions`, or None if the entity has no address.
+    """Return the reward of a proposer (node or pool) for a block that pays for `sessions`, or None without an address.
 
     `state` is the state at the start of the slot.
     """
@@ -144,7 +149,9 @@ def payout_of(
 
 
 def count_credited_entities(state: State) -> int:
-    """Return N of the reward formula: the number of entities with credit in the last settled epoch."""
+    """Count the nodes and pools with credited work in the last fully accounted epoch. This is N in the reward
+    formula.
+    """
     checkpoint = state.checkpoint
     hours = checkpoint.tally.hours
     entities = checkpoint.registry.entities

@@ -38,8 +38,8 @@ RECENT: Final = 4
 
 
 class PublishedSlot(NamedTuple):
-    """A slot with a block: its leaders, the rank that published, and the ranks whose headers were included as
-    uncles.
+    """A slot with a block: its ranked leaders, the rank that published, and the skipped ranks proven to have
+    published.
     """
 
     slot: int
@@ -71,9 +71,13 @@ class State:
     happened: EpochChanges
     """The changes made in the current epoch."""
     published: tuple[PublishedSlot, ...] = ()
-    """The slots whose misses have not been charged yet."""
+    """The recent slots whose skipped leaders have not been counted as missing yet, since they may still prove
+    otherwise.
+    """
     publishers: tuple[tuple[int, bytes], ...] = ()
-    """The slot and proposer of each block within the longest cooldown."""
+    """The slot and proposer of each block within the longest cooldown, the time for which a proposer cannot lead
+    again.
+    """
     payload: Digest = GENESIS_PAYLOAD
     """The execution layer's hash of the last block's payload."""
     granted: tuple[Address, ...] = ()
@@ -85,7 +89,7 @@ class State:
     storage: Storage = NOTHING
     """The sessions that later slots will pay for, and their storage nodes."""
     links: Links = field(default_factory=dict)
-    """The voters of each source-to-target link on this branch, for the last two targets."""
+    """For the last two target checkpoints on this branch, the voters that voted for each (source, target) pair."""
 
     @property
     def checkpoint(self) -> Checkpoint:
@@ -99,7 +103,7 @@ class State:
 
     @property
     def justified(self) -> Point:
-        """The last justified checkpoint of this branch."""
+        """The last checkpoint of this branch that a quorum has voted for. It may not be final yet."""
         return Point(hour := max(self.happened.justified), self.happened.justified[hour])
 
 
@@ -247,7 +251,7 @@ class Proposer(NamedTuple):
 
 
 def proposer(law: ConsensusConfig, state: State, header: BlockHeader) -> Proposer | None:
-    """Return the keys that must sign a header, or None if its entity is unregistered or expelled."""
+    """Return the keys that must sign a header, or None if its proposer (a node or pool) is unregistered or expelled."""
     at = checkpoint_at_epoch(state, header.slot // law.params.hour_slots)
     if at is None or header.entity in state.checkpoint.expelled:
         return None

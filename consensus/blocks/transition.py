@@ -111,7 +111,9 @@ def _apply_votes(rules: Rules, state: State, body: BlockBody) -> tuple[EpochChan
 
 
 def _apply_quorum(happened: EpochChanges, source: Point, target: Point) -> EpochChanges:
-    """Apply a quorum on the link from `source` to `target`."""
+    """Record that a quorum voted from `source` to `target`: justify the target, and finalise a source one epoch
+    earlier.
+    """
     is_next = target.hour == source.hour + 1
     final = source if is_next and source.hour > happened.final.hour else happened.final
     justified = {hour: block for hour, block in happened.justified.items() if hour >= final.hour}
@@ -177,7 +179,11 @@ def _apply_uncles(rules: Rules, state: State, body: BlockBody) -> tuple[Publishe
 def _charge(
     happened: EpochChanges, published: tuple[PublishedSlot, ...], slot: int
 ) -> tuple[EpochChanges, tuple[PublishedSlot, ...]]:
-    """Count led and missed slots whose uncle window has closed. Slots with nothing to publish are not counted."""
+    """Count which leaders published and which missed their turn, in slots more than UNCLE_SLOTS ago.
+
+    Until then, a skipped leader's header can still be included to prove that it published. Slots with nothing to
+    publish are not counted.
+    """
     due = [entry for entry in published if entry.slot < slot - UNCLE_SLOTS]
     misses = dict(happened.misses)
     led = dict(happened.led)

@@ -20,7 +20,7 @@ CACHED_BLOCKS_MAX: Final = 1_024
 
 
 def key_of(height: int) -> bytes:
-    """Return the row key for a height."""
+    """Return the database key under which the ID of the block at a height is stored."""
     return height.to_bytes(8, "big")
 
 

@@ -32,7 +32,7 @@ class BlockQuestion:
 
 @dataclass(frozen=True, slots=True)
 class BlockAnswer:
-    """The blocks that follow the newest block of the locator that the responder knows, in order."""
+    """A peer's response to a sync request: the blocks after the newest block that both nodes have, in order."""
 
     VERSION: ClassVar = 1
     blocks: Annotated[tuple[Annotated[bytes, Most(BLOCK_BYTES_MAX)], ...], Most(ANSWER_BLOCKS)]

@@ -47,7 +47,7 @@ class VerifiedCheckpoint(NamedTuple):
     verdict: ChainVerdict
     rows: tuple[Keep, ...]
     rest: tuple[bytes, ...]
-    """The unverified sections for the execution layer, which starts after the state's payload."""
+    """The remaining sections of the checkpoint file. They hold the execution layer's data and are not verified here."""
 
     @property
     def point(self) -> Point:
@@ -87,7 +87,7 @@ def split(data: bytes) -> list[bytes]:
     version.
     """
     if data[: len(MAGIC) - 1] != MAGIC[:-1]:
-        raise MalformedError("not a checkpoint file")
+        raise MalformedError("not a checkpoint file: use a file written by `lucid-node checkpoint save`")
     if data[: len(MAGIC)] != MAGIC:
         raise MalformedError("unsupported checkpoint file version")
     at = len(MAGIC)
@@ -107,9 +107,10 @@ def split(data: bytes) -> list[bytes]:
 
 
 def accept(law: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> VerifiedCheckpoint:
-    """Verify the sections against the genesis. Raise MalformedError or InvalidProofError for the first fault.
+    """Verify that a checkpoint file's sections hold a final state of this network, and return that state.
 
-    Costs the proof's signature checks and one hash over all data.
+    Raise MalformedError or InvalidProofError for the first fault. Costs the proof's signature checks and one hash over
+    all data.
     """
     encoded, snapshot, *more = parts
     proof = read_proof(encoded)
@@ -119,7 +120,9 @@ def accept(law: ConsensusConfig, parts: Iterable[bytes], verify: Verify) -> Veri
     state, point = read(law, snapshot, rows.get)
     header = proof.headers[0]
     if header.state != state.state or header.parent != state.id or header.slot <= state.slot:
-        raise InvalidProofError("the snapshot does not match the state digest in the header")
+        raise InvalidProofError(
+            "the snapshot does not match the state digest in the header of the block that is proven final"
+        )
     if all(checkpoint is not state.at_final for checkpoint in state.recent) or state.at_final.point != state.final:
         raise InvalidProofError("the snapshot's last final checkpoint is older than the header's state covers")
     again = rows_of(state)

@@ -68,7 +68,10 @@ class InvalidProofError(LucidError):
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """The votes of part of a voter set on one link. The verifier already knows the set, ordered by node ID."""
+    """The aggregated votes for one pair of checkpoints, source and target.
+
+    Voters are given by their index in the voter set, which the verifier already knows and orders by node ID.
+    """
 
     VERSION: ClassVar = 1
     source_hour: int
@@ -79,7 +82,7 @@ class Certificate:
     voted: Annotated[bytes, Most(ERA_LOT // 8)]
     """A zero-padded bitmap: bit i % 8 of byte i // 8 is set if the voter at index i voted."""
     heads: Annotated[tuple[Annotated[Digest, Size(32)], ...], Most(ERA_LOT)]
-    """The distinct heads of the votes, in order of first appearance."""
+    """The distinct head blocks (the block that each voter builds on) in the votes, in order of first appearance."""
     head_of: Annotated[tuple[Annotated[int, Between(0, ERA_LOT - 1)], ...], Most(ERA_LOT)]
     """For each vote, the index of its head in `heads`."""
     signatures: Annotated[bytes, Most(ERA_LOT * SIGNATURE_BYTES)]
@@ -98,7 +101,10 @@ class Certificate:
 
 @dataclass(frozen=True, slots=True)
 class Finality:
-    """The two certificates that finalise a checkpoint c: s→c and c→c+1, both by the same voter set."""
+    """The two quorums of votes that finalise a checkpoint c: from an earlier one to c, and from c to the next.
+
+    Both are by the same voter set.
+    """
 
     VERSION: ClassVar = 1
     justifies: Certificate
@@ -122,7 +128,7 @@ class HandOver:
 
 @dataclass(frozen=True, slots=True)
 class TrustPoint:
-    """A verifier's starting point: a checkpoint that was itself finalised and has no handover in progress.
+    """A verifier's starting point: a checkpoint that was itself finalised, with no change of voters in progress.
 
     An ancestor of a final checkpoint is not enough. The genesis is a trust point, with the founders as voters. A signed
     release can carry a later one.
@@ -189,7 +195,9 @@ def spell_voters(voters: Iterable[Voter]) -> bytes:
 
 
 def genesis_trust(law: ConsensusConfig) -> TrustPoint:
-    """Return the trust point of the genesis, where the founders vote with their identity keys."""
+    """Return the default starting point for verifying proofs: the genesis, where the founders vote with identity
+    keys.
+    """
     return TrustPoint(
         law.network,
         law.server,
@@ -200,7 +208,9 @@ def genesis_trust(law: ConsensusConfig) -> TrustPoint:
 
 
 def checkpoint_trust(law: ConsensusConfig, at: Checkpoint) -> TrustPoint | None:
-    """Return a trust point for a checkpoint that the caller knows to be final, or None if a handover is in progress."""
+    """Return a starting point for verifying proofs at a checkpoint known to be final, or None while the voters
+    change.
+    """
     if at.voters != at.successors:
         return None
     return TrustPoint(law.network, law.server, at.hour, at.block, spell_voters(at.voters))
@@ -212,7 +222,7 @@ def checkpoint_trust(law: ConsensusConfig, at: Checkpoint) -> TrustPoint | None:
 def read_proof(data: bytes) -> ChainProof:
     """Decode a proof without verifying it. Raise MalformedError if it cannot be decoded."""
     if len(data) > PROOF_BYTES_MAX:
-        raise MalformedError("a proof that is too long")
+        raise MalformedError(f"the chain proof is too long: the limit is {PROOF_BYTES_MAX} bytes")
     return unpack(ChainProof, data)
 
 
@@ -269,8 +279,9 @@ def _check_successors(one: HandOver, shown: _Verified, trust: TrustPoint, where:
 def _check_finality(
     finality: Finality, shown: _Verified, trust: TrustPoint, verify: Verify, where: str
 ) -> tuple[_Count, _Count]:
-    """Return the vote counts of both certificates. Raise InvalidProofError if they are invalid or conflict with
-    `shown`.
+    """Verify the two quorums that finalise a checkpoint and return their vote counts.
+
+    Raise InvalidProofError if they are invalid or conflict with `shown`, the part of the proof verified so far.
     """
     first = finality.justifies
     second = finality.finalises
@@ -375,7 +386,7 @@ def part_of(state: Digest, network: Network, parts: Sequence[Digest], place: int
     MalformedError if the bytes match but cannot be decoded.
     """
     if any(len(part) != 32 for part in parts) or digest("state", network, b"".join(parts)) != state:
-        raise InvalidProofError("the part digests do not match the state")
+        raise InvalidProofError("the hashes of the state's parts do not match the state digest in the block header")
     if not 0 <= place < len(parts) or digest("part", network, part) != parts[place]:
         raise InvalidProofError(f"the bytes do not match the digest of part {place}")
     return decode(part)

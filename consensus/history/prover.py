@@ -29,16 +29,16 @@ from consensus.params import SMALL
 
 
 def certify(votes: Iterable[SignedVote], voters: Sequence[Voter]) -> Certificate:
-    """Build a certificate. Raise ValueError unless all votes are on one link and by members of `voters`.
+    """Aggregate votes into a certificate, the compact form in which a proof contains a quorum.
 
-    With seven or more voters, only two thirds plus one of the votes are included. Those with the rarest heads are
-    dropped.
+    Raise ValueError unless all votes have the same source and target and are by members of `voters`. With seven or more
+    voters, only two thirds plus one of the votes are included. Those with the rarest heads are dropped.
     """
     ordered = sorted(voters)
     cast = {signed.vote.voter: signed for signed in votes}
     links = {_link(signed.vote) for signed in cast.values()}
     if len(links) != 1 or not cast.keys() <= {voter.node for voter in ordered}:
-        raise ValueError("a certificate requires votes on one link by voters of one set")
+        raise ValueError("a certificate requires votes with the same source and target, by members of one voter set")
     common = Counter(signed.vote.head for signed in cast.values())
     ranked = sorted(cast.values(), key=lambda one: (-common[one.vote.head], one.vote.head, one.vote.voter))
     kept = {one.vote.voter: one for one in ranked[: _votes_needed(len(ordered))]}
@@ -76,7 +76,7 @@ class _ProofInputs:
     sets: dict[int, tuple[tuple[Voter, ...], tuple[Voter, ...]]] = field(default_factory=dict)
     """The voters and their successors, by epoch."""
     votes: dict[int, dict[tuple[Point, Point, Digest], dict[NodeId, SignedVote]]] = field(default_factory=dict)
-    """The votes, by target epoch and link."""
+    """The votes, by target epoch and then by their pair of source and target checkpoints."""
     headers: list[BlockHeader] = field(default_factory=list)
     names: list[Digest] = field(default_factory=list)
     least: int | None = None
@@ -101,7 +101,7 @@ class _ProofInputs:
             self.votes.setdefault(link[1].hour, {}).setdefault(link, {})[signed.vote.voter] = signed
 
     def certificate(self, hour: int, server: NodeId) -> Certificate | None:
-        """Return the certificate that justifies an epoch's checkpoint, or None. At most one link can have a quorum."""
+        """Return the quorum of votes for an epoch's checkpoint, or None. At most one source can have a quorum."""
         voters, _ = self.sets.get(hour, ((), ()))
         for votes in self.votes.get(hour, {}).values():
             if is_quorum(voters, server, votes, ()):
@@ -148,7 +148,7 @@ def prove(
 
 
 def steps_to(hour: int, known: Iterable[HandOver]) -> tuple[HandOver, ...]:
-    """Return the handovers needed by a proof whose final checkpoint is in the given epoch."""
+    """Return the changes of the voter set that a proof needs in order to reach a final checkpoint in epoch `hour`."""
     return tuple(one for one in known if one.finality.finalises.target_hour < hour)
 
 
@@ -179,7 +179,7 @@ def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, known: Se
 def hand_overs(
     trust: TrustPoint, chain: Iterable[tuple[Block, State]], known: Sequence[HandOver] = ()
 ) -> tuple[HandOver, ...]:
-    """Return the handovers on a branch that are not yet in `known`. The arguments are the same as for `prove`."""
+    """Return the changes of the voter set on a branch that are not yet in `known`. The arguments are as for `prove`."""
     found = _ProofInputs()
     for one, state in chain:
         found.add(one, state, None)

@@ -50,7 +50,9 @@ _NAMES: Final = 5
 
 
 class Rows(NamedTuple):
-    """An encoded snapshot and the epoch credits that it refers to, which `credits_row` encodes."""
+    """An encoded state snapshot, and the per-epoch credits (each node's accepted work) that are stored in separate
+    rows.
+    """
 
     snapshot: bytes
     hours: Mapping[Digest, EpochCredits]
@@ -90,7 +92,10 @@ def rows_of(state: State) -> Rows:
 
 
 def read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
-    """Decode a snapshot into its state and checkpoint. Raise MalformedError if it is damaged or credits are missing."""
+    """Decode a snapshot into its state and checkpoint. Raise MalformedError if it is damaged or incomplete.
+
+    `credits_of` looks up the separately stored row with one epoch's credits (each node's accepted work) by its digest.
+    """
     with _well_formed():
         return _read(law, snapshot, credits_of)
 
@@ -101,7 +106,7 @@ def _well_formed() -> Iterator[None]:
     try:
         yield
     except (ValueError, TypeError, KeyError, IndexError, AttributeError, OverflowError, ZeroDivisionError) as error:
-        raise MalformedError(f"row does not encode a state: {type(error).__name__}") from error
+        raise MalformedError(f"the snapshot data does not encode a consensus state: {type(error).__name__}") from error
 
 
 def _read(law: ConsensusConfig, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
@@ -200,10 +205,12 @@ def _wrap_row(data: bytes) -> bytes:
 def unwrap_row(row: bytes) -> bytes:
     """Return the data of a row. Raise MalformedError if its version or hash is wrong."""
     if row[:1] != bytes((VERSION,)):
-        raise MalformedError(f"a row of version {row[:1].hex()}; this program reads version {VERSION}")
+        raise MalformedError(
+            f"the snapshot data has format version {row[:1].hex()}; this program reads version {VERSION}"
+        )
     data = row[1 + _HASH_BYTES :]
     if blake3(data).digest() != row[1 : 1 + _HASH_BYTES]:
-        raise MalformedError("row is damaged")
+        raise MalformedError("the snapshot data is damaged: its checksum does not match")
     return data
 
 
@@ -211,18 +218,21 @@ def unwrap_row(row: bytes) -> bytes:
 
 
 def credits_row(hour: EpochCredits) -> bytes:
-    """Encode an epoch's credits as a row."""
+    """Encode an epoch's credits (each node's accepted work) as a database row with a version and a checksum."""
     return _wrap_row(encode_credits(hour))
 
 
 def _credits(data: bytes | None) -> EpochCredits:
     if data is None:
-        raise MalformedError("snapshot refers to credits that are missing")
+        raise MalformedError("snapshot is incomplete: an epoch's credits (the work of each node) are missing")
     return decode_credits(unwrap_row(data))
 
 
 def referenced_credits(snapshot: bytes) -> list[Digest]:
-    """Return the distinct credit digests in a snapshot without loading the credits. Raise MalformedError if damaged."""
+    """Return the distinct digests of the per-epoch work credits that a snapshot needs, without loading those rows.
+
+    Raise MalformedError if the snapshot is damaged.
+    """
     with _well_formed():
         body: Any = decode(unwrap_row(snapshot))
         return [*dict.fromkeys(Digest(name) for one in body[2] for name in one[_NAMES])]
@@ -234,7 +244,9 @@ def _tally(
     before: Checkpoint | None,
     credits_of: Callable[[Digest], bytes | None],
 ) -> Tally:
-    """Return the tally of the credits with the given digests, extending the previous checkpoint's tally if possible."""
+    """Load the per-epoch work credits with the given digests and sum them, reusing the previous checkpoint's sums if
+    possible.
+    """
     if len(names) > law.params.window_hours or len({*names}) < len(names):
         raise MalformedError("snapshot lists credits twice, or more credits than fit in the window")
     if before is not None and names and names == (*before.credit_digests, names[-1])[-len(names) :]:

@@ -41,7 +41,7 @@ PROOF_ROW_BYTES_MAX: Final = 4 << 20
 
 
 class Succession:
-    """Tracks the handovers on one node's final chain, starting at a root."""
+    """Records each change of the voter set (handover) on one node's final chain, for use in finality proofs."""
 
     def __init__(self, law: ConsensusConfig, root: State, stored: RowReader) -> None:
         self._trust = genesis_trust(law)
@@ -92,8 +92,9 @@ class Succession:
 
 
 def proof_row(proof: ChainProof, known: Sequence[HandOver]) -> bytes:
-    """Encode a proof for storage. Omit the handovers of a long proof if `with_hand_overs` can restore them from
-    `known`.
+    """Encode a finality proof for storage.
+
+    A long proof is stored without its voter set changes if `with_hand_overs` can restore them from `known`.
     """
     whole = pack(proof)
     short = replace(proof, hand_overs=())
@@ -101,14 +102,16 @@ def proof_row(proof: ChainProof, known: Sequence[HandOver]) -> bytes:
 
 
 def with_hand_overs(stored: ChainProof, known: Iterable[HandOver]) -> ChainProof:
-    """Complete a proof that `proof_row` encoded. `known` is read only if the proof has no handovers."""
+    """Restore the voter set changes that `proof_row` omitted from a stored proof. `known` is read only if it has
+    none.
+    """
     if stored.hand_overs or stored.finality is None:
         return stored
     return replace(stored, hand_overs=steps_to(stored.finality.point.hour, known))
 
 
 def stored_hand_overs(stored: RowReader) -> Iterator[HandOver]:
-    """Yield the stored handovers in order, stopping at the first one that is missing or damaged."""
+    """Yield the stored changes of the voter set in order, stopping at the first one that is missing or damaged."""
     with suppress(MalformedError):  # handovers after a damaged row cannot be verified
         for number in count():  # pragma: no branch
             if (row := stored(HAND_OVERS, key_of(number))) is None:

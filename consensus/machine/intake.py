@@ -24,10 +24,10 @@ WAITING_MAX: Final = 4_096
 def validate_record(
     rules: Rules, pools: RecordPools, coming: Callable[[], tuple[State, int]], slot: int, topic: Topic, data: bytes
 ) -> Acceptance | Reason:
-    """Validate a record and add it to the pools. Return a Reason if the sender is at fault, or raise MalformedError.
+    """Validate a gossiped report or registration, and queue it in `pools` for inclusion in a block.
 
-    `coming` returns the state and slot of the next block, and `slot` is the current slot. Runs at most one inclusion
-    check.
+    Return a Reason if the sender is at fault, or raise MalformedError. `coming` returns the state and slot of the next
+    block, and `slot` is the current slot. Runs at most one inclusion check.
     """
     match topic:
         case Topic.REPORTS:

@@ -57,7 +57,7 @@ class Orphans:
 
 
 class EarlyBlocks:
-    """Valid blocks that arrived before their rank's time."""
+    """Valid blocks that arrived before their proposer's turn in the slot, held until then."""
 
     def __init__(self) -> None:
         self._blocks: dict[tuple[int, int, bytes], tuple[Block, bytes, Millis]] = {}

@@ -175,7 +175,9 @@ class ConsensusParticipant:
 
     @property
     def is_behind(self) -> bool:
-        """Whether the head is more empty epochs behind than one step can process. Nothing is validated meanwhile."""
+        """Whether more epochs have passed since the head block than one step can process. Nothing is validated
+        meanwhile.
+        """
         return not self._known.is_near(self._head or self.head(), self._slot)
 
     def _approach(self, now: Millis) -> list[ConsensusAction]:
@@ -211,8 +213,9 @@ class ConsensusParticipant:
         return self._known.leaders(state, slot)
 
     def _on_propose(self, slot: int, rank: int) -> list[ConsensusAction]:
-        """At this node's rank time, request a payload if the slot has no valid block and the node leads on this
-        branch.
+        """When this node's turn in a slot comes, request transactions for a block.
+
+        Do nothing if the slot already has a valid block or the node is not a leader on this branch.
         """
         head = self.head()
         if self.signatory is None or head.slot >= slot or slot != self._slot or self.is_behind or not self.is_on_time:
@@ -234,7 +237,9 @@ class ConsensusParticipant:
         self.pools.transactions_wait = not is_empty
 
     def on_payload_built(self, now: Millis, call: int, name: Digest, payload: bytes) -> list[ConsensusAction]:
-        """Handle a built payload: sign the header, persist the journal and broadcast the block."""
+        """Complete a proposal with its transactions: sign the header, persist the signing journal and broadcast the
+        block.
+        """
         state, slot, rank = self._building.pop(call)
         if self.signatory is None or self.head().id != state.id or slot != self._slot:
             return []  # the payload is too late, or another block arrived first
@@ -263,7 +268,9 @@ class ConsensusParticipant:
         return self.on_work_proven(self._call, bytes(16)) if wanted and state.checkpoint.difficulty <= 1 else wanted
 
     def on_work_proven(self, call: int, nonce: bytes) -> list[ConsensusAction]:
-        """Handle the result of a `Prove` action by broadcasting the registration. Ignore a superseded call."""
+        """Broadcast this node's registration once its proof of work (a `Prove` action) is done. Ignore a superseded
+        call.
+        """
         signed = None if self.signatory is None else self.signatory.finish_registration(call, nonce)
         if signed is None:
             return []
@@ -271,7 +278,7 @@ class ConsensusParticipant:
         return [Spread(Topic.ADMISSIONS, pack(signed))]
 
     def submit(self, signed: SignedReport) -> list[ConsensusAction]:
-        """Add this node's own report to the pools and broadcast it."""
+        """Queue this node's own epoch report for inclusion in a block, and broadcast it."""
         self.pools.add_report(signed, self._slot)
         return [Spread(Topic.REPORTS, pack(signed))]
 
@@ -356,7 +363,9 @@ class ConsensusParticipant:
         return Acceptance.ACCEPT, [] if self.signatory is None else self.signatory.observe_vote(public, signed)
 
     def _count(self, signed: SignedVote, *, is_placed: bool = True) -> None:
-        """Add a vote with a valid signature to the pools, and to the fork choice if its target is known."""
+        """Queue a validly signed vote for inclusion in a block, and count it in the fork choice if its target is
+        known.
+        """
         vote = signed.vote
         self.pools.add_vote(signed)
         if vote.voter in self.pools.double_votes:
@@ -403,8 +412,9 @@ class ConsensusParticipant:
         return Acceptance.ACCEPT, [ExecutePayload(self._call, block, terms)]
 
     def _is_third(self, header: BlockHeader, peer: NodeId | None) -> bool:
-        """Return whether a gossiped block is one more by a known equivocator for that slot. Requested blocks are
-        exempt.
+        """Return whether a gossiped block's proposer is already known to have signed two blocks for that slot.
+
+        Blocks that this node requested are exempt.
         """
         known = self.pools.double_proposals.get(header.entity)
         return peer is not None and known is not None and known.first.header.slot == header.slot
@@ -492,8 +502,10 @@ class ConsensusParticipant:
         return [FetchBlocks(peer, self.block_locator())]
 
     def block_locator(self, *got: Digest) -> bytes:
-        """Return a block locator for this node's branch, preceded by the blocks in `got` just received from another
-        branch.
+        """Return a sync request: a sample of the block IDs on this node's branch, from which a peer finds the missing
+        ones.
+
+        `got` lists blocks just received from another branch, which are put first.
         """
         return catchup.build_locator(
             (*got, *(ancestor.id for ancestor in self.tree.ancestors(self.head().id))), self.finalised.past

@@ -71,7 +71,10 @@ class RecordPools:
         return _insert_new(self.votes, (vote.target_hour, vote.voter), signed)
 
     def add_header(self, signed: SignedHeader) -> None:
-        """Retain a valid header while it can become an uncle. A conflicting header produces evidence."""
+        """Retain a valid header while a later block can cite it as proof that its proposer published (an uncle).
+
+        A conflicting header produces evidence of equivocation.
+        """
         header = signed.header
         other = self.headers.setdefault((header.slot, header.rank, header.entity), signed)
         if headers_conflict(other.header, header):
@@ -96,7 +99,7 @@ class RecordPools:
         return _insert_new(self.registrations, (one.era, one.node), signed)
 
     def add_pool(self, signed: SignedPool, name: bytes) -> bool:
-        """Add a validated pool registration and return whether it is new."""
+        """Add the validated registration of a pool (nodes that act as one proposer) and return whether it is new."""
         return _insert_new(self.pools, (signed.pool.era, name), signed)
 
     def body(self, rules: Rules, state: State, slot: int, payload: bytes) -> BlockBody:
@@ -183,7 +186,9 @@ def _is_fresh(state: State, one: Registration) -> bool:
 
 
 class _Includable(NamedTuple):
-    """The includable records of each kind that counts as block content."""
+    """Iterators over the pending records that a block could include, for each kind that makes a block worth
+    publishing.
+    """
 
     votes: Iterator[SignedVote]
     reports: Iterator[SignedReport]

@@ -64,7 +64,11 @@ class LocalKeys:
 
 
 class Signatory:
-    """Signs on behalf of one node. `rows` holds its journals, and `since` is the slot in which this process started."""
+    """Signs one node's blocks, votes and registrations.
+
+    `rows` holds its signing journals, which prevent conflicting signatures, and `since` is the slot in which this
+    process started.
+    """
 
     def __init__(self, law: ConsensusConfig, own: LocalKeys, rows: Mapping[Any, bytes], since: int) -> None:
         self.law = law
@@ -81,7 +85,9 @@ class Signatory:
         self._is_silence_reported = False
 
     def start(self) -> list[ConsensusAction]:
-        """Return the rows to persist at startup: a suspension if the keys have signed before but have no journal."""
+        """Return the rows to persist at startup. They suspend signing if the keys have signed before but have no
+        journal.
+        """
         is_restored = self.own.has_signed and not self._journals
         return [self._abstain(self._since // self.law.params.hour_slots + 1)] if is_restored else []
 
@@ -173,8 +179,9 @@ class Signatory:
         return Block(signed, body), [self._journal(signer), Notify(DutyDone("block", slot))]
 
     def vote(self, state: State, head: Digest) -> tuple[SignedVote | None, list[ConsensusAction]]:
-        """Sign this epoch's vote, once, from the highest justified checkpoint. `state` is the state at the current
-        slot.
+        """Sign this epoch's finality vote, once. Its source is the highest checkpoint that a quorum has voted for.
+
+        `state` is the state at the current slot.
         """
         at = state.checkpoint
         signer = self._signer(at.key_of.get(self.own.node))

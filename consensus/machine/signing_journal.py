@@ -41,7 +41,10 @@ FRESH = SigningJournal(0, 0, None, 0, 0, None)
 
 
 class Signer:
-    """An era key with its journal. The caller must persist `row` before it sends a new signature."""
+    """A signing key for one era, with the journal that prevents it from signing conflicting votes or blocks.
+
+    The caller must persist `row` before it sends a new signature.
+    """
 
     def __init__(self, key: KeyPair, network: Network, row: bytes | None = None) -> None:
         self.public = key.public
@@ -77,10 +80,10 @@ class Signer:
         return self._key.sign_as_is(message)
 
     def observe_vote(self, signed: SignedVote, since: int) -> bool:
-        """Return whether a vote by this key reveals a duplicate process. `since` is the epoch in which this one
-        started.
+        """Return whether a received vote signed with this key shows that another process is using the key.
 
-        An unknown vote from that epoch or earlier belongs to a previous run and is added to the journal.
+        `since` is the epoch in which this process started. An unknown vote from that epoch or earlier belongs to a
+        previous run and is added to the journal.
         """
         vote = signed.vote
         kept = self.journal
@@ -93,7 +96,10 @@ class Signer:
         return False
 
     def observe_proposal(self, signed: SignedHeader, since: int) -> bool:
-        """Check a header as `observe_vote` checks a vote. `since` is the slot in which this process started."""
+        """Return whether a received header signed with this key shows that another process is using the key.
+
+        `since` is the slot in which this process started. Earlier headers are treated as in `observe_vote`.
+        """
         header = signed.header
         kept = self.journal
         if header.slot < kept.slot or signed.signatures.signatures == (kept.proposal,):
@@ -105,5 +111,5 @@ class Signer:
 
 
 def journal_key(public: bytes) -> tuple[str, Digest]:
-    """Return the row key of an era key's journal."""
+    """Return the database key under which the signing journal for a public key is stored."""
     return ("signed", Digest(public))

@@ -49,16 +49,18 @@ class StateCache:
         return self._memoize(("at", state.id, slot), partial(at_slot, law, state, slot))
 
     def latest_state(self, state: State) -> State:
-        """Return the latest state reached in the empty epochs after a block."""
+        """Return the latest state computed so far while advancing from a block through epochs without blocks."""
         return self._followed.get(state.id, state)
 
     def is_near(self, state: State, slot: int) -> bool:
-        """Return whether at most one batch of empty epochs remains between a block and a slot."""
+        """Return whether the state at `slot` is cheap to compute: at most EMPTY_HOURS epochs without blocks remain to
+        process.
+        """
         size = self._rules.law.params.hour_slots
         return slot // size <= self.latest_state(state).slot // size + EMPTY_HOURS
 
     def approach(self, state: State, slot: int) -> None:
-        """Process one batch of the empty epochs between a block and a slot."""
+        """Advance a block's state towards `slot` by up to EMPTY_HOURS epochs without blocks, and cache the progress."""
         size = self._rules.law.params.hour_slots
         self._hour_after(state, min(slot // size, self.latest_state(state).slot // size + EMPTY_HOURS) * size)
 

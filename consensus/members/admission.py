@@ -75,7 +75,10 @@ class SignedRegistration:
 
 @dataclass(frozen=True, slots=True)
 class PoolRegistration:
-    """A pool's registration for an era. The work of its members counts as one entity's (docs/protocol.md §10)."""
+    """The registration for an era of a pool: nodes whose work is combined and that act as one proposer.
+
+    See docs/protocol.md §10.
+    """
 
     VERSION: ClassVar = 1
     era: int

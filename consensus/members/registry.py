@@ -15,7 +15,7 @@ class Member(NamedTuple):
 
     node: NodeId
     entity: bytes
-    """The node's pool, or its own ID."""
+    """The ID under which the node's work counts and blocks are proposed: that of its pool, or else its own."""
     era_key: bytes
     vrf_key: bytes
     address: Address
@@ -26,7 +26,7 @@ class Member(NamedTuple):
 
 
 class Pool(NamedTuple):
-    """A registered pool."""
+    """A registered pool: nodes whose work is combined and that act as one proposer."""
 
     keys: tuple[bytes, ...]
     threshold: int
@@ -41,7 +41,7 @@ class Registry(NamedTuple):
     members: Mapping[NodeId, Member]
     """The members, ordered by node ID."""
     entities: Mapping[NodeId, bytes]
-    """Each node's entity, in the same order."""
+    """For each node, in the same order, the ID of its pool or else its own ID."""
     order: tuple[NodeId, ...]
     pools: Mapping[bytes, Pool]
 

@@ -42,7 +42,7 @@ _STREAM: Final = Struct(f">{_DRAWS}Q")
 
 @dataclass(frozen=True, slots=True)
 class HourReport:
-    """A node's evidence of work for one epoch."""
+    """A node's evidence of work for one epoch: signed statements by its witnesses, the nodes selected to check it."""
 
     VERSION: ClassVar = 1
     node: Annotated[NodeId, Size(32)]
@@ -67,7 +67,7 @@ class SignedReport:
 def witnesses(
     network: Network, seed: Digest, hour: int, node: NodeId, entity_of: Mapping[NodeId, bytes], nodes: Sequence[NodeId]
 ) -> tuple[NodeId, ...]:
-    """Return a node's witnesses for an epoch: up to nine registered nodes outside its own entity.
+    """Return a node's witnesses for an epoch: up to nine other registered nodes, outside its pool, that check its work.
 
     `seed` is the seed at the start of the epoch and `nodes` the ordered registry. Costs one hash for a registry of any
     size.
@@ -90,9 +90,11 @@ def witnesses(
 
 
 def encode_work(work: Work) -> bytes:
-    """Encode a statement's values in eight bytes. Raise ValueError if one is out of range."""
+    """Encode the storage, relay and uptime that a witness observed in eight bytes. Raise ValueError if out of range."""
     if not (0 <= work.storage <= MB_MAX and 0 <= work.relay <= MB_MAX and 0 <= work.uptime <= PER_MILLE):
-        raise ValueError(f"{work} does not fit a statement")
+        raise ValueError(
+            f"{work} is out of range: a witness can attest 0 to {MB_MAX} MB and an uptime of 0 to {PER_MILLE}"
+        )
     return work.storage.to_bytes(3, "big") + work.relay.to_bytes(3, "big") + work.uptime.to_bytes(2, "big")
 
 
@@ -108,7 +110,7 @@ def sign_statement(key: KeyPair, network: Network, node: NodeId, hour: int, foll
 
 
 def assemble(node: NodeId, hour: int, following: Digest, statements: Mapping[int, bytes]) -> HourReport:
-    """Build a report from statements, keyed by witness index."""
+    """Build a node's epoch report from its witnesses' signed statements, which are keyed by witness index."""
     places = sorted(statements)
     mask = sum(1 << place for place in places)
     return HourReport(node, hour, following, mask, b"".join(statements[place] for place in places))
@@ -131,7 +133,7 @@ def read_report(data: bytes) -> SignedReport:
 
 
 def check_shape(report: HourReport) -> None:
-    """Raise MalformedError if a report's statements do not match its mask or claim more than full uptime."""
+    """Raise MalformedError if a report's witness statements do not match its witness bitmap or exceed 100 % uptime."""
     if len(report.said) != report.mask.bit_count() * _STATEMENT:
         raise MalformedError("report's statements do not match its mask")
     if any(work.uptime > PER_MILLE for _, work, _ in _statements(report)):

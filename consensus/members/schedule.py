@@ -51,12 +51,17 @@ def log2fix(number: int) -> int:
 
 
 def uniform(start: bytes, entity: bytes) -> int:
-    """Return an entity's uniform number, from 1 to 2⁶⁴. `start` is the election's domain, seed and slot."""
+    """Return the pseudorandom number, from 1 to 2⁶⁴, of a node or pool in one leader election.
+
+    `start` is the election's domain, seed and slot.
+    """
     return 1 + int.from_bytes(blake3(start + entity).digest(8), "big")
 
 
 def draw_key(number: int, weight: int) -> int:
-    """Return the sort key for a uniform number and a positive weight."""
+    """Return a candidate's sort key in a leader election, from its random number and positive weight. The lowest
+    wins.
+    """
     return (_WHOLE - log2fix(number) << 64) // weight
 
 
@@ -83,9 +88,10 @@ def ranks(
     weights: Mapping[bytes, int],
     resting: Collection[bytes] = (),
 ) -> tuple[bytes, ...]:
-    """Return up to six leaders for a slot, rank 0 first, excluding entities in cooldown or without weight.
+    """Return up to six leaders (nodes or pools) for a slot, in the order in which they may publish.
 
-    `seed` is the previous slot's seed. Costs one hash per entity: 8 ms for 10,000.
+    Candidates without weight are excluded, and so are those in `resting`, which published recently. `seed` is the
+    previous slot's seed. Costs one hash per candidate: 8 ms for 10,000.
     """
     start = election_prefix(network, seed, slot)
     if rule is LeaderRule.SORTITION:
@@ -124,6 +130,8 @@ def _sortition(start: bytes, weights: Mapping[bytes, int], resting: Collection[b
 
 
 def _by_tiers(start: bytes, able: Mapping[bytes, int]) -> tuple[bytes, ...]:
-    """Return the entities in the highest tiers, breaking ties by their uniform numbers."""
+    """Return the leaders with the highest values in `able`, breaking ties by each one's random number in this
+    election.
+    """
     keys = [(-tier, uniform(start, entity), entity) for entity, tier in able.items()]
     return tuple(entity for _, _, entity in nsmallest(RANKS, keys))

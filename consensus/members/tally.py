@@ -38,7 +38,10 @@ LIVE_MIN_PPM: Final = 100_000
 
 
 class Work(NamedTuple):
-    """One witness's observation of a node's epoch, or the median: MB stored, MB relayed and uptime in thousandths."""
+    """A node's work in one epoch: MB stored, MB relayed and uptime in thousandths.
+
+    The values are either the observation of one witness (a node that checks it) or the median over its witnesses.
+    """
 
     storage: int
     relay: int
@@ -46,7 +49,10 @@ class Work(NamedTuple):
 
 
 class Credit(NamedTuple):
-    """A node's credit for one epoch, or a sum of credits: credited MB, and floors for epochs without credited work."""
+    """The work accepted for a node in one epoch, or a sum over epochs.
+
+    It consists of MB, and of floors: minimal credits for epochs in which the node was online without credited work.
+    """
 
     work: int
     floors: int
@@ -69,7 +75,7 @@ _HOUR_BYTES: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class EpochCredits:
-    """The credits of all nodes or entities in one settled epoch.
+    """The credits (accepted work) of all nodes or pools in one epoch whose reports are complete.
 
     They are held in encoded form, 60 bytes each. A window has 720 epochs of all nodes, and objects would need five
     times as much memory.
@@ -94,7 +100,9 @@ class EpochCredits:
         return ((name, Credit(*numbers)) for name, *numbers in _ENTRY.iter_unpack(self.packed))
 
     def witnessed(self) -> Iterator[tuple[bytes, int]]:
-        """Yield each ID with its witnessed MB, sorted by ID. This is three times faster than `entries`."""
+        """Yield each ID with the MB that its witnesses observed, sorted by ID. This is three times faster than
+        `entries`.
+        """
         return _WITNESSED.iter_unpack(self.packed)
 
     def get(self, name: bytes) -> Credit | None:
@@ -110,14 +118,17 @@ class EpochCredits:
 
 
 class Tally(NamedTuple):
-    """The immutable credit window: its epochs, oldest first, and the sum per ID. `advance` returns the next one."""
+    """The work credits of the recent epochs that count for leader election, oldest first, and their sum per ID.
+
+    It is immutable: `advance` returns the next one.
+    """
 
     hours: tuple[EpochCredits, ...] = ()
     sums: Mapping[bytes, Credit] = {}
 
 
 def quorum(witnesses: int) -> int:
-    """Return the number of statements required: more than half of the witnesses, so five of nine."""
+    """Return how many witnesses must attest a node's work for it to count: more than half, so five of nine."""
     return witnesses // 2 + 1
 
 
@@ -166,7 +177,7 @@ def usual_work(tally: Tally, span: int) -> dict[bytes, int]:
 
 
 def sum_credits(hour: int, earned: Iterable[tuple[bytes, Credit]]) -> EpochCredits:
-    """Sum credits, given in any order, into the credits of one epoch."""
+    """Sum (ID, credited work) pairs, given in any order, into one entry per ID for epoch `hour`."""
     sums: dict[bytes, Credit] = {}
     for name, one in earned:
         _add(sums, name, one, 1)
@@ -181,15 +192,15 @@ def encode_credits(made: EpochCredits) -> bytes:
 def decode_credits(data: bytes) -> EpochCredits:
     """Decode an epoch's credits. Raise MalformedError unless the encoding is canonical."""
     if len(data) < _HOUR_BYTES or (len(data) - _HOUR_BYTES) % _ENTRY.size:
-        raise MalformedError("credits are not a whole number of entries")
+        raise MalformedError("an epoch's work credits are truncated: the data is not a whole number of entries")
     made = EpochCredits(int.from_bytes(data[:_HOUR_BYTES], "big", signed=True), data[_HOUR_BYTES:])
     if any(one >= other for (one, _), (other, _) in pairwise(made.witnessed())):
-        raise MalformedError("credit IDs are not in ascending order")
+        raise MalformedError("an epoch's work credits are malformed: the IDs are not in ascending order")
     return made
 
 
 def advance(tally: Tally, latest: EpochCredits, window_hours: int) -> Tally:
-    """Return the tally with one more settled epoch, dropping epochs outside the window. The sums are copied."""
+    """Return a copy of the summed work credits with epoch `latest` added and epochs beyond `window_hours` dropped."""
     hours = (*tally.hours, latest)
     sums = dict(tally.sums)
     for name, credit in latest.entries():
@@ -202,8 +213,9 @@ def advance(tally: Tally, latest: EpochCredits, window_hours: int) -> Tally:
 
 
 def recompute(hours: Iterable[EpochCredits]) -> Tally:
-    """Compute a tally from its epochs, as needed when starting from a checkpoint. 10,000 nodes × 168 epochs take
-    seconds.
+    """Sum the work credits of the given epochs, as needed when starting from a checkpoint.
+
+    10,000 nodes × 168 epochs take seconds.
     """
     kept = tuple(hours)
     sums: dict[bytes, list[int]] = {}
@@ -237,7 +249,10 @@ def _add(sums: dict[bytes, Credit], name: bytes, one: Credit, sign: int) -> None
 
 
 def sum_by_entity(sums: Mapping[bytes, Credit], entity_of: Mapping[NodeId, bytes]) -> dict[bytes, Credit]:
-    """Sum the credits of nodes by entity, ignoring nodes without an entity (docs/protocol.md §10)."""
+    """Sum the credited work of nodes by pool. A node outside a pool counts for itself.
+
+    Nodes that are not in `entity_of` are ignored (docs/protocol.md §10).
+    """
     made: dict[bytes, Credit] = {}
     for node, entity in entity_of.items():
         if node in sums:
@@ -246,20 +261,21 @@ def sum_by_entity(sums: Mapping[bytes, Credit], entity_of: Mapping[NodeId, bytes
 
 
 def live_ppm(led: int, misses: int) -> int:
-    """Return the liveScore in ppm: (19 + led) ÷ (19 + led + misses − 1).
+    """Return the liveScore in ppm, the factor by which missed slots reduce a proposer's weight in leader election.
 
-    The first miss is free, and a new node's second miss costs a twentieth. The score is a ratio because an entity that
-    leads often also misses often. With absolute counts, the same work led four times as often once it was split.
+    It is (19 + led) ÷ (19 + led + misses − 1). The first miss is free, and a new node's second miss costs a twentieth.
+    The score is a ratio because a proposer that leads often also misses often. With absolute counts, the same work led
+    four times as often once it was split.
     """
     kept = LED_PRIOR + led
     return max(LIVE_MIN_PPM, PPM * kept // (kept + max(0, misses - 1)))
 
 
 def weights(sums: Mapping[bytes, Credit], live: Mapping[bytes, int]) -> dict[bytes, int]:
-    """Return the election weight of each entity in `live`, from its credits and its liveScore in ppm.
+    """Return the leader election weight of each node or pool in `live`: its credited work times its liveScore.
 
-    All floors together weigh at most a twentieth. As long as no work has been credited, the weights are the liveScores
-    alone.
+    `live` holds the liveScores in ppm, which reflect missed slots. The minimal credits for being online (floors)
+    together weigh at most a twentieth. As long as no work has been credited, the weights are the liveScores alone.
     """
     counted = {entity: sums[entity] for entity in live if entity in sums}
     total = sum(one.work for one in counted.values())

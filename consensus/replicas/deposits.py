@@ -38,7 +38,10 @@ RECEIPT_BYTES_MAX: Final = 384
 
 @dataclass(frozen=True, slots=True)
 class Deposit:
-    """An owner's commitment to all replicas of one sealed chunk. Storage and repair identify replicas by it."""
+    """An owner's signed description of one sealed chunk: its size and the Merkle root of each replica.
+
+    Storage and repair identify replicas by it. No money is involved.
+    """
 
     VERSION: ClassVar = 1
     network: Annotated[Network, Size(32)]
@@ -87,7 +90,7 @@ def replica_key(secret: bytes, chunk: Digest, j: int) -> bytes:
 
 
 def signable(record: Deposit | Receipt) -> bytes:
-    """Return the bytes to sign for a deposit or a receipt: its domain followed by the packed record."""
+    """Return the bytes to sign for a chunk's replica description (`Deposit`) or a storage receipt: domain ‖ record."""
     return domain("deposit" if isinstance(record, Deposit) else "receipt", record.network) + pack(record)
 
 
@@ -97,33 +100,36 @@ def receipt_id(receipt: Receipt) -> Digest:
 
 
 def read_deposit(data: bytes, network: Network) -> Deposit:
-    """Decode a deposit. Raise MalformedError unless it is for this network and has a distinct root for each replica."""
+    """Decode an owner's description of a chunk's replicas.
+
+    Raise MalformedError unless it is for this network and has a distinct Merkle root for each replica.
+    """
     if len(data) > DEPOSIT_BYTES_MAX:
-        raise MalformedError("deposit is too long")
+        raise MalformedError("the chunk's replica description (deposit) is too long")
     deposit = unpack(Deposit, data)
     if deposit.network != network:
-        raise MalformedError("deposit is for another network")
+        raise MalformedError("the chunk's replica description (deposit) is for another network")
     if len(set(deposit.roots)) != REPLICAS:
-        raise MalformedError(f"deposit does not have {REPLICAS} different roots")
+        raise MalformedError(f"the chunk's replica description (deposit) does not have {REPLICAS} different roots")
     return deposit
 
 
 def read_receipt(data: bytes, network: Network) -> Receipt:
     """Decode a receipt. Raise MalformedError unless it is for this network and covers at least one slot."""
     if len(data) > RECEIPT_BYTES_MAX:
-        raise MalformedError("receipt is too long")
+        raise MalformedError("storage receipt is too long")
     receipt = unpack(Receipt, data)
     if receipt.network != network:
-        raise MalformedError("receipt is for another network")
+        raise MalformedError("storage receipt is for another network")
     if receipt.since >= receipt.until:
-        raise MalformedError("receipt covers no time")
+        raise MalformedError("storage receipt covers no time: its end is not after its start")
     return receipt
 
 
 def discrepancy(receipt: Receipt, deposit: Deposit, slot: int, slots_max: int) -> str | None:
-    """Return why a receipt does not match a deposit in a slot, or None if it does. Signatures are not checked.
+    """Return why a storage receipt does not match the owner's description of the chunk in a slot, or None if it does.
 
-    `slots_max` is the longest term that a receipt may have.
+    Signatures are not checked. `slots_max` is the longest term that a receipt may have.
     """
     if (receipt.network, receipt.chunk, receipt.owner) != (deposit.network, deposit.chunk, deposit.owner):
         return "receipt is for another chunk"
@@ -176,7 +182,7 @@ def prove_segments(replica: bytes | memoryview, indexes: Iterable[int]) -> tuple
     answer = []
     for index in indexes:
         if not 0 <= index < len(parts):
-            raise IndexError(f"no segment {index} among {len(parts)}")
+            raise IndexError(f"segment {index} is out of range: the replica has {len(parts)} segments")
         answer.append(Segment(index, parts[index], proofs[index]))
     return tuple(answer)
 

@@ -25,21 +25,24 @@ REPLICAS: Final = 3
 """R: the number of encoded replicas per chunk, each stored by a different entity."""
 
 MEMBERS_MAX: Final = 7
-"""The most storage nodes of one chunk that lots cover. More than R exist only from a repair to the end of the era."""
+"""The most storage nodes of one chunk for which challengers can be selected.
+
+More than REPLICAS exist only from a repair to the end of the era.
+"""
 
 
 REVEALED: Final = 2
-"""The number of slots from a deposit's opening to the slot whose seed places its replicas."""
+"""The number of slots from the commitment to a chunk to the slot whose seed selects its storage nodes."""
 
 PLACING_HOURS: Final = 24
-"""The number of epochs for which a deposit may stay unplaced. Its owner then reopens it with a new seed."""
+"""The number of epochs within which a chunk's replicas must be placed. Its owner then starts again with a new seed."""
 
 SKEW_HOURS: Final = 2
 """The tolerated clock difference between two honest nodes, in epochs."""
 
 
 class Registrant(NamedTuple):
-    """A node in the era's registry, with its entity and the space that it offers in bytes."""
+    """A candidate storage node: its ID, the ID of its pool (or its own again) and the space that it offers in bytes."""
 
     node: NodeId
     entity: bytes
@@ -70,16 +73,15 @@ def is_selected(key: Digest, node: NodeId, eligible: int, ranks: int) -> bool:
 
 
 def opening_range(hour: int, hour_slots: int) -> tuple[int, int]:
-    """Return the half-open range of opening slots that an unplaced deposit may have in an epoch, by the owner's
-    clock.
+    """Return the half-open range of slots in which a chunk may have been committed to still be placed in epoch `hour`.
+
+    This is the range by the owner's clock.
     """
     return (hour - PLACING_HOURS) * hour_slots, (hour + 1) * hour_slots
 
 
 def accepted_opening_range(hour: int, hour_slots: int) -> tuple[int, int]:
-    """Return the range of opening slots that a storage node accepts: the owner's, widened by SKEW_HOURS on each
-    side.
-    """
+    """Return the commitment slots for which a storage node accepts a new chunk: `opening_range` ± SKEW_HOURS epochs."""
     first, end = opening_range(hour, hour_slots)
     return first - SKEW_HOURS * hour_slots, end + SKEW_HOURS * hour_slots
 
@@ -90,7 +92,10 @@ def next_holder(
     taken: Collection[bytes],
     passed_over: Collection[NodeId],
 ) -> NodeId | None:
-    """Return the first node in `order` whose entity is known and not taken and that was not passed over, or None."""
+    """Return the next node in `order` to offer a replica to, or None.
+
+    Skip nodes in `passed_over`, nodes that are not in `entities`, and nodes whose pool (or own ID) is in `taken`.
+    """
     for node in order:
         entity = entities.get(node)
         if entity is not None and entity not in taken and node not in passed_over:

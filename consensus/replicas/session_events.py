@@ -81,7 +81,7 @@ SessionEvent: TypeAlias = SessionEnded | ChunksNamed | ReplicasHeld | ReplicaSho
 
 
 def roots_digest(roots: Sequence[bytes]) -> Digest:
-    """Return the BLAKE3 digest of the concatenated roots of a chunk's replicas."""
+    """Encode a block's payload from its execution block and the session events that the contracts emitted in it."""
     return Digest(blake3(b"".join(roots)).digest())
 
 

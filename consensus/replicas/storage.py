@@ -57,18 +57,18 @@ class StoredChunk(NamedTuple):
     seed: bytes
     """The placement seed from two slots later. Empty until then."""
     holders: tuple[tuple[NodeId, bytes], ...]
-    """The selected nodes that store the chunk, each with its entity."""
+    """The selected nodes that store the chunk, each with the ID of its pool or else its own ID."""
 
 
 class StoredSession(NamedTuple):
-    """A session that later slots may pay for."""
+    """A session whose storage is tracked on the chain, because it may count towards a later block reward."""
 
     closed: int
     """The slot of the block that closed the session, or 0 while it is open."""
     heard: int
     """The slot of the last block with an event from the session's owner."""
     owner: bytes
-    """The owner's entity."""
+    """The ID of the owner's pool, or else of the owner's node."""
     chunks: tuple[StoredChunk, ...]
     passed: int
     """The number of challenges that its storage nodes have passed."""
@@ -106,7 +106,9 @@ def apply_seed(storage: Storage, slot: int, seed: Digest) -> Storage:
 
 
 def payable_sessions(storage: Storage, slot: int, hour_slots: int) -> tuple[ClosedSession, ...]:
-    """Return the sessions that a slot pays for, given the storage state at its start."""
+    """Return the closed sessions that a slot's block reward is based on, given the storage state at the slot's
+    start.
+    """
     closed = slot - paid_slots(hour_slots)
     if closed <= 0:
         return ()
@@ -125,7 +127,7 @@ def _closed_session(name: SessionId, one: StoredSession) -> ClosedSession:
 
 
 def settle_sessions(storage: Storage, slot: int, hour_slots: int, paid: Iterable[ClosedSession]) -> Storage:
-    """Drop the sessions that are past their payment slot or inactive, and record the owners of those in `paid`."""
+    """Stop tracking sessions that are inactive or past the slot that rewards them, and record the owners of `paid`."""
     if storage is NOTHING:
         return storage
     closed = slot - paid_slots(hour_slots)
@@ -200,7 +202,9 @@ def _add_holders(
     rooms: Sequence[int],
     network: Network,
 ) -> StoredSession:
-    """Add the claiming account's nodes to each chunk for which the seed selected them."""
+    """Record an account's claim to store replicas, for each chunk for which the placement seed selected one of its
+    nodes.
+    """
     nodes = [member for member in accounts.get(one.holder, ()) if member.entity != known.owner]
     if not nodes or one.replica >= REPLICAS:
         return known
@@ -225,7 +229,9 @@ def _add_holders(
 def _count_challenge(
     known: StoredSession, one: ReplicaShown, accounts: Mapping[Address, list[Member]]
 ) -> StoredSession:
-    """Count a passed challenge if both parties store the chunk and belong to different entities."""
+    """Count a passed storage challenge if both parties store the chunk and are neither one node nor in the same
+    pool.
+    """
     if one.number >= len(known.chunks):
         return known
     holders = dict(known.chunks[one.number].holders)

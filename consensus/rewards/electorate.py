@@ -39,7 +39,10 @@ class Electorate:
 
 
 def add_uptimes(known: Electorate, hour: EpochCredits, registry: Registry, month_hours: int) -> Electorate:
-    """Add the uptimes of a newly settled epoch. Epochs before the genesis are ignored."""
+    """Add each node's uptime in an epoch with complete reports to its sum for the payout period.
+
+    Epochs before the genesis are ignored.
+    """
     if hour.hour < 0:
         return known
     *before, current = known.months or ({},)
@@ -56,7 +59,10 @@ def add_uptimes(known: Electorate, hour: EpochCredits, registry: Registry, month
 def update_voters(
     known: Electorate, registry: Registry, expelled: Collection[bytes], settled_to: int, month_hours: int
 ) -> Electorate:
-    """Recompute the voters at the start of an era from its registry. `settled_to` is the last settled epoch."""
+    """Recompute which accounts may vote on governance proposals, at the start of an era and from its registry.
+
+    `settled_to` is the last epoch whose reports are complete.
+    """
     months = (*({},) * (MONTHS + 1), *known.months)[-MONTHS - 1 : -1]
 
     def earned(member: Member) -> bool:
@@ -94,7 +100,7 @@ def decode_uptimes(data: bytes) -> dict[NodeId, int]:
 
 
 def electorate_value(known: Electorate) -> Value:
-    """Convert every field except `months` to an encodable value."""
+    """Convert the governance state, except for the uptime sums in `months`, to a value for the canonical encoding."""
     return [[*map(bytes, sorted(known.paid))], [[account, known.voters[account]] for account in sorted(known.voters)]]
 
 

@@ -48,7 +48,7 @@ def ineligibility_reason(attendance: Attendance, month: int, month_hours: int) -
     payout periods. Raise ValueError if the attendance covers another number of periods.
     """
     if len(attendance.uptime) != MONTHS:
-        raise ValueError(f"attendance must cover {MONTHS} payout periods")
+        raise ValueError(f"a node's uptime must be given for exactly {MONTHS} payout periods")
     if attendance.since > (month - MONTHS) * month_hours:
         return f"registered since epoch {attendance.since}, but required since epoch {(month - MONTHS) * month_hours}"
     whole = MONTHS * month_hours

@@ -36,7 +36,9 @@ class BlockReward(NamedTuple):
 
 
 class ListCommitment(NamedTuple):
-    """A commitment to the list of one epoch or era: its number, Merkle root and length."""
+    """A commitment to an epoch's work credits or an era's voters: the epoch or era, and the list's Merkle root and
+    length.
+    """
 
     number: int
     root: Digest
@@ -54,8 +56,9 @@ class Facts(NamedTuple):
 
 @lru_cache(maxsize=256)
 def facts_leaves(facts: Facts) -> tuple[Digest, ...]:
-    """Return the four leaves. Raise ValueError for a hash or address of the wrong length, or a number outside
-    uint256.
+    """Return the four Merkle leaves that contracts can verify: block ID, reward, work credits and voters.
+
+    Raise ValueError for a hash or address of the wrong length, or a number outside uint256.
     """
     return (
         _leaf(_hash(facts.block)),
@@ -66,24 +69,31 @@ def facts_leaves(facts: Facts) -> tuple[Digest, ...]:
 
 @lru_cache(maxsize=256)
 def facts_root(facts: Facts) -> Digest:
-    """Return the facts root. Raise ValueError as `facts_leaves` does."""
+    """Return the Merkle root against which contracts verify a block's ID, reward, work credits and voters.
+
+    Raise ValueError for a hash or address of the wrong length, or a number outside uint256.
+    """
     leaves = facts_leaves(facts)
     return _node(_node(*leaves[:2]), _node(*leaves[2:]))
 
 
 def facts_proof(facts: Facts, place: int) -> tuple[Digest, Digest]:
-    """Return the proof of the leaf at `place`. Raise IndexError for a bad index, and ValueError as `facts_leaves`
-    does.
+    """Return the Merkle proof for one leaf of a block's data: `place` is BLOCK, REWARD, CREDITS or VOTERS.
+
+    Raise IndexError for a bad index, and ValueError as `facts_leaves` does.
     """
     leaves = facts_leaves(facts)
     if not 0 <= place < len(leaves):
-        raise IndexError(f"no fact {place}")
+        raise IndexError(f"leaf index {place} is out of range: use BLOCK, REWARD, CREDITS or VOTERS")
     other = place & 2 ^ 2
     return leaves[place ^ 1], _node(leaves[other], leaves[other + 1])
 
 
 def credits_entries(credited: Mapping[Address, int]) -> list[Digest]:
-    """Return the entries of an epoch's credit list. Raise ValueError as `facts_leaves` does."""
+    """Return the Merkle leaves for the work credited to each account in an epoch.
+
+    Raise ValueError for an address of the wrong length or a number outside uint256.
+    """
     return [_leaf(_account(account), _number(credited[account])) for account in sorted(credited)]
 
 
@@ -148,5 +158,5 @@ def _account(value: bytes) -> bytes:
 
 def _number(value: int) -> bytes:
     if not 0 <= value < 1 << 256:
-        raise ValueError("a contract number must be from 0 to 2^256 - 1")
+        raise ValueError("a number that is passed to a contract must be from 0 to 2^256 - 1")
     return value.to_bytes(32, "big")

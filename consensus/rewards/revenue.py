@@ -32,7 +32,7 @@ GOAL_FIRST: Final = 20_000_000 * USDT
 GOAL_STEP: Final = 5_000_000 * USDT
 
 STIMULUS: Final = 10
-"""The vault releases a tenth of each goal that it reaches."""
+"""Each time the reserve fund (holdings vault) reaches a savings goal, a tenth of that goal is paid out."""
 
 PAYABLE_MIN: Final = 10 * USDT
 """The minimum payment before fees. Smaller entitlements roll over until they reach it."""
@@ -48,7 +48,9 @@ class Split(NamedTuple):
 
 
 class Books(NamedTuple):
-    """The amounts carried between payout periods: the vault, the number of the next goal, and unpaid money."""
+    """The amounts carried between payout periods: the reserve fund (`vault`), its next savings goal, and unpaid
+    money.
+    """
 
     vault: int = 0
     goal: int = 1
@@ -63,9 +65,11 @@ class MonthClose(NamedTuple):
 
     split: Split
     stimulus: int
-    """The amount released from the vault."""
+    """The amount that the reserve fund (holdings vault) released because it reached a savings goal."""
     distributable: int
-    """The distributable part of the income, plus the stimulus and the previous period's dust."""
+    """The income's share for token holders, plus the reserve fund's release and the last period's rounding
+    remainder.
+    """
     entitlements: Mapping[Address, int]
     """Gross entitlements of 10 USDT or more, ordered by address. They are the leaves of the period's Merkle tree."""
     books: Books
@@ -93,7 +97,7 @@ def split(income: int) -> Split:
 
 
 def goal(number: int) -> int:
-    """Return Goal_k in µUSDT, for k from 1: 20 M, 25 M, 30 M USDT and so on."""
+    """Return savings goal `number` of the reserve fund in µUSDT, counting from 1: 20 M, 25 M, 30 M USDT and so on."""
     return GOAL_FIRST + (number - 1) * GOAL_STEP
 
 

@@ -44,7 +44,7 @@ PAID_SLOTS_MIN: Final = 60
 """Two mainnet epochs in slots. This is the minimum delay on networks with short epochs, such as a devnet."""
 
 RECEIPTS: Final = 3
-"""The number of entities that must store a chunk for it to count."""
+"""The number of independent nodes or pools that must store a chunk for it to count towards a reward."""
 
 OWNER_SESSIONS: Final = 2
 OWNER_HOURS: Final = 24
@@ -58,7 +58,7 @@ class ChainReceipt(NamedTuple):
     size: int
     """The size of the sealed file in bytes, which is the same in every receipt for it."""
     entity: bytes
-    """The storage node's entity."""
+    """The ID of the storage node's pool, or else its own ID."""
     placed: bool
     """Whether the seed selected that storage node for the replica."""
 
@@ -71,16 +71,14 @@ class ClosedSession(NamedTuple):
 
     session: SessionId
     owner: bytes
-    """The owner's entity."""
+    """The ID of the owner's pool, or else of the owner's node."""
     receipts: tuple[ChainReceipt, ...]
     passed: int
     """The number of challenges that its storage nodes have passed."""
 
 
 class SlotWork(NamedTuple):
-    """The inputs of the reward formula: S sessions, B bytes and N entities with credit in the epoch of those
-    sessions.
-    """
+    """The inputs of the reward formula: S sessions, B bytes, and N nodes or pools with credited work in their epoch."""
 
     sessions: int
     size: int
@@ -88,7 +86,9 @@ class SlotWork(NamedTuple):
 
 
 def paid_slots(hour_slots: int) -> int:
-    """Return the number of slots from a session's closing to its payment: two epochs, but at least 60 slots."""
+    """Return the number of slots from a session's closing to the block reward for it: two epochs, but at least 60
+    slots.
+    """
     return max(PAID_SLOTS_MIN, PAID_HOURS * hour_slots)
 
 
@@ -99,8 +99,9 @@ def paid_slot(slot: int, hour_slots: int) -> int | None:
 
 
 def receipted_bytes(closed: ClosedSession) -> int:
-    """Return the total size of a session's distinct chunks that three selected entities store, excluding the
-    owner's.
+    """Return the total size of a session's distinct chunks that three independent nodes or pools store.
+
+    Only storage nodes that the placement selected count, and the owner's node or pool does not.
     """
     holders: dict[Digest, set[bytes]] = {}
     sizes: dict[Digest, int] = {}
@@ -133,23 +134,26 @@ def count_recent_sessions(history: Iterable[tuple[int, bytes]], slot: int, hour_
 
 
 def work_done(sessions: Iterable[ClosedSession], entities: int) -> SlotWork:
-    """Return S and B for the eligible sessions, together with N."""
+    """Return the inputs of the reward formula: the number of sessions, their stored bytes and the count `entities`."""
     sizes = [receipted_bytes(session) for session in sessions]
     return SlotWork(len(sizes), sum(sizes), entities)
 
 
 def halvings(minted: int) -> int:
-    """Return the number of halvings H, given the LUCID minted before the slot."""
+    """Return how often the maximum block reward has halved, given the LUCID minted before the slot."""
     return minted // HALVING
 
 
 def slot_max(minted: int) -> int:
-    """Return slotMax(H) in LUCID: 50, 25, 12, 6, 3 and then always 1."""
+    """Return the maximum block reward in LUCID, given the amount minted so far: 50, 25, 12, 6, 3 and then always 1."""
     return max(1, SLOT_MAX >> halvings(minted))
 
 
 def weighed_sessions(work: SlotWork, base_bytes: int) -> int:
-    """Return W = max(S, ⌈B ÷ base_bytes⌉). `base_bytes` must be positive."""
+    """Return the session count W of the reward formula: the real count, or one per `base_bytes` stored if that is more.
+
+    The division rounds up, and `base_bytes` must be positive.
+    """
     return max(work.sessions, -(-work.size // base_bytes))
 
 

@@ -90,8 +90,9 @@ class SharedConsensusSetup:
         return LocalKeys(self.ids[number], me, ours.get, new_keys, capacity=1 << 40)
 
     def report(self, state: State, hour: int, node: NodeId, work: Work) -> SignedReport | None:
-        """Return a node's epoch report, signed by its witnesses on that branch and by itself, or None if it is
-        unregistered.
+        """Return a node's signed report of its work in an epoch, or None if the node is not registered.
+
+        The report includes the signatures of the nodes selected on that branch to witness the work.
         """
         at = checkpoint_at_epoch(state, hour)
         if at is None or node not in at.registry.members:

@@ -77,7 +77,7 @@ def figures(stage: AgreementStage) -> Sequence[Figure]:
 
 
 def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:
-    """Return the text of report.md."""
+    """Return the text of report.md for a consensus simulation."""
     broken = numbers["broken"]
     reason = [f"> {broken['check']}: {broken['sentence']}"] if broken else []
     again = ["To reproduce this run:", f"    {numbers['command']}"]

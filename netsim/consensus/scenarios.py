@@ -204,7 +204,7 @@ def own_faults(recipe: Recipe) -> tuple[Fault, ...]:
 
 
 def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
-    """Build the simulation for a recipe. Raise UnknownScenarioError for invalid options."""
+    """Build a consensus simulation from a run's settings. Raise UnknownScenarioError for invalid options."""
     options = {key: int(value) for key, value in recipe.options}
     sitting = CONSENSUS_SCENARIOS[recipe.scenario]
     nodes = recipe.nodes
@@ -216,7 +216,7 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
         )
     for name in ("share", "dead", "lost", "down", "crooked"):
         if not 0 <= options.get(name, 0) < (101 if sitting.is_of_links else 100):
-            raise UnknownScenarioError(f"{name} is {options[name]}: must be a percentage below 100")
+            raise UnknownScenarioError(f"the option {name} is {options[name]}: must be a percentage below 100")
     society = SharedConsensusSetup(recipe.seed, nodes, nodes, law)
     crooked = frozenset(range(nodes - nodes * options.get("crooked", 0) // 100, nodes))
     number = {node: place for place, node in enumerate(society.ids)}

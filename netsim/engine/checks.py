@@ -76,7 +76,7 @@ class TimeForward(Check):
         world.every(self.every_ms, lambda: self.end(world, report))
 
     def end(self, world: World, report: Report) -> None:
-        """Check all clocks."""
+        """Report each node whose clock is earlier than at the previous check, unless it has restarted since."""
         for node in world.nodes:
             now = node.now(world.now)
             if now < self.seen.get((node.index, node.life), now):
@@ -92,7 +92,7 @@ class FaultsTook(Check):
         self.cuts = any(isinstance(fault, Cut) for fault in plan.faults)
 
     def end(self, world: World, report: Report) -> None:
-        """Compare the plan with the counters."""
+        """Report each kind of planned fault that never happened, and cuts that blocked no traffic."""
         for counter in self.planned:
             if not world.counts[counter]:
                 report(-1, f"{counter} were planned, but none happened")

@@ -37,7 +37,7 @@ _new: Final = tuple.__new__  # a NamedTuple's own constructor takes twice as lon
 
 
 class Circuits:
-    """All connections in a simulation, and the cuts that block them."""
+    """All connections in a simulation, and the cuts (one-way network partitions) that block them."""
 
     def __init__(
         self, agenda: SimulationQueue, model: LinkModel, by_id: Mapping[NodeId, Node], counts: Counter[str]
@@ -117,7 +117,7 @@ class Circuits:
             pipe.last = kept  # the next frame may overtake this one
 
     def _number(self, pipe: Pipe, channel: Channel, exchange: int) -> int:
-        """Return the number under which the other side sees an exchange, or 0 if the frame is dropped."""
+        """Return the ID under which the receiver sees a request or its response, or 0 if the frame is dropped."""
         if exchange < 0:
             asker = None if pipe.answering is None else pipe.answering.pop(-exchange, None)
             if asker is None:
@@ -127,7 +127,9 @@ class Circuits:
         if asked is None:
             asked = pipe.asked = {}
         if exchange in asked:
-            raise ValueError(f"exchange {exchange} is still open: the state machine used its number twice")
+            raise ValueError(
+                f"request {exchange} is still open: the state machine reused its ID before the response arrived"
+            )
         if len(asked) >= self.model.exchanges:
             oldest = next(iter(asked))
             self._fail(pipe.src, pipe.dst.id, asked.pop(oldest), oldest)
@@ -256,7 +258,7 @@ class Circuits:
                 self.post(pipe, send)
 
     def reachable(self, node: Node, other: Node) -> bool:
-        """Return whether a node can dial another without crossing a cut."""
+        """Return whether a node can dial another, with no simulated network partition between them."""
         there = self.blocked(node.index, other.index)
         return not (there or (not self.model.lossy and self.blocked(other.index, node.index)))
 
@@ -323,7 +325,7 @@ class Circuits:
                         way.fate = ""
 
     def blocked(self, source: int, target: int) -> bool:
-        """Return whether a cut blocks traffic from `source` to `target`."""
+        """Return whether a simulated network partition blocks traffic from `source` to `target`."""
         return any(source in sources and target in targets for sources, targets in self.cuts.values())
 
     def _break(self, pipe: Pipe) -> None:

@@ -36,21 +36,28 @@ class Clock:
         return self.world0 - ((self.node0 - at) * _MILLION // rate)
 
     def drift(self, now: int, ppm: int) -> int:
-        """Set the drift in ppm. Return the remaining slew time, as `settle` does."""
+        """Set the clock's drift in ppm. Return the simulated ms until `settle` must be called, or 0 if it need not
+        be.
+        """
         self.settle(now)
         self.drift_ppm = ppm
         self._turn(now)
         return self._left()
 
     def step(self, now: int, delta: int) -> int:
-        """Step the wall clock by `delta`. Return the remaining slew time, as `settle` does."""
+        """Make the wall clock jump by `delta` ms. Return the simulated ms until `settle` must be called, or 0 if
+        never.
+        """
         self.settle(now)
         self.behind += delta
         self._turn(now)
         return self._left()
 
     def settle(self, now: int) -> int:
-        """Apply the slewing so far. Return the simulated milliseconds until the next call is due, or 0 if none is."""
+        """Apply the gradual correction after a clock jump up to `now`.
+
+        Return the simulated milliseconds until the next call is due, or 0 if none is.
+        """
         past = now - self.world0
         wall = self.node0 + self.behind + past + past * self.drift_ppm // _MILLION
         self.behind = wall - self.read(now)

@@ -27,7 +27,7 @@ class Crashed(NamedTuple):
 
 
 class ReachChanged(NamedTuple):
-    """Event: a node froze or thawed. For node -1, a cut began or healed."""
+    """Event: a node was suspended or resumed. For node -1, a network partition began or ended."""
 
 
 class DiskMissing(NamedTuple):
@@ -79,7 +79,7 @@ def freeze(world: World, index: int, duration: int) -> None:
 
 
 def fill_disk(world: World, index: int, *, full: bool) -> None:
-    """Make every Persist of a node fail, or succeed again."""
+    """Make a node's disk full, so that its writes fail, or give it space again."""
     world.nodes[index].disk_full = full
     world.counts["full disks"] += full
 
@@ -116,7 +116,7 @@ def cut(world: World, name: str, sources: Iterable[int], targets: Iterable[int])
 
 
 def heal(world: World, name: str) -> None:
-    """Remove a cut."""
+    """End the network partition that `cut` started under this name."""
     world.counts["heals"] += 1
     world.circuits.heal(name, world.nodes)
     world.note(-1, ReachChanged())

@@ -189,6 +189,6 @@ EVIDENCE: Final[dict[type, str]] = {
     Cut: "cuts",
     Heal: "heals",
 }
-"""The counter that each kind of fault increments."""
+"""For each kind of fault, the name of the counter in `World.counts` that shows that it happened."""
 OF_CHUNKS: Final = (MissingDisk, RottenDisk)
 """Faults of chunk disks, which exist only in the durability simulation."""

@@ -244,7 +244,9 @@ def _schedule(world: World, start: int, fault: Fault) -> None:
         case Heal(name):
             world.at(at, partial(fault_injection.heal, world, name))
         case MassRestart() | Churn() | Gone():
-            raise AssertionError("this fault must be expanded before it is scheduled")
+            raise AssertionError(
+                "Churn, Gone and MassRestart faults cannot be scheduled directly: call expand() on the plan first"
+            )
 
 
 def _expand_churn(fault: Churn, node: int, seed: int) -> list[Crash]:

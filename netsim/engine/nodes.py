@@ -126,7 +126,7 @@ class Node:
 
 
 class Pipe:
-    """One direction of a connection. It delivers frames as long as `fate` is empty."""
+    """One direction of a connection. It delivers frames until `fate` is set to the reason why it broke."""
 
     __slots__ = (
         "answering",

@@ -53,12 +53,12 @@ class InvalidReplayError(LucidError):
 
 
 class ReplayDivergedError(LucidError):
-    """A repeated run differed from the original, so it depends on something other than its recipe."""
+    """A repeated run differed from the original, so it depends on something other than its seed and settings."""
 
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """All inputs that determine a run."""
+    """All inputs that determine a run: scenario, seed, number of nodes, duration, options and fault plan."""
 
     scenario: str
     seed: int
@@ -102,7 +102,7 @@ class Tape:
 
 
 def perform(recipe: Recipe, build: Build, recorded: Iterable[int] = ()) -> tuple[World, Broken | None]:
-    """Run a recipe and return the final simulation and the violation, if any."""
+    """Build and run the simulation that a recipe (a run's settings) defines. Return it and the violation, if any."""
     world, checks = build(recipe, recorded)
     return world, judge(world, world.now + recipe.duration_ms, checks)
 
@@ -205,7 +205,10 @@ def shrink(plan: Plan, nodes: int, fails: Callable[[Plan], bool], runs_max: int 
 
 
 def capture_minimal(recipe: Recipe, build: Build, broken: Broken, digest: str, runs_max: int) -> tuple[Tape, int]:
-    """Capture a failed run with its plan minimised in at most `runs_max` runs. Also return the number of runs used."""
+    """Repeat a failed run for a replay file, after removing unneeded faults from its plan in at most `runs_max` runs.
+
+    Return the file's contents and the number of runs used.
+    """
     kept = capture(recipe, build, broken, digest)
     runs = 0
     if runs_max and recipe.plan.faults:
@@ -301,7 +304,7 @@ def _unpack(value: Value, classes: Mapping[str, type]) -> Any:
             name = value["class"]
             items = value.get("of")
             if not isinstance(items, list):
-                raise MalformedError(f"a {name!r} cannot be read back")
+                raise MalformedError(f"the stored value of class {name!r} has no list of fields")
             inner = [_unpack(item, classes) for item in items]
             match name:
                 case "list":
@@ -313,7 +316,9 @@ def _unpack(value: Value, classes: Mapping[str, type]) -> Any:
                 case str() if name in classes:
                     return classes[name](*inner)
                 case _:
-                    raise MalformedError(f"unknown class {name!r}: add it to the command types")
+                    raise MalformedError(
+                        f"the stored value has the unknown class {name!r}: add it to the command types passed to read()"
+                    )
         case list():
             return tuple(_unpack(item, classes) for item in value)
         case _:

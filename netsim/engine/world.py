@@ -161,7 +161,9 @@ class World:
         return 1000 * sum(map(count, self.nodes)) / max(1, there_ms)
 
     def there_ms(self, node: Node, begun: int) -> int:
-        """Return how long a node has existed since `begun`, including temporary downtime."""
+        """Return the milliseconds for which a node has been in the simulation since `begun`, including temporary
+        downtime.
+        """
         return max(0, (self.now if node.ended is None else node.ended) - begun)
 
     def digest(self) -> str:
@@ -193,7 +195,7 @@ class World:
     def every(self, period: int, what: Callable[[], object], start: int | None = None) -> None:
         """Schedule a periodic callback, first called at `start` or after one period."""
         if period <= 0:
-            raise ValueError("a period must be at least one millisecond")
+            raise ValueError("the period of a repeating callback must be at least one millisecond")
 
         def again() -> None:
             what()
@@ -421,7 +423,7 @@ class World:
             self.note(index, Stopped(reason))
 
     def end(self, node: Node) -> None:
-        """Discard all of a node's state except its records and its clock."""
+        """Terminate a node's process, discarding all its state except its persisted records and its clock."""
         node.ended = self.now
         self.circuits.crash(node)
         node.machine = node.handle = None

@@ -87,7 +87,10 @@ Recruit: TypeAlias = Callable[[NodeId, Random, Crew], Machine]
 
 
 def grind_keys(seed: int, aim: int, count: int, nodes: int) -> list[KeyPair]:
-    """Deterministically grind `count` key pairs that are closer to `aim` than almost all of `nodes` honest nodes."""
+    """Search deterministically for `count` key pairs whose IDs are closer to `aim` than almost all honest nodes' IDs.
+
+    `nodes` is the number of honest nodes.
+    """
     draw = derive(seed, "ground")
     tried = [KeyPair.from_seed(draw.randbytes(32)) for _ in range(min(4 * nodes * count, GRIND_MAX))]
     return nsmallest(count, tried, key=lambda pair: place(NodeId(pair.public)) ^ aim)
@@ -162,7 +165,7 @@ class Intruder:
     # Shared helpers
 
     def request(self, peer: NodeId, channel: Channel, frame: bytes) -> Send:
-        """Return a Send action that opens an exchange."""
+        """Return the action that sends a frame to a peer as a request, to which a response is expected."""
         self._exchange += 1
         return Send(peer, channel, frame, self._exchange)
 

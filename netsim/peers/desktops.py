@@ -129,7 +129,9 @@ class Desktops:
         world.at(ends + AGAIN_MS, lambda: self._come_again(visit))
 
     def _tend(self, visit: _Visit) -> None:
-        """Do the periodic work of host and guest during a session."""
+        """Run one periodic step of a shared session: republish the host's address if due, and update the guest's
+        connection.
+        """
         world = self.world
         host = visit.host
         if world.now >= visit.ends:

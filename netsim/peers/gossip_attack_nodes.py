@@ -75,7 +75,7 @@ class Timetable:
         self._until = 1 << 62
 
     def begin(self, now: Millis) -> SetTimer:
-        """Return the timer for dialling."""
+        """Return the timer action that makes this node dial its peers at its scheduled time."""
         return SetTimer(JOIN, Millis(max(now, self._at)))
 
     def join(self, now: Millis) -> list[Action]:
@@ -198,7 +198,7 @@ class Sybil:
         self.dropped = 0
 
     def start(self, now: Millis) -> Sequence[Action]:
-        """Schedule joining."""
+        """Set the timer at which this attacker connects to its targets."""
         return [SetTimer(JOIN, Millis(max(now, self._joins)))]
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:

@@ -41,7 +41,7 @@ PUBLISHERS: Final = 10
 WATCHED_MS: Final = 5_000
 WINDOW_MS: Final = 30_000
 HEALED: Final = 20
-"""A network has recovered when at most one in this many honest nodes has a thin mesh."""
+"""A network has recovered when at most one in this many honest nodes has too few honest peers in its gossip mesh."""
 THIN: Final = GossipLimits().degree_low
 """A mesh is thin if it has fewer honest peers than this."""
 
@@ -67,9 +67,9 @@ class MeshSample(NamedTuple):
 
     at_s: float
     places: int
-    """The total number of mesh slots in use."""
+    """The total number of peers in the gossip meshes of all honest nodes."""
     sybils: int
-    """The number of slots that Sybils hold."""
+    """The number of those mesh peers that are Sybils."""
     thin: int
     """The number of honest nodes with fewer honest mesh peers than the router's low degree."""
 
@@ -128,7 +128,9 @@ class AttackObserver:
         return self.wanted - sum(self.got.values())
 
     def recovered_s(self, since_s: float) -> float | None:
-        """Return the seconds from the start of the attack until almost no mesh is thin any more, or None if never."""
+        """Return the seconds from the start of the attack until almost every mesh has enough honest peers, or None if
+        never.
+        """
         last = next((sample for sample in reversed(self.watched) if HEALED * sample.thin > len(self.honest)), None)
         if last is None:
             return 0.0
@@ -179,7 +181,7 @@ class GossipAttackStage:
         self.broken: Broken | None = None
 
     def taken(self) -> float | None:
-        """Return the percentage of slots in honest meshes that Sybils hold."""
+        """Return the percentage of the honest nodes' mesh peers that are Sybils."""
         seen = self.measures.watched
         return 100 * seen[-1].sybils / seen[-1].places if seen and seen[-1].places else None
 
@@ -200,7 +202,7 @@ def links_of(options: Options) -> LinkModel:
 
 
 def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> GossipAttackStage:
-    """Build the simulation for a recipe. Raise UnknownScenarioError for invalid options."""
+    """Build a gossip attack simulation from a run's settings. Raise UnknownScenarioError for invalid options."""
     options = {key: int(value) for key, value in recipe.options}
     attack = ATTACKS[recipe.scenario]
     if not all(isinstance(fault, Slow) for fault in recipe.plan.faults):

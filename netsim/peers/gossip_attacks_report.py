@@ -82,7 +82,7 @@ def tables(stage: GossipAttackStage) -> dict[str, list[dict[str, Any]]]:
 
 
 def figures(stage: GossipAttackStage) -> Sequence[Figure]:
-    """Return the charts."""
+    """Return the charts for the report of a gossip attack."""
     return attack_figures(stage.measures, _began_s(stage), _spread(stage.measures.latencies))
 
 

@@ -188,13 +188,13 @@ class OverlayMetrics:
             self.look_up(asker.index, target.id, self.look_ups)
 
     def look_ups_of_target(self, count: int, start: int, spread_ms: int) -> None:
-        """Schedule `count` lookups of the target by random honest nodes."""
+        """Schedule `count` lookups, by random honest nodes, of the node that the adversaries try to hide."""
         draw = derive(self.world.seed, "sought")
         for number in range(count):
             self.world.at(start + spread_ms * number // max(1, count), lambda: self._someone_seeks(draw))
 
     def message_of_target(self, at: int) -> None:
-        """Schedule one message from the target, so that it appears in the peer directories."""
+        """Schedule one message from the node under attack, so that it appears in the peer directories."""
         if self.target is not None:
             index = self.world.by_id[self.target].index
             self.world.at(at, lambda: self.send(index, b"from the target"))
@@ -205,7 +205,7 @@ class OverlayMetrics:
             self.look_up(able[draw.randrange(len(able))], self.target, self.sought)
 
     def provide_of_target(self, key: bytes, at: int) -> None:
-        """Schedule the target's announcement that it provides a key."""
+        """Schedule the DHT announcement that the node under attack provides the content with this key."""
         if self.target is not None:
             index = self.world.by_id[self.target].index
             self.world.at(at, lambda: self.world.command(index, Provide(key)))

@@ -90,7 +90,7 @@ def tables(stage: Stage) -> dict[str, list[dict[str, Any]]]:
 
 
 def figures(stage: Stage) -> Sequence[Figure]:
-    """Return the charts."""
+    """Return the charts for the report of an overlay simulation."""
     return overlay_figures(stage.measures)
 
 

@@ -49,7 +49,10 @@ def stage(
     limits: PeerLimits | None = None,
     cpu_ns: Callable[[], int] | None = None,
 ) -> Stage:
-    """Build the simulation for a recipe, with its workload, metrics and checks. `cpu_ns` is passed to World."""
+    """Build an overlay simulation from a run's settings, with its workload, metrics and checks.
+
+    `cpu_ns` is the clock with which each node's CPU time is measured, if any.
+    """
     scenario = named(recipe.scenario)
     options = {key: int(value) for key, value in recipe.options}
     verify = CachedVerify(real=real_signatures)
@@ -91,8 +94,9 @@ def stage(
 
 
 def _cast(recipe: Recipe, scenario: Scenario, options: Options, pairs: list[KeyPair]) -> tuple[dict[int, None], int]:
-    """Choose the adversaries and their target. For a targeted attack, replace their keys in `pairs` with ground
-    ones.
+    """Choose the adversaries and their target.
+
+    For a targeted attack, replace their keys in `pairs` with keys whose IDs are close to the target.
     """
     count = recipe.nodes * options.get("adversaries", 0) // 1000
     able = range(min(SEEDS, recipe.nodes), recipe.nodes)
@@ -118,13 +122,15 @@ def _intrusion(recruit: Recruit | None, crew: Crew) -> Make | None:
 
 
 def build(recipe: Recipe, recorded: Iterable[int]) -> tuple[World, Sequence[Check]]:
-    """Return the simulation and checks for a recipe, as netsim.engine.replay requires."""
+    """Return the overlay simulation and its checks for a run's settings, in the form that netsim.engine.replay
+    needs.
+    """
     made = stage(recipe, recorded)
     return made.world, made.checks
 
 
 def _shared() -> Callable[[bytes], Chain]:
-    """Return an entry parser with a cache that all simulated nodes share."""
+    """Return a parser of peer directory entries, with a cache that all simulated nodes share."""
     open_entry = entry_parser(NO_NETWORK)
     kept = dict[bytes, Chain]()
 

@@ -70,7 +70,7 @@ class Forgetful(LyingDisk):
 
 
 class Fickle(LyingDisk):
-    """A disk that behaves until other nodes rely on it."""
+    """A disk that passes storage challenges for two days and then returns corrupt data."""
 
     def __init__(self, counts: Counter[str]) -> None:
         super().__init__(counts)

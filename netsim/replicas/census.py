@@ -100,7 +100,9 @@ class Census:
         self.observed: int | None = None
 
     def chunk(self, chunk: Digest, *, guarded: bool) -> None:
-        """Add a chunk that has no copies yet."""
+        """Start tracking a chunk that has no copies yet. `guarded` means that its owner stays online and can re-encode
+        it.
+        """
         self.holders[chunk], self.guarded[chunk], self.gone[chunk], self.claims[chunk] = {}, guarded, deque(), {}
 
     def distrust(self, node: int, *, is_found_out: bool) -> None:
@@ -136,7 +138,7 @@ class Census:
         world.every(every_ms, self.sample)
 
     def observe(self) -> None:
-        """Start counting from now."""
+        """Start the measurement period now, resetting the counters from the initial placement."""
         self.observed = self.world.now
         for counter in (self.made, self.searches, self.answers):
             counter.clear()

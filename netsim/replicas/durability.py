@@ -213,8 +213,9 @@ def limits_of(options: Mapping[str, int]) -> ReplicateLimits:
 
 
 def stage(recipe: Recipe, recorded: Iterable[int] = (), *, keys: KeySource | None = None) -> DurabilityStage:
-    """Build the simulation for a recipe, with real signatures if `keys` is given. Raise InvalidOptionsError if
-    invalid.
+    """Build a durability simulation from a run's settings, with real signatures if `keys` is given.
+
+    Raise InvalidOptionsError for invalid options.
     """
     options = {key: int(value) for key, value in recipe.options}
     if recipe.nodes < REPLICAS + 1:
@@ -231,8 +232,8 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, keys: KeySource | Non
     everybody = Population(recipe.seed, options, limits, keys)
     if recipe.duration_ms < everybody.settled_ms + 2 * HOUR_MS:
         raise InvalidOptionsError(
-            f"placing chunks and detecting liars requires at least {everybody.settled_ms // HOUR_MS + 2} hours: "
-            "increase --minutes"
+            "placing chunks and detecting dishonest storage nodes requires at least "
+            f"{everybody.settled_ms // HOUR_MS + 2} hours: increase --minutes"
         )
     everybody.create_world(recipe.nodes, recorded)
     everybody.add_owners()

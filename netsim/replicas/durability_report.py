@@ -47,7 +47,7 @@ def tables(stage: DurabilityStage) -> dict[str, list[dict[str, Any]]]:
 
 
 def figures(stage: DurabilityStage) -> Sequence[Figure]:
-    """Return the charts."""
+    """Return the charts for the report of a durability simulation."""
     return _copies(stage.measures), _repaired(stage.measures)
 
 

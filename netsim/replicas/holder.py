@@ -79,7 +79,7 @@ class Disk(dict[Digest, bytes]):
 
 
 class Enter(NamedTuple):
-    """Command: apply the registry of an era."""
+    """Command: a new era has started, with this list of registered storage nodes."""
 
     era: int
     registry: tuple[Registrant, ...]

@@ -90,8 +90,10 @@ class Population:
         self.keys = keys
         self.disks: dict[NodeId, Disk] = {}
         self.settled_ms = PLACING_MS * (2 if options["liars"] else 1)
-        """When departures start and owners may leave. With liars it is a day later, as only an owner detects three at
-        once.
+        """The time at which departures start and owners may go offline.
+
+        With dishonest nodes it is a day later, because only the owner notices if all three storage nodes of a chunk
+        cheat.
         """
         self.phase = derive(seed, "liars").randrange(100)
         self.taken_in = 0  # the number of storage nodes ever created

@@ -28,7 +28,7 @@ class AnimatedItem(NamedTuple):
     names: Mapping[type, Callable[[Any], bytes]]
     """For each event type that signals a received item, a function that returns the item's ID."""
     adversaries: Callable[[Any], Iterable[int]]
-    """Returns the indexes of a stage's adversaries."""
+    """Returns the indexes of the adversarial nodes in a simulation."""
 
 
 class Animation:

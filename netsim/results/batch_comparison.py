@@ -14,7 +14,7 @@ from netsim.results.significance import LEVEL, Estimate, estimate, holm, min_p_v
 
 
 class FigureRow(NamedTuple):
-    """One metric of both batches."""
+    """One metric, compared between two batches. A batch is one scenario run with several seeds."""
 
     name: str
     a: Estimate
@@ -34,8 +34,10 @@ class FigureRow(NamedTuple):
 
 
 class BatchComparison(NamedTuple):
-    """A comparison: differing settings, whether seeds are paired, the seeds needed if there are too few, and
-    metrics.
+    """The comparison of two batches of runs.
+
+    It holds the settings that differ, whether both used the same seeds, the number of seeds needed if there are too
+    few, and the metrics.
     """
 
     differ: list[str]

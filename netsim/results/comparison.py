@@ -68,7 +68,11 @@ def read(path: Path) -> dict[str, Any]:
 
 
 def check_same_kind(a: Mapping[str, Any], b: Mapping[str, Any]) -> None:
-    """Raise UnknownScenarioError if two results are of different kinds. Unknown scenarios are accepted."""
+    """Raise UnknownScenarioError if two results come from different kinds of simulation, such as overlay and
+    durability.
+
+    Unknown scenarios are accepted.
+    """
     kinds = [SCENARIOS[side["scenario"]].kind for side in (a, b) if side["scenario"] in SCENARIOS]
     if len(set(kinds)) > 1:
         raise UnknownScenarioError(

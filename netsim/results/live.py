@@ -156,7 +156,7 @@ def overwrite(line: str) -> None:
 
 
 def play_rows(made: Any, _duration_ms: int, as_lines: bool) -> None:
-    """Run the simulations of a table in sequence, showing the number of slots completed."""
+    """Run the simulations of an economy scenario, one per result row, showing the number of slots completed."""
     lines = ProgressLines(sys.stderr)
 
     def show_progress(played: int, of: int) -> None:

@@ -92,7 +92,10 @@ def _unpaired_p_value(a: Sequence[float], b: Sequence[float]) -> float:
 
 
 def _share(found: Sequence[float], seen: float, *, exact: bool) -> float:
-    """Return the share of permutations that are at least as extreme. A sample also counts the observed one."""
+    """Return the p-value: the share of permutations with a difference at least as large as the observed one.
+
+    If the permutations are only a sample, the observed one is counted too.
+    """
     as_far = sum(one >= seen or math.isclose(one, seen, rel_tol=1e-9, abs_tol=1e-12) for one in found)
     return as_far / len(found) if exact else (as_far + 1) / (len(found) + 1)
 

@@ -46,11 +46,11 @@ Nodes = frozenset[NodeId]
 
 
 class Case(NamedTuple):
-    """The definition of one row: its name and its operators."""
+    """One simulation of an economy scenario, shown as a row of its result table: its name and its operators."""
 
     strategy: str
     n: int
-    """The number of identities, or of accounts used for wash sessions."""
+    """The number of identities, or of accounts that open sessions only to earn rewards."""
     adversaries: int
     """The percentage of adversaries."""
     operators: tuple[Operator, ...]
@@ -101,7 +101,10 @@ class Share:
 
     @property
     def is_within(self) -> bool:
-        """Whether the bound holds, does not apply, or is exceeded by an insignificant amount."""
+        """Whether the operator's share of the slots is within the protocol's limit.
+
+        This is also true if no limit applies or the excess is not statistically significant.
+        """
         return self.bound is None or self.share_slots <= self.bound or self._by_luck(self.bound)[0] >= LUCK
 
     @property
@@ -140,7 +143,7 @@ def correlation(xs: Sequence[int], ys: Sequence[int]) -> float:
 
 
 class EconomyStage:
-    """The simulations of an economy recipe, which run in sequence."""
+    """The simulations of an economy scenario, one per row of its result table. They run in sequence."""
 
     def __init__(self, recipe: Recipe, cases: Sequence[Case]) -> None:
         self.recipe = recipe
@@ -183,7 +186,7 @@ class EconomyStage:
         return blake3("".join(dict.fromkeys(row.digest for row in self.rows)).encode()).hexdigest()
 
     def violations(self) -> list[str]:
-        """Return one message for each row that exceeds the bound."""
+        """Return one message for each row whose operator led more slots than the protocol allows for its work."""
         return [
             f"{row.strategy}, n = {row.n}: {row.share_slots:.3f} of the slots for {row.share_work:.3f} of the work; "
             f"{row.bound:.3f} are allowed"
@@ -355,12 +358,12 @@ CASES: Final[Mapping[str, Callable[[Recipe, Options], list[Case]]]] = {
 
 
 def stage(recipe: Recipe) -> EconomyStage:
-    """Prepare the simulations for a recipe. Raise UnknownScenarioError for invalid options."""
+    """Prepare the simulations of an economy scenario from a run's settings. Raise UnknownScenarioError if invalid."""
     options = {key: int(value) for key, value in recipe.options}
     if recipe.plan.faults:
         raise UnknownScenarioError(f"{recipe.scenario} does not simulate a network, so it accepts no faults")
     if options.get("share", 0) >= 100:
-        raise UnknownScenarioError(f"share is {options['share']}: must be a percentage below 100")
+        raise UnknownScenarioError(f"the option share is {options['share']}: must be a percentage below 100")
     if options.get("rule", 0) > max(LeaderRule) or (
         recipe.scenario in {"poot-split", "poot-baseline"} and not options["rule"]
     ):
@@ -368,12 +371,13 @@ def stage(recipe: Recipe) -> EconomyStage:
             f"rule must be {', '.join(f'{rule} for {rule.name.lower()}' for rule in LeaderRule)}"
         )
     if options.get("stored_gb", 1) < 1 or options.get("away", 0) > 50:
-        raise UnknownScenarioError("stored_gb must be at least 1, and away at most 50 per cent")
+        raise UnknownScenarioError("the option stored_gb must be at least 1, and the option away at most 50 per cent")
     if options.get("identities", 1) < 1:
-        raise UnknownScenarioError("identities must be at least 1")
+        raise UnknownScenarioError("the option identities must be at least 1")
     if options["sessions"] * recipe.nodes > SESSIONS_MAX * 100:
         raise UnknownScenarioError(
-            f"sessions is per 100 nodes, and the total must not exceed {SESSIONS_MAX:,} per epoch"
+            f"the option sessions is per 100 nodes, and the total must not exceed {SESSIONS_MAX:,} per epoch: "
+            "lower it or --nodes"
         )
     cases = CASES[recipe.scenario](recipe, options)
     if "leader_rule" in options:

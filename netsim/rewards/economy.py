@@ -126,7 +126,7 @@ class Economy:
 
     @property
     def counts(self) -> bool:
-        """Whether the current slot is counted."""
+        """Whether the current slot counts towards the results, which it does once work determines the leaders."""
         return self.slot >= self.begins
 
     def digest(self) -> str:
@@ -134,7 +134,7 @@ class Economy:
         return self.trace.hexdigest()
 
     def is_up(self, entity: bytes) -> bool:
-        """Return whether an identity's computer is online in the current slot."""
+        """Return whether the computer that runs a node is online in the current slot."""
         return bool(self.up[self.by_node[NodeId(entity)].rig][self.slot])
 
     # Epochs
@@ -233,7 +233,9 @@ class Economy:
         return self.operators[self.by_node[NodeId(entity)].operator].strategy
 
     def _rank(self, drawn: Sequence[bytes]) -> int:
-        """Return the rank that publishes: the first that is online and does not withhold its block."""
+        """Return the position of the slot's leader that publishes: the first that is online and does not withhold its
+        block.
+        """
         decided: dict[int, bytes | None] = {}
         for rank, entity in enumerate(drawn):
             operator = self.by_node[NodeId(entity)].operator
@@ -306,7 +308,9 @@ class Economy:
         return [*found]
 
     def _washes(self) -> dict[int, list[bytes]]:
-        """Schedule the wash sessions: two per account in every 24 epochs, at random times."""
+        """Schedule the sessions that are opened only to earn rewards: two per account in every 24 epochs, at random
+        times.
+        """
         day = OWNER_HOURS * self.params.hour_slots
         found: dict[int, list[bytes]] = {}
         for number, operator in enumerate(self.operators):
@@ -355,11 +359,13 @@ class Foresight:
         self.able = able
 
     def own(self, entity: bytes) -> bool:
-        """Return whether an entity belongs to the operator."""
+        """Return whether a node belongs to this operator."""
         return self.economy.by_node[NodeId(entity)].operator == self.operator
 
     def lead(self, entity: bytes | None) -> tuple[bool, int]:
-        """Return whether the operator leads the next slot, and how many of the first ranks it holds."""
+        """Return whether the operator leads the next slot if `entity` publishes now, and how many first ranks it then
+        holds.
+        """
         economy = self.economy
         others = (one for one in self.able if not self.own(one))
         publisher = entity or next(others, economy.server)

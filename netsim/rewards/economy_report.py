@@ -61,7 +61,7 @@ def tables(stage: EconomyStage) -> dict[str, list[dict[str, Any]]]:
 
 
 def figures(stage: EconomyStage) -> Sequence[Figure]:
-    """Return the chart."""
+    """Return the chart for the report of an economy simulation."""
     rows = stage.rows
     names = tuple(f"{row.strategy}, n = {row.n}, {row.rule}" for row in rows)
     series = tuple(

@@ -43,7 +43,7 @@ class Rig(NamedTuple):
 
 
 class Persona(NamedTuple):
-    """A registered node that is its own entity, with the real resources behind it."""
+    """One of an operator's registered nodes, outside any pool, with its share of a computer's real resources."""
 
     node: NodeId
     operator: int

@@ -15,7 +15,7 @@ class ElectionPreview(Protocol):
     """A preview of the next leader election, for an operator that knows the seed each proposer would produce."""
 
     def own(self, entity: bytes) -> bool:
-        """Return whether an entity belongs to the operator and is online."""
+        """Return whether a node belongs to the operator and is online."""
 
     def lead(self, entity: bytes | None) -> tuple[bool, int]:
         """Return whether the operator leads the next slot if `entity` publishes, and how many first ranks it holds.
@@ -29,26 +29,33 @@ class Strategy:
 
     name = "honest"
     late_header = False
-    """Whether it publishes a late header for a withheld block, which avoids the miss."""
+    """Whether the operator publishes the header of a withheld block late, so that the slot does not count as missed."""
 
     def state(self, seen: Work, *, fellow: bool) -> Work | None:
-        """Return its witness statement, or None for no statement. `fellow` marks a node of the same operator."""
+        """Return the work that the operator attests as the witness of a node, or None to attest nothing.
+
+        `seen` is the work that it observed, and `fellow` marks a node of the same operator.
+        """
         del fellow
         return seen
 
     def assemble(self, stated: Sequence[tuple[Work, bool]], witnesses: int) -> list[Work]:
-        """Select the statements for its report. Each is paired with whether the same operator made it."""
+        """Select the witness statements for the operator's own epoch report.
+
+        Each statement is paired with whether the same operator made it.
+        """
         del witnesses
         return [work for work, _ in stated]
 
     def includes(self, *, fellow: bool) -> bool:
-        """Return whether it includes a report in its block."""
+        """Return whether the operator's blocks include a node's epoch report. `fellow` marks one of its own nodes."""
         del fellow
         return True
 
     def choose_proposer(self, drawn: Sequence[bytes], look: ElectionPreview) -> bytes | None:
-        """Choose which of its entities publishes, given the ranks from its first one onwards. None withholds the
-        block.
+        """Choose which of the operator's nodes publishes a slot's block, or return None to withhold it.
+
+        `drawn` lists the slot's leaders in order, starting with the operator's first one.
         """
         del look
         return drawn[0]
@@ -102,7 +109,9 @@ class Withhold(Strategy):
         self.name = "withhold, header shown late" if late_header else "withhold"
 
     def choose_proposer(self, drawn: Sequence[bytes], look: ElectionPreview) -> bytes | None:
-        """Return the best option."""
+        """Return the operator's node whose block yields the most slots now and next, or None if withholding is
+        better.
+        """
         options: list[bytes | None] = []
         for entity in drawn:
             if not look.own(entity):

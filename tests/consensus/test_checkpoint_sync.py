@@ -249,9 +249,9 @@ def test_snapshot_of_other_epoch_or_network_is_rejected(source: SyncSource) -> N
         accept(source.law, [early[0], *late[1:]], verify)
     with pytest.raises(InvalidProofError, match="does not start at the trust point"):
         accept(replace(source.law, network=Network(bytes(32))), late, verify)
-    with pytest.raises(MalformedError, match="credits that are missing"):
+    with pytest.raises(MalformedError, match=r"credits .* are missing"):
         accept(source.law, late[:-1], verify)
-    with pytest.raises(MalformedError, match="credits that are missing"):
+    with pytest.raises(MalformedError, match=r"credits .* are missing"):
         accept(source.law, [*late[:-1], credits_row(EpochCredits(9_999))], verify)
     body: Any = decode(late[1][33:])
     wordy = rehashed(encode([body[0], [*body[1], body[1][0]], *body[2:]]))  # the same state with a redundant registry

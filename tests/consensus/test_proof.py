@@ -419,7 +419,7 @@ def test_certificate_requires_one_link_and_one_voter_set() -> None:
         [*one[:4], *other[4:]],
         synthetic.votes(1, synthetic.points[0], synthetic.points[1], root, [root]),
     ):
-        with pytest.raises(ValueError, match="requires votes on one link by voters of one set"):
+        with pytest.raises(ValueError, match="same source and target, by members of one voter set"):
             certify(votes, synthetic.voters(0))
 
 

@@ -126,7 +126,7 @@ def test_work_encoding_matches_specified_layout(work: Work) -> None:
     "work", [Work(MB_MAX + 1, 0, 0), Work(0, MB_MAX + 1, 0), Work(0, 0, 1_001), Work(-1, 0, 0), Work(0, 0, -1)]
 )
 def test_out_of_range_work_is_rejected(work: Work) -> None:
-    with pytest.raises(ValueError, match="does not fit"):
+    with pytest.raises(ValueError, match="is out of range"):
         encode_work(work)
 
 

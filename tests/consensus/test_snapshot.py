@@ -68,13 +68,15 @@ def test_corrupt_or_missing_rows_are_reported(town: Town) -> None:
     for at in range(0, len(rows.snapshot), 37):
         damaged = bytearray(rows.snapshot)
         damaged[at] ^= 1
-        with pytest.raises(MalformedError, match="damaged" if at else "of version 05; this program reads version 4"):
+        with pytest.raises(
+            MalformedError, match="damaged" if at else "format version 05; this program reads version 4"
+        ):
             read(town.law, bytes(damaged), row_of(rows).get)
     with pytest.raises(MalformedError, match="damaged"):
         read(town.law, rows.snapshot[:-1], row_of(rows).get)
-    with pytest.raises(MalformedError, match="credits that are missing"):
+    with pytest.raises(MalformedError, match=r"credits .* are missing"):
         read(town.law, rows.snapshot, lambda _: None)
-    for change, sentence in ((b"\1", "of version 01; this program reads version 4"), (b"\4\1", "damaged")):
+    for change, sentence in ((b"\1", "format version 01; this program reads version 4"), (b"\4\1", "damaged")):
         others = {name: change + row[len(change) :] for name, row in row_of(rows).items()}
         with pytest.raises(MalformedError, match=sentence):
             read(town.law, rows.snapshot, others.get)
@@ -108,5 +110,5 @@ def test_snapshot_of_another_network_is_rejected(town: Town) -> None:
 
 @pytest.mark.parametrize("body", [7, [], [0] * 6])
 def test_intact_row_of_wrong_shape_is_malformed(town: Town, body: int | list[int]) -> None:
-    with pytest.raises(MalformedError, match="does not encode a state"):
+    with pytest.raises(MalformedError, match="does not encode a consensus state"):
         read(town.law, _wrap_row(encode(body)), lambda _name: None)

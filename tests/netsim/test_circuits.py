@@ -101,7 +101,7 @@ def test_reusing_open_exchange_id_raises() -> None:
     stage.connect(0, 1)
     stage.send(0, 1, b"", 1)
     stage.send(0, 1, b"", 1)
-    with pytest.raises(StateMachineError, match="exchange 1 is still open"):
+    with pytest.raises(StateMachineError, match="request 1 is still open"):
         stage.after(1)
 
 
