@@ -15,17 +15,16 @@ from pathlib import Path
 from typing import Any, Final
 
 import trio
-from trio_websocket import WebSocketConnection, open_websocket_url
+from trio_websocket import WebSocketConnection
 
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.reservations import free_port
 from tests.system.waiting import PATIENCE_S, awaited, within
+from tests.websocket_client import websocket
 
 SIZE: Final = (1_200, 1_600)
 START_S: Final = PATIENCE_S
-MESSAGE_BYTES_MAX: Final = 1 << 26
-"""Size limit for Firefox's responses, which can contain screenshots."""
 WEBKIT_SETTINGS: Final = {
     "WEBKIT_DISABLE_SANDBOX_THIS_IS_DANGEROUS": "1",  # tests run as root, sometimes without user namespaces
     "WEBKIT_DISABLE_COMPOSITING_MODE": "1",  # there is no GPU
@@ -277,7 +276,7 @@ async def firefox(display: str = "") -> AsyncIterator[Browser]:
         async with child([*command, "about:blank"]):
             await awaited("Firefox", lambda: place.exists() and place.read_text().endswith("}"), START_S)
             port = json.loads(place.read_text())["ws_port"]
-            async with open_websocket_url(f"ws://127.0.0.1:{port}/session", max_message_size=MESSAGE_BYTES_MAX) as way:
+            async with websocket(f"ws://127.0.0.1:{port}/session") as way:
                 made = Firefox(way)
                 await made.open({})
                 if not display:

@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, settings
 from node.net.leaks import forbid_leaks
 from tests.alarm import cancel_first
 from tests.examples import EXAMPLES
-from tests.repeatable import hold_clock_for_threads, seed_scheduler
+from tests.repeatable import FUZZING, hold_clock_for_threads, ignore_source_constants, seed_scheduler
 from tests.selection import LONG, MARKERS, TIERS, is_traced
 
 # Argon2id is a pure function, and the tests unlock the same vaults again and again. The modules that use it are
@@ -25,6 +25,8 @@ from tests.selection import LONG, MARKERS, TIERS, is_traced
 nacl.bindings.crypto_pwhash_alg = functools.lru_cache(maxsize=256)(nacl.bindings.crypto_pwhash_alg)
 
 hold_clock_for_threads()
+if not FUZZING:
+    ignore_source_constants()
 forbid_leaks()
 _GUARDED = Path(__file__).with_name("guarded")
 if shutil.which("tor") not in {None, str(_GUARDED / "tor")}:  # the wrapper keeps tor off the public network
@@ -35,7 +37,7 @@ settings.register_profile(
     max_examples=EXAMPLES,
     deadline=None,  # a slow example on a busy machine is not a failure
     suppress_health_check=[HealthCheck.too_slow],
-    derandomize="LUCID_FUZZ" not in os.environ,  # only `./lucid fuzz` tries new examples
+    derandomize=not FUZZING,  # only `./lucid fuzz` tries new examples
     database=None,  # record a failing example with @example in the test, so that it is shared
     print_blob=True,
 )
@@ -67,7 +69,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_runtest_setup() -> None:
-    seed_scheduler()
+    if not FUZZING:
+        seed_scheduler()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,10 +1,12 @@
-"""Simulated time and task order do not depend on chance or on the machine's load."""
+"""Simulated time, task order and generated examples do not depend on chance or on the machine's load."""
 
 import time
 
+import pytest
 import trio
+from hypothesis.internal.conjecture.providers import HypothesisProvider
 
-from tests.repeatable import seed_scheduler
+from tests.repeatable import FUZZING, seed_scheduler
 
 
 async def test_simulated_time_stands_still_while_a_thread_runs(autojump_clock):
@@ -15,9 +17,7 @@ async def test_simulated_time_stands_still_while_a_thread_runs(autojump_clock):
     assert trio.current_time() == 60
 
 
-def test_tasks_run_in_the_same_order_every_time(monkeypatch):
-    monkeypatch.delenv("LUCID_FUZZ", raising=False)
-
+def test_tasks_run_in_the_same_order_every_time():
     async def order():
         ran = []
 
@@ -35,3 +35,8 @@ def test_tasks_run_in_the_same_order_every_time(monkeypatch):
     first = trio.run(order)
     seed_scheduler()
     assert trio.run(order) == first
+
+
+@pytest.mark.skipif(FUZZING, reason="fuzzing draws new examples on purpose")
+def test_examples_do_not_depend_on_imported_modules():
+    assert len(HypothesisProvider(None)._local_constants) == 0

@@ -6,6 +6,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
+from hypothesis import example as explicit_example
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -69,10 +70,11 @@ def test_default_challenge_interval_follows_repair_time(tmp_path: Path) -> None:
     ),
     st.booleans(),
 )
+@explicit_example(NetworkDescription(availability=100), False)
 def test_every_valid_description_gives_valid_recipes(network: NetworkDescription, whole: bool) -> None:
     for part in parts(network, whole=whole):
         scenario, words = part.words[0], part.words[1:]
-        given_options = dict(word.split("=") for word in words[words.index("--option") + 1 :: 2])
+        given_options = dict(word.split("=") for word in words[5::2])
         made = recipe(named(scenario), part.nodes, 1, int(words[3]), given_options, Plan())
         assert made.nodes == (network.nodes if whole else min(network.nodes, WHOLE[part.name]))
 

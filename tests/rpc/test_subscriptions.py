@@ -9,13 +9,14 @@ import pytest
 import trio
 from hypothesis import given
 from hypothesis import strategies as st
-from trio_websocket import ConnectionClosed, WebSocketConnection, open_websocket_url, wrap_client_stream
+from trio_websocket import ConnectionClosed, WebSocketConnection, wrap_client_stream
 
 from node.chain.execution.genesis import PLACES
 from tests.rpc.stage import Served, served
 from tests.rpc.test_calls import send_opening
 from tests.rpc.test_server import call, exchange, post
 from tests.system.waiting import PATIENCE_S
+from tests.websocket_client import websocket
 
 pytestmark = pytest.mark.component
 
@@ -25,7 +26,7 @@ Ask = Callable[..., Awaitable[Any]]
 
 @asynccontextmanager
 async def socket_to(chain: Served) -> AsyncIterator[tuple[WebSocketConnection, Ask]]:
-    async with served(chain) as url, open_websocket_url(url.replace("http", "ws")) as socket:
+    async with served(chain) as url, websocket(url) as socket:
 
         async def ask(method: str, *params: Any) -> Any:
             await socket.send_message(json.dumps(call(method, *params)))
@@ -97,7 +98,7 @@ def test_websocket_garbage_affects_only_its_connection(garbage: bytes, handshake
         async with served(CHAIN) as url:
             host = url.removeprefix("http://")
             await exchange(url, UPGRADE.format(host, *handshake).encode() + garbage)
-            async with open_websocket_url(url.replace("http", "ws")) as socket:
+            async with websocket(url) as socket:
                 await socket.send_message("[" * 100)
                 assert json.loads(await socket.get_message())["error"]["code"] == -32700
 

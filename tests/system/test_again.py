@@ -7,11 +7,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
-from urllib.parse import urlsplit
 
 import pytest
 import trio
-from trio_websocket import ConnectionClosed, WebSocketConnection, wrap_client_stream
+from trio_websocket import ConnectionClosed, WebSocketConnection
 
 from node.network_spec.network_file import Carrier
 from node.sharing.protocol import SharingMessageKind
@@ -21,6 +20,7 @@ from pipeline.sources.desktop import virtual_display
 from tests.system.homes import connected, typed
 from tests.system.test_desk import Program, program
 from tests.system.waiting import PATIENCE_S, within
+from tests.websocket_client import websocket
 
 pytestmark = pytest.mark.system
 
@@ -28,13 +28,9 @@ pytestmark = pytest.mark.system
 @asynccontextmanager
 async def page(visiting: Program) -> AsyncIterator[WebSocketConnection]:
     """Open the viewer's WebSocket, as the guest's browser does."""
-    url = urlsplit((await visiting.until("The desktop is at ")).split()[-1])
-    # open_websocket_url leaks its socket when the server goes away first.
-    async with await trio.open_tcp_stream("127.0.0.1", url.port or 0) as stream, trio.open_nursery() as nursery:
-        socket = await wrap_client_stream(nursery, stream, url.netloc, f"{url.path}desk")
+    url = (await visiting.until("The desktop is at ")).split()[-1]
+    async with websocket(f"{url}desk") as socket:
         yield socket
-        await socket.aclose()
-        nursery.cancel_scope.cancel()
 
 
 async def issue_grant(sharing: Program, visiting: Program, guest: DevNode) -> str:

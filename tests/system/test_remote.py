@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 import trio
-from trio_websocket import ConnectionClosed, WebSocketConnection, open_websocket_url
+from trio_websocket import ConnectionClosed, WebSocketConnection
 
 from node.config import Home
 from node.web.accounts import Accounts
@@ -19,6 +19,7 @@ from tests.system.homes import Homes, typed
 from tests.system.test_desk import Program, program, wait_for_script
 from tests.system.test_pages import AXE, AXE_VIOLATIONS
 from tests.system.waiting import awaited
+from tests.websocket_client import websocket
 
 pytestmark = pytest.mark.system
 
@@ -110,7 +111,7 @@ async def test_owner_grants_and_revokes_guest_rights_in_web_ui(folder: Path) -> 
                 await wait_for_script(tab, f"{MAIN_TEXT}.includes('An invitation is valid until')")
                 async with program(homes.path(GUEST), "connect", invitation, "--no-browser") as visiting:
                     url = (await visiting.until("The desktop is at ")).split()[-1]
-                    async with open_websocket_url(url.replace("http", "ws") + "desk") as guest:
+                    async with websocket(f"{url}desk") as guest:
                         nursery.start_soon(acknowledge_frames, guest)
                         await sharing.until("has connected.")
                         await check_guest_requests(tab, sharing, guest, received)

@@ -1,0 +1,29 @@
+"""A WebSocket client that always closes its socket.
+
+trio-websocket's `open_websocket_url` leaves the socket open if the server closes first. The garbage collector then
+raises a ResourceWarning in some later test.
+"""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from urllib.parse import urlsplit
+
+import trio
+from trio_websocket import WebSocketConnection, wrap_client_stream
+
+from node.net.nursery import bare_nursery
+
+MESSAGE_BYTES = 1 << 26
+"""Large enough for a browser's screenshot."""
+
+
+@asynccontextmanager
+async def websocket(url: str) -> AsyncIterator[WebSocketConnection]:
+    """Connect to the loopback port and the path of a URL. Its scheme is ignored."""
+    address = urlsplit(url)
+    async with await trio.open_tcp_stream("127.0.0.1", address.port or 80) as stream, bare_nursery() as nursery:
+        path = address.path or "/"
+        connection = await wrap_client_stream(nursery, stream, address.netloc, path, max_message_size=MESSAGE_BYTES)
+        yield connection
+        await connection.aclose()
+        nursery.cancel_scope.cancel()
