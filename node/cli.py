@@ -185,7 +185,7 @@ def _resolve_last(args: argparse.Namespace, home: config.Home) -> None:
         if value_parsers.LAST in names:
             from node.sessions.read_home import newest_session
 
-            names = [newest_session(home).hex() if name == value_parsers.LAST else name for name in names]
+            names = [newest_session(home.records).hex() if name == value_parsers.LAST else name for name in names]
             setattr(args, argument, names if isinstance(value, list) else names[0])
 
 

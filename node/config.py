@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from consensus.ids import SessionId
 from node import mounts, ownership, value_parsers
 from node.exits import UnavailableError, UsageError, reason
+from node.layout import Journals, RecordPaths
 from node.settings import Config, set_values, template, validate
 from pipeline import durable
 
@@ -111,14 +111,15 @@ class Home:
     log = _HomePath("log")
     """The log of a daemon that `lucid-node devnet` started."""
 
-    def journals(self, session: SessionId) -> Path:
-        """Return the directory of one session's journals."""
-        return self.path / "journals" / session.hex()
+    @property
+    def records(self) -> RecordPaths:
+        """The location of the records, for reading them."""
+        return RecordPaths(self.path, self.store, self.redo, self.check)
 
-    def journal_directories(self) -> list[Path]:
-        """Return the existing journal directories, sorted by session ID."""
-        folder = self.path / "journals"
-        return sorted(path for path in folder.glob("?" * 64) if path.is_dir()) if folder.exists() else []
+    @property
+    def journals(self) -> Journals:
+        """The journal directories of the sessions."""
+        return Journals(self.path / "journals")
 
     def interrupted_restore(self) -> str | None:
         """Return the advice for a directory that `backup restore` did not finish; None for any other."""

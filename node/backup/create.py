@@ -21,7 +21,8 @@ from node.backup.last_run import load_backup_status, save_backup_status
 from node.backup.listing import cache_chunks, cached_chunks, digest_of, list_chunks
 from node.backup.local_lock import BackupRunningError, backup_lock
 from node.backup.locks import DestinationLocks, LockedError
-from node.backup.paths import BackupPaths
+from node.backup.options import BackupOptions
+from node.backup.paths import BackupSource
 from node.backup.prune import Pruner, compare_all
 from node.backup.recordings import RecordingBackup
 from node.backup.repository import HomeCopy, ObjectChangedError, SnapshotSeries, select_retained
@@ -29,35 +30,17 @@ from node.backup.snapshots import SnapshotCatalog, StoredSnapshot
 from node.backup.upload import PieceUploader
 from node.backup.vaults import store_vault
 from node.backup.workers import ProgressCallback
-from node.config import Home
 from node.console import format_count
 from node.exits import CommandError, reason
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore
 from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.sessions.read_home import is_outdated, open_for_reading
-from node.sessions.tiers import chunks_of
-from node.settings import Config
 from node.store.integrity import RECOVER_HINT
 from node.store.reading import Reader, has_store
 from node.wallet.vault import Secrets
 
 DAMAGED: Final = "damaged"
 """The note that lists the objects to upload again."""
-
-
-@dataclass(frozen=True, slots=True)
-class BackupOptions:
-    """Backup options: the data to include, and how many daily, weekly and monthly snapshots to keep."""
-
-    chunks: bool = False
-    chain: bool = False
-    days: int = 7
-    weeks: int = 4
-    months: int = 12
-    append_only: bool = False
-    """Whether to delete nothing at the destination."""
-    init: bool = False
-    """Whether to start over at a destination that has lost this node's backups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,23 +62,24 @@ class BackupResult:
 
 
 def back_up(
-    home: Home, secrets: Secrets, place: ObjectStore, wish: BackupOptions, progress: ProgressCallback
+    source: BackupSource, secrets: Secrets, place: ObjectStore, options: BackupOptions, progress: ProgressCallback
 ) -> BackupResult:
     """Back up a data directory, whether or not its node is running.
 
     Raises UnavailableError, UsageError, CheckFailedError, OSError.
     """
-    paths = BackupPaths.of(home)
+    paths = source.paths
+    stored = source.sessions.records
     known = DestinationCache(paths, place)
-    locks = DestinationLocks(place, DestinationKey.of(secrets), known, append_only=wish.append_only)
+    locks = DestinationLocks(place, DestinationKey.of(secrets), known, append_only=options.append_only)
     with backup_lock(paths), ExitStack() as stack:
         # `open_for_reading` refuses a data directory whose store is gone while its redo log can still restore it.
-        reader = stack.enter_context(open_for_reading(home)) if has_store(home.store) or home.redo.exists() else None
-        warnings = identify(paths.state, secrets, place, known, init=wish.init)
+        has_records = has_store(stored.store) or stored.redo.exists()
+        reader = stack.enter_context(open_for_reading(stored)) if has_records else None
+        warnings = identify(paths.state, secrets, place, known, init=options.init)
         stack.enter_context(locks.writing())
-        made = _BackupRun(home, SnapshotCatalog(place, SnapshotSeries.all_of(secrets), known), known, locks, wish).run(
-            reader, stack, progress
-        )
+        catalog = SnapshotCatalog(place, SnapshotSeries.all_of(secrets), known)
+        made = _BackupRun(source, catalog, known, locks, options).run(reader, stack, progress)
     return replace(made, warnings=(*warnings, *made.warnings))
 
 
@@ -104,18 +88,18 @@ class _BackupRun:
 
     def __init__(
         self,
-        home: Home,
+        source: BackupSource,
         catalog: SnapshotCatalog,
         known: DestinationCache,
         locks: DestinationLocks,
-        wish: BackupOptions,
+        options: BackupOptions,
     ) -> None:
-        self._home = home
-        self._paths = BackupPaths.of(home)
+        self._source = source
+        self._paths = source.paths
         self._catalog = catalog
         self._known = known
         self._locks = locks
-        self._wish = wish
+        self._options = options
         self._place = catalog.place
         self._series = catalog.series[0]
         self._at = Millis(time.time_ns() // 1_000_000)
@@ -136,7 +120,7 @@ class _BackupRun:
         uploader = PieceUploader(self._paths, series, place, pieces, stack)
         inventory, recordings, inventory_pieces = self._collect(reader, uploader, stored)
         sent = self._upload(uploader, recordings, progress)
-        has_vault = store_vault(series, place, self._home.vault.read_bytes())
+        has_vault = store_vault(series, place, self._source.vault.read_bytes())
         copy = HomeCopy(self._at, len(inventory.sessions), recordings.present, uploader.size, tuple(uploader.digests))
         name = self._write_snapshot(copy, formers)
         pruner = Pruner(catalog, Coverage(place, inventory, series, copy, inventory_pieces), self._locks)
@@ -148,7 +132,7 @@ class _BackupRun:
         self._known.save_note(DAMAGED, sorted({*still, *pruner.damaged}))
         self._known.forget_others(catalog.readable)
         cache_chunks(series, place, self._known, catalog.names(), listed, chunks)
-        left_out = 0 if self._wish.chunks else recordings.pending_bytes
+        left_out = 0 if self._options.chunks else recordings.pending_bytes
         faults = (*self._faults, *recordings.faults.messages())
         warnings = (*self._warnings, *pruner.warnings)
         return BackupResult(copy, name, sent, left_out, pruner.removed, faults, warnings)
@@ -162,7 +146,7 @@ class _BackupRun:
             if not name.startswith(f"{self._series.name}/"):
                 continue
             with suppress(ObjectNotFoundError, ObjectChangedError):
-                if self._wish.chunks or not name.startswith(self._series.prefix("chunks")):
+                if self._options.chunks or not name.startswith(self._series.prefix("chunks")):
                     self._series.get(self._place, name)
                     continue
             if name in self._catalog.readable:  # from the cache
@@ -182,41 +166,42 @@ class _BackupRun:
 
         The last result is the number of pieces in the inventory.
         """
-        home = self._home
-        wish = self._wish
+        local = self._source.sessions
+        options = self._options
         pieces = PieceWriter(uploader.add)
         inventory = SessionInventory()
+        excluded = {*self._source.excluded, Path(self._place.title)}  # the destination may be in the data directory
         # Read journals before records, so that a chunk sealed in between appears in at least one of them.
-        self._faults += write_files(home.path, pieces, _excluded_paths(home, self._place))
+        self._faults += write_files(self._paths.root, pieces, excluded)
         if reader is not None:
-            if is_outdated(home, reader):
+            if is_outdated(local.records, reader):
                 self._faults.append(
-                    f"the newest records, because {home.store} is older than its redo log: {RECOVER_HINT}"
+                    f"the newest records, because {local.records.store} is older than its redo log: {RECOVER_HINT}"
                 )
-            for key, value in records(reader, chain=wish.chain):
+            for key, value in records(reader, chain=options.chain):
                 inventory.observe(key, value)
                 pieces.add(key, value)
             pieces.end()
-        recordings = RecordingBackup(self._paths, chunks_of(home), home.journals, reader, self._place, stored)
-        recordings.survey(inventory.sessions, wanted=wish.chunks)
+        recordings = RecordingBackup(self._paths, local.open_chunks(), local.journals, reader, self._place, stored)
+        recordings.survey(inventory.sessions, wanted=options.chunks)
         recordings.write_metadata_archives(pieces)
-        if wish.chunks:
+        if options.chunks:
             self._faults += recordings.storage_faults()
         if recordings.only_there:
             count = format_count(recordings.only_there, "chunk is", "chunks are")
             self._warnings.append(f"{count} in the backup but missing from this node: `lucid-node scrub` shows which")
         count_before = len(uploader.digests)
-        inventory.write(pieces, with_recordings=wish.chunks)
+        inventory.write(pieces, with_recordings=options.chunks)
         uploader.digests[:] = uploader.digests[count_before:] + uploader.digests[:count_before]
         return inventory, recordings, len(uploader.digests) - count_before
 
     def _upload(self, uploader: PieceUploader, recordings: RecordingBackup, progress: ProgressCallback) -> int:
         """Return how many bytes were stored."""
-        total = uploader.pending_bytes + (recordings.pending_bytes if self._wish.chunks else 0)
+        total = uploader.pending_bytes + (recordings.pending_bytes if self._options.chunks else 0)
         done = sent = 0
         for size in uploader.upload():
             progress(done := done + size, total)
-        for size, is_stored in recordings.upload() if self._wish.chunks else ():
+        for size, is_stored in recordings.upload() if self._options.chunks else ():
             sent += size if is_stored else 0
             progress(done := done + size, total)
         return sent + sum(uploader.uploaded.values())
@@ -247,7 +232,7 @@ class _BackupRun:
         self._faults += faults
         self._warnings += warnings
         try:
-            if not self._wish.append_only:
+            if not self._options.append_only:
                 self._locks.confirm()
                 self._remove(pruner, covered, pieces, recordings, has_vault=has_vault)
         except DeleteRefusedError as error:
@@ -269,11 +254,11 @@ class _BackupRun:
     ) -> None:
         catalog = self._catalog
         series = self._series
-        wish = self._wish
+        options = self._options
         written = self._known.written_snapshots()
         ours = {name: one.copy for name, one in catalog.readable.items() if name in written and one.series == series}
         pruner.remove_deleted(recordings)
-        expired = ours.keys() - select_retained(ours, wish.days, wish.weeks, wish.months)
+        expired = ours.keys() - select_retained(ours, options.days, options.weeks, options.months)
         pruner.remove_snapshots(sorted(expired & covered))
         pruner.sweep(series, pieces)
         if isinstance(self._place, DirectoryObjectStore):
@@ -292,40 +277,22 @@ class _BackupRun:
         self._known.save_note("retired", sorted(self._retired))
 
 
-def _excluded_paths(home: Home, place: ObjectStore) -> set[Path]:
-    """Return the paths that are not copied as small files.
-
-    These are the store, machine-specific files, data that peers hold, and the destinations of backups and of offloaded
-    chunks, which may be inside the data directory.
-    """
-    return {
-        *map(Path, (place.title, home.config().store_chunks_to)),
-        *(home.store, home.redo, home.ballast, home.chunks, home.replicas, home.chain, home.drill),
-        *(home.control, home.tor, home.log, home.tpm, home.vault, home.backups, home.restoring),
-    }
-
-
-def options_from_config(config: Config, *, chunks: bool = False, chain: bool = False) -> BackupOptions:
-    """Return the backup options from the settings; `chunks` and `chain` enable these parts in addition."""
-    what = (chunks or config.backup_chunks, chain or config.backup_chain)
-    kept = (config.backup_days, config.backup_weeks, config.backup_months)
-    return BackupOptions(*what, *kept, append_only=config.backup_append_only)
-
-
 def back_up_and_record(
-    home: Home, secrets: Secrets, place: ObjectStore, wish: BackupOptions, progress: ProgressCallback
+    source: BackupSource, secrets: Secrets, place: ObjectStore, options: BackupOptions, progress: ProgressCallback
 ) -> BackupResult:
     """Run `back_up` and record the outcome for `status` and `doctor`. Raises the same errors."""
-    account = replace(load_backup_status(home.backups), tried=Millis(time.time_ns() // 1_000_000))
+    account = replace(load_backup_status(source.paths.state), tried=Millis(time.time_ns() // 1_000_000))
     try:
-        made = back_up(home, secrets, place, wish, progress)
+        made = back_up(source, secrets, place, options, progress)
     except BackupRunningError:
         raise
     except (CommandError, OSError) as error:
         why = reason(error) if isinstance(error, OSError) else str(error)
-        save_backup_status(home.backups, replace(account, trouble=why[:2000]))
+        save_backup_status(source.paths.state, replace(account, trouble=why[:2000]))
         raise
     at = made.copy.at
     trouble = "; ".join(made.faults[:3])[:2000]
-    save_backup_status(home.backups, replace(account, made=at, tried=at, place=place.title[:4096], trouble=trouble))
+    save_backup_status(
+        source.paths.state, replace(account, made=at, tried=at, place=place.title[:4096], trouble=trouble)
+    )
     return made

@@ -1,9 +1,10 @@
-"""The few paths of a data directory that the inner parts of a backup use."""
+"""The parts of a data directory that a backup uses."""
 
 from dataclasses import dataclass
 from pathlib import Path
 
 from node.config import Home
+from node.sessions.local import LocalSessions
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,3 +24,29 @@ class BackupPaths:
     def of(cls, home: Home) -> "BackupPaths":
         """Return the paths in a data directory."""
         return cls(root=home.path, state=home.backups, lock=home.version, chunks=home.chunks)
+
+
+@dataclass(frozen=True, slots=True)
+class BackupSource:
+    """The data that a backup copies, and with which a restore test compares its snapshot."""
+
+    paths: BackupPaths
+    sessions: LocalSessions
+    vault: Path
+    """The key vault, which is stored apart from the snapshot."""
+    excluded: frozenset[Path]
+    """The paths that are not copied as small files.
+
+    These are the store, machine-specific files, data that peers hold, and the destination of offloaded chunks, which
+    may be inside the data directory.
+    """
+
+    @classmethod
+    def of(cls, home: Home) -> "BackupSource":
+        """Return the data of a data directory. Raises the errors of `Home.config`."""
+        excluded = {
+            Path(home.config().store_chunks_to),
+            *(home.store, home.redo, home.ballast, home.chunks, home.replicas, home.chain, home.drill),
+            *(home.control, home.tor, home.log, home.tpm, home.vault, home.backups, home.restoring),
+        }
+        return cls(BackupPaths.of(home), LocalSessions.of(home), home.vault, frozenset(excluded))

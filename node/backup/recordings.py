@@ -2,14 +2,13 @@
 
 from collections.abc import Callable, Container, Iterable, Iterator
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 from blake3 import blake3
 
 from consensus.encoding import MalformedError
 from consensus.errors import LucidError
-from consensus.ids import Digest, SessionId
+from consensus.ids import Digest
 from consensus.records import unpack
 from node import mounts
 from node.backup.contents import PieceWriter, file_key
@@ -19,9 +18,11 @@ from node.backup.repository import OVERHEAD, ObjectChangedError, SnapshotSeries
 from node.backup.workers import as_finished
 from node.console import format_count
 from node.exits import reason
+from node.layout import Journals
 from node.objectstore.backends import ObjectStore
 from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.journal_lock import is_recording
 from node.sessions.records import HOLDS, Row
 from node.store.files import ChunkFiles
 from node.store.reading import Reader
@@ -57,7 +58,7 @@ class UnreadableError(LucidError):
 class RecordingBackup:
     """The recordings of one backup run.
 
-    `files` includes offloaded chunks, `journals` returns a session's journal directory, and `stored` lists the chunk
+    `files` includes offloaded chunks, and `stored` lists the chunk
     objects of each series, starting with the current one.
     """
 
@@ -65,7 +66,7 @@ class RecordingBackup:
         self,
         paths: BackupPaths,
         files: TieredChunks,
-        journals: Callable[[SessionId], Path],
+        journals: Journals,
         reader: Reader | None,
         place: ObjectStore,
         stored: dict[SnapshotSeries, DigestTable],
@@ -210,11 +211,10 @@ class RecordingBackup:
     def _is_unrecorded_chunk(self, file: Digest) -> bool:
         if file in self._chunk_files or (self._reader and self._reader.get("files", (file,)) is not None):
             return False
-        from node.sessions.open_home import is_recording  # both import trio, which most backups do not need
-        from node.sessions.orphans import describe
+        from node.sessions.orphans import describe  # it imports trio, which most backups do not need
 
         stray = describe(self._files, file)
-        if stray is None or stray.session is None or is_recording(self._journals(stray.session)):
+        if stray is None or stray.session is None or is_recording(self._journals.of(stray.session)):
             return False
         return not (self._reader and self._reader.get("files", (file,)) is not None)  # its recorder may just have ended
 

@@ -16,7 +16,7 @@ from node.backup.destination import DestinationKey
 from node.backup.last_run import load_backup_status, save_backup_status
 from node.backup.local_lock import backup_lock
 from node.backup.locks import DestinationLocks
-from node.backup.paths import BackupPaths
+from node.backup.paths import BackupSource
 from node.backup.recordings import FaultReport
 from node.backup.repository import ObjectChangedError, SnapshotSeries
 from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, report_missing_chunks, restore_records
@@ -59,9 +59,9 @@ class RestoreTest:
     """One restore test of a destination. `held` contains the keys that are in use."""
 
     def __init__(
-        self, home: Home, held: Secrets, found: OpenedSeries, place: ObjectStore, *, append_only: bool = False
+        self, source: BackupSource, held: Secrets, found: OpenedSeries, place: ObjectStore, *, append_only: bool = False
     ) -> None:
-        self._home = home
+        self._source = source
         self._held = held
         self._found = found
         self._place = place
@@ -74,7 +74,7 @@ class RestoreTest:
         """Restore this machine's newest snapshot, with all chunks or one of each master key. Raises UnavailableError,
         UsageError.
         """
-        paths = BackupPaths.of(self._home)
+        paths = self._source.paths
         known = DestinationCache(paths, self._place)
         made = RestoreTestResult(Millis(0), 0, 0, 0, 0, ())
         with backup_lock(paths), self._locks.reading():
@@ -106,7 +106,7 @@ class RestoreTest:
         return replace(made, faults=tuple(self._faults.messages()))
 
     def _check_keys(self) -> None:
-        vault = self._home.vault.read_bytes()
+        vault = self._source.vault.read_bytes()
         if needs_passphrase(vault) and not has_vault(SnapshotSeries.of(self._held), self._place, vault):
             self._faults.add(
                 "this node's current key vault is missing from the destination, and a restore by passphrase needs it"
@@ -147,8 +147,9 @@ class RestoreTest:
             opened += data is not None
             progress(done := done + len(data or b""), total)
         since = 0
-        if has_store(self._home.store):
-            with open_for_reading(self._home) as ours:
+        local = self._source.sessions.records
+        if has_store(local.store):
+            with open_for_reading(local) as ours:
                 since = max(0, ours.count("sessions") - count)
                 if any(ours.get(table, key) != value for table in FIXED for key, value in copied.scan(table)):
                     self._faults.add("the snapshot's session records differ from those of this node")

@@ -20,9 +20,10 @@ from typing import Final
 import trio
 
 from consensus.ids import Millis
-from node.backup.create import back_up_and_record, options_from_config
+from node.backup.create import back_up_and_record
 from node.backup.last_run import DAY_MS, load_backup_status, save_backup_status
-from node.backup.paths import BackupPaths
+from node.backup.options import options_from_config
+from node.backup.paths import BackupPaths, BackupSource
 from node.backup.repository import SnapshotSeries
 from node.backup.restore import OpenedSeries
 from node.backup.restore_test import RestoreTest
@@ -117,17 +118,20 @@ def main(folder: str, fd: str, work: str) -> int:
         secrets = open_vault(pipe.read(), None)
     home = Home(Path(folder))
     config = home.config()
+    source = BackupSource.of(home)
     before = load_backup_status(home.backups)
     socks = partial(exit_socks_endpoint, home, config)
     s3 = {"region": config.backup_region, "addressing": config.backup_addressing}
     try:
         with closing(place_at(config.backup_to, config.backup_keys_file, socks, **s3)) as place:
             if work == BackupJob.BACKUP:
-                made = back_up_and_record(home, secrets, place, options_from_config(config), lambda _done, _total: None)
+                made = back_up_and_record(
+                    source, secrets, place, options_from_config(config), lambda _done, _total: None
+                )
                 warnings = (*made.warnings, *warnings_of(place))
                 sys.stdout.writelines(f"{warning}\n" for warning in warnings)  # the daemon logs them
             else:
-                _test_restore(home, secrets, place)
+                _test_restore(source, secrets, place, append_only=config.backup_append_only)
     except (CommandError, OSError) as error:
         # The failure may not be recorded yet, for example because the destination is invalid.
         if load_backup_status(home.backups) == before:
@@ -136,10 +140,10 @@ def main(folder: str, fd: str, work: str) -> int:
     return 0
 
 
-def _test_restore(home: Home, secrets: Secrets, place: ObjectStore) -> None:
+def _test_restore(source: BackupSource, secrets: Secrets, place: ObjectStore, *, append_only: bool) -> None:
     """Test a restore of the newest snapshot. Raises CheckFailedError if it would be incomplete."""
     found = OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, None))
-    trial = RestoreTest(home, secrets, found, place, append_only=home.config().backup_append_only)
+    trial = RestoreTest(source, secrets, found, place, append_only=append_only)
     drill = trial.run(whole=False, progress=lambda _done, _total: None)
     if drill.faults:
         raise CheckFailedError(f"{'; '.join(drill.faults[:3])}: the next backup uploads what this node still has")

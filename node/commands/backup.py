@@ -11,12 +11,13 @@ from consensus.ids import Millis
 from node import value_parsers
 from node.alerts import Alert, Severity, queue_alert
 from node.backup.cache import DestinationCache
-from node.backup.create import back_up_and_record, options_from_config
+from node.backup.create import back_up_and_record
 from node.backup.destination import DestinationKey
 from node.backup.forget import forget
 from node.backup.local_lock import backup_lock
 from node.backup.locks import DestinationLocks
-from node.backup.paths import BackupPaths
+from node.backup.options import options_from_config
+from node.backup.paths import BackupPaths, BackupSource
 from node.backup.repository import ObjectChangedError, SnapshotSeries
 from node.backup.snapshots import RestoreChoice, SnapshotCatalog, choose, no_snapshot, snapshot_id
 from node.backup.vaults import OpenedSeries, open_series, vault_names
@@ -71,9 +72,10 @@ def _socks(home: Home, config: Config, console: Console, until: ExitStack) -> En
 def backup(args: argparse.Namespace, home: Home, console: Console, place: ObjectStore) -> int:
     """Create a snapshot. Exit with 1 if it is incomplete."""
     home.check()
-    wish = options_from_config(home.config(), chunks=args.chunks, chain=args.chain)
-    wish = replace(wish, append_only=args.append_only, init=args.init)
-    made = back_up_and_record(home, unlock(home, args.passphrase_file), place, wish, _progress(console, "sent"))
+    options = options_from_config(home.config(), chunks=args.chunks, chain=args.chain)
+    options = replace(options, append_only=args.append_only, init=args.init)
+    secrets = unlock(home, args.passphrase_file)
+    made = back_up_and_record(BackupSource.of(home), secrets, place, options, _progress(console, "sent"))
     sessions = format_count(made.copy.sessions, "session is", "sessions are")
     if made.faults:
         console.say(f"INCOMPLETE: {sessions} in the new snapshot at {place.title}, but the items below are missing.")
@@ -198,7 +200,8 @@ def check_backup(args: argparse.Namespace, home: Home, console: Console, place: 
 
     home.check()
     held = unlock(home, args.passphrase_file)
-    trial = RestoreTest(home, held, _open_backup(args, place, held), place, append_only=args.append_only)
+    series = _open_backup(args, place, held)
+    trial = RestoreTest(BackupSource.of(home), held, series, place, append_only=args.append_only)
     found = trial.run(whole=args.all, progress=_progress(console, "fetched"))
     if found.faults:
         console.say(

@@ -42,7 +42,7 @@ def save(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write this node's newest finalised checkpoint to a file. This also works while the daemon is running."""
     terms = _terms(home)
     law = law_of(terms)
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         parts = sections(lambda table, key: reader.get(table, (key,)))
     if parts is None:
         raise UnavailableError(

@@ -13,12 +13,12 @@ from node.console import Console, shell_word, size
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
 from node.output_files import output
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import anchors_of
 from node.sessions.proof_bundle import bundle, check_records
 from node.sessions.proof_page import PAGE, page_with
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.repair_client import repair_session
-from node.sessions.tiers import chunks_of
 from pipeline.proofs.archive import OPTIONAL_FILES
 from pipeline.proofs.manifest import Opening
 
@@ -27,9 +27,10 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write a session's proof bundle, and a verification page if requested."""
     if args.in_page and not _is_page_name(args.out):
         raise UsageError(f"browsers recognise a web page by its extension: use --out {args.out}.html")
-    with open_for_reading(home) as reader:
+    local = LocalSessions.of(home)
+    with open_for_reading(local.records) as reader:
         kept = closed_session(reader, resolve_session(reader, args.session))
-        anchors, missing = anchors_of(home, kept.opening.session, reader)
+        anchors, missing = anchors_of(local, kept.opening.session, reader)
         deletion = reader.get(DELETIONS, (kept.opening.session,))
     manifest = kept.manifest
     assert manifest is not None
@@ -41,7 +42,7 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise CheckFailedError(
             "the chunks of this session were deleted: export its remaining records without --with-chunks"
         )
-    check_records(home, kept, anchors, deletion)
+    check_records(local, kept, anchors, deletion)
     handover = _handover(args, home, kept.opening) if is_playable else None
     added = {
         name: data for name, data in zip(OPTIONAL_FILES, (anchors, deletion, handover), strict=True) if data is not None
@@ -54,7 +55,7 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
             stack.enter_context(output(page, mode=0o644)).write(PAGE.read_bytes())
         out = stack.enter_context(output(args.out))
         parts = bundle(
-            kept, added, chunks_of(home) if with_chunks else None, partial(repair_session, home, manifest.session)
+            kept, added, local.open_chunks() if with_chunks else None, partial(repair_session, local, manifest.session)
         )
         for part in [page_with(parts)] if args.in_page else parts:
             out.write(part)

@@ -18,6 +18,7 @@ from node.console import Console, clock, format_time, size
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
 from node.output_files import output
 from node.sessions.deletions.queries import deletion_of
+from node.sessions.local import LocalSessions
 from node.sessions.playback import Recording
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.repair_client import repair_session
@@ -122,7 +123,7 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
     """Open a local session or the session in a bundle. It stays readable until `stack` is closed."""
     if os.path.isfile(name):
         return _open_bundle(name, home, passphrase_file, stack)
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         kept = closed_session(reader, resolve_session(reader, name))
         deletion = deletion_of(reader, kept.opening.session)
     if deletion is not None:
@@ -136,7 +137,7 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
     secret = unlock(home, passphrase_file).session_secret(opening.key_generation, opening.session)
     gaps = manifest.gaps
     ended = manifest.ended
-    repair = partial(repair_session, home, opening.session)
+    repair = partial(repair_session, LocalSessions.of(home), opening.session)
     return Recording(
         opening, gaps, ended, kept.chunks, kept.heads, lambda chunk: files.read(chunk.file), secret, repair
     )

@@ -163,7 +163,7 @@ def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     if answers(home.path):
         raise UnavailableError(f"the node in {home.path} is running with the current keys: stop it, then rotate")
-    if not args.account and not args.force and is_missing_keys(home):
+    if not args.account and not args.force and is_missing_keys(home.records):
         raise UnavailableError(ROTATION_REFUSED)
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
     secrets = rotate(home.vault, phrase, account=args.account)
@@ -275,7 +275,7 @@ def check_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     )
     name = os.path.abspath(args.file)
     if has_store(home.store) or home.redo.exists():
-        with open_for_reading(home) as reader:
+        with open_for_reading(home.records) as reader:
             kept = (one for session in sessions(reader) if (one := load(reader, session)) is not None)
             found = check_export(home, name, exported, held, kept, is_key_missing=needs_other_keys(reader))
     else:

@@ -17,7 +17,9 @@ from node.commands.recover import now as wall_clock
 from node.config import Home, display
 from node.console import Console, clock, format_count, size
 from node.exits import DONE, UnavailableError, UsageError
-from node.sessions.open_home import close_interrupted, open_for_writing, reclaim
+from node.sessions.library import close_interrupted, reclaim
+from node.sessions.local import LocalSessions
+from node.sessions.open_home import open_for_writing
 from node.sessions.pause_control import PAUSE, RESUME, request_state
 from node.sessions.record_to_home import Beside, record
 from node.sessions.recorder import DesktopOptions, Recorder, RecordingInput, RecordingStats
@@ -58,8 +60,8 @@ async def record_with(args: argparse.Namespace, home: Home, console: Console, be
     # session's records are spooled.
     with suppress(StoreBusyError, ClusterUnavailableError):
         async with open_for_writing(home, config, secrets) as opened:
-            await close_interrupted(opened, wall_clock, partial(print_closed, console))
-            print_recovered(console, opened, *await reclaim(opened))
+            await close_interrupted(opened.library, wall_clock, partial(print_closed, console))
+            print_recovered(console, opened, *await reclaim(opened.library))
             await apply_retention(console, opened)
     return await _record_into(args, home, console, secrets, beside)
 
@@ -93,7 +95,7 @@ async def _record_into(
             manifest = await record(
                 recorder,
                 subject,
-                home,
+                LocalSessions.of(home),
                 secrets,
                 lambda session: HomeLedger(home, session, tell=console.warn),
                 bounds=Bounds(*args.chunk_bytes) if args.chunk_bytes else Bounds(),
@@ -277,7 +279,7 @@ def run_resume(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def _request(what: str, args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
-    session, changed = request_state(home, what, args.session)
+    session, changed = request_state(home.journals, what, args.session)
     name = session.hex()[:12]
     if what == PAUSE:
         console.say(

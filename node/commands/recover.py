@@ -18,7 +18,8 @@ from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import format_orphan_notice
 from node.sessions.deletions.retention import Retention, RetentionResult
 from node.sessions.index.annotations import Annotations
-from node.sessions.open_home import OpenHome, close_interrupted, open_for_writing, reclaim
+from node.sessions.library import close_interrupted, reclaim
+from node.sessions.open_home import OpenHome, open_for_writing
 from node.sessions.orphans import OrphanFile, orphans_json
 from node.store import CommitConflictError, StoreBusyError
 from node.store.integrity import RECOVER_HINT
@@ -57,8 +58,8 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
                 f"The store was damaged and is being rebuilt from {home.redo}. The damaged file is kept as {aside}."
             )
         async with open_for_writing(home, home.config(), secrets) as opened:
-            closed = await close_interrupted(opened, now, partial(print_closed, console))
-            back, left = await reclaim(opened)
+            closed = await close_interrupted(opened.library, now, partial(print_closed, console))
+            back, left = await reclaim(opened.library)
             print_recovered(console, opened, back, left)
             applied = await apply_retention(console, opened)
             orphans = sorted({stray.session for stray in left if stray.session is not None})
@@ -101,7 +102,7 @@ def print_recovered(console: Console, opened: OpenHome, back: Sequence[SessionId
 
 async def apply_retention(console: Console, opened: OpenHome) -> RetentionResult:
     """Delete the sessions that are past the retention period, and announce those that are due next."""
-    deletions = SessionDeleter(opened, Annotations(opened.store, opened.chunks, opened.secrets), now)
+    deletions = SessionDeleter(opened.library, Annotations(opened.store, opened.chunks, opened.secrets), now)
     await deletions.finish()
     applied = await Retention(deletions, lambda: opened.config.retention_s, now).apply()
     if applied.deleted:

@@ -118,6 +118,6 @@ def _announce(daemon: Daemon, addresses: tuple[bytes, ...], console: Console) ->
     if (web := daemon.web) is not None and web.address is not None:
         facts["web"] = web.address
         console.say(f"The web UI is at {web.address}. Run `lucid-node web link` for a sign-in link.")
-        if console.is_live and not Accounts(daemon.desk.home.web).was_used:
-            invite(daemon.desk.home, web.address, console)
+        if console.is_live and not Accounts(daemon.opened.home.web).was_used:
+            invite(daemon.opened.home, web.address, console)
     console.result(facts)

@@ -20,7 +20,7 @@ def scrub(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Check all chunks. Exit with 1 if one is damaged or missing, and with 3 if some could not be checked."""
     files = chunks_of(home)
     progress = console.progress("scrubbed")
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
 
         def is_known(digest: Digest) -> bool:
             return reader.get("files", (digest,)) is not None
@@ -37,7 +37,7 @@ def scrub(_args: argparse.Namespace, home: Home, console: Console) -> int:
                 if chunk.file in owners:
                     owners[chunk.file] = f"{session.hex()[:12]} {chunk.name}"
         unknown = [files.size(digest) for digest in files.digests() if not is_known(digest)]
-        is_behind = is_outdated(home, reader)
+        is_behind = is_outdated(home.records, reader)
     progress.end()
     faults = [{"file": str(damage.path), "chunk": owners[damage.digest], "reason": damage.reason} for damage in damages]
     for found in faults:

@@ -30,6 +30,7 @@ from node.sessions.index.entry_view import INDEX
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import Selection, fold_text
 from node.sessions.listing import list_sessions as listed
+from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
 from node.store.reading import Reader, has_store
 
@@ -49,7 +50,7 @@ def list_sessions(args: argparse.Namespace, home: Home, console: Console) -> int
     wanted = _selection(args, is_live=console.is_live)
     with _reading(home) as reader:
         lookup = partial(_annotations, args, home, reader, wanted)
-        rows, more, annotated = listed(home, reader, lookup, wanted, partial(_anchors, home))
+        rows, more, annotated = listed(LocalSessions.of(home), reader, lookup, wanted, partial(_anchors, home))
         is_empty = reader is None or not reader.count("sessions")
     if rows:
         console.say(f"{'session':<14}{'started':<25}{'state':<11}{'chunks':>7}{'copies':>7}{'sealed':>12}  chain")
@@ -95,7 +96,7 @@ def _reading(home: Home) -> Iterator[Reader | None]:
     if not has_store(home.store) and not home.redo.exists():
         yield None
         return
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         yield reader
 
 
@@ -107,7 +108,7 @@ def _annotations(
     Raise UnavailableError instead if a filter needs them.
     """
     try:
-        return annotations_of(home, sessions)
+        return annotations_of(home.path, sessions)
     except (NoDaemonError, DaemonUnresponsiveError):
         annotations = _read_index(args, home, reader, sessions)
     if annotations is None and wanted.needs_annotations:

@@ -35,7 +35,7 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     is_outdated = False
     elsewhere = sum(1 for _ in chunks_of(home).offloaded_digests())
     if has_store(home.store) or home.redo.exists():
-        with open_for_reading(home) as reader:
+        with open_for_reading(home.records) as reader:
             rows = reader.rows()
             # a running node may be in the middle of a commit
             is_outdated = is_behind(reader.get, home.redo) and not answers(home.path)

@@ -7,7 +7,7 @@ from node.config import Home
 from node.console import Console, format_count
 from node.exits import DONE, UsageError
 from node.sessions.tier_marker import TierRegistration
-from node.sessions.tiers import chunks_of
+from node.sessions.tiers import chunks_of, offload_settings
 from node.wallet.passphrases import unlock
 
 
@@ -18,7 +18,8 @@ def claim_chunks(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(
             f"this node keeps all recordings on its own disk: set store.chunks_to in {home.settings} first"
         )
-    registration = TierRegistration(home, unlock(home, args.passphrase_file).identity_seed, chunks_of(home))
+    identity_seed = unlock(home, args.passphrase_file).identity_seed
+    registration = TierRegistration(offload_settings(home), identity_seed, chunks_of(home))
     replaced = registration.claim(accept_empty=args.empty)
     console.say(f"This data directory is now the only one that uses its recordings at {destination}.")
     if replaced:

@@ -16,6 +16,7 @@ from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UnavailableError, UsageError
 from node.input_files import open_input
 from node.network_spec.membership import load
+from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import AnchorLevel
 from node.sessions.read_home import open_for_reading, resolve_session
 from node.sessions.verification import VerificationResult, verify_session_or_bundle
@@ -50,7 +51,7 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
 
         found = verify_session_or_bundle(
             of,
-            home,
+            LocalSessions.of(home),
             network=network,
             checkpoint=args.checkpoint,
             signer=args.signer,
@@ -117,7 +118,7 @@ def _session(args: argparse.Namespace, home: Home, console: Console) -> SessionI
     check_bundle_exists(args.what, home)
     if args.from_network:
         fetch_session(args.what, home, console)
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         return resolve_session(reader, args.what)
 
 

@@ -30,14 +30,14 @@ class ChainFeature:
     """Block execution, registration and pruning, and the calls for accounts, governance and payrolls."""
 
     def __init__(self, context: DaemonContext, chain: Chain, anchoring: SessionAnchorer) -> None:
-        desk = context.desk
+        opened = context.opened
         control = context.control
         now = context.host.clock.now
         accounts = anchoring.outboxes
         self._chain = chain
         self._admission = RegistrationProver(context.host, context.network, context.me, context.log)
-        self.payrolls = PayrollCalculator(chain, context.terms, context.calendar, desk.home.payrolls, context.tron)
-        self._pruner = ChainRetention(desk, context.terms, chain, self.payrolls, accounts, control, now, context.log)
+        self.payrolls = PayrollCalculator(chain, context.terms, context.calendar, opened.home.payrolls, context.tron)
+        self._pruner = ChainRetention(opened, context.terms, chain, self.payrolls, accounts, control, now, context.log)
         TransferApi(chain, anchoring.outbox, now).register(control)
         GovernanceApi(chain, anchoring.outbox, now).register(control)
         PayrollApi(self.payrolls, accounts).register(control)
@@ -54,7 +54,7 @@ class RpcFeature:
     """The Ethereum JSON-RPC server."""
 
     def __init__(self, context: DaemonContext, chain: Chain) -> None:
-        config = context.desk.config
+        config = context.opened.config
         port = int(config.rpc.rpartition(":")[2])
         self._context = context
         self.server = RpcServer(chain, port, context.log, config.rpc_origins.split())
@@ -68,8 +68,8 @@ class RpcFeature:
 
 async def publish_rpc(context: DaemonContext, rpc: RpcServer) -> None:
     """Publish the JSON-RPC server as a separate onion service that only the authorised client can reach."""
-    reader = context.desk.config.rpc_reader
-    home = context.desk.home
+    reader = context.opened.config.rpc_reader
+    home = context.opened.home
     if reader and context.tor is not None and rpc.address is not None:
         seed = await trio.to_thread.run_sync(onion_seed, home.rpc_onion)
         ports = {RPC_PORT: parse_endpoint(rpc.address)}

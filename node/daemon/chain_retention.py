@@ -81,7 +81,7 @@ class ChainRetention:
 
     def __init__(
         self,
-        desk: OpenHome,
+        opened: OpenHome,
         terms: NetworkTerms,
         chain: Chain,
         closing: PayrollCalculator,
@@ -90,21 +90,21 @@ class ChainRetention:
         now: Callable[[], Millis],
         log: EventLog,
     ) -> None:
-        self._store = desk.store
-        self._folder = desk.home.chain
+        self._store = opened.store
+        self._folder = opened.home.chain
         self._chain = chain
         self._trust = genesis_trust(law_of(terms))
         self._log = log
         self._closing = closing
-        self._earnings = RewardsApi(chain, accounts, now, desk.store)
+        self._earnings = RewardsApi(chain, accounts, now, opened.store)
         self._earnings.register(control)
         timing = terms.genesis.timing
         self._hour_s = timing.hour_slots * timing.slot_s
-        me = NodeId(desk.secrets.identity.public)
-        wanted = desk.config.chain_blocks(timing.slot_s, is_met_first=me in {one.node for one in terms.bootstrap})
+        me = NodeId(opened.secrets.identity.public)
+        wanted = opened.config.chain_blocks(timing.slot_s, is_met_first=me in {one.node for one in terms.bootstrap})
         self._blocks = wanted and max(wanted, 2 * timing.month_hours * timing.hour_slots)
         """The length of the window in blocks, or 0 to keep all blocks."""
-        self._is_asked = bool(desk.config.rpc)
+        self._is_asked = bool(opened.config.rpc)
         """Whether JSON-RPC clients may query account state at any block of the window."""
 
     async def run(self) -> None:

@@ -68,7 +68,7 @@ class DaemonContext:
 
     def __init__(
         self,
-        desk: OpenHome,
+        opened: OpenHome,
         terms: NetworkTerms,
         swarm: Swarm,
         book: AddressBook,
@@ -77,40 +77,49 @@ class DaemonContext:
         log: EventLog,
         parts: TaskSupervisor | None = None,
     ) -> None:
-        self.desk = desk
+        self.opened = opened
         self.terms = terms
         self.swarm = swarm
         self.book = book
         self.tor = tor
         self.log = log
-        self.parts = parts or TaskSupervisor(log, desk.home.path)
-        self.me = NodeId(desk.secrets.identity.public)
+        self.parts = parts or TaskSupervisor(log, opened.home.path)
+        self.me = NodeId(opened.secrets.identity.public)
         self.network = terms.network
         self.calendar = calendar_of(terms)
-        self.capacity = desk.config.replicas_gb * 1_000_000_000
+        self.capacity = opened.config.replicas_gb * 1_000_000_000
         self.addresses: tuple[bytes, ...] = ()
         """The addresses at which the node is reachable, once it is running."""
-        self.replicas = ReplicaFiles(desk.home.replicas)
-        self.staged_rows = StagedRows(desk.store)
+        self.replicas = ReplicaFiles(opened.home.replicas)
+        self.staged_rows = StagedRows(opened.store)
         self.peer = self._peer(rows)
-        self.host = Host(self.peer, swarm, desk.store, SteadyClock(), self.staged_rows)
+        self.host = Host(self.peer, swarm, opened.store, SteadyClock(), self.staged_rows)
         self.lots = self._lots()
         self.chain = self._chain()
-        self.tron = tron_of(desk.home, desk.config, terms)
+        self.tron = tron_of(opened.home, opened.config, terms)
         self.presence = Presence(self.host, self.peer, book, self.calendar, self.network)
         inventory = self.peer.replicate.inventory
         self.offering = StorageAdvertiser(
-            desk.home, self.capacity, self.replicas, self.host, inventory, self.presence, self.calendar, log
+            opened.home.leaving, self.capacity, self.replicas, self.host, inventory, self.presence, self.calendar, log
         )
         self.storage = StorageServices(
-            desk, self.network, self.calendar, self.host, self.peer, swarm, self.presence, self.replicas, self.lots, log
+            opened,
+            self.network,
+            self.calendar,
+            self.host,
+            self.peer,
+            swarm,
+            self.presence,
+            self.replicas,
+            self.lots,
+            log,
         )
         self.replication = self.storage.replication
         self.sessions = self.storage.sessions
         self.index = self.storage.index
         self.annotations = self.storage.annotations
         self.anchoring = self._anchoring()
-        self.control = ControlServer(desk.home.path, log)
+        self.control = ControlServer(opened.home.path, log)
 
     def _peer(self, rows: Rows) -> Peer:
         """Create the peer state machine. Its callbacks refer to components that are created after it."""
@@ -122,7 +131,7 @@ class DaemonContext:
             locate=self.book.locate,
             first_epoch=int(time.time()),
             seed_at=lambda slot: self.lots.seed_at(slot),  # noqa: PLW0108
-            is_here=lambda chunk: self.storage.catalog.has(chunk) or self.desk.chunks.has(chunk),
+            is_here=lambda chunk: self.storage.catalog.has(chunk) or self.opened.chunks.has(chunk),
             has_room=self.replicas.has_space,
             consensus=self._consensus() if parameter_problem(self.terms.genesis) is None else None,
             execution=None,
@@ -131,14 +140,14 @@ class DaemonContext:
             is_current=lambda node: self.presence.is_current(node),  # noqa: PLW0108
         )
         limits = limits_of(self.calendar, self.capacity)
-        return Peer(self.desk.secrets.identity, random.SystemRandom(), dependencies, limits, rows)
+        return Peer(self.opened.secrets.identity, random.SystemRandom(), dependencies, limits, rows)
 
     def _consensus(self) -> Callable[[Rows], ConsensusParticipant]:
         """Return the factory that restores this node's consensus participant from its stored rows."""
         law = law_of(self.terms)
-        secrets = self.desk.secrets
+        secrets = self.opened.secrets
         rules, genesis = rules_of(law)
-        home = self.desk.home
+        home = self.opened.home
         now = Millis(time.time_ns() // 1_000_000)
         eras = EraKeyFiles(home.eras, secrets.identity, self.network, self.calendar.era(now))
         if eras.is_new and (tried := load_key_test(home.drill)) is not None:
@@ -154,7 +163,7 @@ class DaemonContext:
             retire=eras.retire,
             has_signed=eras.has_signed,
         )
-        store = self.desk.store
+        store = self.opened.store
         return lambda rows: ConsensusParticipant(
             rules,
             genesis,
@@ -176,9 +185,9 @@ class DaemonContext:
         """Create the execution layer, if the network has a chain."""
         if self.peer.agreement is None:
             return None
-        executor = Executor(self.desk.home.chain, chain_law_of(self.terms))
+        executor = Executor(self.opened.home.chain, chain_law_of(self.terms))
         executor.on_full = lambda why: self.log.error("disk.full", reason=why, mend="free some disk space")
-        keys = self.desk.secrets
+        keys = self.opened.secrets
         participant = self.peer.agreement.participant
         return Chain(self.host, participant, executor, keys.account_key, self.log, keys.former)
 
@@ -186,13 +195,13 @@ class DaemonContext:
         """Create the component that anchors this node's sessions on the chain."""
         if self.chain is None:
             return None
-        desk = self.desk
+        opened = self.opened
         chain = self.chain
         chain_id = self.chain.executor.law.chain_id
-        secrets = (*desk.secrets.former, desk.secrets.account_key)
-        outboxes = [Outbox(desk.store, chain, secret, chain_id, self.log) for secret in secrets]
+        secrets = (*opened.secrets.former, opened.secrets.account_key)
+        outboxes = [Outbox(opened.store, chain, secret, chain_id, self.log) for secret in secrets]
         return SessionAnchorer(
-            desk.store, chain, outboxes, self.replication, self.calendar, self.network, self.host.clock
+            opened.store, chain, outboxes, self.replication, self.calendar, self.network, self.host.clock
         )
 
     def _validate_transaction(self, topic: str, author: NodeId, data: bytes) -> Acceptance:

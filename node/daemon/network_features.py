@@ -16,11 +16,11 @@ class PeerFeature:
     """The peer's connections, and the calls that use them to reach shared desktops."""
 
     def __init__(self, context: DaemonContext) -> None:
-        identity = context.desk.secrets.identity
+        identity = context.opened.secrets.identity
         self._context = context
         rendezvous = Rendezvous(context.host, identity, context.network, context.book)
         rendezvous.register(context.control)
-        TunnelApi(context.desk.home, identity, context.swarm, context.book, rendezvous).register(context.control)
+        TunnelApi(context.opened.home, identity, context.swarm, context.book, rendezvous).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the host, and record the addresses at which it listens."""
@@ -47,16 +47,16 @@ class OnionFeature:
     """The rotation of the node's onion address, on request and on a schedule."""
 
     def __init__(self, context: DaemonContext, onion: RotatingOnion) -> None:
-        desk = context.desk
+        opened = context.opened
         self._context = context
         self._rotator = OnionRotator(
             onion,
-            desk.secrets.identity,
+            opened.secrets.identity,
             context.network,
-            lambda: onion_since(desk.home, onion.keys),
+            lambda: onion_since(opened.home, onion.keys),
             self._publish,
             context.log,
-            days=desk.config.tor_rotate_days,
+            days=opened.config.tor_rotate_days,
             is_named=any(bootstrap.node == context.me for bootstrap in context.terms.bootstrap),
         )
         self._rotator.register(context.control)
@@ -77,7 +77,7 @@ class WebFeature:
     """The process that serves the web UI and the HTTP API."""
 
     def __init__(self, context: DaemonContext) -> None:
-        self.process = WebProcess(context.desk.home, context.desk.config, context.tor, context.log, context.parts)
+        self.process = WebProcess(context.opened.home, context.opened.config, context.tor, context.log, context.parts)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the process and wait until it listens."""

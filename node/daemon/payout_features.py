@@ -32,9 +32,9 @@ class TronFeature:
     def __init__(self, context: DaemonContext, client: Tron) -> None:
         interval_s = SANDBOX_POLL_S if context.terms.genesis.carrier is Carrier.LOOPBACK else TRON_LOOK_S
         self.client = client
-        self.outbox = TronOutbox(context.desk.store, client, context.log, interval_s)
+        self.outbox = TronOutbox(context.opened.store, client, context.log, interval_s)
         if payouts_of(context.terms) is None:
-            secret = context.desk.secrets.account_key
+            secret = context.opened.secrets.account_key
             PayoutSetupApi(client, self.outbox, context.network, secret).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
@@ -51,10 +51,10 @@ class PayoutFeature:
         self, context: DaemonContext, payouts: Payouts, payrolls: PayrollCalculator, tron: TronFeature
     ) -> None:
         control = context.control
-        keys = context.desk.secrets.accounts
+        keys = context.opened.secrets.accounts
         signers = partial(_signers, context)
         builder = BatchBuilder(context.network, payouts, payrolls, tron.client, context.host.clock.now)
-        self._sender = PayoutSender(payouts, tron.outbox, context.desk.home.payrolls, signers, context.log)
+        self._sender = PayoutSender(payouts, tron.outbox, context.opened.home.payrolls, signers, context.log)
         self._exchange = _signature_exchange(context, payouts)
         BatchApi(context.network, builder, self._sender, signers).register(control)
         PayoutPauseApi(payouts, tron.client, tron.outbox, keys).register(control)
@@ -70,7 +70,7 @@ class PayoutFeature:
 def register_tron_calls(context: DaemonContext, outbox: TronOutbox | None) -> None:
     """Register the account and treasury calls, which also exist without TRON in order to say what is missing."""
     payouts = payouts_of(context.terms)
-    TronAccountApi(context.tron, outbox, payouts, context.desk.secrets.accounts).register(context.control)
+    TronAccountApi(context.tron, outbox, payouts, context.opened.secrets.accounts).register(context.control)
     TreasuryApi(payouts, context.tron, outbox, partial(_signers, context)).register(context.control)
 
 
@@ -83,7 +83,7 @@ async def _signers(context: DaemonContext) -> Collection[Address]:
 
 def _signature_exchange(context: DaemonContext, payouts: Payouts) -> SignatureExchange:
     """Create the exchange with the nodes of the signers and of the compliance key."""
-    desk = context.desk
+    opened = context.opened
     signers = partial(_signers, context)
 
     def registered() -> list[tuple[NodeId, Address]]:
@@ -95,11 +95,11 @@ def _signature_exchange(context: DaemonContext, payouts: Payouts) -> SignatureEx
     async def participants() -> Collection[Address]:
         return {*await signers(), payouts.compliance}
 
-    inbox = BatchInbox(desk.home.inbox, context.network, payouts, signers, context.host.clock.now)
-    partners = [NodeId(bytes.fromhex(node)) for node in desk.config.payouts_partners.split()]
+    inbox = BatchInbox(opened.home.inbox, context.network, payouts, signers, context.host.clock.now)
+    partners = [NodeId(bytes.fromhex(node)) for node in opened.config.payouts_partners.split()]
     return SignatureExchange(
         context.me,
-        desk.secrets.accounts,
+        opened.secrets.accounts,
         context.network,
         context.swarm,
         inbox,

@@ -35,8 +35,10 @@ from node.net.multiaddrs import encode_multiaddr
 from node.network_spec.network_file import NetworkTerms
 from node.overlay.machine import Received
 from node.sessions.key_api import KeyApi
+from node.sessions.library import reclaim
 from node.sessions.offload import ChunkOffloader
-from node.sessions.open_home import OpenHome, open_for_writing, reclaim
+from node.sessions.open_home import OpenHome, open_for_writing
+from node.sessions.tiers import offload_settings
 from node.settings import Config
 from node.supervisor import TaskSupervisor
 from node.transport_setup import OpenTransport, onion_socks_endpoint, open_transport
@@ -104,15 +106,15 @@ class _RestartLoop:
         """Run until a signal arrives. Raise failures of the store or tor, and errors that stop the first start."""
         async with AsyncExitStack() as stack:
             with extend_while_busy(self._nursery):
-                desk = await stack.enter_async_context(
+                opened = await stack.enter_async_context(
                     open_for_writing(self._home, self._config, self._secrets, stays=True, on_full=self._on_full)
                 )
                 carried = await stack.enter_async_context(
                     open_transport(self._home, self._config, self._terms, self._log)
                 )
-                back, left = await reclaim(desk)
-            if desk.restored or back:
-                self._log.warning("store.restored", rows=sum(desk.restored.values()), sessions=len(back))
+                back, left = await reclaim(opened.library)
+            if opened.restored or back:
+                self._log.warning("store.restored", rows=sum(opened.restored.values()), sessions=len(back))
             if left:
                 mend = "the files are kept: run `lucid-node recover` for details"
                 self._log.warning("store.unknown", files=len(left), mend=mend)
@@ -120,14 +122,14 @@ class _RestartLoop:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(stop_on_signal, nursery.cancel_scope, scope, self._log)
                     await self._supervision.supervise(
-                        "node", partial(self._run_daemons, desk, carried), lambda: self.was_up
+                        "node", partial(self._run_daemons, opened, carried), lambda: self.was_up
                     )
 
-    async def _run_daemons(self, desk: OpenHome, carried: OpenTransport) -> None:
+    async def _run_daemons(self, opened: OpenHome, carried: OpenTransport) -> None:
         """Run a daemon built from the store, and replace it whenever the keys are rotated."""
         while True:
             self._renewed = trio.Event()
-            await self._run_daemon(await self._build(replace(desk, secrets=self._secrets), carried))
+            await self._run_daemon(await self._build(replace(opened, secrets=self._secrets), carried))
 
     async def _run_daemon(self, daemon: Daemon) -> None:
         try:
@@ -158,16 +160,17 @@ class _RestartLoop:
 
     def _start_offloading(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
         if self._config.store_chunks_to:
-            offloader = ChunkOffloader(self._home, self._secrets.identity_seed, daemon.desk.store, daemon.desk.chunks)
+            settings = offload_settings(self._home)
+            offloader = ChunkOffloader(settings, self._secrets.identity_seed, daemon.opened.store, daemon.opened.chunks)
             tasks.keep("chunks", partial(offloader.run, self._log))
 
-    async def _build(self, desk: OpenHome, carried: OpenTransport) -> Daemon:
+    async def _build(self, opened: OpenHome, carried: OpenTransport) -> Daemon:
         identity = self._secrets.identity
         nodes = {one.node: [encode_multiaddr(text) for text in one.addresses] for one in self._terms.bootstrap}
         book = AddressBook(NodeId(identity.public), nodes)
         swarm = Libp2pSwarm(identity, carried.transport, book.locate, random.Random(os.urandom(16)))  # noqa: S311
-        daemon = await build(desk, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion)
-        KeyApi(daemon.desk, self._on_new_keys).register(daemon.control)
+        daemon = await build(opened, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion)
+        KeyApi(daemon.opened, self._on_new_keys).register(daemon.control)
         for peer in self._refused:
             daemon.peer.refuse(daemon.host.clock.now(), peer)
         return daemon

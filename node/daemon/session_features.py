@@ -38,12 +38,12 @@ class SessionFeature:
     """The recording, annotation, playback, replication and restore of the owner's sessions."""
 
     def __init__(self, context: DaemonContext) -> None:
-        store = context.desk.store
+        store = context.opened.store
         control = context.control
         self._storage = context.storage
         RecorderApi(store, context.sessions.notify_sealed).register(control)
         AnnotationApi(store, context.annotations, context.host.clock.now).register(control)
-        PlaybackKeyApi(store, context.desk.secrets).register(control)
+        PlaybackKeyApi(store, context.opened.secrets).register(control)
         restoration = context.storage.restoration
         RestoreApi(store, restoration, context.index, context.annotations, context.presence).register(control)
 
@@ -58,8 +58,8 @@ class DeletionFeature:
 
     def __init__(self, context: DaemonContext) -> None:
         now = context.host.clock.now
-        deletions = SessionDeleter(context.desk, context.annotations, now)
-        retention = Retention(deletions, lambda: context.desk.config.retention_s, now)
+        deletions = SessionDeleter(context.opened.library, context.annotations, now)
+        retention = Retention(deletions, lambda: context.opened.config.retention_s, now)
         self._worker = DeletionWorker(context.host, deletions, context.replication, retention, context.log)
         DeletionApi(deletions, self._worker.wake).register(context.control)
         context.storage.review.on_retired = self._worker.wake

@@ -49,7 +49,7 @@ class Daemon(DaemonContext):
 
     def __init__(
         self,
-        desk: OpenHome,
+        opened: OpenHome,
         terms: NetworkTerms,
         swarm: Swarm,
         book: AddressBook,
@@ -59,7 +59,7 @@ class Daemon(DaemonContext):
         parts: TaskSupervisor | None = None,
         onion: RotatingOnion | None = None,
     ) -> None:
-        super().__init__(desk, terms, swarm, book, tor, rows, log, parts)
+        super().__init__(opened, terms, swarm, book, tor, rows, log, parts)
         self.rpc: RpcServer | None = None
         """The JSON-RPC server, if it is enabled."""
         self.web: WebProcess | None = None
@@ -72,7 +72,7 @@ class Daemon(DaemonContext):
             self._features.append(OnionFeature(self, onion))
         self._features.append(DeletionFeature(self))
         self._features.append(SessionFeature(self))
-        if desk.config.web_listen:
+        if opened.config.web_listen:
             web = WebFeature(self)
             self.web = web.process
             self._features.append(web)
@@ -86,7 +86,7 @@ class Daemon(DaemonContext):
             return
         chain = ChainFeature(self, self.chain, self.anchoring)
         self._features.append(chain)
-        if self.desk.config.rpc:
+        if self.opened.config.rpc:
             rpc = RpcFeature(self, self.chain)
             self.rpc = rpc.server
             self._features.append(rpc)
@@ -116,7 +116,7 @@ class Daemon(DaemonContext):
 
 
 async def build(
-    desk: OpenHome,
+    opened: OpenHome,
     terms: NetworkTerms,
     swarm: Swarm,
     book: AddressBook,
@@ -126,4 +126,4 @@ async def build(
     onion: RotatingOnion | None = None,
 ) -> Daemon:
     """Build a daemon without starting it. `parts` carries over the failure counts of this process's earlier daemons."""
-    return Daemon(desk, terms, swarm, book, tor, await load(desk.store, TABLES), log, parts, onion)
+    return Daemon(opened, terms, swarm, book, tor, await load(opened.store, TABLES), log, parts, onion)

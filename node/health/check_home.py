@@ -65,7 +65,7 @@ def vault(home: Home) -> Iterator[Finding]:
     except CommandError as error:
         yield Finding("vault.damaged", str(error), stops=True)
     else:
-        if is_missing_keys(home):
+        if is_missing_keys(home.records):
             yield Finding("vault.outdated", KEYS_MISSING)
         if not closed:
             remedy = "set a passphrase with `lucid-node keys change-passphrase`"
@@ -133,7 +133,7 @@ def check_restore_test(home: Home) -> Iterator[Finding]:
     if not has_store(home.store):
         return
     try:
-        with open_for_reading(home) as reader:
+        with open_for_reading(home.records) as reader:
             recent = islice(newest(reader), RECENT_SESSIONS)
             openings = [reader.get("sessions", (one.session,)) for one in recent]
             used = [open_opening(unpack(Signed, opening)).key_generation for opening in openings if opening is not None]

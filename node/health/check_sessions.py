@@ -27,7 +27,7 @@ def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[
         return [], dict(before)
     figures = {name: value for name, value in before.items() if not name.startswith(_OPEN)}
     were_open = [SessionId(bytes.fromhex(name.removeprefix(_OPEN))) for name in before.keys() - figures.keys()]
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         found = {one.session: one for one in (*islice(newest(reader), SESSIONS), *_summaries(reader, were_open))}
         figures |= {_OPEN + session.hex(): one.started for session, one in found.items() if one.ended is None}
         past = sorted((_past(one) for one in found.values() if one.ended is not None), key=lambda one: one.ended)

@@ -220,7 +220,7 @@ def check_holds(home: Home) -> Iterator[Finding]:
     """Report sessions on legal hold that leave too little disk space for anything else."""
     if not has_store(home.store):
         return
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         count, taken = held_bytes(reader)
     room = home.config().quota_gb * 10**9 or taken + check_system.free_bytes(home)
     if taken > HELD_PART * room:

@@ -34,7 +34,7 @@ def collect_report_data(home: Home, now: Millis, days: int = 7) -> NodeWeek:
     taken = 0
     safe = 0
     if has_store(home.store):
-        with open_for_reading(home) as reader:
+        with open_for_reading(home.records) as reader:
             for one in newest(reader):
                 if one.started < since:
                     break

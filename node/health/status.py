@@ -135,7 +135,7 @@ def _counts(home: Home, held: ReplicaFiles) -> _Counts:
     if not has_store(home.store):
         return cast(_Counts, {**_count_files(held).holding_json(), **ReplicationTally().to_json(0), "newest": []})
     files = chunks_of(home)
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         holdings = custody_index.read_totals(reader.get(custody_index.HOLDINGS, custody_index.TOTALS))
         rows = [
             adjust_for_deletion(stored_replication(reader.get, one, files.has), deletion_of(reader, one.session))
@@ -206,7 +206,7 @@ def _store_status(home: Home) -> _StoreStatus:
             "chain_bytes": 0,
             "chain_first": None,
         }
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         files, count = orphan_totals(reader)
         behind, (store, free) = is_behind(reader.get, home.redo), reader.file_usage()
         chain = home.chain / DATA

@@ -37,12 +37,22 @@ def parse_network_file(data: bytes, file: str) -> tuple[Signed, NetworkTerms]:
 
 def joined_network(home: Home) -> NetworkTerms | None:
     """Return the specification of the joined network, or None if there is none. Raises UnavailableError, UsageError."""
-    return load(home.network)[1] if home.network.exists() else None
+    return terms_in(home.network)
+
+
+def terms_in(file: Path) -> NetworkTerms | None:
+    """Return the specification in a node's network file, or None if it is absent. Raises as `load` does."""
+    return load(file)[1] if file.exists() else None
 
 
 def network_of(home: Home) -> Network:
     """Return the network ID under which this node signs and seals."""
-    terms = joined_network(home)
+    return network_in(home.network)
+
+
+def network_in(file: Path) -> Network:
+    """Return the network ID in a node's network file, or NO_NETWORK if it is absent. Raises as `load` does."""
+    terms = terms_in(file)
     return NO_NETWORK if terms is None else terms.network
 
 

@@ -40,8 +40,8 @@ VAULT_LIMITER: Final = trio.CapacityLimiter(1)
 class KeyApi:
     """The handlers of the key calls. `renewed` is called with the new keys after a rotation."""
 
-    def __init__(self, desk: OpenHome, renewed: Callable[[Secrets], None]) -> None:
-        self._desk = desk
+    def __init__(self, opened: OpenHome, renewed: Callable[[Secrets], None]) -> None:
+        self._opened = opened
         self._renewed = renewed
 
     def register(self, control: ControlServer) -> None:
@@ -51,13 +51,13 @@ class KeyApi:
         control.register(key_calls.ROTATE_KEYS, self._rotate)
 
     def _is_missing_keys(self) -> bool:
-        return bool(self._desk.store.peek_rows(CATALOG, ("unreadable",), None, 1))
+        return bool(self._opened.store.peek_rows(CATALOG, ("unreadable",), None, 1))
 
     async def _export(self, request: Request[ExportKeysArguments]) -> ExportKeysResult:
         """Export the keys under a new passphrase. Socket access is not enough: the vault's passphrase is required."""
         phrase = validate_new_passphrase(request.args["passphrase"], request.args["again"])
-        home = self._desk.home
-        secrets = self._desk.secrets
+        home = self._opened.home
+        secrets = self._opened.secrets
 
         def sealed() -> tuple[bytes, str]:
             open_typed(vault_bytes(home), request.args["vault"])
@@ -68,16 +68,16 @@ class KeyApi:
 
     async def _drill(self, request: Request[DrillKeysArguments]) -> DrillKeysResult:
         """Test a key export, sent as a file descriptor, against the recordings in this data directory."""
-        desk = self._desk
+        opened = self._opened
         fd = request.take_fd()
         name = request.args["name"]
         phrase = request.args["passphrase"]
         is_key_missing = self._is_missing_keys()
-        sessions = [SessionId(bytes(key[0])) async for key, _ in desk.store.scan("sessions")]  # type: ignore[arg-type]
+        sessions = [SessionId(bytes(key[0])) async for key, _ in opened.store.scan("sessions")]  # type: ignore[arg-type]
 
         def kept() -> Iterator[SessionRecords]:
             for session in sessions:
-                if (one := trio.from_thread.run(load_one, desk.store, session)) is not None:
+                if (one := trio.from_thread.run(load_one, opened.store, session)) is not None:
                     yield one
 
         def found() -> KeyTestReport:
@@ -86,7 +86,7 @@ class KeyApi:
             if len(data) > EXPORT_BYTES_MAX:
                 raise UsageError(f"the file is too large for a key export, which has at most {EXPORT_BYTES_MAX} bytes")
             drill = check_export(
-                desk.home, name, open_typed(data, phrase)[1], desk.secrets, kept(), is_key_missing=is_key_missing
+                opened.home, name, open_typed(data, phrase)[1], opened.secrets, kept(), is_key_missing=is_key_missing
             )
             return {
                 "at": drill.at,
@@ -101,7 +101,7 @@ class KeyApi:
 
     async def _rotate(self, request: Request[RotateKeysArguments]) -> RotateKeysResult:
         """Add a master key to the vault, or with `account` a new account. The node then restarts with the new keys."""
-        home = self._desk.home
+        home = self._opened.home
         of_account = request.args.get("account") is True
         if not of_account and self._is_missing_keys():
             raise UnavailableError(ROTATION_REFUSED)

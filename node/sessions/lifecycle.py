@@ -28,7 +28,8 @@ from node.sessions.index.annotations import Annotations
 from node.sessions.index.editions import edition_row
 from node.sessions.index.index_log import IndexLog
 from node.sessions.index.pointer import write_pointer
-from node.sessions.open_home import OpenHome, close_one, import_spools, is_recording
+from node.sessions.journal_lock import is_recording
+from node.sessions.library import SessionLibrary, close_one, import_spools
 from node.sessions.records import HOLDS, load_one, opened_at
 from node.sessions.replicas.placement import DOSSIERS, Placement, session_replication
 from node.sessions.replicas.replication import Replication
@@ -46,7 +47,7 @@ class SessionLifecycle:
 
     def __init__(
         self,
-        desk: OpenHome,
+        library: SessionLibrary,
         host: Host,
         replication: Replication,
         review: SessionReview,
@@ -56,7 +57,7 @@ class SessionLifecycle:
     ) -> None:
         self.on_sealed: Callable[[SessionId], None] = lambda _session: None
         """Called for new records: from a recorder, from its spool, or from closing a session whose recorder died."""
-        self._desk = desk
+        self._library = library
         self._host = host
         self._replication = replication
         self._review = review
@@ -90,7 +91,7 @@ class SessionLifecycle:
         """Resume a session of an earlier run that is open or has no published metadata archive."""
         if session in self._unclosable:
             return
-        if self._desk.store.peek("manifests", (session,)) is None and session not in self._open:
+        if self._library.store.peek("manifests", (session,)) is None and session not in self._open:
             self._open[session] = None
             self._opened.set()
         self._due[session] = None
@@ -106,12 +107,12 @@ class SessionLifecycle:
     async def _close_abandoned(self) -> None:
         while True:
             self._opened = trio.Event()
-            for session in await import_spools(self._desk.home, self._desk.store):
+            for session in await import_spools(self._library.journals, self._library.store):
                 self.notify_sealed(session)
             for session in [*self._open]:
-                if await self._desk.store.get("manifests", (session,)) is not None:
+                if await self._library.store.get("manifests", (session,)) is not None:
                     del self._open[session]
-                elif not is_recording(self._desk.home.journals(session)):
+                elif not is_recording(self._library.journals.of(session)):
                     async with self._logging_damage(session):
                         await self._close(session)
             with trio.move_on_after(RECORDER_CHECK_S):
@@ -130,10 +131,10 @@ class SessionLifecycle:
             )
 
     async def _close(self, session: SessionId) -> None:
-        kept = await load_one(self._desk.store, session)
+        kept = await load_one(self._library.store, session)
         assert kept is not None
         try:
-            manifest = await close_one(self._desk, kept, self._host.clock.now)
+            manifest = await close_one(self._library, kept, self._host.clock.now)
         except UnavailableError as problem:
             self._log.warning("session.unclosed", session=session, reason=problem)
             del self._open[session]
@@ -147,7 +148,7 @@ class SessionLifecycle:
             self._stirred = trio.Event()
             due = self._due
             self._due = {}
-            if any([await self._desk.store.get(HOLDS, (session,)) is not None for session in due]):
+            if any([await self._library.store.get(HOLDS, (session,)) is not None for session in due]):
                 await self._annotations.hold()  # the session may have new chunks
             for session in due:
                 async with self._logging_damage(session):
@@ -157,7 +158,7 @@ class SessionLifecycle:
 
     async def _needs_archive(self, session: SessionId) -> bool:
         """Return whether a session is closed, but the index has no pointer to its current metadata archive."""
-        store = self._desk.store
+        store = self._library.store
         return (
             await store.get("manifests", (session,)) is not None
             and await store.get(DOSSIERS, (session,)) is None
@@ -170,18 +171,20 @@ class SessionLifecycle:
         The archive is built once every chunk has its placement seed, and the pointer is written once the archive has
         its own.
         """
-        key = opened_at(await self._desk.store.get("sessions", (session,)) or b""), session
-        summary = read_row(key, await self._desk.store.get(summaries.TABLE, key) or b"") or await self._summary(session)
+        key = opened_at(await self._library.store.get("sessions", (session,)) or b""), session
+        summary = read_row(key, await self._library.store.get(summaries.TABLE, key) or b"") or await self._summary(
+            session
+        )
         if None in map(self._replication.seeded_placement, reversed(summary.files)):
             return  # they are being placed, or a chunk is not on this disk
-        kept = await load_one(self._desk.store, session)
+        kept = await load_one(self._library.store, session)
         assert kept is not None
         placements = [self._replication.seeded_placement(chunk.file) for chunk in kept.chunks]
         whole = tuple([placement for placement in placements if placement is not None])
         if len(whole) < len(placements):
             return
         generation = kept.opening.key_generation
-        secret = self._desk.secrets.session_secret(generation, session)
+        secret = self._library.secrets.session_secret(generation, session)
         data = await trio.to_thread.run_sync(dossier.seal, kept, whole, session, secret)
         placed = [await self._place_file(session, generation, part) for part in metadata_archive_parts.split(data)]
         parts = tuple([one for one in placed if one is not None])
@@ -192,10 +195,10 @@ class SessionLifecycle:
         if pointer is None:
             return
         await self._annotations.edit(lambda index: index.start(session, kept.opening.started))
-        await self._index.append(write_pointer(pointer, self._desk.secrets))
+        await self._index.append(write_pointer(pointer, self._library.secrets))
         if any(self._replication.seeded_placement(one.chunk) != one for one in (*whole, *parts, pointer)):
             return  # a file was placed again in the meantime
-        await self._desk.store.commit(
+        await self._library.store.commit(
             [Put(DOSSIERS, (session,), pack(pointer), ABSENT), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
         )
         self._review.note(session, resume=True)
@@ -204,8 +207,8 @@ class SessionLifecycle:
     async def _place_file(self, session: SessionId, generation: int, data: bytes) -> Placement | None:
         """Store and place a metadata archive or a part of one; return its placement if its seed is known."""
         name = dossier.name(data)
-        await trio.to_thread.run_sync(self._desk.chunks.put, name, memoryview(data))
-        await self._desk.store.commit([Put("files", (name,), b""), edition_row(session, name)])
+        await trio.to_thread.run_sync(self._library.chunks.put, name, memoryview(data))
+        await self._library.store.commit([Put("files", (name,), b""), edition_row(session, name)])
         if self._replication.placement(name) is None:
             await self._replication.place(session, generation, name)
         else:
@@ -219,7 +222,7 @@ class SessionLifecycle:
         are read.
         """
         start = None
-        store = self._desk.store
+        store = self._library.store
         if before is not None:
             opening = await store.get("sessions", (before,))
             if opening is None:
@@ -235,13 +238,13 @@ class SessionLifecycle:
             of = read_row(key, value) or await self._summary(session)
         except MalformedError:  # `verify` reports damaged records
             of = Summary(session, Millis(int(key[0])), None, ())
-        filed = await self._desk.store.get(DOSSIERS, (session,))
-        deletion = await self._desk.store.get(DELETIONS, (session,))
+        filed = await self._library.store.get(DOSSIERS, (session,))
+        deletion = await self._library.store.get(DELETIONS, (session,))
         dossier = None if filed is None else unpack(Placement, filed).chunk
-        row = session_replication(of, dossier, self._replication.copies, self._desk.chunks.has)
+        row = session_replication(of, dossier, self._replication.copies, self._library.chunks.has)
         return adjust_for_deletion(row, None if deletion is None else read_deletion(deletion))
 
     async def _summary(self, session: SessionId) -> Summary:
-        kept = await load_one(self._desk.store, session)
+        kept = await load_one(self._library.store, session)
         assert kept is not None
         return kept.summary()

@@ -8,13 +8,14 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Millis, SessionId
-from node.config import Home
+from node.layout import Journals
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.index import entry_view
+from node.sessions.journal_lock import is_recording
+from node.sessions.local import LocalSessions
 from node.sessions.records import HOLDS, newest
 from node.sessions.replicas.placement import stored_replication
 from node.sessions.summaries import Summary
-from node.sessions.tiers import chunks_of
 from node.store.files import ChunkFiles
 from node.store.reading import Reader
 from pipeline.proofs.deletion import deletion_to_json
@@ -98,14 +99,14 @@ class Selection:
 
 
 def list_sessions(
-    home: Home,
+    local: LocalSessions,
     reader: Reader | None,
     lookup: Lookup,
     wanted: Selection,
     on_chain: Callable[[Sequence[dict[str, Any]]], Mapping[str, Any]],
 ) -> SessionList:
     """Return the matching sessions. `reader` is None if there is no store; `on_chain` returns their anchors."""
-    files = chunks_of(home)
+    files = local.open_chunks()
     now = Millis(time.time_ns() // 1_000_000)
     held = set() if reader is None else {bytes(key[0]).hex() for key, _ in reader.scan(HOLDS)}  # type: ignore[arg-type]
     is_page = wanted.last is not None and wanted.last <= LOOKUP_MAX and not (wanted.needs_annotations or wanted.held)
@@ -150,7 +151,7 @@ def list_sessions(
         row.update({name: one[name] for name in _UNREADABLE})
         row["legal_hold"] = row["session"] in held or bool(row["holds"])
         row["chain"] = anchors.get(row["session"])
-        row["recorder"] = recorder_of(home, row["session"]) if row["state"] == "open" else None
+        row["recorder"] = recorder_of(local.journals, row["session"]) if row["state"] == "open" else None
     return SessionList(shown, len(rows) > len(shown), annotations_by_session is not None)
 
 
@@ -188,12 +189,11 @@ def _candidates(
             yield started, session, of
 
 
-def recorder_of(home: Home, session: str) -> str | None:
+def recorder_of(journals: Journals, session: str) -> str | None:
     """Return "recording" or "paused" for an open session, or None if it has no recorder or that reports no state."""
-    from node.sessions.open_home import is_recording
     from node.sessions.pause_control import recorder_state
 
-    folder = home.journals(SessionId(bytes.fromhex(session)))
+    folder = journals.of(SessionId(bytes.fromhex(session)))
     return (is_recording(folder) and recorder_state(folder)) or None
 
 

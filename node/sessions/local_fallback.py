@@ -68,12 +68,12 @@ def _run_without_daemon(home: Home, secrets: "Secrets", call: str, asked: Mappin
     from pipeline.stores import NoSpaceError
 
     async def run_call() -> dict[str, Any]:
-        async with open_for_writing(home, home.config(), secrets) as desk:
-            annotations = Annotations(desk.store, desk.chunks, secrets)
+        async with open_for_writing(home, home.config(), secrets) as opened:
+            annotations = Annotations(opened.store, opened.chunks, secrets)
             now = lambda: Millis(time.time_ns() // 1_000_000)  # noqa: E731
             control = ControlServer(home.path)  # only its table of handlers is used
-            AnnotationApi(desk.store, annotations, now).register(control)
-            DeletionApi(SessionDeleter(desk, annotations, now)).register(control)
+            AnnotationApi(opened.store, annotations, now).register(control)
+            DeletionApi(SessionDeleter(opened.library, annotations, now)).register(control)
             return await run_locally(control.calls[call], asked)
 
     try:

@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from node.config import Home
 from node.exits import CommandError
+from node.layout import RecordPaths
 from node.sessions.index.catalog_rows import needs_other_keys
 from node.sessions.read_home import open_for_reading
 from node.store.reading import has_store
@@ -16,12 +16,12 @@ ROTATION_REFUSED: Final = f"{KEYS_MISSING}. If that export is lost, `lucid-node 
 """A rotation would give a second key the number of the missing one, and no vault could then hold both."""
 
 
-def is_missing_keys(home: Home) -> bool:
+def is_missing_keys(paths: RecordPaths) -> bool:
     """Return whether a master key is known to be missing. Return False if the records cannot be read."""
-    if not has_store(home.store):
+    if not has_store(paths.store):
         return False
     try:
-        with open_for_reading(home) as reader:
+        with open_for_reading(paths) as reader:
             return needs_other_keys(reader)
     except CommandError:
         return False

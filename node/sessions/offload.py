@@ -15,12 +15,11 @@ from typing import Final
 import trio
 
 from consensus.ids import Digest
-from node.config import Home
 from node.log import EventLog
 from node.sessions import summaries
+from node.sessions.offload_destination import OffloadSettings, destination_warnings
 from node.sessions.summaries import read_row
 from node.sessions.tier_marker import TierMarker, TierRegistration
-from node.sessions.tiers import destination_warnings
 from node.store import Key, Store
 from node.store.files import ChunkFiles
 from node.store.tiers import ChunksUnavailableError, RemovalRefusedError, TieredChunks
@@ -97,13 +96,13 @@ class _Round:
 class ChunkOffloader:
     """The task that offloads the oldest closed sessions while local chunks exceed `store.chunks_here_gb`."""
 
-    def __init__(self, home: Home, identity_seed: bytes, store: Store, chunks: ChunkFiles) -> None:
+    def __init__(self, settings: OffloadSettings, identity_seed: bytes, store: Store, chunks: ChunkFiles) -> None:
         assert isinstance(chunks, TieredChunks)
-        self._home = home
+        self._settings = settings
         self._store = store
         self._chunks = chunks
-        self._limit = home.config().store_chunks_here_gb * GB
-        self._registration = TierRegistration(home, identity_seed, chunks)
+        self._limit = settings.local_limit_gb * GB
+        self._registration = TierRegistration(settings, identity_seed, chunks)
         self._round = _Round(self._registration, chunks)
         self._is_registered = False
         self._removals_tried_for: object = None
@@ -155,7 +154,7 @@ class ChunkOffloader:
         if not self._is_registered and any(self._chunks.offloaded_digests()):
             _ = self._round.marker
         self._is_registered = True
-        marker = self._home.tier_marker
+        marker = self._settings.marker_file
         occasion = time.monotonic() // RESCAN_S, marker.exists() and marker.stat().st_mtime_ns
         if occasion != self._removals_tried_for:
             self._removals_tried_for = occasion
@@ -164,7 +163,7 @@ class ChunkOffloader:
 
     async def _move_excess(self) -> None:
         # Recorders are separate processes, so this process has not counted the chunks that they wrote.
-        here = await trio.to_thread.run_sync(ChunkFiles(self._home.chunks).usage)
+        here = await trio.to_thread.run_sync(ChunkFiles(self._settings.local_chunks).usage)
         if here <= self._limit:
             return
         position = await trio.to_thread.run_sync(self._load_position)
@@ -180,7 +179,7 @@ class ChunkOffloader:
             if position.sessions >= PAGE_SESSIONS and asdict(position) != before:
                 with trio.CancelScope(shield=True):
                     saved = json.dumps(asdict(position)).encode()
-                    await trio.to_thread.run_sync(durable.replace, self._home.tier_position, saved)
+                    await trio.to_thread.run_sync(durable.replace, self._settings.position_file, saved)
 
     async def _search(self, position: _Position, here: int) -> int:
         """Move chunks, oldest first, until the limit is met or the sessions end; return the bytes left here."""
@@ -219,7 +218,7 @@ class ChunkOffloader:
         """Return the saved position, or the start if it is missing, old, or from another copy of the data directory."""
         start = _Position(self._registration.home_id(), time.time())
         try:
-            saved = _Position(**json.loads(self._home.tier_position.read_bytes()))
+            saved = _Position(**json.loads(self._settings.position_file.read_bytes()))
             for text in (saved.last, *saved.open_sessions):
                 _key(text)
             is_current = saved.home_id == start.home_id and 0 <= start.started_at - saved.started_at < RESCAN_S

@@ -11,10 +11,10 @@ from typing import Final
 import trio
 
 from consensus.ids import SessionId
-from node.config import Home
 from node.exits import UnavailableError, UsageError
+from node.layout import Journals
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
-from node.sessions.open_home import is_recording
+from node.sessions.journal_lock import is_recording
 from node.sessions.recorder import Recorder
 
 PAUSE = "pause"
@@ -57,14 +57,14 @@ def recorder_state(folder: Path) -> str:
     return read_word(folder / "doing")
 
 
-def request_state(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
+def request_state(journals: Journals, what: str, wanted: str | None) -> tuple[SessionId, bool]:
     """Ask a recorder to pause or resume, and wait until it has. Return its session, and whether its state changed.
 
     `wanted` is a prefix of the session ID, required if several are being recorded. Raises UsageError, UnavailableError.
     """
     done = PAUSED if what == PAUSE else RECORDING
     running = {
-        SessionId(bytes.fromhex(folder.name)): folder for folder in home.journal_directories() if is_recording(folder)
+        SessionId(bytes.fromhex(folder.name)): folder for folder in journals.directories() if is_recording(folder)
     }
     able = {session: folder for session, folder in running.items() if recorder_state(folder)}
     if wanted is not None and not is_id_prefix(wanted):

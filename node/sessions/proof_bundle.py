@@ -7,9 +7,9 @@ from blake3 import blake3
 
 from consensus import merkle
 from consensus.encoding import encode
-from node.config import Home
 from node.exits import CheckFailedError, reason
-from node.network_spec.membership import joined_network
+from node.network_spec.membership import terms_in
+from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import anchored_level
 from node.sessions.records import SessionRecords
 from pipeline.proofs.archive import VERSION_NAME, chunk_name, end, header, layout, padding
@@ -19,7 +19,7 @@ from pipeline.sealing.restore import Repair
 from pipeline.stores import ChunkSource
 
 
-def check_records(home: Home, kept: SessionRecords, anchors: bytes | None, deletion: bytes | None) -> None:
+def check_records(local: LocalSessions, kept: SessionRecords, anchors: bytes | None, deletion: bytes | None) -> None:
     """Verify the records of a bundle as its recipient will, without the chunks. Raises CheckFailedError."""
     verdict = replace(verify(kept.evidence(None)), anchors=anchors)
     if deletion is not None:
@@ -29,7 +29,7 @@ def check_records(home: Home, kept: SessionRecords, anchors: bytes | None, delet
     if (
         not faults
         and anchors is not None
-        and (fault := anchored_level(verdict, joined_network(home)).fault) is not None
+        and (fault := anchored_level(verdict, terms_in(local.network_file)).fault) is not None
     ):
         faults.append(fault)
     if faults:

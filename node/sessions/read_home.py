@@ -7,8 +7,8 @@ from itertools import takewhile
 
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
-from node.config import Home
 from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.layout import RecordPaths
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.records import SessionRecords, load, newest
 from node.store.integrity import RECOVER_HINT, REDO, is_behind
@@ -16,32 +16,34 @@ from node.store.reading import Reader, StoreDamagedError, read_only
 
 
 @contextlib.contextmanager
-def open_for_reading(home: Home) -> Iterator[Reader]:
+def open_for_reading(paths: RecordPaths) -> Iterator[Reader]:
     """Open the records for reading. Raises UnavailableError, and CheckFailedError if they are damaged."""
-    home.check()
+    paths.check_directory()
     with contextlib.ExitStack() as stack:
         try:
-            reader = stack.enter_context(read_only(home.store))
+            reader = stack.enter_context(read_only(paths.store))
         except FileNotFoundError:
-            if home.redo.exists():
-                raise UnavailableError(f"the records are gone from {home.store}: {RECOVER_HINT}") from None
-            raise UnavailableError(f"nothing was recorded in {home.path} yet: start with `lucid-node record`") from None
+            if paths.redo.exists():
+                raise UnavailableError(f"the records are gone from {paths.store}: {RECOVER_HINT}") from None
+            raise UnavailableError(
+                f"nothing was recorded in {paths.root} yet: start with `lucid-node record`"
+            ) from None
         except OSError as error:
             raise UnavailableError(f"{error.strerror or error}: {RECOVER_HINT}") from error
         try:
             yield reader
         except (MalformedError, StoreDamagedError) as error:
-            raise CheckFailedError(f"the records in {home.store} are damaged ({error}): {RECOVER_HINT}") from error
+            raise CheckFailedError(f"the records in {paths.store} are damaged ({error}): {RECOVER_HINT}") from error
 
 
-def is_outdated(home: Home, reader: Reader) -> bool:
+def is_outdated(paths: RecordPaths, reader: Reader) -> bool:
     """Return whether the redo log has records that are missing from the store, as after an older copy was put back.
 
     A running node's log is ahead during each commit, so the store is given three seconds to advance.
     """
     position = reader.get(REDO, ())
     for _ in range(30):
-        if not is_behind(reader.get, home.redo) or reader.get(REDO, ()) != position:
+        if not is_behind(reader.get, paths.redo) or reader.get(REDO, ()) != position:
             return False
         time.sleep(0.1)
     return True
@@ -56,12 +58,12 @@ def resolve_session(reader: Reader, wanted: str) -> SessionId:
     return resolve_prefix(wanted, takewhile(lambda session: session.hex().startswith(wanted.lower()), ids))
 
 
-def newest_session(home: Home) -> SessionId:
+def newest_session(paths: RecordPaths) -> SessionId:
     """Return the most recently started session. Raises UnavailableError."""
-    with open_for_reading(home) as reader:
+    with open_for_reading(paths) as reader:
         for summary in newest(reader):
             return summary.session
-    raise UnavailableError(f"nothing was recorded in {home.path} yet: start with `lucid-node record`")
+    raise UnavailableError(f"nothing was recorded in {paths.root} yet: start with `lucid-node record`")
 
 
 def records_of(reader: Reader, session: SessionId) -> SessionRecords:

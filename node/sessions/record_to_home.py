@@ -8,15 +8,14 @@ from pathlib import Path
 import trio
 
 from consensus.ids import SessionId
-from node.config import Home
 from node.exits import CommandError
-from node.network_spec.membership import network_of
+from node.network_spec.membership import network_in
 from node.sessions.disk_space import check_space, watch_space
-from node.sessions.open_home import ensure_journal_directory, recording_lock
+from node.sessions.journal_lock import recording_lock
+from node.sessions.local import LocalSessions
 from node.sessions.pause_control import serve_pause_requests
 from node.sessions.recorder import Recorder, RecordingInput, new_session_terms
 from node.sessions.spool import has_spool
-from node.sessions.tiers import chunks_of
 from node.wallet.vault import Secrets
 from pipeline.durable import replace
 from pipeline.proofs.manifest import Manifest, Opening
@@ -33,7 +32,7 @@ Beside = Callable[[Recorder, Opening, Path], Awaitable[None]]
 async def record(
     recorder: Recorder,
     subject: RecordingInput,
-    home: Home,
+    local: LocalSessions,
     secrets: Secrets,
     ledger_of: Callable[[SessionId], Ledger],
     *,
@@ -47,12 +46,12 @@ async def record(
     The ledger writes to the store if the caller has it open, and otherwise goes through node/sessions/recorder_api.
     Raises the errors of Recorder.record, and UnavailableError if there is no space.
     """
-    agreed = new_session_terms(secrets, subject, network_of(home), recorder.now(), bounds)
-    chunks = chunks_of(home, quota_bytes=home.config().quota_gb * 1_000_000_000)
+    agreed = new_session_terms(secrets, subject, network_in(local.network_file), recorder.now(), bounds)
+    chunks = local.open_chunks_with_quota()
     if little := check_space(chunks, subject.total):
         warn(little)
     session = agreed.opening.session
-    folder = ensure_journal_directory(home, session)
+    folder = local.journals.ensure(session)
     places = SessionStorage(chunks, ledger_of(session), folder)
     failures = list[Exception]()
 

@@ -26,7 +26,7 @@ from node.control.client import DaemonUnresponsiveError, NoDaemonError, ask
 from node.control.server import ControlServer, Request
 from node.exits import CommandError, UnavailableError, UsageError
 from node.sessions.calls import KEEP_CHUNK, KEEP_HEAD, KEEP_MANIFEST, KEEP_OPENING, KeepArguments, KeepResult
-from node.sessions.open_home import ensure_journal_directory, open_store
+from node.sessions.open_home import open_store
 from node.sessions.records import Row
 from node.sessions.spool import SpooledRecord, append_to_spool, read_spool, remove_spool, store_record
 from node.store import Store, StoreBusyError
@@ -51,7 +51,7 @@ class HomeLedger:
     _waiting: deque[SpooledRecord] = field(default_factory=deque)
 
     def __post_init__(self) -> None:
-        self._waiting.extend(read_spool(self.home.journals(self.session)))
+        self._waiting.extend(read_spool(self.home.journals.of(self.session)))
 
     async def opened(self, opening: Signed) -> None:
         """Store the opening record."""
@@ -71,7 +71,7 @@ class HomeLedger:
 
     async def _keep(self, call: str, record: bytes) -> None:
         one = SpooledRecord(call, record)
-        folder = ensure_journal_directory(self.home, self.session)
+        folder = self.home.journals.ensure(self.session)
         async with self._turn:  # LMDB allows a process to open a store only once at a time
             have_waited = bool(self._waiting)
             why = None

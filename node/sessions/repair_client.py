@@ -3,25 +3,25 @@
 from typing import Final
 
 from consensus.ids import SessionId
-from node.config import Home
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError
 from node.sessions.calls import RESTORE, RestoreArguments
+from node.sessions.local import LocalSessions
 
 FROM_BACKUP: Final = (
     "this node has not joined a network, so restore a backup made with --chunks: `lucid-node backup restore DIR`"
 )
 
 
-def repair_session(home: Home, session: SessionId) -> str:
+def repair_session(local: LocalSessions, session: SessionId) -> str:
     """Request a repair and wait for it.
 
     The caller checks the chunks again, and shows the returned message if they are still damaged.
     """
     try:
-        ask(home.path, RESTORE, RestoreArguments(session=session.hex(), verify=True))
+        ask(local.records.root, RESTORE, RestoreArguments(session=session.hex(), verify=True))
     except NoDaemonError:
-        if not home.network.exists():
+        if not local.network_file.exists():
             return FROM_BACKUP
         return "to repair it from a replica, start the node with `lucid-node run` and try again"
     except CommandError as error:

@@ -32,7 +32,7 @@ from node.sessions.index.catalog_format import FILE_PREFIX, Holders
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.editions import edition_row
-from node.sessions.open_home import OpenHome
+from node.sessions.library import SessionLibrary
 from node.sessions.records import load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.sessions.replicas.replication import Replication
@@ -73,7 +73,7 @@ class Restoration:
 
     def __init__(
         self,
-        desk: OpenHome,
+        library: SessionLibrary,
         host: Host,
         inventory: Inventory,
         survey: Survey,
@@ -85,8 +85,8 @@ class Restoration:
         log: EventLog,
         look_s: float = RETRY_S,
     ) -> None:
-        self._desk = desk
-        self._store = desk.store
+        self._library = library
+        self._store = library.store
         self._inventory = inventory
         self.survey = survey
         self._restore = restore
@@ -216,7 +216,7 @@ class Restoration:
         session = pointers[0].session
         hints = await self._restore.hints(session)
         for pointer in sorted(pointers, key=lambda one: not self._inventory.copies(one.chunk)):
-            secret = self._desk.secrets.session_secret(pointer.generation, session)
+            secret = self._library.secrets.session_secret(pointer.generation, session)
             try:
                 data = [await self._file(pointer, hints)]
                 parts = metadata_archive_parts.open_index(data[0], session, secret)
@@ -238,7 +238,7 @@ class Restoration:
     async def _file(self, placement: Placement, hints: Mapping[bytes, Holders]) -> bytes:
         """Return a sealed file from this disk, or else from its storage nodes; raises ReplicaNotFoundError."""
         if await self._restore.is_here(placement.chunk, read_moved=True):
-            return await trio.to_thread.run_sync(self._desk.chunks.read, placement.chunk)
+            return await trio.to_thread.run_sync(self._library.chunks.read, placement.chunk)
         return await self._restore.chunk(placement, hints.get(placement.chunk[:FILE_PREFIX], ()))
 
     # Chunks

@@ -28,7 +28,7 @@ from node.sessions.index.editions import editions_of
 from node.sessions.index.metadata_archive_parts import files_of
 from node.sessions.index.pointer import write_pointer
 from node.sessions.index.superseded import retire_metadata_archives
-from node.sessions.open_home import OpenHome
+from node.sessions.library import SessionLibrary
 from node.sessions.records import load_one, opened_at
 from node.sessions.replicas.placement import DOSSIERS, Placement
 from node.sessions.replicas.replication import Replication
@@ -64,15 +64,15 @@ class SessionReview:
 
     def __init__(
         self,
-        desk: OpenHome,
+        library: SessionLibrary,
         host: Host,
         inventory: Inventory,
         replication: Replication,
         catalog: Catalog,
         epoch_s: float,
     ) -> None:
-        self._desk = desk
-        self._store = desk.store
+        self._library = library
+        self._store = library.store
         self._inventory = inventory
         self._replication = replication
         self._catalog = catalog
@@ -83,7 +83,7 @@ class SessionReview:
         """Called when replicas are to be withdrawn."""
         self.is_stale = False
         """Whether an older release has run since the rows were written, so that all sessions need a review."""
-        self._totals = read_standing(desk.store.peek(STANDING, TOTALS))
+        self._totals = read_standing(library.store.peek(STANDING, TOTALS))
         self._changed: dict[SessionId, bool] = {}
         """The sessions to review, each with whether to resume its unfinished work."""
         self._long: dict[SessionId, float] = {}
@@ -225,7 +225,7 @@ class SessionReview:
             self._replication.resume(session, unknown)
         if resume and dossier is None:
             self.on_unfinished(session)
-        is_settled = dossier is not None and not any(map(self._desk.chunks.has, unknown))
+        is_settled = dossier is not None and not any(map(self._library.chunks.has, unknown))
         if dossier is not None and weakest is not None:
             rows += self._catalog.queue(self._index_bodies(dossier, copies))
             is_settled &= await self._retire(session, copies.keys(), copies[weakest] or 0)
@@ -244,7 +244,7 @@ class SessionReview:
 
     def _index_bodies(self, dossier: Placement, copies: Mapping[Digest, int | None]) -> list[bytes]:
         """Return the pointer to a session's metadata archive, and its holder record once placement has finished."""
-        secrets = self._desk.secrets
+        secrets = self._library.secrets
         if dossier.generation >= len(secrets.masters):
             return []
         bodies = [write_pointer(dossier, secrets)]
@@ -261,7 +261,7 @@ class SessionReview:
         older = await editions_of(self._store, session, current)
         if not older:
             return True
-        if await retire_metadata_archives(self._desk, self._inventory, self._catalog, session, older, copies):
+        if await retire_metadata_archives(self._library, self._inventory, self._catalog, session, older, copies):
             self.on_retired()
             return True
         self._retiring.add(session)

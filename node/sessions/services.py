@@ -33,7 +33,7 @@ class StorageServices:
 
     def __init__(
         self,
-        desk: OpenHome,
+        opened: OpenHome,
         network: Network,
         calendar: Timeline,
         host: Host,
@@ -47,9 +47,10 @@ class StorageServices:
         me = peer.me
         inventory = peer.replicate.inventory
         epoch_s = calendar.hour_ms / 1000
-        store = desk.store
-        chunks = desk.chunks
-        secrets = desk.secrets
+        library = opened.library
+        store = opened.store
+        chunks = opened.chunks
+        secrets = opened.secrets
         connected = lambda: peer.connected  # noqa: E731
         self.replication = Replication(host, inventory, store, chunks, secrets, calendar, lots)
         self.index = IndexLog(host, peer)
@@ -58,13 +59,15 @@ class StorageServices:
         self.custodian = Custodian(host, inventory, swarm, replicas, self._encoded, self.catalog.encode_replica_by_root)
         survey = Survey(network, host, swarm, store, presence)
         restore = ReplicaFetcher(
-            me, host, inventory, survey, swarm, store, chunks, secrets, connected, desk.config.stripes
+            me, host, inventory, survey, swarm, store, chunks, secrets, connected, opened.config.stripes
         )
         reader = CatalogReader(store, secrets, inventory, restore, self.index, self.catalog, self.annotations, log)
-        self.review = SessionReview(desk, host, inventory, self.replication, self.catalog, epoch_s)
-        self.sessions = SessionLifecycle(desk, host, self.replication, self.review, self.index, self.annotations, log)
+        self.review = SessionReview(library, host, inventory, self.replication, self.catalog, epoch_s)
+        self.sessions = SessionLifecycle(
+            library, host, self.replication, self.review, self.index, self.annotations, log
+        )
         sources = (survey, restore, reader, self.annotations, self.replication)
-        self.restoration = Restoration(desk, host, inventory, *sources, connected, log, min(RETRY_S, epoch_s / 4))
+        self.restoration = Restoration(library, host, inventory, *sources, connected, log, min(RETRY_S, epoch_s / 4))
         self._sharing = IndexSync(me, host, store, self.index, self.annotations, reader, log)
         self._audit = DownloadAudit(me, host, inventory, swarm, epoch_s, log)
         self.index.fold = lambda bodies: self.catalog.without_stale_pointers(self.annotations.fold(bodies))

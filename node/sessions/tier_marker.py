@@ -14,14 +14,16 @@ marker records this, and neither removes those objects while the other's marker 
 import json
 import os
 import re
+from collections.abc import Callable
 from contextlib import suppress
 from itertools import chain, islice
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from blake3 import blake3
 
 from consensus.ids import Digest
-from node.config import Home
+from node.sessions.offload_destination import OffloadSettings
 from node.store.tiers import ChunksUnavailableError, TieredChunks
 from pipeline import durable
 
@@ -49,12 +51,13 @@ class TierMarker(NamedTuple):
         return json.dumps({"format": 1, "uses": self.uses}).encode()
 
 
-def identify(home: Home, chunks: TieredChunks) -> None:
-    """Raise ChunksUnavailableError unless the destination has this data directory's marker or one of its chunks. Writes
-    nothing.
+def identify(marker_file: Path, destination: Callable[[], str], chunks: TieredChunks) -> None:
+    """Raise ChunksUnavailableError unless the destination has this data directory's marker or one of its chunks.
+
+    `destination` returns its name for the error message. Writes nothing.
     """
-    if not _is_recognised(_saved_marker(home), chunks):
-        raise _unrecognised(home)
+    if not _is_recognised(_saved_marker(marker_file), chunks):
+        raise _unrecognised(destination())
 
 
 def _is_recognised(marker: TierMarker | None, chunks: TieredChunks) -> bool:
@@ -71,17 +74,17 @@ def _has_marker(marker: TierMarker, chunks: TieredChunks) -> bool:
         return False
 
 
-def _unrecognised(home: Home) -> ChunksUnavailableError:
+def _unrecognised(destination: str) -> ChunksUnavailableError:
     return ChunksUnavailableError(
-        f"{home.config().store_chunks_to} has neither this node's marker nor its recordings: mount its disk, or "
+        f"{destination} has neither this node's marker nor its recordings: mount its disk, or "
         "correct store.chunks_to. If you replaced or emptied it permanently, "
         "run `lucid-node store claim-chunks --empty`"
     )
 
 
-def _saved_marker(home: Home) -> TierMarker | None:
+def _saved_marker(file: Path) -> TierMarker | None:
     try:
-        return _parse_marker(home.tier_marker.read_bytes())
+        return _parse_marker(file.read_bytes())
     except FileNotFoundError:
         return None
 
@@ -102,10 +105,11 @@ class TierRegistration:
     The methods block, and raise ChunksUnavailableError and OSError.
     """
 
-    def __init__(self, home: Home, identity_seed: bytes, chunks: TieredChunks) -> None:
-        self._home = home
+    def __init__(self, settings: OffloadSettings, identity_seed: bytes, chunks: TieredChunks) -> None:
+        self._instance_file = settings.instance_file
+        self._marker_file = settings.marker_file
         self._chunks = chunks
-        self._destination = home.config().store_chunks_to
+        self._destination = settings.destination
         self._key = blake3(identity_seed, derive_key_context=_NAME_KEY_CONTEXT).digest()
         self._legacy_id = blake3(b"legacy", key=self._key).hexdigest(16)
         """Stands for every data directory with this identity that named objects without an ID, as release 7bd35fb
@@ -114,7 +118,7 @@ class TierRegistration:
 
     def home_id(self) -> str:
         """Return the ID of this copy of the data directory."""
-        file = self._home.tier_instance
+        file = self._instance_file
         if not file.exists():
             file.parent.mkdir(mode=0o700, exist_ok=True)
             with suppress(FileExistsError):
@@ -126,7 +130,7 @@ class TierRegistration:
         """Check that the destination is the right one, and write this data directory's marker there unless it has
         it.
         """
-        saved = _saved_marker(self._home)
+        saved = _saved_marker(self._marker_file)
         uses = dict.fromkeys([self.home_id(), *(saved.uses if saved else ()), self._legacy_id])
         marker = TierMarker(tuple(uses), self._destination)
         if marker == saved and _has_marker(marker, self._chunks):
@@ -134,19 +138,19 @@ class TierRegistration:
         if not accept_empty and not _is_recognised(saved, self._chunks):
             is_new = saved is None or saved.destination != self._destination
             if not is_new or not all(map(self._chunks.is_local, self._chunks.offloaded_digests())):
-                raise _unrecognised(self._home)
+                raise _unrecognised(self._destination)
         self._chunks.elsewhere().put(marker.name, marker.to_bytes())
         if not _has_marker(marker, self._chunks):
             raise ChunksUnavailableError(
                 f"{self._destination} does not return what is written to it: check that server or disk"
             )
-        durable.replace(self._home.tier_marker, json.dumps({"format": 1, **marker._asdict()}).encode())
+        durable.replace(self._marker_file, json.dumps({"format": 1, **marker._asdict()}).encode())
         return marker
 
     def confirm(self, marker: TierMarker) -> None:
         """Raise unless the destination still has the marker; a disk can be unmounted at any moment."""
         if not _has_marker(marker, self._chunks):
-            raise _unrecognised(self._home)
+            raise _unrecognised(self._destination)
 
     def name_for(self, marker: TierMarker, digest: Digest) -> str:
         """Return the name to store a chunk under: the one it already has, or a new one of this data directory."""
@@ -187,7 +191,7 @@ class TierRegistration:
         copies = self.copies(marker)
         for other in copies:
             self._chunks.elsewhere().remove(other.name)
-        self._home.tier_marker.touch()  # a running daemon then retries its deferred removals
+        self._marker_file.touch()  # a running daemon then retries its deferred removals
         return len(copies)
 
     def _writer(self, marker: TierMarker, digest: Digest, name: str) -> str | None:

@@ -12,13 +12,12 @@ from typing import Any, Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import SessionId
-from node.config import Home
-from node.network_spec.membership import joined_network
+from node.network_spec.membership import terms_in
 from node.network_spec.network_file import NetworkTerms
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import AnchorLevel, anchored_level, anchors_of
 from node.sessions.read_home import closed_session, open_for_reading
-from node.sessions.tiers import chunks_of
 from node.store.files import ChunkFiles
 from node.store.reading import StoreDamagedError
 from pipeline.proofs.bundle import NO_SIGNER, NO_TIME, Fault, Read, Verdict, verify, verify_bundle, with_deletion
@@ -114,7 +113,7 @@ class VerificationResult:
 
 def verify_session_or_bundle(
     of: SessionId | memoryview,
-    home: Home,
+    local: LocalSessions,
     *,
     network: NetworkTerms | None = None,
     checkpoint: str | Path | None = None,
@@ -131,9 +130,9 @@ def verify_session_or_bundle(
         verdict = verify_bundle(of, check_in_parallel)
         missing = "the bundle contains no anchors"
     else:
-        verdict, missing = _verify_session(of, home, progress)
+        verdict, missing = _verify_session(of, local, progress)
     if network is None and verdict.valid and verdict.anchors is not None:
-        network = joined_network(home)
+        network = terms_in(local.network_file)
     found = anchored_level(verdict, network, checkpoint, missing)
     if found.fault is not None:
         verdict = replace(verdict, faults=(*verdict.faults, found.fault))
@@ -147,20 +146,20 @@ def check_in_parallel(check: Callable[[Chunk], Fault | None], chunks: Iterable[C
         return list(pool.map(check, chunks))
 
 
-def _verify_session(session: SessionId, home: Home, progress: Progress) -> tuple[Verdict, str]:
+def _verify_session(session: SessionId, local: LocalSessions, progress: Progress) -> tuple[Verdict, str]:
     """Return the verdict with the local anchors, and the reason if there are no anchors."""
-    with open_for_reading(home) as reader:
+    with open_for_reading(local.records) as reader:
         try:
             kept = closed_session(reader, session)
             evidence = kept.evidence(None)
             total = sum(chunk.size for chunk in kept.chunks)
         except (MalformedError, StoreDamagedError) as error:
             return Verdict((Fault("store", f"the records of session {session.hex()} are damaged: {error}"),)), ""
-        anchors, missing = anchors_of(home, session, reader)
+        anchors, missing = anchors_of(local, session, reader)
         deletion = reader.get(DELETIONS, (session,))
     if deletion is not None:  # the chunks are gone, so only the records can be checked
         return with_deletion(replace(verify(evidence), anchors=anchors), deletion), missing
-    read = _reader(chunks_of(home), lambda done: progress(done, total))
+    read = _reader(local.open_chunks(), lambda done: progress(done, total))
     return replace(verify(replace(evidence, read=read), check_in_parallel), anchors=anchors), missing
 
 

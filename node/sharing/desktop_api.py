@@ -71,13 +71,13 @@ class DesktopApi:
         return cast(DeskResult, await _call_desktop(shared[resolve_prefix(session, shared)], "obey", request.args))
 
     def _sockets(self) -> list[Path]:
-        return [folder / OWNER for folder in self._home.journal_directories() if (folder / OWNER).exists()]
+        return [folder / OWNER for folder in self._home.journals.directories() if (folder / OWNER).exists()]
 
 
 async def stream_live_video(home: Home, session: str) -> AsyncGenerator[bytes, None]:
     """Stream a shared desktop's recording as MP4, from now until the session ends, with timestamps starting at 0."""
     began = 0
-    place = home.journals(SessionId(bytes.fromhex(session))) / OWNER
+    place = home.journals.of(SessionId(bytes.fromhex(session))) / OWNER
     with suppress(OSError, trio.BrokenResourceError):  # the session has ended
         with short_socket_path(place) as path:
             stream = await trio.open_unix_socket(path)

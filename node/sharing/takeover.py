@@ -5,7 +5,7 @@ from pathlib import Path
 
 from consensus.ids import SessionId
 from node.config import Home
-from node.sessions.open_home import is_recording
+from node.sessions.journal_lock import is_recording
 from node.sessions.pause_control import END, read_word
 from node.sharing.protocol import GUESTS
 
@@ -15,7 +15,7 @@ def take_over_display(home: Home, folder: Path, display: str, *, alone: bool = F
     display = display.removesuffix(".0")
     ended = list[SessionId]()
     (folder / "display").write_text(display)
-    for other in home.journal_directories():
+    for other in home.journals.directories():
         if other == folder or not (other / GUESTS).exists() or not is_recording(other):
             continue
         if alone or read_word(other / "display") == display:

@@ -25,7 +25,7 @@ from node.control.server import ControlServer, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.net.addresses import AddressBook
 from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm
-from node.sessions.open_home import is_recording
+from node.sessions.journal_lock import is_recording
 from node.sharing import calls
 from node.sharing.calls import AgreeArguments, ConsentArguments, NodeSignature, SeenArguments, VisitArguments
 from node.sharing.desktop_api import DesktopApi
@@ -138,9 +138,9 @@ class TunnelApi:
         with trio.move_on_after(HELLO_S), suppress(PeerUnreachableError):
             while len(session) < 32 and (part := await stream.read(32 - len(session))):
                 session += part
-        place = self._home.journals(SessionId(bytes(session))) / door
+        place = self._home.journals.of(SessionId(bytes(session))) / door
         if session == ANY:
-            shared = [folder / door for folder in self._home.journal_directories() if is_recording(folder)]
+            shared = [folder / door for folder in self._home.journals.directories() if is_recording(folder)]
             doors = [one for one in shared if one.exists()]
             place = max(doors, key=lambda one: one.stat().st_ctime_ns, default=place)
         try:

@@ -15,7 +15,7 @@ from node.config import Home
 from node.console import format_time
 from node.exits import CheckFailedError, CommandError, UnavailableError
 from node.net.endpoints import Endpoint
-from node.sessions.open_home import is_recording
+from node.sessions.journal_lock import is_recording
 from node.updates.preferences import UpdatePreferences, load_preferences
 from node.updates.rollback import CheckedNode, settle, switch
 from node.updates.tuf_client import ReleaseSource
@@ -154,7 +154,7 @@ class NodeUpdater:
         is_again = last is not None and (wanted in last.failed or not last.failed)
         if last and last.why and is_again and 0 <= now - last.at < PAUSE_MS and not at_once:
             return f"{last.why}; the update will be retried after {format_time(last.at + PAUSE_MS)}"
-        session = next((one.name for one in self.home.journal_directories() if is_recording(one)), None)
+        session = next((one.name for one in self.home.journals.directories() if is_recording(one)), None)
         end = (state.waits_since or now) + PATIENCE_MS
         if session is None or now >= end:
             return ""

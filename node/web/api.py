@@ -158,7 +158,7 @@ def _is_unknown(home: Home, prefix: str) -> bool:
     """
     if not has_store(home.store):
         return not home.redo.exists()
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         try:
             resolve_session(reader, prefix)
         except UnavailableError:

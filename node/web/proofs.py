@@ -10,12 +10,12 @@ from fastapi.responses import HTMLResponse, Response
 from node.config import Home
 from node.exits import CheckFailedError
 from node.sessions.deletions.queries import DELETIONS
+from node.sessions.local import LocalSessions
 from node.sessions.onchain.verdict import anchors_of
 from node.sessions.proof_bundle import bundle, check_records, intact_chunk
 from node.sessions.proof_page import page_with
 from node.sessions.read_home import closed_session, open_for_reading, resolve_session
 from node.sessions.repair_client import repair_session
-from node.sessions.tiers import chunks_of
 from node.web.accounts import Scope
 from node.web.auth import accounts, needs
 from node.web.daemon_client import DaemonClientDep
@@ -28,16 +28,17 @@ router: Final = APIRouter(include_in_schema=False)
 
 def build_bundle(home: Home, session: str, *, with_chunks: bool) -> tuple[str, Iterable[bytes]]:
     """Return the file name and the parts of a closed session's proof bundle. Blocks; raises CommandError."""
-    with open_for_reading(home) as reader:
+    local = LocalSessions.of(home)
+    with open_for_reading(local.records) as reader:
         kept = closed_session(reader, resolve_session(reader, session))
-        anchors, _ = anchors_of(home, kept.opening.session, reader)
+        anchors, _ = anchors_of(local, kept.opening.session, reader)
         deletion = reader.get(DELETIONS, (kept.opening.session,))
     if with_chunks and deletion is not None:
         raise CheckFailedError("the chunks of this session were deleted: request its proof without chunks")
     added = {key: data for key, data in zip(OPTIONAL_FILES, (anchors, deletion), strict=False) if data is not None}
-    check_records(home, kept, anchors, deletion)
-    files = chunks_of(home)
-    repair = partial(repair_session, home, kept.opening.session)
+    check_records(local, kept, anchors, deletion)
+    files = local.open_chunks()
+    repair = partial(repair_session, local, kept.opening.session)
     for chunk in kept.chunks if with_chunks else ():  # a response that has started cannot report an error
         intact_chunk(files, chunk, repair)
     parts = bundle(kept, added, files if with_chunks else None, repair)
@@ -45,7 +46,7 @@ def build_bundle(home: Home, session: str, *, with_chunks: bool) -> tuple[str, I
 
 
 def _closed_session_id(home: Home, wanted: str) -> str:
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         return closed_session(reader, resolve_session(reader, wanted)).opening.session.hex()
 
 

@@ -125,7 +125,7 @@ async def _shared(place: Path) -> AsyncIterator[Host]:
             invitation = read(
                 next(json.loads(line)["invitation"] for line in output.splitlines() if b'"invitation"' in line)
             )
-            dial = partial(_connect_guest, home.journals(invitation.session) / GUESTS, NodeId(keys.public))
+            dial = partial(_connect_guest, home.journals.of(invitation.session) / GUESTS, NodeId(keys.public))
             yield Host(display, dial, [owner.pid], partial(_guest, invitation, keys))
 
 

@@ -21,7 +21,7 @@ from node.sessions.offload import ChunkOffloader
 from node.sessions.open_home import open_store
 from node.sessions.summaries import Summary
 from node.sessions.tier_marker import TierRegistration
-from node.sessions.tiers import chunks_of
+from node.sessions.tiers import chunks_of, offload_settings
 from node.store.fanout import SETTLED_NS
 from tests.bench.measure import table
 
@@ -55,7 +55,7 @@ def _names() -> Iterator[str]:
 async def _measure(out: Path, rounds: int) -> dict[str, list[float]]:
     home = Home(out / "home")
     home.create({"store_chunks_to": str(out / "destination")})
-    TierRegistration(home, SEED, chunks_of(home)).register()
+    TierRegistration(offload_settings(home), SEED, chunks_of(home)).register()
     for number in range(256):
         (home.chunks / f"{number:02x}").mkdir(parents=True)
     for number, name in enumerate(_names()):
@@ -74,7 +74,7 @@ async def _measure(out: Path, rounds: int) -> dict[str, list[float]]:
             return time.process_time() - before
 
         def started() -> ChunkOffloader:
-            return ChunkOffloader(home, SEED, store, chunks_of(home))
+            return ChunkOffloader(offload_settings(home), SEED, store, chunks_of(home))
 
         async def measured() -> list[float]:
             await trio.sleep(SETTLED_NS / 1e9)

@@ -14,7 +14,8 @@ from node.sessions.deletions.deletion import SessionDeleter
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.deletions.retention import NOTICE_MS, Retention
 from node.sessions.index.annotations import Annotations
-from node.sessions.open_home import open_for_writing, recording_lock
+from node.sessions.journal_lock import recording_lock
+from node.sessions.open_home import open_for_writing
 from node.settings import Config
 from node.store.files import ChunkFiles
 from node.wallet.passphrases import unlock
@@ -149,7 +150,9 @@ async def test_deletion_is_atomic_when_killed_at_any_step(
                     step()
                     remove(digest)
 
-                deletions = SessionDeleter(opened, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(5))
+                deletions = SessionDeleter(
+                    opened.library, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(5)
+                )
                 if dies:
                     monkeypatch.setattr(opened.store, "commit", committed)
                     monkeypatch.setattr(opened.chunks, "delete", removed)
@@ -181,12 +184,14 @@ async def test_other_device_applies_deletion_unless_session_is_on_hold(
     for other in others:
         shutil.copytree(home, other)
     async with open_for_writing(Home(home), Config(), secrets) as opened:
-        deletions = SessionDeleter(opened, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(5))
+        deletions = SessionDeleter(opened.library, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(5))
         await deletions.delete(session, Cause.OWNER, "")
         output = await deletions.annotations.pending_bodies()
     for other in others:
         async with open_for_writing(Home(other), Config(), secrets) as opened:
-            deletions = SessionDeleter(opened, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(6))
+            deletions = SessionDeleter(
+                opened.library, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(6)
+            )
             assert await deletions.apply_remote_deletions() == []
             if other.name == "held":
                 await deletions.annotations.edit(lambda index: index.hold(session, Millis(1), "case 7"))
@@ -207,7 +212,7 @@ def test_retention_deletes_a_day_after_notice_and_respects_holds(
     async def days() -> None:
         async with open_for_writing(Home(home), Config(), secrets) as opened:
             deletions = SessionDeleter(
-                opened, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(clock[0])
+                opened.library, Annotations(opened.store, opened.chunks, secrets), lambda: Millis(clock[0])
             )
             retention = Retention(deletions, lambda: setting[0], lambda: Millis(clock[0]))
 
@@ -243,7 +248,7 @@ def test_retention_keeps_session_recorded_with_wrong_clock(recorded: str, typed:
     async def due(days: float) -> list[SessionId]:
         async with open_for_writing(Home(home), Config(), secrets) as opened:
             now = Millis(ended + round(days * NOTICE_MS))
-            deletions = SessionDeleter(opened, Annotations(opened.store, opened.chunks, secrets), lambda: now)
+            deletions = SessionDeleter(opened.library, Annotations(opened.store, opened.chunks, secrets), lambda: now)
             return (await Retention(deletions, lambda: 90 * 86_400, lambda: now).apply()).coming
 
     assert trio.run(due, 20 * 365 + 1) == []

@@ -35,11 +35,11 @@ def daemon(tmp_path: Path) -> Any:
         SimpleNamespace(address="http://127.0.0.1:8080/"),
         SimpleNamespace(genesis=SimpleNamespace(name="club")),
     )
-    return SimpleNamespace(me=bytes(32), terms=terms, web=web, desk=SimpleNamespace(home=home))
+    return SimpleNamespace(me=bytes(32), terms=terms, web=web, opened=SimpleNamespace(home=home))
 
 
 def test_sign_in_link_is_printed_on_terminal_until_first_use(daemon: Any) -> None:
-    accounts = Accounts(daemon.desk.home.web)
+    accounts = Accounts(daemon.opened.home.web)
     output = Terminal()
     _announce(daemon, (), Console(out=output))
     links = re.findall(r"http://127\.0\.0\.1:8080/link/(\S+)", output.getvalue())

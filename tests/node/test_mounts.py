@@ -7,7 +7,6 @@ import pytest
 
 from node import mounts
 from node.config import Home
-from node.sessions.open_home import ensure_journal_directory
 from node.sessions.recorder_api import HomeLedger
 from pipeline.proofs.manifest import sign
 from tests.node.test_cli import Typed, home, passphrase, typed
@@ -89,5 +88,5 @@ async def test_recorder_does_not_recreate_vanished_data_directory(tmp_path: Path
     with pytest.raises(OSError, match="gone"):
         await HomeLedger(gone, made.opening.session).opened(opening)
     with pytest.raises(OSError, match="gone"):
-        ensure_journal_directory(gone, made.opening.session)
+        gone.journals.ensure(made.opening.session)
     assert not gone.path.exists()

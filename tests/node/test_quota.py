@@ -34,7 +34,7 @@ class AdvertiserHarness:
             Timeline(Millis(0), 1000, 30, 168),
             EventLog(out=self.log),
         )
-        self.offering = StorageAdvertiser(Home(home), 4 * GB, *parts)
+        self.offering = StorageAdvertiser(Home(home).leaving, 4 * GB, *parts)
 
 
 @pytest.fixture

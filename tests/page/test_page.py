@@ -21,6 +21,7 @@ from consensus.signing import KeyPair, verify_as_is
 from node.config import Home
 from node.network_spec.membership import load
 from node.network_spec.network_file import qr_text, read_file
+from node.sessions.local import LocalSessions
 from node.sessions.verification import verify_session_or_bundle
 from node.sharing.policy import describe_policy
 from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, RECORDS, VERSION_NAME, entries, layout
@@ -76,7 +77,7 @@ def verify_with_both(bundles: Sequence[bytes], home: Home, network: Path | None 
     more = [] if network is None else [network.read_bytes()]
     answers = call_page("verify", [(bundle, *more) for bundle in bundles])
     for number, (bundle, found) in enumerate(zip(bundles, answers, strict=True)):
-        result = verify_session_or_bundle(memoryview(bundle), home, network=terms)
+        result = verify_session_or_bundle(memoryview(bundle), LocalSessions.of(home), network=terms)
         policy = None if result.verdict.policy is None else [*describe_policy(result.verdict.policy)]
         expected = json.loads(json.dumps({**result.to_json(), "policy": policy}, default=bytes.hex))
         for fault in expected["faults"]:  # the exception text depends on the library

@@ -23,7 +23,7 @@ from node.sessions.calls import (
 )
 from node.sessions.deletions.deletion import DeletionPlan, SessionDeleter
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
-from node.sessions.open_home import reclaim
+from node.sessions.library import reclaim
 from node.sessions.orphans import orphans_json
 from node.sessions.records import held_sessions
 from node.sessions.spool import has_spool
@@ -74,13 +74,13 @@ class DeletionApi:
 
         `confirmed` is the report that the user agreed to. Nothing is deleted if the files have changed since.
         """
-        desk = self._deletions.desk
-        _, found = await reclaim(desk)
-        spared = await held_sessions(desk.store)
+        library = self._deletions.library
+        _, found = await reclaim(library)
+        spared = await held_sessions(library.store)
         for session in {one.session for one in found if one.session is not None}:
             # These files get their records when the interrupted session is closed or its queued records are stored.
-            is_open = desk.store.peek("sessions", (session,)) and not desk.store.peek("manifests", (session,))
-            if is_open or has_spool(desk.home.journals(session)):
+            is_open = library.store.peek("sessions", (session,)) and not library.store.peek("manifests", (session,))
+            if is_open or has_spool(library.journals.of(session)):
                 spared.add(session)
         free = [one for one in found if one.session not in spared]
         summary = cast(OrphanSummary, orphans_json(free))
@@ -90,8 +90,8 @@ class DeletionApi:
                     "the files without a record have changed since you confirmed, so nothing was deleted: try again"
                 )
             for one in free:
-                desk.chunks.delete(one.file)
-            await reclaim(desk)
+                library.chunks.delete(one.file)
+            await reclaim(library)
         return {**summary, "kept": len(found) - len(free)}
 
 

@@ -24,7 +24,8 @@ from node.sessions.deletions.queries import DELETIONS, LEAVING
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.editions import editions_of
-from node.sessions.open_home import OpenHome, close_one, is_recording
+from node.sessions.journal_lock import is_recording
+from node.sessions.library import SessionLibrary, close_one
 from node.sessions.records import HOLDS, SessionRecords, load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS
 from node.sessions.replication_status import stale_row
@@ -55,7 +56,7 @@ class DeletionPlan(NamedTuple):
 class SessionDeleter:
     """The service that deletes sessions of an open data directory."""
 
-    desk: OpenHome
+    library: SessionLibrary
     annotations: Annotations
     now: Callable[[], Millis]
 
@@ -65,21 +66,21 @@ class SessionDeleter:
         Raises CheckFailedError for a legal hold, and UnavailableError if the session cannot be deleted now.
         """
         entry = await self.annotations.entry(session) or IndexEntry(session)
-        kept = await load_one(self.desk.store, session)
+        kept = await load_one(self.library.store, session)
         if kept is None:
             where = "on another device: delete it there" if entry.started is not None else "not in this data directory"
             raise UnavailableError(f"session {session.hex()[:12]} is {where}")
-        done = await self.desk.store.get(DELETIONS, (session,))
+        done = await self.library.store.get(DELETIONS, (session,))
         if done is None:
             await self._refuse_held(entry)
-            if is_recording(self.desk.home.journals(session)):
+            if is_recording(self.library.journals.of(session)):
                 raise UnavailableError(f"session {session.hex()[:12]} is being recorded: stop its recorder first")
-        here = [chunk.size for chunk in kept.chunks if self.desk.chunks.has(chunk.file)]
+        here = [chunk.size for chunk in kept.chunks if self.library.chunks.has(chunk.file)]
         earlier_deletion = None if done is None else read_deletion(done)
         return DeletionPlan(session, kept.opening.started, entry.label, len(kept.chunks), sum(here), earlier_deletion)
 
     async def _refuse_held(self, entry: IndexEntry) -> None:
-        if entry.holds or await self.desk.store.get(HOLDS, (entry.session,)) is not None:
+        if entry.holds or await self.library.store.get(HOLDS, (entry.session,)) is not None:
             reasons = "; ".join([hold.text for hold in entry.holds if hold.text])
             whose = f" ({reasons})" if reasons else ""
             short = entry.session.hex()[:12]
@@ -96,15 +97,15 @@ class SessionDeleter:
         plan = await self.plan(session)
         if plan.deletion is not None:
             return plan.deletion
-        kept = await load_one(self.desk.store, session)
+        kept = await load_one(self.library.store, session)
         assert kept is not None
         if kept.manifest is None:
-            await close_one(self.desk, kept, self.now)
-            kept = await load_one(self.desk.store, session)
+            await close_one(self.library, kept, self.now)
+            kept = await load_one(self.library.store, session)
             assert kept is not None
         manifest = kept.manifest
         opening = kept.opening
-        secrets = self.desk.secrets
+        secrets = self.library.secrets
         assert manifest is not None
         size = sum(chunk.size for chunk in kept.chunks)
         by = NodeId(secrets.identity.public)
@@ -121,10 +122,10 @@ class SessionDeleter:
         """Commit the deletion of a session. Raises CommitConflictError if it is on hold or already deleted."""
         session = kept.opening.session
         chunks = {chunk.file: None for chunk in kept.chunks}
-        others = await editions_of(self.desk.store, session, chunks)
+        others = await editions_of(self.library.store, session, chunks)
         files = [*chunks, *others]
-        placed = [*(file for file in chunks if self.desk.store.peek(PLACEMENTS, (file,)) is not None), *others]
-        await self.desk.store.commit(
+        placed = [*(file for file in chunks if self.library.store.peek(PLACEMENTS, (file,)) is not None), *others]
+        await self.library.store.commit(
             [
                 Put(DELETIONS, (session,), signed, ABSENT),
                 Put(DELETING, (session,), b"".join(others)),
@@ -141,22 +142,25 @@ class SessionDeleter:
     async def finish(self) -> int:
         """Remove the files of deleted sessions, record the deletions in the index, and return their number."""
         count = 0
-        async for key, value in self.desk.store.scan(DELETING):
+        async for key, value in self.library.store.scan(DELETING):
             session = SessionId(bytes(key[0]))  # type: ignore[arg-type]
-            kept, signed = await load_one(self.desk.store, session), await self.desk.store.get(DELETIONS, (session,))
+            kept, signed = (
+                await load_one(self.library.store, session),
+                await self.library.store.get(DELETIONS, (session,)),
+            )
             files = [Digest(value[at : at + 32]) for at in range(0, len(value), 32)]
             files += [] if kept is None else [chunk.file for chunk in kept.chunks]
             await trio.to_thread.run_sync(self._free, files)
-            for left in self.desk.home.journals(session).glob(f"*{DAMAGED}"):
+            for left in self.library.journals.of(session).glob(f"*{DAMAGED}"):
                 left.unlink()
             if signed is not None:
                 await self.annotations.edit(lambda index, s=session, d=signed: index.delete(s, d))  # type: ignore[misc]
-            await self.desk.store.commit([Delete(DELETING, (session,))])
+            await self.library.store.commit([Delete(DELETING, (session,))])
             count += 1
         return count
 
     def _free(self, files: Sequence[Digest]) -> None:
-        chunks = self.desk.chunks
+        chunks = self.library.chunks
         folders = {chunks.path(file).parent for file in files if chunks.path(file).exists()}
         for file in files:
             chunks.delete(file)
@@ -166,14 +170,14 @@ class SessionDeleter:
     async def apply_remote_deletions(self) -> list[SessionId]:
         """Apply the deletions made on the owner's other devices, and return the affected sessions."""
         done = []
-        store = self.desk.store
+        store = self.library.store
         async for session in self.annotations.deleted_sessions():
             if store.peek(DELETIONS, (session,)) is not None or store.peek("sessions", (session,)) is None:
                 continue
             entry = await self.annotations.entry(session)
             if entry is None or entry.deletion is None or entry.legal_hold:
                 continue
-            kept = await load_one(self.desk.store, session)
+            kept = await load_one(self.library.store, session)
             if kept is None or kept.manifest is None:
                 continue
             with suppress(MalformedError):  # written by a newer release, or refers to a different manifest

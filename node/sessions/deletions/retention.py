@@ -50,7 +50,7 @@ class Retention:
 
         This reads a row for each old session.
         """
-        store = self._deletions.desk.store
+        store = self._deletions.library.store
         age = round(self._setting() * 1000)
         found = RetentionResult([], [])
         due = set[SessionId]()
@@ -72,7 +72,7 @@ class Retention:
         return found
 
     async def _process_due(self, session: SessionId, age: int, found: RetentionResult) -> None:
-        store = self._deletions.desk.store
+        store = self._deletions.library.store
         now = self._now()
         noted = _read(await store.get(DUE, (session,)))
         if noted is None or noted[0] > now or noted[1] != age:
@@ -91,15 +91,15 @@ class Retention:
         A machine without a real-time clock may start recording before its date is set, so the session's own times can
         be too early.
         """
-        desk = self._deletions.desk
+        library = self._deletions.library
         written = 0
-        async for _, value in desk.store.scan("chunks", (session,)):
+        async for _, value in library.store.scan("chunks", (session,)):
             with suppress(FileNotFoundError, MalformedError):
-                written = max(written, int(desk.chunks.write_time(unpack(Row, value).chunk.file) * 1000))
+                written = max(written, int(library.chunks.write_time(unpack(Row, value).chunk.file) * 1000))
         return written
 
     async def _is_exempt(self, session: SessionId) -> bool:
-        store = self._deletions.desk.store
+        store = self._deletions.library.store
         return await store.get(DELETIONS, (session,)) is not None or await store.get(HOLDS, (session,)) is not None
 
 

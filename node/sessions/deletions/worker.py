@@ -59,7 +59,7 @@ class DeletionWorker:
 
     async def release(self) -> int:
         """Ask storage nodes to drop the replicas of deleted files, and return the number of files."""
-        store = self._deletions.desk.store
+        store = self._deletions.library.store
         count = 0
         async for key, _ in store.scan(LEAVING):
             file = Digest(bytes(key[0]))  # type: ignore[arg-type]

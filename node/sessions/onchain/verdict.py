@@ -16,12 +16,12 @@ from consensus.history.proof import InvalidProofError, TrustPoint, checkpoint_tr
 from consensus.ids import SessionId
 from consensus.records import pack
 from consensus.signing import verify_as_is
-from node.config import Home
 from node.exits import UsageError
 from node.input_files import open_input
 from node.network_spec.consensus_rules import chain_law_of, law_of
-from node.network_spec.membership import joined_network
+from node.network_spec.membership import terms_in
 from node.network_spec.network_file import NetworkTerms
+from node.sessions.local import LocalSessions
 from node.sessions.records import RowSource
 from node.store.chainrows import read_rows
 from pipeline.proofs.bundle import Fault, Verdict
@@ -64,11 +64,11 @@ class AnchorLevel:
         }
 
 
-def anchors_of(home: Home, session: SessionId, rows: RowSource) -> tuple[bytes | None, str]:
+def anchors_of(local: LocalSessions, session: SessionId, rows: RowSource) -> tuple[bytes | None, str]:
     """Return a local session's anchors in the bundle encoding, or None and the reason why there are none."""
     alone = "no node has run in this data directory, so nothing is anchored: start one with `lucid-node run`"
-    terms = joined_network(home)
-    if terms is None or not home.chain.exists():
+    terms = terms_in(local.network_file)
+    if terms is None or not local.chain.exists():
         return None, alone
     from node.sessions.onchain.anchor_evidence import (  # the Ethereum libraries take 0.3 s to import
         NotAnchoredError,
@@ -76,7 +76,7 @@ def anchors_of(home: Home, session: SessionId, rows: RowSource) -> tuple[bytes |
     )
 
     try:
-        with read_rows(home.chain) as chain:
+        with read_rows(local.chain) as chain:
             return pack(gather(session, rows, chain.get, genesis_trust(law_of(terms)))), ""
     except NotAnchoredError as error:
         return None, str(error)

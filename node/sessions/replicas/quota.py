@@ -8,12 +8,12 @@ was eligible to store it.
 """
 
 from importlib.metadata import version
+from pathlib import Path
 from typing import Any, Final
 
 import trio
 
 from consensus.calendar import Timeline
-from node.config import Home
 from node.log import EventLog
 from node.net.host import Host
 from node.net.presence import Presence
@@ -34,11 +34,14 @@ def program_name() -> str:
 
 
 class StorageAdvertiser:
-    """The task that advertises a node's storage space. `capacity` is the configured amount."""
+    """The task that advertises a node's storage space.
+
+    `leaving_marker` is the file that exists once the node is leaving its network. `capacity` is the configured amount.
+    """
 
     def __init__(
         self,
-        home: Home,
+        leaving_marker: Path,
         capacity: int,
         files: ReplicaFiles,
         host: Host,
@@ -47,7 +50,7 @@ class StorageAdvertiser:
         calendar: Timeline,
         log: EventLog,
     ) -> None:
-        self._home = home
+        self._leaving_marker = leaving_marker
         self._capacity = capacity
         self._files = files
         self._host = host
@@ -58,7 +61,7 @@ class StorageAdvertiser:
         self._stirred = trio.Event()
         self._announced_bytes = -1
         self.addresses: tuple[bytes, ...] = ()
-        self.is_leaving = home.leaving.exists()
+        self.is_leaving = leaving_marker.exists()
 
     async def run(self) -> None:
         """Run until cancelled. The host must be running already."""
@@ -89,7 +92,7 @@ class StorageAdvertiser:
         Raises OSError if the state cannot be stored.
         """
         if for_good != self.is_leaving:
-            await trio.to_thread.run_sync(self._home.leaving.touch if for_good else self._home.leaving.unlink)
+            await trio.to_thread.run_sync(self._leaving_marker.touch if for_good else self._leaving_marker.unlink)
             self.is_leaving = for_good
             self._stirred.set()
 

@@ -31,8 +31,8 @@ def overview(home: Home) -> dict[str, Any]:
     firing = load_health_state(home).firing
     lasting = [rule for rule in RULES if rule.alert in firing and not seen & {*rule.codes}]
     found += [("daemon", Finding(rule.codes[0], firing[rule.alert].says)) for rule in lasting]
-    newest = [{**row, "recorder": recorder_of(home, row["session"])} for row in status.get("newest") or ()]
-    annotations = annotations_of(home, [row["session"] for row in status["newest"]]) if status["running"] else {}
+    newest = [{**row, "recorder": recorder_of(home.journals, row["session"])} for row in status.get("newest") or ()]
+    annotations = annotations_of(home.path, [row["session"] for row in status["newest"]]) if status["running"] else {}
     return {
         "facts": {**UNKNOWN, **status, "newest": newest},
         "free_gb": max(1, min(50, free_bytes(home) // 5_000_000_000)),

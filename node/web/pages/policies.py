@@ -62,7 +62,7 @@ def _listing_limit(home: Home) -> int | None:
     """Return how many sessions are listed with their policies, or None if all are."""
     if not has_store(home.store):
         return None
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         return SESSIONS_LISTED if reader.count("sessions") > SESSIONS_LISTED else None
 
 
@@ -88,7 +88,7 @@ def _sessions_by_policy(home: Home) -> dict[str, dict[str, Any]]:
     found = dict[str, dict[str, Any]]()
     if not has_store(home.store):
         return found
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         for _, one in zip(range(SESSIONS_LISTED), newest(reader), strict=False):
             packed = reader.get("sessions", (one.session,))
             if packed is None or not any(named := open_opening(unpack(Signed, packed)).policy):

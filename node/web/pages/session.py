@@ -31,7 +31,7 @@ TIME_LINE_UNITS: Final = 1_000
 def session(home: Home, wanted: str) -> dict[str, Any]:
     """Return the details of the session with an ID prefix. Blocks; raises CommandError."""
     files = chunks_of(home)
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         kept = records_of(reader, resolve_session(reader, wanted))
         opening = kept.opening
         manifest = kept.manifest
@@ -49,10 +49,10 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
             for chunk in kept.chunks[:CHUNKS_SHOWN]
         ]
     name = opening.session.hex()
-    annotations = annotations_of(home, [name]).get(name)
+    annotations = annotations_of(home.path, [name]).get(name)
     ended = max([opening.started + 1, *([manifest.ended] if manifest else [chunk.last for chunk in kept.chunks])])
     return {
-        "row": {**safety, "session": name, "recorder": recorder_of(home, name)},
+        "row": {**safety, "session": name, "recorder": recorder_of(home.journals, name)},
         "opening": opening,
         "manifest": manifest,
         "ended": ended,

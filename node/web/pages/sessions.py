@@ -12,6 +12,7 @@ from node.exits import UnavailableError
 from node.sessions.calls import ANCHORS, AnchorsArguments, SessionAnchors
 from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import Selection, fold_text, list_sessions
+from node.sessions.local import LocalSessions
 from node.sessions.read_home import open_for_reading
 from node.value_parsers import since, until
 
@@ -26,7 +27,7 @@ def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
 
     `before` is the last session of the previous page, as `STARTED-ID`.
     """
-    annotations_of(home, ())  # fail if no daemon runs, instead of showing an empty list
+    annotations_of(home.path, ())  # fail if no daemon runs, instead of showing an empty list
     wrong = ""
     begin = None
     end = None
@@ -54,8 +55,10 @@ def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
 
     rows: list[dict[str, Any]] = []
     more = False
-    with suppress(UnavailableError), open_for_reading(home) as reader:
-        rows, more, _ = list_sessions(home, reader, partial(annotations_of, home), wanted, anchors)
+    with suppress(UnavailableError), open_for_reading(home.records) as reader:
+        rows, more, _ = list_sessions(
+            LocalSessions.of(home), reader, partial(annotations_of, home.path), wanted, anchors
+        )
     rows = [row for row in reversed(rows) if cursor is None or (row["started"] or 0, row["session"]) < cursor]
     shown = rows[:PAGE]
     last = shown[-1] if shown and (more or len(rows) > PAGE) else None

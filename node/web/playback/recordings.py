@@ -11,6 +11,7 @@ from node.control.client import ask
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.sessions.deletions.queries import deletion_of
 from node.sessions.key_calls import SESSION_KEY, SessionKeyArguments
+from node.sessions.local import LocalSessions
 from node.sessions.playback import Recording
 from node.sessions.read_home import open_for_reading, records_of, resolve_session
 from node.sessions.records import SessionRecords
@@ -76,7 +77,7 @@ class Recordings:
         For a session that is still being recorded, the result covers the chunks sealed so far. Its `part` identifies
         that state, so a viewer keeps getting the same video.
         """
-        with self._opening, open_for_reading(self._home) as reader:
+        with self._opening, open_for_reading(self._home.records) as reader:
             session = resolve_session(reader, name)
             if deletion_of(reader, session) is not None:
                 for key in [key for key in self._held if key[0] == session]:
@@ -108,7 +109,7 @@ class Recordings:
         secret = bytes.fromhex(
             ask(self._home.path, SESSION_KEY, SessionKeyArguments(session=opening.session.hex()))["secret"]
         )
-        repair = partial(repair_session, self._home, opening.session)
+        repair = partial(repair_session, LocalSessions.of(self._home), opening.session)
         recording = Recording(
             opening, gaps, ended, chunks, kept.heads, lambda chunk: files.read(chunk.file), secret, repair
         )

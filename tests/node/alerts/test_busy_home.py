@@ -76,7 +76,7 @@ def test_sessions_on_legal_hold_are_looked_up_one_by_one(home: Home, monkeypatch
     add_closed(home, range(STARTED + 1, STARTED + 50), 5)
     commit(home, [Put(HOLDS, (made.opening.session,), b""), Put(HOLDS, (named(0),), b"")])
     scanned = list[str]()
-    with open_for_reading(home) as reader:
+    with open_for_reading(home.records) as reader:
         scan = type(reader).scan
         monkeypatch.setattr(type(reader), "scan", lambda self, table: scanned.append(table) or scan(self, table))
         assert held_bytes(reader) == (2, made.chunks[0].size)

@@ -12,8 +12,10 @@ import pytest
 import trio
 
 from consensus.ids import Millis
-from node.backup.create import BackupOptions, back_up
+from node.backup.create import back_up
 from node.backup.last_run import load_backup_status, overdue_warning
+from node.backup.options import BackupOptions
+from node.backup.paths import BackupSource
 from node.backup.repository import HomeCopy, SnapshotSeries, select_retained
 from node.backup.restore import OpenedSeries, restore
 from node.cli import main
@@ -162,7 +164,13 @@ def test_killed_backup_leaves_complete_snapshots_and_next_run_resumes(
         deadly = KillingStore(place)
         deadly.left = kills % 4 + kills // 8  # must grow past the number of parallel uploads, or none may ever complete
         if (child := os.fork()) == 0:
-            back_up(Home(home), secrets, deadly, BackupOptions(chunks=True, days=1, weeks=0, months=0), lambda *_: None)
+            back_up(
+                BackupSource.of(Home(home)),
+                secrets,
+                deadly,
+                BackupOptions(chunks=True, days=1, weeks=0, months=0),
+                lambda *_: None,
+            )
             os._exit(0)
         _, status = os.waitpid(child, 0)
         for copy in series.list_snapshots(there):

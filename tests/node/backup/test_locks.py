@@ -11,10 +11,11 @@ import pytest
 
 from node.backup import locks
 from node.backup.cache import DestinationCache
-from node.backup.create import BackupOptions, back_up
+from node.backup.create import back_up
 from node.backup.destination import DestinationKey
 from node.backup.locks import DestinationLocks, LockedError, LockLostError
-from node.backup.paths import BackupPaths
+from node.backup.options import BackupOptions
+from node.backup.paths import BackupPaths, BackupSource
 from node.exits import UnavailableError
 from node.objectstore.backends import DirectoryObjectStore
 from tests.node.backup.machines import Machine, files_in
@@ -144,7 +145,13 @@ def test_backup_suspended_during_another_writes_no_broken_snapshot(machine: Mach
                 assert twin.backup().code == 0
 
     with pytest.raises(UnavailableError):
-        back_up(machine.home, machine.secrets, DirectoryObjectStore(disk), BackupOptions(), sleep_at_the_end)
+        back_up(
+            BackupSource.of(machine.home),
+            machine.secrets,
+            DirectoryObjectStore(disk),
+            BackupOptions(),
+            sleep_at_the_end,
+        )
     assert len(machine.snapshots()) == 1
     assert (machine.backup().code, machine.backup("drill").code, twin.backup("drill").code) == (0, 0, 0)
 
@@ -160,6 +167,10 @@ def test_disk_unplugged_during_backup_leaves_no_snapshot_in_mount_point(machine:
 
     with pytest.raises(LockLostError):
         back_up(
-            machine.home, machine.secrets, DirectoryObjectStore(disk), BackupOptions(chunks=True), unplug_at_the_end
+            BackupSource.of(machine.home),
+            machine.secrets,
+            DirectoryObjectStore(disk),
+            BackupOptions(chunks=True),
+            unplug_at_the_end,
         )
     assert machine.backup("--chunks").code == 3

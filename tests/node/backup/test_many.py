@@ -6,7 +6,9 @@ import pytest
 import trio
 
 from node.backup import contents, listing
-from node.backup.create import BackupOptions, back_up
+from node.backup.create import back_up
+from node.backup.options import BackupOptions
+from node.backup.paths import BackupSource
 from node.objectstore.backends import DirectoryObjectStore
 from tests.bench.largebackup import CHUNKS_EACH, grow
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
@@ -43,7 +45,9 @@ def test_backup_reads_only_changed_inventory_pieces_and_restores_fully(machine: 
     for new in (0, 1):
         trio.run(grow, machine.home, range(SESSIONS, SESSIONS + new))
         place = RecordingStore(disk)
-        made = back_up(machine.home, machine.secrets, place, BackupOptions(chunks=True), lambda *_: None)
+        made = back_up(
+            BackupSource.of(machine.home), machine.secrets, place, BackupOptions(chunks=True), lambda *_: None
+        )
         assert (made.faults, made.warnings, bool(made.sent), len(made.copy.pieces) > 100) == ((), (), bool(new), True)
         assert sum("/pieces/" in name for name in place.fetched) <= new
         assert max(place.listed) < 20
@@ -55,7 +59,9 @@ def test_backup_reads_only_changed_inventory_pieces_and_restores_fully(machine: 
 
 def test_a_snapshot_with_a_damaged_inventory_is_compared_by_its_records(machine: Machine, disk: Path) -> None:
     trio.run(grow, machine.home, range(SESSIONS))
-    made = back_up(machine.home, machine.secrets, DirectoryObjectStore(disk), BackupOptions(), lambda *_: None)
+    made = back_up(
+        BackupSource.of(machine.home), machine.secrets, DirectoryObjectStore(disk), BackupOptions(), lambda *_: None
+    )
     flip_a_bit(next(disk.glob(f"*/pieces/*/{made.copy.pieces[0].hex()}")))
     machine.lose_records()
     trio.run(grow, machine.home, range(1))  # recreates the first session

@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from node.backup.create import BackupOptions, back_up
+from node.backup.create import back_up
+from node.backup.options import BackupOptions
+from node.backup.paths import BackupSource
 from node.backup.repository import SnapshotSeries
 from node.backup.restore import OpenedSeries, restore
 from node.config import Home
@@ -47,7 +49,7 @@ def check_backup_and_restore(home: Path, place: ObjectStore, new: Path) -> None:
     """Back up a data directory with its recordings, then restore it."""
     secrets = open_vault((home / "vault").read_bytes(), None)
     series = SnapshotSeries.of(secrets)
-    made = back_up(Home(home), secrets, place, BackupOptions(chunks=True), lambda *_: None)
+    made = back_up(BackupSource.of(Home(home)), secrets, place, BackupOptions(chunks=True), lambda *_: None)
     came = restore(
         Home(new), OpenedSeries(series, secrets, seal_vault(secrets, None)), place, made.name, lambda *_: None
     )

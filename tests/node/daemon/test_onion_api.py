@@ -60,13 +60,13 @@ class OnionNetwork(Network):
         home, tor = self.home(secrets), self.onions.tor()
         onion = RotatingOnion(tor, onion_keys(home), partial(save_onion_keys, home), now=self.now)
         config = Config(replicas_gb=1, tor_rotate_days=days)
-        desk = OpenHome(home, config, secrets, MemoryStore(), ChunkFiles(home.chunks))
+        opened = OpenHome(home, config, secrets, MemoryStore(), ChunkFiles(home.chunks))
         server = multiaddr(onion_of(onion_keys(self.home(self.server)).current))
         book = AddressBook(NodeId(secrets.identity.public), {self.terms.bootstrap[0].node: [server]})
         swarm = Libp2pSwarm(
             secrets.identity, OnionTransport(tor, onion, home.onion_socket), book.locate, random.Random(1)
         )
-        daemon = await build(desk, self.terms, swarm, book, tor, EventLog(out=StringIO()), None, onion)
+        daemon = await build(opened, self.terms, swarm, book, tor, EventLog(out=StringIO()), None, onion)
         async with trio.open_nursery() as nursery:
             await nursery.start(daemon.run)
             yield daemon, onion

@@ -279,10 +279,10 @@ async def test_blocks_are_retained_until_their_periods_are_closed(tmp_path: Path
     hall.participant.finalised = SimpleNamespace(past=SimpleNamespace(height=30), snapshots=SimpleNamespace(point=None))
     chain = SimpleNamespace(participant=hall.participant, executor=AsyncMock())
     await store.commit([Put("chain", (key_of(height),), bytes([height])) for height in range(31)])
-    desk = Mock(store=store, config=Config(chain_keep="1 block"))
+    opened = Mock(store=store, config=Config(chain_keep="1 block"))
     with patch("node.daemon.chain_retention.RewardsApi", autospec=True):
         months = PayrollCalculator(hall, TERMS, CALENDAR, tmp_path, tron)
-        kept = ChainRetention(desk, TERMS, chain, months, [ME], Mock(), int, EventLog("error"))
+        kept = ChainRetention(opened, TERMS, chain, months, [ME], Mock(), int, EventLog("error"))
     with patch.object(tron, "logs", side_effect=UnavailableError("TRON is away")):
         await kept.prune()
     assert store.peek("chain", (key_of(0),)) is not None

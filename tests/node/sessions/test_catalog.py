@@ -50,8 +50,8 @@ async def call(daemon, name, **arguments):
 
 async def exit_code_of_restore(daemon):
     """Run the command `restore --all` against a daemon."""
-    daemon.desk.home.version.write_text("1\n")
-    return await trio.to_thread.run_sync(main, ["--home", str(daemon.desk.home.path), "restore", "--all"])
+    daemon.opened.home.version.write_text("1\n")
+    return await trio.to_thread.run_sync(main, ["--home", str(daemon.opened.home.path), "restore", "--all"])
 
 
 async def wait_until_replicated(owner, sessions):
@@ -96,7 +96,7 @@ async def test_keys_from_before_rotation_restore_sessions_and_report_unreadable(
             assert (result["known"], result["chunks"], result["missing"]) == (1, len(made.chunks), 0)
             assert result["unreadable"] > 0
             assert await exit_code_of_restore(again) == 1
-        store = again.desk.store
+        store = again.opened.store
         async with network.node(rotated, store=store) as with_newer_keys:
             await until(lambda: not with_newer_keys.storage.restoration.reader.count_unreadable())
             assert (await with_newer_keys.annotations.entry(made.opening.session)).started == made.opening.started
@@ -138,12 +138,12 @@ async def test_restore_replaces_damaged_chunk_and_fails_for_unavailable_one(tmp_
     async with network_with_storage_nodes(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
         await record(owner, made)
         await wait_until_replicated(owner, 1)
-        path = owner.desk.chunks.path(first)
+        path = owner.opened.chunks.path(first)
         path.write_bytes(path.read_bytes()[::-1])
         assert (await call(owner, "restore", session=session[:8]))["chunks"] == 1
         assert path.read_bytes() == made.files[first]
         assert await exit_code_of_restore(owner) == 0
-        owner.desk.chunks.delete(second)
+        owner.opened.chunks.delete(second)
         for holder in holders:
             for root in owner.replication.placement(second).roots:
                 holder.replicas.discard(root)
@@ -176,7 +176,7 @@ async def test_superseded_archive_is_released_once_new_one_is_replicated(tmp_pat
     async with network_with_storage_nodes(tmp_path) as (network, holders), network.node(Secrets.generate()) as owner:
         await record(owner, made)
         await wait_until_replicated(owner, 1)
-        store, moved = owner.desk.store, owner.replication.placement(made.chunks[0].file)
+        store, moved = owner.opened.store, owner.replication.placement(made.chunks[0].file)
         old = unpack(Placement, store.peek(DOSSIERS, (session,))).chunk
         await store.commit(
             [
@@ -187,7 +187,7 @@ async def test_superseded_archive_is_released_once_new_one_is_replicated(tmp_pat
         owner.sessions.notify_sealed(session)
         await until(lambda: not any(one.peer.replicate.inventory.deposit(old) for one in holders))
         new = unpack(Placement, store.peek(DOSSIERS, (session,))).chunk
-        assert (owner.replication.copies(new), owner.desk.chunks.has(old)) == (3, False)
+        assert (owner.replication.copies(new), owner.opened.chunks.has(old)) == (3, False)
         assert [one.held - one.held_pages for one in held(holders)] == [files] * 3
 
 
@@ -207,14 +207,14 @@ async def test_archive_larger_than_a_replica_is_restored_from_parts(tmp_path, mo
         async with network.node(secrets) as owner:
             await record(owner, made)
             await wait_until_replicated(owner, 1)
-            before, parts = await load_one(owner.desk.store, session), owner.replication.archive_placements(session)
+            before, parts = await load_one(owner.opened.store, session), owner.replication.archive_placements(session)
             assert len(parts) > 3
             assert max(part.size for part in parts[1:]) <= 2000
         async with network.node(secrets) as again:
             result = await call(again, "restore", all=True)
             assert (result["known"], result["unindexed_chunks"]) == (1, 0)
-            assert await load_one(again.desk.store, session) == before
-            assert metadata_archive_parts.files_of(again.desk.store, parts[0].chunk) == [part.chunk for part in parts]
+            assert await load_one(again.opened.store, session) == before
+            assert metadata_archive_parts.files_of(again.opened.store, parts[0].chunk) == [part.chunk for part in parts]
 
 
 async def test_storage_node_passing_challenges_but_serving_bad_data_is_replaced(tmp_path):
@@ -283,7 +283,7 @@ async def test_second_device_reads_labels_compacted_out_of_the_log(tmp_path, mon
                     while len(await second.annotations.entries()) < len(sessions):
                         await trio.sleep(0.1)
                 assert await second.annotations.entries() == await offline.entries()
-                assert second.desk.store.peek_rows(CATALOG, ("unrestored",), None, 1) == []
+                assert second.opened.store.peek_rows(CATALOG, ("unrestored",), None, 1) == []
 
 
 async def test_idle_log_is_renewed(tmp_path):

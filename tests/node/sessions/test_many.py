@@ -61,9 +61,11 @@ async def test_new_record_reads_no_old_session(tmp_path: Path) -> None:
         assert store.read, "and whoever asks for all of them is told"
         pages, last, ids = list[dict[str, object]](), None, [row["session"] for row in every]
         while page := await daemon.sessions.progress(last, 5):
-            pages, last = page + pages, page[0]["session"]
+            pages, last = page + pages, SessionId(bytes.fromhex(page[0]["session"]))
             assert ids[-len(pages) :] == [row["session"] for row in pages], "each page has those before the last one"
         assert pages == every
         store.read.clear()
         await daemon.sessions.progress(most=3)
-        assert {key[-1] for table, key in store.read if table == "summaries"} == {*ids[-3:]}, "a page reads no others"
+        assert {key[-1].hex() for table, key in store.read if table == "summaries"} == {*ids[-3:]}, (
+            "a page reads no others"
+        )

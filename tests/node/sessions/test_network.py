@@ -26,7 +26,8 @@ from node.network_spec.network_file import BootstrapNode, Carrier, Genesis, Mode
 from node.overlay.replicas.host_messages import Untimely
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.pointer import KIND
-from node.sessions.open_home import OpenHome, ensure_journal_directory, recording_lock
+from node.sessions.journal_lock import recording_lock
+from node.sessions.open_home import OpenHome
 from node.sessions.records import load_one, summarise
 from node.sessions.replicas.placement import DOSSIERS, stored_replication
 from node.sessions.restoration import RestoreProgress
@@ -76,11 +77,11 @@ class Network:
         home = Home(self.folder / str(self.made))
         home.path.mkdir()
         store = store or MemoryStore()
-        desk = OpenHome(home, Config(replicas_gb=replicas_gb), secrets, store, ChunkFiles(home.chunks))
+        opened = OpenHome(home, Config(replicas_gb=replicas_gb), secrets, store, ChunkFiles(home.chunks))
         me = NodeId(secrets.identity.public)
         book = AddressBook(me, {self.terms.bootstrap[0].node: [FIRST]})
         swarm = self.meeting.swarm(me, book.locate, random.Random(self.made))
-        daemon = await build(desk, self.terms, swarm, book, None, EventLog(out=StringIO()))
+        daemon = await build(opened, self.terms, swarm, book, None, EventLog(out=StringIO()))
         async with trio.open_nursery() as nursery:
             await nursery.start(daemon.run)
             yield daemon
@@ -95,10 +96,10 @@ async def until(what: Callable[[], bool]) -> None:
 async def record(daemon: Daemon, made: Made) -> None:
     """Store a closed session as a recorder running beside the daemon would."""
     for chunk in made.chunks:
-        daemon.desk.chunks.put(chunk.file, memoryview(made.files[chunk.file]))
-    store = daemon.desk.store
+        daemon.opened.chunks.put(chunk.file, memoryview(made.files[chunk.file]))
+    store = daemon.opened.store
     assert isinstance(store, MemoryStore)
-    with recording_lock(ensure_journal_directory(daemon.desk.home, made.opening.session)):
+    with recording_lock(daemon.opened.home.journals.ensure(made.opening.session)):
         await store_session(store, made)
     daemon.sessions.notify_sealed(made.opening.session)
 
@@ -150,7 +151,7 @@ async def test_session_survives_loss_of_the_recording_machine(tmp_path: Path) ->
                     await trio.sleep(0.05)
             assert copies(first, files) == REPLICAS
             assert first.replicas.usage() == 0, "an owner holds no replica of its own"
-            before = await load_one(first.desk.store, session)
+            before = await load_one(first.opened.store, session)
             (live,) = await first.sessions.progress()
 
             async def has_index() -> bool:
@@ -162,19 +163,21 @@ async def test_session_survives_loss_of_the_recording_machine(tmp_path: Path) ->
                     await trio.sleep(0.05)
         assert before is not None
         assert (
-            stored_replication((await RowSnapshot.of(first.desk.store)).get, before.summary(), first.desk.chunks.has)
+            stored_replication(
+                (await RowSnapshot.of(first.opened.store)).get, before.summary(), first.opened.chunks.has
+            )
             == live
         ), "the rows say the same"
 
         # The disk is lost: only the keys remain.
         async with network.node(owner) as again:
             with trio.fail_after(240):
-                while (after := await load_one(again.desk.store, session)) is None:
+                while (after := await load_one(again.opened.store, session)) is None:
                     await trio.sleep(0.05)
             assert after == before
-            assert not any(again.desk.chunks.has(file) for file in files)
+            assert not any(again.opened.chunks.has(file) for file in files)
             assert await restore_chunks(again, session) == len(files)
-            read = lambda chunk: memoryview(again.desk.chunks.read(chunk.file))  # noqa: E731
+            read = lambda chunk: memoryview(again.opened.chunks.read(chunk.file))  # noqa: E731
             assert verify(after.evidence(read)).valid
             assert await restore_chunks(again, session) == 0
             # The node owns its chunks again: it monitors them and has not replicated them a second time.
@@ -259,7 +262,7 @@ async def test_expired_placement_is_redone_and_its_archive_rebuilt(tmp_path: Pat
         await until(lambda: alone.replication.seeded_placement(file) is not None)
         first = alone.replication.seeded_placement(file)
         assert first is not None
-        await alone.desk.store.commit([Put(DOSSIERS, (session,), b"")])
+        await alone.opened.store.commit([Put(DOSSIERS, (session,), b"")])
 
         def is_replaced() -> bool:
             alone.replication._on_untimely(Untimely(file))
@@ -272,11 +275,11 @@ async def test_expired_placement_is_redone_and_its_archive_rebuilt(tmp_path: Pat
         assert (later.opened > first.opened, later.roots) == (True, first.roots)
         assert later.seed == alone.lots.seed_at(later.opened + REVEALED)
         assert alone.replication.placement(file) == later
-        assert await alone.desk.store.get(DOSSIERS, (session,)) is None
+        assert await alone.opened.store.get(DOSSIERS, (session,)) is None
         await until(
             lambda: alone.peer.replicate.inventory.deposit(file) == later.order().deposit(alone.network, alone.me)
         )
-        alone.desk.chunks.path(file).unlink()
+        alone.opened.chunks.path(file).unlink()
         await until(lambda: alone.calendar.slot(alone.host.clock.now()) > later.opened)
         await alone.replication._reopen(file)
         assert alone.replication.placement(file) == later, "it may be held after all"

@@ -19,7 +19,8 @@ from node.control.client import DaemonUnresponsiveError, NoDaemonError
 from node.control.server import ControlServer
 from node.sessions import recorder_api as remote
 from node.sessions import records
-from node.sessions.open_home import ensure_journal_directory, is_recording, open_for_writing, recording_lock
+from node.sessions.journal_lock import is_recording, recording_lock
+from node.sessions.open_home import open_for_writing
 from node.sessions.recorder_api import HomeLedger, RecorderApi
 from node.sessions.records import load_one
 from node.sessions.spool import has_spool, import_spool, read_spool
@@ -154,7 +155,7 @@ async def test_records_are_spooled_while_the_store_is_unavailable(
     monkeypatch.setattr(remote, "PATIENCE_S", 0)
     ledger, folder = (
         HomeLedger(home, made.opening.session, tell=said.append),
-        ensure_journal_directory(home, made.opening.session),
+        home.journals.ensure(made.opening.session),
     )
     manifest = unpack(Signed, made.signed_manifest())
     async with LmdbStore.open(home.store, stays=True):
@@ -196,7 +197,7 @@ async def test_spooled_records_are_sent_once_and_in_order(tmp_path: Path, monkey
         await send_session(HomeLedger(Home(tmp_path / name), made.opening.session), made)
         for _ in range(recorders - 1):
             await HomeLedger(Home(tmp_path / name), made.opening.session).closed(manifest)
-        assert not has_spool(ensure_journal_directory(Home(tmp_path / name), made.opening.session))
+        assert not has_spool(Home(tmp_path / name).journals.ensure(made.opening.session))
         return found
 
     manifest = unpack(Signed, made.signed_manifest())
@@ -226,7 +227,7 @@ async def test_record_is_stored_byte_for_byte(tmp_path: Path, monkeypatch: pytes
 
 async def test_spool_import_tolerates_partial_and_repeated_runs(tmp_path: Path) -> None:
     made, home = small(), Home(tmp_path)
-    folder, store = ensure_journal_directory(home, made.opening.session), MemoryStore()
+    folder, store = home.journals.ensure(made.opening.session), MemoryStore()
     async with LmdbStore.open(home.store, stays=True):
         with pytest.MonkeyPatch.context() as patched:
             patched.setattr(remote, "PATIENCE_S", 0)
@@ -244,7 +245,7 @@ async def test_spool_import_tolerates_partial_and_repeated_runs(tmp_path: Path) 
 
 
 def test_recording_lock_lasts_as_long_as_the_recorder_process(tmp_path: Path) -> None:
-    folder = ensure_journal_directory(Home(tmp_path), SessionId(bytes(32)))
+    folder = Home(tmp_path).journals.ensure(SessionId(bytes(32)))
     assert not is_recording(folder)
     reader, writer = os.pipe()
     if (child := os.fork()) == 0:

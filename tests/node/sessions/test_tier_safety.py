@@ -16,9 +16,10 @@ from node.config import Home
 from node.objectstore.backends import DirectoryObjectStore
 from node.sessions import offload
 from node.sessions.offload import ChunkOffloader
+from node.sessions.offload_destination import destination_warnings
 from node.sessions.summaries import Summary
 from node.sessions.tier_marker import TierRegistration
-from node.sessions.tiers import chunks_of, destination_warnings
+from node.sessions.tiers import chunks_of, offload_settings
 from node.store import fanout
 from node.store.memory import MemoryStore
 from node.store.tiers import ChunksUnavailableError, TieredChunks
@@ -45,7 +46,7 @@ class Owner:
 
     def restart(self) -> None:
         self.chunks = chunks_of(self.home)
-        self.moving = ChunkOffloader(self.home, SEED, self.store, self.chunks)
+        self.moving = ChunkOffloader(offload_settings(self.home), SEED, self.store, self.chunks)
 
     def record(self, number: int, *, is_closed: bool = True, size: int = 100) -> Digest:
         digest = Digest(blake3(content(number, size)).digest())
@@ -318,7 +319,7 @@ def test_cloned_node_removes_no_shared_object_until_it_is_claimed(
         owner.restart()
         owner.once()
     assert objects(disk) == {content(1), content(2)}
-    assert TierRegistration(copy.home, SEED, chunks_of(copy.home)).claim(accept_empty=False) == 1
+    assert TierRegistration(offload_settings(copy.home), SEED, chunks_of(copy.home)).claim(accept_empty=False) == 1
     copy.once()
     assert objects(disk) == {content(1)}
 

@@ -14,7 +14,7 @@ from node.config import Home
 from node.objectstore.backends import DirectoryObjectStore
 from node.sessions.offload import ChunkOffloader
 from node.sessions.open_home import open_store
-from node.sessions.tiers import chunks_of
+from node.sessions.tiers import chunks_of, offload_settings
 from node.store.tiers import ChunksUnavailableError, TieredChunks
 from tests.node.backup.servers import KEYS, bucket, seaweedfs
 from tests.node.backup.test_backups import restore_with_keys
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.component
 async def offload_all(home: Home) -> int:
     """Offload every eligible chunk and return the count."""
     async with open_store(home) as store:
-        return await ChunkOffloader(home, bytes(32), store, chunks_of(home)).run_once()
+        return await ChunkOffloader(offload_settings(home), bytes(32), store, chunks_of(home)).run_once()
 
 
 def test_recording_offloaded_to_a_bucket_works_with_all_commands(

@@ -8,12 +8,13 @@ import zstandard
 
 from node.config import Home
 from node.network_spec.network_file import NetworkTerms, open_terms, read_file
+from node.sessions.local import LocalSessions
 from node.sessions.verification import verify_session_or_bundle
 from pipeline.proofs.archive import ANCHORS, entries
 
 pytestmark = pytest.mark.component
 RELEASED = Path(__file__).parents[2] / "released" / "b870cf2.tar.zst"
-NOBODY = Home(Path("/nonexistent"))
+NOBODY = LocalSessions.of(Home(Path("/nonexistent")))
 
 
 @pytest.fixture(scope="module")

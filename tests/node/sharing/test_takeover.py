@@ -12,7 +12,7 @@ from trio.testing import wait_all_tasks_blocked
 from consensus.ids import SessionId
 from node.config import Home
 from node.control.client import short_socket_path
-from node.sessions.open_home import recording_lock
+from node.sessions.journal_lock import recording_lock
 from node.sessions.pause_control import serve_pause_requests
 from node.sessions.recorder import Recorder
 from node.sharing.protocol import GUESTS
@@ -26,8 +26,8 @@ __all__ = ["home", "passphrase", "recorded", "typed"]
 def new_session(home: Home, number: int) -> tuple[SessionId, Path]:
     """Create the journal directory of a new session. Return the session ID and the directory."""
     session = SessionId(bytes((number,)) * 32)
-    home.journals(session).mkdir(parents=True)
-    return session, home.journals(session)
+    home.journals.of(session).mkdir(parents=True)
+    return session, home.journals.of(session)
 
 
 @pytest.fixture
@@ -66,7 +66,7 @@ async def test_takeover_stops_session_on_same_display_or_all_on_request(tmp_path
 
 @pytest.mark.component
 def test_recover_removes_only_the_leftovers_of_killed_session(home: Path, recorded: str, typed: Typed) -> None:
-    folder = Home(home).journals(SessionId(bytes.fromhex(recorded)))
+    folder = Home(home).journals.of(SessionId(bytes.fromhex(recorded)))
     folder.mkdir(parents=True)
     for name in ("wanted", "doing", "display", "mine"):
         (folder / name).touch()

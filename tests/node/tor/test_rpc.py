@@ -47,7 +47,7 @@ async def test_rpc_onion_requires_client_authorisation_key(
             await nursery.start(rpc.run)
             config = SimpleNamespace(rpc_reader=reader_key(secret))
             daemon: Any = SimpleNamespace(
-                desk=SimpleNamespace(config=config, home=Home(tmp_path)), tor=server, log=EventLog(level="error")
+                opened=SimpleNamespace(config=config, home=Home(tmp_path)), tor=server, log=EventLog(level="error")
             )
             await publish_rpc(daemon, rpc)
             assert rpc.onion == onion_of(Home(tmp_path).rpc_onion.read_bytes()) + ".onion"
@@ -65,6 +65,6 @@ async def test_rpc_onion_is_not_published_without_client_key_or_tor(reader: str,
     rpc = RpcServer(Served(), 0)
     rpc.address = "127.0.0.1:1"
     opened = SimpleNamespace(config=SimpleNamespace(rpc_reader=reader), home=Home(tmp_path))
-    await publish_rpc(SimpleNamespace(desk=opened, tor=object() if has_tor else None), rpc)  # type: ignore[arg-type]
+    await publish_rpc(SimpleNamespace(opened=opened, tor=object() if has_tor else None), rpc)  # type: ignore[arg-type]
     assert rpc.onion is None
     assert not Home(tmp_path).rpc_onion.exists()

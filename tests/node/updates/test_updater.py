@@ -24,7 +24,7 @@ from node.appliance.installed_versions import Versions
 from node.appliance.release_info import HOUR_MS, Release, RolloutStage
 from node.config import Home
 from node.exits import CheckFailedError, UnavailableError
-from node.sessions.open_home import ensure_journal_directory, recording_lock
+from node.sessions.journal_lock import recording_lock
 from node.updates.preferences import UpdatePreferences, store_preferences
 from node.updates.rollback import OFFLINE, ProgramCheck, settle, switch
 from node.updates.status import update_status, updates
@@ -241,13 +241,13 @@ def test_update_waits_a_limited_time_for_a_running_recording(publishers: Publish
     publishers.release("1.0")
     node.run(NOW)
     publishers.release("1.1")
-    with recording_lock(ensure_journal_directory(node.home, SessionId(bytes(32)))):
+    with recording_lock(node.home.journals.ensure(SessionId(bytes(32)))):
         assert not node.run(NOW)
         assert "session 000000000000 is being recorded" in update_status(node.home, node.versions)["waits"]
         assert not node.run(Millis(NOW + PATIENCE_MS - 1))
         assert node.run(Millis(NOW + PATIENCE_MS))
     publishers.release("1.2")
-    with recording_lock(ensure_journal_directory(node.home, SessionId(bytes(32)))):
+    with recording_lock(node.home.journals.ensure(SessionId(bytes(32)))):
         assert not node.run(NOW)
     assert node.run(NOW)
     assert update_status(node.home, node.versions)["waits"] is None

@@ -1,0 +1,97 @@
+"""The sessions of a data directory that is open for writing, and their recovery after a recorder has died."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from consensus.encoding import MalformedError
+from consensus.ids import Millis, SessionId
+from node.exits import UnavailableError
+from node.layout import Journals
+from node.sessions.journal_lock import LOCK_FILE, is_recording
+from node.sessions.orphans import OrphanFile, find_orphans, import_metadata_archives, save_orphan_totals, sealed_of
+from node.sessions.records import SessionRecords, StoreLedger, load_open
+from node.sessions.spool import has_spool, import_spool
+from node.store import Store
+from node.store.files import ChunkFiles
+from node.wallet.vault import Secrets
+from pipeline.proofs.manifest import Manifest
+from pipeline.sealing import recovery
+from pipeline.sealing.participants import remove_session_files
+from pipeline.session import SessionStorage
+
+_LEFT = (LOCK_FILE, "wanted", "doing", "display")
+"""The files that a recorder keeps beside its journals (node/sessions/pause_control, node/sharing/takeover)."""
+
+
+@dataclass(frozen=True, slots=True)
+class SessionLibrary:
+    """The keys, records, chunks and journals of the owner's sessions, open for writing."""
+
+    secrets: Secrets
+    store: Store
+    chunks: ChunkFiles
+    journals: Journals
+
+    def places(self, session: SessionId) -> SessionStorage:
+        """Return the storage locations of a session, creating its journal directory."""
+        return SessionStorage(self.chunks, StoreLedger(self.store, session), self.journals.ensure(session))
+
+
+async def import_spools(journals: Journals, store: Store) -> list[SessionId]:
+    """Import the records that recorders left in their spools, and return the affected sessions."""
+    folders = [folder for folder in journals.directories() if has_spool(folder) and not is_recording(folder)]
+    return [session for folder in folders if (session := await import_spool(store, folder)) is not None]
+
+
+async def close_one(library: SessionLibrary, kept: SessionRecords, now: Callable[[], Millis]) -> Manifest:
+    """Close a session whose recorder died, with the data in its journals and sealed files. Raises UnavailableError."""
+    found = kept.interrupted()
+    opening = found.opening
+    secret = library.secrets.session_secret(opening.key_generation, opening.session)
+    places = library.places(opening.session)
+    sealed = sealed_of(opening.session, await find_orphans(library.store, library.chunks))
+    try:
+        return await recovery.close(found, secret, library.secrets.identity, places, now, sealed)
+    except MalformedError as error:
+        raise UnavailableError(
+            f"session {opening.session.hex()} cannot be closed: {error}; "
+            f"move any unrelated files out of {places.journals}, then run `lucid-node recover`"
+        ) from error
+
+
+async def close_interrupted(
+    library: SessionLibrary, now: Callable[[], Millis], on_closed: Callable[[Manifest], None]
+) -> list[Manifest]:
+    """Close every session that has no manifest and no running recorder, and remove journals left by a crash."""
+    closed = []
+    for kept in await load_open(library.store):
+        if not is_recording(library.journals.of(kept.opening.session)):
+            manifest = await close_one(library, kept, now)
+            on_closed(manifest)
+            closed.append(manifest)
+    for folder in library.journals.directories():
+        if not is_recording(folder) and await library.store.get("manifests", (bytes.fromhex(folder.name),)) is not None:
+            _clear(folder)
+    return closed
+
+
+def _clear(folder: Path) -> None:
+    """Remove the files that a dead recorder left for a closed session, but no other files."""
+    sockets = [file for file in folder.iterdir() if file.is_socket()]
+    for file in (*folder.glob("*.journal"), *sockets, *(folder / name for name in _LEFT)):
+        file.unlink(missing_ok=True)
+    remove_session_files(folder)
+    with suppress(OSError):
+        folder.rmdir()
+
+
+async def reclaim(library: SessionLibrary) -> tuple[list[SessionId], list[OrphanFile]]:
+    """Recover sessions from orphaned metadata archives. Return those sessions, and the files that remain orphaned."""
+    found = await find_orphans(library.store, library.chunks)
+    back = await import_metadata_archives(library.store, library.chunks, library.secrets, found) if found else []
+    left = await find_orphans(library.store, library.chunks) if back else found
+    left = [file for file in left if file.session is None or not is_recording(library.journals.of(file.session))]
+    await save_orphan_totals(library.store, left)
+    return back, left

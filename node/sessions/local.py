@@ -1,0 +1,39 @@
+"""The part of a data directory that is needed to record, list, verify and export sessions."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from node.config import Home
+from node.layout import Journals, RecordPaths
+from node.sessions.tiers import chunks_of
+from node.store.tiers import TieredChunks
+
+
+@dataclass(frozen=True, slots=True)
+class LocalSessions:
+    """The locations of a node's sessions and of their anchors. The vault and the settings are not among them."""
+
+    records: RecordPaths
+    journals: Journals
+    chain: Path
+    """The directory of the chain on which the sessions are anchored."""
+    network_file: Path
+    """The file of the joined network. It is absent if the node has joined none."""
+    open_chunks: Callable[[], TieredChunks]
+    """Returns the chunk store, including offloaded chunks."""
+    open_chunks_with_quota: Callable[[], TieredChunks]
+    """The same for recording, limited to the configured quota."""
+
+    @classmethod
+    def of(cls, home: Home) -> "LocalSessions":
+        """Return the sessions of a data directory. Nothing is read yet, so the directory need not exist."""
+        return cls(
+            records=home.records,
+            journals=home.journals,
+            chain=home.chain,
+            network_file=home.network,
+            open_chunks=partial(chunks_of, home),
+            open_chunks_with_quota=lambda: chunks_of(home, quota_bytes=home.config().quota_gb * 1_000_000_000),
+        )
