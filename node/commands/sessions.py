@@ -25,6 +25,7 @@ from node.sessions.calls import (
     ChainSessionsArguments,
     ChainStorage,
     SessionAnchors,
+    SessionAnnotations,
 )
 from node.sessions.index.entry_view import INDEX
 from node.sessions.index.lookup_client import annotations_of
@@ -102,7 +103,7 @@ def _reading(home: Home) -> Iterator[Reader | None]:
 
 def _annotations(
     args: argparse.Namespace, home: Home, reader: Reader | None, wanted: Selection, sessions: Sequence[str] | None
-) -> dict[str, typing.Any] | None:
+) -> dict[str, SessionAnnotations] | None:
     """Return the annotations of the given sessions or of all, or None if they cannot be decrypted.
 
     Raise UnavailableError instead if a filter needs them.
@@ -120,7 +121,7 @@ def _annotations(
 
 def _read_index(
     args: argparse.Namespace, home: Home, reader: Reader | None, sessions: Sequence[str] | None
-) -> dict[str, typing.Any] | None:
+) -> dict[str, SessionAnnotations] | None:
     if reader is None or not reader.count(INDEX):
         return {}
     from node.wallet.passphrases import open_data, vault_bytes
@@ -129,8 +130,8 @@ def _read_index(
     data = vault_bytes(home)
     if needs_passphrase(data) and passphrase_file(args.passphrase_file) is None:
         return None
+    from node.sessions.index.entry_json import entry_json
     from node.sessions.index.entry_rows import read_entries
-    from node.store.index_entry import entry_json
 
     masters = open_data(data, args.passphrase_file, str(home.vault)).masters
     named = None if sessions is None else [SessionId(bytes.fromhex(session)) for session in sessions]

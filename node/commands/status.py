@@ -10,9 +10,9 @@ from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, UNAVAILABLE
-from node.health.calls import ChainStatus, IndexSummary
+from node.health.calls import ChainStatus
 from node.health.status import NodeStatus, RunningStatus, StoppedStatus, StoredStatus, status_of
-from node.sessions.calls import SessionRow
+from node.sessions.calls import IndexSummary, SessionRow
 from node.sessions.missing_keys import KEYS_MISSING
 from node.store.compaction import should_compact
 

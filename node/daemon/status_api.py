@@ -4,9 +4,8 @@ They keep no state of their own, and read the daemon through the `DaemonView` pr
 """
 
 import os
-from collections.abc import Mapping
 from functools import partial
-from typing import Any, Protocol, cast
+from typing import Protocol, cast
 
 from consensus.calendar import Timeline
 from consensus.ids import Network, NodeId, SessionId
@@ -24,13 +23,11 @@ from node.health.calls import (
     STATUS,
     DaemonStatus,
     DiskSpace,
-    IndexSummary,
     LeakList,
     LogOffset,
     OwnBalances,
     QueueLengths,
     ReplicaCounts,
-    ReplicationSummary,
     ServiceAddresses,
     TorSummary,
 )
@@ -52,7 +49,6 @@ from node.sessions.calls import (
     ChainSession,
     ChainSessionList,
     ChainSessionsArguments,
-    SessionRow,
     SessionRows,
     SessionsArguments,
 )
@@ -161,10 +157,10 @@ class StatusApi:
             **cast(DiskSpace, daemon.replicas.disk()),
             "leaving": daemon.offering.is_leaving,
             "replicas_leaving": daemon.peer.replicate.withdrawals.waiting(),
-            **cast(ReplicationSummary, await daemon.storage.review.totals()),
+            **await daemon.storage.review.totals(),
             "sessions_missing": daemon.storage.restoration.unrestored,
-            "index": cast(IndexSummary, daemon.storage.catalog.status()),
-            "newest": [_session_row(row) for row in reversed(await daemon.sessions.progress(most=NEWEST))],
+            "index": daemon.storage.catalog.status(),
+            "newest": (await daemon.sessions.progress(most=NEWEST))[::-1],
             "queues": _queues(daemon),
             "offsets": {log.name.lower(): _offset(daemon, log) for log in LogName},
             "steps": daemon.host.steps,
@@ -195,7 +191,7 @@ class StatusApi:
             raise UsageError("the argument limit must be an integer of at least 1")
         try:
             session = None if before is None else SessionId(bytes.fromhex(before))
-            return {"sessions": [_session_row(row) for row in await self._daemon.sessions.progress(session, limit)]}
+            return {"sessions": await self._daemon.sessions.progress(session, limit)}
         except (KeyError, ValueError):
             raise UsageError("no such session: set before to the ID of the last session you received") from None
 
@@ -210,7 +206,7 @@ class StatusApi:
         except ValueError as error:
             raise UsageError("the argument sessions must be a list of session IDs of 64 hex digits each") from error
         found = anchoring.statuses(sessions)
-        return {"sessions": dict(found), "account": anchoring.outbox.address.hex(), "wei": str(anchoring.outbox.wei)}
+        return {"sessions": found, "account": anchoring.outbox.address.hex(), "wei": str(anchoring.outbox.wei)}
 
     async def _chain_sessions(self, request: Request[ChainSessionsArguments]) -> ChainSessionList:
         """Return the sessions that any node opened on the chain in the last `hours` epochs, marking abandoned ones."""
@@ -226,15 +222,10 @@ class StatusApi:
         first = max(0, height - hours * daemon.calendar.hour_slots)
         found = await daemon.chain.executor.list_anchored(first, height)
         rows = list[ChainSession]()
-        for one in found:
-            row = cast(ChainSession, anchored_session_json(one, now_s, ABANDONED_HOURS * hour_s))
-            stored = session_storage(daemon.chain.participant, one.session)
-            rows.append({**row, "session": one.session.hex(), "owner": one.owner.hex(), "storage": stored})
+        for anchored in found:
+            storage = session_storage(daemon.chain.participant, anchored.session)
+            rows.append(anchored_session_json(anchored, now_s, ABANDONED_HOURS * hour_s, storage))
         return {"sessions": rows, "height": height}
-
-
-def _session_row(row: Mapping[str, Any]) -> SessionRow:
-    return cast(SessionRow, {**row, "session": row["session"].hex()})
 
 
 def _service_addresses(served: ServiceEndpoint | None) -> ServiceAddresses | None:

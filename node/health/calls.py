@@ -2,8 +2,8 @@
 
 from typing import Annotated, Final, TypedDict
 
-from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, NoFields, Time
-from node.sessions.calls import SessionRow
+from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, NoFields
+from node.sessions.calls import IndexSummary, ReplicationSummary, SessionRow
 
 
 class ChainStatus(TypedDict):
@@ -71,26 +71,6 @@ class DiskSpace(TypedDict):
 
     disk_free: Annotated[int, "Free bytes."]
     replica_room: Annotated[int, "Free bytes that replicas may use."]
-
-
-class ReplicationSummary(TypedDict):
-    """The replication state of the owner's sessions."""
-
-    sessions: Annotated[int, "The owner's sessions on this disk."]
-    sessions_replicated: int
-    chunks_owed: Annotated[int, "Under-replicated chunks."]
-    replicas_owed: Annotated[int, "Replicas that still have to be placed."]
-    owed_since: Annotated[Time, "The start of the oldest under-replicated session, or 0."]
-
-
-class IndexSummary(TypedDict):
-    """The size and replication of the session index."""
-
-    pages: int
-    bytes: int
-    copies: Annotated[int, "The lowest replica count of any page."]
-    durable_copies: Annotated[int, "The same, counting only storage nodes that can list the page."]
-    copies_wanted: int
 
 
 class QueueLengths(TypedDict):

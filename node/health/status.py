@@ -9,10 +9,10 @@ from node.alerts.state import load_health_state
 from node.backup.last_run import load_backup_status, overdue_warning
 from node.config import Home
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
-from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts, ReplicationSummary
+from node.health.calls import STATUS, DaemonStatus, DiskSpace, ReplicaCounts
 from node.network_spec.membership import joined_network, ledger_mode_of
 from node.overlay.replicas import custody_index
-from node.sessions.calls import SessionRow
+from node.sessions.calls import ReplicationSummary, SessionRow
 from node.sessions.deletions.queries import DUE, adjust_for_deletion, deletion_of, orphan_totals
 from node.sessions.index.catalog_rows import needs_other_keys
 from node.sessions.read_home import open_for_reading
@@ -137,11 +137,10 @@ def _counts(home: Home, held: ReplicaFiles) -> _Counts:
     files = chunks_of(home)
     with open_for_reading(home.records) as reader:
         holdings = custody_index.read_totals(reader.get(custody_index.HOLDINGS, custody_index.TOTALS))
-        rows = [
+        newest = [
             adjust_for_deletion(stored_replication(reader.get, one, files.has), deletion_of(reader, one.session))
             for one in islice(summaries(reader), NEWEST)
         ]
-        newest = [{**row, "session": row["session"].hex()} for row in rows]
         return cast(
             _Counts, {**(holdings or _count_files(held)).holding_json(), **read_totals(reader), "newest": newest}
         )

@@ -22,6 +22,26 @@ class SessionRow(TypedDict):
     filed: Annotated[bool, "Whether the session's metadata archive is fully replicated."]
 
 
+class ReplicationSummary(TypedDict):
+    """The replication state of the owner's sessions."""
+
+    sessions: Annotated[int, "The owner's sessions on this disk."]
+    sessions_replicated: int
+    chunks_owed: Annotated[int, "Under-replicated chunks."]
+    replicas_owed: Annotated[int, "Replicas that still have to be placed."]
+    owed_since: Annotated[Time, "The start of the oldest under-replicated session, or 0."]
+
+
+class IndexSummary(TypedDict):
+    """The size and replication of the session index."""
+
+    pages: int
+    bytes: int
+    copies: Annotated[int, "The lowest replica count of any page."]
+    durable_copies: Annotated[int, "The same, counting only storage nodes that can list the page."]
+    copies_wanted: int
+
+
 class SessionsArguments(TypedDict):
     """The arguments of `sessions`."""
 

@@ -10,7 +10,7 @@ docs/architecture.md.
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import Any, Final
+from typing import Final
 
 import trio
 
@@ -21,6 +21,7 @@ from node.exits import UnavailableError
 from node.log import EventLog
 from node.net.host import Host
 from node.sessions import summaries
+from node.sessions.calls import SessionRow
 from node.sessions.deletions.queries import DELETIONS, adjust_for_deletion
 from node.sessions.index import metadata_archive as dossier
 from node.sessions.index import metadata_archive_parts
@@ -215,7 +216,7 @@ class SessionLifecycle:
             self._replication.resume(session, [name])  # an earlier run may have left it without a seed
         return self._replication.seeded_placement(name)
 
-    async def progress(self, before: SessionId | None = None, most: int | None = None) -> list[dict[str, Any]]:
+    async def progress(self, before: SessionId | None = None, most: int | None = None) -> list[SessionRow]:
         """Return the replication status of each session, newest last. Raises KeyError if `before` is unknown.
 
         `before` selects the sessions that started before that session, and `most` limits them to the newest. No others
@@ -232,7 +233,7 @@ class SessionLifecycle:
         scan = store.scan(summaries.TABLE, start=start, reverse=True, limit=limit)
         return [await self._progress_of(key, value) async for key, value in scan if key != start][:most][::-1]
 
-    async def _progress_of(self, key: Key, value: bytes) -> dict[str, Any]:
+    async def _progress_of(self, key: Key, value: bytes) -> SessionRow:
         session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
         try:
             of = read_row(key, value) or await self._summary(session)

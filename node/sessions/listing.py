@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.ids import Millis, SessionId
 from node.layout import Journals
+from node.sessions.calls import SessionAnchors, SessionAnnotations
 from node.sessions.deletions.queries import adjust_for_deletion, deletion_of
 from node.sessions.index import entry_view
 from node.sessions.journal_lock import is_recording
@@ -20,8 +21,9 @@ from node.store.files import ChunkFiles
 from node.store.reading import Reader
 from pipeline.proofs.deletion import deletion_to_json
 
-_UNREADABLE: Final[Mapping[str, Any]] = {"label": None, "notes": None, "holds": None}
-_NOTHING: Final[Mapping[str, Any]] = {"label": "", "notes": [], "holds": []}
+_UNANNOTATED: Final = SessionAnnotations(
+    session="", started=None, label="", notes=[], holds=[], legal_hold=False, deleted=False
+)
 _COUNTS: Final = ("chunks", "here", "missing", "replicated", "copies", "copies_wanted", "owed")
 _ABSENT: Final = (
     "ended",
@@ -38,7 +40,7 @@ _ABSENT: Final = (
 LOOKUP_MAX: Final = 500
 """A page of up to this many sessions looks up their entries by ID; a longer list reads the whole index."""
 
-Lookup = Callable[[Sequence[str] | None], Mapping[str, Any] | None]
+Lookup = Callable[[Sequence[str] | None], Mapping[str, SessionAnnotations] | None]
 """A function that returns the annotations of the given sessions (None: all) by ID, or None if they are unreadable."""
 
 
@@ -81,7 +83,7 @@ class Selection:
             and (self.shorter_s is None or length_s < self.shorter_s)
         )
 
-    def matches_annotations(self, session: str, one: Mapping[str, Any], held: bool) -> bool:
+    def matches_annotations(self, session: str, one: SessionAnnotations, held: bool) -> bool:
         """Return whether a session matches the search, label and legal hold filters."""
         if self.held and not (held or one["holds"]):
             return False
@@ -103,7 +105,7 @@ def list_sessions(
     reader: Reader | None,
     lookup: Lookup,
     wanted: Selection,
-    on_chain: Callable[[Sequence[dict[str, Any]]], Mapping[str, Any]],
+    on_chain: Callable[[Sequence[dict[str, Any]]], Mapping[str, SessionAnchors]],
 ) -> SessionList:
     """Return the matching sessions. `reader` is None if there is no store; `on_chain` returns their anchors."""
     files = local.open_chunks()
@@ -116,16 +118,16 @@ def list_sessions(
 
     def fits(session: str) -> bool:
         return wanted.matches_annotations(
-            session, (annotations_by_session or {}).get(session, _NOTHING), session in held
+            session, (annotations_by_session or {}).get(session, _UNANNOTATED), session in held
         )
 
     rows = list[dict[str, Any]]()
-    spoken = (
+    in_index = (
         _from_view(reader, wanted.end)
         if reader is not None and by_view
         else _from_annotations(annotations_by_session or {}, fits)
     )
-    for started, session, of in _candidates(reader, spoken, wanted.end, fits):
+    for started, session, of in _candidates(reader, in_index, wanted.end, fits):
         if started < wanted.begin:
             break
         if reader is not None and of is not None:
@@ -147,8 +149,11 @@ def list_sessions(
     annotations_by_session = lookup([row["session"] for row in shown]) if by_view else annotations_by_session
     anchors = on_chain(shown)
     for row in shown:
-        one = _UNREADABLE if annotations_by_session is None else annotations_by_session.get(row["session"], _NOTHING)
-        row.update({name: one[name] for name in _UNREADABLE})
+        if annotations_by_session is None:
+            row.update(label=None, notes=None, holds=None)
+        else:
+            entry = annotations_by_session.get(row["session"], _UNANNOTATED)
+            row.update(label=entry["label"], notes=entry["notes"], holds=entry["holds"])
         row["legal_hold"] = row["session"] in held or bool(row["holds"])
         row["chain"] = anchors.get(row["session"])
         row["recorder"] = recorder_of(local.journals, row["session"]) if row["state"] == "open" else None
@@ -164,7 +169,7 @@ def _from_view(reader: Reader, end: int | None) -> Iterator[tuple[int, str]]:
 
 
 def _from_annotations(
-    annotations_by_session: Mapping[str, Any], fits: Callable[[str], bool]
+    annotations_by_session: Mapping[str, SessionAnnotations], fits: Callable[[str], bool]
 ) -> Iterator[tuple[int, str]]:
     return iter(
         sorted(
@@ -175,7 +180,7 @@ def _from_annotations(
 
 
 def _candidates(
-    reader: Reader | None, spoken: Iterator[tuple[int, str]], end: int | None, fits: Callable[[str], bool]
+    reader: Reader | None, in_index: Iterator[tuple[int, str]], end: int | None, fits: Callable[[str], bool]
 ) -> Iterator[tuple[int, str, Summary | None]]:
     """Yield the matching sessions that started before `end`, newest first.
 
@@ -183,7 +188,7 @@ def _candidates(
     """
     found = () if reader is None else newest(reader, end, lambda session: fits(session.hex()))
     here = ((one.started, one.session.hex(), one) for one in found)
-    indexed = ((started, session, None) for started, session in spoken)
+    indexed = ((started, session, None) for started, session in in_index)
     for started, session, of in heapq.merge(here, indexed, key=lambda one: one[:2], reverse=True):
         if of is not None or reader is None or reader.get("sessions", (_id(session),)) is None:
             yield started, session, of
@@ -202,7 +207,6 @@ def _row(reader: Reader, of: Summary, files: ChunkFiles) -> dict[str, Any]:
     return {
         **adjust_for_deletion(stored_replication(reader.get, of, files.has), deletion),
         "deletion": None if deletion is None else deletion_to_json(deletion),
-        "session": of.session.hex(),
         "ended": of.ended,
         "bytes_in": of.bytes_in,
         "bytes_out": of.bytes_out,

@@ -11,13 +11,14 @@ import mmap
 import os
 from collections.abc import Iterable, Sequence
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
 from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, SessionId
 from node.exits import UnavailableError
+from node.sessions.calls import OrphanSummary
 from node.sessions.deletions.queries import UNKNOWN
 from node.sessions.index import metadata_archive
 from node.store import CommitConflictError, Delete, Put, Store
@@ -133,7 +134,7 @@ async def save_orphan_totals(store: Store, found: Sequence[OrphanFile]) -> None:
         await store.commit([Delete(UNKNOWN, ()) if now is None else Put(UNKNOWN, (), now)])
 
 
-def orphans_json(found: Sequence[OrphanFile]) -> dict[str, Any]:
+def orphans_json(found: Sequence[OrphanFile]) -> OrphanSummary:
     """Return the summary of the orphans for --json."""
     sessions = sorted({one.session.hex() for one in found if one.session is not None})
     return {"files": len(found), "bytes": sum(one.size for one in found), "sessions": sessions}

@@ -21,6 +21,7 @@ from node.overlay.replicas.custody import TABLE as CUSTODIES
 from node.overlay.replicas.custody import live_holders
 from node.overlay.replicas.custody_index import read_fields
 from node.sessions import summaries
+from node.sessions.calls import ReplicationSummary
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import RowSource, load, newest
 from node.sessions.replicas.placement import DOSSIERS, Placement
@@ -47,10 +48,15 @@ class ReplicationTally(NamedTuple):
         """Return the sum after one session's counts have changed."""
         return ReplicationTally(*(total - before + after for total, before, after in zip(self, old, new, strict=True)))
 
-    def to_json(self, owed_since: int) -> dict[str, int]:
+    def to_json(self, owed_since: int) -> ReplicationSummary:
         """Return the fields of `status`."""
-        counts = {name: count for name, count in self._asdict().items() if name != "unsettled"}
-        return {**counts, "owed_since": owed_since}
+        return {
+            "sessions": self.sessions,
+            "sessions_replicated": self.sessions_replicated,
+            "chunks_owed": self.chunks_owed,
+            "replicas_owed": self.replicas_owed,
+            "owed_since": owed_since,
+        }
 
 
 def read_standing(row: bytes | None) -> ReplicationTally:
@@ -83,7 +89,7 @@ def stale_row(started: Millis, session: SessionId) -> Put:
     return Put(STANDING, ("stale", started, session), b"")
 
 
-def read_totals(reader: RowSource) -> dict[str, int]:
+def read_totals(reader: RowSource) -> ReplicationSummary:
     """Return the totals without a daemon: the stored ones, corrected for sessions recorded or deleted since."""
     totals = read_standing(reader.get(STANDING, TOTALS))
     has_custodies = any(True for _ in reader.scan(CUSTODIES, ("at",), limit=1))

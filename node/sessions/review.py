@@ -21,6 +21,7 @@ from node.net.host import Host
 from node.overlay.replicas.custody_table import CopiesChanged
 from node.overlay.replicas.inventory import Inventory
 from node.sessions import summaries
+from node.sessions.calls import ReplicationSummary
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index.catalog import Catalog
 from node.sessions.index.catalog_format import HolderRecord, write_holder_record
@@ -109,7 +110,7 @@ class SessionReview:
         while self._retiring:
             self.note(self._retiring.pop())
 
-    async def totals(self) -> Mapping[str, int]:
+    async def totals(self) -> ReplicationSummary:
         """Return the counts of `status`. While thousands of sessions wait for review, only `sessions` is exact."""
         await self._stock_taken.wait()
         for key, _ in self._store.peek_rows(STANDING, ("stale",), None, FRESH):
@@ -119,7 +120,7 @@ class SessionReview:
                 await self._review_batch()
         oldest = self._store.peek_rows(STANDING, ("owed",), None, 1)
         counts = self._totals.to_json(int(oldest[0][0][1]) if oldest else 0)
-        return counts | {"sessions": self._store.count(summaries.TABLE)} if self._changed else counts
+        return {**counts, "sessions": self._store.count(summaries.TABLE)} if self._changed else counts
 
     async def run(self) -> None:
         """Review until cancelled; the host is running."""

@@ -1,7 +1,7 @@
 """One session's entry in the owner's index, and the index's keys. Reading these does not need the CRDT (index.py)."""
 
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from consensus.ids import Millis, SessionId
 from pipeline.sealing.seal import RecordKey, expand, extract
@@ -35,19 +35,6 @@ class IndexEntry:
     def legal_hold(self) -> bool:
         """Whether any device has put the session on legal hold."""
         return bool(self.holds)
-
-
-def entry_json(entry: IndexEntry) -> dict[str, Any]:
-    """Return a session's annotations for --json."""
-    return {
-        "session": entry.session.hex(),
-        "started": entry.started,
-        "label": entry.label,
-        "notes": [{"at": note.at, "text": note.text} for note in entry.notes],
-        "holds": [{"at": hold.at, "reason": hold.text} for hold in entry.holds],
-        "legal_hold": entry.legal_hold,
-        "deleted": entry.deletion is not None,
-    }
 
 
 def derive_key(master: bytes) -> tuple[bytes, RecordKey]:

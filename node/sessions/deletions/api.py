@@ -17,7 +17,6 @@ from node.sessions.calls import (
     DeleteUnknownResult,
     DeletionPlanArguments,
     DeletionSummary,
-    OrphanSummary,
     PlannedDeletion,
     PlannedDeletions,
 )
@@ -83,7 +82,7 @@ class DeletionApi:
             if is_open or has_spool(library.journals.of(session)):
                 spared.add(session)
         free = [one for one in found if one.session not in spared]
-        summary = cast(OrphanSummary, orphans_json(free))
+        summary = orphans_json(free)
         if not request.args.get("look"):
             if request.args.get("confirmed", summary) != summary:
                 raise UnavailableError(

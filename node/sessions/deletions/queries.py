@@ -3,12 +3,12 @@
 The tables are written by node/sessions/deletions/deletion, node/sessions/deletions/retention and node/sessions/orphans.
 """
 
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from consensus.encoding import decode
 from consensus.ids import SessionId
 from node.console import format_count, size
+from node.sessions.calls import SessionRow
 from node.sessions.records import RowSource
 from pipeline.proofs.deletion import Deletion, read_deletion
 
@@ -27,10 +27,10 @@ def deletion_of(reader: RowSource, session: SessionId) -> Deletion | None:
     return None if signed is None else read_deletion(signed)
 
 
-def adjust_for_deletion(row: Mapping[str, Any], found: Deletion | None) -> dict[str, Any]:
+def adjust_for_deletion(row: SessionRow, found: Deletion | None) -> SessionRow:
     """Adjust a session's replication status for a deletion: a deleted session has no pending or missing chunks."""
     if found is None:
-        return dict(row)
+        return row
     return {**row, "state": "deleted", "here": 0, "missing": 0, "replicated": 0, "copies": 0, "owed": 0, "filed": False}
 
 

@@ -6,7 +6,7 @@ They need an open data directory but no network, so commands run them directly w
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
-from typing import Any, cast
+from typing import Any
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
@@ -22,15 +22,14 @@ from node.sessions.calls import (
     DeviceList,
     DeviceRow,
     HoldArguments,
-    SessionAnnotations,
     SessionArguments,
     SessionTextArguments,
 )
 from node.sessions.id_prefix import is_id_prefix, resolve_prefix
 from node.sessions.index.annotations import Annotations, Change
+from node.sessions.index.entry_json import entry_json
 from node.store import Store
 from node.store.index import IndexEntry
-from node.store.index_entry import entry_json
 from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.stores import NoSpaceError
 
@@ -86,7 +85,7 @@ class AnnotationApi:
         except (NoSpaceError, OSError) as error:
             raise UnavailableError(str(error)) from error
         now = await self._annotations.entry(session) or IndexEntry(session)
-        return {"changed": replace(now, started=entry.started) != entry, **_annotations(now)}
+        return {"changed": replace(now, started=entry.started) != entry, **entry_json(now)}
 
     async def _start(self, entry: IndexEntry) -> Change:
         """Return a change that records the start time once, so that devices without the records can list it."""
@@ -106,11 +105,11 @@ class AnnotationApi:
         """Return the annotations of all sessions, or of the given `sessions`."""
         named = request.args.get("sessions")
         if named is None:
-            return {"sessions": [_annotations(entry) for entry in (await self._annotations.entries()).values()]}
+            return {"sessions": [entry_json(entry) for entry in (await self._annotations.entries()).values()]}
         if not all(len(one) == 64 and is_id_prefix(one) for one in named):
             raise UsageError("the argument sessions must be a list of session IDs of 64 hex digits each")
         entries = [await self._annotations.entry(SessionId(bytes.fromhex(one))) for one in named]
-        return {"sessions": [_annotations(entry) for entry in entries if entry is not None]}
+        return {"sessions": [entry_json(entry) for entry in entries if entry is not None]}
 
     async def _devices(self, _request: Request[NoFields]) -> DeviceList:
         """List the owner's devices, marking those that were paired with the same single-use offer."""
@@ -121,10 +120,6 @@ class AnnotationApi:
             for at, node, name, offer in devices
         ]
         return {"devices": rows}
-
-
-def _annotations(entry: IndexEntry) -> SessionAnnotations:
-    return cast(SessionAnnotations, entry_json(entry))
 
 
 def _started(opening: bytes) -> Millis | None:
@@ -139,7 +134,7 @@ async def run_locally(
 ) -> dict[str, Any]:
     """Run a handler in this process, without a daemon, and return its result."""
 
-    async def nobody(_facts: Mapping[str, Any]) -> None:
+    async def ignore_progress(_facts: Mapping[str, Any]) -> None:
         pass
 
-    return dict(await call(Request(args, None, nobody)))
+    return dict(await call(Request(args, None, ignore_progress)))

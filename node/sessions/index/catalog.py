@@ -25,6 +25,7 @@ from node.overlay.replicas.custody_table import CopiesChanged
 from node.overlay.replicas.host_messages import Place, Untimely, WithdrawChunk
 from node.overlay.replicas.index_pages import is_page, page_name
 from node.overlay.replicas.inventory import Inventory
+from node.sessions.calls import IndexSummary
 from node.sessions.index.catalog_format import (
     IndexPage,
     PageHolder,
@@ -142,7 +143,7 @@ class Catalog:
         """Return whether every body is in a page that has a storage node."""
         return not self._is_spooling() and all(self._inventory.copies(name) for name in self._live())
 
-    def status(self) -> dict[str, int]:
+    def status(self) -> IndexSummary:
         """Return the size of the catalog, and the fewest storage nodes of any page: all, and those that can list it."""
         holders = [self._inventory.holders(name) for name in self._live()]
         return {

@@ -8,8 +8,8 @@ so a restart derives them again. A restored node has the records but not the cal
 queried first. Only sessions of this node's accounts and network can be anchored. See docs/architecture.md.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 import trio
 
@@ -24,6 +24,7 @@ from node.chain.outbox import CallState, CallStatus, Outbox
 from node.chain.outbox_rows import CLOSE, HEAD, OPEN
 from node.net.clock import SteadyClock
 from node.sessions import summaries
+from node.sessions.calls import AnchorTransaction, ChainSession, ChainStorage, SessionAnchors
 from node.sessions.onchain.commitments import ChunkCommitter
 from node.sessions.records import SessionRecords, load_one
 from node.sessions.replicas.replication import Replication
@@ -204,7 +205,7 @@ class SessionAnchorer:
 
     # Status
 
-    def statuses(self, sessions: Iterable[bytes] | None = None) -> Mapping[str, Any]:
+    def statuses(self, sessions: Iterable[bytes] | None = None) -> dict[str, SessionAnchors]:
         """Return the anchoring status of the given sessions (default: all), omitting those that are not being
         anchored.
         """
@@ -214,7 +215,7 @@ class SessionAnchorer:
         found = {session.hex(): self.status(session) for session in sessions}
         return {session: status for session, status in found.items() if status is not None}
 
-    def status(self, session: bytes) -> Mapping[str, Any] | None:
+    def status(self, session: bytes) -> SessionAnchors | None:
         """Return a session's anchoring status, or None if it is not being anchored."""
         outbox = next((one for one in self.outboxes.values() if one.wants(call_key(session, OPEN))), self.outbox)
         opened = outbox.status(call_key(session, OPEN))
@@ -231,14 +232,16 @@ class SessionAnchorer:
         }
 
 
-def anchored_session_json(one: AnchoredSession, now_s: int, patience_s: int) -> Mapping[str, Any]:
+def anchored_session_json(
+    one: AnchoredSession, now_s: int, patience_s: int, storage: ChainStorage | None = None
+) -> ChainSession:
     """Return the on-chain state of any owner's session: open, closed, or abandoned after `patience_s` without a
     call.
     """
     is_over = now_s - one.seen.time_s > patience_s
     return {
-        "session": one.session,
-        "owner": one.owner,
+        "session": one.session.hex(),
+        "owner": one.owner.hex(),
         "state": "closed" if one.closed else "abandoned" if is_over else "open",
         "opened_block": one.opened.number,
         "opened": 1_000 * one.opened.time_s,
@@ -246,6 +249,7 @@ def anchored_session_json(one: AnchoredSession, now_s: int, patience_s: int) -> 
         "seen": 1_000 * one.seen.time_s,
         "closed_block": None if one.closed is None else one.closed.number,
         "closed": None if one.closed is None else 1_000 * one.closed.time_s,
+        "storage": storage,
     }
 
 
@@ -260,5 +264,5 @@ def _state(opened: CallStatus, closed: CallStatus | None) -> str:
     return "final" if closed.state is CallState.FINAL and opened.state is CallState.FINAL else "anchored"
 
 
-def _call_json(one: CallStatus) -> Mapping[str, Any]:
+def _call_json(one: CallStatus) -> AnchorTransaction:
     return {"state": one.state.value, "block": one.block, "time": one.time}

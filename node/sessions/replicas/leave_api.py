@@ -1,11 +1,9 @@
 """The handler that starts, cancels or reports a node's permanent departure from the network."""
 
-from typing import cast
-
 from node.control.server import ControlServer, Request
 from node.exits import UnavailableError
 from node.network_spec import calls
-from node.network_spec.calls import DepartureProgress, LeaveArguments, LeaveResult
+from node.network_spec.calls import LeaveArguments, LeaveResult
 from node.sessions.replicas.quota import StorageAdvertiser
 from node.sessions.review import SessionReview
 
@@ -32,7 +30,7 @@ class LeaveApi:
                 raise UnavailableError(f"cannot record that this node is leaving: {error}") from error
         totals = await self._review.totals()
         return {
-            **cast(DepartureProgress, self._offering.departure()),
+            **self._offering.departure(),
             "chunks_owed": totals["chunks_owed"],
             "replicas_owed": totals["replicas_owed"],
             "owed_since": totals["owed_since"],

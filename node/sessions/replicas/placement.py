@@ -11,7 +11,7 @@ and the owner's commitments would be unknown after a crash.
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Annotated, Any, ClassVar, Final
+from typing import Annotated, ClassVar, Final
 
 from consensus.ids import Digest, SessionId
 from consensus.records import Between, Most, Size, unpack
@@ -20,6 +20,7 @@ from consensus.replicas.placement import REPLICAS
 from node.overlay.replicas.custody import TABLE as CUSTODIES
 from node.overlay.replicas.custody import live_holders
 from node.overlay.replicas.host_messages import Place
+from node.sessions.calls import SessionRow
 from node.sessions.summaries import Summary
 from node.store import Key
 
@@ -59,7 +60,7 @@ class Placement:
 
 def session_replication(
     of: Summary, dossier: Digest | None, copies: Callable[[Digest], int], here: Callable[[Digest], bool]
-) -> dict[str, Any]:
+) -> SessionRow:
     """Return the replication status of a session, from the state of its chunks and its published metadata archive.
 
         here, missing   the number of chunks that are and are not stored locally
@@ -75,7 +76,7 @@ def session_replication(
     state = "open" if of.complete is None else "sealed" if of.complete else "incomplete"
     least = min(held, default=REPLICAS)
     return {
-        "session": of.session,
+        "session": of.session.hex(),
         "started": of.started,
         "state": "replicated" if of.complete is not None and filed and least == REPLICAS else state,
         "complete": of.complete,
@@ -92,7 +93,7 @@ def session_replication(
 
 def stored_replication(
     get: Callable[[str, Key], bytes | None], of: Summary, here: Callable[[Digest], bool]
-) -> dict[str, Any]:
+) -> SessionRow:
     """Return a session's replication status from the store alone, as last persisted by the state machine."""
 
     def copies(chunk: Digest) -> int:

@@ -9,7 +9,7 @@ was eligible to store it.
 
 from importlib.metadata import version
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import trio
 
@@ -17,6 +17,7 @@ from consensus.calendar import Timeline
 from node.log import EventLog
 from node.net.host import Host
 from node.net.presence import Presence
+from node.network_spec.calls import DepartureProgress
 from node.overlay.feeds.advert import STORAGE_2, Advert
 from node.overlay.replicas.host_messages import KeepAtMost
 from node.overlay.replicas.inventory import Inventory
@@ -96,7 +97,7 @@ class StorageAdvertiser:
             self.is_leaving = for_good
             self._stirred.set()
 
-    def departure(self) -> dict[str, Any]:
+    def departure(self) -> DepartureProgress:
         """Return the progress of leaving, and the replicas that would be at risk if this node stopped now."""
         count, size = self._inventory.held()
         arriving = self._inventory.moves().arriving

@@ -52,7 +52,7 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
     annotations = annotations_of(home.path, [name]).get(name)
     ended = max([opening.started + 1, *([manifest.ended] if manifest else [chunk.last for chunk in kept.chunks])])
     return {
-        "row": {**safety, "session": name, "recorder": recorder_of(home.journals, name)},
+        "row": {**safety, "recorder": recorder_of(home.journals, name)},
         "opening": opening,
         "manifest": manifest,
         "ended": ended,

@@ -1,0 +1,17 @@
+"""The JSON form of an entry in the session index."""
+
+from node.sessions.calls import SessionAnnotations
+from node.store.index_entry import IndexEntry
+
+
+def entry_json(entry: IndexEntry) -> SessionAnnotations:
+    """Return a session's annotations for --json."""
+    return {
+        "session": entry.session.hex(),
+        "started": entry.started,
+        "label": entry.label,
+        "notes": [{"at": note.at, "text": note.text} for note in entry.notes],
+        "holds": [{"at": hold.at, "reason": hold.text} for hold in entry.holds],
+        "legal_hold": entry.legal_hold,
+        "deleted": entry.deletion is not None,
+    }
