@@ -205,9 +205,9 @@ def span(ms: float) -> str:
     return f"{max(1, round(ms / 1000))} seconds" if ms >= 1500 else "1 second"
 
 
-def format_count(count: int, one: str, several: str = "") -> str:
+def format_count(count: int, singular: str, several: str = "") -> str:
     """Format a count with its noun, such as 1 session or 1,200 sessions. `several` is an irregular plural."""
-    return f"{count:,} {one if count == 1 else several or one + 's'}"
+    return f"{count:,} {singular if count == 1 else several or singular + 's'}"
 
 
 def format_time(ms: int) -> str:

@@ -155,10 +155,12 @@ def stages(text: str) -> list[tuple[int, int]]:
     """Parse a staged rollout such as "5% 0h, 25% 24h, 100% 3 days" into (hours after publication, percent of nodes)."""
     found = []
     for part in line(text).split(","):
-        one = re.fullmatch(r"\s*(\d{1,3})\s*%(?:\s*(?:after|at))?\s*(.+)", part)
-        if one is None or int(one[1]) > 100:
+        match = re.fullmatch(r"\s*(\d{1,3})\s*%(?:\s*(?:after|at))?\s*(.+)", part)
+        if match is None or int(match[1]) > 100:
             raise ArgumentTypeError(f"{part.strip()!r} is not a rollout stage: write 5% 0h, 25% 24h, 100% 72h")
-        found.append((0 if re.fullmatch(r"0\s*\w*", one[2].strip()) else round(duration(one[2]) / 3600), int(one[1])))
+        found.append(
+            (0 if re.fullmatch(r"0\s*\w*", match[2].strip()) else round(duration(match[2]) / 3600), int(match[1]))
+        )
     if found != sorted(found) or [share for _, share in found] != sorted({share for _, share in found}):
         raise ArgumentTypeError(
             f"{text!r} is not in increasing order: each stage must be later than the previous one and cover more nodes"
@@ -429,7 +431,7 @@ def has_bad_checksum(digits: str) -> bool:
     from consensus.ids import keccak256
 
     check = keccak256(digits.lower().encode()).hex()
-    right = [one.upper() if at > "7" else one for one, at in zip(digits.lower(), check, strict=False)]
+    right = [digit.upper() if at > "7" else digit for digit, at in zip(digits.lower(), check, strict=False)]
     return digits not in (digits.lower(), digits.upper(), "".join(right))
 
 

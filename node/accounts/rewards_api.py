@@ -75,7 +75,7 @@ class RewardsApi:
         begins = await self._bisect(height, self._has_block)
         known_from = self._known_from(begins)
         if first < begins != known_from:
-            kept = [one async for one in self._store.scan(EARNED, ("reward",), ("reward", first), limit=KEPT_MAX)]
+            kept = [row async for row in self._store.scan(EARNED, ("reward",), ("reward", first), limit=KEPT_MAX)]
             following = begins if len(kept) < KEPT_MAX else int(kept[-1][0][1]) + 1
             rewards = [_reward_from_record(key, row) for key, row in kept]
             return {"rewards": rewards, "next": following, "height": height, "begins": known_from, "now": now}
@@ -113,7 +113,7 @@ class RewardsApi:
         for at in range(first, end, PAGE_BLOCKS):
             last = min(at + PAGE_BLOCKS, end) - 1
             found = await self._read_rewards(at, last)
-            rows = [Put(EARNED, ("reward", one["block"]), pack(_reward_to_record(one))) for one in found]
+            rows = [Put(EARNED, ("reward", reward["block"]), pack(_reward_to_record(reward))) for reward in found]
             begin, over = await self._time_ms(at), await self._time_ms(last + 1)
             for day in range(-(-begin // DAY_MS) * DAY_MS, over + 1, DAY_MS):
                 block = await self._first_block_since(day, last + 1)
@@ -136,7 +136,7 @@ class RewardsApi:
             *(calldata("LucidToken", "balanceOfAt", account, block) for account in self._accounts),
         ]
         found = await self._chain.executor.calls(self._chain.head, PLACES["LucidToken"], asked)
-        supply, *own = [number_of(one or b"") for one in found]
+        supply, *own = [number_of(word or b"") for word in found]
         parts = (
             shares(PPM, {**dict(zip(self._accounts, own, strict=True)), _OTHERS: supply - sum(own)}) if supply else {}
         )

@@ -38,7 +38,7 @@ class SweepApi:
         self._chain = chain
         self._present = present
         self._now = now
-        self._former = [one for one in outboxes.values() if one is not present]
+        self._former = [outbox for outbox in outboxes.values() if outbox is not present]
 
     def register(self, control: ControlServer) -> None:
         """Register the `collect` call with the control socket."""
@@ -46,7 +46,7 @@ class SweepApi:
 
     async def _collect(self, request: Request[CollectArguments]) -> CollectResult:
         """Report the balances of the former accounts and sweep them. With `look`, only report them."""
-        before = [await self._balances(one.address) for one in self._former]
+        before = [await self._balances(outbox.address) for outbox in self._former]
         found: CollectResult = {
             "to": self._present.address.hex(),
             "accounts": [*map(_format_balances, before)],
@@ -55,9 +55,9 @@ class SweepApi:
         await request.progress(found)
         if request.args.get("look") is True:
             return found
-        for one in self._former:
-            found["block"] = await self._sweep(one) or found["block"]
-        left = [await self._balances(one.address) for one in self._former]
+        for outbox in self._former:
+            found["block"] = await self._sweep(outbox) or found["block"]
+        left = [await self._balances(outbox.address) for outbox in self._former]
         return {**found, "left": [*map(_format_balances, left)]}
 
     async def _balances(self, account: Address) -> tuple[Address, int, int]:

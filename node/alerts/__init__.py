@@ -97,18 +97,20 @@ def load_alerts(home: Home, which: str = "*") -> list[StoredAlert]:
     return found
 
 
-def store_alert(one: StoredAlert) -> None:
+def store_alert(stored: StoredAlert) -> None:
     """Store an alert's delivery state. Raises OSError."""
-    facts = {**asdict(one.alert), "told": one.told, "taken": one.taken}
-    file = one.file.with_suffix(".told") if one.told else one.file
+    facts = {**asdict(stored.alert), "told": stored.told, "taken": stored.taken}
+    file = stored.file.with_suffix(".told") if stored.told else stored.file
     durable.replace(file, json.dumps(facts, ensure_ascii=False).encode("utf-8", "replace"))
-    if one.told:
-        one.file.unlink(missing_ok=True)
+    if stored.told:
+        stored.file.unlink(missing_ok=True)
 
 
 def prune_alerts(found: Sequence[StoredAlert]) -> None:
     """Delete old delivered alerts, and the oldest pending ones if there are too many. Raises OSError."""
-    done, waiting = ([one for one in found if bool(one.told) is is_delivered] for is_delivered in (True, False))
+    done, waiting = (
+        [stored for stored in found if bool(stored.told) is is_delivered] for is_delivered in (True, False)
+    )
     over = waiting[:-WAITING_MAX]
     if over:  # the notice takes the oldest one's place, so it is sent first and there is only one
         first = over.pop(0)
@@ -118,8 +120,8 @@ def prune_alerts(found: Sequence[StoredAlert]) -> None:
         )
         notice = Alert(DROPPED, message, since=first.alert.since)
         store_alert(StoredAlert(first.file, notice, Millis(0), ()))
-    for one in (*done[:-KEPT_MAX], *over):
-        one.file.unlink(missing_ok=True)
+    for stored in (*done[:-KEPT_MAX], *over):
+        stored.file.unlink(missing_ok=True)
 
 
 def _folder(home: Home) -> Path:

@@ -53,26 +53,26 @@ class PastSession(NamedTuple):
         return not self.complete or self.length_ms < SHORT_MS
 
 
-def check_length(one: PastSession, before: Sequence[PastSession]) -> Alert | None:
+def check_length(session: PastSession, before: Sequence[PastSession]) -> Alert | None:
     """Return an alert if the session that just ended was unusually long. `before` lists earlier ones, oldest first."""
     lengths = sorted(past.length_ms for past in before[-KNOWN:] if not past.broke_off)
-    if len(lengths) < KNOWN_LEAST or one.length_ms < LONG_MS:
+    if len(lengths) < KNOWN_LEAST or session.length_ms < LONG_MS:
         return None
     usual = median(lengths)
     long = lengths[len(lengths) * 19 // 20]
     spread = max(SPREAD_LEAST, 1.4826 * median(abs(math.log(length / usual)) for length in lengths))
-    if one.length_ms < usual * math.exp(FAR * spread) and one.length_ms < max(DAY_MS, TIMES * long):
+    if session.length_ms < usual * math.exp(FAR * spread) and session.length_ms < max(DAY_MS, TIMES * long):
         return None
-    message = f"a session lasted {span(one.length_ms)}, but yours usually last {span(usual)}: was it left running?"
-    return Alert("SessionLength", message, Severity.INFO, since=one.began)
+    message = f"a session lasted {span(session.length_ms)}, but yours usually last {span(usual)}: was it left running?"
+    return Alert("SessionLength", message, Severity.INFO, since=session.began)
 
 
 def check_interrupted(ended: Sequence[PastSession]) -> Alert | None:
     """Return an alert if any of the recordings that just ended was interrupted."""
-    lost = [one for one in ended if not one.complete and not one.length_ms < SHORT_MS]
+    lost = [session for session in ended if not session.complete and not session.length_ms < SHORT_MS]
     if not lost:
         return None
-    longest = max(lost, key=lambda one: one.length_ms)
+    longest = max(lost, key=lambda session: session.length_ms)
     what = format_count(len(lost), "recording was", "recordings were")
     message = (
         f"{what} cut short after {span(longest.length_ms)}, for example by a crash or power failure: "

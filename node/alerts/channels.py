@@ -118,7 +118,7 @@ def webhook_payload(alerts: Sequence[Alert], node: str) -> Mapping[str, Any]:
         }
         for alert in alerts
     ]
-    labels = [one["labels"] for one in each]
+    labels = [alert["labels"] for alert in each]
     shared = {name: value for name, value in labels[0].items() if all(label[name] == value for label in labels)}
     return {
         "version": "4",

@@ -55,12 +55,14 @@ class AlertSender:
             return  # reading a thousand waiting alerts every few seconds would keep an idle node busy
         waiting = load_alerts(self._home, "json")
         for name, channel in self._channels.items():
-            lacking = [one for one in waiting if name not in one.taken and (one.file, name) not in self._sent]
+            lacking = [
+                stored for stored in waiting if name not in stored.taken and (stored.file, name) not in self._sent
+            ]
             if not lacking or self._next.get(name, 0) > self._now():
                 continue
             part = lacking[:AT_ONCE_MAX]
             try:
-                channel.send([one.alert for one in part], self._node)
+                channel.send([stored.alert for stored in part], self._node)
             except CommandError as error:
                 pause = self._pauses[name] = min(2 * self._pauses.get(name, PAUSE_S / 2), PAUSE_MOST_S)
                 self._next[name] = self._now() + pause
@@ -69,14 +71,14 @@ class AlertSender:
                 )
             else:
                 self._pauses.pop(name, None)
-                self._sent |= {(one.file, name) for one in part}
+                self._sent |= {(stored.file, name) for stored in part}
         now = Millis(time.time_ns() // 1_000_000)
-        for one in waiting:
-            taken = (*one.taken, *[name for name in self._channels if (one.file, name) in self._sent])
+        for stored in waiting:
+            taken = (*stored.taken, *[name for name in self._channels if (stored.file, name) in self._sent])
             is_delivered = self._channels.keys() <= set(taken)
-            if is_delivered or taken != one.taken:
+            if is_delivered or taken != stored.taken:
                 with suppress(OSError):
-                    store_alert(replace(one, taken=taken, told=now if is_delivered else Millis(0)))
-                    self._sent -= {(one.file, name) for name in taken}
+                    store_alert(replace(stored, taken=taken, told=now if is_delivered else Millis(0)))
+                    self._sent -= {(stored.file, name) for name in taken}
         with suppress(OSError):
             prune_alerts(load_alerts(self._home) if waiting else ())

@@ -28,7 +28,7 @@ class HealthState:
     @property
     def firing(self) -> dict[str, HeldAlert]:
         """The alerts that have fired and are not resolved."""
-        return {name: one for name, one in self.held.items() if one.told}
+        return {name: condition for name, condition in self.held.items() if condition.told}
 
 
 def load_health_state(home: Home) -> HealthState:
@@ -38,17 +38,17 @@ def load_health_state(home: Home) -> HealthState:
         found = {str(code): str(message) for code, message in facts["found"].items()}
         held = {
             str(name): HeldAlert(
-                Millis(int(one["since"])), Millis(int(one["seen"])), str(one["says"]), one["told"] is True
+                Millis(int(fields["since"])), Millis(int(fields["seen"])), str(fields["says"]), fields["told"] is True
             )
-            for name, one in facts["held"].items()
+            for name, fields in facts["held"].items()
         }
-        figures = {str(name): int(one) for name, one in facts["figures"].items()}
+        figures = {str(name): int(value) for name, value in facts["figures"].items()}
         return HealthState(Millis(int(facts["looked"])), found, held, figures)
     return HealthState()
 
 
-def store_health_state(home: Home, one: HealthState) -> None:
+def store_health_state(home: Home, state: HealthState) -> None:
     """Store a result for the next check. Raises OSError."""
     home.alerts.mkdir(mode=0o700, exist_ok=True)
-    facts = {**asdict(one), "held": {name: held._asdict() for name, held in one.held.items()}}
+    facts = {**asdict(state), "held": {name: held._asdict() for name, held in state.held.items()}}
     durable.replace(home.alerts / "watched", json.dumps(facts, ensure_ascii=False).encode("utf-8", "replace"))

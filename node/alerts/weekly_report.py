@@ -45,7 +45,7 @@ def report(week: NodeWeek) -> str:
     did = [*_describe_sessions(week), *_describe_storage(week), *_describe_alerts(week)]
     if not did and not week.wanted:
         return ""
-    more = [] if not week.wanted else ["", "What to do next:", *[f"- {one}." for one in week.wanted[:WANTED_MAX]]]
+    more = [] if not week.wanted else ["", "What to do next:", *[f"- {advice}." for advice in week.wanted[:WANTED_MAX]]]
     if len(week.wanted) > WANTED_MAX:
         more.append(f"- {len(week.wanted) - WANTED_MAX} more: run `lucid-node doctor` to list them.")
     return "\n".join([f"Your node from {_day(week.since)} to {_day(week.until)}", "", *did, *more])
@@ -82,15 +82,15 @@ def _describe_storage(week: NodeWeek) -> Iterator[str]:
 
 
 def _describe_alerts(week: NodeWeek) -> Iterator[str]:
-    off = [one for one in week.told if one.alert == "NodeDown"]
+    off = [alert for alert in week.told if alert.alert == "NodeDown"]
     if off:
         times = "" if len(off) == 1 else f", {len(off)} times"
-        yield f"It was offline for {span(sum(one.until - one.since for one in off))}{times}."
-    over = {one.alert for one in week.told if one.state is AlertState.RESOLVED}
+        yield f"It was offline for {span(sum(alert.until - alert.since for alert in off))}{times}."
+    over = {alert.alert for alert in week.told if alert.state is AlertState.RESOLVED}
     words = {rule.alert: rule.says for rule in RULES}
-    fired = [one for one in week.told if one.state is AlertState.FIRING and one.alert != WEEKLY]
+    fired = [alert for alert in week.told if alert.state is AlertState.FIRING and alert.alert != WEEKLY]
     each = dict.fromkeys(
-        f"{words.get(one.alert, one.says)}{' (resolved)' if one.alert in over else ''}" for one in fired
+        f"{words.get(alert.alert, alert.says)}{' (resolved)' if alert.alert in over else ''}" for alert in fired
     )
     if each:
         yield f"Alerts: {'; '.join(each)}."

@@ -110,9 +110,11 @@ def describe_service(home: Home, user: str | None, *, closed: bool, versions: Ve
     config = place.config()
     credential = SEALED if closed else None
     writes = {Path(config.alerts_file).parent} if config.alerts_file else set()
-    writes |= {Path(one) for one in (config.backup_to, config.store_chunks_to) if one.startswith("/")}
+    writes |= {Path(setting) for setting in (config.backup_to, config.store_chunks_to) if setting.startswith("/")}
     reads = {
-        Path(one) for one in (config.backup_keys_file, config.store_chunks_keys_file, config.store_password_file) if one
+        Path(setting)
+        for setting in (config.backup_keys_file, config.store_chunks_keys_file, config.store_password_file)
+        if setting
     }
     folders = (place.store, place.chunks, place.replicas, place.chain)
     parts = {

@@ -131,7 +131,7 @@ def read_cached_snapshots(directory: Path, title: str) -> list[HomeCopy]:
     for file in _folder(directory, title).glob(COPIES):
         with suppress(OSError, MalformedError):
             found.append(unpack(HomeCopy, file.read_bytes()))
-    return sorted(found, key=lambda one: one.at, reverse=True)
+    return sorted(found, key=lambda snapshot: snapshot.at, reverse=True)
 
 
 def _folder(directory: Path, title: str) -> Path:

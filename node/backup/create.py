@@ -115,7 +115,7 @@ class _BackupRun:
         listed, chunks = cached_chunks(series, place, self._known, catalog.names(), self._at)
         pieces = series.objects(place, "pieces")
         damaged = self._recheck_damaged(pieces, chunks)
-        formers = [one for one in catalog.series[1:] if one.name not in self._retired or catalog.names(one)]
+        formers = [former for former in catalog.series[1:] if former.name not in self._retired or catalog.names(former)]
         stored = {series: chunks} | {former: list_chunks(former, place) for former in formers}
         uploader = PieceUploader(self._paths, series, place, pieces, stack)
         inventory, recordings, inventory_pieces = self._collect(reader, uploader, stored)
@@ -128,7 +128,11 @@ class _BackupRun:
         for object_name in pruner.damaged:
             chunks.discard(digest_of(object_name))
             self._faults.append(f"{object_name} cannot be read back from {place.title}: run the backup again")
-        still = [one for one in damaged if one not in uploader.uploaded and digest_of(one) not in chunks]
+        still = [
+            object_name
+            for object_name in damaged
+            if object_name not in uploader.uploaded and digest_of(object_name) not in chunks
+        ]
         self._known.save_note(DAMAGED, sorted({*still, *pruner.damaged}))
         self._known.forget_others(catalog.readable)
         cache_chunks(series, place, self._known, catalog.names(), listed, chunks)
@@ -256,7 +260,11 @@ class _BackupRun:
         series = self._series
         options = self._options
         written = self._known.written_snapshots()
-        ours = {name: one.copy for name, one in catalog.readable.items() if name in written and one.series == series}
+        ours = {
+            name: snapshot.copy
+            for name, snapshot in catalog.readable.items()
+            if name in written and snapshot.series == series
+        }
         pruner.remove_deleted(recordings)
         expired = ours.keys() - select_retained(ours, options.days, options.weeks, options.months)
         pruner.remove_snapshots(sorted(expired & covered))

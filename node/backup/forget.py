@@ -45,7 +45,7 @@ def forget(
     series = SnapshotSeries.all_of(secrets)
     locks = DestinationLocks(place, DestinationKey.of(secrets), known)
     with backup_lock(paths):
-        if not any(one.list_snapshots(place) for one in series):
+        if not any(key_series.list_snapshots(place) for key_series in series):
             raise no_snapshot(SnapshotCatalog(place, series))
         identify(paths.state, secrets, place, known)
         with locks.writing():
@@ -63,7 +63,7 @@ def forget(
             going = set(named)
             kept = list[str]()
             before_count = len(catalog.names())
-            for snapshot in (one for one in older if before is not None and one.copy.at < before):
+            for snapshot in (candidate for candidate in older if before is not None and candidate.copy.at < before):
                 # Earlier releases name a snapshot by the full second that follows it.
                 is_named = (
                     before == (snapshot.copy.at // 1000 + 1) * 1000 and snapshot.name in known.written_snapshots()
@@ -76,11 +76,13 @@ def forget(
                         f"one: --snapshot {snapshot_id(snapshot.name)} or --force removes it anyway"
                     )
             unreadable = {catalog.series_of(name) for name in named & catalog.damaged.keys()}
-            affected = [one for one in series if force or catalog.names(one)]
+            affected = [key_series for key_series in series if force or catalog.names(key_series)]
             locks.confirm()
             pruner.remove_snapshots(sorted(going))
             known.forget_others(catalog.readable)
-            for one in affected:
-                if not pruner.sweep(one, one.objects(place, "pieces"), force=force or one in unreadable):
+            for key_series in affected:
+                if not pruner.sweep(
+                    key_series, key_series.objects(place, "pieces"), force=force or key_series in unreadable
+                ):
                     kept.append(pruner.warnings[-1])
     return ForgetResult(before_count - len(catalog.names()), tuple(kept))

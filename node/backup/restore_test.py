@@ -131,7 +131,7 @@ class RestoreTest:
             stored = stored + (size is not None)
             absent = absent + (size is None)
             total = total + (size or 0)
-        kept = (one for session in sessions(copied) if (one := load(copied, session)) is not None)
+        kept = (loaded for session in sessions(copied) if (loaded := load(copied, session)) is not None)
 
         def read(chunk: Chunk) -> bytes | None:
             return self._read(chunk.file, chunk.name, is_reported=not whole)

@@ -53,7 +53,7 @@ class SnapshotCatalog:
         self.damaged = dict[str, int]()
         """The sizes of the snapshots that fail authentication."""
         sizes = dict[str, int]()
-        for listed in in_order(lambda one: one.objects(place, "copies"), series):
+        for listed in in_order(lambda key_series: key_series.objects(place, "copies"), series):
             sizes |= listed
         for name in sorted(sizes, key=lambda name: name.rpartition("/")[2]):
             owner = self.series_of(name)
@@ -149,7 +149,9 @@ def _uncovered(catalog: SnapshotCatalog, chosen: StoredSnapshot) -> tuple[Covera
     shrinking = [
         older for newer, older in pairwise(snapshots[COMPARED_MAX - 1 :]) if older.copy.sessions > newer.copy.sessions
     ]
-    others = [(one, coverage.compare(one.series, one.copy).extra) for one in (*snapshots[:COMPARED_MAX], *shrinking)]
+    others = [
+        (other, coverage.compare(other.series, other.copy).extra) for other in (*snapshots[:COMPARED_MAX], *shrinking)
+    ]
     return coverage, [(snapshot, count) for snapshot, count in others if count]
 
 

@@ -76,14 +76,14 @@ def open_series(
         phrase = passphrase_of(data, option, name)
         secrets = replace(open_vault(data, phrase), eras=None)
         return OpenedSeries(SnapshotSeries.of(secrets), secrets, seal_vault(secrets, phrase))
-    found = list({one.secrets: one for one in _open_all(place, option, wanted)}.values())
-    newest = [one for one in found if not any(_supersedes(other.secrets, one.secrets) for other in found)]
-    if len({one.series.name for one in newest}) > 1:
-        names = ", ".join(sorted({one.series.name[:8] for one in newest}))
+    found = list({opened.secrets: opened for opened in _open_all(place, option, wanted)}.values())
+    newest = [opened for opened in found if not any(_supersedes(other.secrets, opened.secrets) for other in found)]
+    if len({opened.series.name for opened in newest}) > 1:
+        names = ", ".join(sorted({opened.series.name[:8] for opened in newest}))
         raise UsageError(
             f"{place.title} has backups of several nodes that this passphrase opens: name one with --of, {names}"
         )
-    return max(newest, key=lambda one: len(one.secrets.former))
+    return max(newest, key=lambda opened: len(opened.secrets.former))
 
 
 def _open_all(place: ObjectStore, option: str | None, wanted: str) -> Iterator[OpenedSeries]:

@@ -85,8 +85,8 @@ def enrol_voters(
     )
 
 
-def _list_fields(one: ListCommitment) -> tuple[int, Digest, int]:
-    return one.number, one.root, one.size
+def _list_fields(commitment: ListCommitment) -> tuple[int, Digest, int]:
+    return commitment.number, commitment.root, commitment.size
 
 
 def commit_chunks(session: SessionId, first: int, chunks: Sequence[Commitment]) -> Order:

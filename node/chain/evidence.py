@@ -161,8 +161,8 @@ def _verify_anchor(
     return AnchoredAt(header.slot, anchor.block, time_s), events
 
 
-def _check_opened(one: SessionOpenedLog, opening: Opening) -> None:
-    if (one.owner, one.uuid, one.ephemeral, one.policy) != (
+def _check_opened(event: SessionOpenedLog, opening: Opening) -> None:
+    if (event.owner, event.uuid, event.ephemeral, event.policy) != (
         opening.owner,
         opening.uuid,
         opening.ephemeral,
@@ -171,16 +171,21 @@ def _check_opened(one: SessionOpenedLog, opening: Opening) -> None:
         raise MalformedError("the chain records a different owner, key or policy for this session")
 
 
-def _check_headed(one: HeadAnchoredLog, heads: Sequence[Signed], opening: Opening) -> None:
-    if one.number >= len(heads) or identity(unpack(Head, heads[one.number].body), opening.network) != one.head:
-        raise MalformedError(f"head {one.number} on the chain differs from the session's records")
+def _check_headed(event: HeadAnchoredLog, heads: Sequence[Signed], opening: Opening) -> None:
+    if event.number >= len(heads) or identity(unpack(Head, heads[event.number].body), opening.network) != event.head:
+        raise MalformedError(f"head {event.number} on the chain differs from the session's records")
 
 
-def _check_closed(one: SessionClosedLog, manifest: Manifest | None, opening: Opening) -> None:
+def _check_closed(event: SessionClosedLog, manifest: Manifest | None, opening: Opening) -> None:
     if manifest is None:
         raise MalformedError("the session is closed on the chain, but its records have no manifest")
     name = identity(manifest, opening.network)
-    if (one.manifest, one.root, one.chunks, one.heads) != (name, manifest.root, manifest.chunk_count, manifest.heads):
+    if (event.manifest, event.root, event.chunks, event.heads) != (
+        name,
+        manifest.root,
+        manifest.chunk_count,
+        manifest.heads,
+    ):
         raise MalformedError("the chain records a different manifest for this session")
 
 
@@ -191,7 +196,9 @@ def _verdict(
     headed: Mapping[int, AnchoredAt],
     closed: AnchoredAt | None,
 ) -> AnchorVerdict:
-    times = sorted({opened.time_s, *(one.time_s for one in headed.values()), *([closed.time_s] if closed else ())})
+    times = sorted(
+        {opened.time_s, *(anchored.time_s for anchored in headed.values()), *([closed.time_s] if closed else ())}
+    )
     stretch = max((after - before for before, after in pairwise(times)), default=0)
     proven = [*chain.proven, f"that the owner opened the session in slot {opened.slot}, and its key existed by then"]
     if headed:

@@ -172,7 +172,7 @@ class Executor(WorkerClient):
     async def places(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
         """Return each transaction's block on the canonical branch, or None if it is not included."""
         found = await self.ask("places", list(transactions))
-        return [None if one is None else TransactionAt(Digest(one[0]), *one[1:]) for one in found]
+        return [None if row is None else TransactionAt(Digest(row[0]), *row[1:]) for row in found]
 
     async def list_anchored(self, first: int, last: int) -> list[AnchoredSession]:
         """Return the sessions opened in canonical blocks `first` to `last`."""

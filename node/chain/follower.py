@@ -179,10 +179,10 @@ class Chain:
     async def _sign_calls(self, parent: Digest, own: Sequence[Order], payer: Address) -> list[bytes]:
         """Sign the calls that start this node's payload. The first one mints the previous block's reward."""
         law, account = self.executor.law, await self.executor.account(parent, payer)
-        fee = min(MINT_FEE_WEI, account.wei // max(1, sum(one.gas for one in own)))
+        fee = min(MINT_FEE_WEI, account.wei // max(1, sum(call.gas for call in own)))
         return [
-            sign(self._keys[payer], law.chain_id, account.nonce + at, one.to, one.data, one.gas, tip=0, fee=fee)
-            for at, one in enumerate(own)
+            sign(self._keys[payer], law.chain_id, account.nonce + at, call.to, call.data, call.gas, tip=0, fee=fee)
+            for at, call in enumerate(own)
         ]
 
     async def _catch_up(self, block: Digest) -> None:
@@ -352,11 +352,11 @@ class Chain:
 
     async def submit(self, data: bytes) -> Transaction:
         """Add a transaction to the mempool and gossip it. Raises MalformedError or DuplicateTransactionError."""
-        one = read(data, self.executor.law.chain_id)
-        if not self.mempool.knows(one.sender):
-            self.mempool.learn(one.sender, *await self.account_of(one.sender))
-        self.mempool.add(one, data)
-        self._submitted[one.hash] = 0
+        transaction = read(data, self.executor.law.chain_id)
+        if not self.mempool.knows(transaction.sender):
+            self.mempool.learn(transaction.sender, *await self.account_of(transaction.sender))
+        self.mempool.add(transaction, data)
+        self._submitted[transaction.hash] = 0
         self._notify_mempool_state()
         self._host.submit(Publish(TOPIC, data))
-        return one
+        return transaction

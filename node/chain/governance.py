@@ -170,8 +170,8 @@ def read_proposal(topics: Sequence[bytes], data: bytes) -> Proposal:
 async def tallies(views: ContractViews, head: Digest, voted: Sequence[Proposal], account: Address) -> list[BallotCount]:
     """Return each proposal's state and tally, and whether `account` has voted."""
     asked = [
-        calldata("Governance", function, one.name, *arguments)
-        for one in voted
+        calldata("Governance", function, proposal.name, *arguments)
+        for proposal in voted
         for function, arguments in (("state", ()), ("tallyOf", ()), ("hasVoted", (account,)))
     ]
     found = iter(await views.calls(head, PLACES["Governance"], asked))
@@ -183,20 +183,20 @@ async def tallies(views: ContractViews, head: Digest, voted: Sequence[Proposal],
     return made
 
 
-async def proposal_id(views: ContractViews, head: Digest, one: Proposal) -> Digest:
+async def proposal_id(views: ContractViews, head: Digest, proposal: Proposal) -> Digest:
     """Return the ID that a proposal will have."""
-    (found,) = await views.calls(head, PLACES["Governance"], [calldata("Governance", "idOf", *_parts(one))])
+    (found,) = await views.calls(head, PLACES["Governance"], [calldata("Governance", "idOf", *_parts(proposal))])
     return Digest(found or b"")
 
 
-def execution_of(one: Proposal) -> bytes:
+def execution_of(proposal: Proposal) -> bytes:
     """Return the calldata that executes a proposal."""
-    return calldata("Governance", "execute", *_parts(one))
+    return calldata("Governance", "execute", *_parts(proposal))
 
 
-def _parts(one: Proposal) -> tuple[Address, bytes, Address, bytes]:
+def _parts(proposal: Proposal) -> tuple[Address, bytes, Address, bytes]:
     """Return the fields from which the governance contract computes a proposal's ID."""
-    return one.target, one.data, one.proposer, keccak256(one.description)
+    return proposal.target, proposal.data, proposal.proposer, keccak256(proposal.description)
 
 
 # ------------------------------------------------------------------ revert reasons

@@ -103,16 +103,16 @@ class GovernanceApi:
         return int(block_number.strip('"'), 16)
 
     def _format_proposal(
-        self, one: Proposal, count: BallotCount, height: int, eligible: int, may_vote: bool
+        self, proposal: Proposal, count: BallotCount, height: int, eligible: int, may_vote: bool
     ) -> ProposalRow:
         """Describe a proposal. `until` is the earliest time its state can end, since a slot has at most one block."""
-        last = one.snapshot + _ENDS[count.state] if count.state in _ENDS else None
+        last = proposal.snapshot + _ENDS[count.state] if count.state in _ENDS else None
         ahead_ms = 0 if last is None else 1_000 * self._chain.executor.law.slot_s * max(0, last - height)
         return {
-            "proposal": one.name.hex(),
-            "proposer": one.proposer.hex(),
-            "description": one.description.decode(errors="replace"),
-            "change": cast(ProposedChange, change_of(one.target, one.data)),
+            "proposal": proposal.name.hex(),
+            "proposer": proposal.proposer.hex(),
+            "description": proposal.description.decode(errors="replace"),
+            "change": cast(ProposedChange, change_of(proposal.target, proposal.data)),
             "state": count.state.name.lower(),
             "until_block": last,
             "until": None if last is None else self._now() + ahead_ms,
@@ -211,7 +211,7 @@ class GovernanceApi:
         """Find a proposal by ID prefix. Raises UsageError."""
         begins = request.text("proposal").lower()
         listed = await proposals(self._chain, await self._height())
-        found = [one for one in listed if begins and one.name.hex().startswith(begins)]
+        found = [proposal for proposal in listed if begins and proposal.name.hex().startswith(begins)]
         if len(found) != 1:
             many = "several proposal IDs start" if found else "no proposal ID starts"
             raise UsageError(f"{many} with {begins!r}: run `lucid-node governance list` to list them")

@@ -77,50 +77,55 @@ class Mempool:
         """The senders whose accounts have not been looked up yet."""
         return tuple(sender for sender in self._waiting if sender not in self._accounts)
 
-    def add(self, one: Transaction, data: bytes) -> None:
+    def add(self, transaction: Transaction, data: bytes) -> None:
         """Add a transaction. Raises DuplicateTransactionError, or MalformedError with the reason for rejecting it."""
-        if one.hash in self._hashes:
+        if transaction.hash in self._hashes:
             raise DuplicateTransactionError
-        nonce, wei = self._accounts.get(one.sender, (0, 0))
-        if one.sender in self._accounts:
-            if one.nonce < nonce:
-                raise MalformedError(f"nonce too low: next nonce {nonce}, tx nonce {one.nonce}")
-            if one.nonce > nonce + AHEAD_MOST:
+        nonce, wei = self._accounts.get(transaction.sender, (0, 0))
+        if transaction.sender in self._accounts:
+            if transaction.nonce < nonce:
+                raise MalformedError(f"nonce too low: next nonce {nonce}, tx nonce {transaction.nonce}")
+            if transaction.nonce > nonce + AHEAD_MOST:
                 raise MalformedError(
-                    f"nonce too high: next nonce {nonce}, tx nonce {one.nonce}, which is too far ahead"
+                    f"nonce too high: next nonce {nonce}, tx nonce {transaction.nonce}, which is too far ahead"
                 )
-            if one.cost > wei:
-                raise MalformedError(f"insufficient funds for gas * price + value: balance {wei}, tx cost {one.cost}")
-        mine = self._waiting.setdefault(one.sender, {})
-        before = mine.get(one.nonce)
-        if before is not None and not _is_better(one, before[0]):
+            if transaction.cost > wei:
+                raise MalformedError(
+                    f"insufficient funds for gas * price + value: balance {wei}, tx cost {transaction.cost}"
+                )
+        mine = self._waiting.setdefault(transaction.sender, {})
+        before = mine.get(transaction.nonce)
+        if before is not None and not _is_better(transaction, before[0]):
             raise MalformedError(f"replacement transaction underpriced: raise both fees by at least {BUMP_PERCENT} %")
         if before is None and len(mine) >= ACCOUNT_MOST:
             last = max(mine)
-            if one.nonce > last:
+            if transaction.nonce > last:
                 raise MalformedError(
                     f"account limit exceeded: this account already has {ACCOUNT_MOST} pending transactions"
                 )
-            self._drop(one.sender, last)
+            self._drop(transaction.sender, last)
         if before is not None:
-            self._drop(one.sender, one.nonce)
-        self._waiting.setdefault(one.sender, {})[one.nonce] = one, data
-        self._hashes[one.hash] = data
+            self._drop(transaction.sender, transaction.nonce)
+        self._waiting.setdefault(transaction.sender, {})[transaction.nonce] = transaction, data
+        self._hashes[transaction.hash] = data
         self._bytes += len(data)
         self.taken += 1
-        self._last.append(one.hash)
+        self._last.append(transaction.hash)
         self._make_room()
 
     def _make_room(self) -> None:
         """While the pool is over its limits, evict the highest nonce of the account that pays least."""
         while len(self._hashes) > MOST or self._bytes > MOST_BYTES:
             last = {sender: mine[max(mine)][0] for sender, mine in self._waiting.items()}
-            worst = min(last.values(), key=lambda one: (one.sender in self._accounts, one.tip, one.hash))
+            worst = min(
+                last.values(),
+                key=lambda transaction: (transaction.sender in self._accounts, transaction.tip, transaction.hash),
+            )
             self._drop(worst.sender, worst.nonce)
 
     def _drop(self, sender: Address, nonce: int) -> None:
-        one, data = self._waiting[sender].pop(nonce)
-        del self._hashes[one.hash]
+        transaction, data = self._waiting[sender].pop(nonce)
+        del self._hashes[transaction.hash]
         self._bytes -= len(data)
         if not self._waiting[sender]:
             del self._waiting[sender]
@@ -175,22 +180,25 @@ class Mempool:
         heapify(ready)
         while ready:
             _, sender, nonce = heappop(ready)
-            one, data = self._waiting[sender][nonce]
-            if one.fee < base_fee or len(data) > room or one.gas > gas:
+            transaction, data = self._waiting[sender][nonce]
+            if transaction.fee < base_fee or len(data) > room or transaction.gas > gas:
                 continue  # this account's later nonces must wait too
             found.append(data)
             room = room - len(data)
-            gas = gas - one.gas
+            gas = gas - transaction.gas
             following = self._waiting[sender].get(nonce + 1)
             if following is not None:
                 heappush(ready, (-_effective_tip(following[0], base_fee), sender, nonce + 1))
         return found
 
 
-def _effective_tip(one: Transaction, base_fee: int) -> int:
+def _effective_tip(transaction: Transaction, base_fee: int) -> int:
     """Return the effective tip per gas."""
-    return min(one.tip, one.fee - base_fee)
+    return min(transaction.tip, transaction.fee - base_fee)
 
 
-def _is_better(one: Transaction, than: Transaction) -> bool:
-    return all(100 * new >= (100 + BUMP_PERCENT) * old for new, old in ((one.tip, than.tip), (one.fee, than.fee)))
+def _is_better(transaction: Transaction, than: Transaction) -> bool:
+    return all(
+        100 * new >= (100 + BUMP_PERCENT) * old
+        for new, old in ((transaction.tip, than.tip), (transaction.fee, than.fee))
+    )

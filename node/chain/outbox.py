@@ -178,7 +178,7 @@ class Outbox:
             for name, call in self._final.of(prefix[0])
             if name[: len(rest)] == rest and (prefix[0], *name) not in known
         ]
-        return final + [one for key, one in known.items() if key[: len(prefix)] == prefix]
+        return final + [status for key, status in known.items() if key[: len(prefix)] == prefix]
 
     async def delete_finished(self, prefix: Key) -> None:
         """Delete the finished calls whose keys start with `prefix`, once they are no longer needed.
@@ -261,7 +261,7 @@ class Outbox:
             self._nonce = nonce
             self._next = nonce
             self._looked = head
-            for key, call in sorted(self._calls.items(), key=lambda one: one[1].number):
+            for key, call in sorted(self._calls.items(), key=lambda item: item[1].number):
                 # A pending call keeps its nonce until it is included. Otherwise later calls would be sent twice.
                 if key in self._adopted and not (call.signed and self._chain.waits(hash_of(call.signed))):
                     earlier = (self._adopted.pop(key), *call.hashes)[:EARLIER_MAX]
@@ -314,12 +314,12 @@ class Outbox:
 
     async def _is_in(self, key: Key, call: WantedCall, found: Mapping[bytes, TransactionAt | None], final: int) -> bool:
         """Return whether a call is on the canonical branch and need not be sent."""
-        if not call.signed and not all(one in found for one in call.earlier):
+        if not call.signed and not all(earlier in found for earlier in call.earlier):
             return True  # adopted after the chain was queried; the next check decides
         places = [at for hashed in call.hashes if (at := found.get(hashed)) is not None]
         if not places:
             return False
-        name, number, time, ok = max(places, key=lambda one: (one.ok, -one.number))  # the first successful one
+        name, number, time, ok = max(places, key=lambda place: (place.ok, -place.number))  # the first successful one
         if not ok and len(places) < TRIES and not _is_transfer(call):
             if call.signed and found.get(hash_of(call.signed)) is not None:
                 self._log.warning("call.refused", key="/".join(map(_word, key)), block=number)

@@ -31,14 +31,14 @@ def events_of(executed: Executed) -> tuple[SessionEvent, ...]:
     """Return a payload's session events, merging consecutive chunk commitments into one event."""
     events: list[SessionEvent] = []
     for receipt, sender in zip(executed.receipts, executed.senders, strict=True):
-        for one in _of(receipt.logs, sender):
-            match events[-1:], one:
+        for event in _of(receipt.logs, sender):
+            match events[-1:], event:
                 case [ChunksNamed(chunks=chunks) as before], ChunksNamed(chunks=more) if (
-                    one.session == before.session and one.first == before.first + len(chunks)
+                    event.session == before.session and event.first == before.first + len(chunks)
                 ):
                     events[-1] = before._replace(chunks=(*chunks, *more))
                 case _:
-                    events.append(one)
+                    events.append(event)
     return tuple(events)
 
 

@@ -101,7 +101,8 @@ class ChainRetention:
         timing = terms.genesis.timing
         self._hour_s = timing.hour_slots * timing.slot_s
         me = NodeId(opened.secrets.identity.public)
-        wanted = opened.config.chain_blocks(timing.slot_s, is_met_first=me in {one.node for one in terms.bootstrap})
+        is_bootstrap = me in {bootstrap.node for bootstrap in terms.bootstrap}
+        wanted = opened.config.chain_blocks(timing.slot_s, is_met_first=is_bootstrap)
         self._blocks = wanted and max(wanted, 2 * timing.month_hours * timing.hour_slots)
         """The length of the window in blocks, or 0 to keep all blocks."""
         self._is_asked = bool(opened.config.rpc)
@@ -173,7 +174,7 @@ class ChainRetention:
         hand_overs = {(HAND_OVERS, key): row async for key, row in self._store.scan(HAND_OVERS)}
         async for session, rows in self._sessions_without_evidence():
             wanted = [read_wanted(row) for (_, key), row in rows.items() if key[1] != "commit"]
-            places = [one.block for one in wanted if one.name]
+            places = [call.block for call in wanted if call.name]
             if places and min(places) < first:
                 # an open session may still be closed
                 is_kept = len(places) == len(wanted) or first - min(places) >= self._blocks // 2

@@ -126,7 +126,7 @@ class DaemonContext:
         dependencies = PeerDependencies(
             self.network,
             verify_as_is,
-            tuple(one.node for one in self.terms.bootstrap if one.node != self.me),
+            tuple(bootstrap.node for bootstrap in self.terms.bootstrap if bootstrap.node != self.me),
             keeps=lambda _owner: True,
             locate=self.book.locate,
             first_epoch=int(time.time()),

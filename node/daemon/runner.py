@@ -166,7 +166,10 @@ class _RestartLoop:
 
     async def _build(self, opened: OpenHome, carried: OpenTransport) -> Daemon:
         identity = self._secrets.identity
-        nodes = {one.node: [encode_multiaddr(text) for text in one.addresses] for one in self._terms.bootstrap}
+        nodes = {
+            bootstrap.node: [encode_multiaddr(text) for text in bootstrap.addresses]
+            for bootstrap in self._terms.bootstrap
+        }
         book = AddressBook(NodeId(identity.public), nodes)
         swarm = Libp2pSwarm(identity, carried.transport, book.locate, random.Random(os.urandom(16)))  # noqa: S311
         daemon = await build(opened, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion)

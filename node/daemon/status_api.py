@@ -235,7 +235,7 @@ def _service_addresses(served: ServiceEndpoint | None) -> ServiceAddresses | Non
 def _failures(daemon: DaemonView) -> dict[str, int]:
     """Count the unexpected errors since the process started, by component."""
     asked = [daemon.control.serving, *([] if daemon.rpc is None else [daemon.rpc.serving])]
-    requests = sum(one.failures for one in asked)
+    requests = sum(server.failures for server in asked)
     return {**daemon.parts.failures, **({"requests": requests} if requests else {})}
 
 

@@ -70,7 +70,7 @@ class Stripes:
         if self._free:
             stripe = self._free.pop()
         else:
-            longest = max((one for one in self._taken if one.rival is None), key=_left, default=None)
+            longest = max((taken for taken in self._taken if taken.rival is None), key=_left, default=None)
             if longest is None or _left(longest) < 2 * SPLIT_BYTES_MIN:
                 return None
             middle = longest.at + _left(longest) // 2
@@ -82,7 +82,7 @@ class Stripes:
 
     def duplicate(self) -> Stripe | None:
         """Assign the longest unfinished range to a second node too. Return None if all ranges already have two."""
-        longest = max((one for one in self._taken if one.rival is None), key=_left, default=None)
+        longest = max((taken for taken in self._taken if taken.rival is None), key=_left, default=None)
         if longest is None:
             return None
         stripe = Stripe(longest.at - longest.at % BLOCK, longest.end, longest)
@@ -94,13 +94,13 @@ class Stripes:
         """End a node's assignment to a byte range. Its missing bytes become free unless another node is sending
         them.
         """
-        self._taken = [one for one in self._taken if one is not stripe]
+        self._taken = [taken for taken in self._taken if taken is not stripe]
         rival = stripe.rival
         if rival is not None:
             rival.rival = None
         if stripe.at >= stripe.end:
             if rival is not None:
-                self._taken = [one for one in self._taken if one is not rival]
+                self._taken = [taken for taken in self._taken if taken is not rival]
                 rival.end = min(rival.at, rival.end)
         elif rival is None:
             stripe.at -= stripe.at % BLOCK

@@ -194,13 +194,13 @@ def check_terms(terms: NetworkTerms) -> None:
     """Raise MalformedError with the first rule that a network specification violates."""
     genesis = terms.genesis
     check_genesis(genesis)
-    nodes = [one.node for one in terms.bootstrap]
+    nodes = [bootstrap.node for bootstrap in terms.bootstrap]
     if len(set(nodes)) != len(nodes):
         raise MalformedError("a bootstrap node is listed twice")
-    for one in terms.bootstrap:
-        if not one.addresses:
-            raise MalformedError(f"bootstrap node {one.node.hex()[:8]} has no address")
-        for address in one.addresses:
+    for bootstrap in terms.bootstrap:
+        if not bootstrap.addresses:
+            raise MalformedError(f"bootstrap node {bootstrap.node.hex()[:8]} has no address")
+        for address in bootstrap.addresses:
             check_address(address, genesis.carrier)
     if (payouts := payouts_of(terms)) is not None:
         check_payouts(payouts)

@@ -180,8 +180,8 @@ def transactions(network: Network, payouts: Payouts, batch: PayrollBatch) -> lis
     return orders
 
 
-def _payment(network: Network, batch: PayrollBatch, one: PayrollPayment) -> routers.Disbursement:
-    return routers.Disbursement(payment_id(network, batch.month, one.account), one.to, net(batch, one))
+def _payment(network: Network, batch: PayrollBatch, payment: PayrollPayment) -> routers.Disbursement:
+    return routers.Disbursement(payment_id(network, batch.month, payment.account), payment.to, net(batch, payment))
 
 
 def check_payable(batch: PayrollBatch) -> None:
@@ -197,10 +197,10 @@ def check_payable(batch: PayrollBatch) -> None:
 
 
 def to_attest(
-    network: Network, payouts: Payouts, batch: PayrollBatch, one: PayrollPayment, kyc: Digest, expires_s: int
+    network: Network, payouts: Payouts, batch: PayrollBatch, payment: PayrollPayment, kyc: Digest, expires_s: int
 ) -> Digest:
     """Return the digest that the compliance key signs to attest that a payment's recipient has passed KYC."""
-    return routers.attestation(payouts.tron, payouts.kyc_router, _payment(network, batch, one), kyc, expires_s)
+    return routers.attestation(payouts.tron, payouts.kyc_router, _payment(network, batch, payment), kyc, expires_s)
 
 
 def with_attestations(batch: PayrollBatch, words: Mapping[Address, KycAttestation]) -> PayrollBatch:

@@ -168,14 +168,14 @@ class BatchApi:
             )
         batch, later, too_large = await self._preparing.prepare(month, price, self._address_overrides(overrides))
         file = b64encode(pack(BatchFile(self._network, batch, ()))).decode()
-        return {"batch": file, "later": later, "too_large": [one.account.hex() for one in too_large]}
+        return {"batch": file, "later": later, "too_large": [payment.account.hex() for payment in too_large]}
 
     def _address_overrides(self, encoded: list[str]) -> dict[Address, PayoutAddress]:
         """Decode signed requests to be paid at another address, and return the latest one of each account."""
         found = dict[Address, PayoutAddress]()
         try:
-            for one in sorted((read_address(self._network, bytes.fromhex(text)) for text in encoded), key=_since):
-                found[one.account] = one
+            for address in sorted((read_address(self._network, bytes.fromhex(text)) for text in encoded), key=_since):
+                found[address.account] = address
         except (MalformedError, ValueError) as error:
             raise UsageError(
                 f"a payout address override is damaged or was not signed by its account ({error})"
@@ -190,7 +190,7 @@ class BatchApi:
         return {
             "month": file.batch.month,
             "orders": len(found.orders),
-            "waiting": [one.account.hex() for one in found.waiting],
+            "waiting": [payment.account.hex() for payment in found.waiting],
             "signers": [signer.hex() for signer in await self._signers()],
             "sent": dict(sent),
         }
@@ -209,30 +209,30 @@ class BatchApi:
 
         found = await self._disbursing.send(file, progress)
         why = {
-            one.sent.txid: await self._preparing.explain_failure(one.order)
-            for one in found
-            if one.sent.state is OutcomeState.FAILED
+            result.sent.txid: await self._preparing.explain_failure(result.order)
+            for result in found
+            if result.sent.state is OutcomeState.FAILED
         }
         return {
             "month": file.batch.month,
             "transactions": [
                 {
-                    "txid": one.sent.txid.hex(),
-                    "account": None if one.order.payment is None else one.order.payment.account.hex(),
-                    "to": one.order.to.hex(),
-                    "amount": one.order.amount,
-                    "state": one.sent.state.name.lower(),
-                    "done": one.sent.state is OutcomeState.SOLID,
-                    "fee": one.sent.fee,
-                    "reason": why.get(one.sent.txid) or one.sent.reason,
+                    "txid": result.sent.txid.hex(),
+                    "account": None if result.order.payment is None else result.order.payment.account.hex(),
+                    "to": result.order.to.hex(),
+                    "amount": result.order.amount,
+                    "state": result.sent.state.name.lower(),
+                    "done": result.sent.state is OutcomeState.SOLID,
+                    "fee": result.sent.fee,
+                    "reason": why.get(result.sent.txid) or result.sent.reason,
                 }
-                for one in found
+                for result in found
             ],
         }
 
 
-def _since(one: PayoutAddress) -> int:
-    return one.since
+def _since(address: PayoutAddress) -> int:
+    return address.since
 
 
 def read_batch_fd(fd: int) -> BatchFile:

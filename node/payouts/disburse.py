@@ -99,15 +99,15 @@ class PayoutSender:
         progress: SendProgress,
     ) -> list[PayoutResult]:
         posted = {self._key(file, order[0]): order for order in orders}
-        funding = {key: one for key, one in posted.items() if one[0].payment is None}
+        funding = {key: entry for key, entry in posted.items() if entry[0].payment is None}
         found = await self._send_and_wait(funding, 0, len(posted), progress)
-        if lost := [one.sent for one in found if one.sent.state is not OutcomeState.SOLID]:
+        if lost := [result.sent for result in found if result.sent.state is not OutcomeState.SOLID]:
             place.unlink(missing_ok=True)
             raise UnavailableError(
                 f"funding the routers failed ({lost[0].reason or lost[0].state.name.lower()}), "
                 "so no payment was made: prepare another batch"
             )
-        payments = {key: one for key, one in posted.items() if key not in funding}
+        payments = {key: entry for key, entry in posted.items() if key not in funding}
         found += await self._send_and_wait(payments, len(found), len(posted), progress)
         place.unlink(missing_ok=True)
         return found
@@ -158,7 +158,7 @@ class PayoutSender:
         )
         while True:
             found = [PayoutResult(order, self._row(key)) for key, (order, _) in posted.items()]
-            over = sum(one.sent.state is not OutcomeState.WAITING for one in found)
+            over = sum(result.sent.state is not OutcomeState.WAITING for result in found)
             await progress(done + over, of)
             if over == len(found):
                 return found
@@ -199,7 +199,7 @@ class PayoutSender:
                     again_s = RETRY_S if isinstance(error, UnavailableError) else again_s
                     self._log.warning("payout.stopped", month=file.batch.month, reason=str(error))
                 else:
-                    paid = sum(one.sent.state is OutcomeState.SOLID for one in found)
+                    paid = sum(result.sent.state is OutcomeState.SOLID for result in found)
                     self._log.info("payout.sent", month=file.batch.month, transactions=len(found), done=paid)
             with trio.move_on_after(again_s):
                 await self._stirred.wait()

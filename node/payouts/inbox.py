@@ -50,9 +50,9 @@ def list_batches(folder: Path) -> list[WaitingBatch]:
     return sorted(found, key=_rank, reverse=True)
 
 
-def _rank(one: WaitingBatch) -> tuple[int, int, int, str]:
-    batch = one.file.batch
-    return batch.made, sum(map(is_ready, batch.payments)), len(one.file.approvals), one.place.name
+def _rank(waiting: WaitingBatch) -> tuple[int, int, int, str]:
+    batch = waiting.file.batch
+    return batch.made, sum(map(is_ready, batch.payments)), len(waiting.file.approvals), waiting.place.name
 
 
 def _read(folder: Path) -> Iterator[tuple[Path, BatchFile]]:
@@ -72,8 +72,8 @@ class WaitingMonths(NamedTuple):
 def incomplete_periods(folder: Path, now: Millis) -> WaitingMonths:
     """Return the periods whose batches need an attestation or a signature."""
     newest = dict[int, BatchFile]()
-    for one in list_batches(folder):
-        newest.setdefault(one.file.batch.month, one.file)
+    for waiting in list_batches(folder):
+        newest.setdefault(waiting.file.batch.month, waiting.file)
     found = WaitingMonths([], [])
     for month, file in sorted(newest.items()):
         if len(file.approvals) < NEEDED and file.batch.expires > now:
@@ -123,14 +123,14 @@ class BatchInbox:
 
     def _fresh(self, now: Millis) -> list[WaitingBatch]:
         found = list_batches(self._folder)
-        for one in found:
-            if one.file.batch.expires <= now:
-                one.place.unlink(missing_ok=True)
-        return [one for one in found if one.file.batch.expires > now]
+        for waiting in found:
+            if waiting.file.batch.expires <= now:
+                waiting.place.unlink(missing_ok=True)
+        return [waiting for waiting in found if waiting.file.batch.expires > now]
 
     def _take(self, file: BatchFile, signers: Collection[Address], now: Millis) -> WaitingBatch:
         place = self._folder / f"{file.batch.month}-{batch_id(file)[:16]}.batch"
-        kept = {one.place: one.file for one in self._fresh(now)}
+        kept = {waiting.place: waiting.file for waiting in self._fresh(now)}
         ours = kept.get(place)
         known = set() if ours is None else set(ours.approvals)
         if ours is None and len(kept) >= BATCHES_MAX:
@@ -140,10 +140,12 @@ class BatchInbox:
             )
         try:
             orders = transactions(self._network, self._payouts, file.batch)
-            for one in set(file.approvals) - known:
-                if one.signer not in signers:
-                    raise CheckFailedError(f"0x{one.signer.hex()} has signed this batch but is not one of the signers")
-                check_approval(orders, one)
+            for approval in set(file.approvals) - known:
+                if approval.signer not in signers:
+                    raise CheckFailedError(
+                        f"0x{approval.signer.hex()} has signed this batch but is not one of the signers"
+                    )
+                check_approval(orders, approval)
         except MalformedError as error:
             raise CheckFailedError(str(error)) from error
         whole = merge_batches([file] if ours is None else [file, ours])

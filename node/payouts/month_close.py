@@ -186,9 +186,9 @@ class PayrollCalculator:
         """Return the previous period's payroll, first closing any earlier periods in order."""
         earlier = range(self.payouts.first_month, month)
         made = None
-        kept = next((one for one in reversed(earlier) if self.file_of(one)[0].exists()), earlier.start)
-        for one in range(kept, month):
-            made = await self._known(one, progress)
+        kept = next((period for period in reversed(earlier) if self.file_of(period)[0].exists()), earlier.start)
+        for period in range(kept, month):
+            made = await self._known(period, progress)
         return made
 
     async def _known(self, month: int, progress: CloseProgress) -> Payroll:
@@ -232,7 +232,7 @@ class PayrollCalculator:
                 raise CheckFailedError(
                     f"payout period {span.month} ended before block {last}, which the payroll gives as its last block"
                 )
-        known = {one.account for one in (rows if before is None else [*rows, *before.rows()])}
+        known = {row.account for row in (rows if before is None else [*rows, *before.rows()])}
         for page in _pages(max(whole, 1 if before is None else begin), begin, last):
             await progress(f"payout period {span.month}: token holders, block {page.start} of {last}")
             given, registered = await self._chain.executor.ask("named_in", page.start, page.stop - 1)
@@ -253,7 +253,7 @@ class PayrollCalculator:
             await progress(f"payout period {span.month}: balances, {at} of {len(accounts)}")
             page = accounts[at : at + PAGE_ACCOUNTS]
             had = await self._chain.executor.ask("balances", self._chain.head, block, page)
-            found |= {one: amount for one, word in zip(page, had, strict=True) if (amount := number_of(word))}
+            found |= {account: amount for account, word in zip(page, had, strict=True) if (amount := number_of(word))}
         asked = [calldata("LucidToken", "totalSupplyAt", block)]
         (supply,) = await self._chain.executor.calls(self._chain.head, PLACES["LucidToken"], asked)
         if (missing := number_of(supply or b"") - sum(found.values())) != 0:

@@ -101,7 +101,7 @@ class Payroll:
 
     def entitlements(self) -> list[Entitlement]:
         """Return the payable amounts, sorted by account. They are the leaves of `root`."""
-        return [Entitlement(one.account, one.due, one.is_worker) for one in self.rows() if one.due >= PAYABLE_MIN]
+        return [Entitlement(row.account, row.due, row.is_worker) for row in self.rows() if row.due >= PAYABLE_MIN]
 
     def close(self) -> MonthClose:
         """Rebuild the period's accounting from this payroll: the income split, the payments and the amounts carried
@@ -109,7 +109,7 @@ class Payroll:
 
         The result is the one that `revenue.close_month` returned.
         """
-        due = {one.account: one.due for one in self.rows() if one.due}
+        due = {row.account: row.due for row in self.rows() if row.due}
         rolled = {account: gross for account, gross in due.items() if gross < PAYABLE_MIN}
         paid = {account: gross for account, gross in due.items() if gross >= PAYABLE_MIN}
         books = Books(self.vault, self.goal, self.dust, rolled)
@@ -120,7 +120,7 @@ def largest_holders(balances: Mapping[Address, int], most: int = HOLDERS_MAX) ->
     """Return the `most` largest LUCID balances, by account. Ties go to the lower address."""
     if len(balances) <= most:
         return balances
-    return dict(sorted(balances.items(), key=lambda one: (-one[1], one[0]))[:most])
+    return dict(sorted(balances.items(), key=lambda item: (-item[1], item[0]))[:most])
 
 
 def calculate_payroll(
@@ -175,7 +175,7 @@ def read_payroll(data: bytes) -> Payroll:
     if len(made.holdings) % _HOLDING.size:
         raise MalformedError("the payroll ends in the middle of an account's entry")
     rows = made.rows()
-    if any(one.account >= other.account for one, other in pairwise(rows)):
+    if any(row.account >= other.account for row, other in pairwise(rows)):
         raise MalformedError("the payroll's accounts are not sorted")
     if (
         any(not row.lucid and not row.due for row in rows)
@@ -195,7 +195,7 @@ def first_difference(ours: Payroll, theirs: Payroll) -> str | None:
         other = getattr(theirs, field)
         if own != other:
             return f"{what} is {_format_field(field, own)} on this node, but {_format_field(field, other)} in the file"
-    own_rows, other_rows = ({one.account: one for one in payroll.rows()} for payroll in (ours, theirs))
+    own_rows, other_rows = ({row.account: row for row in payroll.rows()} for payroll in (ours, theirs))
     for account in sorted({*own_rows, *other_rows}):
         one, another = (rows.get(account, PayrollRow(account, 0, 0, False)) for rows in (own_rows, other_rows))
         for field, what in (("lucid", "has LUCID"), ("due", "is due"), ("is_worker", "is a worker")):

@@ -71,18 +71,21 @@ class PayrollApi:
                 {
                     "month": month,
                     "ends": payroll.ends,
-                    "account": one.account.hex(),
-                    "due": one.due,
-                    "rolls_on": one.due < PAYABLE_MIN,
-                    "id": payment_id(payroll.network, month, one.account).hex(),
+                    "account": row.account.hex(),
+                    "due": row.due,
+                    "rolls_on": row.due < PAYABLE_MIN,
+                    "id": payment_id(payroll.network, month, row.account).hex(),
                 }
-                for one in payroll.rows()
-                if one.due and one.account in self._accounts
+                for row in payroll.rows()
+                if row.due and row.account in self._accounts
             ]
         await progress("payments on TRON")
         seen = await closing.received(self._accounts)
         paid = {payment.id.hex(): payment for payment in seen.payments}
-        return {"payouts": [{**one, **_receipt(one["due"], paid.get(one["id"]))} for one in due], "until": seen.until}
+        return {
+            "payouts": [{**payout, **_receipt(payout["due"], paid.get(payout["id"]))} for payout in due],
+            "until": seen.until,
+        }
 
 
 def _receipt(due: int, found: SeenPayment | None) -> PayoutReceipt:
@@ -130,9 +133,9 @@ def _totals(made: Payroll) -> PayrollTotals:
         "vault_after": made.vault,
         "goal": goal(made.goal),
         "dust": made.dust,
-        "holders": sum(one.lucid > 0 for one in made.rows()),
+        "holders": sum(row.lucid > 0 for row in made.rows()),
         "paid": len(paid),
-        "due": sum(one.gross for one in paid),
+        "due": sum(entitlement.gross for entitlement in paid),
         "rolled": len(close.books.rolled),
         "rolled_due": sum(close.books.rolled.values()),
         "root": made.root.hex(),

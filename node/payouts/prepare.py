@@ -64,7 +64,7 @@ class TronViews(Protocol):
 async def find_paid(tron: TronViews, payouts: Payouts, since: Millis, until: Millis) -> dict[Digest, Digest]:
     """Return the payments that either router made between two times, as a map from payment ID to transaction ID."""
     logs = [log for router in (payouts.router, payouts.kyc_router) for log in await tron.logs(router, [], since, until)]
-    return {one.id: log.txid for log in logs if (one := routers.parse_paid_event(log.topics, log.data)) is not None}
+    return {event.id: log.txid for log in logs if (event := routers.parse_paid_event(log.topics, log.data)) is not None}
 
 
 async def balance(tron: TronViews, payouts: Payouts, account: Address) -> int:
@@ -122,9 +122,11 @@ class BatchBuilder:
         newest = await self._tron.newest()
         done = await find_paid(self._tron, self._payouts, payroll.ends, newest.time)
         due = [
-            PayrollPayment(one.account, one.gross, one.is_worker, wishes.get(one.account))
-            for one in payroll.entitlements()
-            if payment_id(self._network, month, one.account) not in done
+            PayrollPayment(
+                entitlement.account, entitlement.gross, entitlement.is_worker, wishes.get(entitlement.account)
+            )
+            for entitlement in payroll.entitlements()
+            if payment_id(self._network, month, entitlement.account) not in done
         ]
         if not due:
             why = (
@@ -169,14 +171,14 @@ class BatchBuilder:
         too_large = list[PayrollPayment]()
         most = 0
         for router, is_worker in ((self._payouts.router, False), (self._payouts.kyc_router, True)):
-            most, left = [await self._number(router, one) for one in ("paymentCap()", "leftToday(address)")]
-            for one in batch.payments:
-                if one.is_worker is not is_worker:
+            most, left = [await self._number(router, function) for function in ("paymentCap()", "leftToday(address)")]
+            for payment in batch.payments:
+                if payment.is_worker is not is_worker:
                     continue
-                if (amount := net(batch, one)) > most:
-                    too_large.append(one)
+                if (amount := net(batch, payment)) > most:
+                    too_large.append(payment)
                 elif amount <= left:
-                    payable.append(one)
+                    payable.append(payment)
                     left -= amount
         if not payable:
             raise UnavailableError(
@@ -184,7 +186,7 @@ class BatchBuilder:
                 if len(too_large) < len(batch.payments)
                 else f"each of these payments is above the routers' fixed cap of {most / USDT:,.2f} USDT per payment"
             )
-        first = sorted(payable, key=lambda one: one.account)[:PAYMENTS_MAX]
+        first = sorted(payable, key=lambda payment: payment.account)[:PAYMENTS_MAX]
         return tuple(first), tuple(too_large)
 
     async def _number(self, router: Address, function: str) -> int:
@@ -247,7 +249,7 @@ class BatchBuilder:
         done = await find_paid(self._tron, self._payouts, begin, now)
         own = transactions(self._network, self._payouts, batch)
         names = {payment_id(self._network, batch.month, payment.account) for payment in batch.payments}
-        if others := {done[name] for name in names if name in done} - {txid(one.raw) for one in own}:
+        if others := {done[name] for name in names if name in done} - {txid(transaction.raw) for transaction in own}:
             raise CheckFailedError(
                 f"{len(others)} of these payments were already made by another batch: "
                 f"prepare payout period {batch.month} again for the rest"
@@ -264,7 +266,9 @@ class BatchBuilder:
                 f"this batch is based on a different payroll for period {batch.month} than this node's: "
                 "find the difference with `lucid-node payroll check FILE`"
             )
-        due = {one.account: (one.gross, one.is_worker) for one in payroll.entitlements()}
+        due = {
+            entitlement.account: (entitlement.gross, entitlement.is_worker) for entitlement in payroll.entitlements()
+        }
         for payment in batch.payments:
             if due.get(payment.account) != (payment.gross, payment.is_worker):
                 raise CheckFailedError(f"0x{payment.account.hex()} is not due the amount that this batch pays it")

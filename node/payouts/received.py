@@ -65,10 +65,10 @@ async def find_payments(
     while known.until < until:
         end = Millis(min(until, known.until + STEP_MS))
         payments = [
-            SeenPayment(one.id, one.amount, log.txid, (await tron.block(log.block)).time)
+            SeenPayment(event.id, event.amount, log.txid, (await tron.block(log.block)).time)
             for router in (payouts.router, payouts.kyc_router)
             for log in await tron.logs(router, [], known.until, end)
-            if (one := parse_paid_event(log.topics, log.data)) is not None and one.id in ours
+            if (event := parse_paid_event(log.topics, log.data)) is not None and event.id in ours
         ]
         known = PaymentsSeen(end, (*known.payments, *payments))
         try:

@@ -104,7 +104,7 @@ class SignatureExchange:
             return await self.submit(file)
         kept = await self._inbox.take(file)
         passed = await self._distribute(kept, request)
-        return {**_stored(kept), "nodes": [{"node": one.node.hex(), "problem": one.problem} for one in passed]}
+        return {**_stored(kept), "nodes": [{"node": result.node.hex(), "problem": result.problem} for result in passed]}
 
     async def submit(self, file: BatchFile) -> StoredBatch:
         """Store a batch and distribute it in the background. Raises CheckFailedError or UnavailableError."""
@@ -144,7 +144,7 @@ class SignatureExchange:
             for node in list(dict.fromkeys(node for node in nodes if node != self._me))[:NODES_MAX]:
                 problems[node] = None
                 nursery.start_soon(bring, node)
-        return [BatchPassed(*one) for one in problems.items()]
+        return [BatchPassed(*item) for item in problems.items()]
 
     async def _exchange(self, node: NodeId, kept: WaitingBatch) -> str | None:
         """Exchange a batch with one node. Return None, or the reason it failed."""

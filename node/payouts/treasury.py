@@ -92,6 +92,6 @@ async def missing_signers(tron: Tron, signed: SignedTransaction) -> tuple[Addres
     return tuple(key for key, _ in rule.keys if key not in signers)
 
 
-def _plain(one: TronPermission) -> tuple[int, frozenset[tuple[Address, int]], bytes]:
+def _plain(permission: TronPermission) -> tuple[int, frozenset[tuple[Address, int]], bytes]:
     """Return a permission in a form that ignores its name and the order of its keys."""
-    return one.threshold, frozenset(one.keys), one.operations
+    return permission.threshold, frozenset(permission.keys), permission.operations

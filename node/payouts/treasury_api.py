@@ -63,7 +63,7 @@ class TreasuryApi:
         tron, outbox = require_tron(self._tron, self._outbox)
         encoded = request.args.get("signatures")
         try:
-            signatures = tuple([bytes.fromhex(one) for one in encoded or ()])
+            signatures = tuple([bytes.fromhex(signature) for signature in encoded or ()])
             signed = SignedTransaction(bytes.fromhex(request.args["raw"]), signatures)
             key = (SIGNED, txid(signed.raw))
             lacking = () if outbox.status(key) else await missing_signers(tron, signed)

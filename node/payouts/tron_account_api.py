@@ -96,7 +96,7 @@ class TronAccountApi:
     ) -> None:
         (self._me, self._secret), *former = keys.items()
         self._known = tron, outbox, payouts
-        self._former = {one: TronAccountApi(tron, outbox, payouts, {one: key}) for one, key in former}
+        self._former = {address: TronAccountApi(tron, outbox, payouts, {address: key}) for address, key in former}
         orders = self._withdraw, self._send_trx, self._stake, self._unstake, self._claim, self._lend, self._take_back
         self._orders: Mapping[str, Callable[[TronAccount, int | None, Address | None], Awaitable[_Order]]] = {
             order.__name__.strip("_"): order for order in orders
@@ -152,7 +152,7 @@ class TronAccountApi:
             "waiting": _waiting(outbox),
             "orders": _orders(outbox, payouts),
             "former": [
-                found for one in self._former.values() if (found := await one._remaining_balances()) is not None
+                found for former in self._former.values() if (found := await former._remaining_balances()) is not None
             ],
             "alone": tron.alone,
         }
@@ -352,12 +352,12 @@ def _estimate(fee: TronFee) -> FeeEstimate:
 
 def _waiting(outbox: TronOutbox) -> list[str]:
     """Return the IDs of the owner's pending transactions."""
-    return [one.txid.hex() for one in outbox.with_prefix((WALLET,)).values() if one.state is OutcomeState.WAITING]
+    return [sent.txid.hex() for sent in outbox.with_prefix((WALLET,)).values() if sent.state is OutcomeState.WAITING]
 
 
 def _orders(outbox: TronOutbox, payouts: Payouts) -> list[RecentOrder]:
     """Return the owner's latest wallet transactions with their outcomes, newest first."""
-    rows = sorted(outbox.with_prefix((WALLET,)).items(), key=lambda one: -read(one[1].raw).expires_ms)
+    rows = sorted(outbox.with_prefix((WALLET,)).items(), key=lambda item: -read(item[1].raw).expires_ms)
     return [
         {
             "txid": row.txid.hex(),

@@ -80,7 +80,7 @@ class EventApi:
     def of_transaction(self, name: str) -> dict[str, Any]:
         """Return the decoded contract events of the transaction with the hexadecimal ID `name`."""
         number, _ = self._sandbox.places.get(bytes.fromhex(name), (0, 0))
-        found = [one for one in self._decoded(self._sandbox.blocks[number]) if one["transaction_id"] == name]
+        found = [event for event in self._decoded(self._sandbox.blocks[number]) if event["transaction_id"] == name]
         return {"data": found, "success": True, "meta": {"at": self._sandbox.ms, "page_size": len(found)}}
 
     def _decoded(self, block: SandboxBlock) -> Iterator[dict[str, Any]]:
@@ -106,11 +106,13 @@ class EventApi:
 def _options(asked: Any) -> set[str]:
     """Normalise a filter of one or several values to a set; an empty set matches everything."""
     found = [asked] if isinstance(asked, str) else asked or []
-    return {f"0x{one.lower().removeprefix('0x')}" for one in found}
+    return {f"0x{value.lower().removeprefix('0x')}" for value in found}
 
 
 def _fits(asked: list[set[str]], topics: list[str]) -> bool:
-    return len(asked) <= len(topics) and all(not some or one in some for some, one in zip(asked, topics, strict=False))
+    return len(asked) <= len(topics) and all(
+        not some or topic in some for some, topic in zip(asked, topics, strict=False)
+    )
 
 
 def _logs_of(block: SandboxBlock) -> Iterator[dict[str, Any]]:

@@ -199,9 +199,9 @@ def execute(world: SandboxWorld, at: BlockMoment, transaction: Any) -> tuple[San
             f"the signatures have a weight of {weight}, but permission {permission.id} requires {permission.threshold}"
         )
         raise TransactionRefusedError("SIGERROR", few)
-    one = _Execution(world.copy(), at, transaction)
-    one.run(len(signers))
-    return one.world, one.info
+    execution = _Execution(world.copy(), at, transaction)
+    execution.run(len(signers))
+    return execution.world, execution.info
 
 
 class _Execution:
@@ -347,10 +347,10 @@ class _Execution:
     def _collect(self) -> int:
         """Return unstaked TRX whose waiting period has ended to the balance."""
         waiting = self._holding.unfreezing
-        sun = sum(one[1] for one in waiting if one[2] <= self._at.ms)
+        sun = sum(entry[1] for entry in waiting if entry[2] <= self._at.ms)
         if sun:
             self._evm.delta_balance(self._owner, sun)
-            self._change(unfreezing=tuple(one for one in waiting if one[2] > self._at.ms))
+            self._change(unfreezing=tuple(entry for entry in waiting if entry[2] > self._at.ms))
             self.info["withdraw_expire_amount"] = sun
         return sun
 
@@ -411,7 +411,7 @@ class _Execution:
             "energy_penalty_total": ran.penalty,
             "result": ran.result,
         }
-        self._receipt.update({name: one for name, one in receipt.items() if one})
+        self._receipt.update({name: value for name, value in receipt.items() if value})
         self.info |= {"contract_address": long(to).hex(), "contractResult": [ran.output.hex()]}
         if ran.result != "SUCCESS":
             self.info |= {"result": "FAILED", "resMessage": _failure(ran).encode().hex()}

@@ -49,7 +49,7 @@ class SandboxServer:
     def __init__(self, sandbox: Sandbox, block_ms: int) -> None:
         self._sandbox = sandbox
         self._block_ms = block_ms
-        self._wallet, self._solid = (WalletApi(sandbox, is_solid=one) for one in (False, True))
+        self._wallet, self._solid = (WalletApi(sandbox, is_solid=is_solid) for is_solid in (False, True))
         self._events = EventApi(sandbox)
         self._faults = FaultList()
 

@@ -89,10 +89,10 @@ class WalletApi:
         return response
 
     def _transaction(self, asked: RequestFields, block: SandboxBlock, at: int) -> dict[str, Any]:
-        one = block.transactions[at]
-        return _format_transaction(asked, one.raw_data) | {
+        transaction = block.transactions[at]
+        return _format_transaction(asked, transaction.raw_data) | {
             "ret": [{"contractRet": block.receipts[at]["receipt"].get("result", "SUCCESS")}],
-            "signature": [signature.hex() for signature in one.signature],
+            "signature": [signature.hex() for signature in transaction.signature],
         }
 
     def getnowblock(self, asked: RequestFields) -> dict[str, Any]:
@@ -112,7 +112,9 @@ class WalletApi:
         which = str(asked.get("id_or_num") or self._head.number)
         does = self.getblockbyid if len(which) == 64 else self.getblockbynum
         found = does({**asked, "value": which, "num": which})
-        return found if asked.get("detail") else {name: one for name, one in found.items() if name != "transactions"}
+        return (
+            found if asked.get("detail") else {name: value for name, value in found.items() if name != "transactions"}
+        )
 
     def getnodeinfo(self, _asked: RequestFields) -> dict[str, Any]:
         head, solid = (f"Num:{block.number},ID:{block.id.hex()}" for block in (self._sandbox.head, self._sandbox.solid))
@@ -253,14 +255,14 @@ class WalletApi:
         )
 
     def getsignweight(self, asked: RequestFields) -> dict[str, Any]:
-        one = self._parse_signed(asked)
+        transaction = self._parse_signed(asked)
         visible = bool(asked.get("visible"))
-        inner = _format_transaction(asked, one.raw_data) | {"signature": asked.get("signature") or []}
+        inner = _format_transaction(asked, transaction.raw_data) | {"signature": asked.get("signature") or []}
         response: dict[str, Any] = {
             "transaction": {"result": {"result": True}, "txid": inner["txID"], "transaction": inner}
         }
         try:
-            permission, weight, signers = check_signatures(self._world, one)
+            permission, weight, signers = check_signatures(self._world, transaction)
         except TransactionRefusedError as error:
             return response | {"result": {"code": "PERMISSION_ERROR", "message": str(error)}}
         return response | {
@@ -274,14 +276,14 @@ class WalletApi:
         return self._broadcast(self._parse_signed(asked))
 
     def broadcasthex(self, asked: RequestFields) -> dict[str, Any]:
-        one = TRANSACTION.FromString(bytes.fromhex(str(asked["transaction"])))
-        return self._broadcast(one) | {"transaction": str(raw_to_json(one.raw_data))}
+        transaction = TRANSACTION.FromString(bytes.fromhex(str(asked["transaction"])))
+        return self._broadcast(transaction) | {"transaction": str(raw_to_json(transaction.raw_data))}
 
-    def _broadcast(self, one: Any) -> dict[str, Any]:
-        name = txid(one).hex()
+    def _broadcast(self, transaction: Any) -> dict[str, Any]:
+        name = txid(transaction).hex()
         try:
             if not self.is_deaf:
-                self._sandbox.broadcast(one)
+                self._sandbox.broadcast(transaction)
         except TransactionRefusedError as error:
             return {"code": error.code, "txid": name, "message": str(error).encode().hex()}
         return {"result": True, "txid": name}

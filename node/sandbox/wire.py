@@ -100,18 +100,18 @@ def to_json(message: Any, *, visible: bool = False) -> dict[str, Any]:
     fields = dict[str, Any]()
     for field, value in message.ListFields():
 
-        def plain(one: Any, name: str = field.name) -> Any:
-            match one:
-                case bytes() if visible and name.endswith("address") and len(one) == 21:
-                    return format_address(Address(one[1:]))
+        def plain(item: Any, name: str = field.name) -> Any:
+            match item:
+                case bytes() if visible and name.endswith("address") and len(item) == 21:
+                    return format_address(Address(item[1:]))
                 case bytes():
-                    return one.hex()
-                case int() if 0 <= one < len(names := _names(kind, name)):
-                    return names[one]
+                    return item.hex()
+                case int() if 0 <= item < len(names := _names(kind, name)):
+                    return names[item]
                 case bool() | int() | str():
-                    return one
+                    return item
                 case _:
-                    return to_json(one, visible=visible)
+                    return to_json(item, visible=visible)
 
         fields[field.name] = [plain(item) for item in value] if _is_list(value) else plain(value)
     return fields

@@ -77,8 +77,8 @@ class KeyApi:
 
         def kept() -> Iterator[SessionRecords]:
             for session in sessions:
-                if (one := trio.from_thread.run(load_one, opened.store, session)) is not None:
-                    yield one
+                if (records := trio.from_thread.run(load_one, opened.store, session)) is not None:
+                    yield records
 
         def found() -> KeyTestReport:
             with os.fdopen(fd, "rb") as file:

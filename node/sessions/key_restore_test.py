@@ -57,29 +57,29 @@ def check_exported_keys(
     good = 0
     has = has or (lambda chunk: read(chunk) is not None)
     newest: dict[int, tuple[SessionRecords, Chunk]] = {}
-    for one in kept:
-        session = one.opening.session
-        generation = one.opening.key_generation
+    for records in kept:
+        session = records.opening.session
+        generation = records.opening.key_generation
         try:
-            keys = _keys(exported, one)
+            keys = _keys(exported, records)
         except UnavailableError:
             faults.append(f"session {session.hex()[:12]} was recorded under a newer key than the export holds")
             continue
-        other = next((it for it in one.chunks if keys.chunk(it.stream, it.index).committed != it.commitment), None)
+        other = next((it for it in records.chunks if keys.chunk(it.stream, it.index).committed != it.commitment), None)
         if other is not None:
             faults.append(f"{other.name} of session {session.hex()[:12]} was sealed under another key")
             continue
         good += 1
-        if (present := next(filter(has, one.chunks), None)) is not None:
-            newest[generation] = one, present
+        if (present := next(filter(has, records.chunks), None)) is not None:
+            newest[generation] = records, present
     opened = 0
-    for one, chunk in newest.values():
+    for records, chunk in newest.values():
         try:
             if (sealed := read(chunk)) is not None:
-                open_chunk(one.opening, chunk, sealed, _keys(exported, one))
+                open_chunk(records.opening, chunk, sealed, _keys(exported, records))
                 opened += 1
         except DamagedChunkError as damage:
-            faults.append(f"session {one.opening.session.hex()[:12]}: {damage}")
+            faults.append(f"session {records.opening.session.hex()[:12]}: {damage}")
     return Drill(at, file[-4096:], len(exported.masters), good, opened, tuple(faults[:FAULTS_MAX]))
 
 

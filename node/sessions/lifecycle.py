@@ -188,7 +188,7 @@ class SessionLifecycle:
         secret = self._library.secrets.session_secret(generation, session)
         data = await trio.to_thread.run_sync(dossier.seal, kept, whole, session, secret)
         placed = [await self._place_file(session, generation, part) for part in metadata_archive_parts.split(data)]
-        parts = tuple([one for one in placed if one is not None])
+        parts = tuple([placement for placement in placed if placement is not None])
         if len(parts) < len(placed):
             return
         data = metadata_archive_parts.seal_index(parts, session, secret) if parts else data
@@ -197,7 +197,9 @@ class SessionLifecycle:
             return
         await self._annotations.edit(lambda index: index.start(session, kept.opening.started))
         await self._index.append(write_pointer(pointer, self._library.secrets))
-        if any(self._replication.seeded_placement(one.chunk) != one for one in (*whole, *parts, pointer)):
+        if any(
+            self._replication.seeded_placement(placement.chunk) != placement for placement in (*whole, *parts, pointer)
+        ):
             return  # a file was placed again in the meantime
         await self._library.store.commit(
             [Put(DOSSIERS, (session,), pack(pointer), ABSENT), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]

@@ -83,13 +83,17 @@ class Selection:
             and (self.shorter_s is None or length_s < self.shorter_s)
         )
 
-    def matches_annotations(self, session: str, one: SessionAnnotations, held: bool) -> bool:
+    def matches_annotations(self, session: str, entry: SessionAnnotations, held: bool) -> bool:
         """Return whether a session matches the search, label and legal hold filters."""
-        if self.held and not (held or one["holds"]):
+        if self.held and not (held or entry["holds"]):
             return False
-        words = [one["label"], *(note["text"] for note in one["notes"]), *(hold["reason"] for hold in one["holds"])]
+        words = [
+            entry["label"],
+            *(note["text"] for note in entry["notes"]),
+            *(hold["reason"] for hold in entry["holds"]),
+        ]
         is_found = session.startswith(self.search) or any(self.search in fold_text(text) for text in words)
-        return is_found and self.label in fold_text(one["label"])
+        return is_found and self.label in fold_text(entry["label"])
 
     def matches_row(self, row: Mapping[str, Any]) -> bool:
         """Return whether a row matches the state filter and, for a session on another device, the time filter."""
@@ -173,7 +177,7 @@ def _from_annotations(
 ) -> Iterator[tuple[int, str]]:
     return iter(
         sorted(
-            ((one["started"] or 0, session) for session, one in annotations_by_session.items() if fits(session)),
+            ((entry["started"] or 0, session) for session, entry in annotations_by_session.items() if fits(session)),
             reverse=True,
         )
     )
@@ -187,9 +191,9 @@ def _candidates(
     Each item is the start time, the ID, and the summary if the session is stored locally.
     """
     found = () if reader is None else newest(reader, end, lambda session: fits(session.hex()))
-    here = ((one.started, one.session.hex(), one) for one in found)
+    here = ((summary.started, summary.session.hex(), summary) for summary in found)
     indexed = ((started, session, None) for started, session in in_index)
-    for started, session, of in heapq.merge(here, indexed, key=lambda one: one[:2], reverse=True):
+    for started, session, of in heapq.merge(here, indexed, key=lambda candidate: candidate[:2], reverse=True):
         if of is not None or reader is None or reader.get("sessions", (_id(session),)) is None:
             yield started, session, of
 

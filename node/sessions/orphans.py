@@ -72,15 +72,15 @@ async def find_orphans(store: Store, files: ChunkFiles) -> list[OrphanFile]:
     while batch := await trio.to_thread.run_sync(lambda: list(islice(digests, 4096))):
         unknown += [digest for digest in batch if store.peek("files", (digest,)) is None]
     found = await trio.to_thread.run_sync(lambda: [describe(files, digest) for digest in unknown])
-    return [one for one in found if one is not None]
+    return [orphan for orphan in found if orphan is not None]
 
 
 def sealed_of(session: SessionId, found: Iterable[OrphanFile]) -> SealedFiles:
     """Return a session's orphaned chunks in the form that recovery uses."""
     sealed: dict[tuple[Stream, int], list[Digest]] = {}
-    for one in found:
-        if one.session == session and one.place is not None:
-            sealed.setdefault(one.place, []).append(one.file)
+    for orphan in found:
+        if orphan.session == session and orphan.place is not None:
+            sealed.setdefault(orphan.place, []).append(orphan.file)
     return sealed
 
 
@@ -89,18 +89,18 @@ async def import_metadata_archives(
 ) -> list[SessionId]:
     """Restore the records of sessions whose metadata archives are among the orphans, and return those sessions."""
     lost: dict[SessionId, float] = {}
-    for one in found:
-        if one.session is not None and await store.get("sessions", (one.session,)) is None:
-            lost[one.session] = max(one.written, lost.get(one.session, 0.0))
+    for orphan in found:
+        if orphan.session is not None and await store.get("sessions", (orphan.session,)) is None:
+            lost[orphan.session] = max(orphan.written, lost.get(orphan.session, 0.0))
     back = []
-    for one in sorted((one for one in found if one.session is None), key=lambda one: -one.written):
-        near = sorted(lost, key=lambda session, at=one.written: abs(lost[session] - at))[:TRIED_MAX]  # type: ignore[misc]
-        opened = await trio.to_thread.run_sync(_decrypt_archive, files, one, secrets, near) if near else None
+    for orphan in sorted((orphan for orphan in found if orphan.session is None), key=lambda orphan: -orphan.written):
+        near = sorted(lost, key=lambda session, at=orphan.written: abs(lost[session] - at))[:TRIED_MAX]  # type: ignore[misc]
+        opened = await trio.to_thread.run_sync(_decrypt_archive, files, orphan, secrets, near) if near else None
         if opened is None:
             continue
         session, read = opened
         try:
-            await store.commit([*metadata_archive.rows(read, session), Put("files", (one.file,), b"")])
+            await store.commit([*metadata_archive.rows(read, session), Put("files", (orphan.file,), b"")])
         except CommitConflictError:
             continue  # an older archive of a session that is restored already
         del lost[session]
@@ -109,13 +109,13 @@ async def import_metadata_archives(
 
 
 def _decrypt_archive(
-    files: ChunkFiles, one: OrphanFile, secrets: Secrets, sessions: Iterable[SessionId]
+    files: ChunkFiles, orphan: OrphanFile, secrets: Secrets, sessions: Iterable[SessionId]
 ) -> tuple[SessionId, metadata_archive.Dossier] | None:
     """Decrypt a file as the metadata archive of one of these sessions, and return the session and the archive."""
-    if one.size > metadata_archive.BYTES_MAX:
+    if orphan.size > metadata_archive.BYTES_MAX:
         return None
     try:
-        data = files.read(one.file)
+        data = files.read(orphan.file)
     except (KeyError, OSError):
         return None
     for session in sessions:
@@ -129,12 +129,12 @@ def _decrypt_archive(
 
 async def save_orphan_totals(store: Store, found: Sequence[OrphanFile]) -> None:
     """Store the number and size of the orphans, so that they can be reported without a scan."""
-    now = encode([len(found), sum(one.size for one in found)]) if found else None
+    now = encode([len(found), sum(orphan.size for orphan in found)]) if found else None
     if await store.get(UNKNOWN, ()) != now:
         await store.commit([Delete(UNKNOWN, ()) if now is None else Put(UNKNOWN, (), now)])
 
 
 def orphans_json(found: Sequence[OrphanFile]) -> OrphanSummary:
     """Return the summary of the orphans for --json."""
-    sessions = sorted({one.session.hex() for one in found if one.session is not None})
-    return {"files": len(found), "bytes": sum(one.size for one in found), "sessions": sessions}
+    sessions = sorted({orphan.session.hex() for orphan in found if orphan.session is not None})
+    return {"files": len(found), "bytes": sum(orphan.size for orphan in found), "sessions": sessions}

@@ -80,7 +80,7 @@ def request_state(journals: Journals, what: str, wanted: str | None) -> tuple[Se
     if wanted is None and len(open_ones) > 1:
         raise UsageError(
             f"{len(open_ones)} sessions are being recorded: name one of "
-            f"{', '.join(one.hex()[:12] for one in open_ones)}"
+            f"{', '.join(session.hex()[:12] for session in open_ones)}"
         )
     session = (
         open_ones[0]

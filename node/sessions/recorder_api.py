@@ -70,7 +70,7 @@ class HomeLedger:
         await self._keep(KEEP_MANIFEST.name, pack(manifest))
 
     async def _keep(self, call: str, record: bytes) -> None:
-        one = SpooledRecord(call, record)
+        spooled = SpooledRecord(call, record)
         folder = self.home.journals.ensure(self.session)
         async with self._turn:  # LMDB allows a process to open a store only once at a time
             have_waited = bool(self._waiting)
@@ -79,22 +79,22 @@ class HomeLedger:
                 if (why := await self._deliver(self._waiting[0], hurried=True)) is None:
                     self._waiting.popleft()
             if why is None:
-                why = await self._deliver(one, hurried=have_waited)
+                why = await self._deliver(spooled, hurried=have_waited)
             if why is not None:
-                append_to_spool(folder, one)
-                self._waiting.append(one)
+                append_to_spool(folder, spooled)
+                self._waiting.append(spooled)
                 if not have_waited:
                     self.tell(f"recording continues without the node ({why}); the records are queued in {folder}")
             elif have_waited:
                 remove_spool(folder)
                 self.tell("the node has received the queued records of this session")
 
-    async def _deliver(self, one: SpooledRecord, *, hurried: bool) -> str | None:
+    async def _deliver(self, spooled: SpooledRecord, *, hurried: bool) -> str | None:
         """Deliver a record to the store. Return None, or the reason it is unavailable. Raises OSError on rejection."""
         until = time.monotonic() + (0 if hurried else PATIENCE_S)
         while True:
             try:
-                await self._write(one, HURRIED_S if hurried else None)
+                await self._write(spooled, HURRIED_S if hurried else None)
             except (StoreBusyError, UnavailableError, TimeoutError) as error:
                 if isinstance(error, DaemonUnresponsiveError) or time.monotonic() >= until:
                     return str(error)
@@ -104,13 +104,13 @@ class HomeLedger:
             else:
                 return None
 
-    async def _write(self, one: SpooledRecord, patience_s: float | None) -> None:
-        args = {"session": self.session.hex(), "record": one.record.hex()}
+    async def _write(self, spooled: SpooledRecord, patience_s: float | None) -> None:
+        args = {"session": self.session.hex(), "record": spooled.record.hex()}
         try:
-            await trio.to_thread.run_sync(_send, self.home.path, one.call, args, patience_s)
+            await trio.to_thread.run_sync(_send, self.home.path, spooled.call, args, patience_s)
         except NoDaemonError:
             async with open_store(self.home) as store:
-                await store_record(store, self.session, *one)
+                await store_record(store, self.session, *spooled)
 
 
 def _send(home: Path, call: str, args: Mapping[str, Any], patience_s: float | None) -> None:

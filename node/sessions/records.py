@@ -237,7 +237,7 @@ def _summary_rows(reader: RowSource, before: int | None = None) -> Iterator[tupl
         return
     kept = {session: (started, session, value) for started, session, value in rows}
     openings = ((_id(key[0]), value) for key, value in reader.scan("sessions"))
-    every = sorted((kept.get(one) or (opened_at(value), one, b"") for one, value in openings), reverse=True)
+    every = sorted((kept.get(session) or (opened_at(value), session, b"") for session, value in openings), reverse=True)
     yield from (row for row in every if before is None or row[0] < before)
 
 

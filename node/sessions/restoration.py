@@ -178,10 +178,10 @@ class Restoration:
         while True:
             rows = self._store.peek_rows(CATALOG, ("unrestored",), after, 256)
             pointers = [*carried, *(unpack(Placement, row) for _, row in rows)]
-            groups = [[*group] for _, group in groupby(pointers, key=lambda one: one.session)]
+            groups = [[*group] for _, group in groupby(pointers, key=lambda placement: placement.session)]
             carried = groups.pop() if rows else []  # its other pointers may be on the next page
             for group in groups:
-                yield sorted(group, key=lambda one: -one.opened)
+                yield sorted(group, key=lambda placement: -placement.opened)
             if not rows:
                 return
             after = rows[-1][0]
@@ -215,7 +215,7 @@ class Restoration:
         """
         session = pointers[0].session
         hints = await self._restore.hints(session)
-        for pointer in sorted(pointers, key=lambda one: not self._inventory.copies(one.chunk)):
+        for pointer in sorted(pointers, key=lambda placement: not self._inventory.copies(placement.chunk)):
             secret = self._library.secrets.session_secret(pointer.generation, session)
             try:
                 data = [await self._file(pointer, hints)]
@@ -261,7 +261,9 @@ class Restoration:
 
         placements = {chunk.file: self._replication.seeded_placement(chunk.file) for chunk in kept.chunks}
         drawn = [placement for placement in placements.values() if placement is not None]
-        reasons = [str(one) for one in await self._restore.fetch_missing(drawn, count_chunk, read_moved=read_moved)]
+        reasons = [
+            str(failure) for failure in await self._restore.fetch_missing(drawn, count_chunk, read_moved=read_moved)
+        ]
         reasons += [
             f"chunk {file.hex()[:12]} was never placed on a storage node, so only a backup can restore it"
             for file, placement in placements.items()

@@ -82,9 +82,9 @@ def read_spool(folder: Path) -> list[SpooledRecord]:
     return found
 
 
-def append_to_spool(folder: Path, one: SpooledRecord) -> None:
+def append_to_spool(folder: Path, spooled: SpooledRecord) -> None:
     """Durably append a record to the spool. Raises OSError."""
-    line = json.dumps({"call": one.call, "record": one.record.hex()}).encode() + b"\n"
+    line = json.dumps({"call": spooled.call, "record": spooled.record.hex()}).encode() + b"\n"
     file = os.open(folder / NAME, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
     try:
         size = os.fstat(file).st_size
@@ -115,8 +115,8 @@ async def import_spool(store: Store, folder: Path) -> SessionId | None:
     """
     session = SessionId(bytes.fromhex(folder.name))
     try:
-        for one in read_spool(folder):
-            await store_record(store, session, one.call, one.record)
+        for spooled in read_spool(folder):
+            await store_record(store, session, spooled.call, spooled.record)
     except (CheckFailedError, UsageError):
         return None  # `verify` reports the state of the stored records
     remove_spool(folder)

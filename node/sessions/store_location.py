@@ -398,4 +398,4 @@ async def shard(url: str, password_file: str, *, apply: bool) -> list[str]:
 
 def _free(path: Path) -> Path:
     """Return the path with the lowest numeric suffix that is not in use."""
-    return next(one for number in count(1) if not (one := path.with_name(f"{path.name}-{number}")).exists())
+    return next(candidate for number in count(1) if not (candidate := path.with_name(f"{path.name}-{number}")).exists())

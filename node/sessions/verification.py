@@ -74,7 +74,7 @@ class VerificationResult:
         settled = {NO_SIGNER} if self.is_trusted else set[str]()
         if chain is not None:
             settled.add(NO_TIME)
-        rest = tuple(one for one in self.verdict.not_proven if one not in settled)
+        rest = tuple(statement for statement in self.verdict.not_proven if statement not in settled)
         return rest + (chain.not_proven if chain else ())
 
     def to_json(self) -> dict[str, Any]:

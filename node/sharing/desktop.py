@@ -149,7 +149,7 @@ class SharedDesktop:
     def to_json(self) -> dict[str, Any]:
         """Describe the current state for the owner."""
         now = self._now()
-        guests = sorted(self.guests, key=lambda one: one.since)
+        guests = sorted(self.guests, key=lambda guest: guest.since)
         return {
             "guests": [guest.to_json() for guest in guests],
             "asks": [{"node": node, "right": right, "at": at} for (node, right), at in self.grants.asked.items()],
@@ -421,7 +421,7 @@ class SharedDesktop:
 
     def _leave(self, guest: Guest) -> None:
         self.guests.remove(guest)
-        self.grants.asked = {one: at for one, at in self.grants.asked.items() if one[0] != guest.node}
+        self.grants.asked = {key: at for key, at in self.grants.asked.items() if key[0] != guest.node}
         self._audit("left", node=guest.node.hex())
         for right in () if self.guests else tuple(self.grants.once):
             self.note_use(right)

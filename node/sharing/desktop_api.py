@@ -58,7 +58,7 @@ class DesktopApi:
         async with trio.open_nursery() as nursery:
             for place in self._sockets():
                 nursery.start_soon(look, place)
-        return {"desks": sorted(found, key=lambda one: (-one["since"], one["session"]))}
+        return {"desks": sorted(found, key=lambda row: (-row["since"], row["session"]))}
 
     async def _forward(self, request: Request[DeskArguments]) -> DeskResult:
         """Forward an owner's command to a desktop. The result contains the invitation, if the command created one."""
@@ -66,7 +66,7 @@ class DesktopApi:
         if not is_id_prefix(session):
             raise UsageError("the session must be given by ID or ID prefix")
         shared = {SessionId(bytes.fromhex(place.parent.name)): place for place in self._sockets()}
-        if not any(one.hex().startswith(session) for one in shared):
+        if not any(session_id.hex().startswith(session) for session_id in shared):
             raise UsageError(OVER)
         return cast(DeskResult, await _call_desktop(shared[resolve_prefix(session, shared)], "obey", request.args))
 

@@ -49,7 +49,7 @@ def parse_command(line: str) -> HostCommand | None:
     """Parse a line typed in the terminal. Return None if it is not a command."""
     match line.lower().split():
         case ["allow" | "deny" as do, *named] if {*named} <= {*RIGHTS, ONCE}:
-            return HostCommand(do, tuple(one for one in named if one != ONCE), once=ONCE in named)
+            return HostCommand(do, tuple(word for word in named if word != ONCE), once=ONCE in named)
         case ["invite", *how] if how in ([], ["watch"]):
             return HostCommand("invite", watch=bool(how))
         case ["end", node]:
@@ -68,7 +68,7 @@ def command_from_args(args: Mapping[str, Any]) -> HostCommand:
         if type(value) is not type(usual[name]):
             raise UsageError(f"the argument {name} must be {type(usual[name]).__name__}, not {type(value).__name__}")
     for name, named in (("do", [found["do"]]), ("rights", found["rights"])):
-        if wrong := [one for one in named if one not in _LISTS[name]]:
+        if wrong := [word for word in named if word not in _LISTS[name]]:
             raise UsageError(f"invalid value {str(wrong[0])[:40]!r} for {name}: choose from {', '.join(_LISTS[name])}")
     return HostCommand(**found | {"rights": tuple(found["rights"])})
 

@@ -101,14 +101,16 @@ class Agreements:
 
     def list_valid(self, now: Millis) -> Sequence[SignedAgreement]:
         """Return the unexpired agreements, ordered by expiry time."""
-        found = [one for path in self._folder.glob("?" * 64) if (one := _read(path)) and one.agreement.until > now]
-        return sorted(found, key=lambda one: (one.agreement.until, one.agreement.name))
+        found = [
+            signed for path in self._folder.glob("?" * 64) if (signed := _read(path)) and signed.agreement.until > now
+        ]
+        return sorted(found, key=lambda signed: (signed.agreement.until, signed.agreement.name))
 
     def get(self, name: bytes) -> SignedAgreement | None:
         """Return the agreement with this ID, even if it has expired."""
         return _read(self._folder / name.hex())
 
-    def save(self, one: SignedAgreement, now: Millis) -> None:
+    def save(self, signed: SignedAgreement, now: Millis) -> None:
         """Store an agreement, and delete the expired ones."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
         for path in self._folder.glob("?" * 64):
@@ -116,7 +118,7 @@ class Agreements:
                 other := _read(path)
             ) is not None and other.agreement.until <= now:  # an unreadable one may still be valid
                 path.unlink(missing_ok=True)
-        durable.replace(self._folder / one.agreement.name.hex(), pack(one))
+        durable.replace(self._folder / signed.agreement.name.hex(), pack(signed))
 
     def is_valid(self, name: bytes, now: Millis) -> bool:
         """Return whether an agreement has neither been ended nor expired."""
@@ -131,10 +133,10 @@ class Agreements:
             self.save(signed, now)
             return True
 
-    def end(self, one: SignedAgreement) -> None:
+    def end(self, signed: SignedAgreement) -> None:
         """Delete a reconnect agreement, so that the guest needs an invitation again."""
         with self._locked():
-            (self._folder / one.agreement.name.hex()).unlink(missing_ok=True)
+            (self._folder / signed.agreement.name.hex()).unlink(missing_ok=True)
 
     @contextmanager
     def _locked(self) -> Iterator[None]:

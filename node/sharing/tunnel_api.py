@@ -141,8 +141,8 @@ class TunnelApi:
         place = self._home.journals.of(SessionId(bytes(session))) / door
         if session == ANY:
             shared = [folder / door for folder in self._home.journals.directories() if is_recording(folder)]
-            doors = [one for one in shared if one.exists()]
-            place = max(doors, key=lambda one: one.stat().st_ctime_ns, default=place)
+            doors = [path for path in shared if path.exists()]
+            place = max(doors, key=lambda path: path.stat().st_ctime_ns, default=place)
         try:
             with short_socket_path(place) as path:
                 async with self._room, await trio.open_unix_socket(path) as desktop:

@@ -162,13 +162,13 @@ def compare_receipts(
 ) -> dict[NodeId, ViewCount]:
     """Compare each guest's receipts with the recorded frames. A receipt with a bad signature matches no frames."""
     found = dict[NodeId, ViewCount]()
-    for one in signed:
-        seen = one.seen
-        before = found.get(one.node, ViewCount(0, 0))
+    for receipt in signed:
+        seen = receipt.seen
+        before = found.get(receipt.node, ViewCount(0, 0))
         first, last = (bisect(recorded, at, key=lambda frame: frame.at) for at in (seen.first - 1, seen.last))
         digest = blake3(b"".join([frame.digest for frame in recorded[first:last]])).digest()
-        is_same = (last - first, digest) == (seen.frames, seen.digest) and one.is_signed(network)
-        found[one.node] = ViewCount(before.signed + seen.frames, before.same + is_same * seen.frames)
+        is_same = (last - first, digest) == (seen.frames, seen.digest) and receipt.is_signed(network)
+        found[receipt.node] = ViewCount(before.signed + seen.frames, before.same + is_same * seen.frames)
     return found
 
 

@@ -50,7 +50,7 @@ async def fresh_desktop(display: str, home: Path, warn: Callable[[str], None]) -
     Raises UnavailableError or NoDisplayError.
     """
     manager, terminal = (
-        next((one for one in some if shutil.which(one.split()[0])), None) for some in (MANAGERS, TERMINALS)
+        next((command for command in some if shutil.which(command.split()[0])), None) for some in (MANAGERS, TERMINALS)
     )
     if manager is None or terminal is None:
         raise UnavailableError("a fresh desktop needs a window manager and a terminal: apt-get install openbox xterm")

@@ -134,16 +134,16 @@ class Index:
         self._waiting[name] = said
         candidates = [name]
         while candidates:
-            one = candidates.pop()
-            if one not in self._waiting:
+            candidate = candidates.pop()
+            if candidate not in self._waiting:
                 continue
-            said = self._waiting[one]
+            said = self._waiting[candidate]
             missing = None if said.covers is not None else min(self._unmerged(said.heads), default=None)
             if missing is not None:
-                self._blocked.setdefault(missing, []).append(one)
+                self._blocked.setdefault(missing, []).append(candidate)
                 continue
-            self._merge(one, self._waiting.pop(one))
-            for merged in (one, *sorted(said.covers or ())):
+            self._merge(candidate, self._waiting.pop(candidate))
+            for merged in (candidate, *sorted(said.covers or ())):
                 candidates += self._blocked.pop(merged, ())
         return True
 
@@ -391,7 +391,7 @@ def _listed(names: frozenset[bytes]) -> list[Value]:
 
 
 def _names(values: list[Value]) -> frozenset[bytes]:
-    names = [one for one in values if isinstance(one, bytes) and len(one) == _NAME]
+    names = [value for value in values if isinstance(value, bytes) and len(value) == _NAME]
     if len(names) < len(values):
         raise MalformedError("an index body was written by a newer version")
     return frozenset(names)

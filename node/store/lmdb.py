@@ -115,9 +115,9 @@ class LmdbStore:
                     raise
                 raise group.exceptions[0] from group.exceptions[0].__cause__
         finally:
-            for one in (lock, held):
-                if one is not None:
-                    os.close(one)
+            for fd in (lock, held):
+                if fd is not None:
+                    os.close(fd)
 
     @property
     def transactions(self) -> int:

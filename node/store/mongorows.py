@@ -269,8 +269,8 @@ class MongoRows:
         """Return the values of rows, with None for those that do not exist."""
         found: dict[bytes, bytes | None] = dict.fromkeys(keys)
         with self.translating_errors(is_bulk=True):
-            for one in self._rows.find({"_id": {"$in": list(keys)}}):
-                found[bytes(one["_id"])] = bytes(one["value"])
+            for document in self._rows.find({"_id": {"$in": list(keys)}}):
+                found[bytes(document["_id"])] = bytes(document["value"])
         return found
 
     def page(self, after: bytes) -> tuple[dict[bytes, bytes], bytes]:
@@ -281,14 +281,14 @@ class MongoRows:
         room = PAGE_BYTES
         query = self._rows.find({"_id": {"$gt": after}}, sort=[("_id", 1)], limit=PAGE_ROWS)
         with self.translating_errors(is_bulk=True), query as cursor:
-            for one in cursor:
-                key = one["_id"]
-                if not isinstance(key, bytes) or not isinstance(one.get("value"), bytes) or b"\0\0" not in key:
+            for document in cursor:
+                key = document["_id"]
+                if not isinstance(key, bytes) or not isinstance(document.get("value"), bytes) or b"\0\0" not in key:
                     raise OSError(
                         0, f"{self.title} has a document in `rows` that is not a record of Lucid: {key!r:.80}"
                     )
-                found[key] = one["value"]
-                room -= len(one["value"])
+                found[key] = document["value"]
+                room -= len(document["value"])
                 if len(found) >= PAGE_ROWS or room <= 0:
                     return found, key
         return found, END

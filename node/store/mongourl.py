@@ -111,8 +111,8 @@ def _listens(seed: str) -> bool:
     path, (host, _, port) = unquote(seed), seed.rpartition(":") if re.search(r":\d+$", seed) else (seed, "", "27017")
     try:
         if path.endswith(".sock"):
-            with socket.socket(socket.AF_UNIX) as one:
-                one.connect(path)
+            with socket.socket(socket.AF_UNIX) as probe:
+                probe.connect(path)
         else:
             socket.create_connection((host.strip("[]"), int(port))).close()
     except (ConnectionRefusedError, FileNotFoundError):

@@ -107,8 +107,8 @@ class Devnet:
         ]
         return {"folder": str(self.folder), "connected_s": self.connected_s, "nodes": nodes}
 
-    def _of(self, one: DevNode) -> dict[str, Any]:
-        facts = self.said.get(one.number)
+    def _of(self, node: DevNode) -> dict[str, Any]:
+        facts = self.said.get(node.number)
         return (
             {}
             if facts is None
@@ -164,8 +164,8 @@ async def devnet(
         try:
             yield Devnet(folder, running)
         finally:
-            for one in running:  # signal all of them before waiting for any
-                one.running.signal(signal.SIGTERM)
+            for node in running:  # signal all of them before waiting for any
+                node.running.signal(signal.SIGTERM)
 
 
 def create_nodes(

@@ -51,8 +51,10 @@ class DrillPublisher:
         self.folder = ReleaseRepository(folder)
         people = {role: [signer(os.urandom(32)) for _ in range(count)] for role, (count, _) in KEYS.items()}
         online = signer(os.urandom(32))
-        self._signers = [*(one for each in people.values() for one in each), online]
-        self.folder.create({role: [one.public_key for one in each] for role, each in people.items()}, online.public_key)
+        self._signers = [*(signer for each in people.values() for signer in each), online]
+        self.folder.create(
+            {role: [signer.public_key for signer in each] for role, each in people.items()}, online.public_key
+        )
         self.folder.sign(self._signers)
         self.root = folder / "metadata" / "1.root.json"
 

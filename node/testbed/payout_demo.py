@@ -201,7 +201,7 @@ class Payday:
         batch = self._root / f"{month}.batch"
         seen = self._root / "approved.csv"
         batch.unlink(missing_ok=True)
-        rows = [f"{format_address(one)},passport seen {at}" for at, one in enumerate(self.accounts)]
+        rows = [f"{format_address(address)},passport seen {at}" for at, address in enumerate(self.accounts)]
         seen.write_text("\n".join(["account,papers", *rows, ""]))
         await self._run_command(1, "payout", "prepare", str(month), "--trx-price", PRICE, "--out", str(batch))
         await self._run_command(
@@ -252,10 +252,10 @@ async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
                 raise CheckFailedError(f"the volunteers' nodes report different payments than were made: {reported}")
         accounts = [format_address(account) for account in day.accounts]
         found = await _read(reader, box.url, format_address(usdt), accounts)
-    for one, account in zip(day.accounts, accounts, strict=True):
-        console.say(f"  {account}  {found.get(account, paid.get(one.hex(), 0)) / USDT:>14,.6f} USDT")
+    for address, account in zip(day.accounts, accounts, strict=True):
+        console.say(f"  {account}  {found.get(account, paid.get(address.hex(), 0)) / USDT:>14,.6f} USDT")
     agree = not reader or all(
-        found[account] == paid.get(one.hex()) for one, account in zip(day.accounts, accounts, strict=True)
+        found[account] == paid.get(address.hex()) for address, account in zip(day.accounts, accounts, strict=True)
     )
     console.say(f"{len(paid)} volunteers were paid in {clock(time.monotonic() - began)}.")
     if reader:

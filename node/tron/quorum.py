@@ -88,7 +88,7 @@ class TronNodes:
         solid = [found for _, found in await self._collect(lambda node: node.solid())]
         if len(solid) == 1:
             return solid[0]
-        number = min(one.ref.number for one in solid)
+        number = min(block.ref.number for block in solid)
         return await self.block(number)
 
     async def block(self, number: int) -> BlockAt:
@@ -104,7 +104,14 @@ class TronNodes:
         return await self._require_agreement(
             "an account",
             lambda node: node.account(address),
-            lambda one: (one.sun, one.staked, one.lent, one.unfreezing, one.owner_permission, one.actives),
+            lambda account: (
+                account.sun,
+                account.staked,
+                account.lent,
+                account.unfreezing,
+                account.owner_permission,
+                account.actives,
+            ),
         )
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> SimulationResult:
@@ -156,14 +163,14 @@ class TronNodes:
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
         """Return a transaction's outcome, which is WAITING until both nodes report a final one."""
-        found = [one for _, one in await self._collect(lambda node: node.outcome(name, expires_ms))]
-        if any(one.state is OutcomeState.WAITING for one in found):
+        found = [outcome for _, outcome in await self._collect(lambda node: node.outcome(name, expires_ms))]
+        if any(outcome.state is OutcomeState.WAITING for outcome in found):
             return Outcome(OutcomeState.WAITING)
         return await self._require_agreement("a transaction", lambda node: node.outcome(name, expires_ms), tries=1)
 
 
 def _abbreviate(what: Any) -> str:
     text = str(
-        [bytes(one).hex() if isinstance(one, bytes) else one for one in what] if isinstance(what, tuple) else what
+        [bytes(part).hex() if isinstance(part, bytes) else part for part in what] if isinstance(what, tuple) else what
     )
     return text if len(text) <= SHOWN_MAX else text[:SHOWN_MAX] + "…"

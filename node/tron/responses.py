@@ -276,7 +276,7 @@ def logs_in(response: Any) -> list[TronLog]:
         at, place = (int.from_bytes(octets(_even(row.get(key)))) for key in ("blockNumber", "logIndex"))
         name = Digest(octets(row.get("transactionHash"), 32))
         found.append(TronLog(_address(row.get("address")), _topics(row), octets(row.get("data", "")), name, at, place))
-    return sorted(found, key=lambda one: (one.block, one.place))
+    return sorted(found, key=lambda log: (log.block, log.place))
 
 
 def _even(text: Any) -> str:

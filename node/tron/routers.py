@@ -96,7 +96,7 @@ def call(function: str, *arguments: Any) -> bytes:
 
 
 def _types(spelled: str) -> list[str]:
-    return [one for one in spelled.partition("(")[2].rstrip(")").split(",") if one]
+    return [argument for argument in spelled.partition("(")[2].rstrip(")").split(",") if argument]
 
 
 PAUSE: Final = call("pause()")

@@ -287,10 +287,10 @@ def _address(data: bytes) -> Address:
     return Address(data[1:])
 
 
-def _write_permission(one: TronPermission, kind: int) -> dict[str, Any]:
-    keys = [{"address": PREFIX + address, "weight": weight} for address, weight in one.keys]
-    named = {"type": kind, "name": one.name.encode(), "threshold": one.threshold}
-    return {**named, "operations": one.operations, "keys": keys}
+def _write_permission(permission: TronPermission, kind: int) -> dict[str, Any]:
+    keys = [{"address": PREFIX + address, "weight": weight} for address, weight in permission.keys]
+    named = {"type": kind, "name": permission.name.encode(), "threshold": permission.threshold}
+    return {**named, "operations": permission.operations, "keys": keys}
 
 
 def _read_permission(message: Any) -> TronPermission:
@@ -302,7 +302,7 @@ def _staked(kind: type[FreezeTrx | UnfreezeTrx], number: int, name: str) -> _For
     return _Form(
         number,
         name,
-        lambda one: {"sun": one.sun, "resource": one.resource},
+        lambda operation: {"sun": operation.sun, "resource": operation.resource},
         lambda message: kind(_address(message.owner), message.sun, Staked(message.resource)),
     )
 
@@ -311,20 +311,20 @@ def _lent(kind: type[Delegate | Undelegate], number: int, name: str) -> _Form:
     return _Form(
         number,
         name,
-        lambda one: {"resource": one.resource, "sun": one.sun, "to": PREFIX + one.to},
+        lambda operation: {"resource": operation.resource, "sun": operation.sun, "to": PREFIX + operation.to},
         lambda message: kind(_address(message.owner), Staked(message.resource), message.sun, _address(message.to)),
     )
 
 
-def _deployed(one: Deploy) -> dict[str, Any]:
+def _deployed(operation: Deploy) -> dict[str, Any]:
     contract = {
-        "owner": PREFIX + one.owner,
+        "owner": PREFIX + operation.owner,
         "abi": {},
-        "code": one.code,
-        "value": one.value,
-        "caller_percent": one.caller_percent,
-        "name": one.name.encode(),
-        "owner_energy": one.owner_energy,
+        "code": operation.code,
+        "value": operation.value,
+        "caller_percent": operation.caller_percent,
+        "name": operation.name.encode(),
+        "owner_energy": operation.owner_energy,
     }
     return {"contract": contract}
 
@@ -340,22 +340,22 @@ _FORMS: Final[dict[type[Operation], _Form]] = {
     TrxTransfer: _Form(
         1,
         "TransferContract",
-        lambda one: {"to": PREFIX + one.to, "sun": one.sun},
+        lambda operation: {"to": PREFIX + operation.to, "sun": operation.sun},
         lambda said: TrxTransfer(_address(said.owner), _address(said.to), said.sun),
     ),
     Deploy: _Form(30, "CreateSmartContract", _deployed, _read_deployed),
     ContractCall: _Form(
         31,
         "TriggerSmartContract",
-        lambda one: {"contract": PREFIX + one.contract, "value": one.value, "data": one.data},
+        lambda operation: {"contract": PREFIX + operation.contract, "value": operation.value, "data": operation.data},
         lambda said: ContractCall(_address(said.owner), _address(said.contract), said.data, said.value),
     ),
     UpdatePermissions: _Form(
         46,
         "AccountPermissionUpdateContract",
-        lambda one: {
-            "holder": _write_permission(one.owner_permission, 0),
-            "actives": [_write_permission(active, 2) for active in one.actives],
+        lambda operation: {
+            "holder": _write_permission(operation.owner_permission, 0),
+            "actives": [_write_permission(active, 2) for active in operation.actives],
         },
         lambda said: UpdatePermissions(
             _address(said.owner), _read_permission(said.holder), tuple(map(_read_permission, said.actives))

@@ -82,7 +82,7 @@ def wheelhouse(
 
 def to_wheelhouses(houses: Mapping[str, Sequence[Path]]) -> tuple[Wheelhouse, ...]:
     """Convert the wheels of each platform to the form in which a release lists them."""
-    return tuple(Wheelhouse(one, tuple(sorted(file.name for file in files))) for one, files in houses.items())
+    return tuple(Wheelhouse(platform, tuple(sorted(file.name for file in files))) for platform, files in houses.items())
 
 
 def _fetch(pin: str, hashes: frozenset[str], python: str, machine: str, folder: Path) -> tuple[Path | None, str]:
@@ -92,8 +92,8 @@ def _fetch(pin: str, hashes: frozenset[str], python: str, machine: str, folder: 
     lock = own / "pin"
     lock.write_text(f"{pin} {' '.join(f'--hash=sha256:{hashed}' for hashed in sorted(hashes))}\n")
     common = ("--no-deps", "--require-hashes", "-r", str(lock))
-    platforms = [f"--platform=manylinux_{one}_{machine}" for one in GLIBC] + [
-        f"--platform=manylinux{one}_{machine}" for one in ("2014", "2010", "1")
+    platforms = [f"--platform=manylinux_{glibc}_{machine}" for glibc in GLIBC] + [
+        f"--platform=manylinux{glibc}_{machine}" for glibc in ("2014", "2010", "1")
     ]
     why = _pip("download", "--only-binary=:all:", *platforms, f"--python-version={python}", "-d", str(own), *common)
     if why and platform_of(python, machine) == current_platform():

@@ -40,8 +40,8 @@ def switch(versions: Versions, node: CheckedNode, wanted: str, number: int, now:
 def settle(versions: Versions, node: CheckedNode, now: Millis) -> None:
     """Complete an unfinished version switch, if there is one, and roll back if the new version is unhealthy."""
     while (trial := (state := versions.state()).trial) is not None:
-        known = [trial.wanted, *(one for one in state.proven if one != trial.wanted)]
-        left = [one for one in known if one not in trial.failed and versions.has(one)]
+        known = [trial.wanted, *(version for version in state.proven if version != trial.wanted)]
+        left = [version for version in known if version not in trial.failed and versions.has(version)]
         if not left:
             _give_up(versions, node, trial, now)
             return
@@ -53,12 +53,12 @@ def settle(versions: Versions, node: CheckedNode, now: Millis) -> None:
             )
             continue
         versions.point(versions.proven, left[0])
-        tries = 1 + sum(trial.wanted in one.failed for one in state.history)
+        tries = 1 + sum(trial.wanted in switch.failed for switch in state.history)
         blamed = () if trial.why.startswith(OFFLINE) and tries < OFFLINE_TRIES else trial.failed
-        proven = (left[0], *(one for one in state.proven if one != left[0] and one not in blamed))
+        proven = (left[0], *(version for version in state.proven if version != left[0] and version not in blamed))
         done = Switch(now, trial.before, left[0], trial.failed, trial.why)
         number = trial.number if left[0] == trial.wanted else state.number
-        bad = dict.fromkeys([*(one for one in state.bad if one != left[0]), *blamed])
+        bad = dict.fromkeys([*(version for version in state.bad if version != left[0]), *blamed])
         versions.store_state(
             replace(
                 state,
@@ -83,7 +83,9 @@ def _give_up(versions: Versions, node: CheckedNode, trial: Trial, now: Millis) -
     fault.
     """
     state = versions.state()
-    back = next((one for one in (trial.before, *state.proven) if one and versions.has(one)), trial.wanted)
+    back = next(
+        (version for version in (trial.before, *state.proven) if version and versions.has(version)), trial.wanted
+    )
     versions.point(versions.current, back)
     node.restart()
     done = Switch(

@@ -33,8 +33,14 @@ def update_status(home: Home, versions: Versions) -> dict[str, Any]:
         "under_way": None if state.trial is None else state.trial.wanted,
         "bad": list(state.bad),
         "history": [
-            {"at": one.at, "before": one.before, "after": one.after, "failed": list(one.failed), "why": one.why}
-            for one in state.history
+            {
+                "at": switch.at,
+                "before": switch.before,
+                "after": switch.after,
+                "failed": list(switch.failed),
+                "why": switch.why,
+            }
+            for switch in state.history
         ],
     }
 

@@ -119,7 +119,7 @@ class ReleaseRepository:
         roles.
         """
         made = self._next(Root.type)
-        ids = [one for one in made.signed.keys if old and one.startswith(old)]
+        ids = [key_id for key_id in made.signed.keys if old and key_id.startswith(old)]
         if len(ids) != 1:
             raise UsageError(
                 f"{len(ids)} keys match the ID prefix {old!r}: list the keys with `lucid-node release show DIR`"
@@ -173,9 +173,9 @@ class ReleaseRepository:
         made = self._next(role)
         judges = self._deciding_roots(made, role)
         allowed = {keyid for root in judges for keyid in root.roles[role].keyids}
-        for one in signers:
-            if one.public_key.keyid in allowed:
-                made.sign(one, append=True)
+        for signer in signers:
+            if signer.public_key.keyid in allowed:
+                made.sign(signer, append=True)
         durable.replace(self._staged / f"{role}.json", made.to_bytes(_SERIALIZER), 0o644)
         if not any(_count_missing(made, root, role) for root in judges):
             durable.replace(self._metadata / f"{made.signed.version}.{role}.json", made.to_bytes(_SERIALIZER), 0o644)
@@ -192,9 +192,9 @@ class ReleaseRepository:
         root's.
         """
         before = self._newest(Root.type)
-        return [one for one in (before and before.signed, made.signed if role == Root.type else None) if one] or [
-            self.root
-        ]
+        return [
+            metadata for metadata in (before and before.signed, made.signed if role == Root.type else None) if metadata
+        ] or [self.root]
 
     def _sign_timestamp(self, root: Root, signers: Sequence[CryptoSigner]) -> None:
         """Sign a new snapshot and timestamp, if the online key is among the signers."""
@@ -206,7 +206,7 @@ class ReleaseRepository:
         last = self._newest(Timestamp.type)
         if online is None or listed is None:
             return
-        numbers = [0 if one is None else one.signed.version for one in (before, last)]
+        numbers = [0 if metadata is None else metadata.signed.version for metadata in (before, last)]
         snapshot = Snapshot(version=numbers[0] + 1, expires=self._until(Snapshot.type))
         snapshot.meta = {f"{Targets.type}.json": MetaFile(listed.signed.version)}
         stamp = Timestamp(version=numbers[1] + 1, expires=self._until(Timestamp.type))

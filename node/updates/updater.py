@@ -36,28 +36,30 @@ def choose(state: UpdateState, wish: UpdatePreferences, releases: Sequence[Relea
     forced = wish.now > state.asked or not state.proven
     good = [release for release in releases if forced or release.version not in state.bad]
     if wish.pinned:
-        return next((one for one in good if one.version == wish.pinned != running), None)
+        return next((release for release in good if release.version == wish.pinned != running), None)
     newer = [
-        one
-        for one in good
-        if one.number > state.number and one.version not in state.bad and one.wheels(current_platform())
+        release
+        for release in good
+        if release.number > state.number and release.version not in state.bad and release.wheels(current_platform())
     ]
     if not forced:
-        newer = [one for one in newer if (turn := one.turn(state.node)) is not None and turn <= now]
-    return max(newer, key=lambda one: one.number, default=None)
+        newer = [release for release in newer if (turn := release.turn(state.node)) is not None and turn <= now]
+    return max(newer, key=lambda release: release.number, default=None)
 
 
 def _since(history: Sequence[Switch], known: Sequence[Switch]) -> list[Switch]:
     """Return the version switches in `history` that happened after those in `known`, most recent first."""
-    return list(takewhile(lambda one: one not in known[:1], history))
+    return list(takewhile(lambda switch: switch not in known[:1], history))
 
 
-def _alert(one: Switch) -> Alert:
-    if one.why:
-        failed = f"{', '.join(one.failed)} failed its health check, and " if one.failed else ""
-        return Alert("ReleaseFailed", f"{failed}the node runs {one.after}: {one.why}")
+def _alert(switch: Switch) -> Alert:
+    if switch.why:
+        failed = f"{', '.join(switch.failed)} failed its health check, and " if switch.failed else ""
+        return Alert("ReleaseFailed", f"{failed}the node runs {switch.after}: {switch.why}")
     return Alert(
-        "ReleaseRuns", f"the node was updated to {one.after} (previous version: {one.before or 'none'})", Severity.INFO
+        "ReleaseRuns",
+        f"the node was updated to {switch.after} (previous version: {switch.before or 'none'})",
+        Severity.INFO,
     )
 
 
@@ -88,8 +90,8 @@ class NodeUpdater:
         try:
             self._run(now, progress)
         finally:
-            for one in reversed(_since(self.versions.state().history, known)):
-                queue_alert(self.home, _alert(one))
+            for switch in reversed(_since(self.versions.state().history, known)):
+                queue_alert(self.home, _alert(switch))
         return self.versions.running != before
 
     def _run(self, now: Millis, progress: DownloadProgress) -> None:
@@ -110,7 +112,7 @@ class NodeUpdater:
                 switch(self.versions, self.node, wanted.version, wanted.number, now)
                 self._forget(releases)
             elif wish.pinned and all(
-                wish.pinned != one for one in (before, *(release.version for release in releases))
+                wish.pinned != version for version in (before, *(release.version for release in releases))
             ):
                 raise CheckFailedError(
                     f"{wish.pinned} is pinned, but there is no such release: run `lucid-node update unpin`"
@@ -132,7 +134,11 @@ class NodeUpdater:
         state = self.versions.state()
         node = self.name() or state.node or os.urandom(32)
         found = self._source(state).releases()
-        newest = max((one for one in found if one.wheels(current_platform())), key=lambda one: one.number, default=None)
+        newest = max(
+            (release for release in found if release.wheels(current_platform())),
+            key=lambda release: release.number,
+            default=None,
+        )
         turn = None if newest is None else newest.turn(node)
         self.versions.store_state(replace(state, node=node, newest="" if newest is None else newest.version, turn=turn))
         return found
@@ -154,7 +160,9 @@ class NodeUpdater:
         is_again = last is not None and (wanted in last.failed or not last.failed)
         if last and last.why and is_again and 0 <= now - last.at < PAUSE_MS and not at_once:
             return f"{last.why}; the update will be retried after {format_time(last.at + PAUSE_MS)}"
-        session = next((one.name for one in self.home.journals.directories() if is_recording(one)), None)
+        session = next(
+            (directory.name for directory in self.home.journals.directories() if is_recording(directory)), None
+        )
         end = (state.waits_since or now) + PATIENCE_MS
         if session is None or now >= end:
             return ""

@@ -91,51 +91,45 @@ def _millions(amount: int) -> str:
     return f"{whole:,}.{rest:06}".rstrip("0").rstrip(".")
 
 
-def _operation(one: Operation, words: _Formatter) -> tuple[str, str]:
+def _operation(operation: Operation, words: _Formatter) -> tuple[str, str]:
     """Return the description of an operation, and its risk (empty if it has none)."""
-    owner = words.who(one.owner)
-    match one:
+    owner = words.who(operation.owner)
+    match operation:
         case TrxTransfer():
-            return f"{owner} pays {words.trx(one.sun)} to {words.who(one.to)}", _PAID
+            return f"{owner} pays {words.trx(operation.sun)} to {words.who(operation.to)}", _PAID
         case ContractCall():
-            does, danger = _call(one, words)
-            return does + (f", with {words.trx(one.value)}" if one.value else ""), danger
+            does, danger = _call(operation, words)
+            return does + (f", with {words.trx(operation.value)}" if operation.value else ""), danger
         case Deploy():
             return (
-                f"{owner} creates a contract from {len(one.code):,} bytes",
+                f"{owner} creates a contract from {len(operation.code):,} bytes",
                 "only the contract's code shows what it does",
             )
         case FreezeTrx():
             return (
-                f"{owner} stakes {words.trx(one.sun)} for {one.resource.name.lower()}",
+                f"{owner} stakes {words.trx(operation.sun)} for {operation.resource.name.lower()}",
                 "the TRX become available 14 days after unstaking",
             )
         case UnfreezeTrx():
-            return f"{owner} unstakes {words.trx(one.sun)}; they can be withdrawn after 14 days", ""
+            return f"{owner} unstakes {words.trx(operation.sun)}; they can be withdrawn after 14 days", ""
         case WithdrawUnfrozen():
             return f"{owner} withdraws its unstaked TRX", ""
         case CancelUnfreezes():
             return f"{owner} cancels its pending unstaking and stakes the TRX again", ""
         case Delegate():
-            return (
-                f"{owner} delegates the {one.resource.name.lower()} of {words.trx(one.sun)} to {words.who(one.to)}",
-                "",
-            )
+            resource = operation.resource.name.lower()
+            return f"{owner} delegates the {resource} of {words.trx(operation.sun)} to {words.who(operation.to)}", ""
         case Undelegate():
-            return (
-                f"{owner} reclaims the {one.resource.name.lower()} of {words.trx(one.sun)} from {words.who(one.to)}",
-                "",
-            )
+            resource = operation.resource.name.lower()
+            return f"{owner} reclaims the {resource} of {words.trx(operation.sun)} from {words.who(operation.to)}", ""
         case UpdatePermissions():
-            uses = "".join(f"; {_allowed(use)} requires {words.permission(use)}" for use in one.actives)
+            uses = "".join(f"; {_allowed(use)} requires {words.permission(use)}" for use in operation.actives)
             danger = (
                 "any key that is not listed here loses access, and a wrong key can lock everyone out: "
                 "compare every character"
             )
-            return (
-                f"{owner} gets new permissions: full control requires {words.permission(one.owner_permission)}{uses}",
-                danger,
-            )
+            control = words.permission(operation.owner_permission)
+            return f"{owner} gets new permissions: full control requires {control}{uses}", danger
 
 
 _OPERATION_NAMES: Final[Mapping[type[Operation], str]] = {
@@ -162,20 +156,20 @@ def _allowed(use: TronPermission) -> str:
     return ", ".join(found) or "nothing"
 
 
-def _call(one: ContractCall, words: _Formatter) -> tuple[str, str]:
-    owner = words.who(one.owner)
-    contract = words.who(one.contract)
+def _call(call: ContractCall, words: _Formatter) -> tuple[str, str]:
+    owner = words.who(call.owner)
+    contract = words.who(call.contract)
     for function, describe in _CALLS.items():
         types = [kind for kind in function.partition("(")[2][:-1].split(",") if kind]
-        if one.data[:4] != keccak256(function.encode())[:4]:
+        if call.data[:4] != keccak256(function.encode())[:4]:
             continue
         try:
-            decoded = decode(types, one.data[4:])
+            decoded = decode(types, call.data[4:])
         except DecodingError:
             break
-        if encode(types, decoded) == one.data[4:]:
-            return describe(words, one, decoded)
-    does = f"{owner} calls an unknown function ({one.data[:4].hex()}) of the contract {contract}"
+        if encode(types, decoded) == call.data[4:]:
+            return describe(words, call, decoded)
+    does = f"{owner} calls an unknown function ({call.data[:4].hex()}) of the contract {contract}"
     return (
         does,
         (
@@ -189,14 +183,14 @@ def _address(text: str) -> Address:
     return Address(bytes.fromhex(text[2:]))
 
 
-def _pays(words: _Formatter, one: ContractCall, to: str, amount: int) -> str:
-    return f"{words.who(one.owner)} pays {words.token(one.contract, amount)} to {words.who(_address(to))}"
+def _pays(words: _Formatter, call: ContractCall, to: str, amount: int) -> str:
+    return f"{words.who(call.owner)} pays {words.token(call.contract, amount)} to {words.who(_address(to))}"
 
 
-def _routes(words: _Formatter, one: ContractCall, decoded: Sequence[Any]) -> tuple[str, str]:
+def _routes(words: _Formatter, call: ContractCall, decoded: Sequence[Any]) -> tuple[str, str]:
     name, to, amount = decoded[:3]
     does = (
-        f"{words.who(one.owner)} instructs the router {words.who(one.contract)} to pay {_millions(amount)} USDT to "
+        f"{words.who(call.owner)} instructs the router {words.who(call.contract)} to pay {_millions(amount)} USDT to "
         f"{words.who(_address(to))}"
     )
     return (
@@ -206,26 +200,26 @@ def _routes(words: _Formatter, one: ContractCall, decoded: Sequence[Any]) -> tup
 
 
 _CALLS: Final[Mapping[str, Callable[[_Formatter, ContractCall, Sequence[Any]], tuple[str, str]]]] = {
-    "transfer(address,uint256)": lambda words, one, decoded: (_pays(words, one, *decoded), _PAID),
-    "approve(address,uint256)": lambda words, one, decoded: (
+    "transfer(address,uint256)": lambda words, call, decoded: (_pays(words, call, *decoded), _PAID),
+    "approve(address,uint256)": lambda words, call, decoded: (
         (
-            f"{words.who(one.owner)} allows {words.who(_address(decoded[0]))} to spend "
-            f"{words.token(one.contract, decoded[1])}"
+            f"{words.who(call.owner)} allows {words.who(_address(decoded[0]))} to spend "
+            f"{words.token(call.contract, decoded[1])}"
         ),
         "the spender can take that amount at any time from now on",
     ),
     "disburse(bytes32,address,uint256,uint16)": _routes,
     "disburseKYC(bytes32,address,uint256,uint16,bytes32,uint64,uint8,bytes32,bytes32)": _routes,
-    "reclaim(uint256)": lambda words, one, decoded: (
-        f"{words.who(one.owner)} takes {_millions(decoded[0])} USDT back from the router {words.who(one.contract)}",
+    "reclaim(uint256)": lambda words, call, decoded: (
+        f"{words.who(call.owner)} takes {_millions(decoded[0])} USDT back from the router {words.who(call.contract)}",
         "",
     ),
-    "pause()": lambda words, one, _: (
-        f"{words.who(one.owner)} pauses the router {words.who(one.contract)}",
+    "pause()": lambda words, call, _: (
+        f"{words.who(call.owner)} pauses the router {words.who(call.contract)}",
         "no one is paid until it is unpaused",
     ),
-    "unpause()": lambda words, one, _: (
-        f"{words.who(one.owner)} unpauses the router {words.who(one.contract)}",
+    "unpause()": lambda words, call, _: (
+        f"{words.who(call.owner)} unpauses the router {words.who(call.contract)}",
         "",
     ),
 }

@@ -61,8 +61,8 @@ class EraKeyFiles:
         """Whether the seed was generated just now, so that no export holds it."""
         self._is_saved = not self.is_new
         self.secrets = EraSecrets(era, os.urandom(32), drawn, bool(drawn)) if self.is_new else self._load()
-        for one in self.secrets.drawn:
-            self._remember(one.era, EraKeys(KeyPair.from_seed(one.seeds[:32]), one.seeds[32:]))
+        for era_key in self.secrets.drawn:
+            self._remember(era_key.era, EraKeys(KeyPair.from_seed(era_key.seeds[:32]), era_key.seeds[32:]))
         self._save()
 
     @property
@@ -107,7 +107,7 @@ class EraKeyFiles:
         oldest = min([*eras, self._newest - ERAS_KEPT + 1])
         if oldest > self.secrets.era:
             *_, (_, seed) = _seeds(self.secrets, oldest)
-            drawn = tuple(one for one in self.secrets.drawn if one.era >= oldest)
+            drawn = tuple(era_key for era_key in self.secrets.drawn if era_key.era >= oldest)
             self.secrets = replace(self.secrets, era=oldest, seed=seed, drawn=drawn)
             self._is_saved = False
             for public in [public for public, era in self._era_of.items() if era < oldest]:

@@ -61,9 +61,9 @@ def accounts(config: Config) -> dict[str, bytes]:
     Raises UsageError, UnavailableError.
     """
     found = dict[str, bytes]()
-    for one in _tokens(config.wallet_pkcs11):
-        with _translating_errors(one.label), one.open() as session:
-            found |= {f"{one.label}/{label}": public for label, _, public in sorted(_publics(session))}
+    for token in _tokens(config.wallet_pkcs11):
+        with _translating_errors(token.label), token.open() as session:
+            found |= {f"{token.label}/{label}": public for label, _, public in sorted(_publics(session))}
     return found
 
 
@@ -71,9 +71,9 @@ def accounts(config: Config) -> dict[str, bytes]:
 def token(config: Config, name: str, *, writes: bool = False) -> Iterator[Session]:
     """Open a session on a token. Raises UsageError if it is absent, and UnavailableError if it reports an error."""
     there = _tokens(config.wallet_pkcs11)
-    named = [one for one in there if one.label == name]
+    named = [token for token in there if token.label == name]
     if len(named) != 1:
-        others = ", ".join(sorted(one.label for one in there)) or "none"
+        others = ", ".join(sorted(token.label for token in there)) or "none"
         raise UsageError(
             f"found {len(named) or 'no'} tokens named {name!r} (available: {others}): plug in the right one, "
             "or name another"
@@ -112,8 +112,8 @@ def _publics(session: Session) -> list[tuple[str, bytes, bytes]]:
     """Return the label, ID and public key of each secp256k1 key in a token."""
     wanted = {Attribute.CLASS: ObjectClass.PUBLIC_KEY, Attribute.KEY_TYPE: KeyType.EC, Attribute.EC_PARAMS: SECP256K1}
     return [  # some tokens leave out the octet string around a point
-        (str(one[Attribute.LABEL]), one[Attribute.ID], bytes(one[Attribute.EC_POINT][-65:]))
-        for one in session.get_objects(wanted)
+        (str(stored[Attribute.LABEL]), stored[Attribute.ID], bytes(stored[Attribute.EC_POINT][-65:]))
+        for stored in session.get_objects(wanted)
     ]
 
 
@@ -124,12 +124,12 @@ def keys(session: Session) -> list[TokenKey]:
         for private in session.get_objects({Attribute.CLASS: ObjectClass.PRIVATE_KEY, Attribute.ID: name}):
             assert isinstance(private, SignMixin)
             found.append(TokenKey(label, public, private))
-    return sorted(found, key=lambda one: one.label)
+    return sorted(found, key=lambda key: key.label)
 
 
 def generate_key(session: Session, label: str) -> TokenKey:
     """Generate a non-extractable signing key. Raises UsageError if the label is in use."""
-    if any(one.label == label for one in keys(session)):
+    if any(key.label == label for key in keys(session)):
         raise UsageError(f"the token has a key {label!r} already: name another, as pkcs11:TOKEN/NAME")
     curve = session.create_domain_parameters(KeyType.EC, {Attribute.EC_PARAMS: SECP256K1}, local=True)
     curve.generate_keypair(
@@ -140,17 +140,17 @@ def generate_key(session: Session, label: str) -> TokenKey:
         public_template={Attribute.PRIVATE: False},  # so that it is listed without a PIN
         private_template={Attribute.SENSITIVE: True, Attribute.EXTRACTABLE: False},
     )
-    return next(one for one in keys(session) if one.label == label)
+    return next(key for key in keys(session) if key.label == label)
 
 
 def key(session: Session, label: str) -> TokenKey:
     """Return the key with a label, or the only key if the label is empty. Raises UsageError."""
     found = keys(session)
-    named = [one for one in found if label in {one.label, ""}]
+    named = [key for key in found if label in {key.label, ""}]
     if len(named) == 1:
         return named[0]
     if not found:
         raise UsageError(
             "the token has no key on the curve secp256k1: `lucid-node wallet keys new --in pkcs11:TOKEN` creates one"
         )
-    raise UsageError(f"choose one of the token's keys, as pkcs11:TOKEN/NAME: {', '.join(one.label for one in found)}")
+    raise UsageError(f"choose one of the token's keys, as pkcs11:TOKEN/NAME: {', '.join(key.label for key in found)}")

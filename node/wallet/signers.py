@@ -100,7 +100,7 @@ def select_account(held: Iterable[Address], wanted: Collection[Address]) -> Addr
     After a key rotation, the treasury may still list a former account as a signer, so that account may be needed.
     """
     first, *former = held
-    return next((one for one in (first, *former) if one in wanted), first)
+    return next((address for address in (first, *former) if address in wanted), first)
 
 
 def parse_signer(spec: str) -> tuple[str, str]:

@@ -93,7 +93,7 @@ class Secrets:
     @property
     def accounts(self) -> dict[Address, bytes]:
         """The keys of all accounts by address, starting with the current one."""
-        return {account_address(one): one for one in (self.account_key, *reversed(self.former))}
+        return {account_address(key): key for key in (self.account_key, *reversed(self.former))}
 
     def session_secret(self, generation: int, session: SessionId) -> bytes:
         """Derive a session's 32-byte secret. Raises UnavailableError if that master key generation is missing."""

@@ -125,7 +125,9 @@ class Accounts:
 
     def proof_links(self, session: str) -> list[str]:
         """Return the hashes of a session's valid proof links."""
-        return [key for key, one in self._entries("proofs") if one["session"] == session and one["until"] > self._now()]
+        return [
+            key for key, link in self._entries("proofs") if link["session"] == session and link["until"] > self._now()
+        ]
 
     def unlink_proof(self, session: str) -> None:
         """Revoke all of a session's proof links."""

@@ -72,7 +72,10 @@ async def _render_error(request: Request, error: Exception) -> Response:
 async def _handle_invalid_arguments(request: Request, error: Exception) -> Response:
     """Report the invalid arguments of a request."""
     assert isinstance(error, RequestValidationError)
-    wrong = [f"{'.'.join(str(part) for part in one['loc'][1:]) or 'body'}: {one['msg']}" for one in error.errors()]
+    wrong = [
+        f"{'.'.join(str(part) for part in problem['loc'][1:]) or 'body'}: {problem['msg']}"
+        for problem in error.errors()
+    ]
     return await _render_error(request, UsageError("; ".join(wrong)))
 
 

@@ -230,7 +230,7 @@ def _node_fields(status: Mapping[str, object]) -> dict[str, object]:
 
 def _without_volatile_fields(desktop: DesktopRow) -> Mapping[str, Any]:
     """Remove a desktop's volatile fields: round guests' latency to 100 ms and drop their counts of signed frames."""
-    guests = [one | {"ms": round(one["ms"], -2)} for one in desktop.get("guests", ())]
+    guests = [guest | {"ms": round(guest["ms"], -2)} for guest in desktop.get("guests", ())]
     return {**desktop, "guests": [{name: fact for name, fact in guest.items() if name != "signed"} for guest in guests]}
 
 

@@ -165,10 +165,10 @@ class Evm:
         for data in transactions:
             try:
                 check_depth(data[1:] if data[:1] < b"\x7f" else data)
-                one = vm.get_transaction_builder().decode(data)
-                self._check(one)
-                self._check_possible(one)
-                receipt, _ = vm.apply_transaction(header, one)
+                transaction = vm.get_transaction_builder().decode(data)
+                self._check(transaction)
+                self._check_possible(transaction)
+                receipt, _ = vm.apply_transaction(header, transaction)
             except (
                 InvalidPayloadError,
                 ValidationError,
@@ -179,8 +179,8 @@ class Evm:
                 TypeError,
             ):
                 continue
-            header = vm.increment_blob_gas_used(vm.add_receipt_to_header(header, receipt), one)
-            taken.append(one)
+            header = vm.increment_blob_gas_used(vm.add_receipt_to_header(header, receipt), transaction)
+            taken.append(transaction)
             receipts.append(receipt)
         vm.apply_all_withdrawals(block.withdrawals)
         filled = vm.set_block_transactions_and_withdrawals(
@@ -272,7 +272,7 @@ class Evm:
         """Make a payload the canonical head. Raises KeyError if it is unknown."""
         header = self.header(name)
         if name != self._rows.get(index.HEAD):
-            parents = lambda one: Digest(self.header(one).parent_hash)  # noqa: E731
+            parents = lambda block: Digest(self.header(block).parent_hash)  # noqa: E731
             self._rows.commit(index.numbers_to(name, header.block_number, parents, self._rows.get))
 
     def canonical_hash(self, number: int) -> Digest | None:
@@ -307,7 +307,7 @@ class Evm:
 
     def place(self, transaction: bytes) -> TransactionPlace | None:
         """Return the block and index of a transaction on the current chain, or None."""
-        return next((one for one, _ in on_branch(transaction, self._rows.get)), None)
+        return next((position for position, _ in on_branch(transaction, self._rows.get)), None)
 
     def payload(self, name: Digest) -> bytes | None:
         """Return the bytes of an executed payload, or None."""
@@ -348,25 +348,27 @@ class Evm:
             self._check(transaction)
             self._check_possible(transaction)
 
-    def _check(self, one: Any) -> None:
+    def _check(self, transaction: Any) -> None:
         """Enforce the rules that restrict the chain to its built-in contracts."""
-        if (getattr(one, "type_id", 0) or 0) not in TYPES:
+        if (getattr(transaction, "type_id", 0) or 0) not in TYPES:
             raise InvalidPayloadError("the transaction type is not supported on this chain")
-        if len(one.to) != 20:
+        if len(transaction.to) != 20:
             raise InvalidPayloadError("a transaction may not create a contract on this chain")
-        if int.from_bytes(one.to, "big") <= PRECOMPILES:
+        if int.from_bytes(transaction.to, "big") <= PRECOMPILES:
             raise InvalidPayloadError("a transaction may not call a precompile on this chain")
 
-    def _check_possible(self, one: Any) -> None:
+    def _check_possible(self, transaction: Any) -> None:
         """Apply the Ethereum validity checks that py-evm omits, or runs only after consuming the nonce and fee."""
-        if one.chain_id not in {None, self._context.chain_id}:
+        if transaction.chain_id not in {None, self._context.chain_id}:
             raise InvalidPayloadError("the transaction is for another chain")  # EIP-155; None predates it
-        if one.gas < max(one.intrinsic_gas, PragueTransactionExecutor.calc_data_floor_gas(one, 0, 0)):
+        if transaction.gas < max(
+            transaction.intrinsic_gas, PragueTransactionExecutor.calc_data_floor_gas(transaction, 0, 0)
+        ):
             raise InvalidPayloadError("the transaction's gas limit is below its intrinsic gas")  # including EIP-7623
-        if one.max_priority_fee_per_gas > one.max_fee_per_gas:
+        if transaction.max_priority_fee_per_gas > transaction.max_fee_per_gas:
             raise InvalidPayloadError("the transaction's priority fee exceeds its maximum fee")  # EIP-1559
         try:
-            _ = one.sender
+            _ = transaction.sender
         except BadSignature as error:
             raise InvalidPayloadError("the transaction's signature is invalid") from error
 

@@ -158,17 +158,20 @@ def _check_access(access: Any) -> None:
             raise MalformedError("the transaction has an invalid access list")
 
 
-def _check(one: Transaction, access: Sequence[Any]) -> None:
+def _check(transaction: Transaction, access: Sequence[Any]) -> None:
     """Enforce the gas, fee and nonce limits, and the rules that restrict the chain to its built-in contracts."""
-    least = intrinsic_gas(one.data, access)
+    least = intrinsic_gas(transaction.data, access)
     rules = (
-        (len(one.to) == 20, "a transaction may not create a contract on this chain"),
-        (int.from_bytes(one.to, "big") > PRECOMPILES, "a transaction may not call a precompile on this chain"),
-        (one.tip <= one.fee, "max priority fee per gas higher than max fee per gas"),
-        (one.fee >= BASE_FEE, f"transaction underpriced: max fee per gas {one.fee}, minimum needed {BASE_FEE}"),
-        (one.gas <= GAS_LIMIT, f"exceeds block gas limit: gas {one.gas}, limit {GAS_LIMIT}"),
-        (one.gas >= least, f"intrinsic gas too low: gas {one.gas}, minimum needed {least}"),
-        (one.nonce < (1 << 64) - 1, "nonce has max value: no account can reach it"),
+        (len(transaction.to) == 20, "a transaction may not create a contract on this chain"),
+        (int.from_bytes(transaction.to, "big") > PRECOMPILES, "a transaction may not call a precompile on this chain"),
+        (transaction.tip <= transaction.fee, "max priority fee per gas higher than max fee per gas"),
+        (
+            transaction.fee >= BASE_FEE,
+            f"transaction underpriced: max fee per gas {transaction.fee}, minimum needed {BASE_FEE}",
+        ),
+        (transaction.gas <= GAS_LIMIT, f"exceeds block gas limit: gas {transaction.gas}, limit {GAS_LIMIT}"),
+        (transaction.gas >= least, f"intrinsic gas too low: gas {transaction.gas}, minimum needed {least}"),
+        (transaction.nonce < (1 << 64) - 1, "nonce has max value: no account can reach it"),
     )
     for holds, rule in rules:
         if not holds:

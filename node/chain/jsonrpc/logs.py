@@ -38,7 +38,7 @@ class EthLogFilter(NamedTuple):
     def may_be_in(self, row: bytes) -> bool:
         """Return whether an encoded receipts row may match. This avoids decoding most rows."""
         groups: tuple[Collection[bytes] | None, ...] = (self.addresses, *self.topics)
-        return all(group is None or any(one in row for one in group) for group in groups)
+        return all(group is None or any(value in row for value in group) for group in groups)
 
     def matches(self, log: EmittedLog) -> bool:
         """Return whether a log matches."""

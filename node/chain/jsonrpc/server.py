@@ -213,7 +213,7 @@ class RpcServer:
                     dict(zip(("pending", "queued"), [quantity(len(some)) for some in pool.split()], strict=True))
                 )
             case "txpool_content" | "txpool_contentFrom", _:
-                params = [[data(one) for one in some] for some in pool.split()] + params
+                params = [[data(item) for item in some] for some in pool.split()] + params
             case "eth_newPendingTransactionFilter", []:
                 return json.dumps(quantity(self._new_filter()))
             case (("eth_getFilterChanges" | "eth_uninstallFilter"), [str(number)]) if (

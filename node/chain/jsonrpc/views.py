@@ -136,32 +136,41 @@ def raw_block(header: Any, block: Any) -> bytes:
     return bytes(rlp.encode([header, [], [], []] if block is None else block))
 
 
-def transaction_of(one: Any, name: Digest | None = None, header: Any = None, at: int | None = None) -> dict[str, Any]:
+def transaction_of(
+    transaction: Any, name: Digest | None = None, header: Any = None, at: int | None = None
+) -> dict[str, Any]:
     """Format an included or pending transaction."""
-    kind = getattr(one, "type_id", 0) or 0
+    kind = getattr(transaction, "type_id", 0) or 0
     found: dict[str, Any] = {
         "blockHash": None if name is None else data(name),
         "blockNumber": None if header is None else quantity(header.block_number),
         "blockTimestamp": None if header is None else quantity(header.timestamp),
         "transactionIndex": None if at is None else quantity(at),
-        "hash": data(one.hash),
+        "hash": data(transaction.hash),
         "type": quantity(kind),
-        "nonce": quantity(one.nonce),
-        "gas": quantity(one.gas),
-        "from": data(one.sender),
-        "to": data(one.to) if one.to else None,
-        "value": quantity(one.value),
-        "input": data(one.data),
-        "gasPrice": quantity(one.max_fee_per_gas if header is None else price_of(one, header)),
-        "r": quantity(one.r),
-        "s": quantity(one.s),
-        **({} if one.chain_id is None else {"chainId": quantity(one.chain_id)}),
+        "nonce": quantity(transaction.nonce),
+        "gas": quantity(transaction.gas),
+        "from": data(transaction.sender),
+        "to": data(transaction.to) if transaction.to else None,
+        "value": quantity(transaction.value),
+        "input": data(transaction.data),
+        "gasPrice": quantity(transaction.max_fee_per_gas if header is None else price_of(transaction, header)),
+        "r": quantity(transaction.r),
+        "s": quantity(transaction.s),
+        **({} if transaction.chain_id is None else {"chainId": quantity(transaction.chain_id)}),
     }
     if not kind:
-        return {**found, "v": quantity(one.v)}
-    found |= {"v": quantity(one.y_parity), "yParity": quantity(one.y_parity), "accessList": access_of(one.access_list)}
+        return {**found, "v": quantity(transaction.v)}
+    found |= {
+        "v": quantity(transaction.y_parity),
+        "yParity": quantity(transaction.y_parity),
+        "accessList": access_of(transaction.access_list),
+    }
     if kind == 2:
-        fees = {"maxFeePerGas": one.max_fee_per_gas, "maxPriorityFeePerGas": one.max_priority_fee_per_gas}
+        fees = {
+            "maxFeePerGas": transaction.max_fee_per_gas,
+            "maxPriorityFeePerGas": transaction.max_priority_fee_per_gas,
+        }
         found |= {key: quantity(fee) for key, fee in fees.items()}
     return found
 
@@ -174,9 +183,9 @@ def access_of(lists: Sequence[tuple[Address, Sequence[int]]]) -> list[dict[str, 
     ]
 
 
-def price_of(one: Any, header: Any) -> int:
+def price_of(transaction: Any, header: Any) -> int:
     """Return a transaction's effective gas price."""
-    return int(min(one.max_fee_per_gas, header.base_fee_per_gas + one.max_priority_fee_per_gas))
+    return int(min(transaction.max_fee_per_gas, header.base_fee_per_gas + transaction.max_priority_fee_per_gas))
 
 
 def rewards_of(
@@ -226,7 +235,7 @@ def receipt_of(
     return found
 
 
-def log_of(log: EmittedLog, name: Digest, header: Any, one: Any, place: int, at: int) -> dict[str, Any]:
+def log_of(log: EmittedLog, name: Digest, header: Any, transaction: Any, place: int, at: int) -> dict[str, Any]:
     """Format a log. `place` is its transaction's index and `at` its own index in the payload."""
     return {
         "address": data(log.address),
@@ -235,7 +244,7 @@ def log_of(log: EmittedLog, name: Digest, header: Any, one: Any, place: int, at:
         "blockHash": data(name),
         "blockNumber": quantity(header.block_number),
         "blockTimestamp": quantity(header.timestamp),
-        "transactionHash": data(one.hash),
+        "transactionHash": data(transaction.hash),
         "transactionIndex": quantity(place),
         "logIndex": quantity(at),
         "removed": False,

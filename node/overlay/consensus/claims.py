@@ -52,7 +52,7 @@ class Claims:
         if hour in self._claims:
             return []
         held = self._inventory.held_replicas(ENTRIES_MAX)
-        self._claims[hour] = Claim(b"".join(one.root for one in held), tuple(one.size for one in held))
+        self._claims[hour] = Claim(b"".join(replica.root for replica in held), tuple(replica.size for replica in held))
         return [Persist(CLAIMS, (hour,), write_witness(self._claims[hour]))]
 
     def of(self, hour: int) -> Claim | None:
@@ -70,7 +70,7 @@ class Claims:
         claim = self._claims.get(hour)
         claimed = set() if claim is None else {*claim.entries}
         found = [self._inventory.get_evidence(name) for name in names if name in claimed]
-        return [one for one in found if one is not None]
+        return [replica for replica in found if replica is not None]
 
     def take(self, hour: int, place: int, statement: bytes) -> list[Persist]:
         """Store a witness's statement. Only its first statement counts."""

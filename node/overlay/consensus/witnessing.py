@@ -201,7 +201,7 @@ class WitnessProtocol:
         out: list[Out] = [self._at(hour + 1, BEGUN_PER_MILLE, "hour"), self._at(hour, REPORTED_PER_MILLE, "report")]
         self._targets.clear()
         self._reading.clear()
-        self._asked = {exchange: one for exchange, one in self._asked.items() if one.hour >= hour - 1}
+        self._asked = {exchange: request for exchange, request in self._asked.items() if request.hour >= hour - 1}
         out += self.claims.forget(hour)
         self._served = {key: count for key, count in self._served.items() if key[1] >= hour}
         at = self._checkpoint(hour)
@@ -290,23 +290,23 @@ class WitnessProtocol:
             self._is_there(peer, name, sizes[name], segment) for name, segment in zip(names, shown_here, strict=True)
         ):
             return []
-        bytes_shown = sum(len(segment.data) for one in shown_here for segment in one.segments)
+        bytes_shown = sum(len(segment.data) for shown in shown_here for segment in shown.segments)
         storage = min(MB_MAX, sum(seen.claim.sizes) // MB)
         self._targets[peer] = seen._replace(storage=storage, shown=bytes_shown)
         return []
 
-    def _is_there(self, peer: NodeId, root: Digest, size: int, one: ShownReplica) -> bool:
+    def _is_there(self, peer: NodeId, root: Digest, size: int, shown: ShownReplica) -> bool:
         """Return whether a claimed replica is proven to be stored, for an owner other than the storage node itself."""
         law = self._participant.law
         at = self._checkpoint(self._hour)
         verify = self._participant.rules.verify
         try:
-            receipt = read_receipt(one.receipt, law.network)
-            deposit = read_deposit(one.deposit, law.network)
+            receipt = read_receipt(shown.receipt, law.network)
+            deposit = read_deposit(shown.deposit, law.network)
         except MalformedError:
             return False
         wanted = self._segments_of(self._hour, root, size)
-        if at is None or not wanted or tuple(segment.number for segment in one.segments) != wanted:
+        if at is None or not wanted or tuple(segment.number for segment in shown.segments) != wanted:
             return False
         longest = 2 * law.params.era_hours * law.params.hour_slots
         entities = at.registry.entities
@@ -314,9 +314,9 @@ class WitnessProtocol:
             (receipt.root, receipt.size, receipt.holder) == (root, size, peer)
             and discrepancy(receipt, deposit, self._hour * law.params.hour_slots, longest) is None
             and entities.get(deposit.owner) != entities.get(peer, peer)
-            and all(verify_segment(root, size, Segment(*_parts(segment))) for segment in one.segments)
-            and verify(peer, one.signature, signable(receipt))
-            and verify(deposit.owner, one.deposit_signature, signable(deposit))
+            and all(verify_segment(root, size, Segment(*_parts(segment))) for segment in shown.segments)
+            and verify(peer, shown.signature, signable(receipt))
+            and verify(deposit.owner, shown.deposit_signature, signable(deposit))
         )
 
     def _segments_of(self, hour: int, root: Digest, size: int) -> tuple[int, ...]:
@@ -401,7 +401,9 @@ class WitnessProtocol:
             return []
         self._ref -= 1
         self._reading[self._ref] = peer, exchange, wanted
-        wants = tuple(Want(one.chunk, one.root, self._segments_of(hour, one.root, one.size)) for one in wanted)
+        wants = tuple(
+            Want(replica.chunk, replica.root, self._segments_of(hour, replica.root, replica.size)) for replica in wanted
+        )
         return [Noted(ReadSegments(self._ref, wants))]
 
     def on_read(self, order: SegmentsRead) -> list[Out]:
@@ -411,9 +413,11 @@ class WitnessProtocol:
             return []
         peer, exchange, wanted = waiting
         parts = []
-        for one, found in zip(wanted, order.found, strict=True):
+        for replica, found in zip(wanted, order.found, strict=True):
             segments = tuple(ShownSegment(part.number, part.data, part.proof) for part in found or ())
-            parts.append(ShownReplica(one.receipt, one.signature, one.deposit, one.deposit_signature, segments))
+            parts.append(
+                ShownReplica(replica.receipt, replica.signature, replica.deposit, replica.deposit_signature, segments)
+            )
         return [Send(peer, Channel.WITNESS, write_witness(WitnessSample(tuple(parts))), exchange)]
 
     def _take(self, peer: NodeId, at: Checkpoint, place: int, statement: bytes, exchange: int) -> list[Out]:

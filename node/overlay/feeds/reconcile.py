@@ -385,8 +385,8 @@ class Reconciler:
         """Store the entries in a response. Nothing changes unless the whole response matches the request."""
         rest, advanced = remaining_spans(fetch, given)
         checked = self._check_all(now, given.entries)
-        for one in checked:
-            if not any(covers(span, one.chain[0]) for span in fetch.spans):
+        for entry in checked:
+            if not any(covers(span, entry.chain[0]) for span in fetch.spans):
                 raise MalformedError("a peer sent a log entry that was not requested")
         out = self._admit_all(peer, checked)
         learned = _count_learned(out)
@@ -449,8 +449,8 @@ class Reconciler:
 
     def _admit_all(self, peer: NodeId, checked: list[EntryCheck]) -> list[Out]:
         out: list[Out] = []
-        for one in checked:
-            out += self._logs.admit(peer, one)
+        for entry in checked:
+            out += self._logs.admit(peer, entry)
         return out
 
 

@@ -100,7 +100,7 @@ class ChallengeScheduler:
     def new_hour(self) -> None:
         """Reset the per-epoch counters, and drop reads that have been pending for several epochs."""
         self._items.clear()
-        for ref in [ref for ref, one in self._reads.items() if one.hour not in self._seeds]:
+        for ref in [ref for ref, read in self._reads.items() if read.hour not in self._seeds]:
             del self._reads[ref]
 
     def begin(self, now: Millis, hour: int) -> list[Action]:

@@ -91,7 +91,7 @@ class Evictor:
         if excess <= 0:
             return
         held = [custody for custody in self._custodies.watched.values() if custody.mine >= 0 and may_go(custody)]
-        for custody in sorted(held, key=lambda one: (-_live(one), one.deposit.chunk)):
+        for custody in sorted(held, key=lambda candidate: (-_live(candidate), candidate.deposit.chunk)):
             if excess <= 0:
                 return
             excess -= custody.deposit.size

@@ -182,8 +182,8 @@ class Inventory:
             return [], b""
         rows = self._custodies.rows.page(HOLDINGS, ("held",), ("held", after), limit)
         held = [read_held(key, row) for key, row in rows if row.endswith(owner)]
-        listed = [self._signed(one.chunk) for one in held if one is not None and one.owner == owner]
-        return [one for one in listed if one is not None], bytes(rows[-1][0][1]) if rows else b""  # type: ignore[arg-type]
+        listed = [self._signed(custody.chunk) for custody in held if custody is not None and custody.owner == owner]
+        return [signed for signed in listed if signed is not None], bytes(rows[-1][0][1]) if rows else b""  # type: ignore[arg-type]
 
     def _signed(self, chunk: Digest) -> SignedCustody | None:
         custody = self._custodies.peek(chunk)

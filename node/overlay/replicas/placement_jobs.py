@@ -272,7 +272,7 @@ class PlacementJobs:
         silent = self._jobs[key].candidate
         if silent in self._register.entities:
             self._silent[silent] = None
-        behind = [one for one, job in self._jobs.items() if job.stage is _Stage.QUEUED and job.candidate == silent]
+        behind = [other for other, job in self._jobs.items() if job.stage is _Stage.QUEUED and job.candidate == silent]
         return [action for job_key in (key, *behind) for action in self._pass_over(now, job_key)] + self._pump(now)
 
     def _pass_over(self, now: Millis, key: JobKey) -> list[Action]:

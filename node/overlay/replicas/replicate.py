@@ -290,7 +290,7 @@ class Replicator:
                 return self._end_step(now, actions if transfer is None else actions + self._on_stored(now, transfer))
             case SegmentsRead():
                 actions, damaged = self._watch.on_read(order)
-                for custody in [self._custodies[one] for one in dict.fromkeys(damaged) if one in self._custodies]:
+                for custody in [self._custodies[chunk] for chunk in dict.fromkeys(damaged) if chunk in self._custodies]:
                     actions += [Noted(ReplicaDamaged(custody.deposit.chunk, custody.mine)), *self._release(custody)]
                 return actions
             case _:
@@ -356,7 +356,9 @@ class Replicator:
         custody = self._custodies.get(chunk)
         actions = self.withdrawals.begin(chunk, custody)
         actions += self._repairs.forget(custody) if custody is not None and custody.owned else []
-        return actions + [Finished(one, None) for one in dict.fromkeys((self._calls.pop(chunk, call), call))]
+        return actions + [
+            Finished(finished_call, None) for finished_call in dict.fromkeys((self._calls.pop(chunk, call), call))
+        ]
 
     # Our own receipts, as a holder
 

@@ -148,7 +148,7 @@ class Sweep:
         if custody.mine >= 0 and len(custody.ring) > REPLICAS:
             return True
         live = [(node, holding) for node, holding in custody.holders.items() if holding.live]
-        return any(self._is_lapsed(one.until) or self._may_be_lost(now, custody, node) for node, one in live)
+        return any(self._is_lapsed(holding.until) or self._may_be_lost(now, custody, node) for node, holding in live)
 
     def _may_be_lost(self, now: Millis, custody: Custody, node: NodeId) -> bool:
         """Return whether a holder that is losing replicas has not signed for this one since that began."""

@@ -46,10 +46,10 @@ class DeletionApi:
     async def _plan(self, request: Request[DeletionPlanArguments]) -> PlannedDeletions:
         """Return the deletion plan of each given session. Fail at the first session that cannot be deleted."""
         named = request.args["sessions"]
-        if not all(is_id_prefix(one) for one in named):
+        if not all(is_id_prefix(prefix) for prefix in named):
             raise UsageError("sessions must be given by ID or ID prefix: run `lucid-node sessions` to list them")
         wanted = dict.fromkeys(
-            [resolve_prefix(one, await self._deletions.annotations.find_by_prefix(one)) for one in named]
+            [resolve_prefix(prefix, await self._deletions.annotations.find_by_prefix(prefix)) for prefix in named]
         )
         return {"sessions": [_format_plan(await self._deletions.plan(session)) for session in wanted]}
 
@@ -76,20 +76,20 @@ class DeletionApi:
         library = self._deletions.library
         _, found = await reclaim(library)
         spared = await held_sessions(library.store)
-        for session in {one.session for one in found if one.session is not None}:
+        for session in {orphan.session for orphan in found if orphan.session is not None}:
             # These files get their records when the interrupted session is closed or its queued records are stored.
             is_open = library.store.peek("sessions", (session,)) and not library.store.peek("manifests", (session,))
             if is_open or has_spool(library.journals.of(session)):
                 spared.add(session)
-        free = [one for one in found if one.session not in spared]
+        free = [orphan for orphan in found if orphan.session not in spared]
         summary = orphans_json(free)
         if not request.args.get("look"):
             if request.args.get("confirmed", summary) != summary:
                 raise UnavailableError(
                     "the files without a record have changed since you confirmed, so nothing was deleted: try again"
                 )
-            for one in free:
-                library.chunks.delete(one.file)
+            for orphan in free:
+                library.chunks.delete(orphan.file)
             await reclaim(library)
         return {**summary, "kept": len(found) - len(free)}
 

@@ -106,9 +106,9 @@ class AnnotationApi:
         named = request.args.get("sessions")
         if named is None:
             return {"sessions": [entry_json(entry) for entry in (await self._annotations.entries()).values()]}
-        if not all(len(one) == 64 and is_id_prefix(one) for one in named):
+        if not all(len(session) == 64 and is_id_prefix(session) for session in named):
             raise UsageError("the argument sessions must be a list of session IDs of 64 hex digits each")
-        entries = [await self._annotations.entry(SessionId(bytes.fromhex(one))) for one in named]
+        entries = [await self._annotations.entry(SessionId(bytes.fromhex(session))) for session in named]
         return {"sessions": [entry_json(entry) for entry in entries if entry is not None]}
 
     async def _devices(self, _request: Request[NoFields]) -> DeviceList:

@@ -236,7 +236,7 @@ class Annotations:
         whole = body_parts.split(index.whole(as_merged=True))
         gone = {body_name(piece) for piece in merged} - {body_name(piece) for piece in whole}
         left = {name: size for name, size in sizes.items() if name not in gone} | {
-            body_name(one): len(one) for one in whole
+            body_name(body): len(body) for body in whole
         }
         self._sizes = None
         # The catalog has each of the joined bodies, so it does not need the whole.

@@ -134,7 +134,9 @@ class CatalogReader:
         bodies = await self._index.bodies(author)
         taken = await self._annotations.merge(bodies)
         is_complete = True
-        pointers = [one for one in read_page_pointers(bodies, self._secrets).values() if one.owner == author]
+        pointers = [
+            pointer for pointer in read_page_pointers(bodies, self._secrets).values() if pointer.owner == author
+        ]
         replaced = {name for pointer in pointers for name in pointer.replaces}
         for one in pointers:
             if one.name in replaced or self._store.peek(CATALOG, ("foreign", one.name)) is not None:

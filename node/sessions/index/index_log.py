@@ -79,7 +79,7 @@ class IndexLog:
     async def bodies(self, author: NodeId | None = None) -> list[bytes]:
         """Return the bodies of an author's log (default: this node's), oldest first, with snapshots expanded."""
         held: LogBodies = await self._host.request(ReadLog(author or self._peer.me, LogName.INDEX))
-        return [one for body in held.bodies for one in expand_snapshot(body)]
+        return [expanded for body in held.bodies for expanded in expand_snapshot(body)]
 
     async def append(self, *bodies: bytes) -> None:
         """Wait until the log is `ready`, then append bodies durably and start sending them to peers.
@@ -149,4 +149,4 @@ def expand_snapshot(body: bytes) -> list[bytes]:
         inner = decode(body[len(SNAPSHOT) :])
     except MalformedError:
         return []
-    return [one for one in inner if isinstance(one, bytes)] if isinstance(inner, list) else []
+    return [item for item in inner if isinstance(item, bytes)] if isinstance(inner, list) else []

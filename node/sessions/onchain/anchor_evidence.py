@@ -58,13 +58,13 @@ def gather(session: SessionId, rows: RowSource, chain: Get, trust: TrustPoint) -
     """
     if kept := b"".join(_read_parts(session, rows)):
         return _with_hand_overs(unpack(AnchorEvidence, kept), rows)
-    found = sorted(_find_transactions(session, rows, chain), key=lambda one: one.number)
-    if not any(one.what == "open" for one in found):
+    found = sorted(_find_transactions(session, rows, chain), key=lambda transaction: transaction.number)
+    if not any(transaction.what == "open" for transaction in found):
         raise NotAnchoredError("its opening is in no block yet: the node submits it while it is running")
     newest = _newest(rows)
     height = _height(rows, newest)
-    final = [one for one in found if one.number <= height]
-    if not any(one.what == "open" for one in final):
+    final = [transaction for transaction in found if transaction.number <= height]
+    if not any(transaction.what == "open" for transaction in final):
         raise NotAnchoredError(
             f"its opening is in block {found[0].number}, but finality is proven only up to block {height}: "
             + _finality_advice(rows, newest, height)
@@ -80,7 +80,7 @@ def gather(session: SessionId, rows: RowSource, chain: Get, trust: TrustPoint) -
             "record shorter sessions"
         )
     whole = replace(end or newest, headers=tuple(_load_block(rows, at).header for at in range(first, after)))
-    return AnchorEvidence(whole, tuple(_anchor(one, rows, chain) for one in final))
+    return AnchorEvidence(whole, tuple(_anchor(transaction, rows, chain) for transaction in final))
 
 
 def _finality_advice(rows: RowSource, newest: ChainProof, height: int) -> str:
@@ -144,7 +144,7 @@ def _find_transactions(session: SessionId, rows: RowSource, chain: Get) -> Itera
         what = str(key[1])
         if what == "commit":
             continue
-        for place, number in (one for name in call.hashes for one in on_branch(name, chain)):
+        for place, number in (position for name in call.hashes for position in on_branch(name, chain)):
             if read_receipts(chain(receipts_key(place.name)) or b"")[place.at].ok:
                 yield _Found(what, number, place.name, place.at)
 
@@ -191,7 +191,12 @@ def _load_block(rows: RowSource, height: int) -> Block:
     return read_block(data)
 
 
-def _anchor(one: _Found, rows: RowSource, chain: Get) -> Anchor:
-    block = chain(payload_key(one.name)) or b""
-    receipts = encode_receipts(read_receipts(chain(receipts_key(one.name)) or b""), kinds_of(block))
-    return Anchor(_block(rows, one.number), chain(one.name) or b"", one.at, proof(receipts, one.at))
+def _anchor(transaction: _Found, rows: RowSource, chain: Get) -> Anchor:
+    block = chain(payload_key(transaction.name)) or b""
+    receipts = encode_receipts(read_receipts(chain(receipts_key(transaction.name)) or b""), kinds_of(block))
+    return Anchor(
+        _block(rows, transaction.number),
+        chain(transaction.name) or b"",
+        transaction.at,
+        proof(receipts, transaction.at),
+    )

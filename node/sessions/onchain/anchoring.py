@@ -61,10 +61,10 @@ class SessionAnchorer:
         self.outbox = outboxes[-1]
         self._committing = ChunkCommitter(store, replication)
         replication.on_rooted = self.mark_changed
-        self.outboxes = {one.address: one for one in outboxes}
+        self.outboxes = {outbox.address: outbox for outbox in outboxes}
         """The outbox of each account that has opened sessions; the current account is last."""
-        for one in outboxes:
-            one.on_refused = self._on_refused
+        for outbox in outboxes:
+            outbox.on_refused = self._on_refused
         self._chain = chain
         self._began = clock.now()
         self._is_known: dict[SessionId, bool] = {}
@@ -124,7 +124,9 @@ class SessionAnchorer:
     async def _is_settled(self, of: Summary) -> bool:
         for outbox in self.outboxes.values():
             if outbox.wants(call_key(of.session, CLOSE)):
-                is_refused = any(one.state is CallState.FAILED for one in outbox.statuses_with_prefix((of.session,)))
+                is_refused = any(
+                    status.state is CallState.FAILED for status in outbox.statuses_with_prefix((of.session,))
+                )
                 return not is_refused and await self._committing.is_complete(of, outbox)
         return False
 
@@ -217,12 +219,14 @@ class SessionAnchorer:
 
     def status(self, session: bytes) -> SessionAnchors | None:
         """Return a session's anchoring status, or None if it is not being anchored."""
-        outbox = next((one for one in self.outboxes.values() if one.wants(call_key(session, OPEN))), self.outbox)
+        outbox = next(
+            (candidate for candidate in self.outboxes.values() if candidate.wants(call_key(session, OPEN))), self.outbox
+        )
         opened = outbox.status(call_key(session, OPEN))
         if opened is None:
             return None
         closed = outbox.status(call_key(session, CLOSE))
-        heads = [one for one in outbox.statuses_with_prefix((session, HEAD)) if one.block is not None]
+        heads = [status for status in outbox.statuses_with_prefix((session, HEAD)) if status.block is not None]
         return {
             "state": _state(opened, closed),
             "opened": _call_json(opened),
@@ -233,22 +237,22 @@ class SessionAnchorer:
 
 
 def anchored_session_json(
-    one: AnchoredSession, now_s: int, patience_s: int, storage: ChainStorage | None = None
+    anchored: AnchoredSession, now_s: int, patience_s: int, storage: ChainStorage | None = None
 ) -> ChainSession:
     """Return the on-chain state of any owner's session: open, closed, or abandoned after `patience_s` without a
     call.
     """
-    is_over = now_s - one.seen.time_s > patience_s
+    is_over = now_s - anchored.seen.time_s > patience_s
     return {
-        "session": one.session.hex(),
-        "owner": one.owner.hex(),
-        "state": "closed" if one.closed else "abandoned" if is_over else "open",
-        "opened_block": one.opened.number,
-        "opened": 1_000 * one.opened.time_s,
-        "seen_block": one.seen.number,
-        "seen": 1_000 * one.seen.time_s,
-        "closed_block": None if one.closed is None else one.closed.number,
-        "closed": None if one.closed is None else 1_000 * one.closed.time_s,
+        "session": anchored.session.hex(),
+        "owner": anchored.owner.hex(),
+        "state": "closed" if anchored.closed else "abandoned" if is_over else "open",
+        "opened_block": anchored.opened.number,
+        "opened": 1_000 * anchored.opened.time_s,
+        "seen_block": anchored.seen.number,
+        "seen": 1_000 * anchored.seen.time_s,
+        "closed_block": None if anchored.closed is None else anchored.closed.number,
+        "closed": None if anchored.closed is None else 1_000 * anchored.closed.time_s,
         "storage": storage,
     }
 
@@ -264,5 +268,5 @@ def _state(opened: CallStatus, closed: CallStatus | None) -> str:
     return "final" if closed.state is CallState.FINAL and opened.state is CallState.FINAL else "anchored"
 
 
-def _call_json(one: CallStatus) -> AnchorTransaction:
-    return {"state": one.state.value, "block": one.block, "time": one.time}
+def _call_json(status: CallStatus) -> AnchorTransaction:
+    return {"state": status.state.value, "block": status.block, "time": status.time}

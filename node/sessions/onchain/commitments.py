@@ -53,9 +53,9 @@ class ChunkCommitter:
         """
         session = kept.opening.session
         numbered = await self._load_numbering(session)
-        for first in dict.fromkeys(one.first for one in numbered):
+        for first in dict.fromkeys(entry.first for entry in numbered):
             await self._queue_call(session, first, outbox, now)  # no effect unless a crash prevented queueing it
-        known = {one.chunk for one in numbered}
+        known = {entry.chunk for entry in numbered}
         placements = [self._replication.placement(chunk.file) for chunk in kept.chunks if chunk.file not in known]
         ready = [placement for placement in placements if placement is not None]
         is_open = kept.manifest is None
@@ -71,14 +71,16 @@ class ChunkCommitter:
         """Return whether every chunk of a closed session is committed, or queued in the outbox."""
         numbered = await self._load_numbering(of.session)
         self.forget(of.session)
-        return len(numbered) == len(of.files) and all(outbox.wants((of.session, COMMIT, one.first)) for one in numbered)
+        return len(numbered) == len(of.files) and all(
+            outbox.wants((of.session, COMMIT, entry.first)) for entry in numbered
+        )
 
     async def adopt(self, session: SessionId, calls: Sequence[SessionCall]) -> None:
         """Restore a session's chunk numbering from its on-chain calls, if the local numbering was lost."""
         theirs = [_Numbered(chunk, call.number) for call in calls for chunk in call.chunks]
         ours = await self._load_numbering(session)
         if ours[: len(theirs)] != theirs and theirs[0].first == 0:
-            rows = [Put(COMMITMENTS, (session, at), one.row) for at, one in enumerate(theirs)]
+            rows = [Put(COMMITMENTS, (session, at), entry.row) for at, entry in enumerate(theirs)]
             await self._store.commit(
                 [*rows, *(Delete(COMMITMENTS, (session, at)) for at in range(len(theirs), len(ours)))]
             )
@@ -94,9 +96,9 @@ class ChunkCommitter:
         """Permanently number the chunks of one call, and return the first number."""
         numbered = self._numbered[session]
         first = len(numbered)
-        made = [_Numbered(one.chunk, first) for one in ready]
+        made = [_Numbered(placement.chunk, first) for placement in ready]
         await self._store.commit(
-            [Put(COMMITMENTS, (session, first + at), one.row, ABSENT) for at, one in enumerate(made)]
+            [Put(COMMITMENTS, (session, first + at), entry.row, ABSENT) for at, entry in enumerate(made)]
         )
         numbered += made
         return first
@@ -105,7 +107,7 @@ class ChunkCommitter:
         key: Key = (session, COMMIT, first)
         if outbox.wants(key):
             return
-        call = [one.chunk for one in self._numbered[session] if one.first == first]
+        call = [entry.chunk for entry in self._numbered[session] if entry.first == first]
         placements = [self._replication.placement(chunk) for chunk in call]
         chunks = [
             Commitment(placement.chunk, placement.size, (placement.roots[0], placement.roots[1], placement.roots[2]))

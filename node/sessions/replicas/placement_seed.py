@@ -74,7 +74,7 @@ class ChainSeedSource:
     def committed(self, session: SessionId, chunk: Digest) -> StoredChunk | None:
         """Return a chunk's record on the head's branch."""
         followed = self._participant.head().storage.sessions.get(session)
-        return None if followed is None else next((one for one in followed.chunks if one.chunk == chunk), None)
+        return None if followed is None else next((entry for entry in followed.chunks if entry.chunk == chunk), None)
 
     @property
     def follows_us(self) -> bool:

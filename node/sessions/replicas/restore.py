@@ -93,8 +93,12 @@ class ReplicaFetcher:
         found = await self._gather(sought, asked)
         if found is None and search:
             listed = self._survey.has_listed_recently
-            others = [one for one in self._inventory.candidates(order) if one not in asked and not listed(one[0])]
-            found = await self._gather(sought, sorted(others, key=lambda one: one[0] not in self._served))
+            others = [
+                candidate
+                for candidate in self._inventory.candidates(order)
+                if candidate not in asked and not listed(candidate[0])
+            ]
+            found = await self._gather(sought, sorted(others, key=lambda candidate: candidate[0] not in self._served))
             asked += others
         if found is None:
             nodes = len({node for node, _ in asked} - {self.me})
@@ -106,7 +110,9 @@ class ReplicaFetcher:
     async def _gather(self, sought: FetchTarget, holders: Holders) -> bytes | None:
         up = set(self._connected())
         usable = [(node, j) for node, j in holders if node != self.me]
-        sources = [self._source(sought, node, j) for node, j in sorted(usable, key=lambda one: one[0] not in up)]
+        sources = [
+            self._source(sought, node, j) for node, j in sorted(usable, key=lambda candidate: candidate[0] not in up)
+        ]
         data = await gather(self._swarm, sought.order.size, sources, self._stripes)
         if data is None or sought.is_intact(data):
             return None if data is None else bytes(data)

@@ -81,7 +81,7 @@ async def _list(inventory: Inventory, stream: PeerStream, after: bytes) -> None:
         listed, after = inventory.held_for(stream.peer, after, BATCH)
         found += listed
         if len(found) >= BATCH or trio.current_time() >= due or not after:
-            await _send(stream, [[one.deposit, one.signature, *one.receipt] for one in found])
+            await _send(stream, [[replica.deposit, replica.signature, *replica.receipt] for replica in found])
             found = []
             due = trio.current_time() + SEARCHING_S
         if not after:

@@ -27,7 +27,7 @@ def overview(home: Home) -> dict[str, Any]:
     if status["network"] is None:  # without a network no daemon is needed
         del checks["daemon"]
     found = [(name, finding) for name, findings in run_checks(home, checks) for finding in findings]
-    seen = {one.code for _, one in found}
+    seen = {finding.code for _, finding in found}
     firing = load_health_state(home).firing
     lasting = [rule for rule in RULES if rule.alert in firing and not seen & {*rule.codes}]
     found += [("daemon", Finding(rule.codes[0], firing[rule.alert].says)) for rule in lasting]
@@ -37,6 +37,6 @@ def overview(home: Home) -> dict[str, Any]:
         "facts": {**UNKNOWN, **status, "newest": newest},
         "free_gb": max(1, min(50, free_bytes(home) // 5_000_000_000)),
         "has_accounts": bool(Accounts(home.web).all()),
-        "findings": sorted(found, key=lambda one: not one[1].stops),
-        "labels": {session: one["label"] for session, one in annotations.items()},
+        "findings": sorted(found, key=lambda item: not item[1].stops),
+        "labels": {session: entry["label"] for session, entry in annotations.items()},
     }

@@ -76,8 +76,8 @@ def payouts(home: Home) -> dict[str, Any]:
     with suppress(CommandError):  # no payout period is closed yet
         facts["last"] = ask(home.path, PAYROLL)["last"]
     newest = dict[int, BatchFile]()
-    for one in list_batches(home.inbox):
-        newest.setdefault(one.file.batch.month, one.file)
+    for waiting in list_batches(home.inbox):
+        newest.setdefault(waiting.file.batch.month, waiting.file)
     facts["batches"] = [_describe_batch(home, file, facts["duties"]) for file in newest.values()]
     return facts
 
@@ -100,9 +100,9 @@ def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) ->
         "made": batch.made,
         "expires": batch.expires,
         "fee": batch.fee,
-        "total": sum(net(batch, one) for one in ready),
+        "total": sum(net(batch, payment) for payment in ready),
         "count": len(ready),
-        "payments": [{"to": format_address(one.to), "amount": net(batch, one)} for one in ready[:SHOWN]],
+        "payments": [{"to": format_address(payment.to), "amount": net(batch, payment)} for payment in ready[:SHOWN]],
         "lacking": [format_address(payment.account) for payment in batch.payments if not is_ready(payment)],
         "signers": [format_address(approval.signer) for approval in file.approvals],
         "is_signed": len(signed) >= NEEDED,
@@ -114,9 +114,9 @@ def _describe_batch(home: Home, file: BatchFile, duties: PayoutDuties | None) ->
 
 def _find_batch(home: Home, wanted: str) -> bytes:
     """Return the payment batch that the page showed, with any signatures that have arrived since. Blocks."""
-    for one in list_batches(home.inbox):
-        if batch_id(one.file) == wanted:
-            return pack(one.file)
+    for waiting in list_batches(home.inbox):
+        if batch_id(waiting.file) == wanted:
+            return pack(waiting.file)
     raise CheckFailedError("these payments are no longer pending: reload the page")
 
 

@@ -53,7 +53,7 @@ def policies(home: Home, sent: Mapping[str, str] | None = None, wrong: str = "")
     network = network_of(home)
     files = [_describe_file(place, network, held) for place in sorted(home.policies.glob(f"*{SUFFIX}"))]
     known = {file["digest"] for file in files}
-    others = [{"digest": name, **one} for name, one in held.items() if name not in known]
+    others = [{"digest": name, **fields} for name, fields in held.items() if name not in known]
     facts = {"files": files, "others": others, "rights": RIGHTS, "looked": _listing_limit(home)}
     return facts | {"sent": sent or {}, "wrong": wrong, "zones": sorted(available_timezones())}
 
@@ -89,13 +89,13 @@ def _sessions_by_policy(home: Home) -> dict[str, dict[str, Any]]:
     if not has_store(home.store):
         return found
     with open_for_reading(home.records) as reader:
-        for _, one in zip(range(SESSIONS_LISTED), newest(reader), strict=False):
-            packed = reader.get("sessions", (one.session,))
+        for _, summary in zip(range(SESSIONS_LISTED), newest(reader), strict=False):
+            packed = reader.get("sessions", (summary.session,))
             if packed is None or not any(named := open_opening(unpack(Signed, packed)).policy):
                 continue
             group = found.setdefault(named.hex(), {"sessions": [], "words": []})
-            group["sessions"].append({"session": one.session.hex(), "started": one.started})
-            group["words"] = group["words"] or _describe_recorded_policy(reader, one.session)
+            group["sessions"].append({"session": summary.session.hex(), "started": summary.started})
+            group["words"] = group["words"] or _describe_recorded_policy(reader, summary.session)
     return found
 
 
