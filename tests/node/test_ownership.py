@@ -4,7 +4,8 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Callable
+import tempfile
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -18,15 +19,15 @@ Run = Callable[..., str]
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Path:
-    """A directory that the user Ann can reach: all of its parents are traversable."""
-    for folder in (tmp_path, *tmp_path.parents):
-        if not folder.stat().st_mode & 0o001:
-            folder.chmod(folder.stat().st_mode | 0o011)
-    (tmp_path / "ann").mkdir(mode=0o700)
-    os.chown(tmp_path / "ann", ANN, ANN)
-    (tmp_path / "input").write_text("hello")
-    return tmp_path
+def place() -> Iterator[Path]:
+    """A directory that the user Ann can reach. `tmp_path` is not one: each pytest process makes its parent private."""
+    with tempfile.TemporaryDirectory(prefix="own-") as name:
+        directory = Path(name)
+        directory.chmod(0o711)
+        (directory / "ann").mkdir(mode=0o700)
+        os.chown(directory / "ann", ANN, ANN)
+        (directory / "input").write_text("hello")
+        yield directory
 
 
 @pytest.fixture
