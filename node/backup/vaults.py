@@ -81,7 +81,7 @@ def open_series(
     if len({opened.series.name for opened in newest}) > 1:
         names = ", ".join(sorted({opened.series.name[:8] for opened in newest}))
         raise UsageError(
-            f"{place.title} has backups of several nodes that this passphrase opens: name one with --of, {names}"
+            f"this passphrase opens the backups of several nodes at {place.title}: choose one of {names} with --node"
         )
     return max(newest, key=lambda opened: len(opened.secrets.former))
 
@@ -90,9 +90,14 @@ def _open_all(place: ObjectStore, option: str | None, wanted: str) -> Iterator[O
     """Yield at least one vault that the passphrase opens."""
     phrase: bytes | None = None
     failure: Exception = UsageError(
-        f"{place.title} has no backup that a passphrase opens: check that its disk is mounted, "
-        "or name exported keys with --keys"
+        f"no backup with a key vault was found at {place.title}: check the path and that its disk is mounted; "
+        "to open the backup of a node that had no passphrase, give its exported keys with --keys"
     )
+    if wanted and not vault_names(place, wanted) and vault_names(place):
+        raise UsageError(
+            f"{place.title} has no key vault of a node whose ID starts with {wanted}: "
+            "check --node, or give that node's exported keys with --keys"
+        )
     for name in vault_names(place, wanted):
         if (data := _fetch(place, name)) is None:
             if not isinstance(failure, WrongPassphraseError):

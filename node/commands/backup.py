@@ -30,7 +30,7 @@ from node.net.endpoints import Endpoint
 from node.objectstore.backends import DirectoryObjectStore, ObjectStore, place_at, warnings_of
 from node.settings import Config
 from node.wallet.passphrases import unlock
-from node.wallet.vault import Secrets, seal_vault
+from node.wallet.vault import Secrets, WrongPassphraseError, seal_vault
 
 # The restore code and tor are imported on demand: loading them would take most of the time of a small backup.
 Command = Callable[[argparse.Namespace, Home, Console, ObjectStore], int]
@@ -49,9 +49,10 @@ def _with_destination(command: Command) -> Callable[[argparse.Namespace, Home, C
             "region": getattr(args, "region", None) or config.backup_region,
             "addressing": getattr(args, "addressing", None) or config.backup_addressing,
         }
+        option = getattr(args, "destination_option", "--to")
         with (
             ExitStack() as until,
-            closing(place_at(named, keys, partial(_socks, home, config, console, until), **s3)) as place,
+            closing(place_at(named, keys, partial(_socks, home, config, console, until), option=option, **s3)) as place,
         ):
             return command(args, home, console, place)
 
@@ -274,11 +275,20 @@ def _open_backup(args: argparse.Namespace, place: ObjectStore, held: Secrets | N
 
     exported = None if args.keys is None else (args.keys, read_input(args.keys, EXPORT_BYTES_MAX, "key export"))
     if held is None:
-        return open_series(place, exported, args.passphrase_file, args.of)
-    ours = SnapshotSeries.of(held)
-    if exported is None and not vault_names(place, ours.name):
-        return OpenedSeries(ours, held, seal_vault(held, None))
-    return open_series(place, exported, args.passphrase_file, ours.name)
+        wanted = args.of
+    else:
+        ours = SnapshotSeries.of(held)
+        if exported is None and not vault_names(place, ours.name):
+            return OpenedSeries(ours, held, seal_vault(held, None))
+        wanted = ours.name
+    try:
+        return open_series(place, exported, args.passphrase_file, wanted)
+    except WrongPassphraseError as error:
+        if exported is None and hasattr(args, "keys_file"):
+            raise WrongPassphraseError(
+                f"{error}; to use exported keys, give them with --keys (--keys-file is for S3 credentials)"
+            ) from None
+        raise
 
 
 def _progress(console: Console, what: str) -> Callable[[int, int], None]:
@@ -334,6 +344,7 @@ def _add_destination(parser: CommandParser, *names: str) -> None:
 
 def _add_source(parser: CommandParser) -> None:
     _add_destination(parser, "--from", "--to")
+    parser.set_defaults(destination_option="--from")
     parser.add_argument(
         "--keys", metavar="FILE", help="decrypt the backup with these exported keys instead of the vault passphrase"
     )

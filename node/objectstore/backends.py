@@ -135,11 +135,17 @@ def warnings_of(place: ObjectStore) -> list[str]:
 
 
 def place_at(
-    named: str, keys_file: str, socks: Callable[[], Endpoint], *, region: str = "", addressing: str = "auto"
+    named: str,
+    keys_file: str,
+    socks: Callable[[], Endpoint],
+    *,
+    region: str = "",
+    addressing: str = "auto",
+    option: str = "--to",
 ) -> ObjectStore:
     """Open the object store at a directory path, or at a bucket URL with the credentials in `keys_file`.
 
-    Raises UsageError, UnavailableError.
+    `option` is the command-line option to suggest if `named` is empty. Raises UsageError, UnavailableError.
     """
     if re.match(r"(?i)https?://", named):
         from node.objectstore.s3 import open_bucket  # not needed for a directory
@@ -149,6 +155,6 @@ def place_at(
         raise UsageError(f"{named} names no server: write https://HOST/BUCKET, such as https://s3.amazonaws.com/BUCKET")
     if not named:
         raise UsageError(
-            "no backup destination is set: name a directory or a bucket with --to, or backup.to in config.toml"
+            f"no backup destination is set: name a directory or a bucket with {option}, or backup.to in config.toml"
         )
     return DirectoryObjectStore(Path(named).absolute())
