@@ -44,11 +44,11 @@ class DestinationCache:
         self._written = paths.state / f"written-{writer}"
 
     def marker_id(self) -> str | None:
-        """Return the ID of the marker that was last seen at this location."""
+        """Return the ID of the marker object, which identifies a destination, that was last seen at this location."""
         return self._marker_ids().get(_location(self._place.title))
 
     def save_marker_id(self, marker_id: str) -> None:
-        """Remember the marker at this location."""
+        """Remember the ID that identifies the destination at this location."""
         if self.marker_id() != marker_id:
             ids = self._marker_ids() | {_location(self._place.title): marker_id}
             _write(self._destinations, json.dumps(ids).encode())
@@ -92,13 +92,13 @@ class DestinationCache:
                 self._file(name).unlink()
 
     def read_note(self, kind: str) -> list[str]:
-        """Return the names that an earlier run noted."""
+        """Return the list of object names that an earlier backup saved under `kind`."""
         with suppress(ValueError, TypeError):
             return [str(name) for name in json.loads(_contents(self._folder / f"{kind}.json"))]
         return []
 
     def save_note(self, kind: str, names: Iterable[str]) -> None:
-        """Note names for the next run."""
+        """Save a list of object names under `kind` for the next backup."""
         if (listed := list(names)) != self.read_note(kind):
             _write(self._folder / f"{kind}.json", json.dumps(listed).encode())
 
@@ -114,7 +114,7 @@ class DestinationCache:
         return data
 
     def save_listing(self, data: bytes) -> None:
-        """Cache a listing."""
+        """Cache the list of the chunks at the destination."""
         _write(self._folder / "chunks", data)
 
     def clear(self) -> None:

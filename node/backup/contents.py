@@ -1,4 +1,4 @@
-"""The contents of a snapshot: store records and small files, serialised as rows and split into pieces.
+"""The contents of a snapshot: records and small files as key-value rows, uploaded in batches called pieces.
 
     row     key length u16 ‖ value length u32 ‖ key ‖ value
     key     "F" ‖ a file's path in the data directory, or "S" ‖ a row's key in the store (node/store/rows)
@@ -41,7 +41,7 @@ _ENDS: Final = 1024
 
 
 class PieceWriter:
-    """A collector of rows that passes each finished piece to `emit`."""
+    """A writer that groups a snapshot's rows into pieces (batches stored as one object) and passes each to `emit`."""
 
     def __init__(self, emit: Callable[[bytes], None]) -> None:
         self._emit = emit
@@ -55,22 +55,22 @@ class PieceWriter:
             self.end()
 
     def end(self) -> None:
-        """End the current piece."""
+        """Finish the current batch of rows, so that the next row starts a new one."""
         if self._piece:
             self._emit(bytes(self._piece))
             self._piece.clear()
 
 
 def rows_in(piece: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the key and value of each row in a piece. Raises MalformedError."""
+    """Yield the key and value of each row in a piece (a batch of snapshot rows). Raises MalformedError."""
     at = 0
     while at < len(piece):
         if at + _ROW.size > len(piece):
-            raise MalformedError("a row is truncated")
+            raise MalformedError("a row of the snapshot is truncated")
         key, value = _ROW.unpack_from(piece, at)
         middle = at + _ROW.size + key
         if not key or middle + value > len(piece):
-            raise MalformedError("a row is truncated")
+            raise MalformedError("a row of the snapshot is truncated")
         yield piece[at + _ROW.size : middle], piece[middle : middle + value]
         at = middle + value
 
@@ -141,5 +141,5 @@ def path_from_key(root: Path, key: bytes) -> Path:
     """Return the path for a file's row key. Raises MalformedError if it is outside the data directory."""
     path = PurePosixPath(os.fsdecode(key[len(FILE) :]))
     if path.is_absolute() or ".." in path.parts:
-        raise MalformedError("a file's path is outside the data directory")
+        raise MalformedError("a file in the snapshot has a path outside the data directory")
     return root / path

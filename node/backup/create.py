@@ -166,7 +166,7 @@ class _BackupRun:
     def _collect(
         self, reader: Reader | None, uploader: PieceUploader, stored: dict[SnapshotSeries, DigestTable]
     ) -> tuple[SessionInventory, RecordingBackup, int]:
-        """Split the data directory into pieces and survey its recordings.
+        """Split the records and small files into batches for upload, and find the recordings that need uploading.
 
         The last result is the number of pieces in the inventory.
         """
@@ -200,7 +200,7 @@ class _BackupRun:
         return inventory, recordings, len(uploader.digests) - count_before
 
     def _upload(self, uploader: PieceUploader, recordings: RecordingBackup, progress: ProgressCallback) -> int:
-        """Return how many bytes were stored."""
+        """Upload the missing records and recordings, and return the number of bytes stored."""
         total = uploader.pending_bytes + (recordings.pending_bytes if self._options.chunks else 0)
         done = sent = 0
         for size in uploader.upload():

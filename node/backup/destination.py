@@ -19,7 +19,7 @@ _SALT: Final = b"lucid/backup"
 
 @dataclass(frozen=True, slots=True)
 class DestinationKey:
-    """The key that names and encrypts the marker and the locks.
+    """The key that names and encrypts a destination's locks and the marker object that identifies it.
 
     It depends only on the identity, so it survives `keys rotate`.
     """

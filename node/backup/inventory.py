@@ -49,7 +49,7 @@ class SessionInventory:
         pieces.end()
 
     def missing_sessions(self, piece: bytes) -> Iterator[bytes]:
-        """Yield the sessions of a piece that this inventory does not have, or has in an earlier or different state."""
+        """Yield the sessions in a batch of snapshot rows that are missing here, or in an earlier or different state."""
         for key, value in rows_in(piece):
             if (entry := _entry(key, value)) is not None:
                 session, manifest = entry
@@ -138,7 +138,7 @@ class Coverage:
         return SnapshotComparison(is_covered and not unreadable, len(self._lacking) - before, not unreadable)
 
     def covers_piece(self, series: SnapshotSeries, name: str) -> bool:
-        """Return whether the reference holds every session that appears in a piece. Raises ObjectChangedError."""
+        """Return whether the reference snapshot has every session in a batch of rows. Raises ObjectChangedError."""
         return self._result(series, name).is_covered
 
     def _result(self, series: SnapshotSeries, name: str) -> _PieceResult:
@@ -151,7 +151,7 @@ class Coverage:
 
 
 def fetch_piece(series: SnapshotSeries, place: ObjectStore, name: str) -> bytes:
-    """Fetch a piece. Raises ObjectChangedError if it is damaged or missing."""
+    """Fetch a piece (a batch of snapshot rows). Raises ObjectChangedError if it is damaged or missing."""
     try:
         return series.get(place, name)
     except ObjectNotFoundError:

@@ -28,7 +28,7 @@ _SHARD_OBJECTS: Final = 40
 
 
 def list_chunks(series: SnapshotSeries, place: ObjectStore) -> DigestTable:
-    """Return the size of every chunk object of a series, keyed by chunk ID."""
+    """Return the size of every chunk that is backed up under one master key (`series`), keyed by chunk ID."""
     table = DigestTable()
     for objects in _listings(series, place):
         for name, size in objects.items():
@@ -53,7 +53,7 @@ def _listings(series: SnapshotSeries, place: ObjectStore) -> Iterator[dict[str, 
 def cached_chunks(
     series: SnapshotSeries, place: ObjectStore, known: DestinationCache, snapshots: Collection[str], now: Millis
 ) -> tuple[Millis, DigestTable]:
-    """Return the chunks of a series, and when they were listed.
+    """Return the chunks that are backed up under one master key (`series`), and when they were listed.
 
     The cache is used for a week, as long as no other machine has changed the snapshots and a random shard still matches
     it.

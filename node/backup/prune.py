@@ -46,7 +46,7 @@ class Pruner:
             self.removed += 1
 
     def remove_snapshots(self, names: Iterable[str]) -> None:
-        """Remove snapshots that the caller has proved to be covered or unwanted."""
+        """Remove snapshots that the caller has shown to be unwanted, or redundant with a retained one."""
         for name in list(names):
             self._remove([name])
             self._catalog.damaged.pop(name, None)
@@ -54,7 +54,7 @@ class Pruner:
                 self._released |= snapshot.pieces()
 
     def sweep(self, series: SnapshotSeries, pieces: Mapping[str, int], *, force: bool = False) -> bool:
-        """Remove the pieces that no snapshot refers to, and damaged snapshots. Return whether that was safe.
+        """Remove damaged snapshots, and batches of rows that no snapshot refers to. Return whether that was safe.
 
         Pieces of unknown origin are read first, unless `force` is set. Most are leftovers of an interrupted run, but
         they may belong to a snapshot that is damaged, or that a file synchroniser has not delivered yet.
@@ -139,7 +139,7 @@ class Pruner:
         return not unknown
 
     def _read_back(self, chunk: Chunk) -> str | None:
-        """Return the name of a chunk's object in the current series if it cannot be read."""
+        """Return the object name of a chunk if its backup under the current master key cannot be read."""
         series = self._catalog.series[0]
         try:
             series.get(self._place, series.chunk(chunk.file))

@@ -226,14 +226,14 @@ class RecordingBackup:
                     yield series, chunk.file
 
     def stored_under(self, series: SnapshotSeries) -> Iterator[Chunk]:
-        """Yield this node's chunks that a series holds, except those of deleted sessions."""
+        """Yield this node's chunks that are backed up under one master key, except those of deleted sessions."""
         if len(table := self.stored[series]):
             for session, chunk in self._chunks():
                 if chunk is not None and session not in self._deleted and series.chunk_id(chunk.file) in table:
                     yield chunk
 
     def is_current(self, chunk: Chunk) -> bool:
-        """Return whether the current series holds a chunk."""
+        """Return whether a chunk is backed up under the current master key."""
         return self._is_stored(self._series, chunk)
 
 

@@ -65,14 +65,14 @@ class SnapshotSeries:
 
     @classmethod
     def of(cls, secrets: Secrets, generation: int = -1) -> "SnapshotSeries":
-        """Derive the series for a generation of the master key (default: the newest)."""
+        """Derive the backup's name and keys from the master key numbered `generation` (default: the newest)."""
         secret = secrets.identity_seed + secrets.masters[generation]
         names = expand(extract(_SALT, secret), b"lucid/backup names/v1", 48)
         return cls(names[:16].hex(), RecordKey.derive(_SALT, secret, b"lucid/backup/v1"), names[16:])
 
     @classmethod
     def all_of(cls, secrets: Secrets) -> list["SnapshotSeries"]:
-        """Return the series of every master key, the newest first."""
+        """Return one series of snapshots for each of the node's master keys, the newest first."""
         return [cls.of(secrets, generation) for generation in reversed(range(len(secrets.masters)))]
 
     @property
@@ -86,15 +86,15 @@ class SnapshotSeries:
         return f"keys/{self.name}"
 
     def prefix(self, kind: str) -> str:
-        """Return the name prefix of the series' `list_snapshots`, `pieces` or `chunks`."""
+        """Return the common prefix of the names of this series' objects of one kind, such as `chunks`."""
         return f"{self.name}/{kind}/"
 
     def piece(self, content: bytes) -> Digest:
-        """Return the keyed digest that names a piece."""
+        """Return the keyed digest that identifies a piece, a batch of snapshot rows that is stored as one object."""
         return Digest(blake3(content, key=self.name_key).digest())
 
     def object_of(self, piece: Digest) -> str:
-        """Return the object name of a piece."""
+        """Return the name at the destination of the piece (a batch of snapshot rows) with this digest."""
         return f"{self.prefix('pieces')}{piece.hex()[:2]}/{piece.hex()}"
 
     def chunk_id(self, file: Digest) -> bytes:
@@ -107,7 +107,7 @@ class SnapshotSeries:
         return f"{self.prefix('chunks')}{name[:2]}/{name}"
 
     def objects(self, place: ObjectStore, kind: str, shard: str = "") -> dict[str, int]:
-        """List the `list_snapshots`, `pieces` or `chunks` with their sizes. Foreign files are left out, so nothing
+        """List the `copies`, `pieces` or `chunks` with their sizes. Foreign files are left out, so nothing
         deletes them.
         """
         found = place.names(self.prefix(kind) + (f"{shard}/" if shard else ""))

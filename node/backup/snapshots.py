@@ -65,7 +65,7 @@ class SnapshotCatalog:
                 self.readable[name] = StoredSnapshot(owner, name, copy)
 
     def series_of(self, name: str) -> SnapshotSeries:
-        """Return the series that an object belongs to."""
+        """Return the series (the backups under one master key) that the named object belongs to."""
         return next(series for series in self.series if name.startswith(f"{series.name}/"))
 
     def names(self, series: SnapshotSeries | None = None) -> list[str]:
@@ -81,7 +81,7 @@ class SnapshotCatalog:
         return found
 
     def unreferenced(self, series: SnapshotSeries, pieces: Iterable[str]) -> set[str]:
-        """Return those of a series' pieces that no readable snapshot refers to."""
+        """Return those of the given pieces (stored batches of rows) that no readable snapshot refers to."""
         left = set(pieces)
         for snapshot in self.readable.values():
             if snapshot.series == series:

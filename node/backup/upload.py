@@ -18,7 +18,7 @@ SPOOL_FREE_BYTES: Final = 256 << 20
 
 
 class PieceUploader:
-    """Collects a snapshot's pieces. `stored` lists the intact pieces at the destination.
+    """The uploader of a snapshot's pieces (batches of rows). `stored` lists the intact ones at the destination.
 
     New pieces wait in a temporary file, because the store grows for as long as its read transaction is open. If the
     data directory's disk is full or read-only they are uploaded at once: they contain keys, so they go to no other
@@ -42,7 +42,7 @@ class PieceUploader:
         self.size = 0
 
     def add(self, piece: bytes) -> None:
-        """Append a piece to the snapshot."""
+        """Add a batch of rows to the snapshot, and queue it for upload unless the destination has it."""
         self.digests.append(digest := self._series.piece(piece))
         self.size += len(piece)
         name = self._series.object_of(digest)

@@ -209,7 +209,7 @@ class DaemonContext:
 
 
 def limits_of(calendar: Timeline, capacity: int) -> PeerLimits:
-    """Return the peer limits that follow from the network's calendar and the node's storage capacity."""
+    """Return the peer's resource limits for the network's slot and epoch lengths and the node's storage capacity."""
     hour = calendar.hour_ms
     replicate = ReplicateLimits(
         hour_ms=hour,

@@ -23,7 +23,7 @@ class PeerFeature:
         TunnelApi(context.opened.home, identity, context.swarm, context.book, rendezvous).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
-        """Start the host, and record the addresses at which it listens."""
+        """Start the peer's network I/O, and record the addresses at which it listens."""
         self._context.addresses = await tasks.nursery.start(self._context.host.run)
 
 
@@ -35,7 +35,7 @@ class PresenceFeature:
         LeaveApi(context.offering, context.storage.review).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
-        """Sweep the replica files, then start advertising the node."""
+        """Discard abandoned replica downloads, then start advertising the node in the peer directory."""
         context = self._context
         await context.storage.custodian.sweep()
         context.offering.addresses = context.addresses

@@ -118,7 +118,7 @@ class Bucket:
             with suppress(ObjectNotFoundError):
                 if self.get(name) == data:
                     return
-            raise BadResponseError("it confirms an upload that it has not stored")
+            raise BadResponseError("the server confirmed an upload that it has not stored")
 
         # Object Lock requires a checksum, and Content-MD5 is the one that every server knows.
         headers = {"content-md5": b64encode(checksum.digest()).decode(), "content-type": "application/octet-stream"}

@@ -76,7 +76,7 @@ async def find_orphans(store: Store, files: ChunkFiles) -> list[OrphanFile]:
 
 
 def sealed_of(session: SessionId, found: Iterable[OrphanFile]) -> SealedFiles:
-    """Return a session's orphaned chunks in the form that recovery uses."""
+    """Return a session's chunk files that have no database record, in the form that crash recovery uses."""
     sealed: dict[tuple[Stream, int], list[Digest]] = {}
     for orphan in found:
         if orphan.session == session and orphan.place is not None:

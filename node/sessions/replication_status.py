@@ -35,7 +35,7 @@ RECENT: Final = 32
 
 
 class ReplicationTally(NamedTuple):
-    """The counts of one session, or their sum."""
+    """The replication counts of one session, or their sum over all sessions."""
 
     sessions: int = 0
     sessions_replicated: int = 0
@@ -60,7 +60,7 @@ class ReplicationTally(NamedTuple):
 
 
 def read_standing(row: bytes | None) -> ReplicationTally:
-    """Parse a row; zeros if it is missing or damaged."""
+    """Decode stored replication counts; return zeros if the row is missing or damaged."""
     numbers = [field for field in read_fields(row) if isinstance(field, int)]
     return ReplicationTally(*numbers) if len(numbers) == len(ReplicationTally._fields) else ReplicationTally()
 

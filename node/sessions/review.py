@@ -161,7 +161,7 @@ class SessionReview:
             self._totals = totals
 
     async def _note_next_in_turn(self) -> bool:
-        """Note the next batch of the routine pass; return whether the pass has more."""
+        """Queue the next batch of sessions for the routine recount; return whether more remain."""
         position = self._store.peek(STANDING, CURSOR)
         after = (int.from_bytes(position[:8], "big"), position[8:]) if position else None
         rows = self._store.peek_rows(summaries.TABLE, (), after, BATCH)
@@ -174,7 +174,7 @@ class SessionReview:
         return last is not None
 
     async def _review_batch(self) -> None:
-        """Review the sessions that were noted last, which are the newest."""
+        """Recount the replicas of the most recently queued sessions, which are the newest."""
         async with self._lock:
             batch = [self._changed.popitem() for _ in range(min(BATCH, len(self._changed)))]
             rows = list[Put | Delete]()

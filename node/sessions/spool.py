@@ -26,7 +26,7 @@ NAME: Final = "waiting"
 
 
 class SpooledRecord(NamedTuple):
-    """A spooled record, and the daemon call that stores it."""
+    """A session record that is queued on disk, and the name of the daemon call that stores it."""
 
     call: str
     record: bytes
@@ -60,7 +60,7 @@ async def store_record(store: Store, session: SessionId, call: str, record: byte
     except CommitConflictError as conflict:
         if place and await store.get(*place[0]) == record:
             return False
-        raise CheckFailedError("a different record is already stored under its key") from conflict
+        raise CheckFailedError("this record conflicts with one that is already stored for the session") from conflict
     return True
 
 
@@ -72,7 +72,7 @@ def _read(kind: type[Record], record: bytes) -> Record:
 
 
 def read_spool(folder: Path) -> list[SpooledRecord]:
-    """Return the spooled records in a session's journal directory."""
+    """Return the records that a recorder queued in its journal directory because it could not store them."""
     found = list[SpooledRecord]()
     with suppress(FileNotFoundError):
         for line in (folder / NAME).read_bytes().splitlines():
@@ -99,12 +99,12 @@ def append_to_spool(folder: Path, spooled: SpooledRecord) -> None:
 
 
 def has_spool(folder: Path) -> bool:
-    """Return whether a journal directory has a spool."""
+    """Return whether a journal directory has a file of records that are waiting to be stored."""
     return (folder / NAME).exists()
 
 
 def remove_spool(folder: Path) -> None:
-    """Remove the spool of a journal directory."""
+    """Remove the file of queued records from a journal directory."""
     (folder / NAME).unlink(missing_ok=True)
 
 

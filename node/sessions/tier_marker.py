@@ -43,11 +43,11 @@ class TierMarker(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Its object's name at the destination."""
+        """The name of the marker's object at the destination."""
         return MARKERS + self.uses[0]
 
     def to_bytes(self) -> bytes:
-        """Return its object's content."""
+        """Encode the marker for storage at the destination."""
         return json.dumps({"format": 1, "uses": self.uses}).encode()
 
 

@@ -46,7 +46,7 @@ class VerificationResult:
 
     @property
     def is_met(self) -> bool:
-        """Whether the additional requirement is met."""
+        """Whether the caller's extra requirement (trusted signer, chunks present, witnessed or final) is met."""
         match self.required:
             case None:
                 return True

@@ -72,7 +72,7 @@ class LmdbRows:
     # Pruning
 
     def begin_successor(self, expected: int) -> bool:
-        """Start a successor database of about `expected` bytes. Return False if the disk has no space for it."""
+        """Start a replacement database of about `expected` bytes. Return False if the disk has no space for it."""
         self.drop_successor()
         if not has_space(self._path, expected):
             return False
@@ -80,26 +80,26 @@ class LmdbRows:
         return True
 
     def add_to_successor(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        """Add rows to the successor. Raises OSError already when space is low, because other writers need the rest."""
+        """Add rows to the replacement database. Raises OSError when space is low, since other writers need the rest."""
         assert self._next is not None
         if not has_space(self._path, 0):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self._path))
         _write(self._next, rows, self._options)
 
     def is_in_successor(self, key: bytes) -> bool:
-        """Return whether a row is in the successor."""
+        """Return whether a key is in the replacement database that is being built."""
         assert self._next is not None
         with self._next.begin() as txn:
             return txn.get(key) is not None
 
     def catch_up(self) -> None:
-        """Apply the commits made in the meantime to the successor. Raises OSError."""
+        """Apply to the replacement database the commits made since it was started. Raises OSError."""
         assert self._next is not None
         _write(self._next, self._since.items(), self._options)
         self._since = {}
 
     def end_successor(self) -> bool:
-        """Replace the database with its successor. Return False and change nothing while another process reads it."""
+        """Switch to the replacement database. Return False and change nothing while another process reads this one."""
         assert self._next is not None
         self.catch_up()
         self._next.sync(True)
@@ -117,7 +117,7 @@ class LmdbRows:
         return self._next is None
 
     def drop_successor(self) -> None:
-        """Discard the successor, keeping all current rows."""
+        """Discard the unfinished replacement database, keeping all current rows."""
         if self._next is not None:
             self._next.close()
         self._next = None

@@ -119,7 +119,7 @@ class Index:
     # Merging
 
     def merge(self, body: bytes) -> bool:
-        """Merge a body, now or once its dependencies have arrived. Return False for another kind or an unknown key.
+        """Merge an encrypted update, once its dependencies have arrived. Return False for another kind or unknown key.
 
         Raises MalformedError for a body that the owner's devices did not seal, or that was modified.
         """
@@ -150,15 +150,15 @@ class Index:
     def _open(self, body: bytes) -> "_BodyContent | None":
         head = body[:_HEAD]
         if len(body) < _HEAD + RecordKey.OVERHEAD:
-            raise MalformedError("an index body is truncated")
+            raise MalformedError("a session index update is truncated")
         key = self._keys.get(head[1:])
         try:
             return None if key is None else _BodyContent.read(key.open(body[_HEAD:], LABEL + head))
         except ChunkAuthenticationError:
-            raise MalformedError("an index body was modified") from None
+            raise MalformedError("a session index update was modified") from None
 
     def is_redundant(self, body: bytes) -> bool:
-        """Return whether a body was taken before, or is a whole document of which every transaction is merged."""
+        """Return whether an update was received before, or is a full copy of the index with nothing new."""
         if body_name(body) in self._merged or body_name(body) in self._waiting:
             return True
         try:
@@ -171,7 +171,7 @@ class Index:
         try:
             self._doc.apply_update(said.update)
         except ValueError as error:
-            raise MalformedError(f"an index body cannot be read by this version: {error}") from error
+            raise MalformedError(f"a session index update cannot be read by this version: {error}") from error
         if said.covers is not None:
             left = [head for head in self._heads if head not in said.covers or head in said.heads]
             self._heads = dict.fromkeys([*left, *sorted(self._unmerged(said.heads))])
@@ -189,12 +189,12 @@ class Index:
         self._merged[name] = self._heads[name] = None
 
     def is_merged(self, body: bytes) -> bool:
-        """Return whether a body has been merged. One that is waiting for its dependencies has not."""
+        """Return whether an update has been merged. One that is waiting for its dependencies has not."""
         return body_name(body) in self._merged
 
     @property
     def waiting(self) -> int:
-        """The number of bodies that are waiting for their dependencies."""
+        """The number of updates that cannot be merged until earlier ones arrive."""
         return len(self._waiting)
 
     # Queries
@@ -255,7 +255,7 @@ class Index:
     # Edits
 
     def whole(self, *, as_merged: bool = False) -> Body:
-        """Return everything that is merged as one body.
+        """Return the whole merged index as one encrypted update.
 
         With `as_merged` that body counts as merged, so the next whole document replaces it.
         """
@@ -342,7 +342,7 @@ class Index:
 
 
 def read(masters: Sequence[bytes], bodies: Iterable[bytes]) -> Index:
-    """Build an index from bodies, ignoring those that no device of the owner sealed."""
+    """Build an index from encrypted updates, ignoring those that are not from one of the owner's devices."""
     index = Index(masters)
     for body in bodies:
         try_merge(index, body)
@@ -350,7 +350,7 @@ def read(masters: Sequence[bytes], bodies: Iterable[bytes]) -> Index:
 
 
 def try_merge(index: Index, body: bytes) -> bool:
-    """Merge a body if it is the owner's, and return whether it is."""
+    """Merge an encrypted update if it is from one of the owner's devices, and return whether it is."""
     try:
         return index.merge(body)
     except MalformedError:
@@ -359,7 +359,7 @@ def try_merge(index: Index, body: bytes) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _BodyContent:
-    """The plaintext of a body. `covers` is None unless it is the whole document."""
+    """The plaintext of an index update. `covers` is None unless the update contains the whole index."""
 
     heads: frozenset[bytes]
     covers: frozenset[bytes] | None
@@ -374,7 +374,7 @@ class _BodyContent:
             case [list(heads), list() | None as covers, bytes(update)]:
                 return cls(_names(heads), None if covers is None else _names(covers), update)
             case _:
-                raise MalformedError("an index body was written by a newer version")
+                raise MalformedError("a session index update was written by a newer version")
 
 
 def _parse_key(key: str, parts: int) -> list[bytes] | None:
@@ -393,12 +393,12 @@ def _listed(names: frozenset[bytes]) -> list[Value]:
 def _names(values: list[Value]) -> frozenset[bytes]:
     names = [value for value in values if isinstance(value, bytes) and len(value) == _NAME]
     if len(names) < len(values):
-        raise MalformedError("an index body was written by a newer version")
+        raise MalformedError("a session index update was written by a newer version")
     return frozenset(names)
 
 
 def body_name(body: bytes) -> bytes:
-    """Return the name by which other bodies refer to a body: 8 bytes of its BLAKE3."""
+    """Return the ID by which other index updates refer to this one: 8 bytes of its BLAKE3."""
     return blake3(body).digest(length=_NAME)
 
 

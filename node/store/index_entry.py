@@ -44,5 +44,5 @@ def derive_key(master: bytes) -> tuple[bytes, RecordKey]:
 
 
 def key_id(master: bytes) -> bytes:
-    """Return the id by which bodies name a master key."""
+    """Return the ID by which encrypted index updates name their master key."""
     return derive_key(master)[0]

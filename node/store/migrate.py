@@ -48,7 +48,7 @@ class PagedRows(Protocol):
 
 
 class LocalRows(PagedRows, Protocol):
-    """The side whose reads are quick enough for the event loop."""
+    """The local database in a comparison. Its reads are fast enough for the event loop."""
 
     def raw(self, key: bytes) -> bytes | None:
         """Return the value of a row."""
@@ -58,7 +58,7 @@ class LocalRows(PagedRows, Protocol):
 
 
 class RemoteRows(PagedRows, Protocol):
-    """The side whose calls block."""
+    """The remote database in a comparison. Its calls block."""
 
     def values(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
         """Return the values of rows, None for those that do not exist."""

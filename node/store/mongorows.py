@@ -189,7 +189,7 @@ class MongoRows:
             ) from error
 
     def head(self) -> MongoHead | None:
-        """Return the head, or None if the database has never held a store."""
+        """Return the head document, with the store's ID and last commit, or None if there has never been a store."""
         with self.translating_errors():
             found = self._heads.find_one(_HEAD)
         return None if found is None else _read(found)
@@ -311,7 +311,7 @@ class MongoRows:
     # Migration
 
     def fill(self, rows: Rows) -> None:
-        """Set rows that no head counts yet."""
+        """Write rows outside a commit, before the head document (the store's metadata) counts them."""
         with self.translating_errors(is_bulk=True):
             self._rows.bulk_write(_changes(rows), ordered=False)
 
@@ -324,7 +324,7 @@ class MongoRows:
             self._rows.insert_many([{"_id": key, "value": value} for key, value in rows.items()], ordered=False)
 
     def begin(self, store: bytes, commits: int, total: int | None = None) -> None:
-        """Write a head that makes the rows a store with this ID, commit number and row count."""
+        """Write the head document, which declares the rows a store with this ID, commit number and row count."""
         with self.translating_errors():
             self._heads.replace_one(_HEAD, _new_head(store, commits, total), upsert=True)
 

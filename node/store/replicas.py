@@ -168,14 +168,14 @@ class ReplicaFiles:
             self._path(name, kind).unlink(missing_ok=True)
 
     def names(self) -> list[Digest]:
-        """Return the roots of the complete and partial replicas."""
+        """Return the Merkle roots, which serve as names, of the complete and partial replicas."""
         if not self._folder.exists():
             return []
         files = [path for path in sorted(self._folder.glob("??/*")) if path.suffix in {".replica", ".part"}]
         return [Digest(bytes.fromhex(path.stem)) for path in files if len(path.stem) == 64]
 
     def unfinished(self) -> list[Digest]:
-        """Return the roots of the partial downloads, without holding the names of all replicas in memory."""
+        """Return the Merkle roots of the partial downloads, without holding the names of all replicas in memory."""
         parts = [name for _, _, names in os.walk(self._folder) for name in names if name.endswith(".part")]
         return [Digest(bytes.fromhex(name[:64])) for name in parts if re.fullmatch("[0-9a-f]{64}.part", name)]
 

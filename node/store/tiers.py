@@ -45,7 +45,7 @@ class RemovalRefusedError(ChunksUnavailableError):
 
 
 class DamagedNoteError(ChunksUnavailableError):
-    """The note that says where a chunk is stored cannot be parsed."""
+    """The local file that records where an offloaded chunk is stored cannot be parsed."""
 
 
 class OffloadStore(Protocol):
@@ -65,7 +65,7 @@ class OffloadStore(Protocol):
 
 
 class MovedChunk(NamedTuple):
-    """The note of an offloaded chunk: its size and object name."""
+    """The local record ("note") of an offloaded chunk: its size and object name."""
 
     size: int
     name: str
@@ -103,7 +103,7 @@ class TieredChunks(ChunkFiles):
         return self._moved / text[:2] / (text + suffix)
 
     def offload_note(self, digest: Digest) -> MovedChunk | None:
-        """Return the note of an offloaded chunk, or None if it is not offloaded. Raises DamagedNoteError."""
+        """Return the size and object name of an offloaded chunk, or None for any other. Raises DamagedNoteError."""
         return _read_note(self._note(digest))
 
     def object_name(self, digest: Digest) -> str | None:

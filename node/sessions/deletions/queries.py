@@ -35,7 +35,7 @@ def adjust_for_deletion(row: SessionRow, found: Deletion | None) -> SessionRow:
 
 
 def orphan_totals(reader: RowSource) -> tuple[int, int]:
-    """Return the number and total size of the orphaned files at the last scan."""
+    """Return the number and total size of the sealed files that had no database record at the last scan."""
     match decode(reader.get(UNKNOWN, ()) or b"\x80"):
         case [int(files), int(size)]:
             return files, size

@@ -1,4 +1,4 @@
-"""The local copy of the session index: its sealed bodies, and the legal holds.
+"""The local copy of the session index: its encrypted updates ("bodies"), and the legal holds.
 
     table   key       value
     index   name      a body of the owner's index (node/store/index), or a part of one (body_parts)
@@ -70,7 +70,7 @@ class Annotations:
     # Queries
 
     async def prepare(self) -> None:
-        """Bring the view and the catalog's queue up to date with bodies that an earlier release has written."""
+        """Update the per-session rows and the replication queue with index updates that an earlier release wrote."""
         async with self._lock:
             await self._ensure_view()
 
@@ -109,7 +109,7 @@ class Annotations:
             return (await self._load_index()).devices()
 
     def can_read(self, body: bytes) -> bool:
-        """Return whether a body is an index update under a master key of this vault."""
+        """Return whether a message (`body`) is an index update encrypted under a master key of this vault."""
         return body[:1] == KIND and body[1:9] in self.key_ids
 
     def _read_entry(self, session: SessionId) -> IndexEntry | None:
@@ -138,7 +138,7 @@ class Annotations:
         return Put(VIEW, STAMP, self._view.key_id + names_digest(names))
 
     async def _rebuild(self, pieces: list[bytes], sizes: dict[bytes, int]) -> None:
-        """Write the view from scratch; the stamp comes last, so an interrupted rebuild starts again."""
+        """Rewrite the per-session rows of the index. They are marked valid last, so an interrupted rebuild restarts."""
         await self._store.commit([Delete(VIEW, STAMP)])
         while stale := self._store.peek_rows(VIEW, (), None, BATCH):
             await self._store.commit([Delete(VIEW, key) for key, _ in stale])
@@ -173,7 +173,7 @@ class Annotations:
         return bool(bodies)
 
     async def merge(self, bodies: Iterable[bytes], *, with_parts: bool = False, from_page: bool = False) -> int:
-        """Merge and durably store bodies from the owner's devices. Return the number of new bodies.
+        """Merge and durably store index updates from the owner's devices. Return the number of new ones.
 
         Bodies of other kinds, bodies of other owners and tampered bodies are ignored. Set `with_parts` if the bodies
         come from an authenticated catalog page, and `from_page` if that page is this node's own, so that the catalog
@@ -225,7 +225,7 @@ class Annotations:
             await self._compact(index, sizes)
 
     async def _compact(self, index: Index, sizes: dict[bytes, int]) -> None:
-        """Join the merged bodies when they are many; rarely for a large index, since each join rewrites all of it."""
+        """Join the stored index updates when they are many; rarely for a large index, since each join rewrites it."""
         if len(sizes) - index.waiting <= max(ROWS_MAX, sum(sizes.values()) // 16_384):
             return
         merged = [
@@ -251,16 +251,16 @@ class Annotations:
     # Bodies queued for the log
 
     async def pending_bodies(self, limit: int | None = None) -> list[Body]:
-        """Return this device's bodies that are not in its log yet."""
+        """Return this device's index updates that are not yet in the log that it shares with peers."""
         return [Body(body) async for _, body in self._store.scan(OWED, limit=limit)]
 
     async def mark_logged(self, *bodies: Body) -> None:
-        """Mark bodies as written to the log, and queue for the catalog any that it does not have."""
+        """Mark index updates as written to the shared log, and queue new ones for replication in index pages."""
         queued = [row for body in bodies if not is_known(self._store, body) for row in spool_rows(body)]
         await self._store.commit([*(Delete(OWED, (body_name(body),)) for body in bodies), *queued])
 
     def fold(self, bodies: Sequence[bytes]) -> list[bytes]:
-        """Compact a log's bodies: if the index is small, replace all merged bodies with a single one at the end."""
+        """Compact the messages of an index log: if the index is small, replace all merged updates with a final one."""
         index = self._index
         if index is None or sum((self._sizes or {}).values()) > FOLDED_BYTES or not any(map(index.is_merged, bodies)):
             return [*bodies]

@@ -1,4 +1,4 @@
-"""Index bodies that are too large for one row or one page, in parts.
+"""Splitting and joining of session index updates ("bodies") that are too large for one row or one page.
 
     part = 06 ‖ key of the whole body 16 ‖ position u16 ‖ number of parts u16 ‖ bytes
 
@@ -19,7 +19,7 @@ _HEAD: Final = 21
 
 
 def split(body: bytes) -> list[bytes]:
-    """Return the body itself, or its parts."""
+    """Split an index update into parts, or return it whole if it is small enough."""
     if len(body) <= WHOLE_BYTES:
         return [body]
     starts = range(0, len(body), PART_BYTES)
@@ -29,7 +29,7 @@ def split(body: bytes) -> list[bytes]:
 
 
 def join(pieces: Iterable[bytes]) -> list[tuple[bytes, list[bytes]]]:
-    """Return each complete body with the pieces that it consists of; parts of incomplete bodies are left out."""
+    """Reassemble index updates, and return each with its parts. Updates with a missing part are left out."""
     bodies: list[tuple[bytes, list[bytes]]] = []
     groups: dict[bytes, list[bytes]] = {}
     for piece in pieces:

@@ -106,7 +106,7 @@ class Catalog:
                     pass
 
     def wake(self) -> None:
-        """Note that bodies have been queued."""
+        """Wake the task that writes queued index updates into pages."""
         self._stirred.set()
 
     def _on_change(self, fact: CopiesChanged | Untimely) -> None:
@@ -116,7 +116,7 @@ class Catalog:
             self.wake()
 
     def queue(self, bodies: Iterable[bytes]) -> list[Put]:
-        """Return the rows that add bodies to the catalog, for the caller to commit; none for bodies that it has."""
+        """Return the database rows that queue new index updates for the next page. The caller commits them."""
         rows = [row for body in dict.fromkeys(bodies) if not is_known(self._store, body) for row in spool_rows(body)]
         if rows:
             self.wake()
@@ -129,7 +129,7 @@ class Catalog:
         return name in self._pages
 
     def replaced_pages(self) -> set[Digest]:
-        """Return the pages whose bodies are in later pages on this disk."""
+        """Return the index pages whose contents are also in later pages on this disk."""
         return {name for info in self._pages.values() for name in info.replaces}
 
     def _live(self) -> list[Digest]:
@@ -140,7 +140,7 @@ class Catalog:
         return bool(self._store.peek_rows(CATALOG, ("spool",), None, 1))
 
     def is_safe(self) -> bool:
-        """Return whether every body is in a page that has a storage node."""
+        """Return whether every index update is in a page that at least one storage node stores."""
         return not self._is_spooling() and all(self._inventory.copies(name) for name in self._live())
 
     def status(self) -> IndexSummary:
@@ -172,7 +172,7 @@ class Catalog:
         return self.encode_replica(name, info.roots.index(root)) if info is not None and root in info.roots else None
 
     def without_stale_pointers(self, bodies: Sequence[bytes]) -> list[bytes]:
-        """Return a log's bodies without the pointers to pages that are replaced, in the same log or on this disk."""
+        """Return the messages of an index log, without pointers to pages replaced in that log or on this disk."""
         pointers = read_page_pointers(bodies, self._secrets)
         replaced = {name for pointer in pointers.values() for name in pointer.replaces}
         replaced |= self.replaced_pages() - self._pages.keys()
@@ -245,7 +245,7 @@ class Catalog:
         self.wake()
 
     async def _place(self, name: Digest) -> bool:
-        """Start placing a page that has no valid deposit; return False if no seed is known for it yet."""
+        """Start replicating a page that has no valid storage request; return False if no seed selects its nodes yet."""
         if name not in self._untimely and self._inventory.copies(name) is not None:
             return True
         opened = max(0, self._calendar.slot(self._host.clock.now()) - REVEALED - SETTLED_SLOTS)

@@ -37,7 +37,7 @@ Holders = Sequence[tuple[NodeId, int]]
 
 
 class IndexPage(NamedTuple):
-    """A batch of index bodies. It contains all bodies of the pages that it replaces."""
+    """A batch of session index updates, replicated like a chunk. It contains all those of the pages it replaces."""
 
     replaces: tuple[Digest, ...]
     bodies: tuple[bytes, ...]
@@ -54,7 +54,7 @@ class IndexPage(NamedTuple):
                 names = tuple(Digest(name) for name in replaces if isinstance(name, bytes))
                 return cls(names, tuple(body for body in bodies if isinstance(body, bytes)))
             case _:
-                raise MalformedError("an index page of a newer version")
+                raise MalformedError("an index page was written by a newer version")
 
 
 def page_secret(secrets: Secrets) -> bytes:
@@ -63,7 +63,7 @@ def page_secret(secrets: Secrets) -> bytes:
 
 
 def page_roots(page: bytes, name: Digest, secrets: Secrets) -> tuple[Digest, ...]:
-    """Return the roots of a page's replicas."""
+    """Return the Merkle root of each replica of an index page."""
     secret = page_secret(secrets)
     return tuple(segment_root(replica.encode(page, replica_key(secret, name, j))) for j in range(REPLICAS))
 
@@ -92,7 +92,7 @@ class PagePointer:
     replaces: Annotated[tuple[Annotated[Digest, Size(32)], ...], Most(1 << 15)]
 
     def order(self) -> Place:
-        """Return the command that places the page."""
+        """Return the command that makes the replication state machine send the page to storage nodes."""
         return Place(self.name, self.size, self.roots, self.opened, self.seed)
 
 
@@ -102,13 +102,13 @@ def _pointer_key(secrets: Secrets) -> tuple[bytes, RecordKey]:
 
 
 def write_page_pointer(pointer: PagePointer, secrets: Secrets) -> bytes:
-    """Seal a page pointer as a body of the index log."""
+    """Encrypt the location of an index page as a message for the index log."""
     head, key = _pointer_key(secrets)
     return head + key.seal(pack(pointer), PAGE_LABEL + head)
 
 
 def read_page_pointers(bodies: Iterable[bytes], secrets: Secrets) -> dict[bytes, PagePointer]:
-    """Return the page pointers among the bodies that these keys have sealed, by body."""
+    """Return the page locations in the index log messages that these keys decrypt, keyed by message."""
     head, key = _pointer_key(secrets)
     pointers = {}
     for body in bodies:
@@ -155,7 +155,7 @@ class HolderRecord:
 
 
 def write_holder_record(record: HolderRecord, generation: int, secrets: Secrets) -> bytes:
-    """Seal a holder record under the master key of its session."""
+    """Encrypt the list of a session's storage nodes under the master key of that session."""
     return seal_body(HOLDER_RECORD, HOLDERS_LABEL, pack(record), generation, secrets)
 
 

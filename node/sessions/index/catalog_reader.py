@@ -69,7 +69,7 @@ class CatalogReader:
         self._lock = trio.Lock()
 
     def count_unreadable(self) -> int:
-        """Count the bodies that need a master key which the vault does not have."""
+        """Count the index messages that are encrypted under a master key which the vault does not have."""
         count = 0
         after = None
         while rows := self._store.peek_rows(CATALOG, ("unreadable",), after, 512):
@@ -78,7 +78,7 @@ class CatalogReader:
         return count
 
     async def retry_unreadable(self) -> None:
-        """Read the bodies that newer keys have made readable."""
+        """Import the index messages that newly added master keys can decrypt."""
         after = None
         while rows := self._store.peek_rows(CATALOG, ("unreadable",), after, 512):
             readable = [(key, body) for key, body in rows if self._can_read(body)]
@@ -91,7 +91,7 @@ class CatalogReader:
             await trio.lowlevel.checkpoint()
 
     async def read_own_log(self) -> None:
-        """Import the bodies that are in the node's own log but not in its catalog."""
+        """Import the messages that are in the node's own index log but not in its index pages."""
         async with self._lock:
             bodies = await self._index.bodies()
             self._pointers = [*read_page_pointers(bodies, self._secrets).values()]
@@ -109,7 +109,7 @@ class CatalogReader:
         return {name: where for name, where in wanted.items() if name not in replaced and not self._catalog.has(name)}
 
     def lost_pages(self, has_listed: Callable[[NodeId], bool]) -> int:
-        """Count the wanted pages whose storage nodes have all listed their replicas without them."""
+        """Count the missing index pages that none of their storage nodes listed when asked for their replicas."""
         return sum(
             bool(holders)
             and not self._inventory.recorded_holders(name)

@@ -24,22 +24,22 @@ CATALOG: Final = "catalog"
 
 
 def body_key(body: bytes) -> bytes:
-    """Return the key of an index body. Sealing is deterministic, so equal content has an equal key."""
+    """Return the database key of an encrypted index message. Equal content always has an equal key."""
     return blake3(body).digest(length=16)
 
 
 def is_known(store: Store, body: bytes) -> bool:
-    """Return whether a body is in the catalog or queued for it."""
+    """Return whether an index message is already in an index page, or queued for one."""
     return store.peek(CATALOG, ("known", body_key(body))) is not None
 
 
 def known_row(body: bytes) -> Put:
-    """Return the row that marks a body as being in the catalog."""
+    """Return the database row that marks an index message as already added to the index pages."""
     return Put(CATALOG, ("known", body_key(body)), b"")
 
 
 def spool_rows(body: bytes) -> list[Put]:
-    """Return the rows that queue a body for the next page."""
+    """Return the database rows that queue an index message for the next index page."""
     return [Put(CATALOG, ("spool", body_key(body)), body), known_row(body)]
 
 

@@ -17,7 +17,7 @@ LABEL: Final = b"lucid/index-view/v1"
 
 
 class EntryRows:
-    """The view's rows under the newest of some master keys."""
+    """The encryption of the index's per-session database rows, under the newest of the given master keys."""
 
     def __init__(self, masters: Sequence[bytes]) -> None:
         self.key_id = key_id(masters[-1])
@@ -30,7 +30,7 @@ class EntryRows:
         try:
             fields = decode(self._key.open(row, LABEL + session))
         except ChunkAuthenticationError:
-            raise MalformedError("a damaged row of the session index") from None
+            raise MalformedError("a row of the session index is damaged") from None
         match fields:
             case [
                 str(label),
@@ -43,7 +43,7 @@ class EntryRows:
                 at = None if started is None else Millis(started)
                 return IndexEntry(session, label, at, dossier, _remarks(notes), _remarks(holds), deletion)
             case _:
-                raise MalformedError("a row of the session index of a newer version")
+                raise MalformedError("a row of the session index was written by a newer version")
 
     def changes(self, old: IndexEntry | None, new: IndexEntry | None) -> list[Put | Delete]:
         """Return the changes that replace one entry with another."""
@@ -85,5 +85,5 @@ def _remarks(value: Value) -> tuple[Remark, ...]:
             case [int(at), str(text)]:
                 remarks.append(Remark(Millis(at), text))
             case _:
-                raise MalformedError("a row of the session index of a newer version")
+                raise MalformedError("a row of the session index was written by a newer version")
     return tuple(remarks)

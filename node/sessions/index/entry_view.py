@@ -27,12 +27,12 @@ STAMP: Final["Key"] = ("stamp",)
 
 
 def names_digest(names: Iterable[bytes]) -> bytes:
-    """Return the part of the stamp that identifies the bodies."""
+    """Return a digest of the names of the stored index updates, used to detect outdated per-session rows."""
     return blake3(b"".join(sorted(names))).digest()
 
 
 def is_fresh(reader: RowSource) -> bool:
-    """Return whether the view matches the bodies; needs no keys."""
+    """Return whether the per-session rows reflect all stored index updates; needs no keys."""
     names = [bytes(key[0]) for key, _ in reader.scan(INDEX)]  # type: ignore[arg-type]
     stamp = reader.get(VIEW, STAMP)
     return not names if stamp is None else stamp[8:] == names_digest(names)

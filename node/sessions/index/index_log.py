@@ -1,4 +1,4 @@
-"""The owner's index log as one list of bodies. After a disk loss it is read back before anything is appended.
+"""The log in which an owner shares index messages ("bodies"). After a disk loss it is fetched before any append.
 
 The first byte of a body gives its kind:
 
@@ -77,7 +77,7 @@ class IndexLog:
         self._due = self._due or fact.log is LogName.INDEX
 
     async def bodies(self, author: NodeId | None = None) -> list[bytes]:
-        """Return the bodies of an author's log (default: this node's), oldest first, with snapshots expanded."""
+        """Return the messages in a node's index log (default: this node's), oldest first, with snapshots unpacked."""
         held: LogBodies = await self._host.request(ReadLog(author or self._peer.me, LogName.INDEX))
         return [expanded for body in held.bodies for expanded in expand_snapshot(body)]
 
@@ -142,7 +142,7 @@ def newest_that_fit(bodies: Sequence[bytes], size: int) -> list[bytes]:
 
 
 def expand_snapshot(body: bytes) -> list[bytes]:
-    """Return the bodies in a snapshot, or the body itself if it is not one. A damaged snapshot yields nothing."""
+    """Return the messages packed in a log snapshot (none if it is damaged), or any other message unchanged."""
     if not body.startswith(SNAPSHOT):
         return [body]
     try:

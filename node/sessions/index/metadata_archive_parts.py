@@ -24,7 +24,7 @@ _PART = b"\x03"
 
 @dataclass(frozen=True, slots=True)
 class DossierParts:
-    """The placements of a metadata archive's parts, in order."""
+    """The replication records of the parts of a metadata archive, in order."""
 
     VERSION: ClassVar = 1
     parts: Annotated[tuple[Placement, ...], Most(1 << 12)]

@@ -1,4 +1,4 @@
-"""The pointer to a session's metadata archive: a body of the owner's index log, and the first thing a restore reads.
+"""The index log message that locates a session's metadata archive; it is the first thing a restore reads.
 
     body = 01 ‖ generation u32 ‖ nonce 24 ‖ XChaCha20-Poly1305(key, nonce, Placement, ad = label ‖ generation)
 
@@ -20,12 +20,12 @@ _HEAD: Final = 1 + 4
 
 
 def generation_of(body: bytes) -> int:
-    """Return the generation of the master key that a pointer or a holder record is sealed under."""
+    """Return the number of the master key that encrypts an archive pointer or a list of storage nodes."""
     return int.from_bytes(body[1:_HEAD], "big")
 
 
 def seal_body(kind: bytes, label: bytes, plain: bytes, generation: int, secrets: Secrets) -> bytes:
-    """Seal an index body of a kind under one master key."""
+    """Encrypt an index log message of the given kind under the master key numbered `generation`."""
     head = kind + generation.to_bytes(4, "big")
     return head + RecordKey.derive(label, secrets.masters[generation], label).seal(plain, label + head)
 

@@ -60,7 +60,7 @@ def gather(session: SessionId, rows: RowSource, chain: Get, trust: TrustPoint) -
         return _with_hand_overs(unpack(AnchorEvidence, kept), rows)
     found = sorted(_find_transactions(session, rows, chain), key=lambda transaction: transaction.number)
     if not any(transaction.what == "open" for transaction in found):
-        raise NotAnchoredError("its opening is in no block yet: the node submits it while it is running")
+        raise NotAnchoredError("the session's opening is not in a block yet: the node submits it while it is running")
     newest = _newest(rows)
     height = _height(rows, newest)
     final = [transaction for transaction in found if transaction.number <= height]

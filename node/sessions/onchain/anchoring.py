@@ -40,7 +40,7 @@ BEHIND_HOURS: Final = 2
 
 
 def call_key(session: bytes, what: str, number: int = 0) -> Key:
-    """Return the outbox key of a session's call."""
+    """Return the key of a session's anchoring transaction in the outbox, the queue of outgoing transactions."""
     return session, what, number
 
 

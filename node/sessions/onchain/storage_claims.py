@@ -1,4 +1,4 @@
-"""A node's on-chain claims about other owners' sessions.
+"""The transactions in which a node declares that it stores replicas of other owners' sessions.
 
     hold    this node stores these chunks, was selected for them, and is not yet listed for them
     probe   another storage node passed this node's challenge; sent once per session
@@ -59,7 +59,7 @@ class StorageClaimer:
             await self._chain.moved()
 
     async def queue_claims(self) -> None:
-        """Queue the claims that are due at the current head."""
+        """Queue the transactions that declare stored replicas and are due at the newest block."""
         state = self._chain.participant.head()
         registry = state.checkpoint.registry
         sessions = state.storage.sessions

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class AnchorLevel:
-    """The anchoring level of a session, as far as this verifier can establish it."""
+    """How firmly the chain confirms a session's times, as far as this verifier can establish it."""
 
     level: str
     why: str = ""

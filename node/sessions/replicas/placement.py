@@ -33,7 +33,7 @@ NEWEST: Final = 7
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """The owner's commitment to a chunk. With the session's secret it suffices to encode and locate every replica."""
+    """The data that, with the session's secret, lets the owner encode and locate every replica of a chunk."""
 
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]
@@ -54,7 +54,7 @@ class Placement:
         return self.seed != NO_SEED
 
     def order(self) -> Place:
-        """Return the command that places the chunk."""
+        """Return the command that makes the replication state machine send the chunk to storage nodes."""
         return Place(self.chunk, self.size, self.roots, self.opened, self.seed)
 
 

@@ -18,14 +18,14 @@ from consensus.rewards.facts import NOBODY
 
 
 class PlacementSeed(NamedTuple):
-    """A slot and the seed of two slots later."""
+    """The random seed that selects a chunk's storage nodes, with the chunk's slot; the seed is from two slots later."""
 
     opened: int
     seed: Digest
 
 
 class SeedSource(Protocol):
-    """A network's source of seeds and commitments."""
+    """A source of the random seeds that select storage nodes, and of the on-chain records of chunks."""
 
     def seed_at(self, slot: int) -> Digest | None:
         """Return the seed of a slot, or None if it is not known yet or no longer known."""

@@ -107,14 +107,14 @@ class Replication:
         return self._slot() - placement.opened < PLACING_HOURS * self._calendar.hour_slots
 
     def mark_surveyed(self) -> None:
-        """Record that the storage nodes have been surveyed; files that they did not list are placed again."""
+        """Record that the storage nodes have listed our replicas; files that they did not list are replicated again."""
         self._is_surveyed = True
         self._resumed |= self.awaits_survey
         self.awaits_survey.clear()
         self._wanted.set()
 
     async def _place_again(self, session: SessionId) -> None:
-        """Send the state machine those placements of a session that it does not know."""
+        """Pass to the replication state machine those files of a session that it does not track."""
         files = [unpack(Row, value).chunk.file async for _, value in self._store.scan("chunks", (session,))]
         placements = [self.seeded_placement(file) for file in files] + self.archive_placements(session)
         for placement in placements:
@@ -139,12 +139,12 @@ class Replication:
         self._undrawn.pop(chunk, None)
 
     def placement(self, chunk: Digest) -> Placement | None:
-        """Return the placement of a chunk, with or without a seed."""
+        """Return a chunk's replication record, whether or not its storage nodes have been selected."""
         value = self._store.peek(PLACEMENTS, (chunk,))
         return None if value is None else unpack(Placement, value)
 
     def seeded_placement(self, chunk: Digest) -> Placement | None:
-        """Return the placement of a chunk if it has a seed."""
+        """Return a chunk's replication record if the seed that selects its storage nodes is known."""
         placement = self.placement(chunk)
         return None if placement is None or not placement.has_seed else placement
 
@@ -219,7 +219,7 @@ class Replication:
         return self._calendar.slot(self._host.clock.now())
 
     async def _assign_seed(self, chunk: Digest) -> None:
-        """Assign a chunk its seed if one is available, and pass it to the state machine."""
+        """Give a chunk the seed that selects its storage nodes, if one is available, and start replicating it."""
         placement = self.placement(chunk)
         if placement is None or placement.has_seed:
             self._undrawn.pop(chunk, None)

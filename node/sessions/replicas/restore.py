@@ -146,7 +146,7 @@ class ReplicaFetcher:
         return hints
 
     async def chunk(self, placement: Placement, hints: Holders = ()) -> bytes:
-        """Return the sealed bytes of a placement from its storage nodes; raises ReplicaNotFoundError."""
+        """Fetch the sealed file that `placement` describes from its storage nodes; raises ReplicaNotFoundError."""
         secret = replica_secret(
             self._secrets.session_secret(placement.generation, placement.session), placement.session
         )

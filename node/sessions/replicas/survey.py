@@ -56,10 +56,10 @@ async def _receive(stream: PeerStream) -> Value:
     """Read one message; raises PeerUnreachableError, MalformedError."""
     head = await read_exactly(stream, 4)
     if (length := int.from_bytes(head, "big")) > MESSAGE_BYTES_MAX:
-        raise MalformedError("the list of holdings is too long")
+        raise MalformedError("the storage node's list of replicas is too long")
     data = await read_exactly(stream, length)
     if len(head) < 4 or len(data) < length:
-        raise PeerUnreachableError("the list of holdings is truncated")
+        raise PeerUnreachableError("the storage node's list of replicas is truncated")
     return decode(data)
 
 
@@ -90,7 +90,7 @@ async def _list(inventory: Inventory, stream: PeerStream, after: bytes) -> None:
 
 
 class Survey:
-    """The owner's side of the survey."""
+    """The client that asks storage nodes which of this owner's replicas they store."""
 
     def __init__(self, network: Network, host: Host, swarm: Swarm, store: Store, presence: Presence) -> None:
         self._network = network
@@ -173,18 +173,18 @@ class Survey:
                 if searching > SEARCHING_MAX or any(
                     a >= b for a, b in zip([self._positions.get(node, b""), *roots], roots, strict=False)
                 ):
-                    raise MalformedError("the list of holdings does not advance")
+                    raise MalformedError("the storage node's list of replicas is out of order or makes no progress")
                 if roots:
                     adopted = await self._host.request(AdoptReplicas(node, replicas))
                     if adopted is None:
-                        raise MalformedError("the list of holdings contains another owner's deposits")
+                        raise MalformedError("the storage node's list of replicas includes another owner's chunks")
                     self.adopted += adopted
                     self._positions[node] = roots[-1]
 
 
 def _replicas(message: Value) -> tuple[SignedCustody, ...]:
     if not isinstance(message, list):
-        raise MalformedError("not a list of holdings")
+        raise MalformedError("the storage node's response is not a list of replicas")
     replicas = []
     for item in message:
         match item:
@@ -193,5 +193,5 @@ def _replicas(message: Value) -> tuple[SignedCustody, ...]:
             ):
                 replicas.append(SignedCustody(deposit, signature, SignedReceipt(receipt, signed)))
             case _:
-                raise MalformedError("not a list of holdings")
+                raise MalformedError("the storage node's response is not a list of replicas")
     return tuple(replicas)
