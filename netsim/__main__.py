@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from consensus.replicas.placement import Registrant
 from netsim import explain as explaining
-from netsim import fuzz, network_rules, rehearsal, whatif, whatif_report
+from netsim import fuzz, network_rules, whatif, whatif_report
 from netsim.arguments import parser
 from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
 from netsim.engine import replay as tape
@@ -373,6 +373,8 @@ def hunt(args: argparse.Namespace) -> int:
 
 def rehearse(args: argparse.Namespace) -> int:
     """Run real hosts on virtual time (`lucid-netsim rehearse`). The exit code is 1 if an invariant was violated."""
+    from netsim import rehearsal  # only this command needs trio, which takes a third of the start-up time
+
     broke = False
     result = []
     for seed in range(args.seed, args.seed + args.seeds):

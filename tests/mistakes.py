@@ -1,7 +1,4 @@
-"""Small mistakes in a module: `mutants_of` finds what could be wrong with its text, `with_mistake` makes it wrong.
-
-`tests.mutants` asks whether the tests notice.
-"""
+"""The mutation operators for `tests.mutants`: `mutants_of` lists a module's mutants, and `with_mistake` applies one."""
 
 import ast
 import copy
@@ -11,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 COMPARED: Final[Mapping[type[ast.cmpop], tuple[type[ast.cmpop], ...]]] = {
-    # The other side of the border, and the contrary.
+    # Move the boundary, and negate the comparison.
     ast.Lt: (ast.LtE, ast.GtE),
     ast.LtE: (ast.Lt, ast.Gt),
     ast.Gt: (ast.GtE, ast.LtE),
@@ -40,11 +37,11 @@ COMPUTED: Final[Mapping[type[ast.operator], type[ast.operator]]] = {
 CALLED: Final = {"min": "max", "max": "min", "any": "all", "all": "any", "sorted": "list"}
 
 Step = tuple[str, int | None]
-"""From a node to one below it: a field, and the place in it if it is a list."""
+"""A step from an AST node to a child: the field name, and the index if the field is a list."""
 
 
 class Mutant(NamedTuple):
-    """One mistake: the node at a path of the module's tree becomes another one."""
+    """One mutation: the node at a path in the module's AST is replaced by another."""
 
     line: int
     original: str
@@ -52,29 +49,29 @@ class Mutant(NamedTuple):
     path: tuple[Step, ...]
     node: ast.AST
     function: tuple[int, int] | None
-    """The lines of the outermost function that it is in."""
+    """The line range of the outermost enclosing function."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Place:
-    """Where a node stands."""
+    """The context of an AST node."""
 
     path: tuple[Step, ...] = ()
     function: tuple[int, int] | None = None
     bound: Mapping[str, int] = field(default_factory=dict)
-    """How often the innermost function binds each name."""
+    """How often the innermost enclosing function binds each name."""
     annotates: bool = False
     tells: bool = False
-    """It is part of the sentence of an error."""
+    """Whether the node is part of an error message."""
 
 
 def mutants_of(text: str) -> list[Mutant]:
-    """All mutants of a module's text, by lines.
+    """Return all mutants of a module's source, in line order.
 
-    Comparisons move their border and turn around, arithmetic takes the opposite operator, numbers are one more and one
-    less, texts a letter longer, `and` and `or` change places and lose a side each, conditions are negated, None is
-    returned, statements left out, min is max, sorted is list, slices lose a bound. Left alone are docstrings, sentences
-    of errors, decorators, and of annotations all but numbers.
+    Comparisons move their boundary or are negated, arithmetic operators are inverted, numbers change by one, and
+    strings gain a letter. `and` and `or` are swapped or lose an operand, conditions are negated, return values become
+    None, statements are dropped, min becomes max, sorted becomes list, and slices lose a bound. Docstrings, error
+    messages and decorators are not mutated, and in annotations only numbers are.
     """
     tree = ast.parse(text)
     found = []
@@ -92,14 +89,14 @@ def mutants_of(text: str) -> list[Mutant]:
 
 
 def with_mistake(text: str, mutant: Mutant) -> ast.Module:
-    """The tree of a module's text with the mutant's mistake in it."""
+    """Return the module's AST with the mutation applied."""
     tree = ast.parse(text)
     _put(tree, mutant.path, copy.deepcopy(mutant.node))
     return ast.fix_missing_locations(tree)
 
 
 def _nodes(node: ast.AST, place: _Place) -> Iterator[tuple[_Place, ast.AST]]:
-    """The nodes that may be mistaken, each with where it is."""
+    """Yield each node that may be mutated, with its context."""
     for name, value in ast.iter_fields(node):
         if name in {"decorator_list", "ctx", "op", "ops"}:
             continue
@@ -191,7 +188,7 @@ def _is_condition(step: Step) -> bool:
 
 
 def _may_go(node: ast.stmt, place: _Place) -> bool:
-    """Whether it makes a mistake to leave a statement out: without its only binding a name would be missed at once."""
+    """Return whether dropping a statement is a useful mutation. Dropping a name's only binding would fail trivially."""
     match node:
         case ast.Expr() | ast.AugAssign() | ast.Raise() | ast.If() | ast.For() | ast.While() | ast.Break():
             return True
@@ -222,13 +219,13 @@ def _put(tree: ast.AST, path: tuple[Step, ...], node: ast.AST) -> None:
 
 
 def _line(tree: ast.AST, path: tuple[Step, ...]) -> int:
-    """The line of the nearest node above that has one."""
+    """Return the line number of the nearest ancestor that has one."""
     lines = (getattr(_at(tree, path[:length]), "lineno", 0) for length in range(len(path) - 1, -1, -1))
     return next((line for line in lines if line), 1)
 
 
 def _shown(tree: ast.AST, path: tuple[Step, ...], node: ast.AST) -> tuple[str, str]:
-    """How a mistake reads: with so much around it as makes a short line."""
+    """Describe a mutation, with as much surrounding code as fits on a short line."""
     length = len(path)
     while length > 1:
         above = _at(tree, path[: length - 1])

@@ -1,6 +1,4 @@
-"""What docs/formats.md says of records, enumerations and vectors is what the program reads and writes, and none is left
-out.
-"""
+"""docs/formats.md lists every record, enumeration and vector exactly as the program reads and writes it."""
 
 import ast
 import re
@@ -24,7 +22,7 @@ PAGES = ("docs/formats.md", "docs/python.md", "tests/vectors/README.md")
 
 
 def number(value: int) -> str:
-    """A limit as the page writes it: 4096, 2^20, 2^20−1."""
+    """Format a limit as the page does: 4096, 2^20, 2^20−1."""
     for rest, text in ((0, ""), (1, "−1")):
         if (whole := value + rest) > 1 << 16 and whole & (whole - 1) == 0:
             return f"2^{whole.bit_length() - 1}{text}"
@@ -32,7 +30,7 @@ def number(value: int) -> str:
 
 
 def spelled(hint: Any) -> str:
-    """A field's type as the page writes it."""
+    """Format a field's type as the page does."""
     limits: tuple[Any, ...] = ()
     while hint is not Millis:
         if get_origin(hint) is Annotated:
@@ -61,7 +59,7 @@ def spelled(hint: Any) -> str:
 
 
 def parts(kind: Any) -> Iterator[type]:
-    """The enumerations that a record's fields hold."""
+    """Return the enumerations that a record's fields use."""
     for hint in get_type_hints(kind).values():
         todo = [hint]
         while todo:
@@ -72,7 +70,7 @@ def parts(kind: Any) -> Iterator[type]:
 
 
 def versioned() -> Iterator[type]:
-    """Every record of the program: a dataclass that says its version."""
+    """Return every record class of the program, that is, each dataclass with a version."""
     for path in sorted(
         path for package in ("consensus", "pipeline", "node") for path in (ROOT / package).rglob("*.py")
     ):
@@ -85,19 +83,19 @@ def versioned() -> Iterator[type]:
 
 
 def record(kind: Any) -> str:
-    """A record as the page has it once its remarks are taken away: `Vote 1 {voter: 32 B, …}`."""
+    """Format a record as the page does, without remarks: `Vote 1 {voter: 32 B, …}`."""
     hints = get_type_hints(kind, include_extras=True)
     whole = ", ".join(f"{field.name}: {spelled(hints[field.name])}" for field in fields(kind))
     return f"{kind.__name__.lstrip('_')} {kind.VERSION} {{{whole}}}"
 
 
 def enumeration(kind: type[IntEnum]) -> str:
-    """An enumeration as the page has it: `Closer = 0 EPHEMERAL, 1 IDENTITY`."""
+    """Format an enumeration as the page does: `Closer = 0 EPHEMERAL, 1 IDENTITY`."""
     return f"{kind.__name__} = {', '.join(f'{one.value} {one.name}' for one in kind)}"
 
 
 def shown() -> list[str]:
-    """The page's records and enumerations, each in one line, without remarks."""
+    """Return the page's records and enumerations, one per line and without remarks."""
     found = []
     for block in re.findall(r"```record\n(.*?)```", (ROOT / "docs/formats.md").read_text(), re.S):
         lines = [re.sub(r"(?<=\S)  .*", "", line).strip() for line in block.splitlines() if line]
@@ -106,7 +104,7 @@ def shown() -> list[str]:
     return found
 
 
-def test_the_page_has_every_record_as_it_is_read_and_no_other() -> None:
+def test_page_lists_exactly_the_records_of_the_program() -> None:
     kinds = [kind for kind in versioned() if is_dataclass(kind)]
     assert len(kinds) > 70
     expected = {record(kind) for kind in kinds} | {enumeration(one) for kind in kinds for one in parts(kind)}
@@ -114,7 +112,7 @@ def test_the_page_has_every_record_as_it_is_read_and_no_other() -> None:
     assert sorted(page) == sorted(expected)
 
 
-def test_the_page_names_the_golden_vectors_of_each_format() -> None:
+def test_page_names_golden_vectors_of_each_format() -> None:
     folder = ROOT / "tests" / "vectors"
     ours = {path.name for path in folder.iterdir() if re.search(r"_v\d+(\.json)?$", path.name)}
     assert len(ours) > 30
@@ -122,7 +120,7 @@ def test_the_page_names_the_golden_vectors_of_each_format() -> None:
     assert [name for name in sorted(ours) if name.removesuffix(".json") not in page] == []
 
 
-def test_the_page_has_every_table_of_the_store() -> None:
+def test_page_lists_every_store_table() -> None:
     page = (ROOT / "docs/formats.md").read_text()
     section = page.partition("## Store")[2].partition("## Session index")[0]
     tables = {*re.findall(r"`(\w+)`", " ".join(re.findall(r"^\| (.+?) \|", section, re.M)))}
@@ -130,13 +128,13 @@ def test_the_page_has_every_table_of_the_store() -> None:
 
 
 def slugs(page: Path) -> set[str]:
-    """What a link calls the headings of a page."""
+    """Return the link anchors of a page's headings."""
     headings = re.findall(r"^#+ (.+)$", page.read_text(), re.M)
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 @pytest.mark.parametrize("name", PAGES)
-def test_what_a_page_links_and_names_is_there(name: str) -> None:
+def test_linked_and_named_files_exist(name: str) -> None:
     page = ROOT / name
     links = re.findall(r"\]\(([^)#:]*)#?([^)]*)\)", page.read_text())
     assert links

@@ -1,4 +1,4 @@
-"""What the pages of docs/ say in numbers and paths, compared with the code."""
+"""The numbers and paths in docs/ match the code."""
 
 import ast
 import re
@@ -23,11 +23,11 @@ ROOT = Path(__file__).parent.parent
 PROTOCOL = (ROOT / "docs/protocol.md").read_text()
 ARCHITECTURE = (ROOT / "docs/architecture.md").read_text()
 RULES = ("consensus", "node/overlay", "node/sessions", "node/network_spec/network_file.py")
-"""Where the constants of the protocol are."""
+"""The modules that define the protocol's constants."""
 
 
 def table(page: str, head: str) -> list[list[str]]:
-    """The rows of the table whose first line begins so, cell by cell."""
+    """Return the cells of each row of the table whose header starts with the given text."""
     rows = page[page.index(f"\n| {head} |") + 1 :].partition("\n\n")[0].splitlines()[2:]
     return [[cell.strip() for cell in row.strip("|").split("|")] for row in rows]
 
@@ -37,7 +37,7 @@ def number(text: str) -> int:
 
 
 def parameters(mode: Mode) -> dict[str, int | str]:
-    """What a network of a mode goes by, as `lucid-node network create` makes it."""
+    """Return the parameters that `lucid-node network create` gives a network of this mode."""
     founder = NodeId(bytes(32))
     genesis = Genesis(
         name="club",
@@ -67,7 +67,7 @@ def parameters(mode: Mode) -> dict[str, int | str]:
 
 
 @pytest.mark.parametrize("mode", Mode)
-def test_the_table_of_parameters_is_that_of_the_code(mode: Mode) -> None:
+def test_parameter_table_matches_code(mode: Mode) -> None:
     column = {Mode.MAINNET: 2, Mode.SANDBOX: 3, Mode.DEVNET: 4}[mode]
     told = {row[0].strip("`"): row[column].replace(",", "") for row in table(PROTOCOL, "parameter")}
     assert told == {name: str(value) for name, value in parameters(mode).items()}
@@ -75,7 +75,7 @@ def test_the_table_of_parameters_is_that_of_the_code(mode: Mode) -> None:
 
 
 def constants() -> dict[str, set[object]]:
-    """The values of each constant that a module of RULES defines."""
+    """Return the values of each constant that a module in RULES defines."""
     found = defaultdict[str, set[object]](set)
     for place in RULES:
         path = ROOT / place
@@ -93,7 +93,7 @@ def constants() -> dict[str, set[object]]:
     return found
 
 
-def test_each_constant_that_the_protocol_page_names_has_the_value_that_it_tells() -> None:
+def test_constants_on_protocol_page_match_code() -> None:
     told = re.findall(r"(\d[\d,]*)[^\d`()]{0,40}\(`([A-Z][A-Z_]+)`\)", PROTOCOL)
     told += [(value, name) for name, value in re.findall(r"\b([A-Z]{2}[A-Z_]+) = (\d[\d,]*)", PROTOCOL)]
     assert {name for _, name in told} >= {*re.findall(r"`([A-Z]{2}[A-Z_]*)`", PROTOCOL)}, "a constant without its value"
@@ -103,7 +103,7 @@ def test_each_constant_that_the_protocol_page_names_has_the_value_that_it_tells(
 
 
 def importers() -> dict[str, set[str]]:
-    """The modules of the program that import each library; of one that it does not use, those of the tests."""
+    """Return the modules that import each library. For a library that only tests use, return the test modules."""
     found = defaultdict[str, set[str]](set)
     for top in ("consensus", "pipeline", "node", "netsim", "tests"):
         for file in (ROOT / top).rglob("*.py"):
@@ -112,7 +112,7 @@ def importers() -> dict[str, set[str]]:
     return {module: {one for one in files if not one.startswith("tests/")} or files for module, files in found.items()}
 
 
-def test_each_package_is_imported_where_the_architecture_page_says() -> None:
+def test_library_imports_match_architecture_page() -> None:
     known = importers()
     for package, where, _ in table(ARCHITECTURE, "Library"):
         places, files = re.findall(r"`([^`]+)`", where), known.get(package.split("`")[1], set())
@@ -120,11 +120,11 @@ def test_each_package_is_imported_where_the_architecture_page_says() -> None:
         assert [file for file in sorted(files) if not file.startswith(tuple(places))] == [], package
 
 
-def test_the_channels_of_the_architecture_page_are_those_of_the_overlay() -> None:
+def test_overlay_channels_match_architecture_page() -> None:
     assert [row[0].strip("`") for row in table(ARCHITECTURE, "Channel")] == [*Channel]
 
 
-def test_the_layers_of_the_architecture_page_are_those_that_the_linter_enforces() -> None:
+def test_import_layers_match_architecture_page() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     (layers,) = [contract["layers"] for contract in contracts if "node.cli" in contract.get("layers", ())]
     enforced = [[str(number), f"`{name}`"] for number, layer in enumerate(layers, 1) for name in layer.split(" | ")]

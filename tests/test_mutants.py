@@ -1,4 +1,4 @@
-"""The mistakes that are put into a module, and what is made of the tests' answers."""
+"""The mutation operators, and the evaluation of test results for mutants."""
 
 import ast
 import json
@@ -14,7 +14,7 @@ from tests.mutants import Tally, as_json, floors, path_of, progress, stages, tol
 
 
 def mistakes(text: str) -> set[str]:
-    """How the mutants of a text read, on one line each."""
+    """Return a one-line description of each mutant of the source."""
     return {mutant.mutated for mutant in mutants_of(text)}
 
 
@@ -46,7 +46,7 @@ def mistakes(text: str) -> set[str]:
         ("a[b:c]", {"a[:c]", "a[b:]"}),
     ],
 )
-def test_each_kind_of_mistake_is_made(text: str, expected: set[str]) -> None:
+def test_each_mutation_operator_applies(text: str, expected: set[str]) -> None:
     assert mistakes(text) == expected
 
 
@@ -60,11 +60,11 @@ def test_each_kind_of_mistake_is_made(text: str, expected: set[str]) -> None:
         "@cache(9)\nclass A: pass",
     ],
 )
-def test_what_no_test_can_be_asked_to_notice_is_left_alone(text: str) -> None:
+def test_unobservable_code_is_not_mutated(text: str) -> None:
     assert mistakes(text) == set()
 
 
-def test_the_sentence_of_an_error_is_left_alone_and_the_limit_of_a_field_is_not() -> None:
+def test_field_limits_are_mutated_but_error_messages_are_not() -> None:
     assert mistakes("def f():\n    raise E('no ' + name)") == {"E('no ' - name)", "pass"}
     assert mistakes("x: Annotated[bytes, Size(32)]") == {
         "x: Annotated[bytes, Size(33)]",
@@ -72,7 +72,7 @@ def test_the_sentence_of_an_error_is_left_alone_and_the_limit_of_a_field_is_not(
     }
 
 
-def test_a_statement_is_left_out_unless_a_name_would_be_missing() -> None:
+def test_statement_is_dropped_unless_it_is_the_only_binding() -> None:
     text = """
 def f(a):
     b = g(a)
@@ -88,7 +88,7 @@ def f(a):
     assert "not a" in mistakes(text)
 
 
-def test_a_mutant_is_the_module_with_one_mistake_in_it() -> None:
+def test_mutant_differs_by_one_mutation() -> None:
     text = "X = 1\n\ndef f(a):\n    return a + X\n"
     whole = ast.unparse(ast.parse(text))
     found = mutants_of(text)
@@ -112,7 +112,7 @@ def test_every_mutant_of_the_modules_compiles_and_differs(name: str) -> None:
         compile(tree, name, "exec")
 
 
-def test_the_tests_of_the_module_itself_come_first_and_then_the_cheap_ones() -> None:
+def test_own_tests_run_first_then_the_cheapest() -> None:
     own = ["tests/consensus/test_forks.py::slow", "tests/consensus/test_forks.py::quick"]
     others = ["tests/a.py::x", "tests/a.py::y", "tests/b.py::z"]
     seconds = dict(zip([*own, *others], (3.0, 0.1, 2.0, 1.0, 2.5), strict=True))
@@ -127,7 +127,7 @@ def test_the_tests_of_the_module_itself_come_first_and_then_the_cheap_ones() -> 
 SURVIVOR = Mutant(4, "a < b", "a <= b", (), ast.Pass(), None)
 
 
-def test_the_verdict_of_a_module_counts_what_hangs_as_noticed() -> None:
+def test_hanging_mutant_counts_as_detected() -> None:
     tally = Tally("consensus/blocks/forks.py", 75.0, mutants=4, killed=2, timed_out=1, survivors=[SURVIVOR])
     assert tally.score == 75
     assert told(tally) == (
@@ -147,7 +147,7 @@ def test_the_verdict_of_a_module_counts_what_hangs_as_noticed() -> None:
     assert told(tally).endswith("BELOW ITS FLOOR of 76.0 %")
 
 
-def test_progress_tells_the_rate_and_what_is_left() -> None:
+def test_progress_shows_rate_and_remaining_time() -> None:
     tally = Tally("m", 0.0, mutants=10, killed=3, survivors=[SURVIVOR])
     assert progress(tally, 2.0) == "m: 4 of 10, 1 survived, 2.0 per second, 3 s left"
     assert progress(Tally("m", 0.0, mutants=10), 2.0).endswith("just started")
@@ -176,7 +176,7 @@ for old, new in (("", ""), ("minted // HALVING", "minted // HALVING + 1"), ("ret
 
 
 @pytest.mark.component
-def test_a_mutant_is_survived_killed_or_does_not_end() -> None:
+def test_mutant_survives_is_killed_or_times_out() -> None:
     done = subprocess.run(
         [sys.executable, "-P", "-c", TRIAL], cwd=ROOT, check=True, capture_output=True, text=True, timeout=120
     )

@@ -1,7 +1,7 @@
-"""The house rules that a machine can check, each shown to fire by a planted violation.
+"""The coding rules that can be checked automatically. Each is also tested with a deliberate violation.
 
-Which package may import which other is import-linter's (pyproject.toml); here is the rest. An exception to a rule is an
-entry in a table below, with its reason.
+import-linter (pyproject.toml) checks the imports between packages. Every exception to a rule here is a table entry with
+a reason.
 """
 
 import ast
@@ -26,12 +26,12 @@ VAGUE_ENDINGS: Final = ("Manager", "Helper", "Helpers", "Util", "Utils", "Impl",
 DEPTH_MAX = 4
 
 LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
-    # Where a library from outside may be imported: a file, or a folder with all below it.
-    "trio": ("pipeline/", "node/", "netsim/rehearsal.py"),  # a rehearsal plays real hosts
-    "blake3": ("consensus/", "pipeline/", "node/", "netsim/"),  # the hash that every format names
+    # Where each third-party library may be imported: a file, or a directory and its contents.
+    "trio": ("pipeline/", "node/", "netsim/rehearsal.py"),  # a rehearsal runs real hosts
+    "blake3": ("consensus/", "pipeline/", "node/", "netsim/"),  # the hash function of every format
     "typing_extensions": ("node/control/server.py",),  # for the type checker only
     "Crypto": ("consensus/ids.py",),
-    "argparse": (  # what works takes plain values, so that a page can call it, too
+    "argparse": (  # other code takes plain values, so that the web UI can call it too
         "netsim/",
         "pipeline/sources/",
         "pipeline/video/reencode.py",
@@ -45,7 +45,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/tor/network.py",
         "node/web/pages/",
     ),
-    # FFmpeg's libraries: only in the processes that may die of them
+    # FFmpeg's libraries can crash, so only subprocesses load them
     "av": ("pipeline/sources/grabbers.py", "pipeline/sources/screen.py", "pipeline/video/reencode.py"),
     "nacl": (
         "consensus/signing.py",
@@ -116,9 +116,9 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
 ENVIRONMENT: Final = (
     "node/config.py",
     "node/testbed/demo.py",
-    "pipeline/sources/desktop.py",  # X clients take the cookie's file from XAUTHORITY and from nowhere else
-    "pipeline/sources/display.py",  # as they do
-    "pipeline/sources/wayland.py",  # Wayland's clients find their session there, and nowhere else
+    "pipeline/sources/desktop.py",  # X clients find the cookie file only through XAUTHORITY
+    "pipeline/sources/display.py",  # for the same reason
+    "pipeline/sources/wayland.py",  # Wayland clients find their session only through the environment
 )
 PRINTING: Final = (
     "node/cli.py",
@@ -139,10 +139,9 @@ SUPERVISING: Final = (
     "node/supervisor.py",
     "netsim/engine/world.py",
 )
-"""May catch every exception: they are where a failure becomes a sentence."""
+"""The modules that may catch every exception, because they turn failures into error messages."""
 STATEFUL: Final = {
-    # Public dataclasses that are not frozen with slots: none of them is a record. A module's private working state is
-    # its own affair.
+    # Public dataclasses that are not frozen with slots, because they hold mutable state. Private ones are not checked.
     "Console": "where the words of a command go",
     "Cutter": "the cut so far",
     "RecordingStats": "what a recording has so far",
@@ -174,17 +173,17 @@ TOP_LEVEL: Final = {
 }
 MACHINE: Final = re.compile(r"(?<![\w.~}])/(?:work|root|home/\w+)/")
 REGISTRY: Final = re.compile(
-    # The Tor Project's packages are what a node on Ubuntu is made with.
+    # A node on Ubuntu installs tor from the Tor Project's repository.
     r"\b(?!deb\.torproject\.org)(?:pypi|npmjs|[\w-]*pythonhosted|registry|artifactory|deb|mirrors?)\.[\w.-]*\b(?:org|com|net|io|dev)\b"
 )
 
 
 PLAIN: Final = (ast.Name, ast.expr_context, ast.arg, ast.keyword, ast.operator, ast.cmpop, ast.Expr, ast.Assign)
-"""Most of a module, and nothing that a rule is about."""
+"""The AST node types that make up most of a module and that no rule concerns."""
 
 
 def complaints(sources: Mapping[str, str]) -> list[str]:
-    """What is wrong with modules, given as path from the root to text; a sentence each, starting with the place."""
+    """Return the rule violations in modules, given as a mapping from path to source. Each starts with its location."""
     wrong: list[str] = []
     classes: Counter[str] = Counter()
     for path, text in sources.items():
@@ -251,7 +250,7 @@ def of_item(path: str, item: ast.AST) -> Iterator[str]:
 
 
 def is_loose(decorator: ast.expr) -> bool:
-    """Whether it is a dataclass decorator that leaves the records open to change or with a dict."""
+    """Return whether this is a dataclass decorator without `frozen` or `slots`."""
     match decorator:
         case ast.Name(id="dataclass"):
             return True
@@ -283,13 +282,13 @@ def of_import(path: str, module: str, names: list[str] | tuple[()]) -> Iterator[
 
 
 def file_complaints(files: Mapping[str, str]) -> list[str]:
-    """What is wrong with the files that a commit would hold, given as path from the root to text."""
+    """Return the rule violations in the files of a commit, given as a mapping from path to text."""
     wrong = [
         f"{name}: not a part of the fixed top level"
         for name in sorted({path.partition("/")[0] for path in files} - TOP_LEVEL)
     ]
     folders = {str(PurePosixPath(path).parent) for path in files if path.endswith(".py")}
-    # With only some of them pytest imports tests/node as `node`, and shadows the package.
+    # If some are missing, pytest imports tests/node as `node`, which shadows the package.
     wrong += [f"{folder}: no __init__.py" for folder in sorted(folders) if f"{folder}/__init__.py" not in files]
     for path, text in files.items():
         lines = text.splitlines() if MACHINE.search(text) or REGISTRY.search(text) else ()
@@ -300,9 +299,7 @@ def file_complaints(files: Mapping[str, str]) -> list[str]:
 
 
 def our_files() -> dict[str, str]:
-    """What the next commit could hold: tracked files and new ones that are not ignored, empty when git does not
-    know.
-    """
+    """Return the tracked files and the new ones that are not ignored, or nothing outside a git checkout."""
     git = shutil.which("git")
     if git is None:
         return {}
@@ -317,7 +314,7 @@ def modules() -> dict[str, str]:
     return {path.relative_to(ROOT).as_posix(): path.read_text() for path in paths}
 
 
-def test_the_modules_keep_the_house_rules() -> None:
+def test_modules_follow_the_rules() -> None:
     sources = modules()
     assert {f"{package}/__init__.py" for package in PACKAGES} <= sources.keys()
     assert not (wrong := complaints(sources)), "\n".join(wrong)
@@ -328,7 +325,7 @@ def test_every_stateful_dataclass_of_the_table_exists() -> None:
     assert STATEFUL.keys() <= defined
 
 
-def test_the_files_of_a_commit_keep_the_house_rules() -> None:
+def test_committed_files_follow_the_rules() -> None:
     files = our_files()
     if not files:
         pytest.skip("not a git checkout: nothing tells our files from others")
@@ -413,7 +410,7 @@ except BaseException:
 """
 
 
-def test_a_module_that_keeps_the_rules_is_not_complained_about() -> None:
+def test_conforming_module_has_no_violations() -> None:
     assert complaints({"node/store/a.py": GOOD + KEPT}) == []
     assert complaints({"node/config.py": GOOD + "X = os.environ\n", "node/cli.py": GOOD + "print(1)\n"}) == []
 
@@ -446,7 +443,7 @@ def test_shell_scripts_are_executable_and_pass_shellcheck() -> None:
     assert checked.returncode == 0, checked.stdout
 
 
-def test_nobody_else_owns_our_names() -> None:
+def test_no_installed_package_shadows_ours() -> None:
     owners = packages_distributions()
     for name in PACKAGES:
         spec = find_spec(name)

@@ -1,4 +1,4 @@
-"""The runner of the tiers: what it counts, and when it says no."""
+"""The test runner: how it counts results, and when a run fails."""
 
 import os
 import re
@@ -14,7 +14,7 @@ from tests.selection import TIERS
 FINE, BAD, SKIPPED, IDLE = Outcome(passed=3), Outcome(passed=3, failed=1), Outcome(skipped=2), Outcome()
 
 
-def test_a_report_that_is_absent_or_cut_off_is_a_failure(tmp_path: Path) -> None:
+def test_missing_or_truncated_report_is_a_failure(tmp_path: Path) -> None:
     cut = tmp_path / "cut.xml"
     cut.write_text('<testsuites><testsuite tests="5"><testcase name="a">')
     assert counts(cut) == counts(tmp_path / "absent.xml") == Outcome(failed=1)
@@ -37,14 +37,12 @@ def test_the_total_is_the_sum_of_each_count() -> None:
         ([IDLE, IDLE, SKIPPED], True, ["unit: ran no test", "component: ran no test", "system: ran no test"]),
     ],
 )
-def test_a_failure_or_an_idle_tier_fails_the_whole(
-    outcomes: list[Outcome], selected: bool, sentences: list[str]
-) -> None:
+def test_failure_or_empty_tier_fails_the_run(outcomes: list[Outcome], selected: bool, sentences: list[str]) -> None:
     assert verdict(list(zip(TIERS, outcomes, strict=True)), selected=selected) == sentences
 
 
-def test_the_mark_of_the_system_tier_stands_where_it_is_meant() -> None:
-    """So that a file without it has none of its tests, and is not imported for them."""
+def test_system_marker_appears_only_as_a_marker() -> None:
+    """The runner searches the text of each file for it, and does not import files without it for the system tier."""
     for file in {*ROOT.joinpath("tests").rglob("*.py")} - {ROOT / "tests" / "selection.py"}:
         for line in file.read_text().splitlines():
             if "mark." + "system" in line:
@@ -73,7 +71,7 @@ def test_passes_slowly(): pass
 
 
 @pytest.mark.component
-def test_it_counts_what_pytest_did_and_closes_with_the_totals(tmp_path: Path) -> None:
+def test_runner_counts_results_and_prints_totals(tmp_path: Path) -> None:
     suite = tmp_path / "test_suite.py"
     suite.write_text(SUITE)
 

@@ -1,4 +1,4 @@
-"""The lock files, and what is known of the wheels they name."""
+"""The lock files, and the recorded availability of their wheels."""
 
 import re
 import tomllib
@@ -17,7 +17,7 @@ def names(requirements: list[str]) -> set[str]:
     return {re.split(r"[<>=~! ;\[]", requirement, maxsplit=1)[0] for requirement in requirements}
 
 
-def test_a_lock_lists_pins_with_hashes_and_no_index() -> None:
+def test_lock_lists_pins_with_hashes_and_no_index() -> None:
     for lock in (RUN, DEV, ORACLE):
         assert "://" not in lock
         assert not re.search(r"^\s*-(?!-hash=sha256:)", lock, flags=re.MULTILINE)
@@ -26,18 +26,18 @@ def test_a_lock_lists_pins_with_hashes_and_no_index() -> None:
         assert all("--hash=sha256:" in entry for entry in entries)
 
 
-def test_the_development_lock_adds_to_the_other_and_changes_nothing() -> None:
+def test_development_lock_only_adds_to_runtime_lock() -> None:
     assert pins(RUN).items() < pins(DEV).items()
 
 
-def test_what_the_project_asks_for_is_locked() -> None:
+def test_every_declared_dependency_is_locked() -> None:
     extras = PROJECT["optional-dependencies"]
     assert names(PROJECT["dependencies"]) | names(extras["build"]) <= pins(RUN).keys()
     assert names(extras["dev"]) <= pins(DEV).keys()
     assert names(PYPROJECT["dependency-groups"]["oracle"]) <= pins(ORACLE).keys()
 
 
-def test_the_record_of_wheels_is_about_the_present_pins() -> None:
+def test_wheel_record_matches_current_pins() -> None:
     found = recorded()
     assert found["pins"] == digest(RUN), (
         "the dependencies changed since the last ./lucid audit: run it and commit what it says"
