@@ -28,7 +28,7 @@ DIGITS_MAX: Final = 78
 """The number of decimal digits of the largest uint256."""
 _NO_EFFECT: Final = (
     "This release does not use these parameters: a vote records a value but has no effect. "
-    "The values in force are fixed in the network file: `lucid-node network show` prints its timing."
+    "The values in force are fixed in the network file: `lucid-node network show FILE` prints its timing."
 )
 _TREASURY: Final = (
     "The treasury's signers change only after two of them sign the change: "
