@@ -5,8 +5,9 @@ admission gate. A worker may start a test file if
 
     fewer files are running than the machine has cores,   or   half a core was idle during the last second.
 
-CPU-bound files thus run one per core, and waiting files overlap as long as CPU time is left. A file with `wall_clock`
-tests counts as all cores: it shares the machine only while there is idle time, and runs alone on a busy machine.
+CPU-bound files thus run one per core, and waiting files overlap as long as CPU time is left. The files in SLOWEST
+mostly wait and count as half a file each. A file with `wall_clock` tests counts as all cores: it shares the machine
+only while there is idle time, and runs alone on a busy machine.
 
 The gate is a directory of lock files, so a worker that crashes releases its place.
 """
@@ -34,9 +35,11 @@ TURN_S: Final = 15
 TOR_TESTS: Final = ("tests/node/tor/", "tests/system/test_onion.py", "tests/system/test_torfaults.py")
 """Within a tier these tests share one worker, and thereby one private Tor network, which takes 15 s to start."""
 SLOWEST: Final = (
+    "tests/node/tor/",
     "tests/node/sharing/test_typing.py",
     "tests/node/sharing/test_x11_input.py",
     "tests/node/sessions/test_catalog.py",
+    "tests/node/sharing/test_reconnect.py",
     "tests/system/test_peerfaults.py",
     "tests/system/test_torfaults.py",
     "tests/system/test_intent.py",
@@ -59,7 +62,12 @@ SLOWEST: Final = (
     "tests/system/test_remote.py",
     "tests/system/test_liar.py",
 )
-"""The test files that start first within their tier, so that the run does not end with one long wait."""
+"""The test files and directories that start first within their tier, so that the run does not end with a long wait."""
+
+
+def rank(test_id: str) -> int:
+    """Return the position in SLOWEST of a test with this pytest node ID, or the table's length if it is not listed."""
+    return next((place for place, prefix in enumerate(SLOWEST) if test_id.startswith(prefix)), len(SLOWEST))
 
 
 def idle_seconds() -> float:
@@ -81,19 +89,19 @@ class Gate:
     def __init__(self, directory: Path, cores: int, idle: Callable[[], float] = idle_seconds) -> None:
         self.directory, self.cores, self._idle = directory, cores, idle
 
-    def load(self) -> int:
+    def load(self) -> float:
         """Return the total weight of the workers that are currently admitted."""
-        total = 0
+        total = 0.0
         for path in self.directory.glob("place-*"):
             with path.open() as place:
                 try:
                     fcntl.lockf(place, fcntl.LOCK_SH | fcntl.LOCK_NB)
                 except (BlockingIOError, PermissionError):
-                    total += int(place.read())
+                    total += float(place.read())
         return total
 
     @contextmanager
-    def admit(self, weight: int) -> Iterator[None]:
+    def admit(self, weight: float) -> Iterator[None]:
         """Wait for admission and hold a place of this weight during the block.
 
         The locks are POSIX locks, which a forked child does not inherit. A process holds one place at a time.
@@ -107,7 +115,7 @@ class Gate:
                 fcntl.lockf(place, fcntl.LOCK_EX)
             yield
 
-    def _wait_for_capacity(self, weight: int) -> None:
+    def _wait_for_capacity(self, weight: float) -> None:
         start, idle_at_start = time.monotonic(), self._idle()
         while self.load() + weight > self.cores:
             time.sleep(POLL_S)
@@ -125,7 +133,7 @@ class GatedWorker:
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
         self._place = ExitStack()
-        self._weight = 0
+        self._weight = 0.0
         self._admitted_at = 0.0
         self._file_start: tuple[float, float] | None = None
         self._wall_clock_files = set[Path]()
@@ -136,7 +144,7 @@ class GatedWorker:
     @pytest.hookimpl(wrapper=True, tryfirst=True)  # outside pytest-timeout's timer, so that queueing is not timed
     def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, Any, Any]:
         if self._file_start is None:
-            self._enter(self._gate.cores if item.path in self._wall_clock_files else 1)
+            self._enter(self._weight_of(item))
             self._file_start = time.monotonic(), cpu_seconds()
         result = yield
         if nextitem is None or nextitem.path != item.path:
@@ -149,7 +157,12 @@ class GatedWorker:
             self._place.close()
         return result
 
-    def _enter(self, weight: int) -> None:
+    def _weight_of(self, item: pytest.Item) -> float:
+        if item.path in self._wall_clock_files:
+            return self._gate.cores
+        return 0.5 if rank(item.nodeid) < len(SLOWEST) else 1
+
+    def _enter(self, weight: float) -> None:
         if weight == self._weight and time.monotonic() - self._admitted_at < TURN_S:
             return
         self._place.close()
@@ -174,8 +187,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    places = {file: place for place, file in enumerate(SLOWEST)}
-    items.sort(key=lambda item: places.get(item.nodeid.partition("::")[0], len(SLOWEST)))
+    items.sort(key=lambda item: rank(item.nodeid))
 
 
 def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> FileScheduling:

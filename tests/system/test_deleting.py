@@ -22,8 +22,9 @@ def folder() -> Iterator[Path]:
         yield Path(name)
 
 
-def count_replicas(folder: Path) -> int:
-    return sum(1 for _ in folder.glob("net/*/replicas/??/*.replica"))
+def replica_files(folder: Path) -> set[Path]:
+    """Return all nodes' replica files. They include pages of the session index, which come and go."""
+    return {*folder.glob("net/*/replicas/??/*.replica")}
 
 
 async def test_deleted_session_is_removed_from_replicas_and_not_restored(folder: Path) -> None:
@@ -35,11 +36,14 @@ async def test_deleted_session_is_removed_from_replicas_and_not_restored(folder:
         record = ("record", "--input", str(source))
         going, staying = (await typed(home, *record))["session"], (await typed(home, *record))["session"]
         await poll_until(home, lambda facts: facts["sessions_replicated"] == 2)
-        before = count_replicas(folder)
-        assert before >= 12  # one chunk and one metadata archive per session, with three replicas each
+        before = replica_files(folder)
+        assert len(before) >= 12  # one chunk and one metadata archive per session, with three replicas each
         done = await typed(home, "delete", going, "--yes", "--reason", "asked for")
         assert [one["session"] for one in done["deleted"]] == [going]
-        await awaited("six replicas less", lambda: count_replicas(folder) <= before - 6)
+        for node in net.nodes:
+            if node.home.path != home:
+                await poll_until(node.home.path, lambda facts: facts["replicas_held"] == 2)
+        await awaited("removal of six replica files", lambda: len(before - replica_files(folder)) >= 6)
         facts = (await poll_until(home, lambda facts: facts["replicas_leaving"] == 0))[-1]
         assert {row["session"]: row["state"] for row in facts["newest"]} == {going: "deleted", staying: "replicated"}
         verdict = await typed(home, "verify", going)

@@ -53,4 +53,4 @@ async def test_a_token_cannot_pass_for_the_account_of_the_same_name(path: str, t
         answer = await client.post(
             path, headers=token, data=form | {"code": code_at(secret, int(time.time()) // STEP_S)}
         )
-        assert (answer.status_code, "not a token" in answer.text) == (403, True)
+        assert (answer.status_code, "not an API token" in answer.text) == (403, True)
