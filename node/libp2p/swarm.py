@@ -55,7 +55,7 @@ class _Link:
 
 
 class Libp2pSwarm:
-    """A `Swarm` (node.net.swarm) on libp2p. `rng` provides the backoff jitter."""
+    """All of a node's peer connections, over libp2p. It implements `Swarm`; `rng` provides the backoff jitter."""
 
     def __init__(
         self, keys: KeyPair, transport: Transport, locate: Locate, rng: Random, limits: SwarmLimits | None = None

@@ -92,10 +92,10 @@ class Guest:
         self._outgoing.append(SharingMessage(kind, json.dumps(facts, ensure_ascii=False).encode()))
         self._more.set()
 
-    def expect(self, epoch: bytes) -> None:
+    def expect(self, header: bytes) -> None:
         """Send the video's MP4 header before the first frame, so that the viewer knows that video is pending."""
-        if epoch and self.gets_frames:
-            self._outgoing.append(SharingMessage(SharingMessageKind.EPOCH, epoch))
+        if header and self.gets_frames:
+            self._outgoing.append(SharingMessage(SharingMessageKind.EPOCH, header))
 
     def hang_up(self) -> None:
         """Close the connection after the queued messages. The guest stays admitted and can reconnect."""

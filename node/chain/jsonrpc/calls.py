@@ -69,7 +69,7 @@ class SimulatedCallResult(NamedTuple):
 
 
 def read_call(call: Any) -> SimulatedCall:
-    """Parse a call object. Raises RpcError for unsupported or conflicting fields."""
+    """Parse the transaction argument of a method such as `eth_call`. Raises RpcError for unsupported fields."""
     if not isinstance(call, Mapping):
         raise RpcError(INVALID, "a call must be an object with fields such as to and data")
     if absent := [name for name in _ABSENT if call.get(name)]:

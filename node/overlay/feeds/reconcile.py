@@ -192,7 +192,7 @@ class Reconciler:
         return out if self._partners else [*out, CancelTimer(ROUND)]
 
     def on_failed(self, now: Millis, peer: NodeId, exchange: int) -> list[Out]:
-        """Abort the sync that is waiting for this exchange, and schedule an early round."""
+        """Abort the log sync whose request to this peer failed, and schedule the next sync early."""
         partner = self._partners.get(peer)
         if partner is None or partner.repair is None or partner.repair.exchange != exchange:
             return []

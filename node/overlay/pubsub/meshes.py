@@ -36,7 +36,10 @@ class _Member:
 
 
 class Meshes:
-    """Topic membership and meshes. After each call, `unsettled` shows whether a heartbeat has work to do."""
+    """The GossipSub topics of connected peers, and for each topic the mesh: the peers that get full messages.
+
+    After each call, `unsettled` shows whether the next periodic heartbeat has to repair a mesh.
+    """
 
     def __init__(
         self, me: NodeId, rng: "random.Random", limits: GossipLimits, scores: Scores, thresholds: ScoreLimits
