@@ -81,7 +81,7 @@ SessionEvent: TypeAlias = SessionEnded | ChunksNamed | ReplicasHeld | ReplicaSho
 
 
 def roots_digest(roots: Sequence[bytes]) -> Digest:
-    """Encode a block's payload from its execution block and the session events that the contracts emitted in it."""
+    """Return the BLAKE3 digest of the concatenated roots of a chunk's replicas."""
     return Digest(blake3(b"".join(roots)).digest())
 
 
@@ -91,7 +91,7 @@ def is_busy(payload: bytes) -> bool:
 
 
 def encode_payload(events: Sequence[SessionEvent], block: bytes) -> bytes:
-    """Encode a payload from session events and an execution block."""
+    """Encode a block's payload from its execution block and the session events that the contracts emitted in it."""
     encoded = encode([_event_value(event) for event in events])
     return WITH_EVENTS + len(encoded).to_bytes(LENGTH_BYTES, "big") + encoded + block
 

@@ -308,7 +308,7 @@ class Population:
             self.depart(index)
 
     def _reach_changed(self, index: int) -> None:
-        """Update the census after a node stopped, started, froze or thawed. Index -1 means that a cut changed."""
+        """Recount reachable replicas after a node stopped, started, hung or resumed, or (-1) a partition changed."""
         for one in [index] if index >= 0 else list(self.holders):
             if one not in self.holders:
                 continue

@@ -94,7 +94,7 @@ class ChunkLocator:
         self._table = cache(partial(list_chunks, place=place))
 
     def locate(self, file: Digest) -> Iterator[tuple[SnapshotSeries, int]]:
-        """Yield each series that has a chunk, the newest first, with the size of the object."""
+        """Yield each backup series (one per master key) that has this chunk, newest first, with its stored size."""
         for series in self._series:
             if (size := self._table(series).get(series.chunk_id(file))) is not None:
                 yield series, size
