@@ -33,7 +33,11 @@ class Window:
 
     async def until(self, expression: str) -> Any:
         """Return the value of a JavaScript expression once it is true."""
-        return await awaited(f"true value of {expression}", lambda: self.page.run(f"return {expression}"))
+        try:
+            return await awaited(f"true value of {expression}", lambda: self.page.run(f"return {expression}"))
+        except AssertionError as error:
+            error.add_note(f"the page shows: {await self.page.run('return document.body.innerText')!r}")
+            raise
 
     async def place(self, selector: str, pixel: tuple[int, int] | None = None) -> list[int]:
         """Return the screen position of an element's centre, or of a pixel of a canvas."""
@@ -48,7 +52,19 @@ class Window:
         )
 
     async def click(self, selector: str, pixel: tuple[int, int] | None = None) -> None:
-        await self.xdotool("mousemove", *await self.place(selector, pixel), "sleep", 0.1, "click", 1)
+        """Click an element once the page sees the pointer on it.
+
+        On a busy machine a script can find an element before the window shows it or has its final size.
+        """
+        is_hovered = f"return document.querySelector({json.dumps(selector)}).matches(':hover')"
+
+        async def point_at_it() -> bool:
+            x, y = await self.place(selector, pixel)
+            await self.xdotool("mousemove", x + 1, y, "mousemove", x, y, "sleep", 0.1)
+            return bool(await self.page.run(is_hovered))
+
+        await awaited(f"pointer on {selector}", point_at_it)
+        await self.xdotool("click", 1)
 
 
 @asynccontextmanager
