@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree as ET
 
-from tests.selection import COMPONENT, COVERED, COVERED_EXAMPLES, LONG, SYSTEM, TIERS, TIMES, UNIT, Tier
+from tests.selection import COMPONENT, COVERED, COVERED_EXAMPLES, FAILURES, LONG, SYSTEM, TIERS, TIMES, UNIT, Tier
 
 ROOT: Final = Path(__file__).parent.parent
 TIMES_REPORT: Final = ROOT / ".run" / "test-times.tsv"
@@ -130,6 +130,8 @@ def run_concurrently(tiers: Sequence[Tier], directory: Path) -> list[tuple[Tier,
     start = time.monotonic()
     next_progress = start + PROGRESS_S
     (directory / TIMES).touch()
+    (directory / FAILURES).touch()
+    failures_shown = 0
     running = []
     for job in plan(tiers, directory):
         with (directory / f"{job.name}.log").open("wb") as log:
@@ -138,6 +140,7 @@ def run_concurrently(tiers: Sequence[Tier], directory: Path) -> list[tuple[Tier,
     try:
         while running:
             time.sleep(0.2)
+            failures_shown = show_new_failures(directory / FAILURES, failures_shown)
             for job, process in [entry for entry in running if entry[1].poll() is not None]:
                 running.remove((job, process))
                 say((directory / f"{job.name}.log").read_text(errors="replace").rstrip())
@@ -159,6 +162,14 @@ def run_concurrently(tiers: Sequence[Tier], directory: Path) -> list[tuple[Tier,
     if (seconds := time.monotonic() - start) > LIMIT_S:
         say(f"!! WARNING: the tests took {seconds:.0f} s; the target on two idle cores is {LIMIT_S} s")
     return [(tier, total(outcome for owner, outcome in results if owner == tier)) for tier in tiers]
+
+
+def show_new_failures(failures: Path, shown: int) -> int:
+    """Print what follows the first `shown` bytes of the file of failures, and return its length."""
+    data = failures.read_bytes()
+    if len(data) > shown:
+        say(data[shown:].decode(errors="replace").rstrip())
+    return len(data)
 
 
 def check_coverage(data: Path) -> Outcome:

@@ -14,6 +14,7 @@ The gate is a directory of lock files, so a worker that crashes releases its pla
 
 import fcntl
 import os
+import re
 import resource
 import time
 from collections.abc import Callable, Generator, Iterator
@@ -24,7 +25,7 @@ from typing import Any, Final
 import pytest
 from xdist.scheduler import LoadFileScheduling  # type: ignore[import-untyped]
 
-from tests.selection import TIMES
+from tests.selection import FAILURES, TIMES
 
 IDLE_CORES_MIN: Final = 0.5
 IDLE_WINDOW_S: Final = 1.0
@@ -127,8 +128,14 @@ class Gate:
                 start, idle_at_start = now, idle
 
 
+def _error_lines(traceback: str) -> str:
+    """Return the exception messages in a test's traceback, indented."""
+    found = re.findall(r"^(?:E +| +\| )(\S*(?:Error|Warning)\b.*|assert .*)$", traceback, re.MULTILINE)
+    return "".join(f"     {line}\n" for line in found)
+
+
 class GatedWorker:
-    """The hooks that pass a worker through the gate between test files and record each file's cost."""
+    """The hooks that pass a worker through the gate between test files, and record failures and each file's cost."""
 
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
@@ -156,6 +163,11 @@ class GatedWorker:
         if nextitem is None:
             self._place.close()
         return result
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.failed and "PYTEST_XDIST_WORKER" not in os.environ:  # a worker's reports also reach its controller
+            with (self._gate.directory / FAILURES).open("a") as failures:
+                failures.write(f"!! FAILED {report.nodeid}\n{_error_lines(report.longreprtext)}")
 
     def _weight_of(self, item: pytest.Item) -> float:
         if item.path in self._wall_clock_files:

@@ -39,6 +39,9 @@ MARKERS: Final = (
 TIMES: Final = "times"
 """The file in a run's directory that lists each finished test file: seconds, CPU seconds, path."""
 
+FAILURES: Final = "failures"
+"""The file in a run's directory that gets a summary of each failure as soon as it happens."""
+
 COVERED: Final = ("tests/consensus", "tests/vectors")
 """The tests that must reach every branch of `consensus`."""
 COVERED_EXAMPLES: Final = "3"

@@ -1,5 +1,6 @@
 """The admission gate, the division of tests among jobs, and reserved ports and displays."""
 
+import os
 import socket
 import subprocess
 import sys
@@ -14,7 +15,7 @@ from tests import scheduling
 from tests.__main__ import ROOT
 from tests.reservations import free_display, free_port, reserve
 from tests.scheduling import SLOWEST, Gate
-from tests.selection import UNTRACED
+from tests.selection import FAILURES, UNTRACED
 
 pytestmark = pytest.mark.component
 
@@ -88,3 +89,13 @@ def test_another_process_gets_another_display():
     ours = free_display()
     code = f"from tests.reservations import *; assert not reserve('display', {ours}); print(free_display())"
     assert int(subprocess.check_output([sys.executable, "-c", code], cwd=ROOT)) != ours
+
+
+@pytest.mark.parametrize("workers", ["-n0", "-n1"])
+def test_each_failure_is_summarised_once(workers, tmp_path):
+    (tmp_path / "test_suite.py").write_text("def test_passes(): pass\ndef test_fails(): raise ValueError('boom')\n")
+    options = ["-p", "tests.scheduling", f"--gate={tmp_path}", workers, f"--rootdir={tmp_path}"]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+    command = [sys.executable, "-m", "pytest", *options, str(tmp_path / "test_suite.py")]
+    assert subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, check=False).returncode == 1
+    assert (tmp_path / FAILURES).read_text() == "!! FAILED test_suite.py::test_fails\n     ValueError: boom\n"
