@@ -56,7 +56,8 @@ class Window:
 
         On a busy machine a script can find an element before the window shows it or has its final size.
         """
-        is_hovered = f"return document.querySelector({json.dumps(selector)}).matches(':hover')"
+        hovered = json.dumps(f"{selector}:hover")  # in a page without a doctype, a bare :hover matches only links
+        is_hovered = f"return document.querySelector({json.dumps(selector)}).matches({hovered})"
 
         async def point_at_it() -> bool:
             x, y = await self.place(selector, pixel)
