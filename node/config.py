@@ -100,6 +100,8 @@ class Home:
     """The socket to which tor forwards incoming onion connections."""
     tor = _HomePath("tor")
     """The data directory of the managed tor process."""
+    command_tor = _HomePath("tor-commands")
+    """The data directory of the tor that a command starts when the daemon is not running (node/command_tor)."""
     torrc = _HomePath("torrc")
     """Optional extra configuration for the managed tor process."""
     backups = _HomePath("backups")

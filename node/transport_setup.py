@@ -79,9 +79,9 @@ async def open_transport(
         yield OpenTransport(Loopback(int(config.listen.rpartition(":")[2])), None)
         return
     torrc = read_extra_torrc(home)
-    mode = _mode(home, config, torrc)
+    mode = tor_mode(home, config, torrc)
     try:
-        async with open_tor(mode, _limits(config, torrc)) as tor:
+        async with open_tor(mode, tor_limits(config, torrc)) as tor:
             log.info("tor.opened", mode=config.tor_mode)
             if isinstance(mode, ExternalOnion):
                 there = OnionTransport(tor, bytes(SEED_BYTES), mode.backend, port=mode.port, onion=mode.onion)
@@ -94,11 +94,13 @@ async def open_transport(
         raise UnavailableError(str(error)) from error
 
 
-def _limits(config: Config, torrc: str) -> TorLimits:
+def tor_limits(config: Config, torrc: str) -> TorLimits:
+    """Return the timeouts and limits for the network that these torrc lines select."""
     return replace(PRIVATE if is_private(torrc) else TorLimits(), allow_outdated=config.tor_allow_outdated)
 
 
-def _mode(home: Home, config: Config, torrc: str) -> ManagedTor | SystemTor | ExternalOnion:
+def tor_mode(home: Home, config: Config, torrc: str) -> ManagedTor | SystemTor | ExternalOnion:
+    """Return the kind of tor that the settings select. Raises UsageError."""
     if config.tor_mode == "system":
         socks = _endpoint("tor.socks", config.tor_socks) if config.tor_socks else SYSTEM_SOCKS
         return SystemTor(_endpoint("tor.control", config.tor_control), socks, private=is_private(torrc))
@@ -203,13 +205,13 @@ def _read_or_create_key(file: Path) -> bytes:
 
 def onion_socks_endpoint(home: Home, config: Config) -> Endpoint:
     """Return the SOCKS port for reaching onion services. Raises UsageError."""
-    mode = _mode(home, config, "")
+    mode = tor_mode(home, config, "")
     return mode.folder / "socks" if isinstance(mode, ManagedTor) else mode.socks
 
 
 def exit_socks_endpoint(home: Home, config: Config) -> Endpoint:
     """Return the SOCKS port that can also reach hosts outside the Tor network. Raises UsageError."""
-    mode = _mode(home, config, "")
+    mode = tor_mode(home, config, "")
     return mode.folder / "outside" if isinstance(mode, ManagedTor) else mode.socks
 
 
@@ -222,16 +224,17 @@ def open_exit_socks(home: Home, config: Config, report: Callable[[str], None]) -
     """
     ours = exit_socks_endpoint(home, config)
     torrc = read_extra_torrc(home)
-    if config.tor_mode != "managed" or trio.run(_listens, ours):
+    if config.tor_mode != "managed" or trio.run(is_listening, ours):
         yield ours
         return
     with TemporaryDirectory(prefix="lucid-") as folder:
         mode = ManagedTor(Path(folder), torrc, config.tor_bridges)
-        with run_tor_in_thread(mode, _limits(config, torrc), report):
+        with run_tor_in_thread(mode, tor_limits(config, torrc), report):
             yield mode.folder / "outside"
 
 
-async def _listens(endpoint: Endpoint) -> bool:
+async def is_listening(endpoint: Endpoint) -> bool:
+    """Return whether a local endpoint accepts connections."""
     try:
         async with await connect(endpoint):
             return True

@@ -11,6 +11,7 @@ import trio
 
 from consensus.ids import SessionId
 from node import value_parsers
+from node.command_tor import CommandTor, open_command_tor
 from node.commands.options import CommandParser, SingleValue
 from node.commands.recover import apply_retention, print_closed, print_recovered, run_guarded
 from node.commands.recover import now as wall_clock
@@ -39,7 +40,7 @@ def run_record(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Record a desktop, a file or a pipe."""
     if args.input is not None:
         _refuse_screen_options(args)
-    return run_guarded(partial(record_with, args, home, console))
+    return run_guarded(partial(_record, args, home, console))
 
 
 def _refuse_screen_options(args: argparse.Namespace) -> None:
@@ -51,11 +52,24 @@ def _refuse_screen_options(args: argparse.Namespace) -> None:
         )
 
 
-async def record_with(args: argparse.Namespace, home: Home, console: Console, beside: Beside | None = None) -> int:
-    """Record a session until it ends. `beside` is an optional task that runs during the recording, as for `share`."""
+async def _record(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     config = home.config()
     secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)
+    async with open_command_tor(home, config) as tor:
+        return await record_with(args, home, console, secrets, tor)
+
+
+async def record_with(
+    args: argparse.Namespace,
+    home: Home,
+    console: Console,
+    secrets: Secrets,
+    tor: CommandTor,
+    beside: Beside | None = None,
+) -> int:
+    """Record a session until it ends. `beside` is an optional task that runs during the recording, as for `share`."""
+    config = home.config()
     # A running daemon owns the store and closes interrupted sessions itself. If the cluster is unreachable, this
     # session's records are spooled.
     with suppress(StoreBusyError, ClusterUnavailableError):

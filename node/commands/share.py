@@ -15,6 +15,7 @@ from consensus.records import pack
 from node import value_parsers
 from node.alerts import queue_alert as tell_owner
 from node.alerts.anomalies import RefusedGuests
+from node.command_tor import open_command_tor
 from node.commands.options import CommandParser, SingleValue
 from node.commands.policy import policy_from_options
 from node.commands.qr import render_qr
@@ -50,6 +51,7 @@ from node.sharing.wayland_clipboard import open_clipboard
 from node.sharing.wayland_input import open_input_injector
 from node.sharing.x11_clipboard import Clipboard
 from node.sharing.x11_input import InputInjector
+from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Opening, Role
 from pipeline.proofs.policy import extract_policy
 from pipeline.sealing.participants import save_participants
@@ -75,7 +77,13 @@ def share(args: argparse.Namespace, home: Home, console: Console) -> int:
     args.display = args.display or display()
     if args.display is None:
         raise UsageError("there is no display to share: name one with --display :N")
-    return run_guarded(partial(record_with, args, home, console, partial(_host, args, home, console)))
+    return run_guarded(partial(_share, args, home, console))
+
+
+async def _share(args: argparse.Namespace, home: Home, console: Console, rdp: RdpServer | None = None) -> int:
+    secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)
+    async with open_command_tor(home, home.config()) as tor:
+        return await record_with(args, home, console, secrets, tor, partial(_host, args, home, console, rdp=rdp))
 
 
 def _check_options(args: argparse.Namespace) -> None:
@@ -108,7 +116,7 @@ async def _share_fresh(args: argparse.Namespace, home: Home, console: Console) -
             await stack.enter_async_context(virtual_speaker())
         await stack.enter_async_context(fresh_desktop(args.display, home.path, console.warn))
         console.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
-        return await record_with(args, home, console, partial(_host, args, home, console, rdp=rdp))
+        return await _share(args, home, console, rdp)
 
 
 def _create_desktop(

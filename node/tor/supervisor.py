@@ -46,6 +46,7 @@ from node.tor.process import NoTorProcessError, TorProcess
 from node.tor.serving import HostedOnions, OnionUnreachableError
 from node.tor.wire import ControlProtocolError, TorEvent
 
+NOT_STARTED: Final = "tor has not been started yet"
 LOST: Final = (
     TorUnreachableError,
     TorClosedError,
@@ -82,7 +83,7 @@ class SupervisedTor:
         self._cut_off = False
         self._session: tuple[TorControl, trio.Nursery] | None = None
         self._wrong: dict[str, str] = {}
-        self._status = LatestStatus(TorStatus(TorState.DOWN, "tor has not been started yet"))
+        self._status = LatestStatus(TorStatus(TorState.DOWN, NOT_STARTED))
         self._version = ""
         self._ended = ""
         """The last output of the previous process, shown until the new one responds."""

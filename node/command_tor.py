@@ -1,0 +1,114 @@
+"""Tor for a command that must work without the daemon: the daemon's SOCKS port if there is one, else a tor of its own.
+
+The command's tor keeps its state in HOME/tor-commands, so that it need not download the relay list again and keeps its
+guards. If another command holds that directory, or its path is too long for sockets, a temporary one is used.
+"""
+
+import fcntl
+import os
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+import trio
+
+from node.config import Home
+from node.exits import UnavailableError
+from node.net.endpoints import PATH_BYTES_MAX, BadEndpointError, Endpoint
+from node.net.nursery import bare_nursery
+from node.settings import Config
+from node.tor.interface import ExternalOnion, ManagedTor, Tor, TorOutdatedError, TorState
+from node.tor.supervisor import NOT_STARTED, open_tor
+from node.transport_setup import exit_socks_endpoint, is_listening, read_extra_torrc, tor_limits, tor_mode
+
+FAILURE_CHECK_S: Final = 0.5
+
+
+class CommandTor:
+    """A tor that is started when it is first needed, and shared by all tasks of one command."""
+
+    def __init__(self, home: Home, config: Config, nursery: trio.Nursery) -> None:
+        self._home = home
+        self._config = config
+        self._nursery = nursery
+        self._starting = trio.Lock()
+        self._tor: Tor | None = None
+        self._exit: Endpoint = exit_socks_endpoint(home, config)
+        self._failure = ""
+
+    async def start(self) -> Tor:
+        """Return a tor that can host onion services. It may still be connecting. Raises UnavailableError."""
+        async with self._starting:
+            if self._tor is None:
+                self._tor = await self._nursery.start(self._run)
+        assert self._tor is not None
+        return self._tor
+
+    async def connected(self, report: Callable[[str], None] = lambda _line: None) -> Tor:
+        """Return the tor once it has bootstrapped, passing progress to `report`. Raises UnavailableError."""
+        tor = await self.start()
+        reported = -1
+        while (status := tor.status()).progress < 100:
+            if self._failure:
+                raise UnavailableError(self._failure)
+            if status.state is TorState.DOWN and status.reason != NOT_STARTED:
+                raise UnavailableError(f"cannot connect to the Tor network: {status.reason}")
+            if status.state is not TorState.DOWN and status.progress != reported:
+                reported = status.progress
+                report(f"tor: {status.progress} %, {status.reason}")
+            with trio.move_on_after(FAILURE_CHECK_S):
+                await tor.changed(status)
+        return tor
+
+    async def exit_socks(self, report: Callable[[str], None] = lambda _line: None) -> Endpoint:
+        """Return a SOCKS port that reaches onion services and other hosts. Raises UnavailableError."""
+        daemons = exit_socks_endpoint(self._home, self._config)
+        if self._config.tor_mode != "managed" or (self._tor is None and await is_listening(daemons)):
+            return daemons
+        await self.connected(report)
+        return self._exit
+
+    async def _run(self, *, task_status: trio.TaskStatus[Tor]) -> None:
+        torrc = read_extra_torrc(self._home)
+        mode = tor_mode(self._home, self._config, torrc)
+        if isinstance(mode, ExternalOnion):
+            raise UnavailableError(
+                'with tor.mode = "external", Lucid cannot create onion services: '
+                'set tor.mode to "managed" or "system" in config.toml'
+            )
+        with ExitStack() as stack:
+            if isinstance(mode, ManagedTor):
+                mode = replace(mode, folder=stack.enter_context(_state_directory(self._home.command_tor)))
+                self._exit = mode.folder / "outside"
+            try:
+                async with open_tor(mode, tor_limits(self._config, torrc)) as tor:
+                    task_status.started(tor)
+                    await trio.sleep_forever()
+            except (TorOutdatedError, BadEndpointError) as error:  # a recording must outlive its tor
+                self._failure = str(error)
+
+
+@asynccontextmanager
+async def open_command_tor(home: Home, config: Config) -> AsyncIterator[CommandTor]:
+    """Provide a CommandTor, and stop its process, if one was started, when the context exits."""
+    async with bare_nursery() as nursery:
+        yield CommandTor(home, config, nursery)
+        nursery.cancel_scope.cancel()
+
+
+@contextmanager
+def _state_directory(kept: Path) -> Iterator[Path]:
+    """Lock the directory in which commands keep tor's state, or provide a temporary one."""
+    with ExitStack() as stack:
+        try:
+            kept.mkdir(mode=0o700, exist_ok=True)
+            lock = os.open(kept, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            stack.callback(os.close, lock)
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            is_usable = len(bytes(kept.absolute() / "control")) <= PATH_BYTES_MAX
+        except OSError:
+            is_usable = False
+        yield kept.absolute() if is_usable else Path(stack.enter_context(TemporaryDirectory(prefix="lucid-")))
