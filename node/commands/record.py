@@ -31,8 +31,8 @@ from node.store import StoreBusyError
 from node.store.migrate import ClusterUnavailableError
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets
+from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Manifest, Opening
-from pipeline.proofs.policy import is_policy_part
 from pipeline.sealing.chunk import Bounds
 
 
@@ -160,7 +160,7 @@ def _report(manifest: Manifest, recorder: Recorder, secrets: Secrets, console: C
         )
     for gap in manifest.gaps:
         console.say(f"Gap of {(gap.last - gap.first) / 1000:.1f} s in the {gap.stream.name.lower()}: {gap.reason}")
-    incidents = [incident.what for incident in manifest.incidents if not is_policy_part(incident)]
+    incidents = [incident.what for incident in event_incidents(manifest)]
     for incident in incidents:
         if incident != manifest.reason:
             console.say(f"Noted: {incident}")

@@ -4,7 +4,6 @@ import argparse
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from itertools import filterfalse
 
 import trio
 
@@ -25,8 +24,8 @@ from node.store import CommitConflictError, StoreBusyError
 from node.store.integrity import RECOVER_HINT
 from node.store.lmdb import set_damaged_aside
 from node.wallet.passphrases import unlock
+from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Manifest
-from pipeline.proofs.policy import is_policy_part
 from pipeline.session import SessionNotClosedError, cause
 from pipeline.sources.capture import NoEncoderError
 from pipeline.sources.desktop import NoDisplayError
@@ -124,7 +123,7 @@ def print_closed(console: Console, manifest: Manifest) -> None:
         f"Session {manifest.session.hex()} had been interrupted: "
         f"closed as incomplete with {format_count(manifest.chunk_count, 'chunk')}."
     )
-    for incident in filterfalse(is_policy_part, manifest.incidents):
+    for incident in event_incidents(manifest):
         console.warn(f"incident: {incident.what}")
 
 

@@ -1,10 +1,11 @@
 """The participants file, stored next to a session's journals so that the manifest lists every guest after a crash."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
 from consensus.encoding import MalformedError, decode, encode
+from consensus.ids import NodeId
 from consensus.records import from_value, to_value
 from consensus.signing import verify
 from pipeline.durable import replace
@@ -12,6 +13,7 @@ from pipeline.proofs.manifest import Opening, Participant, consent
 from pipeline.proofs.policy import POLICY_FILE
 
 NAME: Final = "participants"
+LINK_GUESTS_NAME: Final = "link-guests"
 
 
 def save_participants(folder: Path, participants: Sequence[Participant]) -> None:
@@ -37,7 +39,29 @@ def load_participants(folder: Path, opening: Opening) -> tuple[Participant, ...]
     return tuple(participants)
 
 
+def save_link_guests(folder: Path, keys: Iterable[NodeId]) -> None:
+    """Write the keys of all guests by link. Raises OSError.
+
+    Call this before `save_participants`, so that a crash cannot turn a guest by link into a guest by node.
+    """
+    replace(folder / LINK_GUESTS_NAME, encode([bytes(key) for key in sorted(set(keys))]))
+
+
+def load_link_guests(folder: Path) -> tuple[NodeId, ...]:
+    """Read the keys of the guests by link. Raises MalformedError if the file is damaged."""
+    try:
+        found = decode((folder / LINK_GUESTS_NAME).read_bytes())
+    except FileNotFoundError:
+        return ()
+    if not isinstance(found, list):
+        raise MalformedError("the file of guests by link does not contain a list")
+    keys = tuple(NodeId(key) for key in found if isinstance(key, bytes) and len(key) == 32)
+    if len(keys) != len(found):
+        raise MalformedError("an entry in the file of guests by link is not a key")
+    return keys
+
+
 def remove_session_files(folder: Path) -> None:
-    """Delete the participants file and the policy file. Call this once the manifest contains both."""
-    for name in (NAME, POLICY_FILE):
+    """Delete the files of the participants and the policy. Call this once the manifest has their content."""
+    for name in (NAME, LINK_GUESTS_NAME, POLICY_FILE):
         (folder / name).unlink(missing_ok=True)

@@ -24,6 +24,7 @@ from consensus.ids import Digest, Millis
 from consensus.records import unpack
 from consensus.signing import KeyPair
 from pipeline.durable import replace as keep
+from pipeline.proofs.link_guests import link_guest_incident
 from pipeline.proofs.manifest import Chunk, Closer, GapNote, Head, Incident, Listing, Manifest, Opening, order, sign
 from pipeline.proofs.manifest import identity as identity_of
 from pipeline.proofs.policy import POLICY_FILE, policy_incidents, verify_policy
@@ -88,8 +89,9 @@ async def close(
         await _seal_rest(stream, entries, heads, keys, places, rest, now)
     try:
         guests = await trio.to_thread.run_sync(participants.load_participants, places.journals, opening)
+        by_link = await trio.to_thread.run_sync(participants.load_link_guests, places.journals)
     except MalformedError as error:
-        guests = ()
+        guests, by_link = (), ()
         rest.incidents.append(Incident(now(), True, f"who took part cannot be read any more: {error}"))
     chunks = order(rest.chunks)
     lost = [chunk.name for chunk in chunks if not (chunk.plain or chunk.flags & Flags.LAST)]
@@ -104,6 +106,7 @@ async def close(
         rest.incidents.append(Incident(now(), False, what))
     if (more := len(rest.incidents) - INCIDENTS_MAX) > 0:
         rest.incidents[INCIDENTS_MAX:] = [Incident(now(), True, f"and {more} more")]
+    marks = [link_guest_incident(key, opening.started) for key in by_link]
     manifest = Manifest(
         session=opening.session,
         opening=identity_of(opening, opening.network),
@@ -117,7 +120,7 @@ async def close(
         heads=len(found.heads),
         last_head=identity_of(heads[-1] if heads else opening, opening.network),
         gaps=tuple(rest.gaps),
-        incidents=(*_policy(places.journals, opening), *rest.incidents),
+        incidents=(*_policy(places.journals, opening), *marks, *rest.incidents),
         participants=guests,
     )
     for file in rest.unread:
