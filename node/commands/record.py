@@ -139,6 +139,7 @@ async def _subject(recorder: Recorder, args: argparse.Namespace, config: Config)
         window=args.window or "",
         policy=args.policy,
         live=args.live,
+        baseline=args.baseline,
     )
     return await recorder.screen(name, options)
 
@@ -390,7 +391,7 @@ def define_record(parser: CommandParser) -> None:
         help="the minimum and maximum size of a chunk (default: 8000000:16000000)",
     )
     add_sound_option(parser)
-    parser.set_defaults(policy=None, live=False)
+    parser.set_defaults(policy=None, live=False, baseline=False)
 
 
 def define_pause(parser: CommandParser) -> None:

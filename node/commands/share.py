@@ -412,4 +412,4 @@ def define_share(parser: CommandParser) -> None:
         help="end all other sessions that this node shares (default: only those of the same display)",
     )
     add_sound_option(parser)
-    parser.set_defaults(input=None, window=None, encoder=None, audit=True, chunk_bytes=None, live=True)
+    parser.set_defaults(input=None, window=None, encoder=None, audit=True, chunk_bytes=None, live=True, baseline=False)

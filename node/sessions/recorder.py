@@ -46,6 +46,7 @@ from pipeline.sources.audit import audit
 from pipeline.sources.audit_buffer import line
 from pipeline.sources.capture import CaptureControl, CaptureLostError, CaptureView, capture, probe, resolve
 from pipeline.sources.display import NoDisplayError
+from pipeline.sources.encoders import BASELINE
 from pipeline.sources.redaction import RedactionRules
 from pipeline.stream import Fragment, Piece, Stream
 
@@ -71,6 +72,8 @@ class DesktopOptions:
     """A monitor or window to record instead of the whole screen, named as in pipeline.sources.capture."""
     policy: Policy | None = None
     """The maximum permissions of guests, and the parts of the screen to redact."""
+    baseline: bool = False
+    """Whether to encode H.264 Constrained Baseline, which every browser can decode. This overrides `encoder`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,7 +238,8 @@ class Recorder:
         view = CaptureView(options.monitor, options.window, _hidden(options.policy), self._on_capture, self._missing)
         view = await resolve(display, view)
         self.monitor = view.identity if view.monitor else ""
-        encoder = await probe(None if options.encoder == "auto" else [options.encoder])
+        names = None if options.encoder == "auto" else [options.encoder]
+        encoder = BASELINE if options.baseline else await probe(names)
         codec = f"H.264 by {encoder.name} in fragmented MP4, {options.fps} fps"
 
         resumed = False

@@ -213,6 +213,7 @@ async def capture(
         shown = await resolve(display, shown)
     outlet = _FrameSender(send, now, now() if since is None else since, shown, patient=patient)
     command = _command("--display", display, "--encoder", encoder.name, "--fps", str(fps), *_view_arguments(shown))
+    command += ["--baseline"] if encoder.is_baseline else []
     backoff = BACKOFF_S[0]
     failing = trio.current_time()
     while True:

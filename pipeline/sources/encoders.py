@@ -1,6 +1,6 @@
 """The supported H.264 encoders, by their FFmpeg names. FFmpeg also lists unusable ones, so each must be probed."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 
@@ -14,6 +14,8 @@ class Encoder:
     """If set, the bundled libraries do not have this encoder: the ffmpeg program runs it, with these input options."""
     upload: str = "format=nv12"
     """The filter with which the ffmpeg program passes frames to the encoder."""
+    is_baseline: bool = False
+    """Whether the output is limited to the Constrained Baseline profile."""
 
 
 _FOR_DESKTOPS: Final = "me=umh:merange=64:ipratio=0.7:scenecut=0:weightp=0"
@@ -38,6 +40,12 @@ ENCODERS: Final = (
     Encoder("h264_qsv", (("global_quality", "26"), ("async_depth", "1"), ("forced_idr", "1"))),
 )
 """The encoders in the order in which they are probed. libx264 works everywhere."""
+
+BASELINE: Final = replace(ENCODERS[0], options=(*ENCODERS[0].options, ("profile", "baseline")), is_baseline=True)
+"""The encoder for the Constrained Baseline profile, the only one that the viewer's WebAssembly decoder supports.
+
+It is always libx264, because not every hardware encoder offers this profile or produces keyframes on request.
+"""
 
 
 def encoder(name: str) -> Encoder | None:

@@ -26,7 +26,7 @@ import av
 from av.video.frame import PictureType
 
 from pipeline.sources.display import NoDisplayError
-from pipeline.sources.encoders import Encoder, encoder
+from pipeline.sources.encoders import BASELINE, Encoder, encoder
 from pipeline.sources.ffmpeg import FfmpegEncoder, FfmpegError
 from pipeline.sources.grabbers import Grabber, WaylandScreen, XScreen, apply_filters, open_screen
 from pipeline.sources.messages import KEYFRAME, NO_SERVER, Flag, MessageKind, ScreenMessage
@@ -333,11 +333,12 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--identity", default="")
     parser.add_argument("--hidden", default="")
     parser.add_argument("--encoder", default="")
+    parser.add_argument("--baseline", action="store_true")
     parser.add_argument("--fps", type=int, default=15)
     parser.add_argument("--wishes", type=int)
     options = parser.parse_args(arguments)
     part = CaptureTarget(options.monitor, options.window, options.identity)
-    chosen = encoder(options.encoder)
+    chosen = BASELINE if options.baseline else encoder(options.encoder)
     hidden = RedactionRules.read(options.hidden)
     try:
         if options.display is None and chosen is not None:

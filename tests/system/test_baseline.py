@@ -1,0 +1,28 @@
+"""A recording for guests by link uses the H.264 profile that the viewer's WebAssembly decoder supports."""
+
+from io import BytesIO
+
+import av
+import pytest
+
+from node.sessions.recorder import DesktopOptions
+from pipeline.sources.desktop import virtual_display
+from pipeline.stream import Stream
+from tests.system.test_selection import recording
+
+pytestmark = pytest.mark.system
+
+
+@pytest.mark.parametrize(
+    ("options", "profile"),
+    [
+        (DesktopOptions(audit=False), "High"),
+        (DesktopOptions(audit=False, baseline=True, encoder="h264_nvenc"), "Constrained Baseline"),
+    ],
+)
+async def test_profile_of_recording(options: DesktopOptions, profile: str) -> None:
+    async with virtual_display(320, 240) as display, recording(display, options) as (_, films):
+        first = films[Stream.VIDEO].fragments[0]
+    with av.open(BytesIO(first.data), "r") as video:
+        assert next(video.decode(video=0)).width == 320
+        assert video.streams.video[0].codec_context.profile == profile
