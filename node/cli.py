@@ -14,7 +14,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final
 
-from node import config, entrypoint, value_parsers
+from node import config, entrypoint, portability, value_parsers
 from node.commands.options import CommandParser
 from node.console import Console, shell_word
 from node.exits import UsageError
@@ -102,6 +102,8 @@ class _Version(argparse.Action):
 
 
 def _define(module: str, command: CommandParser) -> None:
+    if command.name not in portability.PORTABLE_COMMANDS:
+        portability.require_linux(f"`{command.prog}`")
     with permanent_imports():
         definitions = import_module(f"node.commands.{module}")
     getattr(definitions, f"define_{command.name}")(command)
@@ -114,6 +116,7 @@ def _lazy_parser() -> CommandParser:
     program.describe(
         None,
         "Run `lucid-node COMMAND --help` for the options and examples of a command.",
+        *([] if portability.IS_LINUX else ["On this system only `verify` and `extract` work, with bundle files."]),
         examples=["lucid-node init", "lucid-node record --duration 10s", "lucid-node verify last"],
     )
     program.add_argument("--version", action=_Version, nargs=0, help="print the version and exit")
@@ -134,6 +137,7 @@ def parser() -> CommandParser:
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code. An error is reported as one line on stderr."""
     entrypoint.open_streams()
+    portability.enable_escape_sequences()
     words = sys.argv[1:] if argv is None else argv
     crash_directories = list[Path]()
     console = Console(as_json="--json" in words)
@@ -156,7 +160,9 @@ def main(argv: Sequence[str] | None = None) -> int:
         console.as_json = bool(args.json)
         home = config.home(args.home)
         other_home = home if args.home and not _is_default(home) else None
-        if os.geteuid() == 0 and not args.keeps_root:
+        if getattr(args, "from_network", False):
+            portability.require_linux("--from-network")
+        if portability.IS_LINUX and os.geteuid() == 0 and not args.keeps_root:
             _work_as_owner(home, console)
         if home.path.is_dir():
             crash_directories.append(home.path)

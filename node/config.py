@@ -4,7 +4,6 @@ Only this module knows the paths inside a data directory, and only this module r
 """
 
 import os
-import pwd
 import re
 from argparse import ArgumentTypeError
 from collections.abc import Mapping
@@ -13,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from node import mounts, ownership, value_parsers
+from node import mounts, ownership, portability, value_parsers
 from node.exits import UnavailableError, UsageError, reason
 from node.layout import Journals, RecordPaths
 from node.settings import Config, set_values, template, validate
@@ -213,6 +212,7 @@ class Home:
 
     def check(self) -> None:
         """Raise UnavailableError or UsageError if the directory is missing, inaccessible or from a newer version."""
+        portability.require_linux("a session in a data directory")
         if self.path.exists() and not self.path.is_dir():
             raise UsageError(f"{self.path} is a file, not a data directory: name a directory with --home")
         if (closed := ownership.find_inaccessible(self.path)) is not None:
@@ -270,6 +270,10 @@ def home(option: str | None) -> Home:
 
 def _user_home() -> Path:
     """Return the user's home directory from HOME or the password database. A container's user may have neither."""
+    if portability.IS_WINDOWS:
+        return Path(os.path.expanduser("~"))
+    import pwd  # Unix only
+
     found = os.environ.get("HOME")
     with suppress(KeyError):
         found = found or pwd.getpwuid(os.getuid()).pw_dir

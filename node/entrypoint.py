@@ -16,11 +16,14 @@ from types import FrameType
 from typing import Final
 
 from node.exits import CRASHED, UNAVAILABLE, USAGE, CommandError, reason
+from node.portability import IS_LINUX
 
 ErrorReporter = Callable[[str, int], None]
 """A callback that reports an error message and the exit code."""
 STOP_GRACE_S: Final = 30.0
 """Time for cleanup after SIGTERM or SIGHUP; well below the 90 s after which systemd sends SIGKILL by default."""
+_STOP_SIGNALS: Final = [getattr(signal, name) for name in ("SIGTERM", "SIGHUP", "SIGBREAK") if hasattr(signal, name)]
+"""Windows has no SIGHUP, and only Windows has SIGBREAK, for Ctrl-Break."""
 
 
 def run(work: Callable[[], int], report: ErrorReporter, folders: Sequence[Path] = ()) -> int:
@@ -56,7 +59,7 @@ def explain(error: BaseException, folders: Sequence[Path] = ()) -> tuple[str, in
             return reason(OSError(errno.ENOMEM, "")), UNAVAILABLE
         case EOFError():
             return "the input ended before an answer was given: type one, or pass it as an option", USAGE
-        case PermissionError() if foreign := _ownership_hint(error, folders):
+        case PermissionError() if IS_LINUX and (foreign := _ownership_hint(error, folders)):
             return foreign, UNAVAILABLE
         case OSError():
             return f"{error.filename}: {reason(error)}" if error.filename else reason(error), UNAVAILABLE
@@ -84,7 +87,7 @@ def _save_traceback(error: BaseException, folders: Sequence[Path]) -> str:
     import traceback
 
     text = "".join([f"{sys.version}\n", *traceback.format_exception(error)])
-    for folder in folders:
+    for folder in folders if IS_LINUX else ():  # elsewhere nothing is written to a data directory
         with suppress(OSError):
             flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
             with os.fdopen(os.open(folder / "crash.txt", flags, 0o600), "w") as out:
@@ -129,9 +132,9 @@ def _handle_stop_signals(report: ErrorReporter) -> Iterator[None]:
         if callable(interrupt):
             interrupt(signal.SIGINT, frame)  # trio installs its own handler, which accepts no other number
 
-    before = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
+    before = {number: signal.getsignal(number) for number in (signal.SIGINT, *_STOP_SIGNALS)}
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell starts background jobs with SIGINT ignored
-    for number in (signal.SIGTERM, signal.SIGHUP):
+    for number in _STOP_SIGNALS:
         if before[number] is signal.SIG_DFL:
             signal.signal(number, end)
     try:

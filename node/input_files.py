@@ -48,7 +48,7 @@ def map_input(name: str | Path) -> Iterator[memoryview]:
     try:
         with open(name, "rb") as file:
             length = os.fstat(file.fileno()).st_size
-            view = mmap.mmap(file.fileno(), length, prot=mmap.PROT_READ) if length else None
+            view = mmap.mmap(file.fileno(), length, access=mmap.ACCESS_READ) if length else None
     except OSError as error:
         raise UnavailableError(f"{name} cannot be read: {reason(error)}") from error
     whole = memoryview(view or b"")

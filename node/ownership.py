@@ -6,7 +6,6 @@ root. Child processes get only the owner's permissions.
 """
 
 import os
-import pwd
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -45,6 +44,7 @@ def become_owner(home: Path) -> Owner | None:
         return None
     given = _chown_root_files(home, about.st_uid, about.st_gid) if home.exists() else 0
     import ctypes
+    import pwd  # Unix only
 
     libc = ctypes.CDLL(None)
     known = None
@@ -124,6 +124,8 @@ def _entries(path: Path, depth: int) -> Iterator[Path]:
 
 def ownership_message(home: Path, path: Path) -> str:
     """Return the error message that explains how to restore the ownership of a data directory."""
+    import pwd  # Unix only
+
     theirs = path.stat().st_uid
     me = os.geteuid()
     user = f"user {theirs}"

@@ -37,7 +37,7 @@ async def wait_disconnected(stream: TextIO) -> None:
 def quit_as_terminate() -> Iterator[None]:
     """Handle SIGQUIT like SIGTERM. Its default action skips all cleanup and can dump unlocked keys to a core file."""
     is_main = threading.current_thread() is threading.main_thread()
-    if not is_main or signal.getsignal(signal.SIGQUIT) is not signal.SIG_DFL:
+    if not is_main or not hasattr(signal, "SIGQUIT") or signal.getsignal(signal.SIGQUIT) is not signal.SIG_DFL:
         yield
         return
     signal.signal(signal.SIGQUIT, lambda _number, _frame: signal.raise_signal(signal.SIGTERM))

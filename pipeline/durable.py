@@ -9,6 +9,7 @@ replacement, a kill between reserving the name and renaming to it leaves an empt
 
 import errno
 import os
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -16,13 +17,18 @@ from typing import BinaryIO, Final
 
 _UNSYNCED: Final = (errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)
 """Errors returned by filesystems that cannot sync a directory."""
+_IS_WINDOWS: Final = bool(sys.platform == "win32")
+_CREATE: Final = os.O_CREAT | os.O_EXCL | os.O_WRONLY | getattr(os, "O_BINARY", 0)
+"""Without O_BINARY, Windows translates line ends. Python itself keeps child processes from inheriting a descriptor."""
 _AT_FDCWD: Final = -100
 _NOREPLACE: Final = 1
 
 
 def sync(path: Path) -> None:
     """Flush a directory's entries or a file's content to disk. Raises OSError."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    if _IS_WINDOWS and path.is_dir():
+        return  # Windows cannot open a directory as a file
+    descriptor = os.open(path, os.O_RDWR if _IS_WINDOWS else os.O_RDONLY)  # Windows flushes only writable files
     try:
         os.fsync(descriptor)
     except OSError as error:
@@ -46,10 +52,12 @@ def new(file: Path, mode: int = 0o600, size: int = 0, instead: Callable[[], Path
     fd, hidden = _open_unnamed(file.parent, mode)
     try:
         with os.fdopen(fd, "wb") as out:
-            _check_space(fd, size)
+            _check_space(fd, file.parent, size)
             yield out
             out.flush()
             os.fsync(fd)
+            if hidden is not None:
+                out.close()  # Windows cannot rename an open file
             while True:
                 try:
                     if hidden is None:
@@ -85,7 +93,7 @@ def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
     for left in file.parent.glob(f".{file.name}.*.tmp"):
         left.unlink()
     temporary = file.with_name(f".{file.name}.{os.getpid()}.tmp")
-    fd = os.open(temporary, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, mode)
+    fd = os.open(temporary, _CREATE, mode)
     try:
         with os.fdopen(fd, "wb") as out:
             out.write(data)
@@ -94,7 +102,7 @@ def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
     except BaseException:
         os.unlink(temporary)
         raise
-    os.rename(temporary, file)
+    os.replace(temporary, file)
     sync(file.parent)
 
 
@@ -104,18 +112,24 @@ def _open_unnamed(folder: Path, mode: int) -> tuple[int, Path | None]:
         with suppress(OSError):
             return os.open(folder, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, mode), None
     name = folder / f".{os.urandom(8).hex()}.tmp"
-    return os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, mode), name
+    return os.open(name, _CREATE, mode), name
 
 
-def _check_space(fd: int, size: int) -> None:
+def _check_space(fd: int, folder: Path, size: int) -> None:
     """Raise OSError if the file cannot grow to `size` bytes. FAT32, for example, limits files to less than 4 GiB."""
     try:
         os.lseek(fd, size, os.SEEK_SET)
         os.lseek(fd, 0, os.SEEK_SET)
     except OSError as error:
         raise OSError(errno.EFBIG, os.strerror(errno.EFBIG)) from error
-    disk = os.fstatvfs(fd)
-    if disk.f_blocks and disk.f_bavail * disk.f_frsize < size:  # some network shares report no size
+    if _IS_WINDOWS:
+        import shutil  # slow to import
+
+        total, _, free = shutil.disk_usage(folder)
+    else:
+        disk = os.fstatvfs(fd)
+        total, free = disk.f_blocks, disk.f_bavail * disk.f_frsize
+    if total and free < size:  # some network shares report no size
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
@@ -123,6 +137,9 @@ def _link_into_place(hidden: Path, file: Path) -> None:
     """Give a temporary file its final name. Unlike a plain rename, this never overwrites. Raises FileExistsError or
     another OSError.
     """
+    if _IS_WINDOWS:
+        os.rename(hidden, file)  # on Windows a rename never overwrites
+        return
     try:
         os.link(hidden, file)
     except FileExistsError:

@@ -6,7 +6,6 @@ An incomplete file never replaces the store. The next attempt removes anything t
 """
 
 import errno
-import fcntl
 import os
 import shutil
 from pathlib import Path
@@ -45,6 +44,8 @@ def install_successor(path: Path) -> int | None:
     Otherwise return a lock descriptor, to be closed once the store is. While it is open, LMDB treats this process as
     the only user, and takes the newest commit from the data file instead of the stale lock file. Raises OSError.
     """
+    import fcntl  # Unix only, and `verify` imports this module everywhere
+
     folder = path / "next"
     sync(folder / DATA)
     lock = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -12,7 +12,6 @@ the tail, and for everything once the kernel returns EINVAL. The same loop then 
 
 import contextlib
 import errno
-import fcntl
 import os
 import re
 import tempfile
@@ -293,6 +292,8 @@ def _write_all(descriptor: int, data: memoryview) -> None:
 
 def _set_direct(descriptor: int, wanted: bool) -> bool:
     """Switch direct I/O on or off, and return whether it is on. A file system without it returns EINVAL."""
+    import fcntl  # Unix only, and `verify` imports this module everywhere
+
     try:
         fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_DIRECT if wanted else 0)
     except OSError as error:

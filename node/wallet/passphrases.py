@@ -5,7 +5,6 @@ them.
 import getpass
 import os
 import re
-import resource
 import stat
 import sys
 import unicodedata
@@ -14,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node import value_parsers
+from node import portability, value_parsers
 from node.config import Home, passphrase_file
 from node.exits import UnavailableError, UsageError, reason
 from node.input_files import read_input
@@ -169,7 +168,10 @@ def passphrase_of(
 def _unlock(
     data: bytes, option: str | None, what: str, sealed: Path | None = None, *, flag: str = _OPTION
 ) -> tuple[bytes | None, Secrets]:
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    if not portability.IS_WINDOWS:
+        import resource  # Unix only
+
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     try:
         if not needs_passphrase(data):
             return None, open_vault(data, None)
