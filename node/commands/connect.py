@@ -3,25 +3,34 @@
 import argparse
 import os
 import signal
-from contextlib import suppress
-from typing import Final
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import BinaryIO, Final
 
 import trio
 
+from consensus.ids import NodeId, SessionId
 from node import value_parsers
+from node.command_tor import open_command_tor
 from node.commands.grants import agreement_to_use, grant_acceptor, redeem_grant, wait_until_ended
+from node.commands.init import BACK_UP_KEYS, open_or_create
 from node.commands.options import CommandParser
 from node.config import Home, display
-from node.console import Console
+from node.console import Console, shell_word
 from node.control.client import NoDaemonError, answers, ask, start_hint
 from node.control.declaration import DaemonCall
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
 from node.input_files import read_input
 from node.sharing.invitation import TEXT_CHARACTERS_MAX, Invitation, read
+from node.sharing.link import PORT, Link, is_link, read_link
+from node.sharing.link_guest import ADVICE, LinkConnector, LinkVisit
 from node.sharing.rdp_guest import RdpVisit
 from node.sharing.reconnect_grants import GuestAgreement
 from node.sharing.tunnel import Arguments, Result
 from node.sharing.viewer import Visit, visit
+from node.sharing.visit_file import VisitFile
+from node.tor.socks import dial_onion
 from node.value_parsers import decode_text
 from pipeline.session import cause
 
@@ -32,7 +41,22 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Connect to a desktop. Exit with 1 if its owner refuses or ends the connection."""
     if (args.invitation is None) is (args.again is None):
         raise UsageError("give either an invitation or --grant: `lucid-node grants` lists your grants")
+    if args.save and args.rdp:
+        raise UsageError("an RDP client does not receive the recorded frames: leave --save or --rdp out")
+    if args.save and os.path.lexists(args.save):
+        raise UsageError(f"{args.save} already exists: choose another name for --save")
     given = None if args.invitation is None else _read_invitation(args.invitation)
+    try:
+        if isinstance(given, Link):
+            _connect_by_link(args, home, console, given)
+        else:
+            _connect_through_daemon(args, home, console, given)
+    except* (CheckFailedError, UnavailableError) as group:
+        raise cause(group) from None
+    return DONE
+
+
+def _connect_through_daemon(args: argparse.Namespace, home: Home, console: Console, given: Invitation | None) -> None:
     home.check()
     if not answers(home.path):
         raise UnavailableError(f"connecting requires your own node, which is not running: {start_hint(home)}")
@@ -45,39 +69,92 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
 
     kept = None if given else agreement_to_use(args, home)
     invitation = given or redeem_grant(args, home, asked, kept)
+    announce = partial(_announce, args, console, {"session": invitation.session, "node": invitation.host})
 
     async def stay() -> None:
-        stop = trio.Event()
-        opens = args.browser and display() is not None
+        one = (RdpVisit if args.rdp else Visit)(asked, invitation, announce, grant_acceptor(home, asked, invitation))
         async with trio.open_nursery() as nursery:
-
-            async def signals() -> None:
-                with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as received:
-                    async for _ in received:
-                        stop.set()
-
-            nursery.start_soon(signals)
-            one = (RdpVisit if args.rdp else Visit)(
-                asked, invitation, announce, grant_acceptor(home, asked, invitation)
-            )
-            one.name = args.name or ""
             if kept is not None:
                 nursery.start_soon(_leave_when_ended, home, kept.agreement, one)
-            await visit(one, browser=opens and not args.rdp, stop=stop)
+            await _stay(args, console, one, invitation.host, invitation.session)
             nursery.cancel_scope.cancel()
 
-    def announce(sentence: str, url: str = "") -> None:
-        console.say(sentence)
-        if url:
-            console.result({"url": url, "session": invitation.session, "node": invitation.host})
-        elif console.as_json and args.rdp:  # there is no viewer to show the policy, the question and the phrase
-            console.warn(sentence)
+    trio.run(stay)
 
+
+def _connect_by_link(args: argparse.Namespace, home: Home, console: Console, link: Link) -> None:
+    if args.rdp:
+        raise UsageError("an RDP client needs an invitation within a network: leave --rdp out to use the link")
+    secrets, is_new = open_or_create(home, args.passphrase_file, console)
+    if is_new:
+        console.warn(BACK_UP_KEYS)
+
+    async def stay() -> None:
+        async with open_command_tor(home, home.config()) as tor:
+            socks = await tor.exit_socks(console.say)
+            console.say("Connecting to the link.")
+            dial = partial(dial_onion, socks, link.onion, PORT, link.address)
+            connector = LinkConnector(link, secrets.identity, dial)
+            try:
+                async with connector.open() as (_, desktop):
+                    console.say(f"Verification code: {desktop.code}. Read it to the desktop's owner.")
+            except UnavailableError as error:
+                raise UnavailableError(f"{error}. {ADVICE}") from error
+            facts = {"session": desktop.session, "node": desktop.owner, "code": desktop.code}
+            one = LinkVisit(connector, desktop, partial(_announce, args, console, facts))
+            await _stay(args, console, one, desktop.owner, desktop.session)
+
+    trio.run(stay)
+
+
+async def _stay(args: argparse.Namespace, console: Console, one: Visit, owner: NodeId, session: SessionId) -> None:
+    """Run a visit until a signal arrives or the owner ends it."""
+    stop = trio.Event()
+    one.name = args.name or ""
+    with _saving(args.save, console) as file:
+        one.file = VisitFile(file, owner, session) if file else None
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_stop_on_signal, stop)
+            await visit(one, browser=args.browser and display() is not None and not args.rdp, stop=stop)
+            nursery.cancel_scope.cancel()
+
+
+async def _stop_on_signal(stop: trio.Event) -> None:
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as received:
+        async for _ in received:
+            stop.set()
+
+
+@contextmanager
+def _saving(name: str | None, console: Console) -> Iterator[BinaryIO | None]:
+    """Create the visit file, if one is wanted, and remove it again if it stays empty."""
+    if name is None:
+        yield None
+        return
     try:
-        trio.run(stay)
-    except* (CheckFailedError, UnavailableError) as group:
-        raise cause(group) from None
-    return DONE
+        descriptor = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    except OSError as error:
+        raise UnavailableError(f"{name} cannot be created ({error.strerror}): choose another for --save") from error
+    with open(descriptor, "wb", buffering=0) as file:
+        try:
+            yield file
+        finally:
+            if file.tell():
+                os.fsync(descriptor)
+                console.say(f"Saved your visit. To verify it: lucid-node verify {shell_word(name)}")
+            else:
+                os.unlink(name)
+                console.warn(f"no signed video arrived, so {name} was not saved")
+
+
+def _announce(
+    args: argparse.Namespace, console: Console, facts: Mapping[str, object], sentence: str, url: str = ""
+) -> None:
+    console.say(sentence)
+    if url:
+        console.result({"url": url, **facts})
+    elif console.as_json and args.rdp:  # there is no viewer to show the policy, the question and the phrase
+        console.warn(sentence)
 
 
 async def _leave_when_ended(home: Home, agreement: GuestAgreement, current: Visit) -> None:
@@ -86,13 +163,13 @@ async def _leave_when_ended(home: Home, agreement: GuestAgreement, current: Visi
     current.ended.set()
 
 
-def _read_invitation(text: str) -> Invitation:
-    """Parse an invitation from a text, or from the file with that name."""
+def _read_invitation(text: str) -> Invitation | Link:
+    """Parse an invitation or a link from a text, or from the file with that name."""
     if os.path.isfile(text):
         data = read_input(text, 2 * TEXT_CHARACTERS_MAX, "invitation")
         with suppress(ValueError):  # a binary file is rejected below as an invalid invitation
             text = decode_text(data)
-    return read(text)
+    return read_link(text) if is_link(text) else read(text)
 
 
 def _display_name(text: str) -> str:
@@ -106,15 +183,20 @@ def define_connect(parser: CommandParser) -> None:
     """Define `lucid-node connect`."""
     parser.describe(
         connect,
-        "Opens the desktop in your browser. Your own node must be running. "
+        "Opens the desktop in your browser. With an invitation or a grant, your own node must be running. "
+        "A link needs no running node and no common network. "
         "Exits with 1 if the owner refuses or ends the connection.",
-        examples=["lucid-node connect invitation.txt --name Ann", "lucid-node connect --grant"],
+        examples=[
+            "lucid-node connect link.txt --save visit.mp4",
+            "lucid-node connect invitation.txt --name Ann",
+            "lucid-node connect --grant",
+        ],
     )
     parser.add_argument(
         "invitation",
         metavar="INVITATION",
         nargs="?",
-        help="the invitation that `share` printed, or a file that contains it",
+        help="the link or invitation that `share` printed, or a file that contains it",
     )
     parser.add_argument(
         "--grant",
@@ -139,5 +221,11 @@ def define_connect(parser: CommandParser) -> None:
     )
     parser.add_argument(
         "--no-browser", dest="browser", action="store_false", help="print the viewer's URL without opening a browser"
+    )
+    parser.add_argument(
+        "--save",
+        metavar="FILE",
+        type=value_parsers.file_name,
+        help="write what you are shown, with the owner's signatures, to this MP4 file (default: save from the viewer)",
     )
     parser.keep_abbreviations("--no-browser")

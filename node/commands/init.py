@@ -1,7 +1,7 @@
 """The `init` command: create a data directory."""
 
 import argparse
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from node import value_parsers
 from node.commands.keys import print_keys, write_new_file
@@ -12,11 +12,15 @@ from node.console import Console
 from node.exits import DONE
 from node.network_spec.membership import carrier_of, save_network_file
 from node.settings import INITIAL_SETTINGS
-from node.wallet.passphrases import new_passphrase
+from node.wallet.passphrases import new_passphrase, unlock
 from node.wallet.vault import Secrets, seal_vault
 
 if TYPE_CHECKING:
     from node.commands.pair import OpenedOffer
+
+BACK_UP_KEYS: Final = (
+    "Back up the keys now: `lucid-node keys export --out FILE`. Without them no recording can be played."
+)
 
 
 def init(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -53,8 +57,26 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
         pair.end(console)
         more["paired_with"] = pair.offer.origin
     print_keys(home, secrets, console, more)
-    console.say("Back up the keys now: `lucid-node keys export --out FILE`. Without them no recording can be played.")
+    console.say(BACK_UP_KEYS)
     return DONE
+
+
+def open_or_create(home: Home, passphrase_file: str | None, console: Console) -> tuple[Secrets, bool]:
+    """Unlock the keys, first creating the data directory if there is none. Also return whether it is new.
+
+    A directory that has lost its vault is an error, because new keys would hide the loss.
+    """
+    if home.vault.exists() or home.version.exists():
+        home.check()
+        return unlock(home, passphrase_file), False
+    home.check_free()
+    console.say(f"Creating {home.path} for your keys and recordings. Choose a passphrase that protects them.")
+    phrase = new_passphrase(passphrase_file, "the key vault")
+    secrets = Secrets.generate()
+    data = seal_vault(secrets, phrase)
+    home.create(INITIAL_SETTINGS)
+    write_new_file(home.vault, data)
+    return secrets, True
 
 
 def _open_pairing_offer(args: argparse.Namespace) -> "OpenedOffer | None":

@@ -12,15 +12,18 @@ import trio
 
 from consensus.ids import NodeId
 from consensus.records import pack
+from consensus.signing import KeyPair
 from node import value_parsers
 from node.alerts import queue_alert as tell_owner
 from node.alerts.anomalies import RefusedGuests
-from node.command_tor import open_command_tor
+from node.command_tor import CommandTor, open_command_tor
+from node.commands.init import BACK_UP_KEYS, open_or_create
 from node.commands.options import CommandParser, SingleValue
 from node.commands.policy import policy_from_options
 from node.commands.qr import render_qr
 from node.commands.record import add_sound_option, record_with, status_line
 from node.commands.recover import run_guarded
+from node.commands.share_link import LinkSharing
 from node.config import Home, display, downloads
 from node.console import Console, clock
 from node.control.client import answers, ask, short_socket_path, start_hint
@@ -51,10 +54,11 @@ from node.sharing.wayland_clipboard import open_clipboard
 from node.sharing.wayland_input import open_input_injector
 from node.sharing.x11_clipboard import Clipboard
 from node.sharing.x11_input import InputInjector
-from node.wallet.passphrases import unlock
+from node.wallet.vault import Secrets
+from pipeline.proofs.link_guests import link_guest_incident, link_guests
 from pipeline.proofs.manifest import Opening, Role
 from pipeline.proofs.policy import extract_policy
-from pipeline.sealing.participants import save_participants
+from pipeline.sealing.participants import save_link_guests, save_participants
 from pipeline.sources.desktop import virtual_display, virtual_speaker
 
 FRESH_SIZE: Final = (1280, 720)
@@ -64,26 +68,42 @@ FPS: Final = 25
 
 def share(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Record and share a desktop until the session ends."""
-    home.check()
+    args.policy = policy_from_options(args, console)
+    args.link = args.link or not home.network.exists()
+    is_virtual = args.fresh is not None or args.rdp
     config = home.config()
     args.fps = args.fps or (FPS if home.is_unset("fps") else config.fps)
     args.audit = config.audit
-    args.policy = policy_from_options(args, console)
+    args.baseline = args.link  # Tor Browser has no WebCodecs, and its WebAssembly decoder takes no other profile
     _check_options(args)
-    if not answers(home.path):
-        raise UnavailableError(f"guests connect through your node, which is not running: {start_hint(home)}")
-    if args.fresh is not None or args.rdp:
-        return run_guarded(partial(_share_fresh, args, home, console))
-    args.display = args.display or display()
-    if args.display is None:
-        raise UsageError("there is no display to share: name one with --display :N")
-    return run_guarded(partial(_share, args, home, console))
+    if not args.link:
+        home.check()
+        if not answers(home.path):
+            raise UnavailableError(
+                f"guests connect through your node, which is not running: {start_hint(home)}, or use --link"
+            )
+    if not is_virtual:
+        args.display = args.display or display()
+        if args.display is None:
+            raise UsageError("there is no display to share: name one with --display :N, or start one with --fresh")
+    secrets, is_new = open_or_create(home, args.passphrase_file, console)
+    try:
+        return run_guarded(partial(_share, args, home, console, secrets))
+    finally:
+        if is_new:
+            console.warn(BACK_UP_KEYS)
 
 
-async def _share(args: argparse.Namespace, home: Home, console: Console, rdp: RdpServer | None = None) -> int:
-    secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)
-    async with open_command_tor(home, home.config()) as tor:
-        return await record_with(args, home, console, secrets, tor, partial(_host, args, home, console, rdp=rdp))
+async def _share(args: argparse.Namespace, home: Home, console: Console, secrets: Secrets) -> int:
+    async with AsyncExitStack() as stack:
+        tor = await stack.enter_async_context(open_command_tor(home, home.config()))
+        if args.link and not await trio.to_thread.run_sync(answers, home.path):
+            await tor.start()  # it connects while the desktop and the recording start
+        rdp = await stack.enter_async_context(rdp_server()) if args.rdp else None
+        if args.fresh is not None or rdp:
+            await _start_fresh(args, home, console, stack, rdp)
+        host = partial(_host, args, home, console, secrets.identity, tor, rdp)
+        return await record_with(args, home, console, secrets, tor, host)
 
 
 def _check_options(args: argparse.Namespace) -> None:
@@ -107,16 +127,16 @@ def _check_options(args: argparse.Namespace) -> None:
         )
 
 
-async def _share_fresh(args: argparse.Namespace, home: Home, console: Console) -> int:
-    async with AsyncExitStack() as stack:
-        rdp = await stack.enter_async_context(rdp_server()) if args.rdp else None
-        size = args.fresh or FRESH_SIZE
-        args.display = rdp.display if rdp else await stack.enter_async_context(virtual_display(*size))
-        if (args.sound or home.config().sound) == "desktop":
-            await stack.enter_async_context(virtual_speaker())
-        await stack.enter_async_context(fresh_desktop(args.display, home.path, console.warn))
-        console.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
-        return await _share(args, home, console, rdp)
+async def _start_fresh(
+    args: argparse.Namespace, home: Home, console: Console, stack: AsyncExitStack, rdp: RdpServer | None
+) -> None:
+    """Start a virtual desktop that lasts until `stack` closes, and select it as the display to share."""
+    size = args.fresh or FRESH_SIZE
+    args.display = rdp.display if rdp else await stack.enter_async_context(virtual_display(*size))
+    if (args.sound or home.config().sound) == "desktop":
+        await stack.enter_async_context(virtual_speaker())
+    await stack.enter_async_context(fresh_desktop(args.display, home.path, console.warn))
+    console.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
 
 
 def _create_desktop(
@@ -165,10 +185,12 @@ async def _host(
     args: argparse.Namespace,
     home: Home,
     console: Console,
+    identity: KeyPair,
+    tor: CommandTor,
+    rdp: RdpServer | None,
     recorder: Recorder,
     opening: Opening,
     folder: Path,
-    rdp: RdpServer | None = None,
 ) -> None:
     """Accept guest connections and the owner's commands for a shared desktop, until cancelled."""
     hands = await trio.to_thread.run_sync(open_input_injector, args.display, recorder.monitor)
@@ -178,7 +200,10 @@ async def _host(
     if rdp:
         desktop.by_rdp, rdp.hear = rdp.admit, desktop.handle_message
     desktop.keep_participants = partial(save_participants, folder)
-    facts = await trio.to_thread.run_sync(lambda: ask(home.path, STATUS))
+    desktop.identity = identity
+    desktop.mark_link_guest = partial(_mark_link_guest, recorder, folder)
+    links = LinkSharing(desktop, identity, console, args.invitation_lasts) if args.link else None
+    facts = await trio.to_thread.run_sync(partial(_daemon_status, home, is_required=links is None))
 
     def invitation(role: Role) -> Invitation:
         secret, expires = desktop.invite(round(args.invitation_lasts * 1000), watches=role is Role.OBSERVER)
@@ -186,6 +211,8 @@ async def _host(
         return Invitation(opening.identity, addresses, opening.session, secret, expires)
 
     def invite(role: Role = Role.CLIENT) -> str:
+        if links:
+            return links.invite(role)
         text = invitation(role).text()
         watches = role is Role.OBSERVER
         console.draw(partial(render_qr, text.upper()))
@@ -206,9 +233,10 @@ async def _host(
     try:
         async with trio.open_nursery() as nursery:
             await nursery.start(_listen, desktop.serve, folder / GUESTS)
-            await nursery.start(_listen, door.serve, folder / AGAIN)
+            if links is None:
+                await nursery.start(_listen, door.serve, folder / AGAIN)
+                nursery.start_soon(_publish_address, home, opening)
             await nursery.start(_serve_owner, args, home, orders, folder / OWNER)
-            nursery.start_soon(_publish_address, home, opening)
             nursery.start_soon(door.watch, desktop.end)
             nursery.start_soon(desktop.monitor_guests)
             nursery.start_soon(desktop.share_clipboard, files.set_copied_image)
@@ -220,6 +248,8 @@ async def _host(
             if owners_display := display() if args.fresh is not None or rdp else args.display:
                 await nursery.start(OwnerView(orders, owners_display, console.say, console.warn).run)
             invite()
+            if links:
+                nursery.start_soon(links.run, home, tor)
             orders.print_hints()
             web = facts.get("web")
             web_address = None if web is None else web["address"]
@@ -230,6 +260,21 @@ async def _host(
         with trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(hands.close)
             clipboard.close()
+
+
+def _daemon_status(home: Home, *, is_required: bool) -> Mapping[str, Any]:
+    try:
+        return ask(home.path, STATUS)
+    except CommandError:
+        if is_required:
+            raise
+        return {}
+
+
+def _mark_link_guest(recorder: Recorder, folder: Path, guest: NodeId) -> None:
+    if guest not in (marked := link_guests(recorder.notes)):
+        save_link_guests(folder, [*marked, guest])
+        recorder.notes.append(link_guest_incident(guest, recorder.now()))
 
 
 async def _attend(orders: HostCommandHandler, recorder: Recorder, console: Console, web_address: str) -> None:
@@ -328,14 +373,20 @@ def define_share(parser: CommandParser) -> None:
     """Define `lucid-node share`."""
     parser.describe(
         share,
-        "Prints an invitation, which your guest passes to `lucid-node connect`. Guests can only watch until you allow "
-        "more, and you can withdraw a permission at any time. Type `help` while sharing to list the commands. "
-        "The node must be running.",
+        "With --link, or if you have joined no network, prints a link that your guest opens in Tor Browser. That "
+        "needs no running node, and creates the data directory if there is none. Otherwise prints an invitation, "
+        "which a member of your network passes to `lucid-node connect`; both nodes must be running.",
+        "Guests can only watch until you allow more, and you can withdraw a permission at any time. "
+        "Type `help` while sharing to list the commands.",
         examples=[
+            "lucid-node share --link",
             "lucid-node share",
             "lucid-node share --fresh 1920x1080 --duration 1h",
             "lucid-node share --policy office.policy --visit-lasts 30m",
         ],
+    )
+    parser.add_argument(
+        "--link", action="store_true", help="print a link for Tor Browser (default if you have joined no network)"
     )
     source = parser.add_mutually_exclusive_group()
     source.add_argument(
@@ -392,7 +443,7 @@ def define_share(parser: CommandParser) -> None:
         metavar="TIME",
         type=value_parsers.duration,
         default=3600,
-        help="how long an invitation is valid (default: 1h)",
+        help="how long a link or an invitation is valid (default: 1h)",
     )
     parser.add_argument(
         "--duration",

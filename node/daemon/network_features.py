@@ -3,6 +3,7 @@
 from node.daemon.context import DaemonContext, SupervisedTasks
 from node.daemon.onion_api import OnionRotator
 from node.sessions.replicas.leave_api import LeaveApi
+from node.sharing.link_onion import LinkApi
 from node.sharing.rendezvous import Rendezvous
 from node.sharing.tunnel_api import TunnelApi
 from node.tor.onion import Onion
@@ -21,6 +22,7 @@ class PeerFeature:
         rendezvous = Rendezvous(context.host, identity, context.network, context.book)
         rendezvous.register(context.control)
         TunnelApi(context.opened.home, identity, context.swarm, context.book, rendezvous).register(context.control)
+        LinkApi(context.tor).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the peer's network I/O, and record the addresses at which it listens."""

@@ -16,7 +16,7 @@ NoHttp = h11.ProtocolError
 class HttpConnection:
     """The server side of an HTTP/1.1 connection."""
 
-    def __init__(self, stream: trio.SocketStream, body_bytes_max: int) -> None:
+    def __init__(self, stream: trio.abc.Stream, body_bytes_max: int) -> None:
         self.stream = stream
         self._most = body_bytes_max
         self.read = b""
@@ -94,7 +94,7 @@ class HttpConnection:
 class PrefixedStream(trio.abc.Stream):
     """A stream that first replays bytes already read from the underlying stream."""
 
-    def __init__(self, stream: trio.SocketStream, read: bytes) -> None:
+    def __init__(self, stream: trio.abc.Stream, read: bytes) -> None:
         self._stream = stream
         self._read = read
 

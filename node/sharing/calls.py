@@ -14,6 +14,8 @@ class GuestRow(TypedDict):
     watches: Annotated[bool, "Whether the guest is view-only."]
     ms: Annotated[int, "Round-trip latency; 0 until it is known."]
     signed: Annotated[int, "Frames for which the guest has signed receipts."]
+    by_link: NotRequired[Annotated[bool, "For a guest with a link: whether a browser made the key, not a node."]]
+    code: NotRequired[Annotated[str, "For a guest with a link: the verification code to compare by phone."]]
 
 
 class RightRequest(TypedDict):
@@ -73,12 +75,13 @@ class DeskArguments(TypedDict):
     """The arguments of `desk`, the call that sends an owner's command to a shared desktop."""
 
     session: Annotated[str, "The session's ID or ID prefix."]
-    do: Annotated[str, "`allow`, `deny`, `invite`, `end`, `again`, `stop`, `confirm` or `cancel`."]
+    do: Annotated[str, "`allow`, `deny`, `invite`, `end`, `again`, `say`, `stop`, `confirm` or `cancel`."]
     rights: NotRequired[Annotated[list[str], "For `allow` (default: keyboard and mouse) and `deny` (default: all)."]]
     once: NotRequired[Annotated[bool, "For `allow`: grant the rights for one use."]]
     watch: NotRequired[Annotated[bool, "For `invite`: make the invitation view-only."]]
     node: NotRequired[Annotated[str, "For `end` and `again`: the guest's ID or ID prefix."]]
     days: NotRequired[Annotated[int, "For `again`: how long the guest may reconnect."]]
+    text: NotRequired[Annotated[str, "For `say`: the chat message."]]
     interactive: NotRequired[Annotated[bool, "Return a `confirmation` instead of making a grant.", SOCKET_ONLY]]
     code: NotRequired[Annotated[str, "For `confirm`: the code of the confirmation.", SOCKET_ONLY]]
 
@@ -120,6 +123,22 @@ class MeetResult(TypedDict):
 
 
 MEET: Final = DaemonCall("meet", MeetArguments, MeetResult, "Publish the addresses of a shared session in the DHT.")
+
+
+class LinkArguments(TypedDict):
+    """The arguments of `link`, the call that publishes the onion service of a shared desktop's link."""
+
+    seed: Annotated[Hex, "The 32-byte seed of the onion key."]
+    port: Annotated[int, "The gateway's port on 127.0.0.1."]
+
+
+LINK: Final = DaemonCall(
+    "link",
+    LinkArguments,
+    NoFields,
+    "Host a link's onion service until the caller closes the socket.",
+    file="a connected socket",
+)
 
 
 class VisitArguments(TypedDict):
@@ -169,6 +188,7 @@ class SeenArguments(TypedDict):
     last: int
     frames: int
     digest: Hex
+    received: NotRequired[Annotated[bool, "Sign only that the frames were received, not that they were displayed."]]
 
 
 SEEN: Final = DaemonCall(

@@ -17,12 +17,16 @@ from typing import Any, Final, TypeVar
 import trio
 
 from consensus.ids import Millis, NodeId
+from consensus.signing import KeyPair
+from node.exits import UsageError
 from node.net.nursery import bare_nursery
 from node.sharing.admission import SECRET_BYTES, Invitations, ask_consent
 from node.sharing.broadcast import Broadcast, FrameControl
-from node.sharing.file_transfer import TransferStream
+from node.sharing.chat import Chat, chat_text
+from node.sharing.deliveries import Deliveries
+from node.sharing.file_transfer import TransferStream, parse_fields
 from node.sharing.grants import CONTROL, Grants
-from node.sharing.guests import Guest, GuestRefusedError, display_name
+from node.sharing.guests import Guest, GuestRefusedError, LinkGuest, display_name
 from node.sharing.permissions import COPY, PASTE, RIGHTS, SOUND
 from node.sharing.policy import UNRESTRICTED, focused_classes, guest_refusal, matches_any
 from node.sharing.protocol import (
@@ -34,7 +38,7 @@ from node.sharing.protocol import (
     SharingMessageKind,
     SharingMessageReader,
 )
-from node.sharing.view_receipts import verify_view_receipt
+from node.sharing.view_receipts import receipt_fields, verify_view_receipt
 from node.sharing.x11_clipboard import TEXT_BYTES_MAX, Clipboard
 from node.sharing.x11_input import InputInjector
 from pipeline.proofs.manifest import Opening, Participant, Role
@@ -117,6 +121,15 @@ class SharedDesktop:
         """Called whenever a guest is refused."""
         self.keep_participants: Callable[[Sequence[Participant]], None] | None = None
         """Persists the participants before a new guest sees anything. Blocks, and raises OSError."""
+        self.link_guests = dict[NodeId, LinkGuest]()
+        """The guests whom the gateway has authenticated."""
+        self.mark_link_guest: Callable[[NodeId], None] = lambda _node: None
+        """Records for the manifest that a browser made a guest's key. Blocks, and raises OSError."""
+        self.identity: KeyPair | None = None
+        """The owner's key, which signs what guests are sent."""
+        self.resize: Callable[[int, int], None] | None = None
+        """Requests a new size for the desktop without blocking, if it can be resized."""
+        self._chat = Chat(self.guests, now)
 
     # ------------------------------------------------------------------ the owner's commands
 
@@ -129,6 +142,12 @@ class SharedDesktop:
         """Allow or deny a right with immediate effect, optionally for one use. Raises PolicyViolationError."""
         if self.grants.change(self.policy, right, yes=yes, once=once):
             self._send_status()
+
+    def say(self, text: str) -> None:
+        """Send a chat message from the owner to the guests. Raises UsageError."""
+        text = chat_text(text)
+        self._audit("chat", node="owner", text=text)
+        self._chat.post(None, text)
 
     def suspend(self, *, is_confirming: bool) -> None:
         """Start or stop dropping guests' input while the owner answers a confirmation prompt."""
@@ -310,7 +329,7 @@ class SharedDesktop:
         async with stream:
             reader = SharingMessageReader(stream.receive_some, GUEST_BYTES_MAX)
             # These errors mean that the guest disconnected or violated the protocol.
-            with suppress(BadMessageError, ValueError, trio.BrokenResourceError):
+            with suppress(BadMessageError, ValueError, RecursionError, trio.BrokenResourceError):
                 try:
                     with trio.fail_after(HELLO_S):
                         first = await reader.next()
@@ -334,8 +353,10 @@ class SharedDesktop:
     ) -> Guest | None:
         """Admit a guest. Return None for an RDP client that must retry after a pause. Raises GuestRefusedError."""
         secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
-        watches = self.invitations.redeem(secret, node, self._now(), self._policy_refusal(node))
+        watches = self.redeem(secret, node)
         guest = self._guest_factory(hello)(node, self._now(), stream.send_all, watches=watches)
+        guest.link = self.link_guests.get(node)
+        by_link = guest.link is not None and guest.link.in_browser
         if self.grants.is_paused and not guest.gets_frames:
             await stream.send_all(
                 SharingMessage(SharingMessageKind.RIGHTS, json.dumps(self._rights_of(guest)).encode()).pack()
@@ -350,25 +371,16 @@ class SharedDesktop:
                 )
             signature = await self._consent(node, stream, reader)
             self._check_entry(secret, node)  # only a guest who is admitted is named in the manifest
-            self.participants.append(Participant(role, node, signature))
-            try:
-                if self.keep_participants:
-                    await trio.to_thread.run_sync(self.keep_participants, tuple(self.participants))
-            except OSError as error:
-                raise GuestRefusedError(
-                    f"the owner's disk cannot be written to ({error.strerror}): contact the owner"
-                ) from error
+            await self._add_participant(Participant(role, node, signature), by_link=by_link)
         self._check_entry(secret, node)
         for former in [guest for guest in self.guests if guest.node == node]:
             # This is not delivered if the earlier connection is broken.
             former.enqueue(SharingMessageKind.NO, "you have connected to this desktop again from somewhere else")
             self._leave(former)
         of = self.opening
-        received = self._received.get(node, {"since": 0, "count": 0})
-        guest.enqueue(
-            SharingMessageKind.WELCOME,
-            {"watches": guest.watches, "network": of.network.hex(), "began": of.started, "received": received},
-        )
+        if self.identity and guest.gets_frames:
+            guest.deliveries = Deliveries(of, self.identity, node, guest.since, by_link=by_link)
+        guest.enqueue(SharingMessageKind.WELCOME, self._welcome(guest))
         self._came.setdefault(node, guest.since)
         self.guests.append(guest)
         self._check_focused_application()
@@ -378,9 +390,40 @@ class SharedDesktop:
         self._broadcast.join(guest)
         return guest
 
+    async def _add_participant(self, participant: Participant, *, by_link: bool) -> None:
+        """Name a guest in the manifest, even if the recorder crashes. Raises GuestRefusedError."""
+        try:
+            if by_link:  # first, and without yielding, so that no manifest presents a browser's key as a node's
+                self.mark_link_guest(NodeId(participant.key))
+            self.participants.append(participant)
+            if self.keep_participants:
+                await trio.to_thread.run_sync(self.keep_participants, tuple(self.participants))
+        except OSError as error:
+            raise GuestRefusedError(
+                f"the owner's disk cannot be written to ({error.strerror}): contact the owner"
+            ) from error
+
+    def _welcome(self, guest: Guest) -> dict[str, Any]:
+        of = self.opening
+        features = {"delivery": guest.deliveries, "chat": True, "resize": self.resize, "folders": self.streams}
+        return {
+            "watches": guest.watches,
+            "network": of.network.hex(),
+            "began": of.started,
+            "received": self._received.get(guest.node, {"since": 0, "count": 0}),
+            "owner": of.identity.hex(),
+            "session": of.session.hex(),
+            "guest": guest.node.hex(),
+            "features": [name for name, is_offered in features.items() if is_offered],
+        }
+
+    def redeem(self, secret: bytes, node: NodeId) -> bool:
+        """Bind an invitation to a node, and return whether it is for an observer. Raises GuestRefusedError."""
+        return self.invitations.redeem(secret, node, self._now(), self._policy_refusal(node))
+
     def _check_entry(self, secret: bytes, node: NodeId) -> None:
         """Check that a guest can still be admitted: the owner may have ended the visit while it was pending."""
-        self.invitations.redeem(secret, node, self._now(), self._policy_refusal(node))
+        self.redeem(secret, node)
         if sum(guest.node != node for guest in self.guests) >= GUESTS_MAX:
             raise GuestRefusedError(f"the limit of {GUESTS_MAX} guests has been reached: try again later")
 
@@ -463,9 +506,33 @@ class SharedDesktop:
                     await self._clipboard.put(text)
                     self.note_use(PASTE)
             case SharingMessageKind.RECEIPT:
-                self._keep_receipt(guest, json.loads(message.content))
+                await self._keep_receipt(guest, json.loads(message.content))
             case SharingMessageKind.ASK:
                 self._request_right(guest, message.content.decode())
+            case _ if guest in self.guests:
+                self._handle_optional(guest, message)
+            case _:
+                pass
+
+    def _handle_optional(self, guest: Guest, message: SharingMessage) -> None:
+        """Handle a message of one of the features that WELCOME offers."""
+        match message.kind:
+            case SharingMessageKind.OPTIONS if isinstance(wanted := json.loads(message.content), list):
+                if "delivery" in wanted:
+                    guest.request_statements()
+                if "chat" in wanted:
+                    self._chat.subscribe(guest)
+            case SharingMessageKind.CHAT:
+                try:
+                    text = chat_text(message.content.decode())
+                except UsageError as error:
+                    raise BadMessageError(str(error)) from error
+                self._note(guest, "chat", text=text)
+                self._chat.post(guest, text)
+            case SharingMessageKind.RESIZE if self.resize and not self.grants.is_paused:
+                size = parse_fields(message, width=int, height=int)
+                if guest is next((other for other in self.guests if not other.watches), None):
+                    self.resize(size["width"], size["height"])
             case _:
                 pass
 
@@ -478,10 +545,11 @@ class SharedDesktop:
             partial(self._hands.inject, done, lambda right: self.grants.may_inject(right) and guest in self.guests)
         )
 
-    def _keep_receipt(self, guest: Guest, receipt: Any) -> None:
-        if (fields := verify_view_receipt(guest.node, self.opening, receipt)) is not None:
-            guest.signed += fields["frames"]
-            self._note(guest, "seen", **fields)
+    async def _keep_receipt(self, guest: Guest, fields: Any) -> None:
+        if (receipt := verify_view_receipt(guest.node, self.opening, fields)) is not None:
+            guest.signed += receipt.seen.frames
+            self._note(guest, receipt.claim.domain, **receipt_fields(receipt.seen, receipt.signature))
+            await guest.countersign(receipt)
 
     def _request_right(self, guest: Guest, right: str) -> None:
         if right in self.policy.rights and right not in self.allowed and not guest.watches and guest in self.guests:

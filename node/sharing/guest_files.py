@@ -130,7 +130,7 @@ class GuestFiles:
 
     def __init__(
         self,
-        way: Callable[[], AbstractAsyncContextManager[trio.SocketStream]],
+        way: Callable[[], AbstractAsyncContextManager[trio.abc.Stream]],
         report: Callable[[bytes, dict[str, Any]], Awaitable[None]],
     ) -> None:
         """Create the handler. `way` opens a new stream to the desktop, and `report` reports progress to the page."""

@@ -4,14 +4,16 @@ import json
 import unicodedata
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import trio
 
 from consensus.errors import LucidError
 from consensus.ids import Millis, NodeId
+from node.sharing.deliveries import Deliveries
 from node.sharing.pacing import FramePacer
 from node.sharing.protocol import SharingMessage, SharingMessageKind
+from pipeline.proofs.delivery import CHAT_TAG, ViewReceipt, tagged_box
 
 NOTES_BURST = 30
 NOTES_A_SECOND = 2
@@ -27,6 +29,15 @@ NAME_CHARACTERS_MAX: Final = 40
 
 class GuestRefusedError(LucidError):
     """A guest is not admitted. The message is sent to the guest."""
+
+
+class LinkGuest(NamedTuple):
+    """A guest who has completed the handshake of a link."""
+
+    key: NodeId
+    in_browser: bool
+    """Whether a page made the key. Only the guest can know, so this is the guest's statement."""
+    code: str
 
 
 def display_name(text: str) -> str:
@@ -59,6 +70,12 @@ class Guest:
         """The input messages that this connection has delivered."""
         self.signed = 0
         """The number of frames that the guest has signed receipts for on this connection."""
+        self.link: LinkGuest | None = None
+        """Set if the guest came through a link."""
+        self.deliveries: Deliveries | None = None
+        """Signs what this guest is sent, if the desktop has the owner's key."""
+        self.has_chat = False
+        self._has_ended = False
 
     def may_be_noted(self) -> bool:
         """Count one audit event for this guest, and return whether it is within the rate limit."""
@@ -80,11 +97,14 @@ class Guest:
     @property
     def connection_summary(self) -> str:
         """A short description of the connection."""
-        return f"{self.lag_ms} ms  signed for {self.signed} frames"
+        code = f"  code {self.link.code}" if self.link else ""
+        return f"{self.lag_ms} ms  signed for {self.signed} frames{code}"
 
     def to_json(self) -> dict[str, Any]:
         """Describe the guest for the owner's web UI and API."""
-        connection = {"ms": self.lag_ms, "signed": self.signed}
+        connection: dict[str, Any] = {"ms": self.lag_ms, "signed": self.signed}
+        if self.link:
+            connection |= {"by_link": self.link.in_browser, "code": self.link.code}
         return {"node": self.node, "name": self.name, "since": self.since, "watches": self.watches, **connection}
 
     def enqueue(self, kind: SharingMessageKind, facts: Any) -> None:
@@ -144,6 +164,36 @@ class Guest:
     async def handle_rdp_data(self, data: bytes) -> None:
         """Handle data from an RDP client. Ignored for other guests."""
 
+    def request_statements(self) -> None:
+        """Start sending delivery statements, including those for the frames that were already sent."""
+        if self.deliveries:
+            self.deliveries.is_requested = True
+            self._more.set()
+
+    async def countersign(self, receipt: ViewReceipt) -> None:
+        """Return the guest's receipt with the owner's signature, even if the visit has just ended."""
+        if self.deliveries:
+            self.deliveries.countersign(receipt)
+            self._more.set()
+            if self._has_ended:
+                await self._send(self._statements())
+
+    def _statements(self, *, ends: bool = False) -> bytes:
+        if not self.deliveries:
+            return b""
+        if ends:
+            self.deliveries.end_block()
+        signed = self.deliveries.take(trio.current_time())
+        return b"".join(SharingMessage(SharingMessageKind.DELIVERY, statement).pack() for statement in signed)
+
+    def _take_frame(self) -> bytes:
+        if (frame := self._pacer.take(trio.current_time())) is None:
+            return b""
+        if self.deliveries:
+            self.deliveries.add_frame(trio.current_time(), frame.epoch, frame.data)
+        header = SharingMessage(SharingMessageKind.EPOCH, frame.epoch).pack() if frame.epoch else b""
+        return header + SharingMessage(SharingMessageKind.FRAME, frame.number.to_bytes(4, "big") + frame.data).pack()
+
     async def serve(self) -> None:
         """Send queued messages, sound and frames until the guest is disconnected."""
         ended = False
@@ -153,12 +203,14 @@ class Guest:
                 message = self._outgoing.popleft()
                 ended |= message.kind is SharingMessageKind.NO
                 out += message.pack()
+                if message.kind is SharingMessageKind.CHAT and self.deliveries:
+                    self.deliveries.add_item(trio.current_time(), tagged_box(CHAT_TAG, message.content))
             while self._sounds:
                 out += SharingMessage(SharingMessageKind.SOUND, self._sounds.popleft()).pack()
-            if (frame := self._pacer.take(trio.current_time())) is not None:
-                out += SharingMessage(SharingMessageKind.EPOCH, frame.epoch).pack() if frame.epoch else b""
-                out += SharingMessage(SharingMessageKind.FRAME, frame.number.to_bytes(4, "big") + frame.data).pack()
+            out += self._take_frame()
+            out += self._statements(ends=ended)
             if out:
                 await self._send(bytes(out))
             elif not ended:
                 await self._more.wait()
+        self._has_ended = True

@@ -22,7 +22,7 @@ from pipeline.proofs.manifest import Role
 from pipeline.stream import Stream
 
 ONCE: Final = "once"
-COMMANDS: Final = ("allow", "deny", "invite", "end", "again", "stop", "confirm", "cancel")
+COMMANDS: Final = ("allow", "deny", "invite", "end", "again", "say", "stop", "confirm", "cancel")
 GRANTS: Final = ("allow", "invite", "again")
 _LISTS: Final = {"rights": RIGHTS, "do": COMMANDS}
 
@@ -43,11 +43,15 @@ class HostCommand(NamedTuple):
     """Whether it was typed or clicked where a guest could have done so. A grant then needs a confirmation."""
     code: str = ""
     """The confirmation code, for `confirm`."""
+    text: str = ""
+    """The chat message, for `say`."""
 
 
 def parse_command(line: str) -> HostCommand | None:
     """Parse a line typed in the terminal. Return None if it is not a command."""
     match line.lower().split():
+        case ["say", _, *_]:
+            return HostCommand("say", text=line.split(maxsplit=1)[1])
         case ["allow" | "deny" as do, *named] if {*named} <= {*RIGHTS, ONCE}:
             return HostCommand(do, tuple(word for word in named if word != ONCE), once=ONCE in named)
         case ["invite", *how] if how in ([], ["watch"]):
@@ -116,6 +120,8 @@ class HostCommandHandler:
                 await self._permit(order)
             case "invite":
                 return {"invitation": self._invite(Role.OBSERVER if order.watch else Role.CLIENT)}
+            case "say":
+                self.desktop.say(order.text)
             case "end":
                 await self.desktop.end(self._find_guest(order.node).node)
             case "again":
@@ -147,7 +153,10 @@ class HostCommandHandler:
     def _reconnecting_guest(self, order: HostCommand) -> Guest:
         if not 0 < order.days <= DAYS_MAX:
             raise UsageError(f"a guest can be allowed to reconnect for 1 to {DAYS_MAX} days")
-        return self._find_guest(order.node)
+        guest = self._find_guest(order.node)
+        if guest.link:
+            raise CheckFailedError("a guest who came by link cannot get standing access: send a new link next time")
+        return guest
 
     def describe_rights(self) -> str:
         """Describe the guests' rights, and whether they are suspended."""

@@ -38,7 +38,7 @@ class SharingMessageKind(IntEnum):
     CONSENT = ord("C")
     """Guest: the signature."""
     WELCOME = ord("W")
-    """Owner: {watches, network, began}. The guest is admitted."""
+    """Owner: {watches, network, began, received, owner, session, guest, features}. The guest is admitted."""
     NO = ord("N")
     """Owner: the reason for ending the connection, as a JSON string."""
     EPOCH = ord("E")
@@ -54,13 +54,13 @@ class SharingMessageKind(IntEnum):
     MONITORS = ord("M")
     """Owner: the desktop's monitors, as [{name, x, y, width, height}]."""
     SHOWN = ord("S")
-    """Guest: the number of a frame that the viewer is done with. The page appends a byte if it was not fully
-    visible.
+    """Guest: the number of a frame that the viewer is done with. To its own node, the page appends the byte 0 if
+    the frame was not fully visible, and 1 if it cannot know.
     """
     INPUT = ord("I")
     """Guest: a list of input events, in the format of `InputQueue.inject`."""
     RECEIPT = ord("V")
-    """Guest: a view receipt, as {first, last, frames, digest, signature}. See node.sharing.view_receipts."""
+    """Guest: a view receipt, as {first, last, frames, digest, signature, claim, stream}. See view_receipts.py."""
     PASTE = ord("P")
     """Guest: text for the desktop's clipboard."""
     COPIED = ord("X")
@@ -75,6 +75,17 @@ class SharingMessageKind(IntEnum):
     """Owner: a fragment of the desktop's sound, as it is recorded."""
     PICTURE = ord("x")
     """Owner: {size} of a copied image that the guest may download, or the limit as {most} if it is too large."""
+    KEY = ord("K")
+    """Both: the handshake of a link (node.sharing.link_handshake). To the page of `connect LINK`: {code}."""
+    # Optional features. Release 0.2.0 closes the connection on these, so each side sends only what the other offers.
+    OPTIONS = ord("O")
+    """Guest: the features from WELCOME whose messages it wants, as a JSON list."""
+    DELIVERY = ord("v")
+    """Owner: a signed statement of what was sent, which countersigns receipts (pipeline.proofs.delivery)."""
+    CHAT = ord("c")
+    """Guest: a line of text. Owner: {n, at, from, name, text}."""
+    RESIZE = ord("Z")
+    """Guest: {width, height}, the room that the viewer has for the picture."""
     # Files:
     LIST = ord("l")
     """Owner: the files that a guest may download, as [{name, size}]."""

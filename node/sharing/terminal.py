@@ -20,6 +20,7 @@ HELP: Final = """allow            let guests use keyboard and mouse, or name oth
 allow … once     allow one text or file, or keyboard and mouse until the last guest leaves
 deny             revoke every right at once, or `deny keyboard` and so on
 who              list the guests and their round-trip times
+say TEXT         write to the guests; the chat is recorded
 invite           invite one more guest; `invite watch` invites an observer
 end NODE         disconnect a guest
 again NODE       let a guest join later sessions without an invitation, for 30 days;
@@ -45,7 +46,7 @@ class OwnerTerminal:
         is_interactive = sys.stdin.isatty()
         while line := await _read_line():
             try:
-                await self._execute(line.strip().lower(), is_interactive=is_interactive)
+                await self._execute(line.strip(), is_interactive=is_interactive)
             except CommandError as error:
                 self._console.say(f"Failed: {error}.")
 
@@ -59,12 +60,13 @@ class OwnerTerminal:
                 self._console.say("Paused: guests see and do nothing." if was_paused else "The recording continues.")
             await desktop.changed.wait()
 
-    async def _execute(self, line: str, *, is_interactive: bool) -> None:
+    async def _execute(self, typed: str, *, is_interactive: bool) -> None:
+        line = typed.lower()
         orders = self._orders
         question = self._orders.confirmations.pending
         if line == "who":
             self._list_guests()
-        elif order := parse_command(line):
+        elif order := parse_command(typed):
             if "confirmation" in await orders.execute(order._replace(interactive=is_interactive)):
                 self._ask()
         elif question is not None and is_interactive:
@@ -116,6 +118,8 @@ def describe_event(kind: str, fields: Mapping[str, Any]) -> str:
             return f"{node} has connected{' as an observer' if fields['watches'] else ''}."
         case "name":
             return f"{node} gives the name “{fields['name']}”, which is not verified."
+        case "chat":  # on one line, so that it cannot pose as a message of `share`
+            return f"{'You write' if node == 'owner' else f'{node} writes'}: {' '.join(fields['text'].split())}"
         case "left":
             return f"{node} has disconnected."
         case "ask":

@@ -10,15 +10,16 @@ import json
 from bisect import bisect
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from typing import Annotated, Any, ClassVar, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from blake3 import blake3
 
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId, SessionId
-from consensus.records import Size, pack
+from consensus.records import pack, unpack
 from consensus.signing import verify
 from node.sessions.playback import Recording
+from pipeline.proofs.delivery import Claim, SeenFrames, ViewReceipt
 from pipeline.proofs.manifest import Opening
 from pipeline.stream import Stream
 from pipeline.video.boxes import time_of
@@ -27,20 +28,6 @@ from pipeline.video.fmp4 import boxes
 FRAMES_MAX: Final = 1_000
 """Maximum frames waiting to be shown. If a page acknowledges none, none are signed for."""
 RECEIPTS_BURST: Final = 10
-
-
-@dataclass(frozen=True, slots=True)
-class SeenFrames:
-    """Consecutive frames of a recording that were on a guest's screen."""
-
-    VERSION: ClassVar = 1
-    session: Annotated[SessionId, Size(32)]
-    first: int
-    """The first frame's own timestamp, in ms since the start of the session."""
-    last: int
-    frames: int
-    digest: Annotated[Digest, Size(32)]
-    """BLAKE3 over the BLAKE3 of each frame (`moof` and `mdat`)."""
 
 
 class ShownFrames:
@@ -102,21 +89,30 @@ class GuestReceipt(NamedTuple):
     node: NodeId
     seen: SeenFrames
     signature: bytes
+    claim: Claim = Claim.SHOWN
 
     def is_signed(self, network: Network) -> bool:
         """Return whether the node's signature is valid."""
-        return verify(self.node, self.signature, "seen", network, pack(self.seen))
+        return verify(self.node, self.signature, self.claim.domain, network, pack(self.seen))
 
 
-def verify_view_receipt(node: NodeId, opening: Opening, fields: Any) -> dict[str, Any] | None:
-    """Return the audit trail's fields for a receipt that a guest has sent, or None if its signature is wrong."""
-    digest = Digest(bytes.fromhex(fields["digest"]))
-    signature = bytes.fromhex(fields["signature"])
-    first, last, count = (int(fields[name]) for name in ("first", "last", "frames"))
-    seen = SeenFrames(opening.session, first, last, count, digest)
-    if len(digest) != 32 or not GuestReceipt(node, seen, signature).is_signed(opening.network):
+def verify_view_receipt(node: NodeId, opening: Opening, fields: Any) -> ViewReceipt | None:
+    """Parse a receipt that a guest has sent. Return None if it is malformed or its signature is wrong."""
+    try:
+        first, last, count = (int(fields[name]) for name in ("first", "last", "frames"))
+        seen = SeenFrames(opening.session, first, last, count, Digest(bytes.fromhex(fields["digest"])))
+        claim = Claim[fields.get("claim", "shown").upper()]
+        receipt = ViewReceipt(int(fields.get("stream", Stream.VIDEO)), claim, seen, bytes.fromhex(fields["signature"]))
+        receipt = unpack(ViewReceipt, pack(receipt))  # checks the sizes and ranges
+    except (KeyError, TypeError, ValueError, AttributeError, OverflowError, MalformedError):
         return None
-    return {"first": first, "last": last, "frames": count, "digest": digest.hex(), "signature": signature.hex()}
+    return receipt if receipt.stream == Stream.VIDEO and receipt.is_signed(node, opening.network) else None
+
+
+def receipt_fields(seen: SeenFrames, signature: bytes) -> dict[str, Any]:
+    """Return a receipt's fields, as they appear in a guest's message and in the audit trail."""
+    span = {"first": seen.first, "last": seen.last, "frames": seen.frames}
+    return span | {"digest": seen.digest.hex(), "signature": signature.hex()}
 
 
 class Frame(NamedTuple):
@@ -140,6 +136,8 @@ class ViewCount(NamedTuple):
 
     signed: int
     same: int
+    received: int = 0
+    """How many of the matching frames the guest signed for as received, and not as displayed."""
 
 
 def receipts(trail: Iterable[bytes], session: SessionId) -> Iterator[GuestReceipt]:
@@ -148,13 +146,14 @@ def receipts(trail: Iterable[bytes], session: SessionId) -> Iterator[GuestReceip
     for portion in trail:
         *lines, rest = (rest + portion).split(b"\n")
         for line in lines:
-            if b'"k":"seen"' not in line:
+            if b'"k":"seen"' not in line and b'"k":"received"' not in line:
                 continue
             event = json.loads(line)
             digest = Digest(bytes.fromhex(event["digest"]))
             signature = bytes.fromhex(event["signature"])
             seen = SeenFrames(session, event["first"], event["last"], event["frames"], digest)
-            yield GuestReceipt(NodeId(bytes.fromhex(event["node"])), seen, signature)
+            claim = Claim.RECEIVED if event["k"] == Claim.RECEIVED.domain else Claim.SHOWN
+            yield GuestReceipt(NodeId(bytes.fromhex(event["node"])), seen, signature, claim)
 
 
 def compare_receipts(
@@ -168,7 +167,9 @@ def compare_receipts(
         first, last = (bisect(recorded, at, key=lambda frame: frame.at) for at in (seen.first - 1, seen.last))
         digest = blake3(b"".join([frame.digest for frame in recorded[first:last]])).digest()
         is_same = (last - first, digest) == (seen.frames, seen.digest) and receipt.is_signed(network)
-        found[receipt.node] = ViewCount(before.signed + seen.frames, before.same + is_same * seen.frames)
+        same = is_same * seen.frames
+        received = same if receipt.claim is Claim.RECEIVED else 0
+        found[receipt.node] = ViewCount(before.signed + seen.frames, before.same + same, before.received + received)
     return found
 
 

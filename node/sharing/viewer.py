@@ -11,8 +11,7 @@ import json
 import secrets
 import webbrowser
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
-from functools import partial
+from contextlib import AbstractAsyncContextManager, suppress
 from importlib.resources import files
 from pathlib import Path
 from typing import Any, Final, Protocol, cast
@@ -40,7 +39,9 @@ from node.sharing.protocol import (
     SharingMessageReader,
 )
 from node.sharing.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
-from node.sharing.view_receipts import ReceiptBudget, SeenFrames, ShownFrames
+from node.sharing.view_receipts import ReceiptBudget, ShownFrames, receipt_fields
+from node.sharing.visit_file import NO_STATEMENTS, VisitFile
+from pipeline.proofs.delivery import Claim, SeenFrames
 from pipeline.proofs.policy import verify_policy
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
 
@@ -52,10 +53,13 @@ REASON_BYTES_MAX: Final = 123
 """The maximum length of a WebSocket close reason."""
 FROM_PAGE: Final = frozenset(
     {SharingMessageKind.RDP, SharingMessageKind.INPUT, SharingMessageKind.PASTE, SharingMessageKind.ASK}
+    | {SharingMessageKind.OPTIONS, SharingMessageKind.CHAT, SharingMessageKind.RESIZE}
 )
 DECLINED: Final = (
     "you did not agree to the policy of this desktop, so nothing was signed: connect again if you change your mind"
 )
+ONLY_RECEIVED: Final = b"\1"
+"""The suffix of a SHOWN message from a page that cannot know whether the frame was displayed."""
 REPLACED: Final = 4000
 """The WebSocket close code for a page whose visit has moved to another tab."""
 NOTICE: Final = "The session is recorded. When you open it, your node signs that you were informed of this."
@@ -93,6 +97,7 @@ class Visit:
 
     way = b""
     """The suffix of the HELLO message, which selects the kind of viewer."""
+    advice = UNREACHABLE_ADVICE
 
     def __init__(
         self, ask: DaemonCaller, invitation: Invitation, print_line: Callable[..., None], agree: Agree
@@ -108,9 +113,14 @@ class Visit:
         """Whether a failed connection is printed. Only the first is, and none after the guest was admitted."""
         self._sending = trio.Lock()
         self._page: Page | None = None
-        self._files = GuestFiles(partial(open_tunnel, ask, tunnel_target(invitation)), self._send_to_page)
+        self._files = GuestFiles(self.open_stream, self._send_to_page)
         self.name = ""
         """The display name that the owner sees."""
+        self.code = ""
+        """The verification code, for a visit through a link."""
+        self.file: VisitFile | None = None
+        """Where the signed frames are saved, if anywhere."""
+        self._claim = Claim.SHOWN
         self._newest = trio.CancelScope()
         self._one_page = trio.Lock()
         self._agreed_policy = ""
@@ -135,6 +145,28 @@ class Visit:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=CONNECTIONS_MAX)
         self._port = listener.socket.getsockname()[1]
         await ConnectionServer(EventLog(), CONNECTIONS_MAX).run(listener, self._serve, task_status=task_status)
+
+    def open_stream(self) -> AbstractAsyncContextManager[trio.abc.Stream]:
+        """Open a stream to the desktop. Raises CommandError."""
+        return open_tunnel(self._ask, tunnel_target(self._invitation))
+
+    async def sign_consent(self, facts: dict[str, Any]) -> bytes:
+        """Sign the recording notice with this node's key."""
+        return bytes.fromhex((await self._call_daemon(CONSENT, cast(ConsentArguments, facts)))["signature"])
+
+    async def sign_receipt(self, seen: SeenFrames, claim: Claim) -> bytes:
+        """Sign a view receipt with this node's key."""
+        arguments = SeenArguments(
+            session=seen.session.hex(),
+            network=self._network,
+            first=seen.first,
+            last=seen.last,
+            frames=seen.frames,
+            digest=seen.digest.hex(),
+        )
+        if claim is Claim.RECEIVED:
+            arguments["received"] = True
+        return bytes.fromhex((await self._call_daemon(SEEN, arguments))["signature"])
 
     async def _serve(self, stream: trio.SocketStream) -> None:
         with suppress(NoHttp, trio.BrokenResourceError):
@@ -181,7 +213,7 @@ class Visit:
                 except (CommandError, BadMessageError, OSError) as error:  # the page retries
                     if self._reports_failure:
                         self._reports_failure = False
-                        self._print(f"Cannot connect to the desktop: {error}. {UNREACHABLE_ADVICE}")
+                        self._print(f"Cannot connect to the desktop: {error}. {self.advice}")
                     await page.aclose(TRY_AGAIN, str(error).encode()[:REASON_BYTES_MAX].decode(errors="ignore"))
                 nursery.cancel_scope.cancel()
 
@@ -198,7 +230,7 @@ class Visit:
         return scope.cancelled_caught
 
     async def _from_page(
-        self, data: bytes, page: Page, desktop: trio.SocketStream, run: ShownFrames
+        self, data: bytes, page: Page, desktop: trio.abc.Stream, run: ShownFrames
     ) -> SeenFrames | None:
         """Handle a message from the viewer. If it ends a sequence of displayed frames, return them for signing."""
         kind = data[0]
@@ -212,13 +244,18 @@ class Visit:
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, content))
         elif kind == SharingMessageKind.SHOWN:
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.SHOWN, content[:4]))
-            return run.record_shown(int.from_bytes(content, "big")) if len(content) == 4 else run.end()
+            if content[4:] == ONLY_RECEIVED:
+                self._claim = Claim.RECEIVED  # the weaker claim, so it is also true of the frames before
+            elif content[4:]:
+                return run.end()
+            return run.record_shown(int.from_bytes(content[:4], "big"))
         elif kind in FROM_PAGE:
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind(kind), content))
         return None
 
     async def _relay(self, page: Page) -> None:
-        async with open_tunnel(self._ask, tunnel_target(self._invitation)) as desktop, bare_nursery() as nursery:
+        async with self.open_stream() as desktop, bare_nursery() as nursery:
+            self._claim = Claim.SHOWN
             run = ShownFrames(self._invitation.session)
 
             async def up() -> None:
@@ -259,7 +296,8 @@ class Visit:
                         await self._sign(ended, desktop)
             nursery.cancel_scope.cancel()
 
-    async def _from_desktop(self, message: SharingMessage, page: Page, desktop: trio.SocketStream) -> None:
+    async def _from_desktop(self, message: SharingMessage, page: Page, desktop: trio.abc.Stream) -> None:
+        self._save(message)
         match message.kind:
             case SharingMessageKind.TERMS:
                 facts = json.loads(message.content)
@@ -273,17 +311,11 @@ class Visit:
                     await self.consent(words, page)
                     await self.agreed.wait()
                     self._agreed_policy = facts["policy"]
-                signed = await self._call_daemon(CONSENT, cast(ConsentArguments, facts))
-                await self._send_to_desktop(
-                    desktop, SharingMessage(SharingMessageKind.CONSENT, bytes.fromhex(signed["signature"]))
-                )
+                signature = await self.sign_consent(facts)
+                await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.CONSENT, signature))
                 return
             case SharingMessageKind.WELCOME:
-                self._network = json.loads(message.content)["network"]
-                self._reports_failure = False
-                self._print("Connected. The session is recorded, and your node has signed the notice.")
-                if self.name:
-                    await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, self.name.encode()))
+                await self._welcomed(json.loads(message.content), page, desktop)
             case SharingMessageKind.RIGHTS:
                 self._rights(json.loads(message.content))
             case SharingMessageKind.NO:
@@ -292,6 +324,26 @@ class Visit:
             case _:
                 pass
         await page.send_message(bytes((message.kind,)) + message.content)
+
+    async def _welcomed(self, facts: dict[str, Any], page: Page, desktop: trio.abc.Stream) -> None:
+        self._network = facts["network"]
+        self._reports_failure = False
+        self._print("Connected. The session is recorded, and your node has signed the notice.")
+        if self.name:
+            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.HELLO, self.name.encode()))
+        if self.code:
+            await page.send_message(bytes((SharingMessageKind.KEY,)) + json.dumps({"code": self.code}).encode())
+        if self.file:
+            if "delivery" not in facts.get("features", ()):
+                raise CheckFailedError(NO_STATEMENTS)
+            await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.OPTIONS, b'["delivery"]'))
+
+    def _save(self, message: SharingMessage) -> None:
+        try:
+            if self.file:
+                self.file.add(message)
+        except OSError as error:
+            raise CheckFailedError(f"your copy cannot be written ({error.strerror}), so it ends here") from error
 
     def _rights(self, facts: dict[str, Any]) -> None:
         """Handle a change of rights. This does nothing here, because the page shows them itself."""
@@ -333,23 +385,15 @@ class Visit:
             if self._page is not None:
                 await self._page.send_message(kind + json.dumps(facts).encode())
 
-    async def _send_to_desktop(self, desktop: trio.SocketStream, message: SharingMessage) -> None:
+    async def _send_to_desktop(self, desktop: trio.abc.Stream, message: SharingMessage) -> None:
         async with self._sending:
             await desktop.send_all(message.pack())
 
-    async def _sign(self, seen: SeenFrames, desktop: trio.SocketStream) -> None:
+    async def _sign(self, seen: SeenFrames, desktop: trio.abc.Stream) -> None:
         """Sign a receipt for frames that the viewer displayed, and send it to the desktop."""
-        arguments = SeenArguments(
-            session=seen.session.hex(),
-            network=self._network,
-            first=seen.first,
-            last=seen.last,
-            frames=seen.frames,
-            digest=seen.digest.hex(),
-        )
-        signature = (await self._call_daemon(SEEN, arguments))["signature"]
-        facts = {"first": seen.first, "last": seen.last, "frames": seen.frames, "digest": seen.digest.hex()}
-        receipt = SharingMessage(SharingMessageKind.RECEIPT, json.dumps(facts | {"signature": signature}).encode())
+        claim = self._claim
+        facts = receipt_fields(seen, await self.sign_receipt(seen, claim)) | {"claim": claim.name.lower()}
+        receipt = SharingMessage(SharingMessageKind.RECEIPT, json.dumps(facts).encode())
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             await self._send_to_desktop(desktop, receipt)
 
