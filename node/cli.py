@@ -80,6 +80,7 @@ COMMANDS: Final = {
         ("governance", "list, create and vote on proposals", "governance"),
     ),
     "installation and development": (
+        ("install-tor", "install a tor that is recent enough for the public Tor network", "install_tor"),
         ("completion", "install shell completions and man pages", "completion"),
         ("image", "prepare a Raspberry Pi card or a container image", "image"),
         ("release", "publish signed releases of Lucid", "release"),
@@ -106,7 +107,7 @@ def _define(module: str, command: CommandParser) -> None:
         portability.require_linux(f"`{command.prog}`")
     with permanent_imports():
         definitions = import_module(f"node.commands.{module}")
-    getattr(definitions, f"define_{command.name}")(command)
+    getattr(definitions, f"define_{command.name.replace('-', '_')}")(command)
 
 
 def _lazy_parser() -> CommandParser:

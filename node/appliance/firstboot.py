@@ -11,14 +11,13 @@ from typing import Final
 
 from node.appliance.installed_versions import DEFAULT_DIRECTORY
 from node.appliance.recovery import GENERATED, SAVED
+from node.appliance.tor_package import SIGNING_KEY
 
 USER: Final = "lucid-node"
 HOME: Final = "/var/lib/lucid-node/home"
 SETUP: Final = "/usr/local/sbin/lucid-setup"
 NETWORK: Final = "/etc/lucid-node.network"
 PROGRESS: Final = "/var/lib/lucid-setup"
-_TOR_KEY: Final = "A3C4F0F979CAA22CDBA8F512EE8CBC9E886DDD89"
-"""The fingerprint of the key that signs the Tor Project's packages, from its instructions for apt."""
 
 _START: Final = """\
 #!/bin/sh
@@ -174,7 +173,7 @@ def script(package: str, quota_gb: int | None, releases: str | None) -> str:
         # so that the command on the PATH is the running version
         follow += f"ln -sfn {DEFAULT_DIRECTORY}/current/bin/lucid-node /usr/local/bin/\n"
     return (_START + _PACKAGES + _KEYS + _RECOVERY + _SERVICE).format(
-        tor_key=_TOR_KEY,
+        tor_key=SIGNING_KEY,
         package=quote(package),
         progress=PROGRESS,
         user=USER,

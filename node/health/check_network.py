@@ -6,6 +6,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -43,20 +44,28 @@ def membership(home: Home) -> Iterator[Finding]:
 
 
 def tor(home: Home) -> Iterator[Finding]:
-    """Check the configured tor, if the network runs over Tor."""
+    """Check the configured tor, unless the node's network uses another transport.
+
+    Without a network, only sharing by link and timestamps need tor, so its problems are warnings.
+    """
     try:
         config = home.config()
         terms = joined_network(home)
-        if terms is None or carrier_of(home, terms) is not Carrier.TOR:
+        if terms is not None and carrier_of(home, terms) is not Carrier.TOR:
             return
     except CommandError:
         return  # reported by the checks of the settings and the network
+    for finding in _check_tor(home, config):
+        yield finding if terms is not None else replace(finding, stops=False)
+
+
+def _check_tor(home: Home, config: Config) -> Iterator[Finding]:
     if config.tor_mode == "system":
         yield from _system(home, config)
     elif config.tor_mode == "external":
         yield from _check_reachable(config.tor_socks, "tor.socks")
     elif shutil.which("tor") is None:
-        yield Finding("tor.missing", "tor is not installed: apt-get install tor", stops=True)
+        yield Finding("tor.missing", "tor is not installed: run `lucid-node install-tor`", stops=True)
     else:
         try:
             response = subprocess.run(

@@ -202,8 +202,7 @@ def ensure_version(version: str, *, private: bool, allow_outdated: bool) -> None
         raise TorOutdatedError(
             (
                 f"tor {version} is too old; this network needs {wanted} or newer, which prevents impersonation of "
-                "onion services: upgrade tor (`apt-get install tor`; on older systems, "
-                "use the Tor Project's Debian repository)"
+                "onion services: upgrade tor with `lucid-node install-tor`"
             )
             + ("" if private or allow_outdated else ", or set tor.allow_outdated to accept the risk")
         )

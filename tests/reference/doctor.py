@@ -180,8 +180,13 @@ CODES: Final = {
             "The node has joined no network, so its recordings are stored only on this disk.",
             "Run `lucid-node network join FILE`.",
         ),
-        ("tor.missing", FAIL, "tor is not installed.", "Install the package `tor`."),
-        ("tor.old", FAIL, "The installed tor is too old.", "Upgrade tor."),
+        (
+            "tor.missing",
+            FAIL,
+            "tor is not installed. Without a network, this and the other tor findings are warnings.",
+            "Run `lucid-node install-tor`.",
+        ),
+        ("tor.old", FAIL, "The installed tor is too old, as in Ubuntu 24.04.", "Run `lucid-node install-tor`."),
         (
             "tor.frozen",
             FAIL,

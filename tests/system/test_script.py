@@ -341,6 +341,13 @@ def test_install_creates_links_and_never_overwrites_foreign_files(machine: Machi
         assert {one.name: one.read_text() for one in folder.iterdir()} == {name: "somebody's"}
 
 
+@pytest.mark.parametrize(("outcome", "code", "advice"), [(0, 0, False), (1, 0, True), (2, 0, True), (3, 3, False)])
+def test_install_offers_a_supported_tor(machine: Machine, outcome: int, code: int, advice: bool) -> None:
+    done = machine.lucid("install", ID="1000", MODULE_EXIT=str(outcome))
+    assert machine.called()[-1].endswith("-m node install-tor")
+    assert (done.returncode, "run: lucid-node install-tor" in done.stderr) == (code, advice)
+
+
 def test_uninstall_keeps_data_directory_and_prints_its_path(machine: Machine, tmp_path: Path) -> None:
     home = machine.project.parent / "home"
     programs = home / ".local" / "bin"

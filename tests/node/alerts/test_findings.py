@@ -154,6 +154,11 @@ def test_managed_tor_findings(joined: Path, on_path: Callable[..., None]) -> Non
     assert codes(check_network.tor, joined) == {}
 
 
+def test_old_tor_is_a_warning_without_a_network(home: Path, on_path: Callable[..., None]) -> None:
+    on_path(tor="Tor version 0.4.8.10.")
+    assert codes(check_network.tor, home) == {"tor.old": False}
+
+
 def test_hanging_tor_and_missing_bridge_transport_are_reported(
     joined: Path, on_path: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:

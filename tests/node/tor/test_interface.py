@@ -154,5 +154,5 @@ def test_tor_version_vulnerable_to_onion_impersonation_is_rejected(
     if fine:
         ensure_version(version, private=private, allow_outdated=allowed)
     else:
-        with pytest.raises(TorOutdatedError, match="upgrade tor"):
+        with pytest.raises(TorOutdatedError, match="upgrade tor with `lucid-node install-tor`"):
             ensure_version(version, private=private, allow_outdated=allowed)
