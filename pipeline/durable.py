@@ -108,7 +108,7 @@ def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
 
 def _open_unnamed(folder: Path, mode: int) -> tuple[int, Path | None]:
     """Open an unnamed file, so that a killed writer leaves nothing behind. Fall back to a hidden name."""
-    if os.path.exists("/proc/self/fd"):
+    if hasattr(os, "O_TMPFILE") and os.path.exists("/proc/self/fd"):
         with suppress(OSError):
             return os.open(folder, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, mode), None
     name = folder / f".{os.urandom(8).hex()}.tmp"
