@@ -1,62 +1,108 @@
 """`./lucid visit`: try desktop sharing alone, as the owner in this terminal and as the guest in a browser.
 
-Two nodes connect over a private Tor network. One shares a desktop with a text editor, and the other connects to it,
-with the same commands as users. At the end the recording is exported and verified, together with the guest's receipts.
+The owner shares a desktop with a text editor by link, over a private Tor network, with the same command as users. The
+guest opens the link in Firefox, or with `connect` if there is no browser. With `--transport loopback`, two nodes of one
+network use an invitation instead.
+At the end the recording is exported and verified, together with the guest's receipts.
 """
 
 import argparse
 import os
+import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
+from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
 import trio
 
 from node import entrypoint
+from node.config import Home, display
 from node.console import Console
 from node.exits import DONE, UnavailableError
 from node.network_spec.network_file import Carrier
+from node.sharing.link import is_link
 from node.testbed.cli_runner import command
 from node.testbed.demo import RUN
 from node.testbed.devnet import POLL_S, devnet
+from node.testbed.tor_browser import browser_command
+from node.tor.network import tor_network
 from pipeline.child import child
 from pipeline.session import cause
 from pipeline.sources.desktop import NoDisplayError, virtual_display
 
 SCREEN: Final = (1280, 720)
 INVITED: Final = "lucid-node connect "
+REACHABLE: Final = "The link is reachable now."
 LETTER: Final = "letter.txt"
 
 
-async def _visit(root: Path, carrier: Carrier, options: argparse.Namespace, console: Console) -> int:
-    console.say(
-        f"Starting two nodes that connect over {'a private Tor network' if carrier is Carrier.TOR else 'loopback'} on "
-        "this machine."
-    )
-    async with devnet(root, 2, carrier) as net, virtual_display(*SCREEN) as display:
+Guest = Callable[[str], list[str]]
+"""Returns the command with which the guest opens a link or an invitation."""
+
+
+async def _visit_by_link(root: Path, options: argparse.Namespace, console: Console) -> int:
+    console.say("Starting a private Tor network on this machine.")
+    shutil.rmtree(root, ignore_errors=True)
+    owner, guest = root / "owner", root / "guest"
+    with TemporaryDirectory(prefix="lucid-") as name:  # short, because the paths of sockets are limited
+        async with tor_network(Path(name) / "tor") as network:
+            for home in (owner, guest):
+                await trio.run_process(
+                    _command_line(home, "init", "--insecure-plaintext-keys"), capture_stdout=True, capture_stderr=True
+                )
+                Home(home).torrc.write_text(network.torrc)
+            socks = (await network.client(0)).socks
+            has_browser = options.browser and display() is not None and shutil.which("firefox-esr") is not None
+
+            def open_link(link: str) -> list[str]:
+                if has_browser:
+                    console.say(f"Opening the link in Firefox, set up like Tor Browser. It saves files in {root}.")
+                    return browser_command(Path(name) / "profile", socks, root, link)
+                return _connect(guest, options, link)
+
+            await _share(root, owner, open_link, console)
+    return await _prove(owner, root, console)
+
+
+async def _visit_in_network(root: Path, options: argparse.Namespace, console: Console) -> int:
+    console.say("Starting two nodes that connect over loopback on this machine.")
+    async with devnet(root, 2, Carrier.LOOPBACK) as net:
         while net.connected_s is None:
             await net.refresh()
             await trio.sleep(POLL_S)
         owner, guest = (node.home.path for node in net.nodes)
-        terminal = ["xterm", "-display", display, "-fa", "Monospace", "-fs", "12", "-geometry", "110x34+40+40"]
+        await _share(root, owner, partial(_connect, guest, options), console)
+        return await _prove(owner, root, console)
+
+
+async def _share(root: Path, owner: Path, guest: Guest, console: Console) -> None:
+    """Share a desktop with a text editor until Ctrl-C, and start the guest as soon as it can connect."""
+    async with virtual_display(*SCREEN) as screen:
+        terminal = ["xterm", "-display", screen, "-fa", "Monospace", "-fs", "12", "-geometry", "110x34+40+40"]
         (root / LETTER).write_text("Type here once the owner has granted you the keyboard.\n\n")
         terminal += ["-e", "nano", "--ignorercfiles", "+3", str(root / LETTER)]
         async with child(terminal), trio.open_nursery() as nursery:
             sharing = await trio.lowlevel.open_process(
-                _command_line(owner, "share", "--display", display), stdout=subprocess.PIPE
+                _command_line(owner, "share", "--display", screen), stdout=subprocess.PIPE
             )
             nursery.start_soon(_end, sharing, nursery.cancel_scope)
+            link = ""
             async for line in _lines(sharing):
                 console.say(line)
-                if INVITED in line:
-                    words = ["connect", line.split()[-1], *([] if options.browser else ["--no-browser"])]
-                    nursery.start_soon(_be_guest, _command_line(guest, *words), console)
+                link = link or (line.strip() if is_link(line) else "")
+                if INVITED in line or line == REACHABLE:
+                    nursery.start_soon(_be_guest, guest(link or line.split()[-1]), console)
             await sharing.wait()
             nursery.cancel_scope.cancel()
-        return await _prove(owner, root, console)
+
+
+def _connect(guest: Path, options: argparse.Namespace, invitation: str) -> list[str]:
+    return _command_line(guest, "connect", invitation, *([] if options.browser else ["--no-browser"]))
 
 
 async def _prove(owner: Path, root: Path, console: Console) -> int:
@@ -114,7 +160,10 @@ def main() -> int:
         description="Share a desktop from this terminal, and connect to it as a guest in your browser.",
     )
     parser.add_argument(
-        "--transport", choices=("tor", "loopback"), default="tor", help="how the nodes connect (default: tor)"
+        "--transport",
+        choices=("tor", "loopback"),
+        default="tor",
+        help="tor: by link; loopback: by invitation (default: tor)",
     )
     parser.add_argument(
         "--no-browser", dest="browser", action="store_false", help="print the viewer's URL instead of opening it"
@@ -123,11 +172,11 @@ def main() -> int:
     options = parser.parse_args()
     console = Console()
     root = RUN / f"visit-{options.transport}"
-    carrier = Carrier[options.transport.upper()]
+    visit = _visit_by_link if options.transport == "tor" else _visit_in_network
 
     def work() -> int:
         try:
-            return trio.run(_visit, root, carrier, options, console)
+            return trio.run(visit, root, options, console)
         except* NoDisplayError as group:
             raise UnavailableError(str(cause(group))) from group
 
