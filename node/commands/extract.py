@@ -13,6 +13,7 @@ from node import value_parsers
 from node.commands.bundle_files import check_bundle_exists, open_bundle_file, warn_if_misnamed
 from node.commands.options import CommandParser
 from node.commands.restore import fetch_session
+from node.commands.visit_files import names_visit_file, visit_movie
 from node.config import Home
 from node.console import Console, clock, format_time, size
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
@@ -43,12 +44,27 @@ def extract(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Write the decrypted recording of a session or a playable bundle."""
     if args.out == "-":
         console = replace(console, out=sys.stderr)
+    if names_visit_file(args.session):
+        return _extract_visit(args, console)
     with contextlib.ExitStack() as stack:
         if not os.path.isfile(args.session):
             check_bundle_exists(args.session, home)
             if args.from_network:
                 fetch_session(args.session, home, console)
         return _extract(open_recording(args.session, home, args.passphrase_file, stack), args, console)
+
+
+def _extract_visit(args: argparse.Namespace, console: Console) -> int:
+    """Convert a visit file to an indexed MP4, which plays on after a change of size and has no signatures."""
+    if args.raw or args.stream != "video":
+        raise UsageError("only the video of a visit file can be extracted: omit --raw and --stream")
+    session, movie = visit_movie(args.session, _span(args), console)
+    with _open_output(args.out, movie.size) as out:
+        written = sum(out.write(part) for part in movie.parts)
+    console.say(f"Extracted the visit to {args.out}, {size(written)}. This copy has no proof: keep {args.session} too.")
+    warn_if_misnamed(console, args.out, "an MP4 file")
+    console.result({"session": session, "out": args.out, "stream": "video", "bytes": written, "indexed": True})
+    return DONE
 
 
 def _extract(recording: Recording, args: argparse.Namespace, console: Console) -> int:
@@ -234,6 +250,7 @@ def define_extract(parser: CommandParser) -> None:
     parser.describe(
         extract,
         "Reads a session, or a bundle that was exported with `--playable`, and writes a file for a video player.",
+        "A guest's visit file is verified and converted to an MP4 with an index, in which every player can seek.",
         "`--from` and `--to` write a clip of exactly that span, which contains nothing from before or after it. If the "
         "recording ends before `--to`, the clip is shorter and a warning is printed. The "
         "times refer to the file that the same command writes without them. Frames up to the next keyframe are "
@@ -246,7 +263,9 @@ def define_extract(parser: CommandParser) -> None:
         ],
     )
     parser.add_argument(
-        "session", metavar="SESSION|BUNDLE", help="a session ID, a unique prefix of one, `last`, or a bundle file"
+        "session",
+        metavar="SESSION|BUNDLE|VISIT",
+        help="a session ID, a unique prefix of one, `last`, a bundle file or a visit file",
     )
     parser.add_argument("--out", metavar="FILE", required=True, help="the file to write; - is standard output")
     parser.add_argument(

@@ -11,6 +11,7 @@ from node.commands.bundle_files import check_bundle_exists, open_bundle_file
 from node.commands.finality_text import describe_trust, plain_statement
 from node.commands.options import CommandParser
 from node.commands.restore import fetch_session
+from node.commands.visit_files import describe_signer, names_visit_file, run_verify_visit
 from node.config import Home
 from node.console import Console, format_count, format_time, size
 from node.exits import DONE, NO, UnavailableError, UsageError
@@ -22,7 +23,7 @@ from node.sessions.read_home import open_for_reading, resolve_session
 from node.sessions.verification import VerificationResult, verify_session_or_bundle
 from node.sharing.policy import describe_policy
 from node.sharing.view_receipts import count_guest_views
-from pipeline.proofs.policy import is_policy_part
+from pipeline.proofs.link_guests import LINK_CAVEAT, event_incidents
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -33,7 +34,9 @@ if TYPE_CHECKING:
 
 
 def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Verify a session or a bundle. Exit with 0 if it is intact and meets --require, else with 1."""
+    """Verify a session, a bundle or a visit file. Exit with 0 if it is intact and meets --require, else with 1."""
+    if names_visit_file(args.what):
+        return run_verify_visit(args, console)
     # Report a bad --network or --checkpoint file even if there are no anchors to check with it.
     network = load(Path(args.network))[1] if args.network else None
     if args.checkpoint:
@@ -83,13 +86,15 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
     if not args.seen or not found.verdict.valid:
         console.result(facts)
         return DONE if found.is_good else NO
-    seen = _check_view_receipts(args, home, console)
+    seen = _check_view_receipts(args, home, console, found.verdict.link_guests)
     receipts = {node.hex(): sight._asdict() for node, sight in seen.items()}
     console.result({**facts, "seen": receipts})
     return DONE if found.is_good and all(sight.signed == sight.same for sight in seen.values()) else NO
 
 
-def _check_view_receipts(args: argparse.Namespace, home: Home, console: Console) -> "Mapping[NodeId, ViewCount]":
+def _check_view_receipts(
+    args: argparse.Namespace, home: Home, console: Console, by_link: "list[NodeId]"
+) -> "Mapping[NodeId, ViewCount]":
     """Compare the guests' view receipts with the recording, which must be decrypted for this."""
     from node.commands.extract import open_recording  # loads the key handling, which only --seen needs
 
@@ -102,6 +107,8 @@ def _check_view_receipts(args: argparse.Namespace, home: Home, console: Console)
             else f"BUT ONLY {sight.same} MATCH THE RECORDING"
         )
         console.say(f"  seen     {node.hex()} signed for {sight.signed} frames that its viewer displayed, {same}")
+        if node in by_link:
+            console.say(f"           This guest came by link: {LINK_CAVEAT}.")
     if not found:
         console.say("  seen     no guest signed for any frame")
     return found
@@ -143,12 +150,7 @@ def _print_verdict(found: VerificationResult, console: Console, *, names_signer:
         for fault in verdict.faults[:50]:
             console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
         return
-    if found.is_trusted:
-        console.say("Intact, and signed by the key that you trust.")
-    elif names_signer:
-        console.say("Intact, but NOT signed by the key that you gave with --signer.")
-    else:
-        console.say("Intact. The signer was not checked: name the key that you expect with --signer KEY.")
+    console.say(describe_signer(is_trusted=found.is_trusted, names_signer=names_signer))
     if opening and manifest:
         console.say(f"  session  {opening.session.hex()}")
         console.say(f"  signer   {opening.identity.hex()}")
@@ -157,6 +159,8 @@ def _print_verdict(found: VerificationResult, console: Console, *, names_signer:
         )
         console.say(f"  chunks   {len(verdict.chunks)}, {size(verdict.bytes_checked)} checked")
         console.say(f"  root     {manifest.root.hex()}")
+        for key in dict.fromkeys(guest.key for guest in manifest.participants):
+            console.say(f"  guest    {key.hex()}, by {'link' if key in verdict.link_guests else 'node'}")
         if (gone := verdict.deletion) is not None:
             why = f": {gone.reason}" if gone.reason else ""
             console.say(
@@ -168,8 +172,8 @@ def _print_verdict(found: VerificationResult, console: Console, *, names_signer:
             console.say(
                 f"  gap of {(gap.last - gap.first) / 1000:.1f} s in the {gap.stream.name.lower()}: {gap.reason}"
             )
-        for incident in manifest.incidents:
-            if not incident.damaging and incident.what != manifest.reason and not is_policy_part(incident):
+        for incident in event_incidents(manifest):
+            if not incident.damaging and incident.what != manifest.reason:
                 console.say(f"  noted: {incident.what}")
     if verdict.policy is not None:
         console.say("  policy   signed by the owner before the first guest connected:")
@@ -213,10 +217,13 @@ def define_verify(parser: CommandParser) -> None:
         "that key from `lucid-node keys show`. With `--network`, the anchors on the chain are checked too, "
         "still offline.",
         "BUNDLE can also be a page from `export --in-page`. Only the bundle inside it is checked, not the page's code.",
+        "VISIT is the MP4 file that a guest saved. It proves which frames and chat lines the owner sent to that guest.",
         examples=["lucid-node verify last", "lucid-node verify proof.tar --network club.network --require final"],
     )
     parser.add_argument(
-        "what", metavar="SESSION|BUNDLE", help="a session ID, a unique prefix of one, `last`, or a bundle file"
+        "what",
+        metavar="SESSION|BUNDLE|VISIT",
+        help="a session ID, a unique prefix of one, `last`, a bundle file or a visit file",
     )
     parser.add_argument(
         "--network",

@@ -22,8 +22,8 @@ from node.store.files import ChunkFiles
 from node.store.reading import StoreDamagedError
 from pipeline.proofs.bundle import NO_SIGNER, NO_TIME, Fault, Read, Verdict, verify, verify_bundle, with_deletion
 from pipeline.proofs.deletion import deletion_to_json
+from pipeline.proofs.link_guests import event_incidents
 from pipeline.proofs.manifest import Chunk
-from pipeline.proofs.policy import is_policy_part
 from pipeline.sealing.sealed_file import OVERHEAD, PLAIN_BYTES_MAX
 
 WORKERS: Final = 2
@@ -94,10 +94,9 @@ class VerificationResult:
             "bytes": verdict.bytes_checked,
             "root": manifest.root if manifest else None,
             "gaps": len(manifest.gaps) if manifest else None,
-            "incidents": [incident.what for incident in manifest.incidents if not is_policy_part(incident)]
-            if manifest
-            else None,
+            "incidents": [incident.what for incident in event_incidents(manifest)] if manifest else None,
             "guests": [participant.key.hex() for participant in manifest.participants] if manifest else None,
+            "link_guests": [key.hex() for key in verdict.link_guests] if manifest else None,
             "started": opening.started if opening else None,
             "ended": manifest.ended if manifest else None,
             "with_chunks": verdict.with_chunks,

@@ -17,7 +17,7 @@ from blake3 import blake3
 
 from consensus import merkle
 from consensus.encoding import MalformedError, decode, encode
-from consensus.ids import Digest, session_id
+from consensus.ids import Digest, NodeId, session_id
 from consensus.records import unpack
 from consensus.signing import verify as verify_signature
 from pipeline.proofs.archive import (
@@ -33,6 +33,7 @@ from pipeline.proofs.archive import (
 )
 from pipeline.proofs.deletion import Deletion, verify_deletion
 from pipeline.proofs.handover import Handover, read_handover
+from pipeline.proofs.link_guests import link_participants, unproven_by_link
 from pipeline.proofs.manifest import (
     Chunk,
     Closer,
@@ -40,6 +41,7 @@ from pipeline.proofs.manifest import (
     Listing,
     Manifest,
     Opening,
+    Participant,
     Role,
     Signed,
     consent,
@@ -116,6 +118,11 @@ class Verdict:
         return not self.faults
 
     @property
+    def link_guests(self) -> list[NodeId]:
+        """The keys of the guests who came by link. The other guests came by node."""
+        return link_participants(self.manifest) if self.manifest else []
+
+    @property
     def proven(self) -> tuple[str, ...]:
         """The statements that are proven to a reader who trusts the signer's key."""
         if not self.valid:
@@ -129,20 +136,19 @@ class Verdict:
             "that the signer certified this session and closed it with this fingerprint of its content (Merkle root)"
         )
         guests = self.manifest.participants if self.manifest else ()
+        by_link = self.link_guests
         return (
             *sealed,
             closed,
-            *(
-                f"that the holder of key {guest.key.hex()} signed the recording notice and {_ROLE_TEXTS[guest.role]}"
-                for guest in guests
-            ),
+            *(_describe_guest(guest, by_link=guest.key in by_link) for guest in guests),
         )
 
     @property
     def not_proven(self) -> tuple[str, ...]:
         """The statements that do not follow from this evidence."""
+        by_link = [unproven_by_link(key) for key in self.link_guests]
         if self.deletion is not None:
-            return ("what was recorded: the recording was deleted", *NOT_PROVEN)
+            return ("what was recorded: the recording was deleted", *by_link, *NOT_PROVEN)
         without = (
             ()
             if self.with_chunks
@@ -152,7 +158,7 @@ class Verdict:
             "what its policy allowed: the recorder crashed before the policy was added to the manifest",
         ) * self._is_policy_missing
         person = (NO_PERSON,) if self.manifest and self.manifest.participants else ()
-        return (*without, *unknown, *person, *NOT_PROVEN)
+        return (*without, *unknown, *by_link, *person, *NOT_PROVEN)
 
     @property
     def _is_policy_missing(self) -> bool:
@@ -163,6 +169,12 @@ _ROLE_TEXTS: Final = {
     Role.CLIENT: "was a guest according to the signer",
     Role.OBSERVER: "was an observer according to the signer",
 }
+
+
+def _describe_guest(guest: Participant, *, by_link: bool) -> str:
+    if by_link:
+        return f"that key {guest.key.hex()} came by link and {_ROLE_TEXTS[guest.role]}"
+    return f"that the holder of key {guest.key.hex()} signed the recording notice and {_ROLE_TEXTS[guest.role]}"
 
 
 @dataclass(slots=True)

@@ -34,3 +34,14 @@ def link_guests(incidents: Iterable[Incident]) -> set[NodeId]:
 def event_incidents(manifest: Manifest) -> list[Incident]:
     """Return the incidents that are events: those that are neither a part of the policy nor the mark of a guest."""
     return [one for one in manifest.incidents if not is_policy_part(one) and not is_link_guest_note(one)]
+
+
+def link_participants(manifest: Manifest) -> list[NodeId]:
+    """Return the keys of the participants who came by link, each once, in the manifest's order."""
+    marked = link_guests(manifest.incidents)
+    return [key for key in dict.fromkeys(NodeId(one.key) for one in manifest.participants) if key in marked]
+
+
+def unproven_by_link(key: NodeId) -> str:
+    """Return what the signatures of a guest by link leave unproven."""
+    return f"that the guest by link with key {key.hex()} agreed to or saw anything: {LINK_CAVEAT}"

@@ -19,6 +19,7 @@ from consensus.records import Between, Most
 from node.chain.evidence import AnchorEvidence
 from node.network_spec.network_file import Genesis
 from pipeline.proofs.deletion import Deletion
+from pipeline.proofs.delivery import Delivery
 from pipeline.proofs.handover import Handover
 from pipeline.proofs.manifest import Head, Listing, Manifest, Opening, Signed
 from pipeline.proofs.policy import Policy
@@ -35,6 +36,7 @@ READ: Final = (
     Listing,
     Manifest,
     Deletion,
+    Delivery,
     Handover,
     Policy,
     AnchorEvidence,

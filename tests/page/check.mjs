@@ -8,7 +8,7 @@ const [, script] = /<script>(.*?)<\/script>/s.exec(readFileSync(process.argv[2],
 const told = (name, value) => (typeof value === "bigint" ? JSON.rawJSON(value) : value)
 const answer = async (name, ...given) => {
   const bytes = given.map((text) => new Uint8Array(Buffer.from(text, "base64")))
-  if (name === "verify") bytes[0] = new Blob([bytes[0]])
+  if (name.startsWith("verify")) bytes[0] = new Blob([bytes[0]])
   try {
     return await globalThis.lucid[name](...bytes)
   } catch (error) {

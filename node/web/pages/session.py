@@ -20,8 +20,9 @@ from node.sessions.tiers import chunks_of
 from node.sharing.policy import describe_policy
 from node.store.reading import Reader
 from pipeline.proofs.deletion import deletion_to_json
+from pipeline.proofs.link_guests import event_incidents, link_participants
 from pipeline.proofs.manifest import Chunk
-from pipeline.proofs.policy import extract_policy, is_policy_part, verify_policy
+from pipeline.proofs.policy import extract_policy, verify_policy
 
 CHUNKS_SHOWN: Final = 200
 TIME_LINE_UNITS: Final = 1_000
@@ -64,7 +65,8 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
         "chain": ask(home.path, ANCHORS, AnchorsArguments(sessions=[name]))["sessions"].get(name),
         "deletion": None if gone is None else deletion_to_json(gone),
         "policy": _policy(kept),
-        "incidents": [incident for incident in manifest.incidents if not is_policy_part(incident)] if manifest else [],
+        "incidents": event_incidents(manifest) if manifest else [],
+        "link_guests": link_participants(manifest) if manifest else [],
     }
 
 

@@ -3,6 +3,7 @@ import { keccak_256 } from "@noble/hashes/sha3.js"
 import { anchored } from "./anchors.mjs"
 import { bytesOf, entries, pythonRepr } from "./archive.mjs"
 import { bigEndian, decode, encode, exact, hex, join, MalformedError, same } from "./cbor.mjs"
+import { isLinkGuestNote, linkParticipants, unprovenByLink } from "./link_guests.mjs"
 import { describePolicy } from "./policy.mjs"
 import { read, unpack } from "./records.mjs"
 import { digest, hasher, leafOf, proofsOf, rootOf, signedBy } from "./signing.mjs"
@@ -336,15 +337,20 @@ function handoverOf(data, opening) {
 
 function conclusions({ faults, opening, manifest, policy, deletion, withChunks, anchored: { chain } }) {
   const proven = []
+  const byLink = manifest ? linkParticipants(manifest) : []
   if (!faults.length) {
     if (withChunks) proven.push("that the encrypted recording has all its signed parts, unchanged and in their original order")
     proven.push("that the signer certified this session and closed it with this fingerprint of its content (Merkle root)")
-    for (const { key, role } of manifest.participants) proven.push(`that the holder of key ${hex(key)} signed the recording notice and ${ROLE_TEXTS[role]}`)
+    for (const { key, role } of manifest.participants) {
+      const who = byLink.includes(hex(key)) ? `key ${hex(key)} came by link` : `the holder of key ${hex(key)} signed the recording notice`
+      proven.push(`that ${who} and ${ROLE_TEXTS[role]}`)
+    }
   }
   const notProven = []
   if (deletion) notProven.push("what was recorded: the recording was deleted")
   else if (!withChunks) notProven.push("that the recording still exists: this bundle contains only its signed records")
   if (!deletion && opening && !isZero(opening.policy) && !policy) notProven.push("what its policy allowed: the recorder crashed before the policy was added to the manifest")
+  notProven.push(...byLink.map(unprovenByLink))
   if (!deletion && manifest?.participants.length) notProven.push("who used a guest's key, and whether that person read the notice or looked at the screen")
   notProven.push(...NOT_PROVEN.filter((one) => !chain || one !== NO_TIME))
   return { proven: [...proven, ...(chain?.proven ?? [])], notProven: [...notProven, ...(chain?.notProven ?? [])] }
@@ -363,8 +369,9 @@ export function verdictToJson({ faults, opening, manifest, chunks, withChunks, b
     bytes,
     root: manifest ? hex(manifest.root) : null,
     gaps: manifest?.gaps.length ?? null,
-    incidents: manifest?.incidents.filter((one) => !isOfPolicy(one)).map(({ what }) => what) ?? null,
+    incidents: manifest?.incidents.filter((one) => !isOfPolicy(one) && !isLinkGuestNote(one)).map(({ what }) => what) ?? null,
     guests: manifest?.participants.map(({ key }) => hex(key)) ?? null,
+    link_guests: manifest ? linkParticipants(manifest) : null,
     started: opening?.started ?? null,
     ended: manifest?.ended ?? null,
     with_chunks: withChunks,

@@ -7,6 +7,7 @@ import { FILE_BYTES_MAX, isNetworkFile, readNetwork } from "./network.mjs"
 import { unpack } from "./records.mjs"
 import { verify } from "./signing.mjs"
 import { LANGUAGE, label, translate } from "./texts.mjs"
+import { isVisitFile, verifyVisit } from "./visit.mjs"
 
 const ITEMS_MAX = 50
 const DOCTYPE = "<!doctype html>"
@@ -18,6 +19,8 @@ const KEY = /^[0-9a-f]{64}$/
 globalThis.lucid = {
   /** Verifies a bundle (a Blob) like `lucid-node verify --json`. With a network file's bytes, also verifies its anchors. */
   verify: async (bundle, network = null) => verdictToJson(await verifyBundle(bundle, network && readNetwork(network))),
+  /** Verifies a visit file (a Blob) like `lucid-node verify --json`. */
+  verifyVisit,
   /** Verifies an encoded `ChainProof` from an encoded `TrustPoint`. */
   prove: (proof, trust) => checkChain(decode(proof), unpack("TrustPoint", trust), async () => {}),
   /** Returns whether a key signed a message. */
@@ -38,6 +41,8 @@ const size = (bytes) => {
   return new Intl.NumberFormat(LANGUAGE, { style: "unit", unit, maximumFractionDigits: 1 }).format(Number(bytes) / of)
 }
 const seconds = (ms) => new Intl.NumberFormat(LANGUAGE).format(Number(ms) / 1000)
+
+const table = (rows) => createElement("dl", "", {}, ...rows.flatMap(([name, value]) => [createElement("dt", label(name)), createElement("dd", value)]))
 
 function list(title, kind, sentences) {
   if (!sentences.length) return []
@@ -70,8 +75,42 @@ function details({ opening, manifest, handover }, found) {
     ["chunks", found.bytes ? `${found.chunks} (${size(found.bytes)})` : `${found.chunks}`],
     ["root", found.root],
   ]
+  for (const key of new Set(found.guests)) rows.push([found.link_guests.includes(key) ? "linkGuest" : "nodeGuest", key])
   if (handover) rows.push(["playable", handover.recipients.map(({ key }) => (key.length ? hex(key) : label("passphrase"))).join(", ")])
-  return createElement("dl", "", {}, ...rows.flatMap(([name, value]) => [createElement("dt", label(name)), createElement("dd", value)]))
+  return table(rows)
+}
+
+/** Lists a visit file's chat. Each user's text is isolated, so that its direction marks cannot reorder the rest. */
+function chat(lines) {
+  if (!lines.length) return []
+  const all = createElement("dl", "", { className: "chat" })
+  for (const { at, from, name, text } of lines) {
+    const sender = from === "owner" ? label("owner") : `${label("guest")} ${from.slice(0, 12)}`
+    const chosen = name ? [" (", createElement("bdi", name), ")"] : []
+    all.append(createElement("dt", `${formatTime(at)}, ${sender}`, {}, ...chosen), createElement("dd", text))
+  }
+  return [createElement("h3", label("chat")), all]
+}
+
+function showVisit({ name }, found, expected) {
+  const result = document.getElementById("result")
+  const isTrusted = found.signer === expected
+  const [tone, heading, why] = !found.valid
+    ? ["bad", "damaged", "visitDamaged"]
+    : isTrusted
+      ? ["good", "intact", "trusted"]
+      : expected
+        ? ["bad", "wrongSigner", "visitOtherSigner"]
+        : ["open", "intact", "unknown"]
+  const title = [createElement("h2", label(heading)), createElement("p", label(why)), createElement("p", name, { className: "dim" })]
+  const open = found.not_proven.filter((sentence) => !(isTrusted && sentence.startsWith("who the signer is")))
+  const rows = [["session", found.session], ["key", found.signer], [found.by_link ? "linkGuest" : "nodeGuest", found.guest]]
+  const rest = found.valid
+    ? [createElement("p", label("visit")), ...list("proven", "good", found.proven.map(translate)), ...list("notProven", "open", open.map(translate)), ...list("noted", "open", found.notes.map(translate)), createElement("h3", label("details")), table(rows), ...chat(found.chat)]
+    : list("faults", "bad", found.faults.map(({ part, reason }) => `${part}: ${reason}`))
+  result.className = tone
+  result.replaceChildren(...title, ...rest)
+  result.hidden = false
 }
 
 function showVerdict({ name, isFromPage }, verdict, expected) {
@@ -115,7 +154,8 @@ function showForSigner() {
     return stop(label("badKey"))
   }
   document.getElementById("work").hidden = true
-  showVerdict(bundle, currentVerdict, expected)
+  const show = currentVerdict.kind === "visit" ? showVisit : showVerdict
+  show(bundle, currentVerdict, expected)
 }
 
 /** Returns the base64 text of the bundle in a proof page, or null for any other file. The page's code is never run. */
@@ -133,7 +173,7 @@ function decodeBundle(base64, name) {
   return new File([new Uint8Array(text.length).map((_, at) => text.charCodeAt(at))], name)
 }
 
-/** Accepts a bundle, a network file or both, and verifies the current bundle. */
+/** Accepts a bundle or a visit file, a network file or both, and verifies the current bundle or visit file. */
 async function acceptFiles(chosen) {
   const [work, result] = ["work", "result"].map((name) => document.getElementById(name))
   const [status, bar] = work.children
@@ -165,7 +205,7 @@ async function acceptFiles(chosen) {
       else bundle = file
     }
     if (!bundle) return stop(label("isNetwork"), false)
-    const verdict = await verifyBundle(bundle, networkSpec, progress)
+    const verdict = (await isVisitFile(bundle)) ? await verifyVisit(bundle, progress) : await verifyBundle(bundle, networkSpec, progress)
     if (latest !== request) return
     currentVerdict = verdict
     showForSigner()

@@ -6,8 +6,8 @@ export const LANGUAGE = (globalThis.navigator?.language ?? "en").startsWith("de"
 const LABELS = {
   en: {
     title: "Verify a recording",
-    lead: "This page checks whether a recording's proof bundle has been changed since it was signed. The file stays on this computer: the page downloads and uploads nothing.",
-    choose: "Choose the proof bundle",
+    lead: "This page checks whether a recording's proof bundle, or a guest's visit file, has been changed since it was signed. The file stays on this computer: the page downloads and uploads nothing.",
+    choose: "Choose the proof bundle or visit file",
     drop: "or drop it here, together with the network file if you have one",
     chooseMore: "Choose the network file or another proof bundle",
     dropMore: "or drop it here",
@@ -26,6 +26,14 @@ const LABELS = {
     damaged: "Not valid",
     damagedWhy: "The proof bundle has been changed or damaged. Its content proves nothing.",
     notBundle: "This file is not a proof bundle, or it is incomplete. Proof bundles are created with lucid-node export. If you received a ZIP file, extract the bundle from it first.",
+    visit: "This is a visit file: a guest's copy of what the owner of a shared desktop sent. The signer is that owner.",
+    visitOtherSigner: "The visit file has not been changed since it was signed, but it was not signed with the key that you entered.",
+    visitDamaged: "This video is not a visit file, or it has been changed, converted or cut off. Its content proves nothing.",
+    linkGuest: "Guest by link",
+    nodeGuest: "Guest by node",
+    chat: "Chat (the names are not verified)",
+    owner: "owner",
+    guest: "guest",
     faults: "Problems found",
     proven: "Proven",
     notProven: "Not proven",
@@ -61,8 +69,8 @@ const LABELS = {
   },
   de: {
     title: "Aufzeichnung prüfen",
-    lead: "Diese Seite prüft, ob die Nachweisdatei einer Aufzeichnung seit ihrer Signierung verändert wurde. Die Datei bleibt auf diesem Computer: Die Seite lädt nichts herunter und nichts hoch.",
-    choose: "Nachweisdatei auswählen",
+    lead: "Diese Seite prüft, ob die Nachweisdatei einer Aufzeichnung oder die Besuchsdatei eines Gastes seit ihrer Signierung verändert wurde. Die Datei bleibt auf diesem Computer: Die Seite lädt nichts herunter und nichts hoch.",
+    choose: "Nachweisdatei oder Besuchsdatei auswählen",
     drop: "oder hier ablegen, zusammen mit der Netzwerkdatei, falls vorhanden",
     chooseMore: "Netzwerkdatei oder eine andere Nachweisdatei auswählen",
     dropMore: "oder hier ablegen",
@@ -81,6 +89,14 @@ const LABELS = {
     damaged: "Nicht gültig",
     damagedWhy: "Die Nachweisdatei wurde verändert oder beschädigt. Ihr Inhalt beweist nichts.",
     notBundle: "Diese Datei ist keine Nachweisdatei oder ist unvollständig. Nachweisdateien werden mit lucid-node export erstellt. Falls Sie eine ZIP-Datei erhalten haben, entpacken Sie diese zuerst.",
+    visit: "Dies ist eine Besuchsdatei: die Kopie eines Gastes von dem, was der Eigentümer eines freigegebenen Desktops gesendet hat. Der Unterzeichner ist dieser Eigentümer.",
+    visitOtherSigner: "Die Besuchsdatei wurde seit ihrer Signierung nicht verändert, ist aber nicht mit dem von Ihnen eingegebenen Schlüssel signiert.",
+    visitDamaged: "Dieses Video ist keine Besuchsdatei oder wurde verändert, umgewandelt oder abgeschnitten. Sein Inhalt beweist nichts.",
+    linkGuest: "Gast per Link",
+    nodeGuest: "Gast per Knoten",
+    chat: "Chat (die Namen sind nicht geprüft)",
+    owner: "Eigentümer",
+    guest: "Gast",
     faults: "Festgestellte Fehler (auf Englisch, im Wortlaut von lucid-node verify)",
     proven: "Nachgewiesen",
     notProven: "Nicht nachgewiesen",
@@ -130,6 +146,57 @@ const STATEMENTS = {
   },
   "that the holder of key # signed the recording notice and was an observer according to the signer": {
     de: "dass der Inhaber des Schlüssels # den Hinweis auf die Aufzeichnung signiert hat und laut Unterzeichner Beobachter war",
+  },
+  "that key # came by link and was a guest according to the signer": {
+    de: "dass der Schlüssel # laut Unterzeichner per Link kam und Gast war",
+  },
+  "that key # came by link and was an observer according to the signer": {
+    de: "dass der Schlüssel # laut Unterzeichner per Link kam und Beobachter war",
+  },
+  "that the guest by link with key # agreed to or saw anything: the owner served the page that made this key, so its signatures prove nothing against the guest": {
+    de: "dass der Gast per Link mit dem Schlüssel # zugestimmt oder etwas gesehen hat: Der Schlüssel stammt von einer Seite, die der Eigentümer ausgeliefert hat, daher beweisen seine Signaturen nichts gegen den Gast",
+  },
+  "that the signer sent this file's content to the guest by link with key # (video frames: #, chat lines: #)": {
+    de: "dass der Unterzeichner den Inhalt dieser Datei an den Gast per Link mit dem Schlüssel # gesendet hat (Videobilder: #, Chatzeilen: #)",
+  },
+  "that the signer sent this file's content to the guest by node with key # (video frames: #, chat lines: #)": {
+    de: "dass der Unterzeichner den Inhalt dieser Datei an den Gast per Knoten mit dem Schlüssel # gesendet hat (Videobilder: #, Chatzeilen: #)",
+  },
+  "that the signer dated the frames from #-#-# #:#:# UTC to #-#-# #:#:# UTC": {
+    de: "dass der Unterzeichner die Bilder auf die Zeit von #-#-# #:#:# UTC bis #-#-# #:#:# UTC datiert hat",
+  },
+  "that the signer countersigned the guest's receipts (frames shown: #, frames only received: #)": {
+    de: "dass der Unterzeichner die Quittungen des Gastes gegengezeichnet hat (angezeigte Bilder: #, nur empfangene Bilder: #)",
+  },
+  "that nothing else was sent: a guest can leave out blocks, whole connections and the end of the visit": {
+    de: "dass nichts weiter gesendet wurde: Ein Gast kann Blöcke, ganze Verbindungen und das Ende des Besuchs weglassen",
+  },
+  "when it was sent: the times come from the owner's clock alone": {
+    de: "wann gesendet wurde: Die Zeitangaben stammen allein von der Uhr des Eigentümers",
+  },
+  "who wrote a guest's chat lines: only the owner signed them": {
+    de: "wer die Chatzeilen eines Gastes geschrieben hat: Nur der Eigentümer hat sie signiert",
+  },
+  "gap before the first frame (missing blocks: #)": {
+    de: "Lücke vor dem ersten Bild (fehlende Blöcke: #)",
+  },
+  "gap after #-#-# #:#:# UTC (missing blocks: #)": {
+    de: "Lücke nach #-#-# #:#:# UTC (fehlende Blöcke: #)",
+  },
+  "further gaps that are not listed: #": {
+    de: "weitere, nicht aufgeführte Lücken: #",
+  },
+  "times that the guest reconnected: #": {
+    de: "erneute Verbindungen des Gastes: #",
+  },
+  "further chat lines that are signed but not listed: #": {
+    de: "weitere signierte, aber nicht aufgeführte Chatzeilen: #",
+  },
+  "signed items that this version cannot display: #": {
+    de: "signierte Einträge, die diese Version nicht anzeigen kann: #",
+  },
+  "receipts that are invalid or not for the video, and were not counted: #": {
+    de: "nicht gezählte Quittungen, die ungültig sind oder nicht das Video betreffen: #",
   },
   "who used a guest's key, and whether that person read the notice or looked at the screen": {
     de: "wer den Schlüssel eines Gastes benutzt hat und ob diese Person den Hinweis gelesen oder auf den Bildschirm gesehen hat",
