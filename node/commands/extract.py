@@ -250,7 +250,7 @@ def define_extract(parser: CommandParser) -> None:
     parser.describe(
         extract,
         "Reads a session, or a bundle that was exported with `--playable`, and writes a file for a video player.",
-        "A guest's visit file is verified and converted to an MP4 with an index, in which every player can seek.",
+        "A guest's visit file is verified and converted to an MP4 with an index, which carries no proof.",
         "`--from` and `--to` write a clip of exactly that span, which contains nothing from before or after it. If the "
         "recording ends before `--to`, the clip is shorter and a warning is printed. The "
         "times refer to the file that the same command writes without them. Frames up to the next keyframe are "

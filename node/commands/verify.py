@@ -87,7 +87,9 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.result(facts)
         return DONE if found.is_good else NO
     seen = _check_view_receipts(args, home, console, found.verdict.link_guests)
-    receipts = {node.hex(): sight._asdict() for node, sight in seen.items()}
+    receipts = {
+        node.hex(): {**sight._asdict(), "by_link": node in found.verdict.link_guests} for node, sight in seen.items()
+    }
     console.result({**facts, "seen": receipts})
     return DONE if found.is_good and all(sight.signed == sight.same for sight in seen.values()) else NO
 
@@ -106,7 +108,10 @@ def _check_view_receipts(
             if sight.same == sight.signed
             else f"BUT ONLY {sight.same} MATCH THE RECORDING"
         )
-        console.say(f"  seen     {node.hex()} signed for {sight.signed} frames that its viewer displayed, {same}")
+        what = "that its viewer displayed"
+        if sight.received:
+            what = f"({sight.same - sight.received} shown, {sight.received} only received)"
+        console.say(f"  seen     {node.hex()} signed for {sight.signed} frames {what}, {same}")
         if node in by_link:
             console.say(f"           This guest came by link: {LINK_CAVEAT}.")
     if not found:

@@ -11,13 +11,15 @@ import trio
 from blake3 import blake3
 from trio.testing import MockClock
 
-from consensus.ids import Digest, Millis
+from consensus.ids import Digest, Millis, NodeId
 from consensus.records import unpack
 from pipeline.proofs.bundle import verify
+from pipeline.proofs.link_guests import link_guests
 from pipeline.proofs.manifest import Closer, GapNote, Head, Manifest, Tail, identity, sign
 from pipeline.sealing import recovery
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.journal import Journal, path
+from pipeline.sealing.participants import LINK_GUESTS_NAME, save_link_guests
 from pipeline.sealing.restore import stream_bytes
 from pipeline.sealing.sealed_file import Flags, parse
 from pipeline.sealing.writer import _SealJob
@@ -227,6 +229,21 @@ async def test_each_journal_becomes_the_chunk_of_its_index(tmp_path: Path) -> No
     ]
     assert (manifest.ended, len(manifest.gaps), manifest.incidents) == (STARTED + 3, 3, ())
     assert not list(tmp_path.iterdir())
+
+
+async def test_marks_of_guests_by_link_survive_a_crash(tmp_path: Path) -> None:
+    disk, guests = await opened(tmp_path), {NodeId(b"a" * 32), NodeId(b"b" * 32)}
+    save_link_guests(tmp_path, guests)
+    manifest, faults = await closed(disk)
+    assert (link_guests(manifest.incidents), faults) == (guests, [])
+    assert not list(tmp_path.iterdir())
+
+
+async def test_damaged_marks_of_guests_by_link_are_a_fault(tmp_path: Path) -> None:
+    disk = await opened(tmp_path)
+    (tmp_path / LINK_GUESTS_NAME).write_bytes(b"\x81\x01")
+    _, (fault,) = await closed(disk)
+    assert "who took part cannot be read any more" in fault
 
 
 @pytest.mark.parametrize("left", [None, b"", b"LUCJ", "header", "gap"])

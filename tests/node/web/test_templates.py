@@ -102,6 +102,7 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
         deletion={"at": AT, "reason": "asked for", "cause": "owner"},
         policy=["Guests can be allowed: nothing."],
         incidents=manifest.incidents,
+        link_guests=[bytes(32)],
     )
     page = render("session.html", **facts)
     for said in (
@@ -109,6 +110,8 @@ def test_session_page_shows_gaps_guests_incidents_and_deletion() -> None:
         "&lt;i&gt;screen",
         "a clock was set",
         "watched",
+        "(by link)",
+        "prove nothing against that guest",
         "asked for",
         "first 1 of 300",
         "case 7",
