@@ -151,6 +151,7 @@ STATEFUL: Final = {
     "Progress": "a line that is overwritten",
     "RestoreProgress": "the counts of a restore so far",
     "SessionKeys": "keeps derived keys in its dict",
+    "VisitVerdict": "what a visit file has proven so far",
 }
 
 TOP_LEVEL: Final = {

@@ -96,6 +96,11 @@ def test_cut_file_is_valid_only_at_the_end_of_a_block() -> None:
     assert [cut for cut, one in zip(cuts, found, strict=True) if one["valid"]] == block_ends
 
 
+def test_first_header_may_precede_a_block_without_frames() -> None:
+    greeting, header, *rest = visit()
+    assert reasons([header, greeting, *rest], [header, greeting]) == [None, "the end of the file is not signed"]
+
+
 def test_missing_blocks_are_gaps_only_before_a_keyframe() -> None:
     parts = visit()
     later, holed = verify_with_both(joined(parts[6:]), joined([*parts[:3], *parts[5:]]))
