@@ -15,7 +15,6 @@ from typing import Any, Final
 
 import trio
 from trio_websocket import ConnectionClosed, HandshakeError, wrap_server_stream
-from wsproto.utilities import ProtocolError
 
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
@@ -99,7 +98,7 @@ class Gateway:
         return await http.answer(404, b"there is no such page\n")
 
     async def _serve_websocket(self, connection: GatewayConnection, stream: trio.abc.Stream) -> None:
-        with suppress(ConnectionClosed, HandshakeError, ProtocolError, BadMessageError, UnicodeError):
+        with suppress(ConnectionClosed, HandshakeError, BadMessageError, UnicodeError):
             async with bare_nursery() as nursery:
                 request = await wrap_server_stream(nursery, stream, max_message_size=GUEST_BYTES_MAX + 1)
                 async with WebSocketStream(await request.accept()) as socket:

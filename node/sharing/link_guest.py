@@ -30,7 +30,7 @@ ADVICE: Final = "Check that it is still being shared, and that `share` has repor
 class LinkConnector:
     """Opens authenticated streams to the desktop behind a link. `dial` opens a stream to its gateway."""
 
-    def __init__(self, link: Link, identity: KeyPair, dial: Callable[[], Awaitable[trio.abc.Stream]]) -> None:
+    def __init__(self, link: Link, identity: KeyPair, dial: Callable[[], Awaitable[trio.SocketStream]]) -> None:
         self.link = link
         self.identity = identity
         self._dial = dial

@@ -130,7 +130,7 @@ Answer = Callable[[bytes, Callable[[str, list[Any]], Awaitable[str | None]]], Aw
 
 
 async def serve_websocket(
-    chain: WatchedChain, stream: trio.SocketStream, read: bytes, answer: Answer, bytes_max: int
+    chain: WatchedChain, stream: trio.abc.Stream, read: bytes, answer: Answer, bytes_max: int
 ) -> None:
     """Serve a WebSocket client until it disconnects. `read` is the upgrade request, which has already been read."""
     try:
