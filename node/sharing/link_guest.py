@@ -19,7 +19,7 @@ from node.sharing.protocol import BadMessageError, SharingMessageKind
 from node.sharing.viewer import Visit
 from node.sharing.websocket_stream import WebSocketStream
 from node.tor.socks import DialFailedError
-from pipeline.proofs.delivery import Claim, SeenFrames, receipt_message
+from pipeline.proofs.delivery import ReceiptClaim, SeenFrames, receipt_message
 from pipeline.proofs.manifest import consent
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
 
@@ -88,7 +88,7 @@ class LinkVisit(Visit):
         notice = consent(self._invitation.session, bytes.fromhex(facts["policy"]), Millis(facts["started"]))
         return self._connector.identity.sign("consent", Network(bytes.fromhex(facts["network"])), notice)
 
-    async def sign_receipt(self, seen: SeenFrames, claim: Claim) -> bytes:
+    async def sign_receipt(self, seen: SeenFrames, claim: ReceiptClaim) -> bytes:
         """Sign a view receipt with this node's key."""
         return self._connector.identity.sign(claim.domain, Network(bytes.fromhex(self._network)), receipt_message(seen))
 

@@ -32,7 +32,7 @@ from node.sharing.desktop_api import DesktopApi
 from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, SharingMessage, SharingMessageKind
 from node.sharing.reconnect_grants import DOMAIN, GuestAgreement
 from node.sharing.rendezvous import Rendezvous
-from pipeline.proofs.delivery import Claim, SeenFrames
+from pipeline.proofs.delivery import ReceiptClaim, SeenFrames
 from pipeline.proofs.manifest import consent
 
 PROTOCOLS: Final = {GUESTS: "/lucid/desk/1", AGAIN: "/lucid/again/1"}
@@ -120,7 +120,7 @@ class TunnelApi:
         if not 0 <= first <= last:
             raise UsageError("the arguments first and last must satisfy 0 <= first <= last")
         signable = pack(SeenFrames(SessionId(session), first, last, frames, Digest(digest)))
-        claim = Claim.RECEIVED if request.args.get("received") else Claim.SHOWN
+        claim = ReceiptClaim.RECEIVED if request.args.get("received") else ReceiptClaim.SHOWN
         return {"signature": self._keys.sign(claim.domain, Network(network), signable).hex()}
 
     async def agree(self, request: Request[AgreeArguments]) -> NodeSignature:

@@ -19,7 +19,7 @@ from consensus.ids import Digest, Network, NodeId, SessionId
 from consensus.records import pack, unpack
 from consensus.signing import verify
 from node.sessions.playback import Recording
-from pipeline.proofs.delivery import Claim, SeenFrames, ViewReceipt
+from pipeline.proofs.delivery import ReceiptClaim, SeenFrames, ViewReceipt
 from pipeline.proofs.manifest import Opening
 from pipeline.stream import Stream
 from pipeline.video.boxes import time_of
@@ -89,7 +89,7 @@ class GuestReceipt(NamedTuple):
     node: NodeId
     seen: SeenFrames
     signature: bytes
-    claim: Claim = Claim.SHOWN
+    claim: ReceiptClaim = ReceiptClaim.SHOWN
 
     def is_signed(self, network: Network) -> bool:
         """Return whether the node's signature is valid."""
@@ -101,7 +101,7 @@ def verify_view_receipt(node: NodeId, opening: Opening, fields: Any) -> ViewRece
     try:
         first, last, count = (int(fields[name]) for name in ("first", "last", "frames"))
         seen = SeenFrames(opening.session, first, last, count, Digest(bytes.fromhex(fields["digest"])))
-        claim = Claim[fields.get("claim", "shown").upper()]
+        claim = ReceiptClaim[fields.get("claim", "shown").upper()]
         receipt = ViewReceipt(int(fields.get("stream", Stream.VIDEO)), claim, seen, bytes.fromhex(fields["signature"]))
         receipt = unpack(ViewReceipt, pack(receipt))  # checks the sizes and ranges
     except (KeyError, TypeError, ValueError, AttributeError, OverflowError, MalformedError):
@@ -152,7 +152,7 @@ def receipts(trail: Iterable[bytes], session: SessionId) -> Iterator[GuestReceip
             digest = Digest(bytes.fromhex(event["digest"]))
             signature = bytes.fromhex(event["signature"])
             seen = SeenFrames(session, event["first"], event["last"], event["frames"], digest)
-            claim = Claim.RECEIVED if event["k"] == Claim.RECEIVED.domain else Claim.SHOWN
+            claim = ReceiptClaim.RECEIVED if event["k"] == ReceiptClaim.RECEIVED.domain else ReceiptClaim.SHOWN
             yield GuestReceipt(NodeId(bytes.fromhex(event["node"])), seen, signature, claim)
 
 
@@ -168,7 +168,7 @@ def compare_receipts(
         digest = blake3(b"".join([frame.digest for frame in recorded[first:last]])).digest()
         is_same = (last - first, digest) == (seen.frames, seen.digest) and receipt.is_signed(network)
         same = is_same * seen.frames
-        received = same if receipt.claim is Claim.RECEIVED else 0
+        received = same if receipt.claim is ReceiptClaim.RECEIVED else 0
         found[receipt.node] = ViewCount(before.signed + seen.frames, before.same + same, before.received + received)
     return found
 

@@ -41,7 +41,7 @@ from node.sharing.protocol import (
 from node.sharing.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
 from node.sharing.view_receipts import ReceiptBudget, ShownFrames, receipt_fields
 from node.sharing.visit_file import NO_STATEMENTS, VisitFile
-from pipeline.proofs.delivery import Claim, SeenFrames
+from pipeline.proofs.delivery import ReceiptClaim, SeenFrames
 from pipeline.proofs.policy import verify_policy
 from pipeline.video.fmp4 import PIECE_BYTES_MAX
 
@@ -120,7 +120,7 @@ class Visit:
         """The verification code, for a visit through a link."""
         self.file: VisitFile | None = None
         """Where the signed frames are saved, if anywhere."""
-        self._claim = Claim.SHOWN
+        self._claim = ReceiptClaim.SHOWN
         self._newest = trio.CancelScope()
         self._one_page = trio.Lock()
         self._agreed_policy = ""
@@ -154,7 +154,7 @@ class Visit:
         """Sign the recording notice with this node's key."""
         return bytes.fromhex((await self._call_daemon(CONSENT, cast(ConsentArguments, facts)))["signature"])
 
-    async def sign_receipt(self, seen: SeenFrames, claim: Claim) -> bytes:
+    async def sign_receipt(self, seen: SeenFrames, claim: ReceiptClaim) -> bytes:
         """Sign a view receipt with this node's key."""
         arguments = SeenArguments(
             session=seen.session.hex(),
@@ -164,7 +164,7 @@ class Visit:
             frames=seen.frames,
             digest=seen.digest.hex(),
         )
-        if claim is Claim.RECEIVED:
+        if claim is ReceiptClaim.RECEIVED:
             arguments["received"] = True
         return bytes.fromhex((await self._call_daemon(SEEN, arguments))["signature"])
 
@@ -245,7 +245,7 @@ class Visit:
         elif kind == SharingMessageKind.SHOWN:
             await self._send_to_desktop(desktop, SharingMessage(SharingMessageKind.SHOWN, content[:4]))
             if content[4:] == ONLY_RECEIVED:
-                self._claim = Claim.RECEIVED  # the weaker claim, so it is also true of the frames before
+                self._claim = ReceiptClaim.RECEIVED  # the weaker claim, so it is also true of the frames before
             elif content[4:]:
                 return run.end()
             return run.record_shown(int.from_bytes(content[:4], "big"))
@@ -255,7 +255,7 @@ class Visit:
 
     async def _relay(self, page: Page) -> None:
         async with self.open_stream() as desktop, bare_nursery() as nursery:
-            self._claim = Claim.SHOWN
+            self._claim = ReceiptClaim.SHOWN
             run = ShownFrames(self._invitation.session)
 
             async def up() -> None:

@@ -29,7 +29,7 @@ CHAT_TAG: Final = b"lucid-ch"
 """The tag of a chat line. The JSON of the chat message follows it unchanged."""
 
 
-class Claim(IntEnum):
+class ReceiptClaim(IntEnum):
     """What a guest's receipt states about its frames."""
 
     SHOWN = 0
@@ -40,7 +40,7 @@ class Claim(IntEnum):
     @property
     def domain(self) -> str:
         """The signature domain of such receipts, which is also their kind in the audit trail."""
-        return "seen" if self is Claim.SHOWN else "received"
+        return "seen" if self is ReceiptClaim.SHOWN else "received"
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class ViewReceipt:
 
     VERSION: ClassVar = 1
     stream: Annotated[int, Between(0, 255)]
-    claim: Claim
+    claim: ReceiptClaim
     seen: SeenFrames
     signature: Bytes64
 

@@ -15,7 +15,7 @@ from consensus.encoding import MalformedError
 from consensus.records import unpack
 from consensus.signing import verify
 from pipeline.proofs.bundle import Fault
-from pipeline.proofs.delivery import CHAT_TAG, DOMAIN, STATEMENT_TAG, Claim, Delivery
+from pipeline.proofs.delivery import CHAT_TAG, DOMAIN, STATEMENT_TAG, Delivery, ReceiptClaim
 from pipeline.proofs.manifest import Signed
 from pipeline.proofs.visit_verdict import TIME_MAX, VisitGap, VisitVerdict, read_chat_line
 from pipeline.stream import Stream
@@ -231,7 +231,7 @@ class _Verifier:
             is_countable = is_of_video and receipt.seen.frames < _FRAMES_END
             if not is_countable or not receipt.is_signed(statement.guest, statement.network):
                 self._verdict.other_receipts += 1
-            elif receipt.claim is Claim.SHOWN:
+            elif receipt.claim is ReceiptClaim.SHOWN:
                 self._verdict.shown += receipt.seen.frames
             else:
                 self._verdict.received += receipt.seen.frames

@@ -127,6 +127,8 @@ class SegmentEncoder:
         self._grabber = screen.grabber(area)
         self._size = area.width + area.width % 2, area.height + area.height % 2  # H.264 requires even sizes
         self._encoder = (FfmpegEncoder if chosen.program else LibraryEncoder)(chosen, *self._size, fps)
+        self._repeats_parameters = chosen.is_baseline
+        """Whether keyframes carry the parameter sets, so that players follow size changes in a link guest's file."""
         self._begun = clock()
         self._keyed = 0
         self._since_key = 0
@@ -176,6 +178,8 @@ class SegmentEncoder:
             if is_key:
                 self._keyed = self._begun + ms
                 self._since_key = 1
+                if self._repeats_parameters:
+                    data = b"".join(len(unit).to_bytes(4, "big") + unit for unit in self._parameters) + data
             frame_flags = flags & ~Flag.KEY | (Flag.KEY if is_key else Flag(0))
             send(ScreenMessage(MessageKind.PICTURE, self._begun + ms, data, frame_flags))
 

@@ -17,7 +17,7 @@ from consensus.encoding import decode, encode
 from consensus.signing import KeyPair
 from node.cli import main
 from pipeline.proofs.bundle import NO_SIGNER
-from pipeline.proofs.delivery import CHAT_TAG, DOMAIN, STATEMENT_TAG, Claim, tagged_box
+from pipeline.proofs.delivery import CHAT_TAG, DOMAIN, STATEMENT_TAG, ReceiptClaim, tagged_box
 from pipeline.proofs.visit import CHAT_LISTED_BYTES, GAPS_LISTED, RECORD_BYTES_MAX, verify_visit
 from pipeline.video.boxes import frame
 from tests.browser import browser
@@ -150,8 +150,12 @@ def test_owner_cannot_spoil_the_file_with_signed_nonsense() -> None:
         chat(0, "x" * RECORD_BYTES_MAX),
         tagged_box(b"lucid-xx", b""),
     ]
-    genuine = receipt(frames, Claim.RECEIVED)
-    receipts = receipt(frames, Claim.SHOWN, STRANGER), replace(genuine, claim=Claim.SHOWN), replace(genuine, stream=9)
+    genuine = receipt(frames, ReceiptClaim.RECEIVED)
+    receipts = (
+        receipt(frames, ReceiptClaim.SHOWN, STRANGER),
+        replace(genuine, claim=ReceiptClaim.SHOWN),
+        replace(genuine, stream=9),
+    )
     content = [*items, chat(1, "\ud800 \U0001f600"), frame(1, 2**64 - 1, b"", key=True)]
     (found,) = verify_with_both(joined([[header], block(2**64 - 1, header, content, receipts=receipts)]))
     assert (found["valid"], found["shown"], found["received"]) == (True, 0, 0)

@@ -14,8 +14,8 @@ from consensus.signing import KeyPair
 from pipeline.proofs.delivery import (
     CHAT_TAG,
     STATEMENT_TAG,
-    Claim,
     Delivery,
+    ReceiptClaim,
     SeenFrames,
     ViewReceipt,
     receipt_message,
@@ -53,7 +53,7 @@ def chat(number: int, text: str, sender: str = "owner", name: str = "") -> bytes
     return tagged_box(CHAT_TAG, json.dumps(line).encode())
 
 
-def receipt(frames: Sequence[bytes], claim: Claim, signer: KeyPair = GUEST) -> ViewReceipt:
+def receipt(frames: Sequence[bytes], claim: ReceiptClaim, signer: KeyPair = GUEST) -> ViewReceipt:
     seen = SeenFrames(SESSION, time_of(frames[0]), time_of(frames[-1]), len(frames), digest_of(frames))
     return ViewReceipt(0, claim, seen, signer.sign(claim.domain, NETWORK, receipt_message(seen)))
 
@@ -88,10 +88,10 @@ def visit(text: str = "Hello") -> list[list[bytes]]:
         [small],
         block(1, small, first[:2]),
         block(2, small, [chat(1, "Grüße", GUEST.public.hex(), "Ann"), first[2]]),
-        block(3, small, [], receipts=(receipt(first[:3], Claim.SHOWN),)),
+        block(3, small, [], receipts=(receipt(first[:3], ReceiptClaim.SHOWN),)),
         block(4, small, first[3:]),
         [large],
-        block(5, large, second[:3], receipts=(receipt(second[:2], Claim.RECEIVED),)),
+        block(5, large, second[:3], receipts=(receipt(second[:2], ReceiptClaim.RECEIVED),)),
         block(0, large, [greeting, *second[3:]], connection=again),
     ]
 

@@ -61,6 +61,7 @@ async def test_two_new_installations_share_a_desktop_and_both_keep_evidence(fold
                 await page.send_message(b'O["delivery", "chat"]')
                 header = await watch(page, b"E")
                 assert header.partition(b"avcC")[2][1] == 66  # the Baseline profile
+                assert header.partition(b"avcC")[2][8:20] in await watch(page, b"F")  # the SPS is repeated
                 await page.send_message("cGrüße\nto you".encode())
                 assert await share.until("writes: ") == "writes: Grüße to you"
                 await watch(page, b"c")
@@ -72,7 +73,8 @@ async def test_two_new_installations_share_a_desktop_and_both_keep_evidence(fold
                     nursery.start_soon(watch, page, b"N")
                     assert await share.interrupt() == 0
             assert await connect.wait() == 1
-    recording = await typed(owner, "verify", "last", *passphrase)
+    recording = await typed(owner, "verify", "last", "--seen", *passphrase)
+    assert (len(recording["guests"]), recording["link_guests"]) == (1, [])
     visit = await typed(guest, "verify", str(saved), "--signer", recording["signer"])
     assert (visit["valid"], visit["session"]) == (True, recording["session"])
 

@@ -23,7 +23,7 @@ from node.sharing.protocol import SharingMessageKind as Kind
 from node.sharing.view_receipts import receipt_fields
 from node.sharing.visit_file import VisitFile
 from node.tor.onion import onion_of
-from pipeline.proofs.delivery import Claim, Delivery, SeenFrames, receipt_message
+from pipeline.proofs.delivery import Delivery, ReceiptClaim, SeenFrames, receipt_message
 from pipeline.proofs.manifest import Signed
 from pipeline.video.boxes import time_of
 from tests.node.sharing.linked import OWNER, LinkedHarness, linked_desktop
@@ -47,7 +47,7 @@ async def joined(stage, keys=KEYS[0], options=("delivery", "chat")):
         yield guest
 
 
-async def send_receipt(guest, frames, claim=Claim.SHOWN):
+async def send_receipt(guest, frames, claim=ReceiptClaim.SHOWN):
     digest = blake3(b"".join(blake3(frame).digest() for frame in frames)).digest()
     seen = SeenFrames(OPENING.session, time_of(frames[0]), time_of(frames[-1]), len(frames), digest)
     signature = guest.keys.sign(claim.domain, NETWORK, receipt_message(seen))
@@ -202,7 +202,7 @@ async def test_files_need_the_token_of_a_proven_key():
         assert (await stream.receive_some()).startswith(b"HTTP/1.1 404")
 
 
-@pytest.mark.parametrize("claim", Claim)
+@pytest.mark.parametrize("claim", ReceiptClaim)
 async def test_owner_countersigns_only_receipts_for_frames_that_were_sent(claim):
     async with linked_desktop() as stage, joined(stage) as guest:
         frames = [stage.show_frame(1, key=True), stage.show_frame(2)]
