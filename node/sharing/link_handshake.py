@@ -28,6 +28,8 @@ from pipeline.proofs.manifest import Opening
 
 OWNER_DOMAIN: Final = "link-owner"
 GUEST_DOMAIN: Final = "link-guest"
+MESSAGE_BYTES: Final = 2_048
+"""More than any handshake message needs. It bounds the nesting that a stranger can make the JSON parser follow."""
 NOT_THE_OWNER: Final = "this desktop does not have the key that the link names: ask its owner for a new link"
 
 
@@ -150,6 +152,8 @@ def _encode(**fields: object) -> bytes:
 
 def _parse(content: bytes, **sizes: int) -> dict[str, Any]:
     """Parse a JSON object, and decode the named hex fields, which must have these sizes. Raises BadMessageError."""
+    if len(content) > MESSAGE_BYTES:
+        raise BadMessageError("the link's handshake message is too long")
     try:
         fields = json.loads(content)
         decoded = {name: bytes.fromhex(fields[name]) for name in sizes}

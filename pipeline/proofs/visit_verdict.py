@@ -39,6 +39,8 @@ class VisitGap(NamedTuple):
     after: int | None
     """The time of the last frame before the gap, or None if there is none."""
     blocks: int
+CHAT_LINE_BYTES: Final = 16 << 10
+"""More than any chat message needs. It bounds the nesting, which can crash Python's parser once the EVM is loaded."""
 
 
 @dataclass(slots=True)
@@ -145,6 +147,8 @@ def format_utc(ms: int) -> str:
 
 def read_chat_line(content: bytes) -> ChatLine | None:
     """Decode the JSON of a chat message as JavaScript does, or return None if it is not one."""
+    if len(content) > CHAT_LINE_BYTES:
+        return None
     try:
         found = json.loads(content.decode(), parse_int=float, parse_constant=int)  # `int` rejects NaN and Infinity
     except (ValueError, RecursionError):

@@ -246,6 +246,7 @@ function openStatement(content) {
 }
 
 function readChatLine(content) {
+  if (content.length > 16 << 10) return null // CHAT_LINE_BYTES in visit_verdict.py
   let found
   try {
     found = JSON.parse(UTF8.decode(content))
