@@ -35,11 +35,11 @@ def clean(name: str) -> str:
     return (stem.encode()[:room].decode(errors="ignore").rstrip(". ") + dot + ending) or NAMELESS
 
 
-def free_names(name: str) -> Iterator[str]:
+def free_names(name: str, *, has_extension: bool = True) -> Iterator[str]:
     """Yield a clean name, then alternatives for use if it is taken: `a.txt`, `a (1).txt`, …"""
     yield name
     stem, dot, ending = name.rpartition(".")
-    if not stem:
+    if not (stem and has_extension):
         stem = name
         dot = ""
         ending = ""

@@ -17,13 +17,17 @@ from blake3 import blake3
 
 from node.exits import CommandError, UnavailableError
 from node.net.http import HttpConnection, HttpRequest, NoHttp
+from node.net.nursery import bare_nursery
 from node.sharing.file_transfer import ConnectionLostError, FileRefusedError, TransferStream, receive_file, send_file
 from node.sharing.filenames import clean
 from node.sharing.protocol import GUEST_BYTES_MAX, BadMessageError, SharingMessageKind, SharingMessageReader
 
 FILES: Final = "files/"
 STATE: Final = b"b"
-"""The message type for a transfer's status on the viewer page: {id, at}, and finally {id, name} or {id, error}."""
+"""The message type for a transfer's status on the viewer page.
+
+An upload reports {id, at} and a download {id, at, size}. Both end with {id, name} or {id, error}.
+"""
 TRANSFERS_MAX: Final = 2
 TIMEOUT_S: Final = 240.0
 """A transfer is abandoned after this long without progress."""
@@ -85,6 +89,7 @@ class _BrowserDownload:
         self._last = b""
         self._digest = blake3()
         self.version = ""
+        self.size = 0
         self.at = 0
         self.moved = trio.current_time()
 
@@ -92,6 +97,7 @@ class _BrowserDownload:
         """Send the response headers, only once even if the transfer is resumed."""
         if not self.version:
             self.version = version
+            self.size = size
             headers = [
                 (b"content-type", b"application/octet-stream"),
                 (b"content-length", b"%d" % size),
@@ -142,7 +148,10 @@ class GuestFiles:
         """Serve one request, and return whether the connection can be reused."""
         path, _, query = name.partition("?")
         ident, _, rest = path.partition("/")
-        more = {key: json.loads(value) for key, value in parse_qsl(query)}
+        try:
+            more = {key: json.loads(value) for key, value in parse_qsl(query)}
+        except (ValueError, RecursionError):
+            return await connection.answer(400, b"a query parameter is not valid JSON\n", [(b"connection", b"close")])
         async with self._room:
             if asked.method == b"PUT" and rest:
                 size = int(dict(asked.headers).get(b"content-length", b"0"))
@@ -191,12 +200,26 @@ class GuestFiles:
                 raise FileRefusedError("the file was corrupted in transit: download it again")
             await line.send_json(SharingMessageKind.WHOLE, {"digest": digest})
 
+        async def report() -> None:
+            while True:
+                if page.version:
+                    await self._report(STATE, {"id": name, "at": page.at, "size": page.size})
+                await trio.sleep(REPORT_S)
+
+        is_file = "as" not in more  # the page does not list a clipboard image as a transfer
         try:
-            await self._persist(attempt, lambda: page.moved)
-            return await page.end()
+            async with bare_nursery() as nursery:
+                if is_file:
+                    nursery.start_soon(report)
+                await self._persist(attempt, lambda: page.moved)
+                nursery.cancel_scope.cancel()
+            is_reusable = await page.end()
         except FileRefusedError as error:
             await self._report(STATE, {"id": name, "error": str(error)})
             return not page.version and await connection.answer(409, f"{error}\n".encode())
+        if is_file:
+            await self._report(STATE, {"id": name, "name": name})
+        return is_reusable
 
     async def _persist(
         self, attempt: Callable[[TransferStream], Awaitable[_Result]], moved: Callable[[], float]

@@ -3,8 +3,9 @@
     guest ── upload ──→ written as an unnamed file ──→ once complete, linked into the directory under a free name
           ←── download of a file that the owner put there ──
 
-A guest supplies only a file name, never a path. An upload's name is sanitised, and a download must be an entry of the
-directory. The audit trail records every transfer, whether it succeeds or not.
+An upload's name is sanitised, and a folder is recreated in new directories (folder_uploads.py). A download must be an
+entry of the directory; a subdirectory is sent as an archive (folder_archive.py).
+The audit trail records every transfer, whether it succeeds or not.
 """
 
 import errno
@@ -12,10 +13,11 @@ import os
 import stat
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
+from io import BytesIO
 from pathlib import Path
-from typing import BinaryIO, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import trio
 
@@ -31,11 +33,13 @@ from node.sharing.file_transfer import (
     receive_file,
     send_file,
 )
-from node.sharing.filenames import clean
+from node.sharing.filenames import clean, free_names
+from node.sharing.folder_archive import FolderArchive
+from node.sharing.folder_uploads import FolderUploads
 from node.sharing.guests import Guest
 from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
 from node.sharing.protocol import BadMessageError, SharingMessage, SharingMessageKind
-from node.sharing.transfer_storage import FileDownload, ImageUpload, PartialUpload
+from node.sharing.transfer_storage import DownloadContent, FileDownload, ImageUpload, PartialUpload
 from node.sharing.x11_clipboard import FILES, PICTURE
 from pipeline.stores import free_bytes
 
@@ -45,11 +49,15 @@ LEFT_FREE: Final = 10**9
 LISTED_MAX: Final = 1_000
 """Maximum files in the list for guests, which is sent again whenever it changes."""
 POLL_S: Final = 1.0
+POLL_SHARE: Final = 0.05
+"""The share of the time that listing may take. Large folders are listed less often than every POLL_S."""
 RESUME_S: Final = 300.0
 """How long a partial upload waits for the guest to reconnect."""
 TRANSFERS_MAX: Final = 2
 PAUSE_S: Final = 0.2
 """The delay between a guest's transfers: too short for a person to notice, but it limits the audit events."""
+_GONE: Final = "the file no longer exists"
+_ONLY_ONE: Final = "the desktop's owner has allowed only one file: ask for the right again, without `once`"
 
 
 class ListedFile(NamedTuple):
@@ -57,11 +65,15 @@ class ListedFile(NamedTuple):
 
     name: str
     size: int
+    is_folder: bool = False
 
 
 def build_file_list(listing: list[ListedFile]) -> list[dict[str, object]]:
     """Build the list of downloadable files. If it is truncated, `more` in its last entry counts the omitted files."""
-    entries: list[dict[str, object]] = [file._asdict() for file in listing[:LISTED_MAX]]
+    entries: list[dict[str, object]] = [
+        {"name": file.name, "size": file.size, **({"folder": True} if file.is_folder else {})}
+        for file in listing[:LISTED_MAX]
+    ]
     if len(listing) > LISTED_MAX:
         entries[-1]["more"] = len(listing) - LISTED_MAX
     return entries
@@ -76,6 +88,16 @@ class Permission(NamedTuple):
     """Waits until a node may no longer use a right, and returns the reason."""
     file: Callable[[str, int], str] = lambda _name, _size: ""
     """Returns why a file of this name and size may not be transferred, or an empty string if it may."""
+    is_once: Callable[[str], bool] = lambda _right: False
+    """Returns whether a right is allowed for only one file."""
+
+
+class _OpenDownload(NamedTuple):
+    """The content of a download, with its size and a version that changes when the content does."""
+
+    content: DownloadContent
+    size: int
+    version: str
 
 
 class _ResumableTransfer:
@@ -106,9 +128,21 @@ class SharedFiles:
     """Serves uploads and downloads in the shared directory, as far as the owner allows them."""
 
     def __init__(
-        self, folder: Path, permission: Permission, audit: Callable[..., None], paste: Callable[..., Awaitable[None]]
+        self,
+        folder: Path,
+        permission: Permission,
+        audit: Callable[..., None],
+        paste: Callable[..., Awaitable[None]],
+        *,
+        offers_folders: bool = False,
     ) -> None:
-        """Create the handler. `audit` receives the audit events, and `paste` sets the desktop's clipboard."""
+        """Create the handler. `audit` receives the audit events, and `paste` sets the desktop's clipboard.
+
+        With `offers_folders`, guests may also download the subdirectories.
+        """
+        self._offers_folders = offers_folders
+        self._folder_uploads = FolderUploads(folder)
+        self._uploads = 0
         self._paste = paste
         self._copied = b""
         self._copies = 0
@@ -132,14 +166,33 @@ class SharedFiles:
         return str(self.folder)
 
     def listing(self) -> list[ListedFile]:
-        """List the downloadable files, newest first: regular files whose names do not start with a dot."""
+        """List the downloadable files and folders, newest first."""
         found = list[tuple[float, ListedFile]]()
-        with _translate_os_errors("read"), os.scandir(self.folder) as entries:
-            for entry in entries:
-                about = entry.stat(follow_symlinks=False)
-                if stat.S_ISREG(about.st_mode) and not entry.name.startswith("."):
-                    found.append((-about.st_mtime, ListedFile(_display_name(entry.name), about.st_size)))
+        for name, (entry, about) in self._entries().items():
+            if not stat.S_ISDIR(about.st_mode):
+                found.append((-about.st_mtime, ListedFile(name, about.st_size)))
+            elif (size := self._archive_size(entry)) is not None:
+                found.append((-about.st_mtime, ListedFile(name, size, is_folder=True)))
         return [listed for _, listed in sorted(found)]
+
+    def _entries(self) -> dict[str, tuple[str, os.stat_result]]:
+        """Return the name on disk and the status of each entry that guests may see, by the name that they see."""
+        with _translate_os_errors("read"), os.scandir(self.folder) as entries:
+            visible = {entry.name: entry.stat(follow_symlinks=False) for entry in entries if entry.name[0] != "."}
+        found = {_display_name(name): (name, about) for name, about in visible.items() if stat.S_ISREG(about.st_mode)}
+        for name, about in sorted(visible.items()):
+            if self._offers_folders and stat.S_ISDIR(about.st_mode):
+                candidates = free_names(f"{_display_name(name)}.zip")
+                found[next(candidate for candidate in candidates if candidate not in found)] = name, about
+        return found
+
+    def _archive_size(self, name: str) -> int | None:
+        """Return the size of a subdirectory's archive, or None if it would be empty."""
+        try:
+            archive = FolderArchive(self.folder, name, self._permission.file)
+        except (FileRefusedError, OSError):
+            return 0  # the folder stays in the list, so that a guest who requests it learns the reason
+        return archive.size if archive.files else None
 
     async def announce(self, guests: list[Guest]) -> None:
         """Send the file list to guests who may download, whenever it changes, until cancelled."""
@@ -149,6 +202,7 @@ class SharedFiles:
                 guest for guest in guests if not guest.watches and not self._permission.refusal(guest.node, DOWNLOAD)
             ]
             listing = list[dict[str, object]]()
+            started = trio.current_time()
             if here:
                 with suppress(FileRefusedError):  # the directory does not exist
                     listing = build_file_list(await trio.to_thread.run_sync(self.listing))
@@ -156,30 +210,40 @@ class SharedFiles:
                 if announced_to.get(guest) != listing:
                     guest.enqueue(SharingMessageKind.LIST, listing)
             announced_to = dict.fromkeys(here, listing)
-            await trio.sleep(POLL_S)
+            await trio.sleep(max(POLL_S, (trio.current_time() - started) / POLL_SHARE))
 
-    def _open(self, name: str) -> BinaryIO:
-        """Open a listed file, never a symbolic link or a device. Raises FileRefusedError."""
-        with _translate_os_errors("read"), os.scandir(self.folder) as entries:
-            for entry in entries:
-                if _display_name(entry.name) == name and entry.name[0] != "." and entry.is_file(follow_symlinks=False):
-                    file = os.fdopen(
-                        os.open(entry.path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC), "rb"
-                    )
-                    if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-                        return file
-                    file.close()
-        raise FileRefusedError("the file no longer exists")
+    def _open(self, name: str, fields: dict[str, object]) -> _OpenDownload:
+        """Open a listed file or folder, never a symbolic link or a device. Raises FileRefusedError."""
+        if (found := self._entries().get(name)) is None:
+            raise FileRefusedError(_GONE)
+        entry, about = found
+        with _translate_os_errors("read"):
+            if stat.S_ISDIR(about.st_mode):
+                return self._open_folder(entry, fields)
+            flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+            file = os.fdopen(os.open(self.folder / entry, flags), "rb")
+        about = os.fstat(file.fileno())
+        fields["size"] = about.st_size
+        if why := self._permission.file(name, about.st_size) if stat.S_ISREG(about.st_mode) else _GONE:
+            file.close()
+            raise FileRefusedError(why)
+        return _OpenDownload(file, about.st_size, f"{about.st_ino}-{about.st_mtime_ns}-{about.st_size}")
+
+    def _open_folder(self, name: str, fields: dict[str, object]) -> _OpenDownload:
+        archive = FolderArchive(self.folder, name, self._permission.file)
+        if not archive.files:
+            raise FileRefusedError(_GONE)
+        if archive.files > 1 and self._permission.is_once(DOWNLOAD):
+            raise FileRefusedError(_ONLY_ONE)
+        fields["files"] = archive.files
+        return _OpenDownload(archive, archive.size, archive.version)
 
     def set_copied_image(self, picture: bytes) -> None:
         """Store the image in the desktop's clipboard, which guests may download until the next one replaces it."""
         self._copied, self._copies = picture, self._copies + 1
 
-    def _open_copied(self) -> BinaryIO:
-        file = os.fdopen(os.memfd_create("copied"), "w+b")
-        file.write(self._copied)
-        file.flush()
-        return file
+    def _open_copied(self) -> _OpenDownload:
+        return _OpenDownload(BytesIO(self._copied), len(self._copied), f"{self._copies}")
 
     async def _paste_files(self, node: NodeId, names: Iterable[object]) -> None:
         """Put uploaded files on the desktop's clipboard."""
@@ -213,14 +277,14 @@ class SharedFiles:
             return
         coming = self._coming[key] = _ResumableTransfer(line)
         right = UPLOAD
-        run = partial(self._receive, coming, name, size)
+        run = partial(self._receive, node, request, coming)
         if request.get("as") == PICTURE:
             right = PASTE
             run = partial(self._receive_picture, coming, size)
         try:
             crossed = await self._account(node, right, name, size, coming, run)
             if crossed:
-                if isinstance(beside := request.get("beside"), list):
+                if isinstance(beside := request.get("beside"), list) and not request.get("directory"):
                     await self._paste_files(node, [*beside, crossed["name"]])
                 self._finished[key] = done = {name: crossed[name] for name in ("digest", "name")}
                 if len(self._finished) > LISTED_MAX:
@@ -231,25 +295,48 @@ class SharedFiles:
             del self._coming[key]
             coming.over.set()
 
-    async def _receive(self, coming: _ResumableTransfer, name: str, size: int, fields: dict[str, object]) -> None:
+    async def _receive(
+        self, node: NodeId, request: dict[str, Any], coming: _ResumableTransfer, fields: dict[str, object]
+    ) -> None:
+        name, size = clean(request["name"]), request["size"]
+        self._check_upload(name, size)
+        self._promised += size
+        self._uploads += 1
+        try:
+            with ExitStack() as stack:
+                part, parents = await trio.to_thread.run_sync(self._create_upload, node, request, stack)
+                try:
+                    await self._take(coming, part, fields)
+                except BaseException:
+                    part.discard()
+                    raise
+            fields["name"] = "/".join((*parents, part.place.name))
+        finally:
+            self._promised -= size
+            self._uploads -= 1
+
+    def _check_upload(self, name: str, size: int) -> None:
         if why := self._permission.file(name, size):
             raise FileRefusedError(why)
         if not 0 <= size <= FILE_BYTES_MAX:
             raise FileRefusedError(f"files are limited to {FILE_BYTES_MAX // 10**9} GB: split it into parts")
         if free_bytes(self.folder) - self._promised < size + LEFT_FREE:
             raise FileRefusedError("there is not enough space on the owner's disk")
-        self._promised += size
-        try:
-            with _translate_os_errors("written"):
-                self.folder.mkdir(parents=True, exist_ok=True)
-                part = await trio.to_thread.run_sync(PartialUpload, self.folder, name, size)
-            try:
-                await self._take(coming, part, fields)
-            except BaseException:
-                part.discard()
-                raise
-        finally:
-            self._promised -= size
+        if self._uploads and self._permission.is_once(UPLOAD):  # two files could finish at the same moment
+            raise FileRefusedError(_ONLY_ONE)
+
+    def _create_upload(
+        self, node: NodeId, request: dict[str, Any], stack: ExitStack
+    ) -> tuple[PartialUpload, tuple[str, ...]]:
+        """Create an upload's unnamed file. Return it with the names of its directories, which `stack` keeps open."""
+        name, size = clean(request["name"]), request["size"]
+        with _translate_os_errors("written"):
+            self.folder.mkdir(parents=True, exist_ok=True)
+            if request.get("directory", []) == []:
+                return PartialUpload(self.folder, name, size), ()
+            directory = self._folder_uploads.open(node, request.get("batch", ""), request["directory"])
+            stack.callback(directory.close)
+            return PartialUpload(directory.path, name, size), directory.names
 
     async def _receive_picture(self, coming: _ResumableTransfer, size: int, fields: dict[str, object]) -> None:
         part = ImageUpload(size)
@@ -279,15 +366,14 @@ class SharedFiles:
         """Serve a guest's download."""
         request = parse_fields(first, name=str, at=int, version=str)
         is_copied = request.get("as") == PICTURE
-        find = self._open_copied if is_copied else partial(self._open, request["name"])
 
         async def run(fields: dict[str, object]) -> None:
-            with await trio.to_thread.run_sync(find) as file:
-                about = os.fstat(file.fileno())
-                fields["size"] = size = about.st_size
-                if not is_copied and (why := self._permission.file(request["name"], size)):
-                    raise FileRefusedError(why)
-                version = f"{self._copies}" if is_copied else f"{about.st_ino}-{about.st_mtime_ns}-{size}"
+            if is_copied:
+                file, size, version = self._open_copied()
+            else:
+                file, size, version = await trio.to_thread.run_sync(self._open, request["name"], fields)
+            with closing(file):
+                fields["size"] = size
                 if request["version"] not in {"", version} or not 0 <= request["at"] <= size:
                     raise FileRefusedError("the file has changed: download it again")
                 kept = FileDownload(file, size)

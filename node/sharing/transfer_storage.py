@@ -4,7 +4,7 @@ import os
 from contextlib import ExitStack
 from io import BytesIO
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, Protocol
 
 import trio
 from blake3 import blake3
@@ -97,10 +97,20 @@ class ImageUpload(PartialUpload):
         self.content.close()
 
 
+class DownloadContent(Protocol):
+    """The content of a download, which is read once from its start."""
+
+    def read(self, count: int, /) -> bytes:
+        """Return the next bytes, at most `count`."""
+
+    def close(self) -> None:
+        """Release the open files."""
+
+
 class FileDownload:
     """A file that is being downloaded."""
 
-    def __init__(self, file: BinaryIO, size: int) -> None:
+    def __init__(self, file: DownloadContent, size: int) -> None:
         self._file = file
         self._size = size
         self._digest = blake3()
@@ -122,7 +132,7 @@ class FileDownload:
         return self._piece(min(BLOCK_BYTES, self._size - at)) if at < self._size else b""
 
     def _piece(self, count: int) -> bytes:
-        piece = os.pread(self._file.fileno(), count, self._hashed)
+        piece = self._file.read(count)
         if not piece:
             raise FileRefusedError("the file has changed: download it again")
         self._digest.update(piece)

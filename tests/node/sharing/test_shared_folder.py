@@ -22,6 +22,7 @@ from node.sharing import shared_folder as hosting_files
 from node.sharing.file_transfer import SendWindow
 from node.sharing.guest_files import GuestFiles
 from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
+from node.sharing.policy import UNRESTRICTED, file_refusal
 from node.sharing.protocol import PIECE_BYTES, SharingMessage, SharingMessageKind
 from node.sharing.shared_folder import FILE_BYTES_MAX, LISTED_MAX, Permission, SharedFiles, build_file_list
 from node.sharing.transfer_storage import PNG, PartialUpload
@@ -42,10 +43,17 @@ def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 class TransferHarness:
     """A connected guest, the guest node's side of file transfers, and a fake browser."""
 
-    def __init__(self, stage: DesktopHarness, folder: Path, nursery: trio.Nursery) -> None:
+    def __init__(self, stage: DesktopHarness, folder: Path, nursery: trio.Nursery, *, offers_folders: bool) -> None:
         self.stage, self._nursery = stage, nursery
         desk = stage.desk
-        self.files = SharedFiles(folder, Permission(desk.refusal, desk.wait_until_refused), desk._audit, self.paste)
+        self.policy = UNRESTRICTED
+        permission = Permission(
+            desk.refusal,
+            desk.wait_until_refused,
+            lambda name, size: file_refusal(self.policy, name, size),
+            lambda right: right in desk.grants.once,
+        )
+        self.files = SharedFiles(folder, permission, self.audit, self.paste, offers_folders=offers_folders)
         desk.streams |= {SharingMessageKind.OFFER: self.files.receive, SharingMessageKind.FETCH: self.files.send}
         self.events = list[dict[str, Any]]()
         self.pasted = list[dict[str, bytes]]()
@@ -70,6 +78,10 @@ class TransferHarness:
         self._nursery.start_soon(self.stage.desk.serve, NodeId(KEYS[0].public), theirs)
         async with ours:
             yield cast(trio.SocketStream, ours)
+
+    def audit(self, kind: str, **fields: object) -> None:
+        self.stage.trail.append((kind, fields))
+        self.stage.desk.note_use(kind)
 
     async def paste(self, what: dict[str, bytes]) -> None:
         self.pasted.append(what)
@@ -108,13 +120,13 @@ class TransferHarness:
 
 
 @asynccontextmanager
-async def transfer_harness(folder: Path, *rights: str) -> AsyncIterator[TransferHarness]:
+async def transfer_harness(folder: Path, *rights: str, offers_folders: bool = False) -> AsyncIterator[TransferHarness]:
     async with desktop_harness() as stage, trio.open_nursery() as nursery:
         await stage.connect(KEYS[0]).join(stage.desk.invite(1_000)[0])
         for right in rights:
             stage.desk.allow(right)
         stage.trail.clear()
-        yield TransferHarness(stage, folder, nursery)
+        yield TransferHarness(stage, folder, nursery, offers_folders=offers_folders)
         nursery.cancel_scope.cancel()
 
 
