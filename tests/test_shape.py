@@ -84,6 +84,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/sharing/x11_keyboard.py",
         "node/sharing/xkb.py",
         "node/sharing/rdp_host.py",
+        "node/sharing/virtual_desktop.py",
         "node/sharing/wayland_input.py",
     ),
     "jeepney": ("node/sharing/indicator/notification.py",),

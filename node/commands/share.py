@@ -46,6 +46,7 @@ from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, OWNER, SharingMessa
 from node.sharing.rdp_host import RdpServer, rdp_server
 from node.sharing.reconnect import ReconnectEndpoint
 from node.sharing.reconnect_grants import Agreements, GuestAgreement
+from node.sharing.resizing import DisplayResizer, resizable_display
 from node.sharing.shared_folder import Permission, SharedFiles
 from node.sharing.takeover import take_over_display
 from node.sharing.terminal import OwnerTerminal, describe_event
@@ -100,9 +101,8 @@ async def _share(args: argparse.Namespace, home: Home, console: Console, secrets
         if args.link and not await trio.to_thread.run_sync(answers, home.path):
             await tor.start()  # it connects while the desktop and the recording start
         rdp = await stack.enter_async_context(rdp_server()) if args.rdp else None
-        if args.fresh is not None or rdp:
-            await _start_fresh(args, home, console, stack, rdp)
-        host = partial(_host, args, home, console, secrets.identity, tor, rdp)
+        resizer = await _start_fresh(args, home, console, stack, rdp) if args.fresh is not None or rdp else None
+        host = partial(_host, args, home, console, secrets.identity, tor, rdp, resizer=resizer)
         return await record_with(args, home, console, secrets, tor, host)
 
 
@@ -129,14 +129,24 @@ def _check_options(args: argparse.Namespace) -> None:
 
 async def _start_fresh(
     args: argparse.Namespace, home: Home, console: Console, stack: AsyncExitStack, rdp: RdpServer | None
-) -> None:
-    """Start a virtual desktop that lasts until `stack` closes, and select it as the display to share."""
-    size = args.fresh or FRESH_SIZE
-    args.display = rdp.display if rdp else await stack.enter_async_context(virtual_display(*size))
+) -> DisplayResizer | None:
+    """Start a virtual desktop that lasts until `stack` closes, and select it as the display to share.
+
+    Return its resizer, unless the size is fixed. A policy's zones fix it, because windows would move out of them.
+    """
+    resizer = None
+    if rdp:
+        args.display = rdp.display
+    elif args.fresh or args.monitor or (args.policy or UNRESTRICTED).zones:
+        args.display = await stack.enter_async_context(virtual_display(*(args.fresh or FRESH_SIZE)))
+    else:
+        resizer = await stack.enter_async_context(resizable_display(*FRESH_SIZE, console.warn))
+        args.display = resizer.display
     if (args.sound or home.config().sound) == "desktop":
         await stack.enter_async_context(virtual_speaker())
-    await stack.enter_async_context(fresh_desktop(args.display, home.path, console.warn))
+    await stack.enter_async_context(fresh_desktop(args.display, home.path, console.warn, maximised=resizer is not None))
     console.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
+    return resizer
 
 
 def _create_desktop(
@@ -168,12 +178,16 @@ def _create_desktop(
         report_event(kind, **fields)
         desktop.note_use(kind)
 
+    def is_once(right: str) -> bool:
+        return right in desktop.grants.once
+
     kept = Path(args.files) if args.files else downloads() / f"lucid-{opening.session.hex()[:12]}"
     files = SharedFiles(
         kept.absolute(),
-        Permission(desktop.refusal, desktop.wait_until_refused, partial(file_refusal, policy)),
+        Permission(desktop.refusal, desktop.wait_until_refused, partial(file_refusal, policy), is_once),
         crossed,
         clipboard.offer,
+        offers_folders=not args.files,  # an owner who names a directory does not expect its subdirectories to be shared
     )
     desktop.streams |= {SharingMessageKind.OFFER: files.receive, SharingMessageKind.FETCH: files.send}
     for right in args.allow or ():
@@ -191,6 +205,8 @@ async def _host(
     recorder: Recorder,
     opening: Opening,
     folder: Path,
+    *,
+    resizer: DisplayResizer | None,
 ) -> None:
     """Accept guest connections and the owner's commands for a shared desktop, until cancelled."""
     hands = await trio.to_thread.run_sync(open_input_injector, args.display, recorder.monitor)
@@ -201,6 +217,7 @@ async def _host(
         desktop.by_rdp, rdp.hear = rdp.admit, desktop.handle_message
     desktop.keep_participants = partial(save_participants, folder)
     desktop.identity = identity
+    desktop.resize = resizer.request if resizer else None
     desktop.mark_link_guest = partial(_mark_link_guest, recorder, folder)
     links = LinkSharing(desktop, identity, console, args.invitation_lasts) if args.link else None
     facts = await trio.to_thread.run_sync(partial(_daemon_status, home, is_required=links is None))
@@ -398,7 +415,8 @@ def define_share(parser: CommandParser) -> None:
         nargs="?",
         const=(),
         type=value_parsers.screen,
-        help="share a new virtual desktop that ends with the session, instead of your own (default size: 1280x720)",
+        help="share a new virtual desktop that ends with the session, instead of your own "
+        "(default size: that of the guest's window)",
     )
     parser.add_argument("--rdp", action="store_true", help="share a new virtual desktop that also accepts RDP clients")
     parser.add_argument(

@@ -10,15 +10,19 @@ and can access the owner's files.
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Final
 
 import trio
+from Xlib import X
+from Xlib.protocol.event import ClientMessage
 
 from node.exits import UnavailableError
+from node.net.nursery import bare_nursery
 from pipeline.child import child
-from pipeline.sources.display import open_display
+from pipeline.sources.display import NoDisplayError, open_display
+from pipeline.sources.viewport import XErrorTranslator
 
 MANAGERS: Final = ("openbox", "x-window-manager")
 TERMINALS: Final = ("xterm -fa Monospace -fs 11", "x-terminal-emulator")
@@ -30,6 +34,8 @@ FORBIDDEN: Final = (
     "this system does not let bubblewrap create namespaces (on Ubuntu, "
     "`sysctl kernel.apparmor_restrict_unprivileged_userns=0` allows it)"
 )
+POLL_S: Final = 0.25
+_ADD_STATE: Final = 1
 _DESKTOP: Final = """
 while :; do
     case $1 in
@@ -44,10 +50,12 @@ command once it is ready. Choosing "Exit" in its menu restarts it, because only 
 
 
 @asynccontextmanager
-async def fresh_desktop(display: str, home: Path, warn: Callable[[str], None]) -> AsyncIterator[None]:
+async def fresh_desktop(
+    display: str, home: Path, warn: Callable[[str], None], *, maximised: bool = False
+) -> AsyncIterator[None]:
     """Run a window manager and a terminal on an empty display until the context exits.
 
-    Raises UnavailableError or NoDisplayError.
+    A `maximised` terminal follows the size of the display. Raises UnavailableError or NoDisplayError.
     """
     manager, terminal = (
         next((command for command in some if shutil.which(command.split()[0])), None) for some in (MANAGERS, TERMINALS)
@@ -65,8 +73,34 @@ async def fresh_desktop(display: str, home: Path, warn: Callable[[str], None]) -
     clean = [part for name in OF_OTHER_SESSIONS for part in ("-u", name)]
     begin = ["env", "-C", os.path.expanduser("~"), *clean, f"DISPLAY={display}"]
     await trio.to_thread.run_sync(_paint, display)
-    async with child([*begin, *wall, *bus, "sh", "-c", _DESKTOP, "sh", manager, terminal]):
+    async with child([*begin, *wall, *bus, "sh", "-c", _DESKTOP, "sh", manager, terminal]), bare_nursery() as nursery:
+        if maximised:
+            nursery.start_soon(_maximise_terminal, display)
         yield
+        nursery.cancel_scope.cancel()
+
+
+async def _maximise_terminal(display: str) -> None:
+    """Maximise the terminal once it appears. xterm's own option only makes its window large."""
+    with suppress(NoDisplayError):  # the recorder reports the loss of the display
+        while not await trio.to_thread.run_sync(_maximise_first_window, display):  # noqa: ASYNC110 - it polls X
+            await trio.sleep(POLL_S)
+
+
+def _maximise_first_window(display: str) -> bool:
+    """Ask the window manager to maximise its first window, and return whether there is one. Source: EWMH."""
+    with closing(open_display(display)) as connection, XErrorTranslator(display):
+        root, atom = connection.screen().root, connection.intern_atom
+        windows = root.get_full_property(atom("_NET_CLIENT_LIST"), X.AnyPropertyType)
+        if windows is None or not windows.value:
+            return False
+        states = [atom("_NET_WM_STATE_MAXIMIZED_HORZ"), atom("_NET_WM_STATE_MAXIMIZED_VERT")]
+        request = ClientMessage(
+            window=windows.value[0], client_type=atom("_NET_WM_STATE"), data=(32, [_ADD_STATE, *states, 0, 0])
+        )
+        root.send_event(request, event_mask=X.SubstructureRedirectMask | X.SubstructureNotifyMask)
+        connection.sync()
+        return True
 
 
 def _paint(display: str) -> None:

@@ -12,18 +12,26 @@ import signal
 import socket
 import tempfile
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
-from typing import Final
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from typing import Any, Final
 
 import trio
 
 from pipeline.child import child
-from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, authority
+from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, authority, open_display
 from pipeline.sources.sound import NoSoundError
+from pipeline.sources.viewport import XErrorTranslator
 
 START_S: Final = 15.0
+_PIXELS_PER_MM: Final = 100 / 25.4
+"""Xvfb's resolution of 100 dots per inch. Programs derive their font sizes from it, so a resize must keep it."""
+_UNROTATED: Final = 1
+_MODE_TIMINGS: Final = (
+    *("dot_clock", "h_sync_start", "h_sync_end", "h_total", "h_skew"),
+    *("v_sync_start", "v_sync_end", "v_total", "flags"),
+)
 
-__all__ = ["NoDisplayError", "virtual_display", "virtual_speaker", "x_server"]
+__all__ = ["NoDisplayError", "resize_display", "virtual_display", "virtual_speaker", "x_server"]
 
 
 @asynccontextmanager
@@ -34,6 +42,43 @@ async def virtual_display(width: int, height: int, *, options: Sequence[str] = (
     """
     async with x_server(["Xvfb", "-screen", "0", f"{width}x{height}x24", *options], "xvfb") as display:
         yield display
+
+
+def resize_display(display: str, width: int, height: int) -> None:
+    """Set the size of a virtual display and of its one monitor through RandR. Blocks. Raises NoDisplayError.
+
+    Xvfb allocates its screen once, so it accepts any size up to the one with which it was started.
+    """
+    with closing(open_display(display)) as connection, XErrorTranslator(display):
+        root = connection.screen().root
+        allowed = root.xrandr_get_screen_size_range()
+        if not (allowed.min_width <= width <= allowed.max_width and allowed.min_height <= height <= allowed.max_height):
+            raise NoDisplayError(
+                f"{display} cannot be resized to {width}×{height}: use at most {allowed.max_width}×{allowed.max_height}"
+            )
+        connection.grab_server()  # other programs must not see the screen without its monitor
+        current = root.get_geometry()
+        if (current.width, current.height) != (width, height):
+            _set_mode(connection, width, height)
+        connection.ungrab_server()
+        connection.sync()
+
+
+def _set_mode(connection: Any, width: int, height: int) -> None:
+    """Replace the monitor's mode. The monitor is off meanwhile, because it must always fit on the screen."""
+    root = connection.screen().root
+    resources = root.xrandr_get_screen_resources()
+    crtc, output, configured = resources.crtcs[0], resources.outputs[0], resources.config_timestamp
+    previous = connection.xrandr_get_crtc_info(crtc, configured).mode
+    name = f"lucid-{width}x{height}"
+    description = {"id": 0, "width": width, "height": height, "name_length": len(name)}
+    mode = root.xrandr_create_mode(description | dict.fromkeys(_MODE_TIMINGS, 0), name).mode
+    connection.xrandr_add_output_mode(output, mode)
+    connection.xrandr_set_crtc_config(crtc, configured, 0, 0, 0, _UNROTATED, [])
+    root.xrandr_set_screen_size(width, height, round(width / _PIXELS_PER_MM), round(height / _PIXELS_PER_MM))
+    connection.xrandr_set_crtc_config(crtc, configured, 0, 0, mode, _UNROTATED, [output])
+    connection.xrandr_delete_output_mode(output, previous)  # the server ignores this for its initial mode
+    connection.xrandr_destroy_mode(previous)
 
 
 @asynccontextmanager

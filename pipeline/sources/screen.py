@@ -31,7 +31,7 @@ from pipeline.sources.ffmpeg import FfmpegEncoder, FfmpegError
 from pipeline.sources.grabbers import Grabber, WaylandScreen, XScreen, apply_filters, open_screen
 from pipeline.sources.messages import KEYFRAME, NO_SERVER, Flag, MessageKind, ScreenMessage
 from pipeline.sources.redaction import RedactionRules
-from pipeline.sources.viewport import CaptureTarget, NoXServerError
+from pipeline.sources.viewport import Area, CaptureTarget, NoXServerError
 from pipeline.video.boxes import STILL_MS, segment_header, split_access_unit
 
 KEY_MS = 20_000
@@ -216,6 +216,8 @@ class ScreenCapture:
         self._wishes = wishes
         self._send_message = send
         self._hidden = hidden
+        self._area: Area | None = None
+        """The area of the last attempt to grab a frame."""
         self._at = 0
         """The time at which the last frame was grabbed."""
         self._awake = 0
@@ -234,12 +236,23 @@ class ScreenCapture:
             before = self._at
             try:
                 with closing(open_screen(self._display, self._part, self._hidden)) as view:
-                    self._watch(view)
+                    self._watch_across_resizes(view)
             except (NoDisplayError, FfmpegError, av.FFmpegError) as problem:
                 # If the server is already known to be gone, keep the original reason.
                 self._report_gap(self._why if self._lost and isinstance(problem, NoXServerError) else str(problem))
                 wait = BACKOFF_S[0] if self._at > before else min(2 * wait, BACKOFF_S[1])
                 self._wishes.wait(wait)
+
+    def _watch_across_resizes(self, view: XScreen | WaylandScreen) -> None:
+        """Capture like `_watch`. A grab that fails because the screen has just shrunk is not a gap."""
+        while True:
+            try:
+                self._watch(view)
+            except av.FFmpegError:
+                if view.area() == self._area:
+                    raise
+            else:
+                return
 
     def _watch(self, view: XScreen | WaylandScreen) -> None:
         """Capture on one connection until exit is requested, then send a last frame of the screen at that time."""
@@ -252,7 +265,7 @@ class ScreenCapture:
                 interval = 1000 // self._wishes.fps
                 again = interval if begun < self._paced + CALM_MS[0] else max(interval, CALM_MS[1])
                 with self._during(f"the X server of {self._display} did not answer"):
-                    area = view.area()
+                    area = self._area = view.area()
                     changed = view.changed()
                     if reel is None or reel.area != area or self._lost:
                         if reel is not None:
