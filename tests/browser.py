@@ -25,6 +25,8 @@ from tests.websocket_client import websocket
 
 SIZE: Final = (1_200, 1_600)
 START_S: Final = PATIENCE_S
+BY_ID: Final = "const $ = id => document.getElementById(id);"
+"""A prefix for scripts that look up elements."""
 WEBKIT_SETTINGS: Final = {
     "WEBKIT_DISABLE_SANDBOX_THIS_IS_DANGEROUS": "1",  # tests run as root, sometimes without user namespaces
     "WEBKIT_DISABLE_COMPOSITING_MODE": "1",  # there is no GPU
@@ -266,10 +268,10 @@ async def driven(kind: str, display: str, downloads: Path = Path()) -> AsyncIter
 
 
 @asynccontextmanager
-async def firefox(display: str = "") -> AsyncIterator[Browser]:
-    """Run Firefox in a window on the given display, or headless."""
+async def firefox(display: str = "", settings: Mapping[str, object] | None = None) -> AsyncIterator[Browser]:
+    """Run Firefox with these preferences in a window on the given display, or headless."""
     with tempfile.TemporaryDirectory(prefix="lf-", ignore_cleanup_errors=True) as profile:
-        write_firefox_profile(Path(profile))
+        write_firefox_profile(Path(profile), settings)
         place = Path(profile) / "WebDriverBiDiServer.json"
         program = ["env", f"DISPLAY={display}", "firefox-esr"] if display else ["firefox-esr", "--headless"]
         command = [*program, "--no-remote", "--profile", profile, "--remote-debugging-port", "0"]

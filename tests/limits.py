@@ -8,7 +8,7 @@ from typing import Final
 
 ROOT: Final = Path(__file__).parent.parent
 FOLDERS: Final = ("consensus", "pipeline", "node", "contracts/src", "contracts/tron/src")
-BUILT: Final = ("pipeline/proofs/page/verify.html",)
+BUILT: Final = ("pipeline/proofs/page/verify.html", "node/sharing/page/viewer.html")
 WORDS: Final = (
     *("MAX", "MOST", "LIMIT", "CAP", "QUOTA", "KEPT", "KEEP", "HELD", "REMEMBERED", "RECENT"),
     *("SHOWN", "LISTED", "LOOKED", "PAGE", "NEWEST", "YOUNGEST", "BURST"),
@@ -30,9 +30,8 @@ def limits_in(path: str, text: str) -> set[str]:
 def source_limits() -> set[tuple[str, str]]:
     """Find the path and the name of every limit in the product's source."""
     files = [file for folder in FOLDERS for file in (ROOT / folder).rglob("*")]
-    paths = [
-        file.relative_to(ROOT).as_posix() for file in files if file.suffix in {".py", ".js", ".mjs", ".html", ".sol"}
-    ]
+    suffixes = {".py", ".js", ".mjs", ".ts", ".html", ".sol"}
+    paths = [file.relative_to(ROOT).as_posix() for file in files if file.suffix in suffixes]
     return {(path, name) for path in paths if path not in BUILT for name in limits_in(path, (ROOT / path).read_text())}
 
 

@@ -27,6 +27,7 @@ LINT_CHECKS: Final = (
     "ruff format -q --check",
     "mypy",
     "lint-imports",
+    "python -m tests.viewer.lint",
     "pytest -q -rs tests/test_shape.py",
 )
 BENCH_NEEDS: Final = {
@@ -103,14 +104,14 @@ def image(arguments: list[str]) -> None:
 
 def lint(_arguments: list[str]) -> None:
     """Run every check, even after one has failed."""
-    setup("lint")
+    setup("lint", "js=tests/viewer")
     os.environ["PATH"] = f"{VENV / 'bin'}{os.pathsep}{os.environ['PATH']}"
     failed = []
     for check in LINT_CHECKS:
         report(check)
         command = check.split()
         if subprocess.run(command, cwd=ROOT, stdin=subprocess.DEVNULL, check=False).returncode:
-            failed.append(command[0])
+            failed.append(command[-1] if command[0] == "python" else command[0])
     if failed:
         fail(FAILED, f"failed checks: {', '.join(failed)}")
     report("all checks passed")
@@ -189,7 +190,7 @@ TASKS: Final[dict[str, Task]] = {
     "lint": lint,
     "docs": module_task("tests.reference", "dev", in_root=True),
     "contracts": module_task("tests.contracts", "dev", "js=contracts"),
-    "page": module_task("tests.page", "dev", "js=pipeline/proofs/page"),
+    "page": module_task("tests.page", "dev", "js=pipeline/proofs/page", "js=tests/viewer"),
     "lock": lock,
     "release": module_task("node release", "run"),
     "bench": bench,

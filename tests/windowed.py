@@ -3,7 +3,7 @@ page.
 """
 
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
@@ -11,11 +11,13 @@ from typing import Any
 import trio
 
 from pipeline.sources.desktop import virtual_display
-from tests.browser import Browser, driven, firefox
+from tests.browser import BY_ID, Browser, driven, firefox
 from tests.system.waiting import awaited
 from tests.system.windows import window_manager
 
 BROWSERS = ("chromium", "firefox")
+REAL_FOCUS = {"focusmanager.testmode": False}
+"""Turns off Firefox's simulated focus under remote control, which prevents dead keys from composing."""
 
 
 async def xdotool(display: str, *words: object) -> str:
@@ -34,7 +36,7 @@ class Window:
     async def until(self, expression: str) -> Any:
         """Return the value of a JavaScript expression once it is true."""
         try:
-            return await awaited(f"true value of {expression}", lambda: self.page.run(f"return {expression}"))
+            return await awaited(f"true value of {expression}", lambda: self.page.run(f"{BY_ID} return {expression}"))
         except AssertionError as error:
             error.add_note(f"the page shows: {await self.page.run('return document.body.innerText')!r}")
             raise
@@ -69,11 +71,11 @@ class Window:
 
 
 @asynccontextmanager
-async def windowed(kind: str) -> AsyncIterator[Window]:
-    """Start one of BROWSERS on a display of its own."""
+async def windowed(kind: str, settings: Mapping[str, object] | None = None) -> AsyncIterator[Window]:
+    """Start one of BROWSERS on a display of its own. `settings` are preferences for Firefox."""
     async with (
         virtual_display(1400, 1000) as display,
         window_manager(display),
-        firefox(display) if kind == "firefox" else driven(kind, display) as page,
+        firefox(display, settings) if kind == "firefox" else driven(kind, display) as page,
     ):
         yield Window(page, display)

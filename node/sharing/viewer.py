@@ -1,6 +1,6 @@
 """The guest's side: serves the viewer page on 127.0.0.1 and relays between it and the remote desktop.
 
-    browser ── http://127.0.0.1:PORT/TOKEN/ ──→ page and scripts
+    browser ── http://127.0.0.1:PORT/TOKEN/ ──→ the page
             ── WebSocket ──→ Visit ── `visit` call ──→ the daemon ══→ the desktop
 
 Another website may know the port, but not the token, and the browser reveals its origin. After a broken connection, the
@@ -12,8 +12,6 @@ import secrets
 import webbrowser
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
-from importlib.resources import files
-from pathlib import Path
 from typing import Any, Final, Protocol, cast
 
 import trio
@@ -40,6 +38,7 @@ from node.sharing.protocol import (
 )
 from node.sharing.tunnel import Arguments, DaemonCaller, Result, open_tunnel, tunnel_target
 from node.sharing.view_receipts import ReceiptBudget, ShownFrames, receipt_fields
+from node.sharing.viewer_file import send_viewer
 from node.sharing.visit_file import NO_STATEMENTS, VisitFile
 from pipeline.proofs.delivery import ReceiptClaim, SeenFrames
 from pipeline.proofs.policy import verify_policy
@@ -69,12 +68,6 @@ UNKNOWN: Final = (
 UNREACHABLE_ADVICE: Final = (
     "Check that it is still being shared, and that your node has joined the same network as its owner's "
     "(`lucid-node status`). The viewer keeps retrying."
-)
-PAGE: Final = files("node.sharing") / "page"
-KINDS: Final = {".html": b"text/html; charset=utf-8", ".js": b"text/javascript; charset=utf-8"}
-POLICY: Final = (
-    b"default-src 'none'; script-src 'self'; style-src 'unsafe-inline'; connect-src 'self'; base-uri 'none'; "
-    b"form-action 'none'; frame-ancestors 'none'"
 )
 
 
@@ -190,13 +183,10 @@ class Visit:
                 if name == "desk" and headers.get("upgrade", "").lower() == "websocket":
                     await self._show(PrefixedStream(stream, connection.read))
                     return
-                name = name or "index.html"
-                if name not in {file.name for file in PAGE.iterdir()}:
+                if name:
                     await connection.answer(404, b"there is no such page\n")
                     return
-                page = PAGE.joinpath(name).read_bytes()
-                more = (b"content-security-policy", POLICY), (b"cache-control", b"no-store")
-                if not await connection.answer(200, page, more, kind=KINDS[Path(name).suffix]):
+                if not await send_viewer(connection, request):
                     return
 
     async def _show(self, stream: PrefixedStream) -> None:

@@ -1,26 +1,33 @@
-"""`./lucid page [--check]`: rebuild the auditor's page, or compare it with the committed one.
+"""`./lucid page [--check]`: rebuild the auditor's page and the viewer, or compare them with the committed ones.
 
-Exit codes: 0 written or up to date; 1 the committed page differs.
+Exit codes: 0 written or up to date; 1 a committed page differs.
 """
 
 import argparse
 import sys
+from pathlib import Path
 
 from tests.page.build import PAGE, build_page
+from tests.viewer.build import VIEWER, build_viewer
+
+
+def update(page: Path, made: str, *, check: bool) -> bool:
+    """Write a page unless `check` is set, and return whether the committed one differed."""
+    differs = not page.exists() or page.read_text() != made
+    if differs and not check:
+        page.write_text(made)
+    outcome = "as it was" if not differs else "differs" if check else "written"
+    print(f"{page.name}: {len(made.encode())} bytes, {outcome}")
+    return differs
 
 
 def main() -> int:
-    """Write or compare the page, and return the exit code."""
+    """Write or compare the pages, and return the exit code."""
     parser = argparse.ArgumentParser(prog="lucid page", description=__doc__)
-    parser.add_argument("--check", action="store_true", help="write nothing; exit 1 if it differs")
-    check, made = parser.parse_args().check, build_page()
-    differs = not PAGE.exists() or PAGE.read_text() != made
-    if differs and not check:
-        PAGE.write_text(made)
-    print(
-        f"{PAGE.name}: {len(made.encode())} bytes, {'as it was' if not differs else 'differs' if check else 'written'}"
-    )
-    return int(check and differs)
+    parser.add_argument("--check", action="store_true", help="write nothing; exit 1 if one differs")
+    check = parser.parse_args().check
+    differing = [update(PAGE, build_page(), check=check), update(VIEWER, build_viewer(), check=check)]
+    return int(check and any(differing))
 
 
 if __name__ == "__main__":

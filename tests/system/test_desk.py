@@ -16,13 +16,21 @@ from node.testbed.cli_runner import command
 from node.testbed.devnet import devnet
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from tests.browser import Browser, browser
+from tests.browser import BY_ID, Browser, browser
 from tests.pipeline.speaker import beep, sound_server
 from tests.system.homes import connected, typed
 from tests.system.waiting import PATIENCE_S, awaited
 from tests.system.windows import window_manager
 
 pytestmark = pytest.mark.system
+MEASURE_PITCH = """
+window.pitch = []
+AudioBuffer.prototype.copyToChannel = function (samples) {
+  const ups = []
+  samples.forEach((now, at) => at && now > 0 && samples[at - 1] <= 0 && ups.push(at))
+  if (ups.length > 19) pitch.push(this.sampleRate * (ups.length - 1) / (ups.at(-1) - ups[0]))
+}"""
+"""Records the frequency of each piece of sound that the viewer is about to play."""
 
 
 @pytest.fixture
@@ -83,7 +91,7 @@ async def program(home: Path, *words: str, **settings: str) -> AsyncIterator[Pro
 
 async def wait_for_script(page: Browser, script: str) -> Any:
     """Poll a script, and return its first true result."""
-    return await awaited(f"true result of {script}", lambda: page.run(script))
+    return await awaited(f"true result of {script}", lambda: page.run(BY_ID + script))
 
 
 async def check_text_clipboard(page: Browser, sharing: Program, display: str, received: Path) -> None:
@@ -91,26 +99,30 @@ async def check_text_clipboard(page: Browser, sharing: Program, display: str, re
     for right in ("paste", "copy"):
         await sharing.type(f"allow {right}")
         await sharing.until("Guests may use: ")
-    await wait_for_script(page, "return allowed.length === 4")
+    await wait_for_script(page, "return lucid.allowed.length === 4")
     await page.run(
         # the browser's own clipboard is empty
         'const event = new Event("paste"); event.clipboardData = {getData: () => "von hier"};'
-        "text.dispatchEvent(event);"
-        'act("k", "Insert", "s"); take = copied => { window.copied = copied }'
+        'const field = document.getElementById("text"); field.dispatchEvent(event);'
+        'field.dispatchEvent(new KeyboardEvent("keydown", {key: "Insert", shiftKey: true}))'
     )
     await awaited("the pasted text", lambda: received.read_text().endswith("hier"))
     program = await trio.to_thread.run_sync(Clipboard, display)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(program.watch, lambda: False, print)
         await program.put("von dort, mit €")
-        assert await wait_for_script(page, "return window.copied") == "von dort, mit €"
+        assert await wait_for_script(page, "return $('clipboard-in').value") == "von dort, mit €"
         nursery.cancel_scope.cancel()
     program.close()
 
 
 async def check_file_transfer(page: Browser, sharing: Program, kept: Path) -> None:
     """Check that the guest can upload to and download from the owner's transfer directory."""
-    await page.run("offer([new File([new Uint8Array(3e6).fill(7)], '../Größe.bin')])")
+    await page.run(
+        "const dataTransfer = new DataTransfer();"
+        "dataTransfer.items.add(new File([new Uint8Array(3e6).fill(7)], '../Größe.bin'));"
+        "document.dispatchEvent(new DragEvent('drop', {dataTransfer}))"
+    )
     await sharing.until("asks for the upload")
     await sharing.type("allow upload download")
     assert str(kept) in await sharing.until("Files exchanged with guests are stored in ")
@@ -134,7 +146,8 @@ async def check_image_clipboard(page: Browser, display: str, folder: Path) -> No
         "const file = new File([new Uint8Array([137, 80, 78, 71, 13, 10, 26, 10]), 'a'.repeat(3e5)], 'image.png', "
         "{type: 'image/png'});"
         "const event = new Event('paste'); event.clipboardData = {getData: () => '', files: [file]};"
-        "text.dispatchEvent(event); keep = () => { window.kept = true }"
+        "document.getElementById('text').dispatchEvent(event);"
+        "window.ClipboardItem = function (content) { window.kept = content['image/png'].size }"
     )
     picture = b"\x89PNG\r\n\x1a\n" + b"a" * 300_000
     with trio.fail_after(PATIENCE_S):
@@ -142,17 +155,13 @@ async def check_image_clipboard(page: Browser, display: str, folder: Path) -> No
             await trio.sleep(0.05)
     (folder / "picture").write_bytes(picture)
     async with child([*clipboard, "-quiet", "-i", str(folder / "picture")]):
-        assert await wait_for_script(page, "return window.kept")
+        kept = "if (!$('take').hidden) $('take').click(); return window.kept"
+        assert await wait_for_script(page, kept) == len(picture)
 
 
 async def check_audio(page: Browser, sharing: Program, place: str) -> None:
     """Check that the guest receives a 1,000 Hz tone played on the desktop."""
-    await page.run(
-        "window.pitch = []; play = heard => {"
-        "  const ups = []; samples(heard).forEach((now, at, all) => at > 1 && at % 2 && now > 0 && all[at - 2] <= 0 "
-        "&& ups.push(at / 2));"
-        "  if (ups.length > 19) pitch.push(heard.sampleRate * (ups.length - 1) / (ups.at(-1) - ups[0])) }"
-    )
+    await page.run(MEASURE_PITCH)
     await sharing.type("allow sound")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(beep, place, list[int](), lambda: 0)
@@ -174,14 +183,16 @@ async def check_policy_violation(owner: Path, guest: Path, page: Browser, displa
             await page.show((await visiting.until("The desktop is at ")).split()[-1])
             words = await wait_for_script(page, "return $('policy').open && $('policy').innerText")
             assert "Guests can be allowed: mouse, paste." in words
-            assert await page.run("return allowed.length + numbers.size") == 0
-            await page.run("$('policy').querySelector('button').click()")
+            assert await page.run("return [lucid.allowed, lucid.newest]") == [[], None]
+            await page.run("document.getElementById('agree').click()")
             await sharing.until("has connected.")
-            await wait_for_script(page, "return allowed.join() === 'mouse' && canvas.width === 640")
+            await wait_for_script(page, "return lucid.allowed.join() === 'mouse' && $('screen').width === 640")
             await sharing.type("allow keyboard")
             assert "never allows keyboard" in await sharing.until("Failed: ")
             async with child(["xterm", "-display", display, "-class", "Chat"]):
-                assert "Chat came to the front" in await wait_for_script(page, "return over && $('state').textContent")
+                assert "Chat came to the front" in await wait_for_script(
+                    page, "return lucid.isOver && $('state').textContent"
+                )
                 assert await sharing.wait() == 3
     verdict = await typed(owner, "verify", "last")
     assert (verdict["valid"], verdict["complete"], verdict["incidents"]) == (True, False, [verdict["reason"]])
@@ -231,19 +242,21 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(folder
                 await page.show((await visiting.until("The desktop is at ")).split()[-1])
                 await sharing.until(f"{guest.node.hex()[:12]} has connected.")
                 await wait_for_script(
-                    page, "return canvas.width === 640 && paint.getImageData(600, 300, 1, 1).data[2] > 100"
+                    page,
+                    "return $('screen').width === 640 && "
+                    "$('screen').getContext('2d').getImageData(600, 300, 1, 1).data[2] > 100",
                 )
                 await page.click(300, 200)
                 await page.type("never")
                 for answer in ("deny", "allow"):
-                    await page.run("$('keyboard').click()")
+                    await page.run("document.getElementById('keyboard').click()")
                     await sharing.until("asks for the keyboard")
                     await sharing.type(answer)
                     await wait_for_script(
                         page, "return /declined your request: keyboard|you may use/.test($('state').textContent)"
                     )
                 await sharing.until("Guests may use: keyboard, mouse.")
-                await wait_for_script(page, "return allowed.length === 2")
+                await wait_for_script(page, "return lucid.allowed.length === 2")
                 await page.click(300, 200)
                 await page.type("grüß €\ue007")
                 with trio.move_on_after(PATIENCE_S):
@@ -255,14 +268,16 @@ async def test_shared_session_enforces_rights_and_records_guest_signature(folder
                 await check_audio(page, sharing, place)
                 await check_file_transfer(page, sharing, folder / "kept")
                 await sharing.type("deny keyboard")
-                await wait_for_script(page, "return allowed.length === 3")
+                await wait_for_script(page, "return lucid.allowed.length === 3")
                 await check_image_clipboard(page, display, folder)
                 await page.type("no more\ue007")
                 await sharing.type(f"end {guest.node.hex()[:8]}")
-                assert "ended your visit" in await wait_for_script(page, "return over && $('state').textContent")
+                assert "ended your visit" in await wait_for_script(
+                    page, "return lucid.isOver && $('state').textContent"
+                )
             async with program(guest.home.path, "connect", invitation, "--no-browser") as again:
                 await page.show((await again.until("The desktop is at ")).split()[-1])
-                assert "already used" in await wait_for_script(page, "return over && $('state').textContent")
+                assert "already used" in await wait_for_script(page, "return lucid.isOver && $('state').textContent")
             assert received.read_text() == "grüß €\n\x16von hier"
             assert await sharing.interrupt() == 0
         verdict = await typed(owner.home.path, "verify", "last")

@@ -24,7 +24,16 @@ from tests.windowed import windowed, xdotool
 __all__ = ["folder", "walls"]
 pytestmark = pytest.mark.system
 GUEST, OWNER = 0, 1
-LIVE = "document.body.dataset.stale === 'false' && newest > 0"
+LIVE = "document.body.dataset.stale === 'false' && lucid.newest > 0"
+WATCH_SOCKET = """
+const send = WebSocket.prototype.send
+window.acks = []
+WebSocket.prototype.send = function (message) {
+  window.socket = this
+  if (message[0] === "S".charCodeAt(0)) acks.push([document.hidden, message.length - 1])
+  send.call(this, message)
+}"""
+"""Exposes the viewer's socket and its acknowledgements of frames, from its next message on."""
 
 
 @asynccontextmanager
@@ -44,6 +53,18 @@ async def visiting(guest, invitation, window, *options):
         yield visit
 
 
+async def expose_socket(window):
+    await window.page.run(WATCH_SOCKET)
+    await window.until("window.socket")
+
+
+async def send_as_modified_viewer(window, actions):
+    """Send input that the viewer would hold back, and then a name, which shows when the input has arrived."""
+    await expose_socket(window)
+    for message in (f"I{json.dumps(actions)}", "Hmodified viewer"):
+        await window.page.run(f"socket.send(new TextEncoder().encode({json.dumps(message)}))")
+
+
 async def decline_policy(window, guest, invitation):
     async with visiting(guest, invitation, window) as visit:
         await window.until("$('policy').open")
@@ -60,7 +81,7 @@ async def check_stall(window, daemon, received):
     try:
         await window.until("$('banner').textContent.includes('stale')")
         await window.xdotool("type", "held ")
-        await window.until("heldInput.length")
+        await window.until("lucid.heldInput")
     finally:
         daemon.signal(signal.SIGCONT)
     await window.until(LIVE)
@@ -89,11 +110,7 @@ async def check_pause_blocks_input(window, owner, received):
 
 
 async def check_minimised_signs_nothing(window):
-    await window.page.run(
-        "window.acks = []; const real = transmit;"
-        "transmit = (kind, content) => { if (kind === 'S') acks.push([document.hidden, content.length]); real(kind, "
-        "content) }"
-    )
+    await window.page.run("acks.length = 0")
     await window.until("acks.some(([, length]) => length === 4)")
     frame = await window.xdotool("getactivewindow")
     await window.xdotool("windowminimize", frame)
@@ -134,6 +151,8 @@ async def test_guest_signs_only_seen_frames_and_input_needs_live_video(folder, k
             assert "has connected" not in sharing.output
             await window.click("#agree")
             await window.until(LIVE)
+            await expose_socket(window)
+            await window.click("#session")
             await window.click("#rename")
             await window.until("$('naming').open")
             await window.xdotool("type", "Ann")
@@ -177,21 +196,19 @@ async def test_guest_cannot_gain_rights_through_owners_terminal(folder):
             await shown(r"keyboard, mouse\? \[y/N\]")
             await xdotool(display, "type", "y\n")
             async with visiting(guest, invitation, window):
-                await window.until(f"{LIVE} && allowed.length === 2")
+                await window.until(f"{LIVE} && lucid.allowed.length === 2")
                 await window.click("canvas", (300, 200))
                 await window.xdotool("type", "--delay", 0, "allow copy\n")
                 code = await shown(r"Type (\d+) to confirm")
                 await window.until("$('banner').textContent.includes('answering a question')")
-                await window.page.run(
-                    f"transmit('I', JSON.stringify([['t', '{code}\\n']])); transmit('H', 'modified viewer')"
-                )
+                await send_as_modified_viewer(window, [["t", f"{code}\n"]])
                 await shown("gives the name")
                 await xdotool(display, "type", "y\n")
                 await shown("nothing was granted")
                 assert "Guests may use: copy" not in log.read_text()
                 await xdotool(display, "type", "allow copy\n")
                 await xdotool(display, "type", await shown(r"Type (\d+) to confirm", 2) + "\n")
-                await window.until("allowed.join() === 'copy,keyboard,mouse'")
+                await window.until("lucid.allowed.join() === 'copy,keyboard,mouse'")
             os.kill(pid, signal.SIGINT)
             await shown("To verify it")
 
@@ -212,7 +229,7 @@ async def test_indicator_accepts_clicks_from_owner_but_not_guest(folder):
             await window.click("#mouse")
             await click_button(display, "allow")
             await sharing.until("Guests may use: mouse.")
-            await window.until("allowed.join() === 'mouse' && $('mouse').hidden")
+            await window.until("lucid.allowed.join() === 'mouse' && $('mouse').hidden")
             await window.click("#keyboard")
             await window.click("canvas", await enabled_button(display, "once"))
             await window.until("$('banner').textContent.includes('answering a question')")
@@ -221,11 +238,11 @@ async def test_indicator_accepts_clicks_from_owner_but_not_guest(folder):
             )
             x, y = await enabled_button(display, "allow")
             click = [["m", x, y], ["b", 1, True, ""], ["b", 1, False, ""]]
-            await window.page.run(f"transmit('I', '{json.dumps(click)}'); transmit('H', 'modified viewer')")
+            await send_as_modified_viewer(window, click)
             await sharing.until("gives the name")
             await click_button(display, "deny")
             assert await sharing.until("Guests may use") == "Guests may use: mouse."
-            await window.until("$('banner').hidden && allowed.join() === 'mouse'")
+            await window.until("$('banner').hidden && lucid.allowed.join() === 'mouse'")
             await xdotool(display, "key", hotkey.split()[0])
             assert await sharing.until("Guests may use") == "Guests may use: nothing."
             await click_button(display, "stop")

@@ -65,7 +65,7 @@ async def open_viewer(kind: str) -> AsyncIterator[tuple[FakeDesktop, Browser]]:
         await nursery.start(one.run)
         await page.show(one.url)
         with trio.fail_after(LIMIT_S):
-            while not await page.run("return monitors.length === 2"):
+            while not await page.run("return lucid.monitors.length === 2"):
                 await trio.sleep(0.02)
         assert "you may use: keyboard, mouse" in await page.run("return document.body.innerText")
         yield desk, page
@@ -87,9 +87,9 @@ async def test_touch_gestures_click_drag_scroll_and_zoom() -> None:
                 await trio.sleep(0.02)
         assert {one[0] for one in desk.actions} == {"w"}
         await page.touch([(400, 400), (300, 400)], [(500, 400), (600, 400)])
-        assert await page.run("return zoom") > 2
+        assert await page.run("return lucid.zoom") > 2
         desk.actions.clear()
-        await page.run("$('type').click()")
+        await page.run("document.getElementById('type').click()")
         await page.type("ä\ue003")
         await desk.expect(["t", "ä"], ["k", "Backspace", ""])
 
@@ -97,8 +97,10 @@ async def test_touch_gestures_click_drag_scroll_and_zoom() -> None:
 @pytest.mark.parametrize("kind", ["chromium", "webkit"])
 async def test_pointer_coordinates_are_correct_in_single_monitor_view(kind: str) -> None:
     async with open_viewer(kind) as (desk, page):
-        await page.run("$('monitors').selectedIndex = 2; $('monitors').onchange({target: $('monitors')})")
-        await page.run("[canvas.width, canvas.height] = [320, 360]; fit()")
+        await page.run(
+            "window.canvas = document.querySelector('canvas'); [canvas.width, canvas.height] = [320, 360];"
+            "document.getElementById('monitors').selectedIndex = 2; dispatchEvent(new Event('resize'))"
+        )
         left, top, width, height = await page.run(
             "const at = canvas.getBoundingClientRect(); return [at.left, at.top, at.width, at.height]"
         )

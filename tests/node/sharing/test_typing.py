@@ -5,7 +5,6 @@ import socket
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,23 +19,15 @@ from node.sharing.viewer import Visit
 from node.sharing.x11_clipboard import Clipboard
 from node.sharing.x11_input import InputInjector
 from pipeline.child import child
-from tests import browser as browsers
 from tests.keyboards import CTRL, SETTINGS, SHIFT, SHORTCUTS, TEXTS, Keyboard, Received, Setting, names_of, text_of
 from tests.node.sharing.test_page import MONITORS
 from tests.node.sharing.test_x11_input import KEYS, Desktop, desktop
 from tests.system.waiting import awaited
-from tests.windowed import BROWSERS, Window, windowed
+from tests.windowed import BROWSERS, REAL_FOCUS, Window, windowed
 
 pytestmark = pytest.mark.component
 
 F9, C, V, X_KEY = 75, 54, 55, 53
-
-
-@pytest.fixture(autouse=True)
-def _real_focus(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Turn off Firefox's simulated focus under remote control, which prevents dead keys from composing."""
-    write = partial(browsers.write_firefox_profile, settings={"focusmanager.testmode": False})
-    monkeypatch.setattr(browsers, "write_firefox_profile", write)
 
 
 class OwnerConnection:
@@ -51,9 +42,9 @@ class OwnerConnection:
         assert self._page is not None
         self._page.sendall(SharingMessage(kind, json.dumps(content).encode()).pack())
 
-    def allow(self, *rights: str) -> None:
+    def allow(self, *rights: str, **more: int) -> None:
         result = {"possible": ["keyboard", "mouse", "paste", "copy"], "guests": 1, "since": 0, "ms": 7, "missing": ""}
-        self.send(SharingMessageKind.RIGHTS, {"allowed": rights, **result})
+        self.send(SharingMessageKind.RIGHTS, {"allowed": rights, **result, **more})
 
     def ask(self, _call: object, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
         assert fd is not None
@@ -100,14 +91,14 @@ class Session:
 
 @asynccontextmanager
 async def session(kind: str, folder: Path) -> AsyncIterator[Session]:
-    async with desktop(folder) as owner, windowed(kind) as window, trio.open_nursery() as nursery:
+    async with desktop(folder) as owner, windowed(kind, REAL_FOCUS) as window, trio.open_nursery() as nursery:
         line, keyboard = OwnerConnection(owner.hands), Keyboard(window.display)
         visit = Visit(
             line.ask, Invitation(NodeId(bytes(32)), (), SessionId(bytes(32)), bytes(16), Millis(9)), print, print
         )
         await nursery.start(visit.run)
         await window.page.show(visit.url)
-        await window.until("monitors.length === 2")
+        await window.until("lucid.monitors.length === 2")
         await window.click("canvas")
         await owner.program.take("1")
         yield Session(window, keyboard, line, owner)
@@ -133,6 +124,26 @@ async def test_text_and_shortcuts_arrive_from_every_guest_keyboard_state(kind: s
             assert guest.owner.keyboard.xkb.state() == owners.state
 
 
+async def check_special_keys(guest: Session) -> None:
+    """Check that a shortcut's button works, and that latched modifiers apply to exactly one key."""
+    for control in ("#keys", "#shortcuts button", "[data-modifier=c]", "[data-modifier=a]"):
+        await guest.window.click(control)
+    assert names_of(await guest.received([38], [56])) == ["ctrl+t", "ctrl+alt+a", "b"]
+    await guest.window.click("#panel-close")
+
+
+async def check_toolbar_by_keyboard(guest: Session) -> None:
+    """Check that Shift+F8 leaves the desktop, that keys then operate the page only, and that Escape returns."""
+    window = guest.window
+    await window.xdotool("key", "shift+F8")
+    await window.until("document.activeElement.id === 'monitors'")
+    await window.xdotool("key", "Tab", "Tab", "Return")
+    await window.until("document.activeElement.id === 'keys-panel'")
+    await window.xdotool("key", *["Tab"] * 6, "Return", "Escape")
+    await window.until("document.activeElement.id === 'text'")
+    assert names_of(await guest.received([38])) == ["Tab", "a"]
+
+
 @pytest.mark.parametrize("kind", BROWSERS)
 async def test_typing_works_after_each_control_and_wheel_keeps_modifiers(kind: str, tmp_path: Path) -> None:
     async with session(kind, tmp_path) as guest:
@@ -140,16 +151,16 @@ async def test_typing_works_after_each_control_and_wheel_keeps_modifiers(kind: s
         for control in ("#files", "#files", "#clipboard", "#state"):
             await window.click(control)
             assert await guest.types("a b") == "a b", control
-        for control, keys in (("#monitors", "Down Return"), ("#monitors", "Escape"), ("#shortcuts", "Down Return")):
-            await window.click(control)
-            await window.until(f"document.querySelector('{control}').matches(':focus')")
+        for keys in ("Down Return", "Escape"):
+            await window.click("#monitors")
+            await window.until("$('monitors').matches(':focus')")
             await window.xdotool("sleep", 1, "key", "--delay", 300, *keys.split(), "sleep", 0.5)
-            arrived = names_of(await guest.received([38], [56]))
-            assert arrived == ["ctrl+t"] * (control == "#shortcuts") + ["a", "b"], (control, keys)
-        await window.page.run("showPolicy(['A policy.'])")
-        await window.xdotool("sleep", 1)
-        await window.click("dialog button")
-        await window.until("!document.querySelector('dialog').open")
+            assert names_of(await guest.received([38], [56])) == ["a", "b"], keys
+        await check_special_keys(guest)
+        await check_toolbar_by_keyboard(guest)
+        for control in ("#session", "#rename", "#naming button"):
+            await window.click(control)
+        await window.until("!$('naming').open")
         assert await guest.types("hello") == "hello"
         await window.xdotool("mousemove", *await window.place("canvas"))
         guest.keyboard.send(X.KeyPress, CTRL)
@@ -188,7 +199,7 @@ async def test_guest_clipboard_is_sent_only_for_an_intended_paste(kind: str, tmp
         assert await guest.pastes() == [], "a second press pastes the desktop's clipboard"
         await awaited("request to paste", lambda: guest.line.asked == ["paste"] * 2)
         guest.line.allow("keyboard", "mouse", "paste")
-        await window.until("allowed.includes('paste')")
+        await window.until("lucid.allowed.includes('paste')")
         assert await guest.pastes() == ["password"]
         assert await guest.pastes(SHIFT) == ["password"]
         await copies("another password")
@@ -196,7 +207,9 @@ async def test_guest_clipboard_is_sent_only_for_an_intended_paste(kind: str, tmp
         assert await guest.pastes() == await guest.pastes(SHIFT) == [], "the desktop's text is newer"
         await copies("a command")
         assert await guest.pastes() == ["a command"], "the guest's text is newer"
-        await window.page.run("noteCopies(0); noteCopies(1)")
+        for copies_made in (0, 1):
+            guest.line.allow("keyboard", "mouse", "paste", copies=copies_made)
+        await window.until("lucid.pastesDesktop")
         assert await guest.pastes() == [], "the desktop reports a copy, for example from a menu"
         await window.until("$('clipboard').textContent === 'Paste from: remote desktop'")
         await window.click("#clipboard")
@@ -205,7 +218,7 @@ async def test_guest_clipboard_is_sent_only_for_an_intended_paste(kind: str, tmp
         await guest.keyboard.set(Setting("us,ru", 1, caps_lock=True))
         assert await guest.pastes() == ["a command"]
         guest.line.send(SharingMessageKind.COPIED, "from the desktop")
-        await window.until("pastesDesktop()")
+        await window.until("lucid.pastesDesktop")
         assert await guest.pastes() == [], "its own copy does not come back as plain text"
         await window.click("#clipboard")
         await guest.received([CTRL, C])

@@ -1,7 +1,5 @@
 """The guest's viewer is served to the guest's browser, but not to other sites that know the port."""
 
-import re
-from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
@@ -13,7 +11,7 @@ from trio_websocket import ConnectionClosed, wrap_client_stream
 from consensus.ids import Millis, NodeId, SessionId
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.sharing.invitation import Invitation, read
-from node.sharing.viewer import PAGE, Visit
+from node.sharing.viewer import Visit
 from tests.system.waiting import PATIENCE_S
 
 INVITATION = Invitation(NodeId(b"n" * 32), (b"address",), SessionId(b"s" * 32), b"0123456789abcdef", Millis(9))
@@ -48,14 +46,15 @@ async def http_get(one: Visit, target: str, **headers: str) -> str:
     return answer.decode()
 
 
-async def test_viewer_and_script_are_served_with_token() -> None:
+async def test_viewer_is_served_with_token() -> None:
     async with visit() as one:
         path = "/" + one.url.split("/", 3)[3]
-        page, script = await http_get(one, path), await http_get(one, f"{path}viewer.js")
+        page = await http_get(one, path)
         assert page.startswith("HTTP/1.1 200")
-        assert "default-src 'none'; script-src 'self'" in page
+        assert "default-src 'none'; script-src 'sha256-" in page
+        assert "frame-ancestors 'none'" in page
         assert "<canvas" in page
-        assert "VideoDecoder" in script
+        assert "VideoDecoder" in page
         assert (await http_get(one, f"{path}secrets")).startswith("HTTP/1.1 404")
 
 
@@ -117,9 +116,3 @@ def test_invitation_survives_case_changes_wrapping_and_quoting() -> None:
     for wrong in ("", "hello", text[:-9], text + "a", text.replace(":", ""), "ü" + text, text * 100):
         with pytest.raises(UsageError, match="lucid-node share"):
             read(wrong)
-
-
-def test_viewer_scripts_define_no_function_twice() -> None:
-    scripts = [one.read_text() for one in PAGE.iterdir() if one.name.endswith(".js")]
-    names = Counter(re.findall(r"(?m)^(?:async )?function (\w+)", "\n".join(scripts)))
-    assert (len(names) > 30, [name for name, count in names.items() if count > 1]) == (True, [])

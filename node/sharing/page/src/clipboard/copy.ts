@@ -1,0 +1,66 @@
+// Puts what was copied on the desktop on the guest's clipboard.
+import { formatSize } from "../bytes.ts"
+import { byId, element, onClick, setVisible } from "../dom.ts"
+import { setStatus } from "../notices.ts"
+import { currentRoute, onJson } from "../visit/connection.ts"
+import { Kind } from "../visit/protocol.ts"
+import { fingerprint, preferDesktop, sinceCopy } from "./source.ts"
+
+const copiedText = element("clipboard-in", HTMLTextAreaElement)
+
+async function writeText(text: string): Promise<void> {
+  await navigator.clipboard.writeText(text)
+  sinceCopy.baseline = fingerprint(text)
+}
+
+function onText(text: string): void {
+  preferDesktop(true)
+  copiedText.value = text
+  void writeOrOffer(() => writeText(text))
+}
+
+async function onImage({ most }: { most?: number }): Promise<void> {
+  preferDesktop(true)
+  if (most) {
+    setStatus(`the content copied on the remote desktop is larger than ${formatSize(most)} and was not transferred`)
+    return
+  }
+  const response = await fetch(`${currentRoute().filesUrl}picture.png?as=${encodeURIComponent('"image/png"')}`)
+  if (!response.ok) return
+  const image = new Blob([await response.blob()], { type: "image/png" })
+  await writeOrOffer(async () => {
+    await navigator.clipboard.write([new ClipboardItem({ "image/png": image })])
+    sinceCopy.baseline = null
+  })
+}
+
+function isGranted(): Promise<boolean> {
+  return navigator.permissions.query({ name: "clipboard-read" as PermissionName }).then(
+    ({ state }) => state === "granted",
+    () => false,
+  )
+}
+
+/** Write to the clipboard, or show a button for it if the browser requires a click. */
+async function writeOrOffer(write: () => Promise<void>): Promise<void> {
+  const attempt = () =>
+    write().then(
+      () => setVisible("take", false),
+      () => setVisible("take", true),
+    )
+  byId("take").onclick = attempt
+  // Without a recent key or click, Chromium opens a permission prompt that takes the keyboard.
+  if (navigator.userActivation?.isActive === false && !(await isGranted())) setVisible("take", true)
+  else await attempt()
+}
+
+export function setUpCopy(): void {
+  onJson(Kind.copied, onText)
+  onJson(Kind.image, onImage)
+  onClick("clipboard-copy", () =>
+    writeText(copiedText.value).then(
+      () => setStatus("copied the text to this computer's clipboard"),
+      () => setStatus("the browser does not allow copying: select the text and copy it yourself"),
+    ),
+  )
+}

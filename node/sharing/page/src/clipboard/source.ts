@@ -1,0 +1,99 @@
+// Tracks which clipboard Ctrl+V pastes: the one that was copied to last, on either side.
+//
+// The guest's clipboard is sent only when it is the one to be pasted and pasting is allowed; if in doubt, it is not
+// sent. A button shows which clipboard is next, and switches to the other.
+import { onClick, setText, setVisible } from "../dom.ts"
+import { setStatus } from "../notices.ts"
+import { recall, remember } from "../storage.ts"
+import { send } from "../visit/connection.ts"
+import { Kind } from "../visit/protocol.ts"
+import { may, on, visit } from "../visit/state.ts"
+
+/** A desktop that reports copies has done so by then, even over a stalled connection. */
+const CONFIRM_MS = 15_000
+const MIDDLE_CLICK_MS = 1000
+const COPY_KEYS = ["c c", "x c", "c cs", "x cs", "Insert c", "Delete s", "Copy ", "Cut "]
+
+/** What is known about the guest's clipboard since the desktop's last copy. */
+export const sinceCopy = {
+  /** The guest's clipboard as first seen, to notice a newer copy here. */
+  baseline: null as string | null,
+  /** Whether the guest has been in another window. */
+  hasLeft: false,
+}
+let isDesktopNewer = recall(location.pathname) === "desktop"
+/** When the guest last did something that may have copied on the desktop. */
+let suspectedAt: number | null = null
+/** The desktop's count of copies, or null if it does not report them. */
+let copies: number | null = null
+let middleClickAt = -Infinity
+
+export function pastesDesktop(): boolean {
+  return isDesktopNewer || (suspectedAt !== null && (copies === null || performance.now() - suspectedAt < CONFIRM_MS))
+}
+
+export function preferDesktop(isPreferred: boolean): void {
+  isDesktopNewer = isPreferred
+  suspectedAt = sinceCopy.baseline = null
+  sinceCopy.hasLeft = false
+  remember(location.pathname, isPreferred ? "desktop" : "guest")
+  showSource()
+}
+
+function suspectCopy(): void {
+  suspectedAt = performance.now()
+  sinceCopy.baseline = null
+  sinceCopy.hasLeft = false
+  showSource()
+}
+
+export function noteShortcut(key: string, modifiers: string): void {
+  if (COPY_KEYS.includes(`${key} ${modifiers}`)) suspectCopy()
+}
+
+export function noteButton(button: number): void {
+  if (button === 2) middleClickAt = performance.now()
+  if (button === 3) suspectCopy() // a context menu has Copy and Cut
+}
+
+export const followsMiddleClick = (): boolean => performance.now() - middleClickAt < MIDDLE_CLICK_MS
+
+/** Summarise a clipboard's content, in order to notice a change. */
+export function fingerprint(text: string, files: File[] = []): string {
+  return JSON.stringify([text.replaceAll("\r\n", "\n"), files.map((file) => [file.name, file.size])])
+}
+
+/** Ask the owner for the right to paste, and tell the guest what has happened meanwhile. */
+export function askToPaste(outcome = "your clipboard was not sent"): void {
+  if (visit.possible.includes("paste")) {
+    send(Kind.ask, "paste")
+    setStatus(`${outcome}: the owner has to allow pasting first`)
+  } else setStatus(`${outcome}: the policy of this session never allows pasting`)
+}
+
+function showSource(): void {
+  const source = pastesDesktop() ? "remote desktop" : "this computer"
+  setText("clipboard", may("paste") ? `Paste from: ${source}` : "Ask to paste")
+  setVisible("clipboard", may("keyboard"))
+}
+
+function switchSource(): void {
+  preferDesktop(!pastesDesktop())
+  setStatus(`press Ctrl+V to paste the clipboard of ${pastesDesktop() ? "the remote desktop" : "this computer"}`)
+}
+
+export function setUpClipboardSource(): void {
+  on("changed", showSource)
+  setInterval(showSource, 500) // a suspected copy expires
+  on("rights", (rights) => {
+    if (rights.copies === undefined) return
+    if (copies !== null && rights.copies !== copies) preferDesktop(true)
+    copies = rights.copies
+  })
+  addEventListener("blur", () => {
+    sinceCopy.hasLeft = true
+  })
+  // Chromium reports a copy in another window. With other browsers it shows only as a difference from the baseline.
+  navigator.clipboard?.addEventListener("clipboardchange", () => sinceCopy.hasLeft && preferDesktop(false))
+  onClick("clipboard", () => (may("paste") ? switchSource() : askToPaste()))
+}

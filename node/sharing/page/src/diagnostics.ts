@@ -1,0 +1,24 @@
+// A read-only view of the viewer's state as `window.lucid`, for tests, benchmarks and bug reports.
+import { pastesDesktop } from "./clipboard/source.ts"
+import { held, newest } from "./input/staleness.ts"
+import { decoderName } from "./video/playback.ts"
+import { monitors, zoom } from "./video/view.ts"
+import { visitFile } from "./visit/evidence.ts"
+import { type Outcome, on, visit } from "./visit/state.ts"
+
+export function setUpDiagnostics(): void {
+  const frames: Record<Outcome, number> = { shown: 0, unseen: 0, received: 0 }
+  on("frameDone", (_number, outcome) => frames[outcome]++)
+  const snapshot = () => ({
+    ...visit,
+    decoder: decoderName(),
+    fileBytes: visitFile.size,
+    frames,
+    heldInput: held.length,
+    monitors,
+    newest,
+    pastesDesktop: pastesDesktop(),
+    zoom,
+  })
+  Object.defineProperty(window, "lucid", { get: () => structuredClone(snapshot()) })
+}

@@ -1,0 +1,19 @@
+// Routes the pointer events on the canvas to the mouse or the touch gestures.
+import { canvas } from "../dom.ts"
+import { setTouched } from "./focus.ts"
+import { onMouse } from "./mouse.ts"
+import { onTouch } from "./touch.ts"
+
+function onPointer(event: PointerEvent): void {
+  if (event.type === "pointerdown") canvas.setPointerCapture(event.pointerId)
+  event.preventDefault()
+  const isTouch = event.pointerType === "touch"
+  setTouched(isTouch)
+  if (isTouch) onTouch(event)
+  else onMouse(event)
+}
+
+export function setUpPointer(): void {
+  for (const type of ["pointerdown", "pointermove", "pointerup", "pointercancel"] as const)
+    canvas.addEventListener(type, onPointer)
+}

@@ -1,0 +1,157 @@
+// The route straight to the owner's gateway. The page does a node's work: the handshake, consent and receipts.
+import { type Bytes, bigEndian, fromUtf8, hex, isZero, join, same, unhex, utf8 } from "../bytes.ts"
+import { messageOf } from "../dom.ts"
+import { dismissNote, notify, setStatus, showCard } from "../notices.ts"
+import { consentMessage, hash, isSignedByOwner, openPolicy, type Session } from "../proofs.ts"
+import { closeConnection, endVisit, type Failure, onMessage, type Route, send, sendJson } from "../visit/connection.ts"
+import { askConsent } from "../visit/consent.ts"
+import { Kind, type Welcome } from "../visit/protocol.ts"
+import { on, update, visit } from "../visit/state.ts"
+import type { Link } from "./address.ts"
+import { Identity } from "./identity.ts"
+import { RECEIPT_MS, Receipts } from "./receipts.ts"
+
+const RETRY_MAX_MS = 5000
+const PROBABLY_ENDED_MS = 120_000
+const SLOW_RETRY_MS = 30_000
+const TERMS =
+  "The owner records this session: the screen, your actions on it, file transfers and chat. " +
+  "If you agree, this page signs that you were told so."
+const NEW_LINK = "ask the owner for a new link"
+
+type Challenge = Record<"owner" | "session" | "network" | "nonce" | "challenge" | "signature" | "files", string>
+
+interface Terms {
+  session: string
+  network: string
+  policy: string
+  started: number
+  signed: string
+}
+
+function stop(reason: string, title: string, canReturn = false): void {
+  endVisit(reason, { title, canReturn })
+  closeConnection()
+}
+
+/** Handle a JSON message, and end the visit if that fails. */
+function onChecked<Content>(kind: Kind, handler: (content: Content) => void): void {
+  onMessage(kind, (content) => {
+    try {
+      handler(JSON.parse(fromUtf8(content)))
+    } catch (error) {
+      stop(messageOf(error), "This desktop cannot be trusted")
+    }
+  })
+}
+
+export class LinkRoute implements Route {
+  readonly socketUrl: string
+  filesUrl = ""
+  private readonly identity: Identity
+  private readonly address: Bytes
+  /** Set once the owner has proved their key on the current connection. */
+  private proven: { of: Session; receipts: Receipts } | null = null
+  private seemsEnded = false
+
+  constructor(private readonly link: Link) {
+    this.socketUrl = `ws://${link.host}/desk`
+    this.identity = new Identity(link)
+    this.address = utf8(link.host)
+    on("opened", () => this.greet())
+    on("closed", () => {
+      this.proven = null
+    })
+    onChecked<Challenge>(Kind.link, (challenge) => this.answer(challenge))
+    onChecked<Terms>(Kind.terms, (terms) => this.askConsent(terms))
+    on("welcome", (welcome) => this.onWelcome(welcome))
+    on("frame", (frame) => this.proven?.receipts.recordReceived(frame))
+    on("frameDone", (number, outcome) => {
+      send(Kind.shown, bigEndian(number, 4))
+      this.proven?.receipts.recordDone(number, outcome)
+    })
+    on("ended", () => this.proven?.receipts.sign())
+    setInterval(() => this.proven?.receipts.sign(), RECEIPT_MS)
+  }
+
+  accepts(kind: string): boolean {
+    return kind === Kind.no || (this.proven ? kind !== Kind.link : kind === Kind.link)
+  }
+
+  setName(name: string): void {
+    this.identity.name = name
+    if (visit.isAdmitted) send(Kind.hello, name)
+  }
+
+  retry({ attempts, elapsedMs, hasResponded }: Failure): number {
+    if (!hasResponded) {
+      const advice = "A new link can take a minute to become reachable, and it works only in Tor Browser. Retrying"
+      showCard("Cannot reach the desktop", advice)
+    }
+    if (elapsedMs < PROBABLY_ENDED_MS) return Math.min(RETRY_MAX_MS, 250 * 2 ** attempts)
+    setStatus("the session has probably ended; still trying to connect")
+    if (!this.seemsEnded) notify("The desktop has not answered for two minutes. The session has probably ended.", true)
+    this.seemsEnded = true
+    return SLOW_RETRY_MS
+  }
+
+  private greet(): void {
+    const { key, reveal } = this.identity
+    sendJson(Kind.link, { secret: hex(this.link.secret), key: hex(key), commitment: hex(hash([reveal])), node: false })
+  }
+
+  private answer(challenge: Challenge): void {
+    const { identity, address, link } = this
+    const of = { owner: unhex(challenge.owner), session: unhex(challenge.session), network: unhex(challenge.network) }
+    const nonce = unhex(challenge.nonce)
+    const question = unhex(challenge.challenge)
+    const isOwner =
+      [of.session, of.network, nonce, question].every((value) => value.length === 32) &&
+      same(of.owner.subarray(0, link.ownerPrefix.length), link.ownerPrefix) &&
+      isSignedByOwner(of, "link-owner", join(address, of.session, identity.key, nonce), unhex(challenge.signature))
+    if (!isOwner) throw new Error(`this desktop does not have the key that the link names: ${NEW_LINK}`)
+    update({ code: identity.verificationCode(of, nonce) })
+    const signature = identity.sign("link-guest", of.network, join(address, of.session, question))
+    sendJson(Kind.link, { signature: hex(signature), reveal: hex(identity.reveal) })
+    send(Kind.hello, link.secret)
+    this.filesUrl = `http://${link.host}/files/${encodeURIComponent(challenge.files)}/`
+    this.proven = { of, receipts: new Receipts(identity, of) }
+  }
+
+  private askConsent(terms: Terms): void {
+    const of = this.proven?.of
+    if (!of || terms.session !== hex(of.session) || terms.network !== hex(of.network))
+      throw new Error(`this desktop asks for a signature for another session: ${NEW_LINK}`)
+    const named = unhex(terms.policy)
+    let policy: string[]
+    try {
+      policy = isZero(named) ? [] : openPolicy(of, unhex(terms.signed), named)
+    } catch {
+      throw new Error(`this desktop's policy is not signed by its owner or does not match the session: ${NEW_LINK}`)
+    }
+    showCard("Connecting…", "")
+    askConsent({
+      terms: TERMS,
+      policy,
+      owner: hex(of.owner),
+      onAgree: (name) => {
+        this.identity.name = name
+        send(Kind.consent, this.identity.sign("consent", of.network, consentMessage(of.session, named, terms.started)))
+      },
+      onDecline: () => stop("you did not agree to the recording, so you were not admitted", "Declined", true),
+    })
+  }
+
+  /** Check the keys in the welcome, because the delivery statements are verified with them. */
+  private onWelcome(welcome: Welcome): void {
+    const expected = { ...this.proven?.of, guest: this.identity.key }
+    const names = ["owner", "session", "network", "guest"] as const
+    if (welcome.features && names.some((name) => welcome[name] !== hex(expected[name] ?? new Uint8Array()))) {
+      stop(`this desktop names other keys than it has proved: ${NEW_LINK}`, "This desktop cannot be trusted")
+      return
+    }
+    if (this.seemsEnded) dismissNote()
+    this.seemsEnded = false
+    if (this.identity.name) send(Kind.hello, this.identity.name)
+  }
+}

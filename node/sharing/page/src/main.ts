@@ -1,0 +1,74 @@
+// The viewer's entry point. It checks the browser, and then connects in one of three modes:
+//
+//   connect      served by the guest's own node at http://127.0.0.1:PORT/TOKEN/
+//   link         served by the owner's gateway at http://ONION/#FRAGMENT
+//   standalone   opened as a file, and given a link by the guest
+import { setUpCopy } from "./clipboard/copy.ts"
+import { setUpPaste } from "./clipboard/paste.ts"
+import { setUpClipboardSource } from "./clipboard/source.ts"
+import { setUpDiagnostics } from "./diagnostics.ts"
+import { messageOf, setVisible } from "./dom.ts"
+import { setUpChoosing } from "./files/choosing.ts"
+import { setUpDownloads } from "./files/downloads.ts"
+import { setUpUploads } from "./files/uploads.ts"
+import { setUpActions } from "./input/actions.ts"
+import { setUpFocus } from "./input/focus.ts"
+import { setUpKeyboard } from "./input/keyboard.ts"
+import { setUpModifiers } from "./input/modifiers.ts"
+import { setUpMouse } from "./input/mouse.ts"
+import { setUpPointer } from "./input/pointer.ts"
+import { setUpStaleness } from "./input/staleness.ts"
+import { parseLink } from "./link/address.ts"
+import { LinkRoute } from "./link/link-route.ts"
+import { askForLink } from "./link/standalone.ts"
+import { setStatus, setUpNotices, showCard } from "./notices.ts"
+import { setUpChat } from "./panels/chat.ts"
+import { setUpPanels } from "./panels/panels.ts"
+import { setUpSession } from "./panels/session.ts"
+import { setUpSpecialKeys } from "./panels/special-keys.ts"
+import { loadHash } from "./proofs.ts"
+import { setUpSound } from "./sound/speaker.ts"
+import { decoderName, findDecoder, setUpPlayback } from "./video/playback.ts"
+import { setUpResize } from "./video/resize.ts"
+import { setUpView } from "./video/view.ts"
+import { type Route, startVisit } from "./visit/connection.ts"
+import { setUpConsent } from "./visit/consent.ts"
+import { setUpEvidence } from "./visit/evidence.ts"
+import { setUpLeaving } from "./visit/leaving.ts"
+import { nodeRoute } from "./visit/node-route.ts"
+import { setUpRights } from "./visit/rights.ts"
+
+/** The parts of the page. Listeners of the same event run in this order. */
+const PARTS = [
+  ...[setUpNotices, setUpConsent, setUpRights, setUpEvidence, setUpLeaving, setUpDiagnostics],
+  ...[setUpStaleness, setUpView, setUpPlayback, setUpResize, setUpSound],
+  ...[setUpActions, setUpModifiers, setUpFocus, setUpKeyboard, setUpMouse, setUpPointer],
+  ...[setUpClipboardSource, setUpPaste, setUpCopy, setUpUploads, setUpChoosing, setUpDownloads],
+  ...[setUpPanels, setUpSpecialKeys, setUpChat, setUpSession],
+]
+
+async function chooseRoute(): Promise<Route> {
+  if (location.protocol === "file:") return new LinkRoute(await askForLink())
+  return location.pathname === "/" ? new LinkRoute(parseLink(location.href)) : nodeRoute()
+}
+
+async function main(): Promise<void> {
+  for (const setUp of PARTS) setUp()
+  addEventListener("hashchange", () => location.reload()) // the guest has entered another link
+  showCard("Connecting…", "")
+  // The first message uses up a link, and changing the security level restarts Tor Browser, so this comes first.
+  const [canDecode] = await Promise.all([findDecoder(), loadHash()])
+  if (!canDecode) {
+    showCard("This browser cannot show the desktop", "It blocks or lacks every video decoder that the viewer can use")
+    setVisible("advice", true)
+    return
+  }
+  for (const id of ["consent-slow", "slow"]) setVisible(id, decoderName() === "Media Source")
+  const route = await chooseRoute()
+  showCard("Connecting…", "")
+  setStatus("connecting")
+  setVisible("toolbar", true)
+  startVisit(route)
+}
+
+main().catch((error) => showCard("Cannot open the desktop", messageOf(error)))

@@ -1,0 +1,37 @@
+// The three places for messages: the status line, a note over the picture, and a card in place of the picture.
+import { byId, onClick, setText, setVisible } from "./dom.ts"
+
+const NOTE_MS = 20_000
+let noteTimer = 0
+
+export function setStatus(message: string): void {
+  setText("state", message)
+  byId("state").title = message
+}
+
+/** Show a note. One that stays must be dismissed by the guest. */
+export function notify(message: string, stays = false): void {
+  setText("note-text", message)
+  setVisible("note", true)
+  clearTimeout(noteTimer)
+  if (!stays) noteTimer = setTimeout(dismissNote, NOTE_MS)
+}
+
+export function dismissNote(): void {
+  setVisible("note", false)
+}
+
+/** Show a card. Messages from the desktop are in lower case without a final period, so they are made a sentence. */
+export function showCard(title: string, message: string): void {
+  setText("card-title", title)
+  setText("card-text", message.charAt(0).toUpperCase() + message.slice(1) + (/[^.]$/.test(message) ? "." : ""))
+  setVisible("card", true)
+}
+
+export function hideCard(): void {
+  setVisible("card", false)
+}
+
+export function setUpNotices(): void {
+  onClick("note", dismissNote)
+}

@@ -1,0 +1,82 @@
+// The Chat panel. A line appears only when the desktop has recorded it and sent it back.
+import { byId, create, element, onClick, onSubmit, setText, setVisible } from "../dom.ts"
+import { notify } from "../notices.ts"
+import { onJson, send } from "../visit/connection.ts"
+import { Kind } from "../visit/protocol.ts"
+import { on, visit } from "../visit/state.ts"
+import { isOpen } from "./panels.ts"
+
+const CHARACTERS_MAX = 2000
+
+interface ChatLine {
+  n: number
+  at: number
+  /** "owner", or a guest's key in hex. */
+  from: string
+  name: string
+  text: string
+}
+
+const field = element("chat-text", HTMLInputElement)
+const known = new Set<number>()
+let unread = 0
+
+/** Name the sender. A guest chooses their name freely, so it never stands alone. */
+function senderOf({ from, name }: ChatLine): string {
+  if (from === "owner") return "Owner"
+  if (from === visit.guestKey) return "You"
+  return `Guest ${from.slice(0, 8)}${name ? ` (“${name}”)` : ""}`
+}
+
+function setUnread(count: number): void {
+  unread = count
+  setText("unread", String(count))
+  setVisible("unread", count > 0)
+  document.title = `${count ? `(${count}) ` : ""}Lucid desktop`
+}
+
+function scrollToEnd(): void {
+  byId("chat-log").scrollTop = byId("chat-log").scrollHeight
+}
+
+function onLine(line: ChatLine): void {
+  if (known.has(line.n)) return // the last lines are sent again on each connection
+  known.add(line.n)
+  const isOwn = line.from === visit.guestKey
+  const sender = create("bdi", { className: "muted" }, senderOf(line))
+  byId("chat-log").append(
+    create("div", { className: isOwn ? "own" : "" }, sender, create("p", { dir: "auto" }, line.text)),
+  )
+  scrollToEnd()
+  if (isOwn || isOpen("chat-panel")) return
+  setUnread(unread + 1)
+  if (byId("note").hidden) notify(`New message in Chat from ${line.from === "owner" ? "the owner" : "another guest"}.`)
+}
+
+function refusal(text: string): string {
+  if (!visit.isAdmitted || visit.isOver) return "Not sent: there is no connection."
+  const length = [...text].length
+  return length > CHARACTERS_MAX ? `Not sent: this has ${length} characters, and the limit is ${CHARACTERS_MAX}.` : ""
+}
+
+function submit(): void {
+  const text = field.value.trim()
+  const problem = refusal(text)
+  setText("chat-problem", problem)
+  if (problem || !text) return
+  send(Kind.chat, text)
+  field.value = ""
+}
+
+export function setUpChat(): void {
+  onJson(Kind.chat, onLine)
+  onSubmit("chat-form", submit)
+  on("changed", () => setVisible("chat-form", !visit.isOver))
+  onClick("chat", () => {
+    if (!isOpen("chat-panel")) return
+    if (byId("note-text").textContent.startsWith("New message")) setVisible("note", false)
+    setUnread(0)
+    scrollToEnd()
+    field.focus()
+  })
+}

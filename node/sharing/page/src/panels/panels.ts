@@ -1,0 +1,48 @@
+// Opens one panel at a time. It takes room from the picture instead of covering it, so frames stay fully visible.
+import { byId, setVisible } from "../dom.ts"
+import { releaseLatched } from "../input/modifiers.ts"
+import { may, offers, on, visit } from "../visit/state.ts"
+
+/** For each panel: its button in the toolbar, and whether it is of use now. */
+const PANELS = {
+  "keys-panel": { button: "keys", isAvailable: () => may("keyboard") },
+  "clipboard-panel": { button: "clipboard-open", isAvailable: () => !visit.isObserver && !visit.isOver },
+  folder: { button: "files", isAvailable: () => !visit.isObserver && !visit.isOver },
+  "chat-panel": { button: "chat", isAvailable: () => offers("chat") },
+  "session-panel": { button: "session", isAvailable: () => true },
+}
+type Panel = keyof typeof PANELS
+
+const names = Object.keys(PANELS) as Panel[]
+let current: Panel | null = null
+
+export const isOpen = (panel: Panel): boolean => current === panel
+
+/** Open a panel in place of the current one, or close that. */
+export function openPanel(panel: Panel | null): void {
+  current = panel
+  if (panel !== "keys-panel") releaseLatched()
+  setVisible("panels", panel !== null)
+  for (const name of names) {
+    setVisible(name, name === panel)
+    byId(PANELS[name].button).setAttribute("aria-expanded", String(name === panel))
+  }
+}
+
+function showButtons(): void {
+  for (const name of names) setVisible(PANELS[name].button, PANELS[name].isAvailable())
+}
+
+export function setUpPanels(): void {
+  for (const name of names)
+    byId(PANELS[name].button).addEventListener("click", (event) => {
+      openPanel(isOpen(name) ? null : name)
+      if (isOpen(name) && !event.detail) byId(name).focus() // opened with a key
+    })
+  byId("panel-close").addEventListener("click", (event) => {
+    if (current && !event.detail) byId(PANELS[current].button).focus()
+    openPanel(null)
+  })
+  on("changed", showButtons)
+  on("ended", () => isOpen("chat-panel") || openPanel(null))
+}

@@ -1,0 +1,68 @@
+// The Session panel and the connection quality in the toolbar.
+import { byId, element, onClick, onSubmit, setText, setVisible } from "../dom.ts"
+import { isStale } from "../input/staleness.ts"
+import { currentRoute } from "../visit/connection.ts"
+import type { Rights } from "../visit/protocol.ts"
+import { on, visit } from "../visit/state.ts"
+
+const SAMPLE_MS = 2000
+/** Round trips through an onion service usually take several hundred milliseconds. */
+const GOOD_MS = 500
+const FAIR_MS = 1200
+
+let roundTripMs = 0
+let sample = { since: performance.now(), frames: 0, bytes: 0 }
+
+function quality(): string {
+  if (!visit.isAdmitted) return "none"
+  if (isStale() && !visit.suspended) return "stalled"
+  return roundTripMs < GOOD_MS ? "good" : roundTripMs < FAIR_MS ? "fair" : "poor"
+}
+
+function showQuality(): void {
+  byId("session").dataset.quality = quality()
+  byId("session").title = `Session details. Connection: ${quality()}`
+  setText("quality", quality() + (visit.isAdmitted && roundTripMs ? `, ${roundTripMs} ms round trip` : ""))
+}
+
+function showRates(): void {
+  const seconds = (performance.now() - sample.since) / 1000
+  setText("rates", `${Math.round(sample.frames / seconds)} frames/s, ${Math.round(sample.bytes / seconds / 1000)} kB/s`)
+  sample = { since: performance.now(), frames: 0, bytes: 0 }
+  showQuality()
+}
+
+function onRights({ guests, ms, since }: Rights): void {
+  roundTripMs = ms ?? 0
+  setText("line", [...(guests > 1 ? [`${guests} guests`] : []), ...(ms ? [`${ms} ms`] : [])].join(" · "))
+  // Tor Browser's clock is UTC, so the zone is named.
+  setText("since", new Date(since).toLocaleTimeString([], { timeZoneName: "short" }))
+  showQuality()
+}
+
+function setUpNaming(): void {
+  const dialog = element("naming", HTMLDialogElement)
+  onClick("rename", () => dialog.showModal())
+  onClick("naming-cancel", () => dialog.close())
+  onSubmit("naming-form", () => {
+    dialog.close()
+    currentRoute().setName(element("name", HTMLInputElement).value)
+  })
+}
+
+export function setUpSession(): void {
+  setUpNaming()
+  on("rights", onRights)
+  on("welcome", (welcome) => setText("owner", welcome.owner?.slice(0, 16) ?? "not stated"))
+  on("frame", (frame) => {
+    sample.frames++
+    sample.bytes += frame.fragment.length
+  })
+  on("changed", () => {
+    setText("code", visit.code)
+    setVisible("code-check", Boolean(visit.code))
+    for (const id of ["line", "rename"]) setVisible(id, visit.isAdmitted && !visit.isOver)
+    showQuality()
+  })
+  setInterval(showRates, SAMPLE_MS)
+}

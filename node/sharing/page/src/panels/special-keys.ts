@@ -1,0 +1,43 @@
+// The Keys panel: keys that a phone lacks, and shortcuts that the guest's own browser or desktop would intercept.
+import { byId, create } from "../dom.ts"
+import { stroke } from "../input/keyboard.ts"
+
+/** A button's label, the key that it sends, and the modifiers. */
+type Key = [label: string, key: string, modifiers?: string]
+
+const GROUPS: Record<string, Key[]> = {
+  "plain-keys": [
+    ["Esc", "Escape"],
+    ["Tab", "Tab"],
+    ["Insert", "Insert"],
+    ["Delete", "Delete"],
+    ["Home", "Home"],
+    ["End", "End"],
+    ["PgUp", "PageUp"],
+    ["PgDn", "PageDown"],
+    ["←", "ArrowLeft"],
+    ["↑", "ArrowUp"],
+    ["↓", "ArrowDown"],
+    ["→", "ArrowRight"],
+  ],
+  "function-keys": Array.from({ length: 12 }, (_, at) => [`F${at + 1}`, `F${at + 1}`]),
+  shortcuts: [
+    ["Ctrl+T", "t", "c"],
+    ["Ctrl+W", "w", "c"],
+    ["Ctrl+N", "n", "c"],
+    ["Ctrl+Q", "q", "c"],
+    ["Ctrl+Shift+T", "t", "cs"],
+    ["Ctrl+Tab", "Tab", "c"],
+    ["Alt+Tab", "Tab", "a"],
+    ["Alt+F4", "F4", "a"],
+    ["Super", "Super_L"],
+    ["Menu", "ContextMenu"],
+    ["Print Screen", "Print"],
+    ["Ctrl+Alt+Delete", "Delete", "ca"],
+  ],
+}
+
+export function setUpSpecialKeys(): void {
+  for (const [id, keys] of Object.entries(GROUPS))
+    byId(id).append(...keys.map(([label, key, held]) => create("button", { onclick: () => stroke(key, held) }, label)))
+}

@@ -1,0 +1,43 @@
+// Converts limited-range BT.709 4:2:0 pictures to RGBA. WebGL is not used, because Tor Browser may block it.
+
+const OPAQUE = 0xff << 24
+
+const clamp = (value: number): number => Math.max(0, Math.min(255, value))
+
+/** Return a little-endian RGBA pixel. The chroma terms are scaled by 256. */
+function pixel(luma: number, red: number, green: number, blue: number): number {
+  const scaled = 298 * (luma - 16) + 128
+  const r = (scaled + red) >> 8
+  const g = (scaled + green) >> 8
+  const b = (scaled + blue) >> 8
+  if ((r | g | b) & ~255) return OPAQUE | (clamp(b) << 16) | (clamp(g) << 8) | clamp(r)
+  return OPAQUE | (b << 16) | (g << 8) | r
+}
+
+/** Convert the top left `width` × `height` pixels of three consecutive planes. All sizes are even. */
+export function toRgba(
+  planes: Uint8Array,
+  codedWidth: number,
+  codedHeight: number,
+  pixels: Int32Array,
+  width: number,
+  height: number,
+): void {
+  const lumaSize = codedWidth * codedHeight
+  const chromaSize = lumaSize >> 2
+  for (let row = 0; row < height; row += 2) {
+    let luma = row * codedWidth
+    let chroma = lumaSize + (row >> 1) * (codedWidth >> 1)
+    for (let at = row * width, end = at + width; at < end; at += 2, luma += 2, chroma++) {
+      const u = (planes[chroma] as number) - 128
+      const v = (planes[chroma + chromaSize] as number) - 128
+      const red = 459 * v
+      const green = -55 * u - 136 * v
+      const blue = 541 * u
+      pixels[at] = pixel(planes[luma] as number, red, green, blue)
+      pixels[at + 1] = pixel(planes[luma + 1] as number, red, green, blue)
+      pixels[at + width] = pixel(planes[luma + codedWidth] as number, red, green, blue)
+      pixels[at + width + 1] = pixel(planes[luma + codedWidth + 1] as number, red, green, blue)
+    }
+  }
+}

@@ -1,0 +1,79 @@
+// Draws decoded pictures on the canvas, and reports for each whether the guest could see all of it.
+import { canvas } from "../dom.ts"
+import { noteFrame } from "../input/staleness.ts"
+import { emit } from "../visit/state.ts"
+import type { Picture } from "./decoder.ts"
+import { fit, isFullyVisible, selectedMonitor } from "./view.ts"
+
+/** A hidden or covered tab gets no animation frames. */
+const PAINT_WAIT_MS = 250
+const BACKLOG_MS = 500
+
+interface Queued {
+  number: number
+  picture: Picture
+  at: number
+}
+
+const context = canvas.getContext("2d") as CanvasRenderingContext2D
+const queue: Queued[] = []
+let scheduled: { animation: number; timer: number } | null = null
+
+/** Draw a picture in an animation frame of its own. One that is overdrawn within the same would never be visible. */
+export function queuePicture(number: number, picture: Picture): void {
+  queue.push({ number, picture, at: performance.now() })
+  if (document.hidden) paintUnseen()
+  else schedule()
+}
+
+export function forgetPictures(): void {
+  cancel()
+  for (const { picture } of queue.splice(0)) picture.close()
+}
+
+/** Draw a picture, or the selected monitor's part of it, at once. */
+export function drawPicture(picture: Picture): void {
+  const { x, y, width, height } = selectedMonitor() ?? { x: 0, y: 0, width: picture.width, height: picture.height }
+  if (canvas.width !== width || canvas.height !== height) {
+    canvas.width = width
+    canvas.height = height
+    fit()
+  }
+  picture.draw(context, -x, -y)
+  noteFrame(picture.time)
+}
+
+function schedule(): void {
+  if (!queue.length) return
+  scheduled ??= { animation: requestAnimationFrame(paintNext), timer: setTimeout(paintUnseen, PAINT_WAIT_MS) }
+}
+
+function cancel(): void {
+  if (!scheduled) return
+  cancelAnimationFrame(scheduled.animation)
+  clearTimeout(scheduled.timer)
+  scheduled = null
+}
+
+function paintNext(): void {
+  cancel()
+  if (queue[0] && performance.now() - queue[0].at > BACKLOG_MS)
+    for (const skipped of queue.splice(0, queue.length - 1)) acknowledge(skipped, false)
+  const next = queue.shift()
+  if (!next) return
+  drawPicture(next.picture)
+  acknowledge(next, isFullyVisible())
+  schedule()
+}
+
+function paintUnseen(): void {
+  cancel()
+  const newest = queue.at(-1)
+  if (newest) drawPicture(newest.picture)
+  for (const one of queue.splice(0)) acknowledge(one, false)
+}
+
+function acknowledge({ number, picture }: Queued, wasVisible: boolean): void {
+  picture.close()
+  emit("frameDone", number, wasVisible ? "shown" : "unseen")
+}

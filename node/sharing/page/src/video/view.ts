@@ -1,0 +1,118 @@
+// How the canvas is shown: fitted or at 1:1, zoomed by fingers, one monitor or all, and in full screen.
+import { byId, canvas, element, onClick, setVisible, stage } from "../dom.ts"
+import { setStatus } from "../notices.ts"
+import { onJson } from "../visit/connection.ts"
+import { Kind, type Monitor } from "../visit/protocol.ts"
+
+const ZOOM_MAX = 6
+/** Enlarging by less than this would only blur the text. */
+const SHARP_SCALE = 1.03
+const TOLERANCE_PX = 2
+
+export type Point = [x: number, y: number]
+
+const monitorList = element("monitors", HTMLSelectElement)
+export let monitors: Monitor[] = []
+export let zoom = 1
+let shift: Point = [0, 0]
+let isActualSize = false
+
+/** Return the monitor that is shown alone, if any. */
+export const selectedMonitor = (): Monitor | undefined => monitors[monitorList.selectedIndex - 1]
+
+/** Size the canvas for the current mode. */
+export function fit(): void {
+  const room = stage.getBoundingClientRect()
+  const fitting = Math.min(room.width / canvas.width, room.height / canvas.height) * devicePixelRatio
+  const scale = isActualSize || (fitting >= 1 && fitting < SHARP_SCALE) ? 1 : fitting
+  canvas.style.width = `${(canvas.width * scale) / devicePixelRatio}px`
+}
+
+/** Return the desktop's pixel under a position in the window. */
+export function desktopPosition([clientX, clientY]: Point): Point {
+  const shown = canvas.getBoundingClientRect()
+  const { x, y } = selectedMonitor() ?? { x: 0, y: 0 }
+  const pixel = (offset: number, size: number, pixels: number) =>
+    Math.max(0, Math.min(pixels - 1, Math.floor((offset * pixels) / size)))
+  return [
+    x + pixel(clientX - shown.left, shown.width, canvas.width),
+    y + pixel(clientY - shown.top, shown.height, canvas.height),
+  ]
+}
+
+/** Return whether the whole picture is on the guest's screen. Only such frames are signed for as shown. */
+export function isFullyVisible(): boolean {
+  const shown = canvas.getBoundingClientRect()
+  const room = stage.getBoundingClientRect()
+  const overhang = Math.max(
+    room.left - shown.left,
+    room.top - shown.top,
+    shown.right - room.right,
+    shown.bottom - room.bottom,
+  )
+  const isCovered = [...document.querySelectorAll("dialog, .overlay")].some((one) => {
+    const cover = one.getBoundingClientRect()
+    const overlapsAcross = cover.left < shown.right && cover.right > shown.left
+    return cover.width > 0 && overlapsAcross && cover.top < shown.bottom && cover.bottom > shown.top
+  })
+  const isHidden = document.hidden || canvas.style.visibility === "hidden" || shown.width === 0
+  const isPartial = Boolean(selectedMonitor()) || overhang >= TOLERANCE_PX || (window.visualViewport?.scale ?? 1) > 1
+  return !isHidden && !isPartial && !isCovered
+}
+
+/** Zoom by a factor, and keep the point under the fingers in place. */
+export function zoomBy(factor: number, [x, y]: Point): void {
+  const next = Math.max(1, Math.min(ZOOM_MAX, zoom * factor))
+  const { left, top, width, height } = canvas.getBoundingClientRect()
+  const along = (shifted: number, fromCentre: number, size: number) => {
+    const room = ((size / zoom) * (next - 1)) / 2
+    return Math.max(-room, Math.min(room, shifted + fromCentre * (1 - next / zoom)))
+  }
+  shift = [along(shift[0], x - left - width / 2, width), along(shift[1], y - top - height / 2, height)]
+  zoom = next
+  canvas.style.transform = `translate(${shift[0]}px, ${shift[1]}px) scale(${zoom})`
+}
+
+/** Move a picture that is larger than its room, and return whether it is. */
+export function panBy([x, y]: Point): boolean {
+  if (zoom > 1) {
+    shift = [shift[0] + x, shift[1] + y]
+    zoomBy(1, [0, 0])
+    return true
+  }
+  stage.scrollBy(-x, -y)
+  return isActualSize && (stage.scrollWidth > stage.clientWidth || stage.scrollHeight > stage.clientHeight)
+}
+
+function toggleActualSize(): void {
+  isActualSize = !isActualSize
+  byId("scale").setAttribute("aria-pressed", String(isActualSize))
+  stage.classList.toggle("actual-size", isActualSize)
+  zoomBy(0, [0, 0])
+  fit()
+}
+
+async function toggleFullScreen(): Promise<void> {
+  if (document.fullscreenElement) return document.exitFullscreen()
+  await document.documentElement.requestFullscreen()
+  await navigator.keyboard?.lock?.().catch(() => {}) // Chromium then passes on Escape, Ctrl+W and Alt+Tab
+}
+
+function setMonitors(all: Monitor[]): void {
+  monitors = all
+  const names = all.length > 1 ? ["All monitors", ...all.map((one) => one.name)] : []
+  monitorList.replaceChildren(...names.map((name) => new Option(name)))
+  monitorList.hidden = !names.length
+}
+
+export function setUpView(): void {
+  onJson(Kind.monitors, setMonitors)
+  new ResizeObserver(fit).observe(stage)
+  addEventListener("resize", fit) // the pixel ratio may have changed
+  onClick("scale", toggleActualSize)
+  onClick("fullscreen", () => toggleFullScreen().catch(() => setStatus("the browser does not allow full screen")))
+  setVisible("fullscreen", Boolean(document.fullscreenEnabled))
+  document.addEventListener("fullscreenchange", () =>
+    byId("fullscreen").setAttribute("aria-pressed", String(Boolean(document.fullscreenElement))),
+  )
+}

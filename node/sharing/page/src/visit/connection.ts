@@ -1,0 +1,137 @@
+// The WebSocket to the desktop: sends and dispatches messages, and reconnects until the visit ends.
+import { type Bytes, fromUtf8, join, utf8 } from "../bytes.ts"
+import { setVisible } from "../dom.ts"
+import { dismissNote, hideCard, setStatus, showCard } from "../notices.ts"
+import { Kind, type Welcome } from "./protocol.ts"
+import { emit, update, visit } from "./state.ts"
+
+/** The close code with which the guest's node says that another tab has taken over. */
+const REPLACED = 4000
+
+/** The way to the desktop: through the guest's own node, or straight to the owner's gateway. */
+export interface Route {
+  readonly socketUrl: string
+  /** The prefix of the URLs of uploads and downloads. */
+  readonly filesUrl: string
+  /** Return whether a message may be handled at this stage of the connection. */
+  accepts(kind: string): boolean
+  /** Tell the guest about a failed connection, and return the milliseconds until the next attempt. */
+  retry(failure: Failure): number
+  setName(name: string): void
+}
+
+export interface Failure {
+  reason: string
+  /** The number of earlier failures since the guest was last admitted, and the time since the first of them. */
+  attempts: number
+  elapsedMs: number
+  /** Whether the desktop has ever answered this page. */
+  hasResponded: boolean
+}
+
+const handlers = new Map<string, ((content: Bytes) => void)[]>()
+let route: Route
+let socket: WebSocket | null = null
+let attempts = 0
+let failingSince = 0
+let hasResponded = false
+let retryTimer = 0
+
+export const currentRoute = (): Route => route
+
+export function onMessage(kind: Kind, handler: (content: Bytes) => void): void {
+  handlers.set(kind, [...(handlers.get(kind) ?? []), handler])
+}
+
+export function onJson<Content>(kind: Kind, handler: (content: Content) => void): void {
+  onMessage(kind, (content) => handler(JSON.parse(fromUtf8(content))))
+}
+
+/** Send a message, or drop it if there is no connection. */
+export function send(kind: Kind, content: Bytes | string): void {
+  if (socket?.readyState !== WebSocket.OPEN) return
+  socket.send(join(utf8(kind), typeof content === "string" ? utf8(content) : content))
+}
+
+export function sendJson(kind: Kind, content: unknown): void {
+  send(kind, JSON.stringify(content))
+}
+
+/** Close the connection without waiting for the other side. Unless the visit is over, a new one follows. */
+export function closeConnection(): void {
+  if (socket) onClosed(socket, 1000, "")
+}
+
+/** End the visit. The connection stays open for the owner's last statement. */
+export function endVisit(reason: string, { title = "The visit has ended", canReturn = false } = {}): void {
+  if (visit.isOver) return
+  clearTimeout(retryTimer)
+  update({ isOver: true, allowed: [] })
+  emit("ended")
+  setStatus(reason)
+  showCard(title, reason)
+  setVisible("here", canReturn)
+}
+
+/** Open a new connection, in place of the current one if there is any. */
+export function connect(): void {
+  closeConnection()
+  clearTimeout(retryTimer)
+  if (visit.isOver) showCard("Connecting…", "")
+  setVisible("here", false)
+  update({ isOver: false })
+  const opened = new WebSocket(route.socketUrl)
+  socket = opened
+  opened.binaryType = "arraybuffer"
+  opened.onopen = () => emit("opened")
+  opened.onmessage = (event) => dispatch(new Uint8Array(event.data))
+  opened.onclose = (event) => onClosed(opened, event.code, event.reason)
+}
+
+function dispatch(message: Bytes): void {
+  const kind = String.fromCharCode(message[0] ?? 0)
+  if (!route.accepts(kind)) return
+  if (!hasResponded) dismissNote()
+  hasResponded = true
+  for (const handler of handlers.get(kind) ?? []) handler(message.subarray(1))
+}
+
+function onClosed(closed: WebSocket, code: number, reason: string): void {
+  closed.onopen = closed.onmessage = closed.onclose = null
+  closed.close()
+  socket = null
+  update({ isAdmitted: false, suspended: "", isGap: false })
+  emit("closed")
+  if (visit.isOver) return
+  if (code === REPLACED) {
+    endVisit("this desktop is now shown in another tab", { title: "Moved to another tab", canReturn: true })
+    return
+  }
+  if (!attempts) failingSince = performance.now()
+  setStatus(`${reason || "the connection was lost"}; reconnecting`)
+  const failure = { reason, attempts: attempts++, elapsedMs: performance.now() - failingSince, hasResponded }
+  retryTimer = setTimeout(connect, route.retry(failure))
+}
+
+function onWelcome(welcome: Welcome): void {
+  if (visit.isOver) return
+  attempts = 0
+  if (welcome.features) sendJson(Kind.options, ["delivery", "chat"])
+  update({
+    isAdmitted: true,
+    isObserver: welcome.watches,
+    allowed: [],
+    features: welcome.features ?? [],
+    guestKey: welcome.guest ?? "",
+  })
+  hideCard()
+  emit("welcome", welcome)
+}
+
+/** Connect by this route, and keep reconnecting. */
+export function startVisit(chosen: Route): void {
+  route = chosen
+  onJson(Kind.welcome, onWelcome)
+  onJson<string>(Kind.no, endVisit)
+  connect()
+}

@@ -1,0 +1,31 @@
+// Disconnecting, returning, and the warning before the tab closes.
+import { onClick, setVisible } from "../dom.ts"
+import { closeConnection, connect, endVisit } from "./connection.ts"
+import { awaitLastStatement, visitFile } from "./evidence.ts"
+import { on, visit } from "./state.ts"
+
+/** A statement is due every 5 seconds. */
+const LAST_STATEMENT_MS = 6000
+
+let connections = 0
+
+async function disconnect(): Promise<void> {
+  const current = connections
+  endVisit("you have disconnected", { title: "Disconnected", canReturn: true })
+  await awaitLastStatement(LAST_STATEMENT_MS)
+  if (visit.isOver && connections === current) closeConnection()
+}
+
+export function setUpLeaving(): void {
+  let wasAdmitted = false
+  on("opened", () => connections++)
+  on("changed", () => {
+    wasAdmitted ||= visit.isAdmitted
+    setVisible("disconnect", wasAdmitted && !visit.isOver)
+  })
+  onClick("disconnect", disconnect)
+  onClick("here", connect)
+  addEventListener("beforeunload", (event) => {
+    if ((wasAdmitted && !visit.isOver) || (visitFile.hasUnsaved && visitFile.hasVideo)) event.preventDefault()
+  })
+}

@@ -1,0 +1,84 @@
+// The messages of node/sharing/protocol.py. On the WebSocket, each is one letter followed by its content.
+
+export type Right = "keyboard" | "mouse" | "paste" | "copy" | "upload" | "download" | "sound"
+export type Feature = "delivery" | "chat" | "resize" | "folders"
+
+export const Kind = {
+  again: "G",
+  ask: "A",
+  chat: "c",
+  consent: "C",
+  copied: "X",
+  delivery: "v",
+  frame: "F",
+  hello: "H",
+  image: "x",
+  input: "I",
+  link: "K",
+  list: "l",
+  monitors: "M",
+  no: "N",
+  options: "O",
+  paste: "P",
+  receipt: "V",
+  resize: "Z",
+  rights: "R",
+  segment: "E",
+  shown: "S",
+  sound: "s",
+  terms: "T",
+  transfer: "b",
+  welcome: "W",
+} as const
+export type Kind = (typeof Kind)[keyof typeof Kind]
+
+/** The last connection that delivered any input, and its number of input messages. */
+export interface ReceivedInput {
+  since: number
+  count: number
+}
+
+/** A desktop of release 7bd35fb sends neither keys nor features. */
+export interface Welcome {
+  watches: boolean
+  network: string
+  received?: ReceivedInput
+  owner?: string
+  session?: string
+  guest?: string
+  features?: Feature[]
+}
+
+export interface Rights {
+  allowed: Right[]
+  possible?: Right[]
+  asked?: Right[]
+  guests: number
+  since: number
+  ms?: number
+  missing?: string
+  suspended?: string
+  paused?: boolean
+  owner_active?: boolean
+  copies?: number
+  lost_keys?: { total: number; reason: string }
+}
+
+export interface Area {
+  x: number
+  y: number
+  width: number
+  height: number
+}
+
+export interface Monitor extends Area {
+  name: string
+}
+
+/** A pointer position, a button, wheel steps, a key stroke or text. Modifiers are letters out of `casm`. */
+export type InputAction =
+  | ["m", x: number, y: number]
+  | ["b", button: number, isDown: boolean, modifiers: string]
+  | ["w", down: number, right: number]
+  | ["k", key: string, modifiers: string]
+  | ["t", text: string]

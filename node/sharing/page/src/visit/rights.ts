@@ -1,0 +1,84 @@
+// The guest's rights and the recording indicator in the toolbar.
+import { byId, canvas, onClick, setText, setVisible } from "../dom.ts"
+import { notify, setStatus } from "../notices.ts"
+import { onJson, send } from "./connection.ts"
+import { Kind, type Right, type Rights } from "./protocol.ts"
+import { emit, may, on, update, visit } from "./state.ts"
+
+/** The buttons that ask for a right, by their ids. */
+const ASK_BUTTONS: Record<string, Right> = {
+  keyboard: "keyboard",
+  mouse: "mouse",
+  fetch: "download",
+  "ask-copy": "copy",
+  "ask-sound": "sound",
+}
+
+let asked: Right[] = []
+let described = ""
+let lostKeys: number | null = null
+
+function describeRights(isOwnerActive: boolean): string {
+  if (visit.suspended) return visit.suspended
+  if (visit.isObserver) return "view only: you are an observer"
+  if (isOwnerActive) return "the owner is using the desktop: your keys wait, and your mouse is ignored"
+  if (visit.allowed.length) return `you may use: ${visit.allowed.join(", ")}`
+  return visit.possible.length ? "view only; you can ask for more rights" : "view only"
+}
+
+/** Ask the owner for a right, unless the policy rules it out. */
+export function requestRight(right: Right): void {
+  if (visit.possible.includes(right)) {
+    send(Kind.ask, right)
+    setStatus(`asked the owner for: ${right}`)
+  } else setStatus(`the policy of this session never allows: ${right}`)
+}
+
+function reportLostKeys({ total, reason }: NonNullable<Rights["lost_keys"]>): void {
+  const lost = total - (lostKeys ?? total)
+  if (lost) notify(`${lost} of the keys that guests typed did not arrive: ${reason}.`)
+  lostKeys = total
+}
+
+function reportRefusals(waiting: Right[]): void {
+  const refused = asked.filter((right) => !waiting.includes(right) && !may(right))
+  if (refused.length) setStatus(`the owner declined your request: ${refused.join(", ")}`)
+  asked = waiting
+}
+
+function onRights(rights: Rights): void {
+  if (visit.isOver) return
+  update({
+    allowed: rights.allowed,
+    possible: rights.possible ?? [],
+    suspended: rights.suspended ?? (rights.missing ? `there is no video: ${rights.missing}` : ""),
+    isGap: Boolean(rights.missing) && !rights.paused,
+  })
+  const description = describeRights(Boolean(rights.owner_active))
+  if (description !== described) setStatus(description)
+  described = description
+  if (rights.lost_keys) reportLostKeys(rights.lost_keys)
+  if (!visit.suspended) reportRefusals(rights.asked ?? [])
+  canvas.style.visibility = rights.paused ? "hidden" : ""
+  setText("recorded", rights.missing ? "not recorded" : "recorded")
+  byId("recorded").classList.toggle("off", Boolean(rights.missing))
+  emit("rights", rights)
+}
+
+function showButtons(): void {
+  const canAsk = !visit.isOver && !visit.isObserver && !visit.suspended
+  for (const [id, right] of Object.entries(ASK_BUTTONS))
+    setVisible(id, canAsk && !may(right) && visit.possible.includes(right))
+}
+
+export function setUpRights(): void {
+  onJson(Kind.rights, onRights)
+  on("changed", showButtons)
+  on("welcome", () => {
+    described = ""
+    setStatus(describeRights(false))
+    setVisible("recorded", true)
+  })
+  on("ended", () => setVisible("recorded", false))
+  for (const [id, right] of Object.entries(ASK_BUTTONS)) onClick(id, () => requestRight(right))
+}

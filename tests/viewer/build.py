@@ -1,0 +1,49 @@
+"""Builds the viewer: one self-contained HTML file with the style sheet, the script and the decoder's worker."""
+
+import json
+import re
+import subprocess
+from base64 import b64encode
+from hashlib import sha256
+from typing import Final
+
+from pipeline.proofs.delivery import Delivery
+from pipeline.proofs.manifest import Signed
+from pipeline.proofs.policy import Policy
+from tests.page.build import NODE, ROOT, describe_record
+
+FOLDER: Final = ROOT / "node" / "sharing" / "page"
+SOURCES: Final = FOLDER / "src"
+VIEWER: Final = FOLDER / "viewer.html"
+LIBRARIES: Final = ROOT / ".venv" / "viewer" / "node_modules"
+RECORDS: Final = (Signed, Policy, Delivery)
+
+
+def bundle(entry: str, *options: str) -> str:
+    """Return a source file with everything that it imports, minified."""
+    command = [
+        *(NODE, LIBRARIES / "esbuild" / "bin" / "esbuild", SOURCES / entry),
+        *("--bundle", "--minify", "--charset=utf8", "--legal-comments=eof", "--log-level=warning", *options),
+    ]
+    made = subprocess.run(command, env={"NODE_PATH": str(LIBRARIES)}, check=True, stdout=subprocess.PIPE).stdout
+    return re.sub(r" \(https://[^)]*\)", "", made.decode())  # strip the URLs from the libraries' licence notices
+
+
+def bundle_script(entry: str, *options: str) -> str:
+    """Return a script that has the schemas of the records."""
+    records = dict(described for kind in RECORDS for described in describe_record(kind))
+    return bundle(entry, "--format=iife", "--target=es2022", f"--define:RECORDS={json.dumps(records)}", *options)
+
+
+def build_viewer() -> str:
+    """Return the viewer's HTML. The build is reproducible."""
+    parts = {
+        "style": bundle("page.css"),
+        "script": bundle_script("main.ts"),
+        # Without `fetch`, tinyh264 decodes its embedded module itself, which the content security policy allows.
+        "worker": bundle_script("video/worker.ts", "--define:fetch=undefined"),
+    }
+    if any(re.search(r"</(script|style)|<!--", text, re.IGNORECASE) for text in parts.values()):
+        raise ValueError("a style or a script that would end its own element")
+    parts |= {f"{name}-hash": b64encode(sha256(text.encode()).digest()).decode() for name, text in parts.items()}
+    return re.sub(r"\{([a-z-]+)\}", lambda found: parts[found[1]], (SOURCES / "page.html").read_text())
