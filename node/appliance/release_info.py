@@ -55,6 +55,14 @@ class Release:
         """Return the wheels for a platform; empty if the release does not support it."""
         return next((wheelhouse.wheels for wheelhouse in self.wheelhouses if wheelhouse.platform == where), ())
 
+    @property
+    def viewer(self) -> str:
+        """The name of the TUF target that holds the standalone viewer, if this release has one.
+
+        It is derived and not a field, because the updaters of earlier releases reject a record with more fields.
+        """
+        return f"lucid-viewer-{self.version}.html"
+
     def turn(self, node: bytes) -> Millis | None:
         """Return when the rollout reaches a node, or None if it never does."""
         drawn = int.from_bytes(blake3(b"lucid/turn/v1" + self.version.encode() + node).digest()[:8], "big") % 100

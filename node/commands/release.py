@@ -4,8 +4,10 @@ Each change to the repository takes effect once enough keys have signed it.
 """
 
 import argparse
+import tempfile
 import time
 from collections.abc import Sequence
+from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,7 +21,9 @@ from node.config import Home
 from node.console import Console, format_time, shell_word
 from node.exits import DONE, UnavailableError, UsageError, reason
 from node.input_files import read_input
+from node.output_files import output
 from node.updates import build, debian
+from node.updates.tuf_client import ReleaseSource
 from node.updates.tuf_repository import KEYS, ReleaseRepository, public, signer
 from node.value_parsers import key as read_key
 from node.wallet.passphrases import new_passphrase, open_data
@@ -29,6 +33,7 @@ from pipeline import durable
 STAGES: Final = ((0, 5), (24, 25), (72, 100))
 ONLINE: Final = "online"
 VAULT_BYTES_MAX: Final = 1 << 20
+ROOT_BYTES_MAX: Final = 512_000
 
 
 def init_repository(args: argparse.Namespace, _home: Home, console: Console) -> int:
@@ -114,9 +119,31 @@ def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
     now = Millis(time.time_ns() // 1_000_000)
     number = max(now, *(1 + one.number for one in before), 0)  # also higher than the numbers of withdrawn releases
     made = Release(version, number, now, stages, build.to_wheelhouses(houses))
-    folder.list_releases(lambda known: (made, *known), {file for files in houses.values() for file in files})
+    viewer = build.extract_viewer(own, kept / made.viewer)
+    folder.list_releases(lambda known: (made, *known), {viewer, *(file for files in houses.values() for file in files)})
     folder.sign(signers)
     return _print_repository(folder, console, debian=[str(file) for file in packages])
+
+
+def copy_viewer(args: argparse.Namespace, _home: Home, console: Console) -> int:
+    """Check a release's standalone viewer against the publishers' signatures, and write it to a file."""
+    root = read_input(args.root, ROOT_BYTES_MAX, "root.json")
+    with tempfile.TemporaryDirectory() as trusted:
+        source = ReleaseSource(str(Path(args.folder).absolute()), Path(trusted), root, None)
+        release = next((each for each in source.releases() if args.release in {None, each.version}), None)
+        page = None if release is None else source.viewer(release)
+    if release is None or page is None:
+        which = f"release {args.release}" if args.release else "its newest release"
+        raise UnavailableError(
+            f"{args.folder} has no signed viewer for {which}: `lucid-node release show DIR` lists the viewers"
+        )
+    with output(args.out, len(page), 0o644) as out:
+        out.write(page)
+    digest = sha256(page).hexdigest()
+    console.say(f"Wrote the viewer of release {release.version} to {args.out}. The publishers' signatures are valid.")
+    console.say(f"SHA-256: {digest}")
+    console.result({"version": release.version, "out": args.out, "sha256": digest})
+    return DONE
 
 
 def sign(args: argparse.Namespace, _home: Home, console: Console) -> int:
@@ -176,12 +203,15 @@ def _print_repository(folder: ReleaseRepository, console: Console, **more: Seque
     missing = folder.missing_signatures()
     until = folder.expires()
     root = folder.root
+    viewers = {release.version: file for release in releases if (file := folder.viewer(release)) is not None}
     for release in releases:
         spread = ", ".join(f"{stage.percent}% after {stage.hours}h" for stage in release.stages)
         console.say(
             f"{release.version:<12} {format_time(release.published)}  {spread}; "
             f"{', '.join(each.platform for each in release.wheelhouses)}"
         )
+        if release.version in viewers:
+            console.say(f"  viewer     {viewers[release.version]}")
     for role, held in root.roles.items():
         ids = ", ".join(each[:12] for each in held.keyids)
         console.say(
@@ -199,6 +229,7 @@ def _print_repository(folder: ReleaseRepository, console: Console, **more: Seque
             {"version": release.version, "number": release.number, "published": release.published}
             for release in releases
         ],
+        "viewers": {version: str(file) for version, file in viewers.items()},
         "lacks": missing,
         "expires": {role: round(1000 * one.timestamp()) for role, one in until.items()},
         "keys": {role: held.keyids for role, held in root.roles.items()},
@@ -230,6 +261,7 @@ def define_release(parser: CommandParser) -> None:
     parser.add_command("publish", "build a release from this checkout and add it to the repository", _define_publish)
     parser.add_command("sign", "sign pending changes", _define_sign)
     parser.add_command("show", "list the releases, the missing signatures and the expiry dates", _define_show)
+    parser.add_command("viewer", "verify a release's standalone viewer and write it to a file", _define_viewer)
     parser.add_command("renew", "extend the expiry dates of the publishers' signatures", _define_renew)
     parser.add_command("withdraw", "remove a release from the repository", _define_withdraw)
     parser.add_command("key", "generate a signing key and print its public key", _define_key)
@@ -294,6 +326,18 @@ def _define_sign(parser: CommandParser) -> None:
 def _define_show(parser: CommandParser) -> None:
     parser.describe(show, examples=["lucid-node release show releases"])
     _add_repository(parser)
+
+
+def _define_viewer(parser: CommandParser) -> None:
+    parser.describe(
+        copy_viewer,
+        "A guest can open this file in Tor Browser instead of running the page that the owner serves.",
+        examples=["lucid-node release viewer releases --root root.json --out lucid-viewer.html"],
+    )
+    parser.add_argument("folder", metavar="DIR", help="a release repository, or a copy of one")
+    parser.add_argument("--root", metavar="FILE", required=True, help="the root.json that the publishers gave you")
+    parser.add_argument("--out", metavar="FILE", required=True, help="the file to write")
+    parser.add_argument("--release", metavar="VERSION", help="the release to take it from (default: the newest)")
 
 
 def _define_renew(parser: CommandParser) -> None:

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from hashlib import file_digest
 from pathlib import Path
 from typing import Final
+from zipfile import ZipFile
 
 from node.appliance.release_info import Wheelhouse, current_platform, platform_of
 from node.exits import UnavailableError, UsageError
@@ -20,6 +21,7 @@ from node.exits import UnavailableError, UsageError
 GLIBC: Final = ("2_36", "2_34", "2_28", "2_17", "2_12", "2_5")
 """The glibc versions of the manylinux wheels that Debian 12 and Ubuntu 24.04 can load."""
 AT_ONCE: Final = 8
+VIEWER_IN_WHEEL: Final = "node/sharing/page/viewer.html"
 _PIP: Final = (sys.executable, "-m", "pip", "--disable-pip-version-check", "--no-input", "-q")
 
 
@@ -52,6 +54,15 @@ def own_wheel(checkout: Path, into: Path) -> Path:
     if done:
         raise UnavailableError(f"cannot build Lucid's wheel: {done}")
     return next(into.glob("lucid_node-*.whl"))
+
+
+def extract_viewer(wheel: Path, file: Path) -> Path:
+    """Copy the guest's viewer out of Lucid's wheel, so that both have the same bytes. Raises UnavailableError."""
+    with ZipFile(wheel) as archive:
+        if VIEWER_IN_WHEEL not in archive.namelist():
+            raise UnavailableError(f"{wheel.name} does not contain {VIEWER_IN_WHEEL}: restore it in the checkout")
+        file.write_bytes(archive.read(VIEWER_IN_WHEEL))
+    return file
 
 
 def wheelhouse(

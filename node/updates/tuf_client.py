@@ -175,6 +175,12 @@ class ReleaseSource:
             found.append(self._translate_errors(lambda name=name: self._file(name)))  # type: ignore[misc]
         return found
 
+    def viewer(self, release: Release) -> bytes | None:
+        """Return a release's standalone viewer, or None if it has none. Raises like `releases`."""
+        if self._translate_errors(lambda: self._updater.get_targetinfo(release.viewer)) is None:
+            return None
+        return self._translate_errors(lambda: self._file(release.viewer).read_bytes())
+
     def forget(self, needed: frozenset[str]) -> None:
         """Delete the cached wheels that are not in `needed`."""
         for file in self._wheels.iterdir():

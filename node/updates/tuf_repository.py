@@ -1,7 +1,7 @@
 """The publishers' side of a release repository, following The Update Framework (TUF).
 
     FOLDER/metadata/N.root.json  N.targets.json  N.snapshot.json  timestamp.json     what nodes read
-    FOLDER/targets/SHA256.NAME                                                       the list of releases, and wheels
+    FOLDER/targets/SHA256.NAME                                                       releases, wheels and viewers
     FOLDER/staged/                                                                   changes that await signatures
 
 The root role (which keys may sign) and the targets role (what is released) each need two of three offline keys. An
@@ -92,22 +92,29 @@ class ReleaseRepository:
         target = self._next(Targets.type).signed.targets.get(LISTED)
         return () if target is None else unpack(Releases, self._file(target).read_bytes()).releases
 
+    def viewer(self, release: Release) -> Path | None:
+        """Return the file of a release's standalone viewer, whose name starts with its SHA-256, if it has one."""
+        target = self._next(Targets.type).signed.targets.get(release.viewer)
+        return None if target is None else self._file(target)
+
     def was_released(self, version: str) -> bool:
         """Return whether this version was ever released here."""
         return any(self._targets.glob(f"*.lucid_node-{version}-*.whl"))
 
     def list_releases(
-        self, change: Callable[[tuple[Release, ...]], tuple[Release, ...]], wheels: Iterable[Path] = ()
+        self, change: Callable[[tuple[Release, ...]], tuple[Release, ...]], files: Iterable[Path] = ()
     ) -> None:
-        """Stage a changed list of releases and its wheels. The oldest releases over the limit and unused wheels are
-        dropped.
+        """Stage a changed list of releases with its new wheels and viewers.
+
+        The oldest releases over the limit are dropped, and so are the files that no release uses.
         """
         made = self._next(Targets.type)
         listed = Releases(change(self.releases())[:RELEASES_MAX])
         needed = {name for release in listed.releases for each in release.wheelhouses for name in each.wheels}
-        known = {name: target for name, target in made.signed.targets.items() if name in needed}
-        for wheel in wheels:
-            known[wheel.name] = self._add(wheel.name, wheel.read_bytes())
+        used = needed | {release.viewer for release in listed.releases}
+        known = {name: target for name, target in made.signed.targets.items() if name in used}
+        for file in files:
+            known[file.name] = self._add(file.name, file.read_bytes())
         if missing := sorted(needed - known.keys()):
             raise UsageError(f"a release needs the missing wheels {', '.join(missing)}")
         known[LISTED] = self._add(LISTED, pack(listed))

@@ -1,7 +1,11 @@
 """The `release` commands of publishers, each with their own key, and the `update` commands of nodes."""
 
 import os
+import subprocess
+import sys
+import tarfile
 from argparse import ArgumentTypeError
+from hashlib import sha256
 from pathlib import Path
 
 import pytest
@@ -84,8 +88,56 @@ def test_release_requires_two_publishers_and_the_online_key(
     assert typed("release", "sign", folder)[0] == 2
 
 
-def _write_wheel(into: Path) -> Path:
-    name, data = wheel("1.0")
+RELEASED_SOURCE = Path(__file__).parents[2] / "released" / "7bd35fb-source.tar.xz"
+RELEASED_UPDATER = """
+import sys
+from pathlib import Path
+from node.appliance.updates import fetching
+assert Path(fetching.__file__).is_relative_to(Path.cwd())
+source = fetching.ReleaseSource(sys.argv[1], Path("trusted"), Path(sys.argv[2]).read_bytes(), None)
+for release in source.releases():
+    print(release.version, *(file.name for file in source.wheels(release.wheelhouses[0].wheels)))
+"""
+
+
+def test_each_release_has_a_signed_viewer_that_the_released_updater_ignores(
+    typed: Typed, cheap_passphrase: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder, keys, out = tmp_path / "releases", tmp_path / "keys", tmp_path / "viewer.html"
+    root = folder / "metadata" / "1.root.json"
+    unlock = ("--passphrase-file", cheap_passphrase)
+    signed = (*unlock, *(f"--key={keys}/{name}.key" for name in ("targets-1", "targets-2", "online")))
+    fetch = ("release", "viewer", folder, "--root", root, "--out", out)
+    assert typed("release", "init", folder, "--keys", keys, *unlock)[0] == 0
+    monkeypatch.setattr(build, "pins", lambda _: {})
+    for version in ("1.0", "1.1"):
+        monkeypatch.setattr(build, "version_of", lambda _, version=version: version)
+        monkeypatch.setattr(build, "own_wheel", lambda *_, version=version: _write_wheel(tmp_path, version))
+        viewers = typed("release", "publish", folder, "--platform", "x86_64", *signed)[1]["viewers"]
+    for version, choice in (("1.1", ()), ("1.0", ("--release", "1.0"))):
+        page = f"<!doctype html>viewer {version}".encode()
+        assert typed(*fetch, *choice)[1]["sha256"] == sha256(page).hexdigest()
+        assert Path(viewers[version]).name == f"{sha256(page).hexdigest()}.lucid-viewer-{version}.html"
+        assert out.read_bytes() == page
+        out.unlink()
+
+    with tarfile.open(RELEASED_SOURCE) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none
+        archive.extractall(tmp_path / "old")
+    environment = {"PYTHONPATH": str(tmp_path / "old")}
+    command = [sys.executable, "-c", RELEASED_UPDATER, folder, root]
+    seen = subprocess.check_output(command, cwd=tmp_path / "old", env=environment, text=True)
+    assert seen.splitlines() == [f"{version} {wheel(version)[0]}" for version in ("1.1", "1.0")]
+
+    Path(viewers["1.1"]).write_bytes(b"<!doctype html>viewer 6.6")
+    code, _, said = typed(*fetch)
+    assert (code, "does not match its signed hash" in said, out.exists()) == (1, True, False)
+    assert [*typed("release", "withdraw", folder, "1.1", *signed)[1]["viewers"]] == ["1.0"]
+    assert typed(*fetch, "--release", "1.1")[0] == 3
+
+
+def _write_wheel(into: Path, version: str = "1.0") -> Path:
+    name, data = wheel(version)
     (into / name).write_bytes(data)
     return into / name
 
