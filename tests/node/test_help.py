@@ -40,7 +40,7 @@ def test_every_command_has_help_and_examples_that_run_it(command: CommandParser)
 
 def test_the_help_groups_commands_and_starts_with_the_main_ones() -> None:
     text = PROGRAM.format_help()
-    listed = re.findall(r"^    ([a-z]+)  ", text, re.MULTILINE)
+    listed = re.findall(r"^    ([a-z-]+)  ", text, re.MULTILINE)
     assert listed[:4] == ["init", "record", "share", "connect"]
     assert listed == [command.name for command in PROGRAM.commands]
     assert (
@@ -78,9 +78,10 @@ def test_alias_parses_to_same_handler_and_arguments(new: str, old: str) -> None:
     assert PROGRAM.parse_args(new.split()) == PROGRAM.parse_args(old.split())
 
 
-def test_only_service_and_update_keep_running_as_root() -> None:
+def test_only_commands_that_change_the_system_keep_running_as_root() -> None:
     examples = {command.name: shlex.split(command.examples()[0])[1:] for command in PROGRAM.commands}
-    assert {name for name, words in examples.items() if PROGRAM.parse_args(words).keeps_root} == {"service", "update"}
+    keeping = {name for name, words in examples.items() if PROGRAM.parse_args(words).keeps_root}
+    assert keeping == {"service", "update", "install-tor"}
 
 
 @pytest.mark.component

@@ -10,6 +10,7 @@ import pytest
 import zstandard
 
 from tests.pipeline.films import picture
+from tests.pipeline.visits import joined, visit
 
 pytestmark = pytest.mark.component
 LAUNCHER = Path(__file__).with_name("other_system.py")
@@ -38,7 +39,7 @@ def succeed(system: str, folder: Path, *words: str) -> bytes:
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A released version's bundles, and `new.tar`, which this version exported."""
+    """A released version's bundles, a guest's visit file, and `new.tar`, which this version exported."""
     folder = tmp_path_factory.mktemp("auditor")
     with (
         RELEASED.open("rb") as packed,
@@ -48,6 +49,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
         for member in archive:
             if (name := Path(member.name).name) in FILES:
                 (folder / name).write_bytes(archive.extractfile(member).read())
+    (folder / "visit.mp4").write_bytes(joined(visit()))
     (folder / "film.mp4").write_bytes(picture("64x48", 10, 2))
     succeed("linux", folder, "--home", "owner", "init", "--insecure-plaintext-keys")
     succeed("linux", folder, "--home", "owner", "record", "--input", "film.mp4")
@@ -62,6 +64,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
         ("anchored.tar", "--network", "devnet.network", "--require", "final"),
         ("visit.bundle", "--seen", "--passphrase-file", "playable.passphrase"),
         ("new.tar",),
+        ("visit.mp4",),
     ],
     ids=lambda words: words[0],
 )
